@@ -96,7 +96,7 @@ class Changing:
         its turn gets back what it had; then the rest is left alone.
         """
         from pgha.operations.execute import Outcome, StepDone
-        from pgha.operations.membership import require_a_host, require_members
+        from pgha.operations.membership import require_a_host, require_members, require_no_mirror
         from pgha.operations.plan import Plan
 
         with self.locked(command, dry_run=dry_run) as hosts:
@@ -104,6 +104,7 @@ class Changing:
             begun = time.monotonic()
             state = self._settled()
             require_a_host(state)
+            require_no_mirror(state)
             if not self._moves_members:
                 require_members(state)
             title, work = prepare(state)
@@ -123,6 +124,8 @@ class Changing:
     def _settled(self) -> ClusterState:
         """Every node, once those that run follow a primary: an earlier run may have been cut off a
         moment ago. Who does not come back by itself is not waited for any longer."""
+        from pgha.status.mirroring import mirrored
+
         patience = Deadline(SETTLES_S)
         while True:
             state = self._access.whole(rest=True, patient=True)
@@ -130,7 +133,7 @@ class Changing:
             others = (n.name for n in state.answering if n is not primary)
             if patience.passed or (primary is not None and all(map(state.streams, others))):
                 return state
-            if not state.answering:
+            if not state.answering or mirrored(state):
                 return state
             self._access.world.pause()
 
@@ -231,11 +234,12 @@ class Changing:
 
     def _planned(self, command: str, operation: Operation, rest: bool) -> tuple[ClusterState, Plan]:
         """What is true, and what an operation makes of it. Raises Refused."""
-        from pgha.operations.membership import require_a_host, require_members
+        from pgha.operations.membership import require_a_host, require_members, require_no_mirror
 
         state = self._access.whole(rest=rest, patient=True)
         require_a_host(state)
         if command not in ("init", "stop") and not self._moves_members:
+            require_no_mirror(state)
             require_members(state)
         return state, operation(state).within(self._access.settings.compose_http_timeout)
 

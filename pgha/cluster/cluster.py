@@ -11,6 +11,7 @@ import socket
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, TypedDict
 
@@ -34,10 +35,14 @@ if TYPE_CHECKING:
     from pgha.operations.execute import Listener, Outcome
     from pgha.operations.plan import Plan
     from pgha.operations.restore import Origin
+    from pgha.provision.container import Provision
+    from pgha.provision.keys import Birth
     from pgha.status.certificates import Certificates
     from pgha.status.document import Status
     from pgha.status.listing import Listing
     from pgha.status.state import ClusterState
+
+    Making = Callable[[ClusterState, Site, Provision, Birth], Plan]
 
 
 class _Told(TypedDict):
@@ -207,9 +212,14 @@ class Cluster:
 
         Raises Refused with everything that is in the way.
         """
+        from pgha.operations.init import init
+
+        return self._make(partial(init, force=force, source=source), dry_run, confirm)
+
+    def _make(self, making: Making, dry_run: bool, confirm: Confirm | None) -> Outcome:
+        """Survey the hosts, and carry out a plan that makes the nodes."""
         from pgha.checks.preflight import cut_off
         from pgha.checks.survey import survey
-        from pgha.operations.init import init
         from pgha.provision.keys import make_birth
         from pgha.provision.server_check import check_server_settings
 
@@ -222,7 +232,7 @@ class Cluster:
             if any(cut_off(site, node) for node in self.topology.nodes):
                 # What it left may have been in use: nodes that do not run tell at rest.
                 state = self._access.whole(rest=True, patient=True)
-            plan = init(state, site, provision, birth, force=force, source=source)
+            plan = making(state, site, provision, birth)
             told = (f"{p.message} → {p.remedy}" for p in exposures(self.settings, self._source))
             return replace(plan, notes=(*plan.notes, *told))
 
@@ -255,13 +265,67 @@ class Cluster:
         self._access.admit()
         found = elsewhere.look_at(self._access, server)
         begun = None
-        if force or self._access.whole(patient=True).primary is None:
+        if force or not self._access.whole(patient=True).is_made:
             begun = self.init(force=force, dry_run=dry_run, confirm=confirm)
         plan = taking(found, server)
         taken = self._changing.change("init", plan, dry_run=dry_run, hold=False)
         if not dry_run:
             taken = elsewhere.compared(self._access, server, taken, found.databases)
         return joined(begun, taken) if begun else taken
+
+    def follow_server(
+        self,
+        uri: str,
+        password: Secret | str | None = None,
+        *,
+        force: bool = False,
+        dry_run: bool = False,
+    ) -> Outcome:
+        """Make the nodes standbys of another server of the same major version. They serve nobody
+        until `take_over`. Raises like `init_from`."""
+        from pgha.cluster import elsewhere
+        from pgha.operations.mirroring import begin, go_on
+        from pgha.status.mirroring import mirrored
+
+        server = elsewhere.server_of(uri, _secret(password) if password else None)
+        self._access.admit()
+        _, theirs = elsewhere.look_at_original(self._access, server)
+        if force or not mirrored(self._access.whole(rest=True, patient=True)):
+            return self._make(partial(begin, theirs=theirs, force=force), dry_run, None)
+        plan = partial(go_on, provision=self._access.provision, theirs=theirs)
+        return self._changing.change("init", plan, rest=True, dry_run=dry_run)
+
+    def take_over(
+        self,
+        uri: str,
+        password: Secret | str | None = None,
+        *,
+        dry_run: bool = False,
+        confirm: Confirm | None = None,
+    ) -> Outcome:
+        """After `follow_server`: the nodes get that server's last WAL, and become the cluster.
+        `confirm` is asked while clients are still connected to it. Raises like `init_from`."""
+        from pgha.cluster import elsewhere
+        from pgha.operations.mirroring import take_over
+
+        server = elsewhere.server_of(uri, _secret(password) if password else None)
+        self._access.admit()
+        found, theirs = elsewhere.look_at_original(self._access, server)
+        made = self._make(partial(take_over, theirs=theirs), dry_run, confirm)
+        return (
+            elsewhere.compared(self._access, server, made, found.databases) if made.done else made
+        )
+
+    def init_from_backup(self, name: str, *, force: bool = False, dry_run: bool = False) -> Outcome:
+        """Make the cluster from all that BACKUP_REPO has of the cluster `name`, which need not
+        exist any more. Raises Refused."""
+        from pgha.cluster import restoring
+
+        self._access.admit()
+        found = restoring.find_lost(self._access, "latest", name)
+        made = self.init(force=force, source=found, dry_run=dry_run)
+        note = "Pgpool-II does not know the roles' passwords yet: inv user.passwords"
+        return restoring.told(made, note, dry_run=dry_run)
 
     def start(self, *, dry_run: bool = False) -> Outcome:
         """Start what does not run, the last primary first."""
@@ -526,7 +590,7 @@ class Cluster:
 
         self._access.admit()
         if restoring.is_lost(self._access.whole(patient=True)):
-            lost = restoring.find_lost(self._access, to)
+            lost = restoring.find_lost(self._access, to, self.topology.cluster)
             outcome = self.init(source=lost, dry_run=dry_run, confirm=confirm)
             return restoring.told(outcome, dry_run=dry_run)
         require_place(moment_of(to))

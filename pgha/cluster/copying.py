@@ -22,7 +22,7 @@ def tellers(plan: Plan) -> frozenset[str]:
     return frozenset(
         str(dict(verb.args)["upstream"]) if verb.name == "copy" else node
         for node, verb in moving
-        if verb.name in ("copy", "rewind")
+        if verb.name in ("copy", "rewind", "mirror")
     )
 
 
@@ -55,8 +55,8 @@ def shown(plan: Plan, reach: Reach, listener: Listener) -> Iterator[None]:
 def _tell(nodes: Nodes, node: str, listener: Listener) -> None:
     report = nodes.ask(node, "probe", {}, timeout_s=ANSWER_S).report
     copies = report.postgres.copies if report.postgres else ()
-    for copy in (*copies, *((report.rewound,) if report.rewound else ())):
-        if copy.node is not None:
+    for copy in (*copies, report.rewound, report.mirror.copy if report.mirror else None):
+        if copy is not None and copy.node is not None:
             # The total is an estimate: once more than that is done, it says nothing.
             total = copy.total_bytes if (copy.total_bytes or 0) > copy.done_bytes else None
             listener.moved(copy.node, copy.done_bytes, total)

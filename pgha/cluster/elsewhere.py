@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from pgha.cluster.connections import Access
 from pgha.commands import docker
@@ -15,7 +15,9 @@ from pgha.errors import Failed, Refused, Usage
 from pgha.limits import BACKUPS_S, COPY_S
 from pgha.operations import elsewhere
 from pgha.operations.elsewhere import Elsewhere
+from pgha.operations.mirroring import Original, original, sorted_by
 from pgha.provision.container import HELPER_LABEL
+from pgha.provision.sorting import offered_on
 
 if TYPE_CHECKING:
     from pgha.operations.execute import Outcome
@@ -27,7 +29,9 @@ def server_of(uri: str, password: Secret | None) -> Secret:
     try:
         found = source_of(uri)
     except ValueError as error:
-        raise Usage(f"--from takes postgresql://USER@HOST:PORT/, and {error}.") from error
+        raise Usage(
+            f"--from takes postgresql://USER@HOST:PORT/ or backup:CLUSTER, and {error}."
+        ) from error
     given = password.reveal() if password else found.password
     return Secret(replace(found, password=given).whole)
 
@@ -35,10 +39,22 @@ def server_of(uri: str, password: Secret | None) -> Secret:
 def look_at(access: Access, server: Secret) -> Elsewhere:
     """From a container on the first node's host, since there may be no node yet. Raises Refused,
     Failed."""
+    return elsewhere.understood(_seen(access, server), access.settings.postgres_version)
+
+
+def look_at_original(access: Access, server: Secret) -> tuple[Elsewhere, Original]:
+    """The same of a server that the nodes are to follow."""
+    document = _seen(access, server, "follows=true")
+    found = elsewhere.understood(document, access.settings.postgres_version)
+    offered = offered_on(access.reach, access.provision, access.topology.home, sorted_by(document))
+    return found, original(document, server, access.settings, offered)
+
+
+def _seen(access: Access, server: Secret, *more: str) -> dict[str, Any]:
     provision, home = access.provision, access.topology.home
     command = docker.run_helper(
         provision.image,
-        ("pgha-node", "look_at"),
+        ("pgha-node", "look_at", *more),
         labels={HELPER_LABEL: access.topology.cluster},
         user="postgres",
         network="bridge",
@@ -46,14 +62,14 @@ def look_at(access: Access, server: Secret) -> Elsewhere:
     )
     answer = access.reach.host(home).run(command, timeout_s=BACKUPS_S, check=False)
     try:
-        document = json.loads(answer.stdout)
+        document: dict[str, Any] = json.loads(answer.stdout)
     except ValueError as error:
         raise Failed(
             f"{home} cannot look at the other server: {answer.stderr.strip()}", next="inv build"
         ) from error
     if not document.get("ok", True):
         raise Refused(f"{document['error']} Nothing was changed.")
-    return elsewhere.understood(document, access.settings.postgres_version)
+    return document
 
 
 def compared(access: Access, server: Secret, outcome: Outcome, names: Iterable[str]) -> Outcome:

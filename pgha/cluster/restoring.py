@@ -81,13 +81,13 @@ def is_lost(state: ClusterState) -> bool:
     return all(n.container is ContainerStatus.MISSING or is_new(n) for n in state.nodes)
 
 
-def find_lost(access: Access, to: str) -> Origin:
+def find_lost(access: Access, to: str, stanza: str) -> Origin:
     """The same where no node is left: all there is are the settings and the repository. A container
-    on the first host reads that. Raises Refused, Failed."""
+    on the first host reads that. stanza: the name of the cluster. Raises Refused, Failed."""
     until, provision = moment_of(to), access.provision
     if not access.settings.backup_repo:
         raise Refused("BACKUP_REPO is empty: there is nothing to restore from.")
-    stanza, node = access.topology.cluster, access.topology.node(access.topology.home)
+    node = access.topology.node(access.topology.home)
     key = login(access.settings)
     asked = {
         "stanza": stanza,
@@ -98,7 +98,7 @@ def find_lost(access: Access, to: str) -> Origin:
     command = docker.run_helper(
         provision.image,
         ("pgha-node", "backups"),
-        labels={HELPER_LABEL: stanza},
+        labels={HELPER_LABEL: access.topology.cluster},
         mounts=(docker.Mount(directory, str(paths.BACKUPS)),) if directory else (),
         user="postgres",
         network="bridge",

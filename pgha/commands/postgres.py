@@ -530,12 +530,12 @@ def rewind(
     )
 
 
-_REWOUND = re.compile(r"(\d+)/(\d+) kB \(\d+%\) copied")
+_COPIED = re.compile(r"(\d+)/(\d+) kB \(\d+%\)")
 
 
-def rewound(said: str) -> tuple[int, int] | None:
-    """How many bytes pg_rewind has copied, and of how many, by what it said last."""
-    found = _REWOUND.findall(said)
+def copied(said: str) -> tuple[int, int] | None:
+    """How many bytes pg_rewind or pg_basebackup has copied, and of how many, by its last words."""
+    found = _COPIED.findall(said)
     return (int(found[-1][0]) * 1024, int(found[-1][1]) * 1024) if found else None
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from urllib.parse import quote, unquote, urlsplit, urlunsplit
+from urllib.parse import quote, unquote, urlencode, urlsplit, urlunsplit
 
 # pg_restore --list: what belongs to a database itself, not to something in it.
 _OF_DATABASE = re.compile(
@@ -31,6 +31,17 @@ class Source:
         netloc = f"{user}:{quote(self.password, safe='')}@{host}"
         return urlunsplit(parts._replace(netloc=netloc))
 
+    @property
+    def address(self) -> str:
+        """Host and port."""
+        return urlsplit(self.uri).netloc.rpartition("@")[2]
+
+    def with_options(self, **options: str) -> Source:
+        """The same with more of libpq's parameters."""
+        parts = urlsplit(self.uri)
+        query = "&".join(filter(None, (parts.query, urlencode(options, quote_via=quote))))
+        return Source(urlunsplit(parts._replace(query=query)), self.password)
+
     def database(self, name: str) -> str:
         """The URI of one of its databases."""
         parts = urlsplit(self.uri)
@@ -53,13 +64,20 @@ def source_of(text: str) -> Source:
             f"{parts.hostname} would be the node's own container: name an address that other "
             "machines reach the server by"
         )
-    user, colon, password = parts.netloc.rpartition("@")[0].partition(":")
+    user, _, password = parts.netloc.rpartition("@")[0].partition(":")
     host = parts.netloc.rpartition("@")[2]
     netloc = f"{user}@{host}" if user else host
     # Every server has this database; libpq would take the one of the user's name.
     path = parts.path if parts.path.strip("/") else "/postgres"
-    uri = urlunsplit(parts._replace(netloc=netloc, path=path))
-    return Source(uri, unquote(password) if colon else "")
+    options = []
+    for option in parts.query.split("&"):
+        name, _, value = option.partition("=")
+        if unquote(name) == "password":
+            password = value
+        else:
+            options.append(option)
+    uri = urlunsplit(parts._replace(netloc=netloc, path=path, query="&".join(options)))
+    return Source(uri, unquote(password))
 
 
 def entries_of_database(listing: str) -> str:

@@ -9,6 +9,8 @@ NODE = CONFIG / "node.json"
 STATE = CONFIG / "state.json"
 # There from the first file of `init` to its last step; `survey.MARKER` is the same on the host.
 INITIALISING = CONFIG / "initialising"
+# From the first copy of `init --from --follow` to the last step of `--take-over`.
+MIRROR = CONFIG / "mirror.json"
 JOURNAL = CONFIG / "journal.jsonl"
 POSTGRESQL_CONF = CONFIG / "postgresql.conf"
 # What users set of PostgreSQL's own settings; postgresql.conf includes it.

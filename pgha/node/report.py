@@ -114,7 +114,9 @@ class Postgres:
     made of it now. replay_bytes_s: what a standby replays in a second; None: it has little left, so
     nobody has measured it. recovers_at: how far a server is that takes no connections yet: the LSN
     where the segment begins that it replays. logical: a primary's logical slots that are to survive
-    a failover, or those that a standby has copied and could serve."""
+    a failover, or those that a standby has copied and could serve.
+    receives: its WAL receiver streams, be it from a server outside the cluster.
+    """
 
     running: bool
     accepting: bool = False
@@ -137,6 +139,7 @@ class Postgres:
     replay_bytes_s: float | None = None
     recovers_at: int | None = None
     logical: tuple[str, ...] = ()
+    receives: bool = False
 
 
 @dataclass(frozen=True)
@@ -275,6 +278,16 @@ class Certificate:
 
 
 @dataclass(frozen=True)
+class Mirror:
+    """This node is a standby of a server outside the cluster. server: its host and port. left: it
+    takes no more of that server's WAL. copy: how far the first copy is."""
+
+    server: str
+    left: bool = False
+    copy: Copy | None = None
+
+
+@dataclass(frozen=True)
 class Report:
     """Everything that one probe says. None: not observed, never zero.
 
@@ -290,7 +303,8 @@ class Report:
     rewound: what pg_rewind has copied to it until now, while it runs.
     backups: None without a repository. restored_to: when the last transaction was of the backup
     that its data came from ("": they came from none). certificate: None without TLS. pooler:
-    whether the node's PgBouncer answers; None: it has none, or is late.
+    whether the node's PgBouncer answers; None: it has none, or is late. mirror: None unless
+    `init --from --follow` is under way.
     """
 
     node: str
@@ -319,6 +333,7 @@ class Report:
     restored_to: str = ""
     certificate: Certificate | None = None
     pooler: bool | None = None
+    mirror: Mirror | None = None
 
 
 def to_json(value: Any) -> Any:

@@ -22,6 +22,7 @@ from pgha.errors import Refused
 from pgha.limits import INITDB_S, PROMOTE_S
 from pgha.operations.conditions import Condition, anything, container_runs, is_primary
 from pgha.operations.last_primary import last_primary
+from pgha.operations.membership import require_no_mirror
 from pgha.operations.networks import network_notes, network_stages
 from pgha.operations.plan import Plan, Run, Stage, Step, stages, verb
 from pgha.operations.poolers import poolers
@@ -73,19 +74,53 @@ def init(
     if served is not None:
         plan = _rest(state, served, site, provision)
         return replace(plan, notes=(ANEW,)) if force else plan
+    if not force:
+        require_no_mirror(state)
+    nodes, topology = empty_nodes(state, site, provision, birth, force=force), provision.topology
+    primary = topology.node(topology.home)
+    made = restored(primary.name, source, birth.superuser) if source else _initdb(primary, birth)
+    what = f"Restore {source.words}, as the new cluster" if source else "Make the cluster"
+    return Plan(
+        f"{what} {topology.cluster}: {', '.join(topology.names)}",
+        stages(
+            *nodes.stages,
+            (made, *pgpools_know(provision)),
+            *into_service(state, provision, source.term if source else FIRST_TERM),
+        ),
+        notes=nodes.notes,
+    )
+
+
+def into_service(
+    state: ClusterState, provision: Provision, term: int, *, copies: bool = True
+) -> tuple[Stage, ...]:
+    """From a first node with data to a healthy cluster. copies: the other nodes have none yet."""
+    topology = provision.topology
+    primary, others = topology.node(topology.home), topology.others(topology.home)
+    up = state.to_attach(primary.name, topology.names)
+    return stages(
+        _serve(primary, term),
+        tuple(first_copy(n.name, primary.name, term) for n in others if n.carries_data and copies),
+        tuple(follow(n.name, primary.name, term) for n in others),
+        confirm(primary.name, term),
+        tuple(steer(n.name, primary.name, up) for n in topology.nodes),
+        poolers(state, provision, topology.names),
+        *_completed(others, primary),
+    )
+
+
+def empty_nodes(
+    state: ClusterState, site: Site, provision: Provision, birth: Birth, *, force: bool
+) -> Plan:
+    """Networks, files and running containers, without data. Raises Refused with everything that is
+    in the way."""
     found = obstacles(state, site, provision, force=force)
     if found:
         raise _refusal(found, bool(obstacles(state, site, provision, force=True)))
     topology = provision.topology
     moved = {n.name: held(site, n) for n in topology.nodes}
-    primary = topology.node(topology.home)
-    others = topology.others(primary.name)
-    up = state.to_attach(primary.name, topology.names)
-    term = source.term if source else FIRST_TERM
-    made = restored(primary.name, source, birth.superuser) if source else _initdb(primary, birth)
-    what = f"Restore {source.words}, as the new cluster" if source else "Make the cluster"
     return Plan(
-        f"{what} {topology.cluster}: {', '.join(topology.names)}",
+        f"Make the nodes {', '.join(topology.names)}",
         stages(
             *network_stages(site, provision),
             tuple(
@@ -96,14 +131,6 @@ def init(
                 begin_container(provision, n, tuple(o.name for o in topology.others(n.name)))
                 for n in topology.nodes
             ),
-            (made, *_pgpools_know(provision)),
-            _serve(primary, term),
-            tuple(first_copy(n.name, primary.name, term) for n in others if n.carries_data),
-            tuple(follow(n.name, primary.name, term) for n in others),
-            confirm(primary.name, term),
-            tuple(steer(n.name, primary.name, up) for n in topology.nodes),
-            poolers(state, provision, topology.names),
-            *_completed(others, primary),
         ),
         notes=(
             *network_notes(site, provision),
@@ -275,7 +302,7 @@ def _initdb(primary: Node, birth: Birth) -> Step:
     )
 
 
-def _pgpools_know(provision: Provision) -> Iterator[Step]:
+def pgpools_know(provision: Provision) -> Iterator[Step]:
     """Pgpool-II knows the cluster's own roles; their passwords are encrypted on the node itself."""
     settings = provision.settings
     roles = (

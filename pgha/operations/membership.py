@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pgha.errors import Refused
+from pgha.status.mirroring import FOLLOW, mirrored
 from pgha.status.state import ClusterState, ContainerStatus
 
 
@@ -34,6 +35,16 @@ def _is_under_way(state: ClusterState) -> bool:
         set(n.report.members) for n in state.readable if n.report and not n.report.initialising
     ]
     return names in lists and all(len(each ^ names) <= 1 for each in lists)
+
+
+def require_no_mirror(state: ClusterState) -> None:
+    """Raise Refused while the nodes follow another server: they are no cluster yet."""
+    if server := mirrored(state):
+        raise Refused(
+            f"The nodes are standbys of {server}, and no cluster yet. Nothing was changed.",
+            next=FOLLOW,
+            details=("With --take-over they become the cluster; inv init -f begins anew.",),
+        )
 
 
 def require_a_host(state: ClusterState) -> None:

@@ -117,15 +117,22 @@ def harmed(offered: Mapping[Sorted, str]) -> Iterator[str]:
             )
 
 
+def offered_on(
+    reach: Reach, provision: Provision, node: str, found: tuple[Sorted, ...]
+) -> dict[Sorted, str]:
+    """The version that the image on a node's host has for each of these."""
+    if not found:
+        return {}
+    answer = reach.host(node).run(ask_offered(provision, found), timeout_s=DOCKER_S)
+    return dict(zip(found, json.loads(answer.stdout), strict=True))
+
+
 def require_sorting(reach: Reach, provision: Provision, primary: str) -> None:
     """Raises Refused where databases would have indexes that are in another order than their new
     libraries' one. Nothing is changed."""
     told = reach.container(primary).run(ask_sorted(provision.settings), timeout_s=DOCKER_S)
     found = tuple(each for each in parse_sorted(told.stdout) if each.used)
-    if not found:
-        return
-    answer = reach.host(primary).run(ask_offered(provision, found), timeout_s=DOCKER_S)
-    lines = tuple(harmed(dict(zip(found, json.loads(answer.stdout), strict=True))))
+    lines = tuple(harmed(offered_on(reach, provision, primary, found)))
     if lines:
         raise Refused(
             "With the new image some databases would sort texts in another order than their "

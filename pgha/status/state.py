@@ -230,6 +230,12 @@ class ClusterState:
         return self.primary is not None and self.term > (self.primary.timeline or 0)
 
     @property
+    def is_made(self) -> bool:
+        """There is a primary, and its `init` has come to its end."""
+        report = self.primary.report if self.primary else None
+        return report is not None and not report.initialising
+
+    @property
     def answering(self) -> tuple[NodeState, ...]:
         return tuple(n for n in self.nodes if n.answers)
 

@@ -8,6 +8,7 @@ from enum import Enum
 from pgha.node.report import Role
 from pgha.problem import Problem
 from pgha.status import links
+from pgha.status.mirroring import mirrored, of_mirrors
 from pgha.status.news import news
 from pgha.status.past import from_the_past
 from pgha.status.problems import _bring_back, instead, of_all_nodes, of_images, shortage
@@ -41,6 +42,8 @@ def judge(state: ClusterState) -> tuple[Verdict, tuple[Problem, ...]]:
         message = "No node has answered yet: whether clients are served is not known."
         first = (Problem("unknown", None, message, "inv status --watch"),)
         return Verdict.DEGRADED, (*first, *of_all_nodes(state))
+    if mirrored(state):
+        return Verdict.DOWN, tuple(of_mirrors(state))
     primaries = state.having(Role.PRIMARY)
     if len(primaries) > 1:
         first = (_split_brain(state, primaries),)

@@ -15,15 +15,17 @@ if TYPE_CHECKING:
     from pgha.cluster.cluster import Cluster
     from pgha.operations.execute import Outcome
 
+BACKUP = "backup:"
+
 
 @cluster_task("build", help={"fresh": "Build it anew, with the newest packages."})
 def build(
     c: Context,
     env: str | None = None,
-    fresh: bool = False,
     dry_run: bool = False,
     yes: bool = False,
     json: bool = False,
+    fresh: bool = False,
 ) -> Work:
     """Build the image and bring it to every host.
 
@@ -37,7 +39,10 @@ def build(
     "init",
     help={
         "force": "Move what is there aside, with a time stamp; nothing is deleted.",
-        "from": "Copy the roles and databases of this server: postgresql://USER@HOST:PORT/.",
+        "from": "Copy the roles and databases of this server: postgresql://USER@HOST:PORT/. "
+        "backup:CLUSTER takes what BACKUP_REPO has of another cluster.",
+        "follow": "Make the nodes standbys of that server, while its applications go on.",
+        "take-over": "After --follow: get that server's last writes, and become the cluster.",
         "password-file": "Read that server's password from this file (-: standard input).",
     },
 )
@@ -45,24 +50,40 @@ def init(
     c: Context,
     env: str | None = None,
     force: bool = False,
-    from_: str | None = None,
-    password_file: str | None = None,
     dry_run: bool = False,
     yes: bool = False,
     json: bool = False,
+    from_: str | None = None,
+    password_file: str | None = None,
+    follow: bool = False,
+    take_over: bool = False,
 ) -> Work:
     """Create the cluster: networks, data, replication, Pgpool-II.
 
     First it looks for everything that is in the way. If it finds any, nothing is changed.
     -f moves data and configuration of an earlier cluster aside; it refuses while any node runs.
     """
-    if from_ is None and password_file is not None:
+    no_server = from_ is None or from_.startswith(BACKUP)
+    if no_server and password_file is not None:
         raise Usage("--password-file is the password of the server that --from names.")
+    if no_server and (follow or take_over):
+        raise Usage("--follow and --take-over need a server: --from postgresql://USER@HOST:PORT/.")
+    if take_over and (follow or force):
+        raise Usage("--take-over comes after --follow, in a command of its own and without -f.")
+    if from_ == BACKUP:
+        raise Usage("--from backup:CLUSTER needs the other cluster's COMPOSE_PROJECT_NAME.")
 
     def work(cluster: Cluster, how: How) -> Outcome:
         if from_ is None:
             return cluster.init(force=force, dry_run=how.dry_run, confirm=how.confirm)
+        if no_server:
+            name = from_.removeprefix(BACKUP)
+            return cluster.init_from_backup(name, force=force, dry_run=how.dry_run)
         password = secret_from(None, password_file, dry_run=how.dry_run) if password_file else None
+        if follow:
+            return cluster.follow_server(from_, password, force=force, dry_run=how.dry_run)
+        if take_over:
+            return cluster.take_over(from_, password, dry_run=how.dry_run, confirm=how.confirm)
         return cluster.init_from(
             from_, password, force=force, dry_run=how.dry_run, confirm=how.confirm
         )

@@ -41,6 +41,14 @@ def give_back(number: int) -> None:
     _taken.pop(number).close()
 
 
+def own_address() -> str:
+    """At which containers reach this machine. An engine names no gateway for its bridge until its
+    second start: that is the subnet's first address then."""
+    shown = docker("network", "inspect", "--format", "{{json .IPAM.Config}}", "bridge")
+    bridge = json.loads(shown)[0]
+    return bridge.get("Gateway") or str(ipaddress.ip_network(bridge["Subnet"])[1])
+
+
 def _of_docker() -> list[ipaddress.IPv4Network]:
     names = docker("network", "ls", "-q").split()
     shown = docker("network", "inspect", "--format", "{{json .IPAM.Config}}", *names, check=False)

@@ -11,6 +11,7 @@ from pgha.waiting import wait_until
 from tests.client.engine import docker
 from tests.integration.image import IMAGE, PREFIX
 from tests.integration.loopback import free_port
+from tests.integration.networks import own_address
 
 HERE = Path(__file__).parent / "storage"
 STARTS_S = 60.0
@@ -58,8 +59,7 @@ def storage() -> Iterator[Storage]:
         *("build", "-q", "-t", image, "--build-arg", f"NODE_IMAGE={IMAGE}", str(HERE)),
         timeout_s=900.0,
     )
-    gateway = "{{(index .IPAM.Config 0).Gateway}}"
-    address = docker("network", "inspect", "--format", gateway, "bridge").strip()
+    address = own_address()
     ports = [free_port() for _ in range(3)]
     docker("run", "-d", "--name", name, "--network", "host", image, address, *map(str, ports))
     made = Storage(name, address, ports[0], ports[1])

@@ -140,6 +140,21 @@ def test_a_moment_is_found_by_another_name_than_its_time(
     assert restored(cluster, copy, named.format(xid=xid, lsn=lsn)) == found
 
 
+def test_another_cluster_is_made_from_the_repository_alone(
+    cluster: RealCluster, copy: RealCluster
+) -> None:
+    cluster.becomes("healthy")
+    cluster.client.psql("DROP TABLE IF EXISTS written; CREATE TABLE written AS SELECT 7 AS n")
+    cluster.inv("backup")
+    assert (
+        "no backup of a cluster" in copy.inv("init", "--from", "backup:nobody", check=None).stderr
+    )
+    copy.inv("init", "--from", f"backup:{cluster.name}")
+    copy.becomes("healthy")
+    copy.client.start()
+    assert rows(copy) == {7}
+
+
 def test_a_cluster_goes_back_in_place_and_its_backups_go_on(cluster: RealCluster) -> None:
     cluster.becomes("healthy")
     sql = cluster.client.psql

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import signal
 from collections.abc import Iterator
 from pathlib import Path
+from urllib.parse import unquote, urlsplit
 
 import pytest
 
@@ -12,6 +14,7 @@ from pgha.waiting import wait_until
 from tests.client.engine import docker
 from tests.integration.image import IMAGE, PREFIX
 from tests.integration.loopback import free_port
+from tests.integration.networks import own_address
 from tests.integration.real_cluster import RealCluster
 
 NAME, PASSWORD = f"{PREFIX}-elsewhere", "of the other server"
@@ -19,7 +22,8 @@ SERVER = """set -e
 bin=$(ls -d /usr/lib/postgresql/*/bin)
 echo "$2" > /tmp/password
 $bin/initdb -D /tmp/data -U boss --pwfile /tmp/password -A scram-sha-256 --locale C.UTF-8
-echo "host all all all scram-sha-256" >> /tmp/data/pg_hba.conf
+printf 'host %s all all scram-sha-256\\n' all replication >> /tmp/data/pg_hba.conf
+echo "max_connections = 600" >> /tmp/data/postgresql.conf
 exec $bin/postgres -D /tmp/data -p "$1" -c "listen_addresses=$0" -c unix_socket_directories=/tmp
 """
 CONTENT = """CREATE ROLE app LOGIN PASSWORD 'an application''s';
@@ -35,24 +39,26 @@ CREATE INDEX ON shop.sold (n);
 """
 
 
-@pytest.fixture(scope="module")
+def there(server: str, text: str) -> str:
+    """What the other server answers."""
+    port = str(urlsplit(server).port)
+    words = ("psql", "-XAtq", "-h", "/tmp", "-p", port, "-U", "boss", "postgres")
+    login = ("--env", f"PGPASSWORD={PASSWORD}")
+    return docker("exec", "-i", *login, NAME, *words, stdin=text, check=False).strip()
+
+
+@pytest.fixture
 def server() -> Iterator[str]:
     """Its URI, without the password."""
-    gateway = "{{(index .IPAM.Config 0).Gateway}}"
-    address = docker("network", "inspect", "--format", gateway, "bridge").strip()
+    address = own_address()
     port = free_port()
     words = ("--network", "host", "--user", "postgres", "--entrypoint", "bash", IMAGE, "-c", SERVER)
     docker("run", "-d", "--name", NAME, *words, address, str(port), PASSWORD)
-
-    def sql(text: str) -> str:
-        words = ("psql", "-XAtq", "-h", "/tmp", "-p", str(port), "-U", "boss", "postgres")
-        login = ("--env", f"PGPASSWORD={PASSWORD}")
-        return docker("exec", "-i", *login, NAME, *words, stdin=text, check=False)
-
+    uri = f"postgresql://boss@{address}:{port}/"
     try:
-        wait_until(lambda: "1" in sql("SELECT 1"), timeout_s=120, what="the other server answers")
-        sql(CONTENT)
-        yield f"postgresql://boss@{address}:{port}/"
+        wait_until(lambda: there(uri, "SELECT 1") == "1", timeout_s=120, what="the server answers")
+        there(uri, CONTENT)
+        yield uri
     finally:
         docker("rm", "-f", NAME)
 
@@ -96,5 +102,57 @@ def test_a_new_cluster_has_all_that_another_server_has(server: str, tmp_path: Pa
         cluster.client.psql(f"ALTER DATABASE \"the shop\" SET {MARK} = 'on'")
         cluster.inv(*words, stdin=PASSWORD)  # as after a run that was cut off
         assert shop("SELECT count(*) FROM shop.sold") == "20000"
+    finally:
+        cluster.tear_down()
+
+
+def test_nodes_follow_another_server_and_take_over_its_last_row(server, tmp_path) -> None:
+    cluster = RealCluster("mirror", tmp_path)
+    (tmp_path / "password").write_text(PASSWORD)
+    words = ("init", "--from", server, "--password-file", str(tmp_path / "password"))
+    slots = "SELECT count(*) FROM pg_replication_slots"
+
+    def codes() -> list[str]:
+        return [problem["code"] for problem in cluster.status()["problems"]]
+
+    try:
+        assert "POSTGRES_USER=boss" in cluster.inv(*words, "--follow", check=3).stderr
+        cluster.change(POSTGRES_USER="boss")
+        assert "--follow" in cluster.inv(*words, "--take-over", check=3).stderr
+        assert not (cluster.directory / "volumes").exists()
+
+        there(server, 'CREATE TABLE late (n int, word text COLLATE "de-x-icu")')
+        cluster.inv(*words, "--follow")
+        assert (codes(), there(server, slots)) == (["following-server"], "2")
+        assert PASSWORD not in unquote(docker("top", cluster.container("node-0")))
+        for command in ("init", "failover", "apply"):
+            assert "no cluster yet" in cluster.inv(command, check=3).stderr
+
+        cluster.kill("node-1")
+        there(server, "INSERT INTO late VALUES (1)")
+        assert codes() == ["not-following-server", "following-server"]
+        assert "node-1 does not follow" in cluster.inv(*words, "--take-over", check=3).stderr
+        cluster.inv("stop")
+        cluster.inv(*words, "--follow")
+        assert not list((cluster.directory / "volumes").rglob("aside")), "the copies were kept"
+
+        there(server, "SET synchronous_commit = off; INSERT INTO late VALUES (2)")
+        cluster.cut_off(*words, "--take-over", at="take_over term", by=signal.SIGKILL)
+        assert "will be missing" in cluster.inv(*words, "--take-over", check=3).stderr
+        told = cluster.inv(*words, "--take-over", "--yes")
+        assert "All 20,002 rows of 2 databases are here." in told.stderr + told.stdout
+        assert there(server, slots) == "0"
+        cluster.becomes("healthy")
+        cluster.inv(*words, "--take-over")
+        cluster.inv(*words, "--follow", check=3)
+
+        cluster.client.start()
+        with cluster.client.writing() as writing:
+            cluster.kill("node-0")
+            wait_until(lambda: cluster.status()["primary"], timeout_s=120, what="node-1 leads")
+            cluster.inv("recovery")
+        cluster.becomes("healthy")
+        assert cluster.client.lost(writing.written) == []
+        assert cluster.client.psql("SELECT sum(n) FROM late; SHOW data_checksums") == "3\non"
     finally:
         cluster.tear_down()

@@ -33,6 +33,14 @@ def test_a_password_stands_in_no_process_list():
     assert source_of(found.whole) == found
 
 
+def test_a_password_among_the_parameters_stands_in_none_either():
+    found = source_of("postgresql://me@db.old/?password=p%40ss&sslmode=require")
+    assert (found.uri, found.password) == (
+        "postgresql://me@db.old/postgres?sslmode=require",
+        "p@ss",
+    )
+
+
 def test_a_password_from_a_file_wins_over_the_uris():
     told = server_of("postgresql://me:old@db.old/", Secret("new/er"))
     assert source_of(told.reveal()).password == "new/er"

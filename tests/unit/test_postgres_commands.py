@@ -246,8 +246,8 @@ def test_the_programs_are_called_with_these_words() -> None:
 
 def test_how_far_pg_rewind_is_stands_in_its_last_line_of_progress() -> None:
     said = "pg_rewind: Done reading\n   0/2048 kB (0%) copied\n1024/2048 kB (50%) copied\n"
-    assert pg.rewound(said) == (1024 * 1024, 2048 * 1024)
-    assert pg.rewound("pg_rewind: servers diverged at WAL location 0/3000060\n") is None
+    assert pg.copied(said) == (1024 * 1024, 2048 * 1024)
+    assert pg.copied("pg_rewind: servers diverged at WAL location 0/3000060\n") is None
     assert pg.receivewal("/b", "/d", connection="c", slot="s")[-4:] == (
         "--synchronous",
         "--no-loop",

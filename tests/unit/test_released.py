@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import importlib
+import inspect
 import subprocess
 import sys
 
 import pytest
 
 from pgha.released import MOVED
+from pgha.tasks import lifecycle
 
 # Types of that version, by their modules: what `Cluster` took and returned, and of what that was
 # made.
@@ -91,3 +93,12 @@ def test_what_a_script_needs_comes_from_one_place() -> None:
     assert [name for name in pgha.__all__ if not hasattr(pgha, name)] == []
     with pytest.raises(ImportError):
         from pgha import nothing  # noqa: F401
+
+
+@pytest.mark.parametrize(
+    ("task", "released"),
+    [("build", "c env dry_run yes json"), ("init", "c env force dry_run yes json")],
+)
+def test_new_flags_come_after_those_that_a_task_file_may_give_by_position(task, released):
+    names = inspect.signature(getattr(lifecycle, task).body).parameters
+    assert " ".join(names).startswith(released)

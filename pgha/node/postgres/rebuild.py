@@ -66,7 +66,7 @@ def initdb(node: Node, superuser_password: str, replication_password: str) -> st
     if done.status != 0 or "pgha-roles-made" not in done.stdout:
         raise Failed("initdb", "The first roles could not be made.")
     change(lambda a: replace(a, role=Role.FENCED, reason=_FRESH, position=None))
-    _into_place()
+    into_place()
     return _FRESH
 
 
@@ -87,7 +87,7 @@ def _roles(node: Node, superuser_password: str, replication_password: str) -> st
     return "\n".join([*lines, ""])
 
 
-def _into_place() -> None:
+def into_place() -> None:
     """pgdata.incoming becomes pgdata; it carries no configuration."""
     data.clear_configuration(paths.INCOMING_DATA)
     os.rename(paths.INCOMING_DATA, paths.DATA)
@@ -134,7 +134,7 @@ def copy(node: Node, source: str) -> str:
         )
     )
     tablespaces.into_place(places, paths.INCOMING_DATA, old_data)
-    _into_place()
+    into_place()
     aside.move_diverged(Path(node.archive), theirs.history, theirs.timeline)
     return f"a fresh copy of {source}{moved}"
 

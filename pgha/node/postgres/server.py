@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+from collections.abc import Mapping
 from pathlib import Path
 
 from pgha.commands import postgres as commands
@@ -38,8 +39,9 @@ ENDED = "PostgreSQL ended while it started; its log says why."
 # --- start and stop ------------------------------------------------------------------------------
 
 
-def launch() -> None:
-    """Start the postmaster, unless it runs; it may not take connections yet.
+def launch(settings: Mapping[str, str] | None = None) -> None:
+    """Start the postmaster, unless it runs; it may not take connections yet. settings: they win
+    over its files.
 
     Raises Refused("rewinding") where a rewind was cut off: such data is neither old nor new;
     Refused("no-data") where the directory of a tablespace is gone.
@@ -51,7 +53,7 @@ def launch() -> None:
     found = need_control()
     archive.drop_incoming(Path(read_node().archive))
     texts = _configuration()
-    own: dict[str, object] = {}
+    own: dict[str, object] = dict(settings or {})
     if commands.may_syncfs(os.uname().release, *texts):
         own["recovery_init_sync_method"] = "syncfs"
     if in_recovery_by_file():

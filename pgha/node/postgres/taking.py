@@ -19,10 +19,10 @@ from pgha.node import paths, process
 from pgha.node.errors import Failed
 from pgha.node.lock import locked
 from pgha.node.postgres.data import bindir
+from pgha.node.postgres.other_server import ASK_S, ask, files, login
 from pgha.node.state import Node
 
 MARK = "pgha.copied_from_elsewhere"
-ASK_S = 60.0
 # An index of a large table is built in one silent statement.
 SILENT_S = 86_400.0
 # A majority has all of it once the mark is gone: a commit of that waits for it.
@@ -57,19 +57,22 @@ _COUNTS = f"""SELECT format('SELECT count(*) FROM ONLY %I.%I', nspname, relname)
 """
 
 
-def look(source: Source) -> dict[str, Any]:
-    """What there is to copy, and what the image lacks for it. No server runs here."""
-    (server,) = map(json.loads, _ask(source, _SERVER))
-    found = [json.loads(line) for line in _ask(source, _DATABASES)]
+def look(source: Source, *, follows: bool = False) -> dict[str, Any]:
+    """What there is to copy, and what the image lacks for it. No server runs here. follows: its
+    files are to be copied, not its rows."""
+    (server,) = map(json.loads, ask(source, _SERVER))
+    found = [json.loads(line) for line in ask(source, _DATABASES)]
     here = {file.stem for file in Path("/usr/share/postgresql").glob("*/extension/*.control")}
     known = {_plain(name) for name in process.run(("locale", "-a"), timeout_s=ASK_S).stdout.split()}
     extensions, locales = set[str](), set[str]()
     for database in found:
         locales |= {name for name in database.pop("locales") if _plain(name) not in known}
         if database["open"]:
-            (inside,) = map(json.loads, _ask(source, _INSIDE, database["name"]))
+            (inside,) = map(json.loads, ask(source, _INSIDE, database["name"]))
             extensions |= set(inside["extensions"] or ()) - here
             database["used"] = inside["used"]
+    if follows and server["superuser"] and str(server["version"]) == Path(bindir()).parent.name:
+        server["files"] = files(source, (each["name"] for each in found if each["open"]))
     wanting = {"extensions": sorted(extensions), "locales": sorted(locales)}
     return {**server, "databases": found, **wanting}
 
@@ -77,21 +80,6 @@ def look(source: Source) -> dict[str, Any]:
 def _plain(locale: str) -> str:
     """As `locale -a` writes it."""
     return locale.lower().replace("utf-8", "utf8")
-
-
-def _ask(source: Source, text: str, database: str = "", *, silent_s: float = ASK_S) -> list[str]:
-    """The lines of an answer. Raises Failed with what the other server says."""
-    uri = source.database(database) if database else source.uri
-    words = (*commands.psql(bindir(), uri), "-v", "VERBOSITY=terse")
-    done = process.run(words, timeout_s=silent_s, stdin=text, env=_login(source))
-    if done.status != 0:
-        raise Failed("source", f"The other server does not answer as it should: {done.reason}.")
-    return done.stdout.splitlines()
-
-
-def _login(source: Source) -> dict[str, str]:
-    limits = {"PGCONNECT_TIMEOUT": "10", "PGAPPNAME": "pgha copy"}
-    return {**limits, **({"PGPASSWORD": source.password} if source.password else {})}
 
 
 class Taking:
@@ -104,7 +92,7 @@ class Taking:
         """Those that are not here yet, all or none. passwords: the other server shows us them."""
         hidden = () if passwords else ("--no-role-passwords",)
         words = (f"{bindir()}/pg_dumpall", "--roles-only", *hidden, "--dbname", self._source.uri)
-        script = self._run("Its roles cannot be read", words, env=_login(self._source))
+        script = self._run("Its roles cannot be read", words, env=login(self._source))
         here = frozenset(json.loads(self._sql("SELECT json_agg(rolname) FROM pg_roles;\n")))
         self._run(
             "A role cannot be made",
@@ -133,7 +121,7 @@ class Taking:
     def rows(self, name: str) -> tuple[int, int]:
         """How many a database has here, and there."""
         here = self._sql(_COUNTS, name).split()
-        there = _ask(self._source, _COUNTS, name, silent_s=SILENT_S)
+        there = ask(self._source, _COUNTS, name, silent_s=SILENT_S)
         return sum(map(int, here)), sum(map(int, there))
 
     def _state_of(self, name: str) -> tuple[bool, bool, bool]:
@@ -152,7 +140,7 @@ FROM pg_database d WHERE datname = {commands.quote_literal(name)};
             file, entries = f"{place}/schema", Path(place, "entries")
             dump = (f"{bindir()}/pg_dump", "--schema-only", "--create", "--format=custom")
             more = ("--no-tablespaces", "--file", file, "--dbname", self._source.database(name))
-            self._run("It cannot be read", (*dump, *more), env=_login(self._source))
+            self._run("It cannot be read", (*dump, *more), env=login(self._source))
             read = (f"{bindir()}/pg_restore", "--no-tablespaces")
             listing = self._run("It cannot be read", (*read, "--list", file))
             entries.write_text(entries_of_database(listing))
@@ -173,7 +161,7 @@ FROM pg_database d WHERE datname = {commands.quote_literal(name)};
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.PIPE,
                 stderr=theirs,
-                env=process.environment(_login(self._source)),
+                env=process.environment(login(self._source)),
             ) as reads,
             subprocess.Popen(
                 (*tied, *read, self._at(name)),

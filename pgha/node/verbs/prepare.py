@@ -79,5 +79,6 @@ def _own(path: Path, entry: Mapping[str, Any]) -> None:
 
 def complete() -> str:
     """Take the mark of an `init` that is under way from this node's configuration."""
+    paths.MIRROR.unlink(missing_ok=True)
     paths.INITIALISING.unlink(missing_ok=True)
     return "the node is complete"

@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import Any
 
 from pgha.commands.lsn import parse_lsn
-from pgha.commands.postgres import rewound
+from pgha.commands.postgres import copied
 from pgha.node import lock, paths, process
 from pgha.node.backup import keeping
 from pgha.node.backup.restoring import restored_to
@@ -21,6 +21,7 @@ from pgha.node.postgres import (
     data,
     gate,
     knock,
+    mirroring,
     needs,
     replay,
     server,
@@ -136,6 +137,7 @@ def probe(*, offline: bool = False, light: bool = False, limit_s: float = PART_S
         backups=keeping.told() if node.backups and not offline else None,
         certificate=None if offline or node.tls == "off" else _certificate(),
         pooler=None if light or offline or not node.pooler_port else pooler.runs(node),
+        mirror=mirroring.told(node),
     )
 
 
@@ -210,7 +212,7 @@ def _certificate() -> Certificate | None:
 def _rewound(node: Node) -> Copy | None:
     """How far pg_rewind is. Nothing is known before it copies."""
     try:
-        found = rewound(paths.REWIND_LOG.read_text(errors="replace"))
+        found = copied(paths.REWIND_LOG.read_text(errors="replace"))
     except OSError:
         return None
     return Copy(node.node, *found) if found else None
@@ -313,6 +315,7 @@ def _postgres(node: Node, limit_s: float) -> Postgres:
             for name, active, status, restart in found["slots"]
         ),
         upstream=node.name_of(receiver[1]) if streams else None,
+        receives=streams,
         waiting_commits=found["waiting"],
         opened=gate.is_open(),
         faults=seen.faults,

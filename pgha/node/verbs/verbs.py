@@ -21,7 +21,7 @@ from pgha.node.errors import Failed, Refused, VerbError
 from pgha.node.lock import LOCK_S, locked
 from pgha.node.postgres import fetch as wal_transfer
 from pgha.node.postgres import follow as following
-from pgha.node.postgres import lead, members, needs, rebuild, rewind, sql, wal_limits
+from pgha.node.postgres import lead, members, mirroring, needs, rebuild, rewind, sql, wal_limits
 from pgha.node.postgres import users as roles
 from pgha.node.report import to_json
 from pgha.node.verbs import prepare, probe, tend
@@ -322,7 +322,19 @@ def _rows(args: Args) -> str:
 def _look_at(args: Args) -> str:
     from pgha.node.postgres.taking import look
 
-    return json.dumps(look(source_of(args.text("server")))) + "\n"
+    return json.dumps(look(source_of(args.text("server")), follows=args.flag("follows"))) + "\n"
+
+
+def _mirror(args: Args) -> str:
+    return mirroring.mirror(state.read_node(), source_of(args.text("server")))
+
+
+def _leave_mirror(args: Args) -> str:
+    return mirroring.leave(state.read_node(), source_of(args.text("server")))
+
+
+def _take_over(args: Args) -> str:
+    return mirroring.take_over(state.read_node(), args.term(), args.text("superuser"))
 
 
 def _finish_segment(args: Args) -> str:
@@ -432,6 +444,9 @@ VERBS: Mapping[str, Verb] = {
         locks=False,
         light=True,
     ),
+    "mirror": Verb(_mirror, "server"),
+    "leave_mirror": Verb(_leave_mirror, "server"),
+    "take_over": Verb(_take_over, "term superuser"),
     "complete": Verb(lambda args: prepare.complete()),
 }
 # These answer with something else than a report, and run where no node is yet.

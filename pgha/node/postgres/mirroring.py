@@ -1,0 +1,231 @@
+"""`init --from --follow`: this node is a standby of another server, until the cluster takes over.
+
+Its PostgreSQL listens at no address meanwhile. What makes it follow is on its command line, so
+nothing of that is left afterwards.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import shutil
+import time
+import zlib
+from dataclasses import replace
+
+from pgha.commands import postgres as commands
+from pgha.commands.lsn import parse_lsn
+from pgha.commands.source import Source
+from pgha.node import paths, process
+from pgha.node.errors import Failed, Refused
+from pgha.node.postgres import data, lead, rebuild, room, sql
+from pgha.node.postgres import server as postgres
+from pgha.node.postgres import users as roles
+from pgha.node.postgres.other_server import ask, login
+from pgha.node.report import Copy, Mirror, Role, from_json, to_json
+from pgha.node.state import Node, change, write_durably
+
+# A replay that has WAL and does not get on; a receiver that gets none.
+STUCK_S, UNSENT_S = 600.0, 30.0
+LOOK_S = 0.1
+_PASSWORD = paths.RUN / "mirror.pgpass"
+_LOG = paths.RUN / "mirror.log"
+
+
+def told(node: Node) -> Mirror | None:
+    """For `probe`. None: the node mirrors nobody."""
+    try:
+        found: Mirror = from_json(json.loads(paths.MIRROR.read_text()), Mirror)
+    except FileNotFoundError:
+        return None
+    with contextlib.suppress(FileNotFoundError):
+        if copied := commands.copied(_LOG.read_text(errors="replace")):
+            return replace(found, copy=Copy(node.node, *copied))
+    return found
+
+
+def mirror(node: Node, source: Source) -> str:
+    """Have a copy of the other server, and all that it has written until now; go on following it.
+
+    Raises Refused: "has-data", "no-room"; Failed: "source", "copy", "mirror".
+    """
+    lead.require_data_node(node)
+    if data.has_data() and (told(node) is None or not data.in_recovery_by_file()):
+        raise Refused("has-data", "The data here are no standby's of the other server.")
+    _remember(Mirror(source.address))
+    _keep_agent_out()
+    reason = f"follows {source.address}"
+    change(lambda a: replace(a, role=Role.FENCED, stopped=False, reason=reason, position=None))
+    postgres.write_role_conf(node, None, ())
+    if not data.has_data():
+        _copy(node, source)
+    ask(source, commands.slots_sql((_slot(node),)))
+    _follow(node, source)
+    if not data.need_control().checksums:
+        _add_checksums()
+        _follow(node, source)
+    return reason
+
+
+def leave(node: Node, source: Source) -> str:
+    """Get what the other server has written until now, and never more. PostgreSQL is stopped.
+
+    Raises Refused("no-mirror"); Failed: "source", "mirror".
+    """
+    found = told(node)
+    if found is None:
+        raise Refused("no-mirror", "This node follows no other server.")
+    if not found.left:
+        _catch_up(node, source)
+        _remember(replace(found, left=True))
+    postgres.stop(STUCK_S)
+    _drop_slot(node, source)
+    _PASSWORD.unlink(missing_ok=True)
+    return f"follows {source.address} no more"
+
+
+def take_over(node: Node, term: int, superuser_password: str) -> str:
+    """The copy becomes a primary's data, on timeline `term`, with this cluster's password for the
+    superuser. PostgreSQL is stopped afterwards. Raises Refused("no-mirror"), Failed."""
+    found = told(node)
+    if found is None or not found.left:
+        raise Refused("no-mirror", "This node has no copy that has left another server.")
+    _keep_agent_out()
+    postgres.stop(STUCK_S)
+    _start({})
+    try:
+        _wait_for(node, 0)
+        user = commands.quote_identifier(node.postgres_user)
+        password = commands.quote_literal(roles.verifier_of(superuser_password))
+        text = (
+            f"{roles.SILENT}SELECT pg_promote(true, {STUCK_S:.0f}) WHERE pg_is_in_recovery();\n"
+            f"ALTER ROLE {user} PASSWORD {password};\nIDENTIFY_SYSTEM;\n"
+        )
+        timeline = int(sql.sql(node, text, timeout_s=STUCK_S, replication=True)[-1].split("|")[1])
+    finally:
+        postgres.stop(STUCK_S)
+    if timeline != term:
+        raise Failed("timeline", f"PostgreSQL took timeline {timeline}, not {term}.")
+    return f"took over from {found.server}, on timeline {term}"
+
+
+def _keep_agent_out() -> None:
+    """`inv stop` has taken the mark of an unfinished `init` away."""
+    if not paths.INITIALISING.exists():
+        write_durably(paths.INITIALISING, b"")
+
+
+def _remember(found: Mirror) -> None:
+    write_durably(paths.MIRROR, json.dumps(to_json(found)).encode())
+
+
+def _slot(node: Node) -> str:
+    """Several clusters may follow one server, and a name has 63 bytes at most."""
+    return f"pgha_{zlib.crc32(f'{node.cluster} {node.node}'.encode()):08x}"
+
+
+def _drop_slot(node: Node, source: Source) -> None:
+    ours = f"FROM pg_replication_slots WHERE slot_name = '{_slot(node)}'"
+    ended = f"SELECT pg_terminate_backend(active_pid, 10000) {ours};\n"
+    ask(source, f"{ended}SELECT pg_drop_replication_slot(slot_name) {ours};\n")
+
+
+def _copy(node: Node, source: Source) -> None:
+    """A copy that fails leaves nothing here, and no slot that would fill the other disk."""
+    shutil.rmtree(paths.INCOMING_DATA, ignore_errors=True)
+    (size,) = ask(source, "SELECT sum(pg_tablespace_size(oid)) FROM pg_tablespace;\n")
+    disk = os.statvfs(paths.VOLUME)
+    if lack := room.shortage(int(size), disk.f_bavail * disk.f_frsize):
+        raise Refused("no-room", f"{node.node} cannot hold a copy of {source.address}: {lack}")
+    _drop_slot(node, source)
+    # pg_basebackup would make it after its checkpoint: another node's may have removed WAL by then.
+    ask(source, commands.slots_sql((_slot(node),)))
+    place = str(paths.INCOMING_DATA)
+    words = commands.basebackup(data.bindir(), place, connection=source.uri, slot=_slot(node))
+    done = process.run(
+        words,
+        timeout_s=rebuild.SILENT_S,
+        env=login(source),
+        dies_with_us=True,
+        moves_data=True,
+        log=_LOG,
+    )
+    _LOG.unlink()
+    if done.status == 0:
+        (paths.INCOMING_DATA / "standby.signal").touch(mode=0o600)
+        done = process.run(("sync", "--file-system", place), timeout_s=rebuild.SYNC_S)
+    if done.status != 0:
+        shutil.rmtree(paths.INCOMING_DATA, ignore_errors=True)
+        _drop_slot(node, source)
+        raise Failed("copy", f"{source.address} cannot be copied: {done.reason}")
+    rebuild.into_place()
+
+
+def _add_checksums() -> None:
+    """Without them pg_rewind could not bring a replaced primary back."""
+    postgres.stop(STUCK_S)
+    words = (f"{data.bindir()}/pg_checksums", "--enable", "--pgdata", str(paths.DATA))
+    done = process.run(words, timeout_s=rebuild.SYNC_S, dies_with_us=True, moves_data=True)
+    if done.status != 0:
+        raise Failed("copy", f"pg_checksums failed: {done.reason}")
+
+
+def _follow(node: Node, source: Source) -> None:
+    """Start anew, since the other server's address, password or limits may be new."""
+    postgres.stop(STUCK_S)
+    line = commands.pgpass_line("*", "*", "*", "*", source.password)
+    write_durably(_PASSWORD, line.encode(), mode=0o600)
+    _start(
+        {
+            "primary_conninfo": source.with_options(passfile=str(_PASSWORD)).uri,
+            "primary_slot_name": _slot(node),
+            "wal_receiver_timeout": "60s",
+            "wal_retrieve_retry_interval": "2s",
+            "hot_standby_feedback": "off",
+        }
+    )
+    _catch_up(node, source)
+
+
+def _start(more: dict[str, str]) -> None:
+    postgres.launch(
+        {
+            "listen_addresses": "",
+            "synchronous_standby_names": "",
+            "archive_mode": "off",
+            "sync_replication_slots": "off",
+            **more,
+        }
+    )
+
+
+def _catch_up(node: Node, source: Source) -> None:
+    """A record of our own marks the place: commits with `synchronous_commit = off` may not be on
+    the other server's disk yet, and it sends only what is."""
+    (lsn,) = ask(source, "SELECT pg_logical_emit_message(false, 'pgha', 'copied', true);\n")
+    _wait_for(node, parse_lsn(lsn))
+
+
+_REPLAYED = """SELECT coalesce(pg_last_wal_replay_lsn(), '0/0'),
+ EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming');
+"""
+
+
+def _wait_for(node: Node, lsn: int) -> None:
+    """Until PostgreSQL takes connections and has replayed so far, for as long as it gets on."""
+    before, since = None, time.monotonic()
+    while data.pid() is not None:
+        now, limit_s = postgres.reads_segment(), STUCK_S
+        if data.accepting():
+            replayed, streams = sql.sql(node, _REPLAYED, timeout_s=STUCK_S)[0].split("|")
+            now, limit_s = parse_lsn(replayed), STUCK_S if streams == "t" else UNSENT_S
+            if now >= lsn:
+                return
+        if now != before:
+            before, since = now, time.monotonic()
+        elif time.monotonic() - since > limit_s:
+            what = f"PostgreSQL has replayed nothing of the other server's for {limit_s:g} s"
+            raise Failed("mirror", f"{what}; the container's log says why.")
+        time.sleep(LOOK_S)
+    raise Failed("mirror", "PostgreSQL has ended; the container's log says why.")

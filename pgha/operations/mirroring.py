@@ -1,0 +1,270 @@
+"""`init --from` with `--follow` and `--take-over`: every node with data is a standby of another
+server, and then they become the cluster. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from pgha.checks.preflight import may_have_served
+from pgha.checks.site import Site
+from pgha.commands.base import Secret
+from pgha.commands.lsn import SEGMENT_BYTES
+from pgha.commands.postgres import PAGE_BYTES
+from pgha.errors import Refused
+from pgha.limits import COPY_S
+from pgha.node.report import Mirror, Role
+from pgha.operations import init
+from pgha.operations.conditions import Condition, container_runs, has_role
+from pgha.operations.plan import Plan, Stage, Step, stages, verb
+from pgha.operations.steps import create_container, start_container
+from pgha.provision.container import Provision
+from pgha.provision.keys import Birth
+from pgha.provision.sorting import LIBRARIES, Sorted
+from pgha.settings.variables import Settings
+from pgha.status.mirroring import FOLLOW, TAKE_OVER
+from pgha.status.state import NOT_RUNNING, ClusterState, ContainerStatus
+
+
+@dataclass(frozen=True)
+class Original:
+    """The server that is followed. server: its URI with the password. identifier: of its data.
+    clients: who is connected to it, as `app in shop`. prepared: transactions that wait there for
+    their second phase."""
+
+    server: Secret
+    identifier: str
+    timeline: int
+    clients: tuple[str, ...] = ()
+    prepared: int = 0
+
+
+def sorted_by(document: Mapping[str, Any]) -> tuple[Sorted, ...]:
+    """The libraries by which its databases sort, from the answer of the verb `look_at`."""
+    rows = document.get("files", {}).get("sorted", ())
+    return tuple(Sorted(name, by, locale, version, version) for name, by, locale, version in rows)
+
+
+def original(
+    document: Mapping[str, Any], server: Secret, settings: Settings, offered: Mapping[Sorted, str]
+) -> Original:
+    """offered: the image's version of each library that sorts.
+
+    Raises Refused with all that keeps the nodes from using its files.
+    """
+    if found := tuple(_obstacles(document, settings, offered)):
+        raise Refused(
+            "The nodes cannot follow the other server. Nothing was changed.",
+            next="inv init --from URI copies it by pg_dump",
+            details=found,
+        )
+    files = document["files"]
+    clients = tuple(files["clients"])
+    return Original(server, files["identifier"], files["timeline"], clients, files["prepared"])
+
+
+def _obstacles(
+    document: Mapping[str, Any], settings: Settings, offered: Mapping[Sorted, str]
+) -> Iterator[str]:
+    if document["version"] != settings.postgres_version:
+        yield f"It is PostgreSQL {document['version']}, and the nodes {settings.postgres_version}."
+        return
+    if not document["superuser"]:
+        yield "The user that --from names is no superuser."
+        return
+    files = document["files"]
+    if files["standby"]:
+        yield "It is a standby: name its primary."
+    if settings.postgres_user not in files["superusers"]:
+        theirs = files["superusers"][0]
+        yield f"It has no superuser {settings.postgres_user}: set POSTGRES_USER={theirs}."
+    if f" on {files['machine']}-" not in files["built"] or "linux" not in files["built"]:
+        yield f"It does not run on Linux for {files['machine']}: {files['built']}."
+    if (files["page_bytes"], files["segment_bytes"]) != (PAGE_BYTES, SEGMENT_BYTES):
+        yield "It has other sizes than pages of 8 kB and WAL segments of 16 MB."
+    if files["tablespaces"]:
+        yield f"It has tablespaces: {', '.join(files['tablespaces'])}."
+    for each, version in offered.items():
+        if version != each.actual:
+            yield (
+                f"{each.database} sorts by {LIBRARIES[each.provider]} "
+                f"{each.actual or 'of another system'} ({each.locale}), and the image has "
+                f"{version}: its indexes would miss rows."
+            )
+
+
+def begin(
+    state: ClusterState,
+    site: Site,
+    provision: Provision,
+    birth: Birth,
+    theirs: Original,
+    *,
+    force: bool,
+) -> Plan:
+    """Make the nodes, and let them follow. Raises Refused with everything that is in the way."""
+    # To `empty_nodes` what an interrupted `init` has left is no obstacle, even if it is in use.
+    if not force and any(may_have_served(state, site, n) for n in provision.topology.nodes):
+        raise Refused(
+            "The nodes have a cluster's data already. Nothing was changed.",
+            next="inv status",
+            details=("To move them aside: inv stop, then this command with -f.",),
+        )
+    made = init.empty_nodes(state, site, provision, birth, force=force)
+    return _following(state, theirs, made.stages, made.notes)
+
+
+def go_on(state: ClusterState, provision: Provision, theirs: Original) -> Plan:
+    """The same for nodes that have begun: what they have copied stays. Raises Refused."""
+    _require_same(state, theirs)
+    if _has_left(state, state.topology.home):
+        raise Refused("The cluster has begun to take over. Nothing was changed.", next=TAKE_OVER)
+    return _following(state, theirs, _containers(state, provision), ())
+
+
+def _following(
+    state: ClusterState, theirs: Original, before: tuple[Stage, ...], notes: tuple[str, ...]
+) -> Plan:
+    follows = tuple(
+        Step(
+            f"Let {node.name} copy and follow the other server",
+            node.name,
+            container_runs(node.name),
+            verb("mirror", timeout_s=COPY_S, secrets={"server": theirs.server}),
+            has_role(node.name, Role.STANDBY),
+        )
+        for node in state.topology.data_nodes
+    )
+    return Plan(
+        f"Let {state.topology.cluster} follow the other server",
+        stages(*before, follows),
+        notes=(
+            *notes,
+            "The other server keeps WAL for the nodes, in replication slots named pgha_…. If you "
+            "give this cluster up, drop them there.",
+            "The cluster serves nobody yet. Once the nodes follow, stop the applications, and type "
+            "this command with --take-over in place of --follow.",
+        ),
+    )
+
+
+def take_over(
+    state: ClusterState, site: Site, provision: Provision, birth: Birth, theirs: Original
+) -> Plan:
+    """The nodes get the last WAL, and become the cluster; the rest of a run that was cut off.
+    Raises Refused."""
+    _require_same(state, theirs)
+    if state.is_made:
+        return Plan(f"{state.topology.cluster} has taken over already.")
+    if any(node.report and node.report.assignment.term for node in state.nodes):
+        return init.init(state, site, provision, birth)
+    return _taking_over(state, provision, theirs)
+
+
+def _taking_over(state: ClusterState, provision: Provision, theirs: Original) -> Plan:
+    topology, term = provision.topology, theirs.timeline + 1
+    home = topology.home
+    _require_ready(state, theirs)
+    password = {"superuser": provision.settings.postgres_password}
+    promote = Step(
+        f"Promote {home}'s copy",
+        home,
+        container_runs(home),
+        verb("take_over", term=term, timeout_s=COPY_S, secrets=password),
+        Condition(
+            f"{home} is on timeline {term}", (home,), lambda s: s.node(home).timeline == term
+        ),
+    )
+    return Plan(
+        f"Let {topology.cluster} take over from the other server",
+        stages(
+            *_containers(state, provision),
+            tuple(init.pgpools_know(provision)),
+            # The primary last: no other node may have more of the other server's WAL.
+            tuple(_leave(n.name, theirs) for n in topology.data_nodes if n.name != home),
+            _leave(home, theirs),
+            promote,
+            *init.into_service(state, provision, term, copies=False),
+        ),
+        loses=_at_risk(state, theirs),
+        notes=(
+            "Not copied: settings of the server itself, its replication slots, the rows of "
+            "unlogged tables.",
+            "Pgpool-II does not know the roles' passwords yet: inv user.passwords",
+            "The other server still runs. Shut it down, so that nobody writes to it.",
+        ),
+    )
+
+
+def _require_ready(state: ClusterState, theirs: Original) -> None:
+    for node in state.topology.data_nodes:
+        follows = _mirror(state, node.name) and state.node(node.name).role is Role.STANDBY
+        if not follows and not _has_left(state, node.name):
+            raise Refused(
+                f"{node.name} does not follow the other server. Nothing was changed.", next=FOLLOW
+            )
+    if theirs.prepared:
+        raise Refused(
+            "The other server has prepared transactions. Nothing was changed.",
+            next="commit or roll back what pg_prepared_xacts lists there",
+        )
+
+
+def _require_same(state: ClusterState, theirs: Original) -> None:
+    """Raises Refused where a node's data do not come from this server."""
+    for node in state.nodes:
+        data = node.report.data if node.report else None
+        if data is not None and data.system_identifier != theirs.identifier:
+            raise Refused(
+                f"{node.name} has no copy of the server that --from names. Nothing was changed.",
+                next="inv status",
+            )
+
+
+def _at_risk(state: ClusterState, theirs: Original) -> str:
+    if _has_left(state, state.topology.home):
+        return (
+            "The nodes left the other server in an earlier run: what was written to it since will "
+            "be missing."
+        )
+    if theirs.clients:
+        return (
+            f"Clients are still connected to the other server ({', '.join(theirs.clients)}): what "
+            "they write from now on will be missing."
+        )
+    return ""
+
+
+def _containers(state: ClusterState, provision: Provision) -> tuple[Stage, ...]:
+    """Every node's container runs: a host may have restarted since the copy began."""
+    topology = provision.topology
+    stopped = [n for n in state.nodes if n.container in NOT_RUNNING]
+    return stages(
+        tuple(
+            create_container(provision, topology.node(n.name), instead=n.half_made)
+            for n in stopped
+            if n.container is ContainerStatus.MISSING
+        ),
+        tuple(start_container(topology, n.name) for n in stopped),
+    )
+
+
+def _leave(name: str, theirs: Original) -> Step:
+    return Step(
+        f"Let {name} get the other server's last WAL",
+        name,
+        container_runs(name),
+        verb("leave_mirror", timeout_s=COPY_S, secrets={"server": theirs.server}),
+        Condition(f"{name} has left the other server", (name,), lambda s: _has_left(s, name)),
+    )
+
+
+def _mirror(state: ClusterState, name: str) -> Mirror | None:
+    report = state.node(name).report
+    return report.mirror if report else None
+
+
+def _has_left(state: ClusterState, name: str) -> bool:
+    found = _mirror(state, name)
+    return found is not None and found.left

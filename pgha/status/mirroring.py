@@ -1,0 +1,41 @@
+"""Nodes that follow another server (`init --from --follow`), and are no cluster yet. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from pgha.node.report import Mirror
+from pgha.problem import Problem
+from pgha.shown import size_shown
+from pgha.status.state import ClusterState, NodeState
+
+FOLLOW, TAKE_OVER = "inv init --from URI --follow", "inv init --from URI --take-over"
+
+
+def mirrored(state: ClusterState) -> str:
+    """The server that they follow; "": none, or one of them has been a primary since."""
+    reports = [node.report for node in state.nodes if node.report]
+    if any(report.assignment.term for report in reports):
+        return ""
+    return next((report.mirror.server for report in reports if report.mirror), "")
+
+
+def of_mirrors(state: ClusterState) -> Iterator[Problem]:
+    """All that `status` says of such nodes."""
+    server = mirrored(state)
+    for each in state.topology.data_nodes:
+        node = state.node(each.name)
+        mirror = node.report.mirror if node.report else None
+        if mirror is not None and mirror.copy is not None:
+            message = f"{node.name} has copied {size_shown(mirror.copy.done_bytes)} of {server}."
+            yield Problem("copying", node.name, message, "inv status --watch")
+        elif not _is_ready(node, mirror):
+            message = f"{node.name} gets no WAL from {server}, which keeps it for this node."
+            yield Problem("not-following-server", node.name, message, FOLLOW)
+    message = f"The nodes are standbys of {server}, and serve nobody yet."
+    yield Problem("following-server", None, message, TAKE_OVER)
+
+
+def _is_ready(node: NodeState, mirror: Mirror | None) -> bool:
+    postgres = node.report.postgres if node.report else None
+    return mirror is not None and (mirror.left or (postgres is not None and postgres.receives))
