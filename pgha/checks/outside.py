@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import socket
-from collections.abc import Iterable
+from collections.abc import Sequence
 
 from pgha.errors import PghaError, Unreachable
 from pgha.provision.container import Provision
@@ -19,13 +19,18 @@ def doors(provision: Provision, node: Node) -> tuple[tuple[str, int], ...]:
     return tuple((node.host if ip == ANYWHERE else ip, port) for ip, port, _ in found)
 
 
-def knock(provision: Provision, nodes: Iterable[Node]) -> dict[str, tuple[str, ...]]:
+def knock(provision: Provision, nodes: Sequence[Node]) -> dict[str, tuple[str, ...]]:
     """For each of these nodes that has such ports: those that do not answer, and why."""
-    wanted = {(node.name, *door): door for node in nodes for door in doors(provision, node)}
+    found: dict[str, tuple[str, ...]] = {
+        node.name: (f"{at.address}: {at.unknown.rstrip('.')}",)
+        for node in nodes
+        if (at := node.outside) and at.unknown
+    }
+    known = (node for node in nodes if node.name not in found)
+    wanted = {(node.name, *door): door for node in known for door in doors(provision, node)}
     answers = at_once(
         {key: (lambda d=door: _try(d)) for key, door in wanted.items()}, timeout_s=KNOCK_S + 1
     )
-    found: dict[str, tuple[str, ...]] = {}
     for (name, host, port), answer in answers.items():
         why = (f"{host}:{port}: {answer.message}",) if isinstance(answer, PghaError) else ()
         found[name] = (*found.get(name, ()), *why)

@@ -6,7 +6,7 @@ import os.path
 from collections.abc import Iterator
 
 from pgha.checks.networks import network_obstacles
-from pgha.checks.publishing import exposed
+from pgha.checks.publishing import exposed, without_address
 from pgha.checks.site import HostFacts, Site
 from pgha.node import paths
 from pgha.provision.container import Provision
@@ -26,7 +26,7 @@ def obstacles(
     force: data and stopped containers of this very cluster are no obstacle (they are moved aside,
     made again); what belongs to others is, always.
     """
-    found = list(exposed(provision.settings))
+    found = [*exposed(provision.settings), *without_address(provision.topology.nodes)]
     for facts in site.hosts:
         found.extend(_of_host(facts, provision))
     found.extend(network_obstacles(site, provision))
@@ -43,6 +43,7 @@ def obstacles_of(
     """What must be out of the way before this one node can be made anew."""
     facts = site.of(node)
     found = [*_of_host(facts, provision), *network_obstacles(site, provision)]
+    found.extend(without_address((node,)))
     if facts.image:
         found.extend(_of_node(state, facts, provision, node, force=True))
     return tuple(found)

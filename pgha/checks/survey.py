@@ -133,7 +133,8 @@ def _directories(host: Host, provision: Provision, node: Node, facts: HostFacts)
     container that changes nothing."""
     nodes = [n for n in provision.topology.nodes if n.host == node.host]
     paths = [path for n in nodes for path in n.volumes.all()]
-    doors = [door for n in nodes for door in provision.doors(n)]
+    known = [n for n in nodes if n.outside and not n.outside.is_interface]
+    doors = [door for n in known for door in provision.doors(n)]
     asked = {"root": "/host", "paths": paths, "locale": provision.libc_locale, "doors": doors}
     command = docker.run_helper(
         provision.image,

@@ -37,6 +37,7 @@ if TYPE_CHECKING:
     from pgha.operations.restore import Origin
     from pgha.provision.container import Provision
     from pgha.provision.keys import Birth
+    from pgha.settings.topology import Topology
     from pgha.status.certificates import Certificates
     from pgha.status.document import Status
     from pgha.status.listing import Listing
@@ -122,6 +123,21 @@ class Cluster:
         """Close every connection."""
         self._access.close()
 
+    def _located(self) -> Provision:
+        """For what makes containers or certificates: PUBLISH's interfaces are addresses."""
+        self._access.locate()
+        self.topology = self._access.topology
+        return self._access.provision
+
+    def published(self) -> Topology:
+        """The nodes with the addresses at which clients outside Docker reach them. Raises Refused
+        where PUBLISH names an interface whose address its host does not tell."""
+        from pgha.checks.publishing import without_address
+
+        if lacking := without_address(self._located().topology.nodes):
+            raise Refused(" ".join(lacking), next="inv doctor")
+        return self.topology
+
     def status(self, *, patient: bool = False) -> Status:
         """What is true right now, within 3 s, whatever hangs.
 
@@ -161,8 +177,8 @@ class Cluster:
         from pgha.checks.examine import examine
 
         self._access.admit()
-        state = self._access.whole(patient=True)
-        facts = examine(self._access.reach, self._access.provision, state)
+        provision = self._located()
+        facts = examine(self._access.reach, provision, self._access.whole(patient=True))
         return checkup(replace(facts, exposures=tuple(exposures(self.settings, self._source))))
 
     def units(self, *, remove: bool = False, dry_run: bool = False) -> Outcome:
@@ -223,7 +239,7 @@ class Cluster:
         from pgha.provision.keys import make_birth
         from pgha.provision.server_check import check_server_settings
 
-        reach, provision = self._access.reach, self._access.provision
+        reach, provision = self._access.reach, self._located()
 
         def operation(state: ClusterState) -> Plan:
             birth, site = make_birth(self.settings, self.topology), survey(reach, provision)
@@ -292,7 +308,7 @@ class Cluster:
         _, theirs = elsewhere.look_at_original(self._access, server)
         if force or not mirrored(self._access.whole(rest=True, patient=True)):
             return self._make(partial(begin, theirs=theirs, force=force), dry_run, None)
-        plan = partial(go_on, provision=self._access.provision, theirs=theirs)
+        plan = partial(go_on, provision=self._located(), theirs=theirs)
         return self._changing.change("init", plan, rest=True, dry_run=dry_run)
 
     def take_over(
@@ -335,7 +351,7 @@ class Cluster:
         from pgha.operations.startstop import start
         from pgha.status.state import NOT_RUNNING
 
-        reach, provision = self._access.reach, self._access.provision
+        reach, provision = self._access.reach, self._located()
 
         def operation(state: ClusterState) -> Plan:
             if not any(node.container in NOT_RUNNING for node in state.nodes):
@@ -408,6 +424,8 @@ class Cluster:
 
         if node is not None:
             self.topology.node(node)
+        if force:
+            self._located()
 
         def operation(state: ClusterState) -> Plan:
             site = self._unread_site(state)
@@ -458,7 +476,7 @@ class Cluster:
         from pgha.provision.server_check import check_server_settings
         from pgha.provision.sorting import require_sorting
 
-        reach, provision = self._access.reach, self._access.provision
+        reach, provision = self._access.reach, self._located()
 
         def prepare(state: ClusterState) -> tuple[str, Work]:
             now = read_actual(reach, provision, READ)
@@ -490,7 +508,7 @@ class Cluster:
 
         if node is not None:
             self.topology.node(node)
-        reach, provision = self._access.reach, self._access.provision
+        reach, provision = self._access.reach, self._located()
 
         def prepare(state: ClusterState) -> tuple[str, Work]:
             now = read_actual(reach, provision, ())

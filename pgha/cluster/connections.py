@@ -51,6 +51,22 @@ class Access:
         other.topology = replace(self.topology, nodes=(*self.topology.nodes, *more))
         return other
 
+    def locate(self) -> None:
+        """From now on the topology has the present addresses of the interfaces that PUBLISH names.
+        No host is contacted if it names none."""
+        from pgha.cluster.world import RealWorld
+        from pgha.hosts.host import unobserved
+        from pgha.hosts.interfaces import with_addresses
+
+        named = topology(self.settings)
+        if not any(node.outside and node.outside.is_interface for node in named.nodes):
+            return
+        reach, world = self._open()
+        world.nodes.close()
+        self.topology = with_addresses(reach, named)
+        self.provision = replace(self.provision, topology=self.topology)
+        self._opened = reach, RealWorld(reach, self.provision, self._observer or unobserved)
+
     @property
     def reach(self) -> Reach:
         return self._open()[0]

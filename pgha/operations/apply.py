@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 
-from pgha.checks.publishing import exposed
+from pgha.checks.publishing import exposed, without_address
 from pgha.commands import logical, scram
 from pgha.commands.limits_of_standbys import NOT_LESS
 from pgha.errors import Refused
@@ -342,7 +342,7 @@ def _require_trust(pairs: Mapping[str, Pair]) -> None:
 
 
 def _require_unexposed(provision: Provision) -> None:
-    if found := tuple(exposed(provision.settings)):
+    if found := (*exposed(provision.settings), *without_address(provision.topology.nodes)):
         raise Refused(" ".join((*found, "Nothing was changed.")))
 
 

@@ -10,7 +10,7 @@ from itertools import combinations
 from pgha.commands.pgpool import MAX_PASSWORD_BYTES, password_problem
 from pgha.settings import backups
 from pgha.settings.kinds import nested
-from pgha.settings.topology import ANYWHERE, PORTS_APART, outsides
+from pgha.settings.topology import ANYWHERE, PORTS_APART, Outside, outsides
 from pgha.settings.variables import LocaleProvider, Mode, Settings, births, used_volumes
 
 # A label of the DNS has 63 characters at most; `-frontend` comes behind the project's name.
@@ -59,13 +59,18 @@ def node_names(settings: Settings) -> dict[str, str]:
     return {f"{each}_NODE": getattr(settings, f"{each.lower()}_node") for each in births(settings)}
 
 
+def _on_every_host(outside: Outside) -> bool:
+    return outside.is_interface or outside.address == ANYWHERE
+
+
 def _published(settings: Settings) -> Iterator[Clash]:
     """Where clients outside Docker connect."""
     given, nodes = len(settings.publish), len(births(settings))
     if given > 1 and given != nodes:
         yield Clash(("PUBLISH",), f"one address, or {nodes}, one for each node, were expected")
-    elif given == 1 and settings.mode is Mode.HA and settings.publish != (ANYWHERE,):
-        yield Clash(("MODE", "PUBLISH"), f"{ANYWHERE}, or an address for each host, were expected")
+    elif given == 1 and settings.mode is Mode.HA and not _on_every_host(next(outsides(settings))):
+        wanted = f"{ANYWHERE}, an interface, or an address for each host"
+        yield Clash(("MODE", "PUBLISH"), f"{wanted} was expected")
     used = tuple(name for name in PORTS if getattr(settings, name.lower()))
     ports = [
         (outside.address, port + outside.shift)

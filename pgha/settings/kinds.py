@@ -172,6 +172,10 @@ def _several(read: Callable[[str], str]) -> Callable[[str], tuple[str, ...]]:
 
 
 def _own_address(text: str) -> str:
+    if text.lower() in ("on", "true", "yes", "localhost"):
+        raise Unfit
+    if text[:1].isalpha() and "/" not in text:
+        return _interface(text)
     address = IPv4Address(text)
     if address.is_multicast:
         raise Unfit("an address that a host can have")
@@ -189,7 +193,8 @@ def _known_as(text: str) -> str:
 
 
 OWN_ADDRESSES = Kind(
-    "IPv4 addresses of the hosts such as 192.168.56.11 with ',' between them, or an empty value",
+    "IPv4 addresses or interfaces of the hosts such as 192.168.56.11 or eth1 with ',' between them,"
+    " or an empty value",
     _several(_own_address),
 )
 KNOWN_AS = Kind(

@@ -53,10 +53,17 @@ PORTS_APART = 100
 @dataclass(frozen=True)
 class Outside:
     """Where clients outside Docker reach a node. address: of its host; ANYWHERE: each of them.
-    shift: how much higher the ports are there than in the container."""
+    shift: how much higher the ports are there than in the container. unknown: why `address` is
+    still the name of an interface, though the host was asked."""
 
     address: str
     shift: int = 0
+    unknown: str = ""
+
+    @property
+    def is_interface(self) -> bool:
+        """`eth1`: only the host knows the address."""
+        return not self.address[0].isdigit()
 
 
 ANYWHERE = "0.0.0.0"

@@ -47,8 +47,8 @@ def dsn(
             if pooler and (direct or not cluster.settings.pooler_port):
                 why = "--direct is another way" if direct else "POOLER_PORT=0: there is no pooler"
                 raise Usage(f"--pooler: {why}.")
-            settings, topology = cluster.settings, cluster.topology
-            door = Door(topology, settings, role, database, direct, authority, pooler)
+            topology = cluster.published() if outside else cluster.topology
+            door = Door(topology, cluster.settings, role, database, direct, authority, pooler)
             found = forms(door)
             if for_ not in found:
                 raise Usage(f"--for takes one of {', '.join(found)}; {for_!r} is none of them.")

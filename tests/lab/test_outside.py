@@ -24,7 +24,7 @@ MARK = "no host reads this"
 @pytest.fixture(scope="module")
 def cluster(four: Lab, tmp_path_factory: pytest.TempPathFactory) -> Iterator[LabCluster]:
     standing = {host.host: host.address for host in four.status()}
-    addresses = ",".join(standing[f"node-{number}"] for number in range(3))
+    addresses = f"{standing['node-0']},eth0,eth0"
     directory = tmp_path_factory.mktemp("outside")
     settings = {"PUBLISH": addresses, "TLS": "required", "POOLER_PORT": "6432"}
     made = LabCluster(four, "outside", directory, **settings)
@@ -92,3 +92,12 @@ def test_a_port_that_is_taken_is_named_before_anything_is_made(
     other = LabCluster(four, "second", tmp_path, PUBLISH=same)
     refused = other.inv("init", check=3).stderr
     assert f"cannot offer {address}:5432 on node-0: address already in use" in refused
+
+
+def test_an_interface_that_a_host_lacks_is_named_before_a_node_restarts(
+    cluster: LabCluster,
+) -> None:
+    assert "is what its files say" in str(cluster.inv("apply", "--dry-run"))
+    for command in ("apply", "dsn", "doctor"):
+        told = cluster.inv(command, "--json", check=3, environ={"PUBLISH": "wg7"})
+        assert "node-1 has no wg7 with an IPv4 address" in told.stdout
