@@ -70,3 +70,10 @@ def test_a_role_that_sql_has_made_may_log_in(cluster: RealCluster) -> None:
         return cluster.client.docker(*words, check=False).strip() == "migrated"
 
     wait_until(logs_in, timeout_s=30.0, what="the pooler knows the new role")
+    # PostgreSQL does not see this login: the pooler has a connection of the role's already.
+    cluster.client.psql("ALTER ROLE migrated VALID UNTIL 'yesterday'")
+
+    def is_refused() -> bool:
+        return not any(logs_in() for _ in range(8))
+
+    wait_until(is_refused, timeout_s=30.0, what="no pooler takes a password that has run out")

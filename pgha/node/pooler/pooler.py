@@ -111,6 +111,7 @@ def learn_certificate(node: Node) -> bool:
 
 _USERS = """SELECT rolname, rolpassword FROM pg_catalog.pg_authid
 WHERE rolcanlogin AND rolpassword LIKE 'SCRAM-SHA-256$%' AND (rolsuper OR NOT rolreplication)
+ AND coalesce(rolvaliduntil, 'infinity') > now()
 ORDER BY rolname"""
 
 
