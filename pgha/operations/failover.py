@@ -9,7 +9,7 @@ from pgha.limits import FENCE_S, PROMOTE_S
 from pgha.node.report import Role
 from pgha.operations.conditions import fenced_at_known_lsn, has_role, in_sync, is_primary
 from pgha.operations.plan import Plan, PositionOf, Step, stages, verb
-from pgha.operations.poolers import clients_wait
+from pgha.operations.poolers import clients_wait, pauses
 from pgha.operations.promotion import promotion
 from pgha.operations.steps import (
     can_follow,
@@ -255,6 +255,7 @@ def _hand_over(state: ClusterState, primary: NodeState, heir: NodeState) -> Plan
                 pgpools=pgpools,
                 up=up,
                 awaited=state.topology.acknowledgements,
+                pooled=bool(pauses(state)),
             ),
         ),
         notes=not_followers(state, (old, new, *others)),

@@ -175,6 +175,7 @@ def take_over(
     pgpools: Sequence[str],
     up: tuple[str, ...],
     awaited: int,
+    pooled: bool = False,
 ) -> tuple[Stage, ...]:
     """What comes after the promotion of `new`.
 
@@ -182,7 +183,8 @@ def take_over(
     first, while every Pgpool-II is led to the new primary: a witness takes a tenth of a second. A
     PostgreSQL that has to start first (`slow`) comes after clients are let in, since they would
     wait for it too, unless the quorum needs it.
-    `up`: the nodes that every Pgpool-II has attached in the end.
+    `up`: the nodes that every Pgpool-II has attached in the end. `pooled`: clients wait at a
+    pooler, and need no Pgpool-II: its restarts would take the processors from the first follower.
     """
     promoted = is_primary(new, term)
     opening = tuple(steer(name, new, (new,), needs=promoted) for name in pgpools)
@@ -190,6 +192,8 @@ def take_over(
     first = tuple(follow(name, new, term) for name in (quick if enough else (*quick, *slow)))
     second = tuple(follow(name, new, term) for name in (slow if enough else ()))
     attach = tuple(_attach(name, new, up) for name in pgpools) if up != (new,) else ()
+    if pooled:
+        return stages(first, confirm(new, term), opening, second, attach)
     return stages((*first, *opening), confirm(new, term), second, attach)
 
 

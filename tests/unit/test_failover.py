@@ -699,3 +699,14 @@ def test_without_read_balance_a_door_has_the_primary_alone() -> None:
     assert [line for line in commands if " steer " in line] == [
         "pgha-node steer primary=node-1 up=node-1"
     ] * 3
+
+
+def test_clients_that_wait_at_a_pooler_are_let_in_before_any_pgpool_restarts():
+    state = cluster(primary("node-0"), standby("node-1"), witness("node-2"))
+
+    def restarts_first(state):
+        verbs = [step.action.name for step in failover(state).steps]
+        return verbs.index("steer") < verbs.index("confirm")
+
+    assert restarts_first(state)
+    assert not restarts_first(state.with_nodes(replace(state.nodes[0], pooler=True)))

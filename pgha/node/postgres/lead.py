@@ -369,7 +369,13 @@ def _end_recovery(node: Node, before: str, after: str = "") -> int:
 
 
 def fence(
-    node: Node, reason: str, checkpoint_s: float, kill_after_s: float, to: str | None = None
+    node: Node,
+    reason: str,
+    checkpoint_s: float,
+    kill_after_s: float,
+    to: str | None = None,
+    *,
+    written: bool = False,
 ) -> str:
     """Stop PostgreSQL, so that it would start as a standby only; the assignment says where its WAL
     ends. A witness stops taking WAL.
@@ -379,12 +385,13 @@ def fence(
 
     to: whom a hand-over is for. It stays in the assignment as the node that this one follows next,
     so that a hand-over which is cut off can be told from a primary that was passed over.
+    written: the checkpoint was made a moment ago.
     """
     if node.kind == "witness":
         witness.stop()
         change(lambda a: replace(a, upstream=None, reason=reason))
         return "takes no more WAL"
-    if checkpoint_s > 0 and data.accepting() and not data.in_recovery_by_file():
+    if checkpoint_s > 0 and not written and data.accepting() and not data.in_recovery_by_file():
         # Without it the shutdown takes longer; it is right all the same. One that does not answer
         # is not asked for it.
         with contextlib.suppress(SqlFailed):

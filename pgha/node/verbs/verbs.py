@@ -19,6 +19,7 @@ from pgha.commands.source import source_of
 from pgha.node import hold, paths, records, state
 from pgha.node.errors import Failed, Refused, VerbError
 from pgha.node.lock import LOCK_S, locked
+from pgha.node.pooler import pooler
 from pgha.node.postgres import fetch as wal_transfer
 from pgha.node.postgres import follow as following
 from pgha.node.postgres import lead, members, mirroring, needs, rebuild, rewind, sql, wal_limits
@@ -125,6 +126,8 @@ def _fence(args: Args) -> str:
         args.number("checkpoint_s", 60.0),
         args.number("kill_after_s", 10.0),
         args.text("to", "") or None,
+        # The pooler's clients wait already, and were paused after a checkpoint.
+        written=pooler.held_for() is not None,
     )
 
 
@@ -370,8 +373,6 @@ def _checkpoint(args: Args) -> str:
 
 
 def _pause_clients(args: Args) -> str:
-    from pgha.node.pooler import pooler
-
     return pooler.hold(state.read_node(), args.number("wait_s", 1.0))
 
 
