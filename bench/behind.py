@@ -55,7 +55,9 @@ def behind(cluster: ChaosCluster, gigabytes: float, *_: int) -> Round:
     assert sources == {roles.witness}, f"it fetched from {sources or 'nobody'}"
     facts = {
         "GB lacked": f"{lacks / 1e9:.2f}",
-        "fetched and replayed in, s": f"{sum(each['seconds'] for each in fetches):.1f}",
+        "fetched in, s": f"{sum(each['seconds'] for each in fetches):.1f}",
+        # With the replay of what was not replayed as it came.
+        "promoted in, s": f"{records(cluster, standby.name, 'promote')[-1]['seconds']:.1f}",
     }
     return Round.of(cluster, writing, facts, come_back(cluster))
 

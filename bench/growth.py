@@ -33,11 +33,13 @@ from tests.integration.real_cluster import INVOKE, ROOT, RealCluster, environmen
 GIGABYTE = 1024**3
 # One statement's rows, a kilobyte each: the followers keep pace, and no disk stands still.
 ROWS = 20_000
-FILL = f"""
-INSERT INTO filler SELECT string_agg(md5(random()::text), '')
+# The same rows again and again: they are too far apart for a backup's compression to notice.
+SEED = f"""
+CREATE TABLE filler (words text);
+CREATE TABLE seed AS SELECT string_agg(md5(random()::text), '')
 FROM generate_series(1, {ROWS}) row, generate_series(1, 31) part GROUP BY row;
-SELECT pg_database_size(current_database());
 """
+FILL = "INSERT INTO filler TABLE seed;" * 4 + "SELECT pg_database_size(current_database());"
 # The others notice, elect and open well before that.
 TAKES_OVER_S = 10.0
 
@@ -101,7 +103,7 @@ def one_round(cluster: RealCluster) -> dict[str, Cost]:
 
 
 def fill(cluster: RealCluster, gigabytes: float) -> None:
-    cluster.client.psql("CREATE TABLE filler (words text)")
+    cluster.client.psql(SEED)
     while int(cluster.client.psql(FILL)) < gigabytes * GIGABYTE:
         pass
     cluster.client.psql("CHECKPOINT")

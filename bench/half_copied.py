@@ -27,6 +27,8 @@ DO $$ BEGIN
   END LOOP;
 END $$;
 """
+# The rest of a copy may pass between two looks.
+LATEST = 0.8
 COPIES_S, ENDS_S = 600.0, 600.0
 # Longer than an election takes: who would lead wrongly does so within it.
 NOBODY_S = 15.0
@@ -42,7 +44,7 @@ def fill(cluster: ChaosCluster, gigabytes: float) -> None:
 def half_copied(cluster: ChaosCluster, number: int, times: int) -> Round:
     """One failover within a copy; `number` of so many `times` says at which point of it."""
     roles = cluster.heals()
-    part, lost_data = (number + 0.5) / times, number % 2 == 1
+    part, lost_data = LATEST * (number + 0.5) / times, number % 2 == 1
     if lost_data:
         lose_data(cluster, roles.standby)
     with cluster.client.writing() as writing:

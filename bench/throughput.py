@@ -235,7 +235,8 @@ def _round(
         for clients in map(int, options.clients.split(",")):
             # pgbench waits where it prepares a statement, and one of its threads for all clients of
             # it: those that wait for a connection of the pooler's must not hold up who has one.
-            threads = clients if row.name == "pooler" else min(2, clients)
+            waits = row.name == "pooler" and "prepared" in workload
+            threads = clients if waits else min(2, clients)
             words = ["-n", "-c", str(clients), "-j", str(threads)]
             words += ["-T", str(options.seconds), *WORKLOADS[workload]]
             output = bench.pgbench(row, *words, timeout_s=options.seconds + 60.0)

@@ -24,6 +24,9 @@ echo "$2" > /tmp/password
 $bin/initdb -D /tmp/data -U boss --pwfile /tmp/password -A scram-sha-256 --locale C.UTF-8
 printf 'host %s all all scram-sha-256\\n' all replication >> /tmp/data/pg_hba.conf
 echo "max_connections = 600" >> /tmp/data/postgresql.conf
+# It goes on on timeline 2, as after a failover.
+echo "restore_command = 'false'" >> /tmp/data/postgresql.conf
+touch /tmp/data/recovery.signal
 exec $bin/postgres -D /tmp/data -p "$1" -c "listen_addresses=$0" -c unix_socket_directories=/tmp
 """
 CONTENT = """CREATE ROLE app LOGIN PASSWORD 'an application''s';
@@ -56,7 +59,8 @@ def server() -> Iterator[str]:
     docker("run", "-d", "--name", NAME, *words, address, str(port), PASSWORD)
     uri = f"postgresql://boss@{address}:{port}/"
     try:
-        wait_until(lambda: there(uri, "SELECT 1") == "1", timeout_s=120, what="the server answers")
+        asked = "SELECT pg_is_in_recovery()"
+        wait_until(lambda: there(uri, asked) == "f", timeout_s=120, what="the server is a primary")
         there(uri, CONTENT)
         yield uri
     finally:
@@ -107,7 +111,7 @@ def test_a_new_cluster_has_all_that_another_server_has(server: str, tmp_path: Pa
 
 
 def test_nodes_follow_another_server_and_take_over_its_last_row(server, tmp_path) -> None:
-    cluster = RealCluster("mirror", tmp_path)
+    cluster = RealCluster("mirror", tmp_path, BACKUP_REPO=str(tmp_path / "repository"))
     (tmp_path / "password").write_text(PASSWORD)
     words = ("init", "--from", server, "--password-file", str(tmp_path / "password"))
     slots = "SELECT count(*) FROM pg_replication_slots"
@@ -146,6 +150,8 @@ def test_nodes_follow_another_server_and_take_over_its_last_row(server, tmp_path
         cluster.inv(*words, "--take-over")
         cluster.inv(*words, "--follow", check=3)
 
+        cluster.inv("backup")
+        cluster.inv("restore", "--rehearse")
         cluster.client.start()
         with cluster.client.writing() as writing:
             cluster.kill("node-0")

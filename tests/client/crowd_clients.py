@@ -1,0 +1,61 @@
+"""Many clients that connect again after an error; `bench.crowd` runs it in a client's container.
+
+`crowd_clients.py CONNINFO CLIENTS A_SECOND` says `ready` when all are connected. For each line on
+standard input it tells what they saw since the last one, as JSON.
+"""
+
+from __future__ import annotations
+
+import json
+import random
+import sys
+import threading
+import time
+
+import psycopg
+
+RETRY_S = 0.1
+TRANSACTION = "BEGIN; INSERT INTO crowd DEFAULT VALUES; SELECT pg_sleep(0.005); COMMIT"
+# Of each transaction: the seconds from its first try to its commit, and whether it met an error.
+seen: list[tuple[float, bool]] = []
+waiting: dict[int, float] = {}
+
+
+def client(number: int, conninfo: str, pause_s: float, session: psycopg.Connection) -> None:
+    while True:
+        time.sleep(random.uniform(0, 2 * pause_s))
+        waiting[number], failed = time.monotonic(), False
+        while True:
+            try:
+                if session.closed:
+                    session = psycopg.connect(conninfo, autocommit=True)
+                session.execute(TRANSACTION, prepare=False)
+                break
+            except psycopg.Error:
+                failed = True
+                session.close()
+                time.sleep(RETRY_S)
+        seen.append((time.monotonic() - waiting[number], failed))
+        del waiting[number]
+
+
+def main(conninfo: str, clients: int, a_second: int) -> None:
+    pause_s = clients / a_second
+    for number in range(clients):
+        words = (number, conninfo, pause_s, psycopg.connect(conninfo, autocommit=True))
+        threading.Thread(target=client, args=words, daemon=True).start()
+    told = len(seen)
+    print("ready", flush=True)
+    for _ in sys.stdin:
+        # Every client meets what has happened, and comes through.
+        time.sleep(2 * pause_s)
+        now = time.monotonic()
+        while min(waiting.copy().values(), default=now) < now:
+            time.sleep(RETRY_S)
+        new = seen[told:]
+        told += len(new)
+        print(json.dumps([len(new), sum(failed for _, failed in new), max(new)[0]]), flush=True)
+
+
+if __name__ == "__main__":
+    main(sys.argv[1], int(sys.argv[2]), int(sys.argv[3]))
