@@ -193,7 +193,7 @@ def take_over(
     second = tuple(follow(name, new, term) for name in (slow if enough else ()))
     attach = tuple(_attach(name, new, up) for name in pgpools) if up != (new,) else ()
     if pooled:
-        return stages(first, confirm(new, term), opening, second, attach)
+        return stages(first, (confirm(new, term), *opening), second, attach)
     return stages((*first, *opening), confirm(new, term), second, attach)
 
 

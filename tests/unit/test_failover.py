@@ -701,7 +701,7 @@ def test_without_read_balance_a_door_has_the_primary_alone() -> None:
     ] * 3
 
 
-def test_clients_that_wait_at_a_pooler_are_let_in_before_any_pgpool_restarts():
+def test_with_a_pooler_the_first_follower_comes_before_any_restart_of_pgpool():
     state = cluster(primary("node-0"), standby("node-1"), witness("node-2"))
 
     def restarts_first(state):
