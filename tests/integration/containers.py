@@ -148,8 +148,7 @@ class Nodes:
     ) -> Answer:
         """Call a verb as an operator does, by `docker exec`. A report waits for PostgreSQL, on a
         busy machine too."""
-        if verb == "probe":
-            args = {"report": "8", **args}
+        args = {"report": "8", **args}
         words = [f"{key}={value}" for key, value in args.items()]
         feed = ("-i",) if stdin is not None else ()
         began = time.monotonic()
