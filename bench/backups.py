@@ -23,6 +23,7 @@ from tests.integration.copies import copy_of
 from tests.integration.real_cluster import RealCluster
 
 HEADS = ("data, GB", "what", "s", "stored, MB", "writes/s before", "writes/s meanwhile")
+CHANGE = "UPDATE filler SET words = words || '.' WHERE random() < 0.1"
 ALONE_S = 15.0
 MEGABYTE = 1024**2
 
@@ -55,7 +56,8 @@ def measure(gigabytes: float, place: Path) -> list[tuple[str, ...]]:
         speeds = (f"{before:.0f}", f"{meanwhile:.0f}")
         rows: list[tuple[str, ...]] = []
         rows.append((size, "full backup", f"{seconds:.0f}", _stored(cluster), *speeds))
-        cluster.client.psql("UPDATE filler SET words = words || '.' WHERE random() < 0.1")
+        if cluster.client.begin(CHANGE).wait():
+            raise SystemExit(f"PostgreSQL refused this: {CHANGE}")
         seconds, _ = _written(cluster, lambda: cluster.inv("backup", "--incremental"))
         rows.append((size, "incremental backup", f"{seconds:.0f}", _stored(cluster)))
         with copy_of(cluster, place / "copy") as copy:
