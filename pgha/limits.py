@@ -56,8 +56,10 @@ START_S = 120.0
 # The same until it streams again. Once it has replayed nothing for so long, its new settings or its
 # image are taken for the fault.
 RETURN_S = 300.0
-# Nodes that an interrupted command left on their way back.
+# Nodes on their way back, which show no progress for so long. Each look takes processor time from
+# them, hence the pause.
 SETTLES_S = 30.0
+SETTLES_PAUSE_S = 1.0
 # A node counts other nodes: on a primary with a checkpoint, beside clients that write.
 COUNT_S = 900.0
 INITDB_S = 600.0

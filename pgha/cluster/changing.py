@@ -12,8 +12,7 @@ from typing import TYPE_CHECKING
 from pgha.cluster.connections import Access
 from pgha.cluster.locks import lock_all
 from pgha.errors import Failed, PghaError, Refused
-from pgha.limits import DOCKER_S, SETTLES_S
-from pgha.waiting import Deadline
+from pgha.limits import DOCKER_S, SETTLES_PAUSE_S
 
 if TYPE_CHECKING:
     from pgha.cluster.verbs import VerbError
@@ -123,19 +122,16 @@ class Changing:
 
     def _settled(self) -> ClusterState:
         """Every node, once those that run follow a primary: an earlier run may have been cut off a
-        moment ago. Who does not come back by itself is not waited for any longer."""
-        from pgha.status.mirroring import mirrored
+        moment ago, or a failover may just have happened."""
+        from pgha.cluster.settling import settled
 
-        patience = Deadline(SETTLES_S)
-        while True:
-            state = self._access.whole(rest=True, patient=True)
-            primary = state.primary
-            others = (n.name for n in state.answering if n is not primary)
-            if patience.passed or (primary is not None and all(map(state.streams, others))):
-                return state
-            if not state.answering or mirrored(state):
-                return state
-            self._access.world.pause()
+        def looks() -> Iterator[tuple[float, ClusterState]]:
+            while True:
+                state = self._access.whole(rest=True, patient=True)
+                yield time.monotonic(), state
+                time.sleep(SETTLES_PAUSE_S)
+
+        return settled(looks(), self.guarded().said)
 
     def _remember(self, command: str, node: str, plan: Plan) -> None:
         """For `history`. A node that takes no note of it has changed all the same."""

@@ -1,0 +1,73 @@
+"""How long `apply` and `restart` wait for a node that does not follow."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from pgha.cluster.settling import settled
+from pgha.limits import SETTLES_S
+from pgha.node.report import Agent
+from tests.unit.builders import LSN, cluster, fenced, primary, silent, standby, witness
+
+HOUR = 3600
+
+
+def beside_the_primary(node):
+    return cluster(node, primary("node-1"), witness("node-2"))
+
+
+def reporting(state, **reported):
+    node, *others = state.nodes
+    return replace(state, nodes=(replace(node, report=replace(node.report, **reported)), *others))
+
+
+def replaced(**reported):
+    return reporting(beside_the_primary(fenced("node-0")), **reported)
+
+
+def replaying(lsn, leader=primary):
+    state = cluster(standby("node-0", follows=False), leader("node-1"), witness("node-2"))
+    return reporting(state, postgres=replace(state.nodes[0].report.postgres, replay_lsn=lsn))
+
+
+def waited(state_at):
+    """Seconds, and what was said. After an hour the node follows."""
+    times, said = [], []
+
+    def looks():
+        for now in range(0, 2 * HOUR, 10):
+            times.append(now)
+            yield now, state_at(now) if now < HOUR else beside_the_primary(standby("node-0"))
+
+    settled(looks(), said.append)
+    return times[-1], said
+
+
+def test_a_healthy_cluster_is_looked_at_once():
+    assert waited(lambda _: beside_the_primary(standby("node-0"))) == (0, [])
+
+
+def test_a_rewind_may_take_an_hour():
+    found = waited(lambda _: replaced(busy="rewind since noon"))
+    assert found == (HOUR, ["Waiting for node-0, which is being rewound."])
+
+
+def test_a_replay_may_take_an_hour():
+    found = waited(lambda now: replaying(LSN + now))
+    assert found == (HOUR, ["Waiting for node-0, which replays WAL."])
+
+
+@pytest.mark.parametrize(
+    "state_at",
+    [
+        lambda _: replaced(),
+        lambda _: replaced(busy="rewind since noon", agent=Agent(running=True, needs_copy=True)),
+        lambda _: replaying(LSN),
+        lambda now: replaying(LSN + now, silent),
+    ],
+    ids=["fenced", "rewinds fail", "replays nothing", "the primary does not answer"],
+)
+def test_the_wait_ends_where_it_does_not_help(state_at):
+    assert waited(state_at) == (SETTLES_S, [])
