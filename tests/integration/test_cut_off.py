@@ -61,9 +61,28 @@ FAILOVER = ("pgha-node fence", "pgha-node promote", "pgha-node follow", "pgha-no
 def test_a_hand_over(cluster: RealCluster, step: str) -> None:
     with cluster.client.writing() as writing:
         cut(cluster, "failover", "--to", "node-1", at=step)
-        cluster.inv("failover", "--to", "node-1")
+        move_again(cluster, "node-0", "failover", "--to", "node-1")
     assert cluster.role("node-1") == "primary"
     finished(cluster, writing.written)
+
+
+def test_a_hand_over_that_came_no_further_than_the_first_vote(cluster: RealCluster) -> None:
+    term = cluster.status()["nodes"][0]["agent"]["term"] + 1
+    vote = ("pgha-node", "vote", f"term={term}", "for=node-1")
+    with cluster.client.writing() as writing:
+        docker("exec", "-u", "postgres", cluster.container("node-2"), *vote)
+        wait_until(lambda: cluster.role("node-0") == "fenced", timeout_s=120, what="it steps down")
+        move_again(cluster, "node-0", "failover", "--to", "node-1")
+    assert cluster.role("node-1") == "primary"
+    finished(cluster, writing.written)
+
+
+def move_again(cluster: RealCluster, old: str, *words: str) -> None:
+    """A primary that hears of a vote before it is fenced stops at once, and may need a rewind then.
+    AUTO_RECOVERY is off here, so the command has to name what brings it back."""
+    done = cluster.inv(*words)
+    if f"{old} does not follow yet" in done.stdout + done.stderr:
+        cluster.inv("recovery", "--node", old)
 
 
 @pytest.mark.parametrize("step", FAILOVER if NIGHTLY else FAILOVER[1:2])
@@ -71,7 +90,7 @@ def test_a_move_home(cluster: RealCluster, step: str) -> None:
     cluster.inv("failover", "--to", "node-1")
     with cluster.client.writing() as writing:
         cut(cluster, "failback", at=step)
-        cluster.inv("failback")
+        move_again(cluster, "node-1", "failback")
     assert cluster.role("node-0") == "primary"
     finished(cluster, writing.written)
 
