@@ -159,12 +159,15 @@ def test_a_primary_whose_postmaster_hangs_is_passed_over_and_its_open_sessions_e
     """They would show what is past: a signal to the postmaster alone does not reach them."""
     with cluster.scenario() as s:
         s.must_move()
+        # By number: the node may be back as a standby, with new processes, before we look.
+        numbers = ("exec", cluster.container(s.primary), "sh", "-c", "pgrep -f ^postgres: || :")
         with faults.freeze_postmaster(cluster, s.primary):
+            old = set(docker(*numbers).split())
+            assert old
             s.writes_go_on(on=s.standby)
-            count = ("exec", cluster.container(s.primary), "sh", "-c", "pgrep -fc ^postgres: || :")
             # A fast shutdown has 2 s, and nobody passes it on; an immediate one had 10 more.
             until(
-                lambda: docker(*count).strip() == "0",
+                lambda: old.isdisjoint(docker(*numbers).split()),
                 timeout_s=8.0,
                 what="the sessions of the old primary have ended",
             )
