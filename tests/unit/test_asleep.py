@@ -44,13 +44,13 @@ def clock(monkeypatch):
     return made
 
 
-def agent_that_sees(look, clock):
+def agent_that_sees(look, clock, awake=lambda: None):
     """What of an agent looks at its node."""
     made = module.Agent.__new__(module.Agent)
     made._node = types.SimpleNamespace(node="node-0", election_timeout_s=TIMEOUT_S)
     made._sight = types.SimpleNamespace(look=look)
     made._election, made._pulse, made._disk = Part(), Part(), Part()
-    made._waking = Waking("node-0", TIMEOUT_S)
+    made._waking = Waking("node-0", TIMEOUT_S, awake)
     made._saw_at = made._woke_at = clock()
     made.ending_since = None
     return made
@@ -86,3 +86,14 @@ def test_a_look_that_always_takes_long_is_believed_the_second_time(clock):
         return f"look {next(looks)}"
 
     assert agent_that_sees(look, clock)._look() == ("look 2", "")
+
+
+def test_main_hears_of_an_agent_that_wakes_in_the_middle_of_a_turn_before_that_goes_on(clock):
+    happened = []
+
+    def look(ending):
+        clock.at += 0.0 if happened else 4.0
+        happened.append("a look")
+
+    agent_that_sees(look, clock, lambda: happened.append("a sign"))._look()
+    assert happened == ["a look", "a sign", "a look"]

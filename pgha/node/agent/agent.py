@@ -153,7 +153,7 @@ class Agent:
         self._told = ""
         self._seen: Local | None = None
         self._saw_at = self._woke_at = time.monotonic()
-        self._waking = Waking(node.node, node.election_timeout_s)
+        self._waking = Waking(node.node, node.election_timeout_s, lambda: give_sign(watch))
         self.ending_since: float | None = None
 
     def run(self) -> None:

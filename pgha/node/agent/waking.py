@@ -8,6 +8,7 @@ none is, and goes on with its sessions; where they do not say so, it is ended.
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 
 from pgha.node.election.election import Election
 from pgha.node.election.types import WAKES, Local, Say
@@ -19,10 +20,11 @@ ASLEEP = 0.5
 
 
 class Waking:
-    """It notices a sleep by the clock that goes on meanwhile."""
+    """It notices a sleep by the clock that goes on meanwhile. awake: tells main that the agent
+    lives. After a sleep main waits a tenth of a second for that, and then ends a primary."""
 
-    def __init__(self, node: str, election_timeout_s: float) -> None:
-        self._node, self._timeout_s = node, election_timeout_s
+    def __init__(self, node: str, election_timeout_s: float, awake: Callable[[], None]) -> None:
+        self._node, self._timeout_s, self._awake = node, election_timeout_s, awake
         self._turned_at = _now()
         self._slept_s = 0.0
         self._held_since: float | None = None
@@ -44,6 +46,7 @@ class Waking:
         if asleep_s <= ASLEEP * self._timeout_s:
             return 0.0
         self._slept_s = asleep_s
+        self._awake()
         self._hold()
         return asleep_s
 
