@@ -183,6 +183,10 @@ class Node:
         self.config = replace(self.config, voters=self.counts)
         self.election = self.cluster.election(self.config, self.clock(), random)
         self._ears = {name: Ear() for name in self.config.others}
+        if self.still_since is not None and self.server is Server.PRIMARY:
+            # As `Waking.begin`: the agent before this one has left PostgreSQL held.
+            self.still_since = self.clock()
+            self.election.stood_still(self.still_since, 0.0)
         self.later(self.takes(0.0, TICK_S), self._tick, agent=True)
 
     def stop_agent(self) -> None:
