@@ -55,8 +55,12 @@ def changed(fault, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ChaosCl
 
 @pytest.mark.parametrize("kind", everything(*KINDS), ids=lambda kind: kind.name)
 def test_the_same_command_finishes_a_change_that_was_cut_off(changed, fault, kind: Kind) -> None:
+    known = changed.topology.names
     with changed.scenario():
         kind.change(changed)
         fault(changed, kind.at)
         changed.inv("apply")
+        # A new node may have been elected, and the direct clients name only those of before.
+        if changed.status()["primary"] not in known:
+            changed.inv("failback")
     assert changed.inv("apply", "--dry-run", "--json").json["changes"] == []
