@@ -99,6 +99,12 @@ def _has(report: Report | None, electorate: Electorate) -> bool:
     )
 
 
+def _knows(report: Report, name: str) -> bool:
+    """Whether its agent counts that node: a change may be cut off before it reads the new list."""
+    counted = (report.agent.members if report.agent else ()) or report.members
+    return name in report.members and name in counted
+
+
 def require_ready(state: ClusterState, now: Electorate, wanted: Electorate) -> None:
     """Raises Refused unless every node that stays follows the primary and can take another list."""
     stay = [state.node(n.name) for n in now.nodes if n.name in wanted.names]
@@ -110,7 +116,7 @@ def require_ready(state: ClusterState, now: Electorate, wanted: Electorate) -> N
                 next="inv status",
             )
         # After a failover on the way it may not know the new primary yet.
-        known = node.report is not None and primary.name in node.report.members
+        known = node.report is not None and _knows(node.report, primary.name)
         if node is not primary and known and not state.streams(node.name):
             raise Refused(
                 f"{node.name} does not follow {primary.name}. Nothing was changed.",

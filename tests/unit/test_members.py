@@ -175,6 +175,16 @@ def test_nobody_comes_or_goes_while_a_node_that_stays_is_away() -> None:
     require_ready(knowing(state, TWO_AND_WITNESS), TWO_AND_WITNESS, TWO)
 
 
+def test_a_node_need_not_follow_a_primary_that_its_agent_does_not_count_yet() -> None:
+    nodes = (standby("node-0", follows=False), standby("node-1"), primary("node-2"))
+    state = knowing(cluster(*nodes), THREE)
+    with pytest.raises(Refused, match="node-0 does not follow node-2"):
+        require_ready(state, TWO, THREE)
+    node, *others = state.nodes
+    report = replace(node.report, agent=replace(node.report.agent, members=TWO.names))
+    require_ready(replace(state, nodes=(replace(node, report=report), *others)), TWO, THREE)
+
+
 def test_an_earlier_image_is_told() -> None:
     state = cluster(primary("node-0"), standby("node-1"), witness("node-2"))
     old = knowing(state, TWO_AND_WITNESS, node_1=replace(TWO_AND_WITNESS, nodes=()))

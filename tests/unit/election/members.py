@@ -64,7 +64,7 @@ class Operator:
         for name in set(now.names) & set(self.wanted.names) - {leader.name}:
             node = self.cluster.nodes[name]
             follows = node.connection is not None and node.connection.alive
-            knows = leader.name in {v.name for v in node.counts}
+            knows = leader.name in {v.name for v in node.counts if v in node.config.voters}
             if not node.works or (knows and not (follows and node.source == leader.name)):
                 raise Refused("astray")
 
@@ -85,6 +85,9 @@ class Operator:
             raise self.cluster.broken(f"nobody knows the way from {known}")
         now, moves = found
         if not moves:
+            # As `apply` does: a node that does not answer may still have the list of before.
+            if any(name not in lists for name in self.wanted.names):
+                raise Refused("silent")
             self.done = True
             return
         self._ready(now)
