@@ -41,6 +41,7 @@ FOREIGN_VARIABLES = {
 }
 # Benchmarks that make what they need: they would break a cluster, or need none.
 ON_THEIR_OWN = (
+    "bench.crowd",
     "bench.archiving",
     "bench.backups",
     "bench.behind",
