@@ -23,6 +23,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealCluster]:
     try:
         made.inv("init")
         made.client.start()
+        bounded_again(made)  # `init` copies the standby
         yield made
     finally:
         made.tear_down()
