@@ -290,8 +290,19 @@ def test_a_one_way_cut_is_one_way(healed: Lab) -> None:
     assert arrives(healed, "node-0", "node-1")
 
 
+def swarm_serves(lab: Lab, name: str, image: str) -> None:
+    """After faults the Swarm may elect for longer than the 20 s that `docker run` waits for it."""
+    words = ("docker", "run", "--rm", "--network", "net", image, "true")
+    wait_until(
+        lambda: lab.on(name, *words, check=False).status == 0,
+        timeout_s=SOON_S,
+        what=f"the Swarm gives a container on {name} an address",
+    )
+
+
 def test_a_cut_parts_containers_on_the_overlay_too(healed: Lab, overlay: str) -> None:
     for number, name in enumerate(NAMES[:2]):
+        swarm_serves(healed, name, overlay)
         place = ("--network", "net", "--ip", f"10.77.9.{31 + number}")
         words = ("docker", "run", "-d", "--init", "--rm", "--name", "apart", *place, overlay)
         asked(healed, name, *words, "perl", "-e", _LISTEN, name, timeout_s=60.0)
