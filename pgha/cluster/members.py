@@ -20,7 +20,7 @@ from pgha.node.report import Report
 from pgha.operations.apply import Pair, Work, beside
 from pgha.operations.change import Change, merged
 from pgha.operations.electorate import Electorate, Move, course
-from pgha.operations.members import Ground, changes, require_ready, turns
+from pgha.operations.members import Ground, changes, counted_by_agent, require_ready, turns
 from pgha.operations.wanted import READ, wanted
 from pgha.provision.actual import Actual, read_actual
 from pgha.provision.keys import with_new_keys
@@ -100,7 +100,9 @@ def other_members(access: Access) -> Others | None:
     wide = access.with_nodes(tuple(gone.values()))
     first = _leave_first(wide, will_be, tuple(gone.values()))
     waits = access.settings.synchronous_mode is SynchronousMode.AUTO
-    behind = any(set(n.report.members) != set(_agents(n.report)) for n in members if n.report)
+    behind = any(
+        set(n.report.members) != set(counted_by_agent(n.report)) for n in members if n.report
+    )
     found = course(used, will_be, waits=waits, first=first, behind=behind)
     if found is None:
         wide.close()
@@ -123,14 +125,9 @@ def _agrees(report: Report | None, will_be: Electorate) -> bool:
     assert report is not None
     if set(report.members) != set(will_be.names):
         return False
-    if report.joining or set(_agents(report)) != set(report.members):
+    if report.joining or set(counted_by_agent(report)) != set(report.members):
         return False
     return len(will_be.nodes) > 2 or report.quorum_commit in (None, will_be.quorum_commit)
-
-
-def _agents(report: Report) -> tuple[str, ...]:
-    """Whom its agent counts; one that does not tell has read what is there."""
-    return (report.agent.members if report.agent else ()) or report.members
 
 
 def _told(access: Access, name: str) -> tuple[Electorate, tuple[Node, ...]]:

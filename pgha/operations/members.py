@@ -99,10 +99,14 @@ def _has(report: Report | None, electorate: Electorate) -> bool:
     )
 
 
+def counted_by_agent(report: Report) -> tuple[str, ...]:
+    """Whom a node's agent counts; one that does not tell has read what is there."""
+    return (report.agent.members if report.agent else ()) or report.members
+
+
 def _knows(report: Report, name: str) -> bool:
     """Whether its agent counts that node: a change may be cut off before it reads the new list."""
-    counted = (report.agent.members if report.agent else ()) or report.members
-    return name in report.members and name in counted
+    return name in report.members and name in counted_by_agent(report)
 
 
 def require_ready(state: ClusterState, now: Electorate, wanted: Electorate) -> None:
