@@ -8,8 +8,8 @@ OBSERVE_S = 2.3
 # Commands that change something wait longer for a node whose container runs. On a busy machine it
 # is only late, and without its answer the command would be refused.
 PATIENT_S = 5.0
-# They ask once more if no majority has answered, or if other nodes hear a primary that has not:
-# without those answers a command can only refuse, or risk acknowledged writes.
+# They ask once more if no majority has answered, or if other nodes hear a primary or a standby
+# that has not: without those answers a command can only refuse, or risk acknowledged writes.
 LAST_LOOK_S = 10.0
 # An engine's answer about its containers; more means that it hangs.
 ENGINE_S = 1.5

@@ -10,6 +10,7 @@ from pgha.node.report import Role
 from pgha.operations.conditions import fenced_at_known_lsn, has_role, in_sync, is_primary
 from pgha.operations.plan import Plan, PositionOf, Step, stages, verb
 from pgha.operations.poolers import clients_wait, pauses
+from pgha.operations.primary import AGAIN, in_no_time
 from pgha.operations.promotion import promotion
 from pgha.operations.steps import (
     can_follow,
@@ -140,6 +141,8 @@ def _heir(state: ClusterState, primary: NodeState, to: str | None) -> NodeState:
     streaming = [n for n in asked if state.streams(n.name)]
     if streaming:
         return max(streaming, key=lambda n: (not state.slots_lacking(n.name), n.position or 0))
+    if late := [n for n in asked if n.name in state.late_standbys]:
+        raise Refused(in_no_time(late), next=AGAIN)
     for node in asked:
         if state.streams_unseen(node.name):
             raise Refused(

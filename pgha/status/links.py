@@ -116,12 +116,15 @@ def late(state: ClusterState) -> tuple[str, ...]:
     may not log in never will.) Where nobody answered, every host may be busy."""
     if not state.answering:
         return tuple(n.name for n in state.nodes if n.is_late or n.may_be_busy)
-    slow = speechless_primary(state)
-    return tuple(n.name for n in state.nodes if n.is_late or (n.name == slow and not n.locked_out))
+    slow = (speechless_primary(state), *state.late_standbys)
+    return tuple(n.name for n in state.nodes if n.is_late or (n.name in slow and not n.locked_out))
 
 
 def lacks_a_word(state: ClusterState) -> bool:
-    """Whether those that did not answer us are needed: no majority did, or the primary is one."""
+    """Whether those that did not answer us are needed: no majority did, the primary is one, or a
+    standby would be taken for broken."""
+    if state.late_standbys:
+        return True
     heard = sum(node.report is not None for node in state.nodes)
     return heard < state.topology.majority or heard_as_primary(state) is not None
 

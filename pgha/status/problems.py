@@ -122,7 +122,10 @@ def _of_replication(state: ClusterState, node: NodeState) -> Iterator[Problem]:
         yield from _of_primary(state, node)
         return
     follower = state.follower(name)
-    if node.role in (Role.STANDBY, Role.WITNESS) and not state.streams(name):
+    if name in state.late_standbys:
+        message = f"{name} streams from {primary.name}, but did not tell its state in time."
+        yield Problem("not-accepting", name, message, "inv status --watch")
+    elif node.role in (Role.STANDBY, Role.WITNESS) and not state.streams(name):
         if follower is not None and follower.state == "catchup":
             message = f"{name} catches up: {_size(follower.lag_bytes)} behind {primary.name}."
             yield Problem("catching-up", name, message, "inv status --watch")

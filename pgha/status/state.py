@@ -279,10 +279,15 @@ class ClusterState:
         of_name = (f for f in followers if f.name == name)
         return max(of_name, key=lambda f: f.state == "streaming", default=None)
 
+    def _is_sent_wal(self, name: str) -> bool:
+        """Whether the primary says that `name` streams, whatever that node says."""
+        follower = self.follower(name)
+        return follower is not None and follower.state == "streaming"
+
     def streams(self, name: str) -> bool:
         """Whether `name` takes WAL from the primary, on its timeline, by the primary's own word."""
-        node, primary, follower = self.node(name), self.primary, self.follower(name)
-        if primary is None or follower is None or follower.state != "streaming":
+        node, primary = self.node(name), self.primary
+        if primary is None or not self._is_sent_wal(name):
             return False
         if node.kind is Kind.WITNESS:
             return node.role is Role.WITNESS
@@ -297,8 +302,21 @@ class ClusterState:
 
     def streams_unseen(self, name: str) -> bool:
         """Whether the primary says that `name` streams, while it does not answer us."""
-        follower = self.follower(name)
-        return self.node(name).is_unseen and follower is not None and follower.state == "streaming"
+        return self.node(name).is_unseen and self._is_sent_wal(name)
+
+    @property
+    def late_standbys(self) -> tuple[str, ...]:
+        """Those that stream by the primary's word, while their PostgreSQL had no time to confirm
+        it. Their files cannot: until the next checkpoint those name the timeline before."""
+
+        def had_no_time(node: NodeState) -> bool:
+            postgres = node.report.postgres if node.report else None
+            if postgres is None or postgres.accepting or postgres.locked_out:
+                return False
+            return postgres.recovers_at is None
+
+        names = (n.name for n in self.having(Role.STANDBY) if had_no_time(n))
+        return tuple(name for name in names if self._is_sent_wal(name) and not self.streams(name))
 
     @property
     def attached(self) -> tuple[str, ...]:
@@ -310,7 +328,7 @@ class ClusterState:
 
     def misplaced(self, door: Door, attached: Iterable[str]) -> tuple[str, ...]:
         """The nodes that a Pgpool-II has attached and should not, or the other way round."""
-        differ = set(door.up) ^ set(attached)
+        differ = (set(door.up) ^ set(attached)) - set(self.late_standbys)
         there = (n.name for n in self.nodes if n.name in differ)
         return tuple(name for name in there if not self.streams_unseen(name))
 

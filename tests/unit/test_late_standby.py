@@ -1,0 +1,50 @@
+"""A standby whose PostgreSQL had no time for a look is not taken for one that does not stream."""
+
+from dataclasses import replace
+
+import pytest
+
+from pgha.errors import Refused
+from pgha.node.report import Postgres
+from pgha.operations.failover import failover
+from pgha.status.links import alive_unseen, lacks_a_word, late
+from pgha.status.verdict import judge
+from tests.unit.builders import cluster, primary, standby, witness
+
+
+def after_a_failover(follows=True, **told):
+    """Until its next checkpoint the standby's control file names the timeline before."""
+    state = cluster(
+        primary("node-0", timeline=2), standby("node-1", follows=follows), witness("node-2")
+    )
+    node = state.node("node-1")
+    postgres = Postgres(True, in_recovery=True, error="it did not answer in time", **told)
+    report = replace(node.report, postgres=postgres, data=replace(node.report.data, timeline=1))
+    return state.with_nodes(replace(node, report=report))
+
+
+def test_it_is_asked_again_also_where_the_primary_answered_only_the_second_look():
+    state = after_a_failover()
+    assert alive_unseen(state) == late(state) == ("node-1",)
+    assert lacks_a_word(state)
+
+
+def test_status_advises_no_repair_of_it():
+    _, problems = judge(after_a_failover())
+    assert [(p.code, p.remedy) for p in problems] == [("not-accepting", "inv status --watch")]
+
+
+@pytest.mark.parametrize("to", [None, "node-1"])
+def test_failover_says_to_try_again(to):
+    with pytest.raises(Refused, match="node-1 did not answer in time") as refusal:
+        failover(after_a_failover(), to)
+    assert refusal.value.next == "the same command again"
+
+
+@pytest.mark.parametrize(
+    "why", [{"follows": False}, {"locked_out": "postgres"}, {"recovers_at": 0}]
+)
+def test_nobody_waits_where_more_time_would_not_help(why):
+    state = after_a_failover(**why)
+    assert not late(state)
+    assert not lacks_a_word(state)
