@@ -108,6 +108,17 @@ def test_a_fenced_primary_hands_over_and_follows_the_new_one(cluster: Nodes) -> 
     assert cluster.verb("a", "serve", term=2).code == "not-primary"
 
 
+def test_a_command_waits_for_a_primary_that_is_slow_to_accept(cluster: Nodes) -> None:
+    """A postmaster that stands still leaves connections in its queue, as many clients do."""
+    cluster.done("a", "fence", reason="hand-over", to="b")
+    cluster.done("b", "promote", term=2, lsn=show_lsn(position(cluster, "a")))
+    postmaster = int(cluster.sh("b", "head -1 /var/lib/pgha/volume/pgdata/postmaster.pid"))
+    cluster.sh("b", f"kill -STOP {postmaster}")
+    cluster.sh("b", f"(sleep 8; kill -CONT {postmaster}) >/dev/null 2>&1 &")
+    cluster.done("a", "follow", upstream="b", term=2)
+    eventually(lambda: _streams(cluster, "a", "b"))
+
+
 def test_hundreds_of_terms_that_nobody_led_keep_nobody_from_leading_and_following(
     cluster: Nodes,
 ) -> None:

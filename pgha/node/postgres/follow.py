@@ -28,6 +28,9 @@ from pgha.node.report import Assignment, Role
 from pgha.node.state import Node, change, read_assignment
 
 STREAM_S = 60.0
+# How long a command waits for a busy primary to let this node in. The agent gives `follow` less
+# time than that and does not wait: it has to be free to vote.
+BUSY_S = 15.0
 
 
 def vote(node: Node, term: int, candidate: str) -> str:
@@ -101,6 +104,7 @@ def follow(
         raise Refused("unknown-node", "A node does not follow itself.")
     node.member(source)
     role = Role.WITNESS if node.kind == "witness" else Role.STANDBY
+    wait_s = BUSY_S if timeout_s > BUSY_S else 0.0
 
     def follower(a: Assignment) -> Assignment:
         same = a.role is role and a.upstream == source and a.term == term and not a.stopped
@@ -119,7 +123,7 @@ def follow(
         )
 
     if node.kind == "witness":
-        theirs = upstream.look(node, source, term)
+        theirs = upstream.look(node, source, term, wait_s=wait_s)
         change(follower)
         return witness.follow(
             node,
@@ -132,7 +136,7 @@ def follow(
         gate.open_to_readers(node)
         _drop_own_slots(node)
         return f"streams from {source}"
-    end, theirs = _check(node, source, before, term)
+    end, theirs = _check(node, source, before, term, wait_s)
     if upstream.cannot_send(end, theirs):
         if data.pid() is None:
             stand_by(node)
@@ -177,14 +181,14 @@ def _voted(node: Node, before: Assignment) -> wal.End | None:
 
 
 def _check(
-    node: Node, source: str, before: Assignment, term: int
+    node: Node, source: str, before: Assignment, term: int, wait_s: float
 ) -> tuple[wal.End, upstream.Upstream]:
     """Refuse what must not follow; nothing durable is changed yet. A receiver from another node is
     ended first: a log that still grows cannot be compared. Both logs, as they were compared."""
     if sql.runs_as_primary(node):
         raise Refused("primary", "PostgreSQL runs here as a primary: fence it first.")
     data.require_whole()
-    theirs = upstream.look(node, source, term)
+    theirs = upstream.look(node, source, term, wait_s=wait_s)
     control = data.need_control()
     if control.system_identifier != theirs.system_identifier:
         raise Refused("other-cluster", f"{source} is another cluster's: its identifier differs.")

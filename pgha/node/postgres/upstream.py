@@ -49,14 +49,17 @@ def database_connection(node: Node, name: str, *, moves_data: bool = False) -> s
     return sql.connection_to(node, name, moves_data=moves_data) + " dbname='postgres'"
 
 
-def look(node: Node, name: str, expected: int = 1) -> Upstream:
+def look(node: Node, name: str, expected: int = 1, *, wait_s: float = 0.0) -> Upstream:
     """What `name` says of itself. Raises Failed("upstream") where no primary answers.
 
     expected: the timeline that it should be on; if it is, one connection is enough.
+    wait_s: for how long it may be busy. After a change of the primary all clients connect at once,
+    and we wait in the same queue; giving up early puts us at its end again. A host that is gone is
+    noticed sooner, by `tcp_user_timeout`.
     """
     connection = database_connection(node, name) + " replication='database'"
     try:
-        lines = _ask(connection, expected)
+        lines = _ask(connection, expected, wait_s)
         identifier, timeline, lsn = lines[0].split("|")[:3]
         recovery, oldest = lines[1].split("|")
         if recovery != "f":
@@ -64,7 +67,7 @@ def look(node: Node, name: str, expected: int = 1) -> Upstream:
         history: commands.History = ()
         if int(timeline) > 1:
             asked = int(timeline) == expected and len(lines) > 2
-            rest = lines[2:] if asked else sql.ask(connection, _history_of(int(timeline)))
+            rest = lines[2:] if asked else _wait_for(connection, _history_of(int(timeline)), wait_s)
             history = commands.parse_history("\n".join(rest))
     except SqlFailed as error:
         raise Failed("upstream", f"{name} does not answer as a primary. {error.message}") from error
@@ -106,13 +109,22 @@ def _history_of(timeline: int) -> str:
     return f"TIMELINE_HISTORY {timeline};\n"
 
 
-def _ask(connection: str, expected: int) -> list[str]:
+def _ask(connection: str, expected: int, wait_s: float) -> list[str]:
     """The answers to _LOOK, and behind them the history of the expected timeline, if it has one. A
     client waits for a follower meanwhile: each connection costs a start of psql and a SCRAM."""
     if expected > 1:
         with contextlib.suppress(SqlFailed):
             return sql.ask(connection, _LOOK + _history_of(expected))
-    return sql.ask(connection, _LOOK)
+    return _wait_for(connection, _LOOK, wait_s)
+
+
+def _wait_for(connection: str, text: str, wait_s: float) -> list[str]:
+    """The answer of a server that may take `wait_s` to let us in; 0: as long as usual."""
+    if not wait_s:
+        return sql.ask(connection, text)
+    # Of a key that is given twice, libpq takes the last.
+    patient = f"{connection} connect_timeout='{wait_s:.0f}'"
+    return sql.ask(patient, text, timeout_s=wait_s + 3.0)
 
 
 def require_beginning(end: End, upstream: Upstream) -> None:
