@@ -2,7 +2,7 @@
 
 For each way to connect: `failover`, `failback`, `apply` with a restart and with a new image. The
 clients make transactions of 5 ms, and connect again after an error. The cluster is made for it and
-removed afterwards. Needs what the integration tests need.
+removed afterwards. Run `inv build` first: the nodes have the image as it was last built.
 """
 
 from __future__ import annotations
@@ -35,9 +35,10 @@ def changes(cluster: RealCluster) -> Iterator[str]:
     yield "apply, a new image"
 
 
-def measure(cluster: RealCluster, way: str, clients: int, a_second: int) -> None:
+def measure(cluster: RealCluster, way: str, clients: int, a_second: int, connect_s: int) -> None:
     """Prints a row for each change."""
     uri = cluster.inv("dsn", *WAYS[way]).stdout.strip()
+    uri += f"&connect_timeout={connect_s}"  # the last one counts
     inner = ("python3", "-c", CLIENTS.read_text(), uri, str(clients), str(a_second))
     words = cluster.client.docker.words("exec", "-i", cluster.client.name, *inner)
     with subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as crowd:
@@ -53,6 +54,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--clients", type=int, default=200)
     parser.add_argument("--rate", type=int, default=100, help="transactions a second, of all")
+    parser.add_argument("--connect-timeout", type=int, default=2, help="of the clients, seconds")
     parser.add_argument("--ways", nargs="+", default=list(WAYS), choices=WAYS)
     words = parser.parse_args()
     print("| way | change | transactions | met an error | longest wait, s |")
@@ -70,7 +72,7 @@ def main() -> None:
             from_own_image(RealCluster("crowd", Path(place), **own)) as cluster,
         ):
             cluster.client.psql("CREATE TABLE crowd (n bigserial PRIMARY KEY)")
-            measure(cluster, way, words.clients, words.rate)
+            measure(cluster, way, words.clients, words.rate, words.connect_timeout)
 
 
 if __name__ == "__main__":

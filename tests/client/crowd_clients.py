@@ -14,7 +14,8 @@ import time
 
 import psycopg
 
-RETRY_S = 0.1
+# The pause after an error is drawn by chance, from a span that doubles (docs/applications.md).
+RETRY_S, LONGEST_RETRY_S = 0.5, 10.0
 TRANSACTION = "BEGIN; INSERT INTO crowd DEFAULT VALUES; SELECT pg_sleep(0.005); COMMIT"
 # Of each transaction: the seconds from its first try to its commit, and whether it met an error.
 seen: list[tuple[float, bool]] = []
@@ -24,7 +25,7 @@ waiting: dict[int, float] = {}
 def client(number: int, conninfo: str, pause_s: float, session: psycopg.Connection) -> None:
     while True:
         time.sleep(random.uniform(0, 2 * pause_s))
-        waiting[number], failed = time.monotonic(), False
+        waiting[number], failed, span_s = time.monotonic(), False, RETRY_S
         while True:
             try:
                 if session.closed:
@@ -34,7 +35,8 @@ def client(number: int, conninfo: str, pause_s: float, session: psycopg.Connecti
             except psycopg.Error:
                 failed = True
                 session.close()
-                time.sleep(RETRY_S)
+                time.sleep(random.uniform(0, span_s))
+                span_s = min(2 * span_s, LONGEST_RETRY_S)
         seen.append((time.monotonic() - waiting[number], failed))
         del waiting[number]
 
