@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
@@ -303,21 +304,24 @@ def _initdb(primary: Node, birth: Birth) -> Step:
 
 
 def pgpools_know(provision: Provision) -> Iterator[Step]:
-    """Pgpool-II knows the cluster's own roles; their passwords are encrypted on the node itself."""
+    """Pgpool-II knows the cluster's own roles; their passwords are encrypted on the node itself.
+
+    One step for both, so that every node has them in the same order: an agent replaces a file that
+    differs from the primary's.
+    """
     settings = provision.settings
-    roles = (
-        (settings.postgres_user, settings.postgres_password),
-        (settings.replication_user, settings.replication_password),
-    )
+    roles = {
+        settings.postgres_user: settings.postgres_password.reveal(),
+        settings.replication_user: settings.replication_password.reveal(),
+    }
     for node in provision.topology.nodes:
-        for role, password in roles:
-            yield Step(
-                f"Let Pgpool-II on {node.name} know {role}",
-                node.name,
-                container_runs(node.name),
-                verb("door_user_set", name=role, secrets={"password": password}),
-                container_runs(node.name),
-            )
+        yield Step(
+            f"Let Pgpool-II on {node.name} know {' and '.join(roles)}",
+            node.name,
+            container_runs(node.name),
+            verb("door_users_set", secrets={"roles": Secret(json.dumps(roles))}),
+            container_runs(node.name),
+        )
 
 
 def _serve(primary: Node, term: int) -> Step:

@@ -298,7 +298,7 @@ def _of_pgpool(provision: Provision, birth: Birth, size: Sizing, tls: Tls) -> It
     yield File(f"{ETC}/pool_hba.conf", Secret(render("pool_hba.conf.j2", config=config)))
     yield from _of_pcp(settings)
     yield File(POOL_KEY, birth.pgpool)
-    # The roles' entries are encrypted on the node, by Pgpool-II's own program: `door_user_set`.
+    # The roles' entries are encrypted on the node, by Pgpool-II's own program: `door_users_set`.
     yield File(POOL_PASSWD, Secret(""))
 
 

@@ -202,9 +202,10 @@ class RealCluster:
         return {
             "containers": self._containers(),
             "networks": self._networks(),
-            "files": sorted(self._files()),
             "roles": self._roles(status["primary"]),
             "status": status,
+            # Each under its own key: pytest then names the one that differs first.
+            **dict(self._files()),
         }
 
     def settled(self) -> dict[str, Any]:
@@ -239,7 +240,7 @@ class RealCluster:
                 found += engine("inspect", "--format", wanted, *names).splitlines()
         return sorted(found)
 
-    def _files(self) -> Iterator[str]:
+    def _files(self) -> Iterator[tuple[str, str]]:
         """Every file but PostgreSQL's own, and but the one by which an agent tries its disk: that
         may appear after `init` has ended. With their content those that say who is what."""
         for folder, below, files in os.walk(self.directory / "volumes"):
@@ -249,7 +250,7 @@ class RealCluster:
                     continue
                 path = Path(folder, name)
                 kept = name in ("state.json", "pool_passwd", "node.json")
-                yield f"{path}: {path.read_text()}" if kept else str(path)
+                yield str(path), path.read_text() if kept else ""
 
     def _roles(self, primary: str | None) -> str:
         if primary is None:

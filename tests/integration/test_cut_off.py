@@ -195,7 +195,7 @@ INIT = (
     "pgha-node prepare",
     "container create",
     "pgha-node initdb",
-    "pgha-node door_user_set",
+    "pgha-node door_users_set",
     "pgha-node serve",
     "pgha-node copy",
     "pgha-node follow",

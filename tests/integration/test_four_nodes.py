@@ -142,7 +142,7 @@ def test_a_standby_that_is_copied_anew_follows(healthy: RealCluster) -> None:
     healthy.inv("recovery", "--node", "node-3", "--force")
     all_follow(healthy, "node-0")
     data = healthy.client.topology.node("node-3").volumes.postgres_data
-    assert any(f"{data}/aside/" in file for file in healthy.fingerprint()["files"])
+    assert any(f"{data}/aside/" in file for file in healthy.fingerprint())
 
 
 def test_with_two_of_four_gone_a_failover_starts_one_of_them_for_its_word(

@@ -71,10 +71,10 @@ class OnLab(RealCluster):
     def engines(self) -> tuple[Engine, ...]:
         return tuple(engine_of(self.lab, host) for host in self.topology_hosts)
 
-    def _files(self) -> Iterator[str]:
+    def _files(self) -> Iterator[tuple[str, str]]:
         for host in self.topology_hosts:
             answer = self.lab.on(host, "sh", "-c", _FILES, "files", self.settings.volume_root)
-            yield from (f"{host} {line}" for line in answer.stdout.splitlines())
+            yield from ((f"{host} {line}", "") for line in answer.stdout.splitlines())
 
     def text_of(self, node: str, path: str) -> str | None:
         answer = self.lab.on(node, "cat", path, check=False)

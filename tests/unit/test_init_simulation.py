@@ -165,7 +165,8 @@ class Hosts(Model):
             return None
         if not node.up or not node.reachable:
             raise Unreachable(f"{node.name} does not answer.")
-        self._run_verb(node, step.action.name, dict(step.action.known_args(state)))
+        secrets = {key: value.reveal() for key, value in (step.action.secrets or {}).items()}
+        self._run_verb(node, step.action.name, dict(step.action.known_args(state)) | secrets)
         return self.state_of(node)
 
     def _point(self, node: ModelNode) -> bool:
@@ -262,9 +263,9 @@ class Hosts(Model):
         yield from super()._verb_copy(node, args)
         self._data_in_place(node)
 
-    def _verb_door_user_set(self, node: ModelNode, args: dict[str, str]) -> Iterator[None]:
+    def _verb_door_users_set(self, node: ModelNode, args: dict[str, str]) -> Iterator[None]:
         yield
-        self.roles[node.name].add(args["name"])
+        self.roles[node.name].update(json.loads(args["roles"]))
 
     def _verb_complete(self, node: ModelNode, args: dict[str, str]) -> Iterator[None]:
         yield
@@ -627,6 +628,13 @@ def test_with_force_and_cut_off_anywhere_nothing_is_gone(mode: str, again_with_f
         assert is_whole(hosts) == ""
         assert all(old[path] <= hosts.aside[path] for path in old)
         assert hosts.nodes[hosts.topology.home].log[: len(rows)] == rows
+
+
+def test_each_pgpool_gets_its_roles_in_one_step() -> None:
+    """Steps of a stage come in any order, and agents replace a file whose order differs."""
+    hosts = Hosts(two_and_a_witness())
+    steps = [s for stage in planned(hosts)[1].stages for s in stage if " know " in s.title]
+    assert tuple(step.node for step in steps) == hosts.topology.names
 
 
 def test_an_even_number_of_voters_is_remarked_upon() -> None:
