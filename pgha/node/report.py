@@ -304,7 +304,8 @@ class Report:
     backups: None without a repository. restored_to: when the last transaction was of the backup
     that its data came from ("": they came from none). certificate: None without TLS. pooler:
     whether the node's PgBouncer answers; None: it has none, or is late. mirror: None unless
-    `init --from --follow` is under way.
+    `init --from --follow` is under way. checkpoints: its image has the verb `checkpoint`, and a
+    fence that makes none.
     """
 
     node: str
@@ -334,6 +335,7 @@ class Report:
     certificate: Certificate | None = None
     pooler: bool | None = None
     mirror: Mirror | None = None
+    checkpoints: bool = False
 
 
 def to_json(value: Any) -> Any:

@@ -8,12 +8,14 @@ from pgha.errors import Refused
 from pgha.limits import FENCE_S, PROMOTE_S
 from pgha.node.report import Role
 from pgha.operations.conditions import fenced_at_known_lsn, has_role, in_sync, is_primary
-from pgha.operations.plan import Plan, PositionOf, Step, stages, verb
-from pgha.operations.poolers import clients_wait, pauses
+from pgha.operations.plan import Plan, PositionOf, Stage, Step, stages, verb
+from pgha.operations.poolers import pauses
 from pgha.operations.primary import AGAIN, in_no_time
 from pgha.operations.promotion import promotion
 from pgha.operations.steps import (
     can_follow,
+    checkpoint,
+    close,
     follow,
     in_order,
     not_followers,
@@ -209,17 +211,33 @@ def _electors(
     return in_order(before, state), in_order(after, state)
 
 
-def _hand_over(state: ClusterState, primary: NodeState, heir: NodeState) -> Plan:
-    """Raft's leadership transfer: the primary stops, the heir has all and is promoted."""
-    _require_little_lag(state, heir)
-    old, new, term = primary.name, heir.name, state.term + 1
+def _stopping(state: ClusterState, primary: NodeState, new: str) -> tuple[Stage, ...]:
+    """The primary's checkpoint while clients still write, then its fence. The other nodes have
+    nothing to do meanwhile, and stop Pgpool-II. In older images the checkpoint is part of the
+    fence, so Pgpool-II runs on there."""
+    old, apart = primary.name, _checkpoints(primary)
+    reason, written = f"hand-over to {new}", "true" if apart else None
     fence = Step(
         f"Fence {old}",
         old,
         in_sync(new, old),
-        verb("fence", to=new, reason=f"hand-over to {new}", timeout_s=FENCE_S),
+        verb("fence", to=new, reason=reason, written=written, timeout_s=FENCE_S),
         has_role(old, Role.FENCED),
     )
+    if not apart:
+        return stages(pauses(state), fence)
+    closing = (close(n.name) for n in state.answering if n.name != old)
+    return stages(checkpoint(old), pauses(state), (fence, *closing))
+
+
+def _checkpoints(node: NodeState) -> bool:
+    return node.report is not None and node.report.checkpoints
+
+
+def _hand_over(state: ClusterState, primary: NodeState, heir: NodeState) -> Plan:
+    """Raft's leadership transfer: the primary stops, the heir has all and is promoted."""
+    _require_little_lag(state, heir)
+    old, new, term = primary.name, heir.name, state.term + 1
     # The primary's last LSN is known only once it is fenced: the promotion is given it, and the
     # verb refuses on a node that has not all of it (rule 2).
     promote = Step(
@@ -246,10 +264,9 @@ def _hand_over(state: ClusterState, primary: NodeState, heir: NodeState) -> Plan
         stages(
             put_right(primary),
             tuple(vote(name, term, new) for name in before),
-            *clients_wait(state, old),
-            fence,
+            *_stopping(state, primary, new),
             tuple(vote(name, term, new) for name in after),
-            promote,
+            (promote, close(old)) if _checkpoints(primary) else promote,
             *take_over(
                 new,
                 term,

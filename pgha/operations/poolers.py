@@ -8,7 +8,7 @@ from dataclasses import replace
 from pgha.commands import docker
 from pgha.commands.base import Command
 from pgha.operations.conditions import Condition, anything, container_runs
-from pgha.operations.plan import Run, Stage, Step, stages, verb
+from pgha.operations.plan import Run, Step, verb
 from pgha.provision.container import Provision
 from pgha.settings.topology import Node
 from pgha.status.state import ClusterState
@@ -63,25 +63,8 @@ def _answers(state: ClusterState, name: str) -> bool:
     return report is not None and report.pooler is True
 
 
-def clients_wait(state: ClusterState, old: str) -> tuple[Stage, ...]:
-    """Before a planned move. The checkpoint comes first, since they would wait for it too. The
-    agents let them go on."""
-    held = pauses(state)
-    if not held:
-        return ()
-    before = Step(
-        f"Have {old} write what it has changed",
-        old,
-        container_runs(old),
-        verb("checkpoint"),
-        anything(),
-        may_fail=True,
-    )
-    return stages(before, held)
-
-
 def pauses(state: ClusterState) -> tuple[Step, ...]:
-    """The poolers' clients end their transactions, and begin none."""
+    """The poolers' clients end their transactions, and begin none. The agents let them go on."""
     return tuple(
         Step(
             f"Let clients of {n.name}'s pooler wait",

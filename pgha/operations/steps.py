@@ -71,6 +71,16 @@ def fence_for_good(name: str, primary: str) -> Step:
     )
 
 
+def checkpoint(name: str) -> Step:
+    return Step(
+        f"Have {name} write what it has changed",
+        name,
+        container_runs(name),
+        verb("checkpoint", timeout_s=FENCE_S),
+        anything(),
+    )
+
+
 def vote(name: str, term: int, heir: str) -> Step:
     arguments: dict[str, Any] = {"term": term, "for": heir}
     return Step(
@@ -151,6 +161,19 @@ def put_right(primary: NodeState) -> Step | None:
         has_role(name, Role.PRIMARY),
         verb("put_right"),
         Condition(f"{name} has what followers need", (name,), test),
+    )
+
+
+def close(name: str) -> Step:
+    """Stop Pgpool-II while there is no primary. It would greet each client that tries again, and
+    take the processors from the promotion. If no `steer` follows, the node's agent starts it."""
+    return Step(
+        f"Stop Pgpool-II on {name}",
+        name,
+        anything(),
+        verb("close", timeout_s=STEER_S),
+        anything(),
+        may_fail=True,
     )
 
 

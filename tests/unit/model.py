@@ -708,6 +708,13 @@ class Model:
         yield
         node.door = (args["primary"], tuple(n for n in args["up"].split(",") if n))
 
+    def _verb_close(self, node: ModelNode, args: dict[str, str]) -> Iterator[None]:
+        yield
+        node.door = None
+
+    def _verb_checkpoint(self, node: ModelNode, args: dict[str, str]) -> Iterator[None]:
+        yield
+
     def _verb_halt(self, node: ModelNode, args: dict[str, str]) -> Iterator[None]:
         node.change(doors=False)
         node.door = None
@@ -759,7 +766,13 @@ class Model:
             data = Data("1", states[0 if known else 1], timeline_of(log), len(log), None)
             data = replace(data, position=len(log) if known else None)
         return Report(
-            node.name, node.assignment, node.up, data=data, postgres=self._postgres(node), door=door
+            node.name,
+            node.assignment,
+            node.up,
+            data=data,
+            postgres=self._postgres(node),
+            door=door,
+            checkpoints=True,
         )
 
     def _postgres(self, node: ModelNode) -> Postgres:

@@ -299,6 +299,7 @@ class Watched(Model):
     """A model in which each step takes long, and that writes down when it is observed."""
 
     log: list[str]
+    side_by_side = False
 
     def observe(self, names: tuple[str, ...] | None = None) -> tuple[NodeState, ...]:
         self.log.append("observe")
@@ -306,8 +307,17 @@ class Watched(Model):
 
     def act(self, step: Step, state: ClusterState) -> NodeState | None:
         self.log.append(step.title)
-        self.clock += 10 * FRESH_S
+        if not self.side_by_side:
+            self.clock += 10 * FRESH_S
         return super().act(step, state)
+
+    def at_once(self, jobs, *, timeout_s):
+        """Steps of one stage take that time together."""
+        self.clock += 10 * FRESH_S
+        self.side_by_side = True
+        answers = super().at_once(jobs, timeout_s=timeout_s)
+        self.side_by_side = False
+        return answers
 
 
 def test_a_hand_over_observes_nothing_between_the_fence_and_the_open_doors() -> None:

@@ -88,6 +88,19 @@ def test_the_primary_is_fenced_the_standby_promoted_and_the_rest_follows() -> No
     assert (plan.loses, plan.notes) == ("", ())
 
 
+def test_pgpool_stops_after_the_checkpoint_and_on_nodes_that_have_nothing_else_to_do() -> None:
+    old = HEALTHY.node("node-0")
+    plan = failover(HEALTHY.with_nodes(replace(old, report=replace(old.report, checkpoints=True))))
+    assert [[s.title for s in stage] for stage in plan.stages[1:4]] == [
+        ["Have node-0 write what it has changed"],
+        ["Fence node-0", "Stop Pgpool-II on node-1", "Stop Pgpool-II on node-2"],
+        ["Promote node-1", "Stop Pgpool-II on node-0"],
+    ]
+    assert argument(plan, "Fence node-0", "written") == "true"
+    # An older image would refuse it.
+    assert argument(failover(HEALTHY), "Fence node-0", "written") is None
+
+
 def test_the_promotion_is_of_the_next_term_and_waits_for_the_last_lsn_of_the_old_primary() -> None:
     plan = failover(HEALTHY)
     assert argument(plan, "Promote node-1", "term") == 4

@@ -206,8 +206,8 @@ def promote(node: Node, term: int, lsn: int | None, voters: tuple[str, ...] = ()
         replay.to_the_end_of_recovery()  # it was told so before, and is at it
     unasked = _recovers()
     if not unasked:
-        timeline, replayed = wal.running_end(node)
-        if not sql.in_recovery(node):
+        timeline, replayed, in_recovery = wal.running_state(node)
+        if not in_recovery:
             if timeline == term and assignment.role is Role.PRIMARY:
                 sql.sql(node, slots_sql(node))
                 return f"was promoted to term {term} already"
@@ -368,6 +368,18 @@ def _end_recovery(node: Node, before: str, after: str = "") -> int:
 # --- fencing -------------------------------------------------------------------------------------
 
 
+def checkpoint(node: Node, timeout_s: float) -> str:
+    """Before a primary's shutdown, which takes longer without it and is right all the same. One
+    that does not answer is not asked for it."""
+    try:
+        if not data.accepting() or data.in_recovery_by_file() or sql.in_recovery(node):
+            return "made no checkpoint: no primary serves here"
+        sql.sql(node, "CHECKPOINT;", timeout_s=timeout_s)
+    except SqlFailed as error:
+        return f"made no checkpoint: {error.message}"
+    return "made a checkpoint"
+
+
 def fence(
     node: Node,
     reason: str,
@@ -391,12 +403,8 @@ def fence(
         witness.stop()
         change(lambda a: replace(a, upstream=None, reason=reason))
         return "takes no more WAL"
-    if checkpoint_s > 0 and not written and data.accepting() and not data.in_recovery_by_file():
-        # Without it the shutdown takes longer; it is right all the same. One that does not answer
-        # is not asked for it.
-        with contextlib.suppress(SqlFailed):
-            if not sql.in_recovery(node):
-                sql.sql(node, "CHECKPOINT;", timeout_s=checkpoint_s)
+    if checkpoint_s > 0 and not written:
+        checkpoint(node, checkpoint_s)
     # A disk that takes no word, or is slow to, must not keep one that was passed over running.
     late = threading.Timer(min(kill_after_s, WORD_S), postgres.quit_primary)
     late.daemon = True

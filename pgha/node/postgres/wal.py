@@ -322,7 +322,12 @@ def own_end(node: Node) -> End | None:
 
 
 def running_end(node: Node) -> tuple[int, int]:
-    """(timeline, LSN) of the running server: flushed on a primary, replayed on a standby.
+    """(timeline, LSN) of the running server: flushed on a primary, replayed on a standby."""
+    return running_state(node)[:2]
+
+
+def running_state(node: Node) -> tuple[int, int, bool]:
+    """`running_end`, and whether it is a standby.
 
     IDENTIFY_SYSTEM is the one place that names the timeline that is being replayed
     (PostgreSQL 17, "Streaming Replication Protocol").
@@ -331,11 +336,12 @@ def running_end(node: Node) -> tuple[int, int]:
         node,
         "IDENTIFY_SYSTEM;\n"
         "SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn()"
-        " ELSE pg_current_wal_flush_lsn() END;\n",
+        " ELSE pg_current_wal_flush_lsn() END, pg_is_in_recovery();\n",
         replication=True,
         timeout_s=3.0,
     )
-    return int(lines[0].split("|")[1]), parse_lsn(lines[1])
+    lsn, in_recovery = lines[1].split("|")
+    return int(lines[0].split("|")[1]), parse_lsn(lsn), in_recovery == "t"
 
 
 def drop_unused_numbers(timeline: int) -> None:

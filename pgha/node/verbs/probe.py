@@ -138,6 +138,7 @@ def probe(*, offline: bool = False, light: bool = False, limit_s: float = PART_S
         certificate=None if offline or node.tls == "off" else _certificate(),
         pooler=None if light or offline or not node.pooler_port else pooler.runs(node),
         mirror=mirroring.told(node),
+        checkpoints=True,
     )
 
 

@@ -12,6 +12,7 @@ import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from pgha.commands.lsn import parse_lsn
@@ -88,6 +89,7 @@ class Verb:
     """do: does it, gives a sentence. takes: its arguments' names. locks: it changes something.
     light: its report leaves out Pgpool-II and the disks, since clients wait for it. pgpool: it
     is about Pgpool-II alone, which has a lock of its own: a verb of PostgreSQL's can run meanwhile.
+    report_first: it changes nothing that a report tells, and clients wait once it is done.
     """
 
     do: Callable[[Args], str]
@@ -95,6 +97,7 @@ class Verb:
     locks: bool = True
     light: bool = False
     pgpool: bool = False
+    report_first: bool = False
 
 
 def _initdb(args: Args) -> str:
@@ -126,8 +129,7 @@ def _fence(args: Args) -> str:
         args.number("checkpoint_s", 60.0),
         args.number("kill_after_s", 10.0),
         args.text("to", "") or None,
-        # The pooler's clients wait already, and were paused after a checkpoint.
-        written=pooler.held_for() is not None,
+        written=args.flag("written"),
     )
 
 
@@ -368,8 +370,7 @@ def _prepare(args: Args) -> str:
 
 
 def _checkpoint(args: Args) -> str:
-    sql.sql(state.read_node(), "CHECKPOINT;", timeout_s=args.number("timeout_s", 60.0))
-    return "made a checkpoint"
+    return lead.checkpoint(state.read_node(), args.number("timeout_s", 60.0))
 
 
 def _pause_clients(args: Args) -> str:
@@ -396,7 +397,7 @@ VERBS: Mapping[str, Verb] = {
     "serve": Verb(_serve, "term voters", light=True),
     "revive": Verb(_revive, "term", light=True),
     "follow": Verb(_follow, "upstream term timeout_s replays", light=True),
-    "fence": Verb(_fence, "reason to checkpoint_s kill_after_s", light=True),
+    "fence": Verb(_fence, "reason to checkpoint_s kill_after_s written", light=True),
     "vote": Verb(_vote, "term for", light=True),
     "stand_aside": Verb(_stand_aside, "primary term", light=True),
     "confirm": Verb(_confirm, "term wait_s", locks=False, light=True),
@@ -404,7 +405,7 @@ VERBS: Mapping[str, Verb] = {
         lambda args: hold.take(args.text("reason", "")), "reason", locks=False, light=True
     ),
     "checkpoint": Verb(_checkpoint, "timeout_s", locks=False, light=True),
-    "pause_clients": Verb(_pause_clients, "wait_s", locks=False, light=True),
+    "pause_clients": Verb(_pause_clients, "wait_s", locks=False, light=True, report_first=True),
     "release": Verb(lambda args: hold.release(), locks=False, light=True),
     "stand_by": Verb(lambda args: following.stand_by(state.read_node()), light=True),
     "fetch": Verb(_fetch, "source", light=True),
@@ -472,6 +473,9 @@ def run(name: str, values: Mapping[str, Any], *, report: bool = True) -> tuple[i
     args = Args(values)
     by, why = args.text("by", ""), args.text("why", "")
     offline, reported = args.flag("offline"), args.text("report", "")
+    light = verb.light and reported != "full"
+    look = partial(probe.probe, offline=offline, light=light, limit_s=_seconds(reported))
+    seen = look() if report and verb.report_first else None
     began = time.monotonic()
     answer: dict[str, Any]
     code = 0
@@ -496,9 +500,7 @@ def run(name: str, values: Mapping[str, Any], *, report: bool = True) -> tuple[i
     if name != "probe":
         hold.renew()
     if report and name not in ("hold", "release"):
-        light = verb.light and reported != "full"
-        limit_s = _seconds(reported)
-        answer["report"] = to_json(probe.probe(offline=offline, light=light, limit_s=limit_s))
+        answer["report"] = to_json(seen or look())
     return code, answer
 
 
