@@ -1,8 +1,9 @@
-"""What many clients notice of planned changes: `python -m bench.crowd [--clients 200]`.
+"""What many clients notice of a new primary: `python -m bench.crowd [--clients 200]`.
 
-For each way to connect: `failover`, `failback`, `apply` with a restart and with a new image. The
-clients make transactions of 5 ms, and connect again after an error. The cluster is made for it and
-removed afterwards. Run `inv build` first: the nodes have the image as it was last built.
+For each way to connect: `failover`, `failback`, `apply` with a restart and with a new image, and a
+primary that is killed. The clients make transactions of 5 ms, and connect again after an error. The
+cluster is made for it and removed afterwards. Run `inv build` first: the nodes have the image as it
+was last built.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
+from tests.client.client import docker
 from tests.integration.changes import from_own_image, newer_image
 from tests.integration.image import PREFIX
 from tests.integration.real_cluster import ROOT, RealCluster
@@ -33,6 +35,8 @@ def changes(cluster: RealCluster) -> Iterator[str]:
     newer_image(cluster)
     cluster.inv("apply")
     yield "apply, a new image"
+    docker("kill", cluster.container(cluster.becomes("healthy")["primary"]))
+    yield "the primary is killed"
 
 
 def measure(cluster: RealCluster, way: str, clients: int, a_second: int, connect_s: int) -> None:

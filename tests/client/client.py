@@ -58,6 +58,8 @@ class Client:
         self.name = name
         # Whose sessions these are, where nobody else is asked for.
         self.user = ""
+        # Another place to connect to, in libpq's words.
+        self.where = ""
 
     def start(self) -> None:
         """Build the client's image and start it; one that is left over is replaced."""
@@ -90,7 +92,7 @@ class Client:
         user = user or self.user or self.settings.postgres_user
         # As README recommends: how long a host that is lost keeps its own clients.
         limits = "connect_timeout=2 keepalives_idle=1 keepalives_interval=1 tcp_user_timeout=2000"
-        return f"{where} user={user} dbname=postgres {limits}"
+        return f"{self.where or where} user={user} dbname=postgres {limits}"
 
     def psql(self, sql: str, *, door: bool = True, user: str = "", password: str = "") -> str:
         """The rows of a statement, fields separated by `|`; raises AssertionError."""
