@@ -211,33 +211,25 @@ def _electors(
     return in_order(before, state), in_order(after, state)
 
 
-def _stopping(state: ClusterState, primary: NodeState, new: str) -> tuple[Stage, ...]:
-    """The primary's checkpoint while clients still write, then its fence. The other nodes have
-    nothing to do meanwhile, and stop Pgpool-II. In older images the checkpoint is part of the
-    fence, so Pgpool-II runs on there."""
-    old, apart = primary.name, _checkpoints(primary)
-    reason, written = f"hand-over to {new}", "true" if apart else None
+def _fencing(state: ClusterState, old: str, new: str, *, written: bool) -> Stage:
+    """written: a step before has made the checkpoint, so writes stop at once, and the other nodes
+    use the time to stop Pgpool-II. In older images the fence makes it, while clients go on."""
+    reason, flag = f"hand-over to {new}", "true" if written else None
     fence = Step(
         f"Fence {old}",
         old,
         in_sync(new, old),
-        verb("fence", to=new, reason=reason, written=written, timeout_s=FENCE_S),
+        verb("fence", to=new, reason=reason, written=flag, timeout_s=FENCE_S),
         has_role(old, Role.FENCED),
     )
-    if not apart:
-        return stages(pauses(state), fence)
-    closing = (close(n.name) for n in state.answering if n.name != old)
-    return stages(checkpoint(old), pauses(state), (fence, *closing))
-
-
-def _checkpoints(node: NodeState) -> bool:
-    return node.report is not None and node.report.checkpoints
+    return (fence, *(close(n.name) for n in state.answering if written and n.name != old))
 
 
 def _hand_over(state: ClusterState, primary: NodeState, heir: NodeState) -> Plan:
     """Raft's leadership transfer: the primary stops, the heir has all and is promoted."""
     _require_little_lag(state, heir)
     old, new, term = primary.name, heir.name, state.term + 1
+    written = primary.report is not None and primary.report.checkpoints
     # The primary's last LSN is known only once it is fenced: the promotion is given it, and the
     # verb refuses on a node that has not all of it (rule 2).
     promote = Step(
@@ -263,10 +255,12 @@ def _hand_over(state: ClusterState, primary: NodeState, heir: NodeState) -> Plan
         f"Move the primary from {old} to {new}",
         stages(
             put_right(primary),
+            checkpoint(old) if written else None,
             tuple(vote(name, term, new) for name in before),
-            *_stopping(state, primary, new),
+            pauses(state),
+            _fencing(state, old, new, written=written),
             tuple(vote(name, term, new) for name in after),
-            (promote, close(old)) if _checkpoints(primary) else promote,
+            (promote, close(old)) if written else promote,
             *take_over(
                 new,
                 term,

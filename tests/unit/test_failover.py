@@ -91,8 +91,9 @@ def test_the_primary_is_fenced_the_standby_promoted_and_the_rest_follows() -> No
 def test_pgpool_stops_after_the_checkpoint_and_on_nodes_that_have_nothing_else_to_do() -> None:
     old = HEALTHY.node("node-0")
     plan = failover(HEALTHY.with_nodes(replace(old, report=replace(old.report, checkpoints=True))))
-    assert [[s.title for s in stage] for stage in plan.stages[1:4]] == [
+    assert [[s.title for s in stage] for stage in plan.stages[:4]] == [
         ["Have node-0 write what it has changed"],
+        ["Let node-2 vote for node-1 in term 4"],
         ["Fence node-0", "Stop Pgpool-II on node-1", "Stop Pgpool-II on node-2"],
         ["Promote node-1", "Stop Pgpool-II on node-0"],
     ]
