@@ -13,7 +13,7 @@ from dotenv import dotenv_values
 from lab import Lab
 from pgha.settings.load import load
 from pgha.settings.topology import Node
-from pgha.waiting import wait_until
+from pgha.waiting import Deadline, wait_until
 from tests.chaos.world import ChaosCluster
 from tests.client.client import Client
 from tests.client.engine import Engine, ship
@@ -24,7 +24,7 @@ from tests.integration.real_cluster import RealCluster
 # Beside the three hosts of the nodes.
 CLIENTS_HOST = "node-3"
 SWARM_PORT = 2377
-GONE_S = 60.0
+GONE_S = 20.0
 # Managers without a leader elect one after 10 to 20 s, twice where votes are split; a host's engine
 # signs on with it up to 8 s later.
 SWARM_LEADS_S = 60.0
@@ -42,9 +42,10 @@ _OF_THE_LAB = (
 )
 
 
-# Every file but PostgreSQL's own; with their content those that say who is what.
+# The same files as in `RealCluster._files`.
 _FILES = r"""
-find "$1" \( -name pgdata -o -name archive \) -prune -o -print | while read -r file; do
+find "$1" \( -name pgdata -o -name archive -o -name disk-check \) -prune -o -print |
+while read -r file; do
     case ${file##*/} in
         state.json | pool_passwd | node.json) echo "$file: $(cat "$file")" ;;
         *) echo "$file" ;;
@@ -101,7 +102,7 @@ class OnLab(RealCluster):
         return self.client.topology.nodes
 
     def tear_down(self) -> None:
-        """Nothing of it is left on any host; the Swarm stays."""
+        """No container or file of it is left on any host; the Swarm stays."""
         self.close()
         self.lab.heal()
         self.client.remove()
@@ -109,19 +110,21 @@ class OnLab(RealCluster):
             self.remove_containers(engine_of(self.lab, host))
             self.lab.on(host, "rm", "-rf", self.settings.volume_root)
         self.remove_networks()
-        networks.give_back(self._network)
+        if not self._networks_left():
+            networks.give_back(self._network)
 
     def remove_networks(self) -> None:
+        """Swarm hears of the last container's end a moment later. After a manager's death it may
+        never hear of it: it keeps the network then, and no other cluster can have that subnet."""
+        limit = Deadline(GONE_S)
+        while (left := self._networks_left()) and not limit.passed:
+            engine_of(self.lab, self.topology_hosts[0])("network", "rm", *left, check=False)
+
+    def _networks_left(self) -> set[str]:
+        # Without a filter: `name=^…$` does not find a network that only the Swarm has.
         manager = engine_of(self.lab, self.topology_hosts[0])
-        for network in ("backend", "frontend"):
-            name = f"{self.name}-{network}"
-
-            def gone(name: str = name) -> bool:
-                # Swarm hears of the last container's end a moment later.
-                manager("network", "rm", name, check=False)
-                return not manager("network", "ls", "-q", "--filter", f"name=^{name}$").strip()
-
-            wait_until(gone, timeout_s=GONE_S, what=f"the network {name} is gone")
+        known = manager("network", "ls", "--format", "{{.Name}}").split()
+        return {f"{self.name}-backend", f"{self.name}-frontend"}.intersection(known)
 
 
 class LabCluster(OnLab):
