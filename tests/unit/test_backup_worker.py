@@ -74,3 +74,10 @@ def test_one_that_fails_after_an_hour_leaves_the_disks_to_others_for_an_hour(mad
 
 def test_none_is_tried_before_the_primary_has_made_the_clusters_part_of_the_repository(made):
     assert made(begun_at=TIME + 3600) == [60]
+
+
+@pytest.mark.parametrize(("begun_at", "minute"), [(120, 2), (2 * DAY, 5)])
+def test_an_operators_backup_waits_a_while_for_that_part(made, begun_at, minute):
+    """This clock makes five minutes of its limit."""
+    paths.BACKUP_WANTED.write_text('{"request": "just after init"}')
+    assert made(begun_at=begun_at)[0] == minute - TIME / 60

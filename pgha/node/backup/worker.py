@@ -14,12 +14,14 @@ from dataclasses import dataclass, replace
 from pgha.node import paths, process, state
 from pgha.node.backup import catalog, duty, making, rehearsing
 from pgha.node.backup.making import Request
-from pgha.node.backup.shipping import Shipping
+from pgha.node.backup.shipping import AGAIN_S, Shipping
 from pgha.node.errors import VerbError
 from pgha.node.report import BackupRun, Rehearsal, to_json
 from pgha.node.state import Node
 
 PAUSE_S = 0.5
+# The primary tries three times in it to make the cluster's part of the repository.
+BEGUN_S = 3 * AGAIN_S
 
 
 def say(text: str) -> None:
@@ -117,6 +119,7 @@ class Worker:
             self._run = BackupRun(wanted.request, False, found.label, found.error)
             did = f"restored {found.label} and read it"
         else:
+            self._wait_until_begun(wanted)
             began = time.time()
             self._run = making.make(self._node, primary, wanted, self._tell_run)
             if self._run.error:
@@ -128,6 +131,16 @@ class Worker:
         paths.BACKUP_WANTED.unlink(missing_ok=True)
         say(self._run.error or did)
         self._tell()
+
+    def _wait_until_begun(self, wanted: Request) -> None:
+        """Just after `init` or `apply` an operator may ask before the primary has made the
+        cluster's part of the repository. If it never does, the backup fails and says what lacks."""
+        self._tell_run(BackupRun(wanted.request, running=True))
+        for _ in range(round(BEGUN_S / PAUSE_S)):
+            if self._shipping.begun:
+                return
+            self._shipping.check_soon()
+            time.sleep(PAUSE_S)
 
     def _tell_run(self, run: BackupRun) -> None:
         self._run = run
