@@ -558,6 +558,9 @@ class Model:
         self._deliver(upstream, node)
         node.slots.clear()
 
+    # The share of fences whose shutdown gives the followers everything.
+    clean_fences = 0.8
+
     def _verb_fence(self, node: ModelNode, args: dict[str, str]) -> Iterator[None]:
         if "fence stops nothing" in self.mutations:
             return
@@ -568,7 +571,7 @@ class Model:
         )
         node.gate = False
         yield
-        self._stop(node, clean=self.random.random() < 0.8)
+        self._stop(node, clean=self.random.random() < self.clean_fences)
         yield
         node.standby_signal = True
         node.change(position=len(node.log))

@@ -307,6 +307,7 @@ def cut_off_everywhere(start: Model, command: Command, mode: str) -> None:
 @pytest.mark.parametrize("dead", [False, True], ids=("handed over", "promoted"))
 def test_after_a_failover_every_standby_follows_the_new_primary(name: str, dead: bool) -> None:
     model = after(CLUSTERS[name], 0, [("kill", "node-0")] if dead else [])
+    model.clean_fences = 1.0  # else the standby may lack WAL, and rightly refuses to be promoted
     assert run(model, Command("failover", "node-2")).ending == DONE
     state = model.whole(rest=False)
     assert state.primary is not None
