@@ -18,7 +18,7 @@ from pgha.commands import docker
 from pgha.commands.base import Secret
 from pgha.commands.lsn import SEGMENT_BYTES
 from pgha.errors import Failed, Refused, Usage
-from pgha.limits import BACKUPS_S, SQL_S
+from pgha.limits import BACKUPS_S, SQL_S, UNTOLD_S
 from pgha.node import paths
 from pgha.operations.moment import LATEST, exact, moment_of
 from pgha.operations.restore import Origin, origin
@@ -121,8 +121,8 @@ def _timeline(state: ClusterState) -> int:
 
 def _finish_segment(access: Access, primary: str) -> int:
     """All that was committed by now is in the repository when this returns; up to which LSN."""
-    nodes = access.world.nodes
-    answer = nodes.ask(primary, "finish_segment", {}, timeout_s=SQL_S)
+    patient = {"report": f"{UNTOLD_S:.0f}"}
+    answer = access.world.nodes.ask(primary, "finish_segment", patient, timeout_s=SQL_S + UNTOLD_S)
     postgres, limit = answer.report.postgres, Deadline(BACKUPS_S)
     if postgres is None or postgres.lsn is None:
         raise Failed(f"{primary} does not tell how far it is.", next="inv status")

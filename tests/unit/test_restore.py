@@ -5,14 +5,17 @@ from __future__ import annotations
 from dataclasses import replace
 from datetime import UTC, datetime
 from ipaddress import IPv4Network
+from types import SimpleNamespace
 
 import pytest
 
+from pgha.cluster import restoring
 from pgha.cluster.restoring import is_lost
+from pgha.cluster.verbs import Answer
 from pgha.commands.base import Secret
 from pgha.errors import Refused, Usage
 from pgha.node.backup.catalog import Backup
-from pgha.node.report import Backups
+from pgha.node.report import Backups, Postgres
 from pgha.operations.in_place import in_place
 from pgha.operations.moment import LATEST, Moment, at_time, moment_of
 from pgha.operations.restore import origin, restored
@@ -20,6 +23,7 @@ from pgha.settings.beside import beside
 from pgha.settings.load import parse
 from pgha.status.listing import Listing
 from tests.unit.builders import (
+    LSN,
     cluster,
     fenced,
     missing,
@@ -196,6 +200,22 @@ def test_in_place_nobody_may_be_away() -> None:
     state = cluster(primary("node-0"), silent("node-1"), witness("node-2"))
     with pytest.raises(Refused, match="node-1 does not"):
         in_place(state, origin(LISTING, "db", 4, at(3000)), Secret("x"))
+
+
+def test_the_newest_wal_is_waited_for_where_a_session_of_the_primary_takes_seconds() -> None:
+    state = cluster(primary("node-0"), standby("node-1"), witness("node-2"))
+    node = state.node("node-0")
+    report = replace(node.report, backups=Backups(keeps_from=LSN))
+    late = replace(report, postgres=Postgres(True, error="it did not answer in time"))
+
+    def ask(name, verb, args, *, timeout_s):
+        return Answer("", report if 5.0 < float(args.get("report", 0)) < timeout_s else late)
+
+    access = SimpleNamespace(
+        world=SimpleNamespace(nodes=SimpleNamespace(ask=ask)),
+        whole=lambda: state.with_nodes(replace(node, report=report)),
+    )
+    assert restoring._finish_segment(access, "node-0") == 0x3000000
 
 
 # --- all hosts lost -------------------------------------------------------------------------------
