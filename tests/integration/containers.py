@@ -20,6 +20,9 @@ from tests.integration.image import IMAGE
 
 PACKAGE = Path(__file__).parents[2] / "pgha"
 PASSWORD = "sécret: 'x\\"
+# For a verb that would never end. `fetch` of 1.6 GB takes a minute on a quiet machine of the usual
+# speed, and gives up by itself when nothing moves.
+VERB_S = 900.0
 
 _SCRIPT = """#!/usr/bin/python3 -IS
 import sys
@@ -167,7 +170,7 @@ class Nodes:
             input=json.dumps(stdin) if stdin is not None else None,
             capture_output=True,
             text=True,
-            timeout=180,
+            timeout=VERB_S,
             check=False,
         )
         try:

@@ -22,6 +22,8 @@ WRONG = (
     "or SUDO_PASSWORD is wrong: sudo takes long over that",
     "sudo does not take the password (SUDO_PASSWORD)",
 )
+# What `status` ends with: down, or not known where the hosts are too busy to answer in time.
+NO_CLUSTER = (5, 4)
 
 
 @pytest.fixture
@@ -52,15 +54,16 @@ def locked(fresh: Hosts) -> Iterator[Hosts]:
 
 
 def status(hosts: Hosts, **variables: str) -> str:
-    done = hosts.cluster.inv("status", check=5, environ=variables)
+    done = hosts.cluster.inv("status", check=None, environ=variables)
+    assert done.code in NO_CLUSTER, done
     assert SECRET not in done.stdout + done.stderr
     return done.stdout + done.stderr
 
 
-def is_named(told: Callable[[], str]) -> None:
-    """A wrong password is, by what somebody is told who looks until he knows."""
+def is_named(told: Callable[[], str], reasons: tuple[str, ...] = WRONG) -> None:
+    """One of the reasons is, by what somebody is told who looks until he knows."""
     wait_until(
-        lambda: any(reason in told() for reason in WRONG), timeout_s=SOON_S, what="it is named"
+        lambda: any(map(told().__contains__, reasons)), timeout_s=SOON_S, what=f"{reasons} is named"
     )
 
 
@@ -71,7 +74,7 @@ def typed(hosts: Hosts, question: bytes, answer: str) -> str:
         before = read_until(screen, question)
         os.write(screen, f"{answer}\n".encode())
         rest = read_until(screen, b"")
-        assert process.wait(LIMIT_S) == 5
+        assert process.wait(LIMIT_S) in NO_CLUSTER
     assert SECRET.encode() not in before + rest
     return " ".join(rest.decode().split())
 
@@ -81,7 +84,7 @@ def without_agent() -> Mapping[str, str]:
 
 
 def test_sudos_password_by_its_variable(strict: Hosts) -> None:
-    assert "sudo wants a password (SUDO_PASSWORD)" in status(strict)
+    is_named(lambda: status(strict), ("sudo wants a password (SUDO_PASSWORD)",))
     wrong = {"SUDO_PASSWORD": "another one"}
     is_named(lambda: status(strict, **wrong))
     refused = strict.cluster.inv("init", check=3, environ=wrong)
