@@ -16,15 +16,19 @@ from pgha.node.errors import Failed
 
 _VERSION = 196608
 GOODBYE = b"X\0\0\0\4"
+# For our superuser's sessions. A login trigger that writes would wait for a majority, which a new
+# primary has only after these sessions (PostgreSQL 17, "Overview of Event Trigger Behavior").
+NO_TRIGGERS = "-c event_triggers=off"
 
 
 @dataclass(frozen=True)
 class Server:
-    """path: its socket. user, database: as whom, and where to."""
+    """path: its socket. user, database: as whom, and where to. options: as in PGOPTIONS."""
 
     path: Path
     user: str
     database: str
+    options: str = ""
 
 
 def ask(server: Server, text: str, timeout_s: float) -> list[tuple[str | None, ...]]:
@@ -34,7 +38,7 @@ def ask(server: Server, text: str, timeout_s: float) -> list[tuple[str | None, .
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as session:
             session.settimeout(timeout_s)
             session.connect(str(server.path))
-            session.sendall(greeting(server.user, server.database))
+            session.sendall(greeting(server.user, server.database, options=server.options))
             answers = messages(session)
             _answer(server, answers)
             question = text.encode() + b"\0"
@@ -61,9 +65,10 @@ def _answer(server: Server, answers: Iterator[tuple[bytes, bytes]]) -> list[tupl
     raise Failed("silent", f"{server.path.name}: it ended in the middle of an answer")
 
 
-def greeting(user: str, database: str) -> bytes:
-    """The first message of a session."""
-    words = b"\0".join((b"user", user.encode(), b"database", database.encode(), b"", b""))
+def greeting(user: str, database: str, **more: str) -> bytes:
+    """The first message of a session. more: its other parameters; empty ones are left out."""
+    given = {"user": user, "database": database, **more}
+    words = "".join(f"{name}\0{value}\0" for name, value in given.items() if value).encode() + b"\0"
     return struct.pack("!II", 8 + len(words), _VERSION) + words
 
 

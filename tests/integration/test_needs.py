@@ -35,18 +35,43 @@ def faults(nodes: Nodes, name: str) -> list[str]:
     return found
 
 
+def hand_over(nodes: Nodes) -> None:
+    """b becomes the primary, and both others follow it."""
+    nodes.done("a", "fence", reason="hand-over", to="b")
+    nodes.done("b", "promote", term=2)
+    for name in ("w", "a"):
+        nodes.done(name, "follow", upstream="b", term=2)
+    nodes.done("b", "confirm", term=2, wait_s=30)
+
+
 @pytest.mark.parametrize(
     "text", [f"{RESTORED} {DROPPED}", HARDENED + READ_ONLY, *at_night(EXPIRED, SERIAL, HURRIED)]
 )
 def test_the_next_primary_has_followers_whatever_was_changed(cluster: Nodes, text: str) -> None:
     for statement in text.split(";")[:-1]:
         change(cluster, statement)
-    cluster.done("a", "fence", reason="hand-over", to="b")
-    cluster.done("b", "promote", term=2)
-    for name in ("w", "a"):
-        cluster.done(name, "follow", upstream="b", term=2)
-    cluster.done("b", "confirm", term=2, wait_s=30)
+    hand_over(cluster)
     assert faults(cluster, "b") == []
+
+
+# As the example in PostgreSQL's manual, it writes down who logs in.
+LOGINS = """CREATE TABLE logins (who name);
+CREATE FUNCTION note() RETURNS event_trigger SECURITY DEFINER LANGUAGE plpgsql AS $$ BEGIN
+  IF NOT pg_is_in_recovery() THEN INSERT INTO public.logins VALUES (session_user); END IF;
+END $$;
+CREATE EVENT TRIGGER note ON login EXECUTE FUNCTION note();
+"""
+
+
+def test_a_login_trigger_that_writes_stops_no_failover(cluster: Nodes) -> None:
+    # As in a cluster that an earlier version made.
+    cluster.sql("a", f"ALTER ROLE replication RESET ALL; {LOGINS}")
+    before = faults(cluster, "a")
+    hand_over(cluster)
+    assert before == ["The role replication is not exempt from login triggers."]
+    assert faults(cluster, "b") == []
+    # It fires for everybody else: here, for the session that asks.
+    assert cluster.sql("b", "SELECT string_agg(who, ' ') FROM logins;") == "postgres"
 
 
 @first_line

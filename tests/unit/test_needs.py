@@ -27,6 +27,7 @@ WHOLE = {
     "limited": False,
     "enters": True,
     "reads": True,
+    "triggers": False,
     "verifier": scram.verifier(PASSWORD, b"0123456789abcdef"),
 }
 
@@ -58,6 +59,7 @@ def test_nothing_is_wrong_where_all_is_as_init_made_it(node: Node) -> None:
         ({"limited": True}, "is limited"),
         ({"enters": False}, "lacks rights"),
         ({"reads": False}, "lacks rights"),
+        ({"triggers": True}, "not exempt from login triggers"),
         ({"home": None, "enters": None}, "The database postgres is gone"),
         ({"home": False}, "takes no connections"),
     ],

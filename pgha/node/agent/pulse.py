@@ -7,11 +7,10 @@ the process list as well: only an answer proves life.
 from __future__ import annotations
 
 import socket
-import struct
 import threading
 import time
 
-from pgha.node import paths, process
+from pgha.node import paths, process, talk
 from pgha.node.postgres import sql
 from pgha.node.postgres.sql import SqlFailed
 from pgha.node.state import Node
@@ -89,16 +88,16 @@ def ask(path: str, user: str) -> bool | None:
     The first packet of a session, and the kind of the answer (PostgreSQL 17, "Message Flow"). Any
     answer but `cannot_connect_now` is one of a server that works.
     """
-    words = b"user\0" + user.encode() + b"\0database\0postgres\0application_name\0pgha\0\0"
+    greeting = talk.greeting(user, sql.HOME, application_name="pgha", options=talk.NO_TRIGGERS)
     try:
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as session:
             session.settimeout(ANSWER_S)
             session.connect(path)
-            session.sendall(struct.pack("!II", 8 + len(words), 196608) + words)
+            session.sendall(greeting)
             answer = session.recv(4096)
             if answer[:1] == b"R":
                 # Said goodbye to, so that its log has no line about a client that went away.
-                session.sendall(b"X\0\0\0\4")
+                session.sendall(talk.GOODBYE)
     except OSError:
         return None
     if not answer:

@@ -151,6 +151,7 @@ def _options(node: Node, place: Path, timeline: int, least: Mapping[str, int]) -
         "port": str(PORT),
         "shared_buffers": "64MB",
         "fsync": "off",
+        "event_triggers": "off",
     }
     words = [f"-c {name}='{value}'" for name, value in settings.items()]
     return " ".join(words)

@@ -11,7 +11,7 @@ from pathlib import Path
 from pgha.node import paths
 from pgha.node.errors import Failed
 from pgha.node.state import Node, write_durably
-from pgha.node.talk import Server, ask
+from pgha.node.talk import NO_TRIGGERS, Server, ask
 
 ASK_S, LOOK_S = 2.0, 0.5
 DATABASES, USERS = paths.POOLER / "databases.ini", paths.POOLER / "users.txt"
@@ -96,8 +96,8 @@ def let_go(node: Node) -> None:
 def learn_users(node: Node) -> bool:
     """Whom this node's PostgreSQL knows, with what it checks their passwords by; whether that is
     new. A standby knows what its primary does."""
-    server = Server(paths.SOCKETS / f".s.PGSQL.{node.pgport}", node.postgres_user, "template1")
-    rows = ask(server, _USERS, ASK_S)
+    path = paths.SOCKETS / f".s.PGSQL.{node.pgport}"
+    rows = ask(Server(path, node.postgres_user, "template1", NO_TRIGGERS), _USERS, ASK_S)
     lines = (f"{_quoted(name or '')} {_quoted(secret or '')}\n" for name, secret in rows)
     return _write(USERS, "".join(lines))
 

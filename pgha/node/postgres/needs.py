@@ -55,6 +55,9 @@ def look_sql(node: Node) -> str:
               WHERE datname = '{HOME}'),
    'reads', pg_has_role(r.oid, 'pg_monitor', 'USAGE')
             AND (current_database() <> '{HOME}' OR ({functions})),
+   'triggers', EXISTS (SELECT FROM pg_event_trigger WHERE evtevent = 'login' AND evtenabled <> 'D')
+               AND NOT EXISTS (SELECT FROM pg_db_role_setting WHERE setrole = r.oid
+                               AND setdatabase = 0 AND 'event_triggers=off' = ANY (setconfig)),
    'verifier', coalesce(r.rolpassword, ''))
   FROM pg_authid r WHERE r.rolname = {quote_literal(node.replication_user)}));
 """
@@ -93,6 +96,7 @@ def _of_role(name: str, role: dict[str, Any] | None) -> tuple[str, ...]:
         (not role["limited"], f"The role {name} is limited, in connections or in time."),
         # Where the database is gone, that is said.
         (role["enters"] is not False and role["reads"], f"The role {name} lacks rights."),
+        (not role["triggers"], f"The role {name} is not exempt from login triggers."),
         (_opens(role["verifier"], password_of(name)), f"The role {name} has another password."),
     )
     return tuple(sentence for holds, sentence in found if not holds)
@@ -155,7 +159,12 @@ def put_right(node: Node) -> None:
 
 def grants(node: Node) -> tuple[str, ...]:
     """What the replication role needs beside its attributes, in the database `postgres`.
-    pg_monitor: the witness asks whether it streams."""
+    pg_monitor: the witness asks whether it streams. No triggers: one that writes at a login would
+    wait for the very follower that logs in."""
     name = quote_identifier(node.replication_user)
     functions = (f"GRANT EXECUTE ON FUNCTION pg_catalog.{f} TO {name}" for f in _FUNCTIONS)
-    return (*functions, f"GRANT pg_monitor TO {name}")
+    return (
+        *functions,
+        f"GRANT pg_monitor TO {name}",
+        f"ALTER ROLE {name} SET event_triggers = off",
+    )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pgha.commands import postgres as commands
-from pgha.node import paths, process
+from pgha.node import paths, process, talk
 from pgha.node.errors import Failed
 from pgha.node.postgres import knock
 from pgha.node.postgres.data import bindir, in_recovery_by_file, pid
@@ -88,7 +88,7 @@ def sql(
     if replication:
         values["replication"] = "database"
     try:
-        return _psql(commands.conninfo(values), text, timeout_s)
+        return _psql(commands.conninfo(values), text, timeout_s, talk.NO_TRIGGERS)
     except SqlFailed as error:
         if database or not error.apart:
             raise
@@ -98,7 +98,7 @@ def sql(
         if refusal:
             values["dbname"] = ALWAYS_THERE
         # Else it has come back meanwhile: a standby may just have replayed that.
-    return _psql(commands.conninfo(values), text, timeout_s)
+    return _psql(commands.conninfo(values), text, timeout_s, talk.NO_TRIGGERS)
 
 
 def ask(connection: str, text: str, *, timeout_s: float = 3.0) -> list[str]:
@@ -106,13 +106,15 @@ def ask(connection: str, text: str, *, timeout_s: float = 3.0) -> list[str]:
     return _psql(connection, text, timeout_s)
 
 
-def _psql(connection: str, text: str, timeout_s: float) -> list[str]:
+def _psql(connection: str, text: str, timeout_s: float, *more: str) -> list[str]:
+    """more: options that only a superuser may give."""
     limit = f"statement_timeout={max(1, int(timeout_s * 1000) - 100)}"
+    options = (*(f"-c {option}" for option in (*OPTIONS, limit)), *more)
     done = process.run(
         commands.psql(bindir(), connection),
         timeout_s=timeout_s,
         stdin=text,
-        env={"PGOPTIONS": " ".join(f"-c {option}" for option in (*OPTIONS, limit))},
+        env={"PGOPTIONS": " ".join(options)},
     )
     if done.status != 0:
         raise SqlFailed(done)
