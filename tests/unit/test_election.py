@@ -152,6 +152,11 @@ def test_a_slow_promotion_is_not_undone_by_the_old_primarys_return() -> None:
         scenes.slow_winner(seed)
 
 
+def test_a_winner_that_gets_on_slowly_keeps_its_term() -> None:
+    for seed in range(extent(4, 20, 20)):
+        scenes.winner_on_a_busy_machine(seed)
+
+
 def test_a_standby_that_answers_late_takes_over_all_the_same() -> None:
     for seed in range(extent(4, 20, 20)):
         scenes.slow_rival(seed)

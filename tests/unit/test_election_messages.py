@@ -28,6 +28,7 @@ BEATS = st.builds(
     Beat,
     term=NUMBER,
     standing=NUMBER,
+    steps_left=NUMBER,
     out_s=st.floats(0, 1e6),
     up=NAMES,
     voters=NAMES,

@@ -124,6 +124,11 @@ class Ballot:
         return self._term if self._phase in (Phase.STANDING, Phase.WINNING) else 0
 
     @property
+    def steps_left(self) -> int:
+        """How many verbs it needs to be the primary; 0: it has not won."""
+        return len(self._steps)
+
+    @property
     def _majority(self) -> int:
         """Of all nodes, whoever is a member now."""
         return len(self.config.names) // 2 + 1

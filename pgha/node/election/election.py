@@ -274,6 +274,7 @@ class Election:
             standing=self._ballot.standing,
             stopped=local.stopped,
             hears=self.hears(now),
+            steps_left=self._ballot.steps_left,
         )
 
     def _send_beats(self, now: float, local: Local, out: list[Action]) -> None:

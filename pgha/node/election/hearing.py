@@ -14,13 +14,15 @@ class Peer:
     """Another node, and what it has sent.
 
     heard_at: when its last message came. acked_at: when we sent the latest of our messages that it
-    has answered. told_at: what acked_at was when its last beat came.
+    has answered. told_at: what acked_at was when its last beat came. stepped_at: when it last began
+    a verb that makes it the primary.
     """
 
     beat: Beat | None = None
     heard_at: float = NEVER
     acked_at: float = NEVER
     told_at: float = NEVER
+    stepped_at: float = NEVER
 
 
 @dataclass(frozen=True)
@@ -84,6 +86,8 @@ class Hearing:
     def beat(self, now: float, local: Local, sender: str, beat: Beat) -> News:
         """A beat came. What is lost by it is still to be told: `lose`."""
         peer = self.peers[sender]
+        if beat.steps_left and (peer.beat is None or beat.steps_left != peer.beat.steps_left):
+            peer.stepped_at = now
         peer.beat, peer.told_at = beat, peer.acked_at
         self.learn(beat.term)
         leader = self.leader

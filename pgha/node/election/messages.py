@@ -18,7 +18,8 @@ class Beat:
     this term, so clients may be let in. out_s: for so long it has not been serving, in seconds.
     up: the nodes that every Pgpool-II should have attached. voters: who counts, where not all do.
     able: a data node that could take over. standing: the term in which it gathers votes, or has won
-    and makes itself the primary (0: none). hears: whom this node hears.
+    and makes itself the primary (0: none). steps_left: how many verbs a winner still needs for
+    that. hears: whom this node hears.
     """
 
     term: int
@@ -33,6 +34,7 @@ class Beat:
     standing: int = 0
     stopped: bool = False
     hears: tuple[str, ...] = ()
+    steps_left: int = 0
 
 
 @dataclass(frozen=True)

@@ -46,14 +46,17 @@ class Votes:
         """Why `sender` has to wait for our vote; empty: it need not.
 
         The node that got our last vote needs time to take over, and gets more of it while its beats
-        say that it is still at work on that.
+        say that it is still at work on that: anew for each step, since all are slow on a busy
+        machine. If one step lasts longer, as gigabytes of WAL do, another node may be quicker.
         """
         candidate, at = self._granted
         if candidate in (sender, ""):
             return ""
-        beat = self._hearing.peers[candidate].beat
-        at_it = beat is not None and beat.standing and candidate in self._hearing.of_late(now)
-        fresh = now - at <= self.pace_s * (PATIENCE if at_it else 1.0)
+        peer = self._hearing.peers[candidate]
+        if peer.beat is not None and peer.beat.standing and candidate in self._hearing.of_late(now):
+            fresh = now - max(at, peer.stepped_at) <= PATIENCE * self.pace_s
+        else:
+            fresh = now - at <= self.pace_s
         return f"it has just voted for {candidate}" if fresh else ""
 
     def asked(self, now: float, local: Local, sender: str, term: int) -> Would:

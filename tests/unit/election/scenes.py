@@ -14,6 +14,7 @@ from tests.unit.election.cluster import Cluster, Maker, Shape
 from tests.unit.election.node import Node
 
 Scene = Callable[[Cluster, Random], None]
+BUSY_STEP_S = 1.0
 
 
 def healthy(shape: Shape, seed: int, election: Maker = Election) -> Cluster:
@@ -316,6 +317,22 @@ def slow_winner(seed: int) -> None:
     n1.step_s = 0.5
     n0.boot()
     cluster.run(15.0)
+    require(cluster, cluster.primary() is n1, "n1 does not lead")
+    require(cluster, n1.word.term == term + 1, f"it took until term {n1.word.term}")
+
+
+def winner_on_a_busy_machine(seed: int) -> None:
+    """The primary's PostgreSQL is killed, and the standby has WAL to fetch. That takes most of the
+    voters' patience, and so does its promotion. It gets on, so it keeps its term."""
+    cluster = healthy(Shape(2, 1), seed)
+    n0, n1, _ = cluster.nodes.values()
+    term = n0.word.term
+    cluster.network.cuts |= {("n0", "n1")}
+    cluster.run(0.5)
+    n0.kill_postgres()
+    cluster.network.cuts.clear()
+    n1.step_s = BUSY_STEP_S
+    cluster.run(30.0)
     require(cluster, cluster.primary() is n1, "n1 does not lead")
     require(cluster, n1.word.term == term + 1, f"it took until term {n1.word.term}")
 
