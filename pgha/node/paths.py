@@ -65,6 +65,7 @@ MAIN_PID = RUN / "main.pid"
 STATE_LOCK = RUN / "state.lock"
 HOLD = RUN / "hold.lock"
 DOOR_LOCK = RUN / "door.lock"
+SHIPPING_LOCK = RUN / "shipping.lock"
 AGENT = RUN / "agent.json"
 # What `archive_command` need not copy any more, a file for each segment: postgresql.conf names it.
 ARCHIVED = RUN / "archived"

@@ -10,9 +10,12 @@ from pathlib import Path
 
 import pytest
 
+from pgha.node.backup import commands
 from pgha.node.backup.row import archived
 from pgha.waiting import wait_until
+from tests.client.engine import docker
 from tests.extent import at_night
+from tests.integration.containers import each
 from tests.integration.copies import copy_of
 from tests.integration.real_cluster import RealCluster
 
@@ -189,6 +192,29 @@ def test_wal_that_vanishes_from_the_repository_comes_from_a_node(cluster: RealCl
     document = cluster.inv("backups", "--json").json
     assert document["restorable"]["missing_segments"] == 0
     assert [file for file in segments() if file.name.startswith(name)]
+
+
+def test_all_nodes_ship_the_same_wal_at_once_and_it_can_be_read(cluster: RealCluster) -> None:
+    """Each would write it to the same temporary file, encrypted with a salt of its own."""
+    primary = cluster.becomes("healthy")["primary"]
+    noise = "SELECT sha512(i::text::bytea) FROM generate_series(1, 500000) i"
+    cluster.client.psql(f"CREATE TABLE noise AS {noise}; DROP TABLE noise")
+    cluster.inv("backup")
+    files = repository_of(cluster).glob(f"archive/{cluster.name}/*/*/*")
+    lost = sorted(file for file in files if archived(file.name))[-6:-1]
+
+    def on(node: str, *words: str) -> str:
+        return docker("exec", "-u", "postgres", cluster.container(node), *words, timeout_s=300.0)
+
+    for file in lost:
+        file.unlink()
+    each(lambda node: on(node, "pgha-node", "backups"), *("node-0", "node-1", "node-2") * 2)
+    for file in lost:
+        name, _, checksum = file.stem.partition("-")
+        fetches = commands.get(cluster.name).replace("%f", name).replace("%p", "/tmp/segment")
+        assert (
+            on(primary, "sh", "-c", f"({fetches}) && sha1sum /tmp/segment").split()[0] == checksum
+        )
 
 
 def test_a_repository_that_was_away_gets_all_wal_of_that_time(cluster: RealCluster) -> None:

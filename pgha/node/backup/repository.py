@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
+from collections.abc import Iterable
 from pathlib import Path
 
 from pgha.node import process
@@ -75,6 +77,16 @@ def push(node: Node, file: Path) -> None:
     _run(f"{file.name} in the repository", commands.push(node.cluster, str(file)), PUSH_S)
 
 
+def withdraw(stanza: str, files: Iterable[Path]) -> None:
+    """Remove the repository's copies of these segments, so that they can be shipped again. One with
+    another checksum is no copy, and stays. Raises Failed("repository")."""
+    there = listing(stanza)
+    for file in files:
+        checksum = hashlib.sha1(file.read_bytes(), usedforsecurity=False).hexdigest()
+        for path in row.copies(there, file.name, checksum):
+            remove(stanza, path)
+
+
 def remove(stanza: str, path: str) -> None:
     """A file of the WAL's part. Raises Failed("repository")."""
     _run(f"{path} in the repository", commands.remove(stanza, path), ASK_S)
@@ -88,5 +100,10 @@ def _run(what: str, words: tuple[str, ...], timeout_s: float) -> str:
 
 
 def reason(done: process.Done) -> str:
-    """pgBackRest's first error, without its process's number."""
-    return done.reason.partition("ERROR: ")[2] or done.reason
+    """pgBackRest's first error, without its process's number. If it ends with a colon, the next
+    line has the reason."""
+    first = done.reason
+    if first.endswith(":"):
+        after = f"{done.stderr}{done.stdout}".partition(first)[2]
+        first += " " + after.strip().partition("\n")[0]
+    return first.partition("ERROR: ")[2] or first

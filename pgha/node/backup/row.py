@@ -13,7 +13,7 @@ from pgha.commands.lsn import SEGMENT_BYTES, segment_name, segment_start
 from pgha.commands.postgres import History, history_name
 
 _ARCHIVED = re.compile(
-    r"(?:^|/)([0-9A-F]{24})-[0-9a-f]{40}(?:\.\w+)?$|(?:^|/)([0-9A-F]{8}\.history)\b"
+    r"(?:^|/)([0-9A-F]{24})-[0-9a-f]{40}(?:\.\w+)?$|(?:^|/)([0-9A-F]{8}\.history)(?:\.\w+)?$"
 )
 
 
@@ -39,6 +39,12 @@ def archived(listing: str) -> frozenset[str]:
     """The segments and history files in a listing of the repository."""
     found = (_ARCHIVED.search(line.strip()) for line in listing.splitlines())
     return frozenset(match[1] or match[2] for match in found if match)
+
+
+def copies(listing: str, name: str, checksum: str) -> list[str]:
+    """The paths in a listing of one segment with this SHA-1."""
+    paths = (line.strip() for line in listing.splitlines())
+    return [path for path in paths if f"{name}-{checksum}" in path and archived(path)]
 
 
 def needed(timeline: int, history: History, begin: int, end: int) -> Iterator[str]:

@@ -16,6 +16,7 @@ from pgha.node import paths
 from pgha.node.backup import catalog, repository, row
 from pgha.node.backup.catalog import Backup, Catalog
 from pgha.node.errors import VerbError
+from pgha.node.lock import locked
 from pgha.node.postgres import data
 from pgha.node.report import Backups, Role
 from pgha.node.state import Node, read_assignment
@@ -26,6 +27,8 @@ CHECK_S = 300.0
 AGAIN_S = 10.0
 BESIDE, AT_ONCE = 4, 16
 WHOLE = 24
+# For so long another process of this node may ship its segments.
+TURN_S = repository.PUSH_S * AT_ONCE / BESIDE
 
 
 class Shipping:
@@ -144,9 +147,26 @@ class Shipping:
         return min(self._first, newest)
 
     def _push(self, files: list[Path]) -> None:
-        """Several at once; each that arrived counts, also where another one failed."""
+        """Each that arrived counts, also where another one failed. Raises VerbError.
+
+        Two pgBackRest that ship one segment write the same temporary file. The first to finish
+        gives it its name, and the other one fails; if they encrypt, the file may be a mixture. So
+        the processes of one node take turns, and a node that fails replaces what is there. At each
+        try one node gets through.
+        """
         if not files:
             return
+        with locked("ship", TURN_S, paths.SHIPPING_LOCK):
+            for _ in self._node.nodes:
+                failed = self._push_at_once(files)
+                if not failed:
+                    return
+                files = list(failed)
+                repository.withdraw(self._node.cluster, files)
+        raise failed[files[0]]
+
+    def _push_at_once(self, files: list[Path]) -> dict[Path, VerbError]:
+        """Those that failed."""
 
         def push(file: Path) -> VerbError | None:
             try:
@@ -158,9 +178,8 @@ class Shipping:
             return None
 
         with ThreadPoolExecutor(BESIDE) as pool:
-            errors = [error for error in pool.map(push, files) if error is not None]
-        if errors:
-            raise errors[0]
+            ended = zip(files, pool.map(push, files), strict=True)
+            return {file: error for file, error in ended if error is not None}
 
     def _tell(
         self, found: row.Row, here: Mapping[str, Path], backups: tuple[Backup, ...], ships: bool
