@@ -14,7 +14,7 @@ def backup(state: ClusterState, request: str, kind: str, *, configured: bool) ->
     """request: by which it is known again. kind: `full`, `incr` or `due`. configured: whether the
     settings name a repository. Raises Refused."""
     if state.primary is None:
-        raise Refused("There is no primary, without which no backup begins.", next="inv status")
+        raise Refused("A backup needs a primary, and there is none.", next="inv status")
     if not configured:
         raise Refused("BACKUP_REPO is empty: name a place for the backups, then type inv apply.")
     under_way = next((n for n in state.answering if (run := run_of(n)) and run.running), None)
@@ -32,7 +32,7 @@ def rehearsal(state: ClusterState, request: str) -> Plan:
     witness = next((n for n in state.nodes if n.kind is Kind.WITNESS and n.answers), None)
     if witness is None or witness.report is None:
         raise Refused(
-            "No witness answers, which alone can try a backup beside a running cluster.",
+            "Only a witness can try a backup beside a running cluster, and none answers.",
             next="inv restore --to latest --into rehearsal",
         )
     if witness.report.backups is None:

@@ -106,7 +106,7 @@ def pledged(name: str, term: int) -> Condition:
         report = state.node(name).report
         return report is not None and report.assignment.term >= term
 
-    return Condition(f"{name} has given its word for term {term}", (name,), test)
+    return Condition(f"{name} has voted in term {term}", (name,), test)
 
 
 def comes_back(name: str, all_names: tuple[str, ...]) -> Condition:

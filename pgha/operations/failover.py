@@ -165,15 +165,15 @@ def _require_little_lag(state: ClusterState, heir: NodeState) -> None:
     follower = state.follower(heir.name)
     if follower is not None and (lag := to_receive(follower)).is_over(HAND_OVER_S):
         raise Refused(
-            f"{heir.name} lags by {lag.size}{lag.time}: a hand-over would stop writes until it has "
-            "them.",
+            f"{heir.name} lags by {lag.size}{lag.time}: a switchover would stop writes until "
+            "it has caught up.",
             next="inv status --watch",
         )
     unread = to_replay(heir.report.postgres if heir.report else None)
     if unread.is_over(HAND_OVER_S):
         raise Refused(
-            f"{heir.name} has {unread.size} that it has not replayed{unread.time}: a hand-over "
-            "would stop writes until it has. A long query there may hold it up.",
+            f"{heir.name} has {unread.size} that it has not replayed{unread.time}: a switchover "
+            "would stop writes until it has caught up. A long query there may hold it up.",
             next="inv status --watch",
         )
 
@@ -245,8 +245,8 @@ def _hand_over(state: ClusterState, primary: NodeState, heir: NodeState) -> Plan
     words = 1 + len(before) + len(after)
     if state.topology.quorum_commit and words < state.topology.majority:
         raise Refused(
-            f"{words} of {len(state.nodes)} nodes could give their word for {new}, and "
-            f"{state.topology.majority} are needed: nobody could write to it either.",
+            f"{words} of {len(state.nodes)} nodes could vote for {new}, and "
+            f"{state.topology.majority} are needed: {new} could acknowledge no write.",
             next="inv recovery",
         )
     pgpools = [n.name for n in state.answering]

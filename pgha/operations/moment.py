@@ -65,7 +65,7 @@ def moment_of(text: str) -> Moment:
         return Moment("xid", value)
     if colon and kind == "point":
         if not value or len(value.encode()) > 63 or not value.isprintable():
-            raise Usage(f"{value!r} is no restore point's name, which has 1 to 63 bytes.")
+            raise Usage(f"{value!r} cannot name a restore point: a name has 1 to 63 bytes.")
         return Moment("name", value)
     try:
         found = datetime.fromisoformat(text)
@@ -75,5 +75,5 @@ def moment_of(text: str) -> Moment:
             " or point:NAME."
         ) from error
     if found.tzinfo is None:
-        raise Usage(f"{text} may be any zone's time: add Z for UTC, or the zone, as in {_TIMES}.")
+        raise Usage(f"{text} has no time zone: add Z for UTC, or the zone, as in {_TIMES}.")
     return at_time(found)

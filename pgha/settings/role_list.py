@@ -37,7 +37,7 @@ def parse_roles(text: str) -> dict[str, Secret]:
             details=(*wrong[:MOST_TOLD], *more),
         )
     if not found:
-        raise Usage("The list names no role. It has a name and a password a line.")
+        raise Usage("The list names no role. Write a name and a password on each line.")
     return {name: Secret(password) for name, password in found.items()}
 
 

@@ -61,7 +61,7 @@ def test_a_hand_over_without_a_majority_s_word_is_refused_before_anything_is_fen
         unknown("node-3"),
         of=three_and_a_witness(),
     )
-    with pytest.raises(Refused, match="2 of 4 nodes could give their word for node-1, and 3 are"):
+    with pytest.raises(Refused, match="2 of 4 nodes could vote for node-1, and 3 are"):
         failover(state)
 
 
