@@ -12,7 +12,7 @@ import pytest
 from pgha.waiting import wait_until
 from tests.client.engine import docker
 from tests.integration.copies import copy_of
-from tests.integration.real_cluster import BECOMES_S, RealCluster
+from tests.integration.real_cluster import BECOMES_S, LIMIT_S, RealCluster
 from tests.integration.rented import Storage, storage
 
 
@@ -35,7 +35,13 @@ def test_a_schedule_makes_backups_and_tries_them(place: Storage, tmp_path: Path)
         wait_until(lambda: told("last"), timeout_s=BECOMES_S, what="there is a backup")
         # The witness looks for new ones every five minutes, and when it starts.
         docker("restart", cluster.container("node-2"))
-        wait_until(lambda: told("rehearsed"), timeout_s=BECOMES_S, what="it was tried")
+        # A rehearsal runs at low priority: 150 s on two cores with a load of 20.
+        wait_until(
+            lambda: told("rehearsed") or told("rehearsal_error"),
+            timeout_s=LIMIT_S,
+            what="it was tried",
+            pause_s=1.0,
+        )
         assert told("rehearsal_error") is None
         restored(cluster, tmp_path)
 
