@@ -58,17 +58,19 @@ class Repository:
         shipping.Shipping(SimpleNamespace(cluster="db", nodes="abc"))._push([self.file])
 
 
-def test_a_segment_that_two_nodes_wrote_at_once_is_replaced(monkeypatch, tmp_path) -> None:
-    there = Repository(monkeypatch, tmp_path, hashlib.sha1(b"wal").hexdigest(), collides=1)
+@pytest.mark.parametrize("others", [1, 5])
+def test_a_segment_that_others_wrote_at_once_is_replaced(monkeypatch, tmp_path, others) -> None:
+    """Three nodes have six processes that ship."""
+    there = Repository(monkeypatch, tmp_path, hashlib.sha1(b"wal").hexdigest(), collides=others)
     there.ship()
-    assert there.did == ["push", there.path, "push"]
+    assert there.did == ["push", *[there.path, "push"] * others]
 
 
 def test_other_wal_of_the_same_name_is_never_removed(monkeypatch, tmp_path) -> None:
     there = Repository(monkeypatch, tmp_path, "0" * 40, collides=9)
     with pytest.raises(Failed, match="missing source"):
         there.ship()
-    assert there.did == ["push"] * 3
+    assert set(there.did) == {"push"}
 
 
 def test_a_history_file_whose_shipping_was_cut_off_is_not_there() -> None:

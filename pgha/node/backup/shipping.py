@@ -147,39 +147,41 @@ class Shipping:
         return min(self._first, newest)
 
     def _push(self, files: list[Path]) -> None:
-        """Each that arrived counts, also where another one failed. Raises VerbError.
+        """Several at once; each that arrived counts, also where another one failed.
 
         Two pgBackRest that ship one segment write the same temporary file. The first to finish
         gives it its name, and the other one fails; if they encrypt, the file may be a mixture. So
-        the processes of one node take turns, and a node that fails replaces what is there. At each
-        try one node gets through.
+        the processes of one node take turns, and a node that fails replaces what is there.
         """
         if not files:
             return
         with locked("ship", TURN_S, paths.SHIPPING_LOCK):
-            for _ in self._node.nodes:
-                failed = self._push_at_once(files)
-                if not failed:
-                    return
-                files = list(failed)
-                repository.withdraw(self._node.cluster, files)
-        raise failed[files[0]]
+            with ThreadPoolExecutor(BESIDE) as pool:
+                errors = list(pool.map(self._push_one, files))
+            failed = [file for file, error in zip(files, errors, strict=True) if error]
+            if failed:
+                repository.withdraw(self._node.cluster, failed)
+            for file in failed:
+                self._push_again(file)
 
-    def _push_at_once(self, files: list[Path]) -> dict[Path, VerbError]:
-        """Those that failed."""
+    def _push_again(self, file: Path) -> None:
+        """At each collision another process gets through, and does not try again: there are a
+        worker and a command on each node at most. Raises VerbError."""
+        tries = 2 * len(self._node.nodes)
+        while (error := self._push_one(file)) is not None:
+            repository.withdraw(self._node.cluster, [file])
+            tries -= 1
+            if not tries:
+                raise error
 
-        def push(file: Path) -> VerbError | None:
-            try:
-                repository.push(self._node, file)
-            except VerbError as error:
-                # It may have been removed here meanwhile: then it is a gap for others to fill.
-                return error if file.exists() else None
-            self._there.add(file.name)
-            return None
-
-        with ThreadPoolExecutor(BESIDE) as pool:
-            ended = zip(files, pool.map(push, files), strict=True)
-            return {file: error for file, error in ended if error is not None}
+    def _push_one(self, file: Path) -> VerbError | None:
+        try:
+            repository.push(self._node, file)
+        except VerbError as error:
+            # It may have been removed here meanwhile: then it is a gap for others to fill.
+            return error if file.exists() else None
+        self._there.add(file.name)
+        return None
 
     def _tell(
         self, found: row.Row, here: Mapping[str, Path], backups: tuple[Backup, ...], ships: bool
