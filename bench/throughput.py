@@ -195,6 +195,8 @@ def _measure(bench: Bench, options: argparse.Namespace) -> dict[str, dict[str, l
         rows.append(Row("pooler", node.pooler, settings.pooler_port))
     if "door" in options.rows:
         rows.append(Row("door", node.name, settings.pgpool_port))
+    if "door" in options.rows or options.pgpool_set:
+        _require_places(bench, max(map(int, options.clients.split(","))))
     bench.sql(node.container, f"DROP DATABASE IF EXISTS {DATABASE} WITH (FORCE)")
     bench.sql(node.container, f"CREATE DATABASE {DATABASE}")
     try:
@@ -217,6 +219,17 @@ def _measure(bench: Bench, options: argparse.Namespace) -> dict[str, dict[str, l
         return results
     finally:
         bench.sql(node.container, f"DROP DATABASE IF EXISTS {DATABASE} WITH (FORCE)")
+
+
+def _require_places(bench: Bench, clients: int) -> None:
+    """pgbench begins when all of its clients are in, and at a full Pgpool-II they wait for ever."""
+    config = bench.inside(bench.primary.container, "cat", str(pgpool.CONFIG_FILE))
+    (places,) = re.findall(r"^num_init_children = (\d+)$", config, re.MULTILINE)
+    if int(places) < clients:
+        raise Refused(
+            f"Pgpool-II serves {places} clients at a time. Give fewer --clients,"
+            f" or set PGPOOL_CLIENTS={clients} and type inv apply."
+        )
 
 
 def _fill(bench: Bench, row: Row, scale: int) -> None:
