@@ -9,15 +9,18 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
+from pgha.waiting import wait_until
 from tests.client.client import Client
 
+ROW = "one of the crowd"
 # A row, and 5 ms of work.
-TRANSACTION = """BEGIN;
-INSERT INTO crowd DEFAULT VALUES;
+TRANSACTION = f"""BEGIN;
+INSERT INTO crowd (text) VALUES ('{ROW}');
 SELECT pg_sleep(0.005);
 COMMIT;
 """
 _LOG = "/tmp/crowd"
+_CONNECTED_S = 300.0
 _ENDS_S = 120.0
 
 
@@ -34,9 +37,7 @@ class Crowd:
 @contextmanager
 def crowd(client: Client, where: str, clients: int, a_second: int) -> Iterator[Crowd]:
     """where: a conninfo. a_second: how many transactions all of them begin."""
-    client.psql(
-        "CREATE TABLE IF NOT EXISTS crowd (n bigserial PRIMARY KEY, at timestamptz DEFAULT now())"
-    )
+    client.psql("DROP TABLE IF EXISTS crowd; CREATE TABLE crowd (n bigserial, text text)")
     script = f"rm -f {_LOG}.*; cat > {_LOG}.sql"
     client.docker("exec", "-i", client.name, "sh", "-c", script, stdin=TRANSACTION)
     words = ("pgbench", "--no-vacuum", "--protocol=extended", f"--file={_LOG}.sql", "--log")
@@ -50,6 +51,14 @@ def crowd(client: Client, where: str, clients: int, a_second: int) -> Iterator[C
     )
     seen = Crowd()
     try:
+        # pgbench begins when all have connected.
+        wait_until(
+            lambda: process.poll() is not None or client.psql("SELECT 1 FROM crowd LIMIT 1"),
+            timeout_s=_CONNECTED_S,
+            what=f"{clients} clients have connected",
+            pause_s=0.5,
+        )
+        assert process.poll() is None, process.stdout and process.stdout.read()
         yield seen
     finally:
         client.docker("exec", client.name, "pkill", "-INT", "pgbench", check=False)

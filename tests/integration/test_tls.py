@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -54,12 +55,22 @@ def refusal(cluster: RealCluster, mode: str, *, door: bool) -> str:
     return str(refused.value)
 
 
+@contextmanager
+def listening(cluster: RealCluster) -> Iterator[tuple[Listening, Listening]]:
+    """On the network of its clients, and on that of its nodes."""
+    with (
+        Listening(f"{cluster.name}-frontend", MARK) as frontend,
+        Listening(f"{cluster.name}-backend", MARK) as backend,
+    ):
+        yield frontend, backend
+
+
 def test_apply_encrypts_a_running_cluster_and_then_requires_it(
     cluster: RealCluster, tmp_path: Path
 ) -> None:
-    with Listening() as network:
-        cluster.client.psql(f"SELECT '{MARK}'")
-    assert network.context(MARK)
+    with listening(cluster) as networks:
+        cluster.client.psql(f"CREATE TABLE plain AS SELECT '{MARK}' AS text")
+    assert all(network.heard for network in networks)
     cluster.change(TLS="required")
     assert "cannot be required" in cluster.inv("apply", check=3).stderr
     with cluster.client.writing() as writing:
@@ -72,7 +83,7 @@ def test_apply_encrypts_a_running_cluster_and_then_requires_it(
     authority = cluster.inv("certificates", "--authority").stdout
     assert cluster.env.with_suffix(".ca.crt").read_text() == authority
     docker("exec", "-i", cluster.client.name, "sh", "-c", "cat > /tmp/ca.crt", stdin=authority)
-    with Listening() as network:
+    with listening(cluster) as networks:
         for door in (True, False):
             assert ask(cluster, f"{OWN} AND '{MARK}' <> ''", "verify-full", door=door) == "t"
             assert re.search("SSL|no encryption", refusal(cluster, "disable", door=door))
@@ -80,7 +91,7 @@ def test_apply_encrypts_a_running_cluster_and_then_requires_it(
         cluster.inv("failover")
         cluster.inv("failback")
         assert cluster.client.psql("SELECT text FROM mark") == MARK
-    assert network.context(MARK) == b""
+    assert [network.heard for network in networks] == [{}, {}]
     assert cluster.client.psql(FOLLOWERS) == "2|t"
 
 

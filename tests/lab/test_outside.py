@@ -12,13 +12,18 @@ import pytest
 
 from lab import Lab
 from tests.client.client import client_image
+from tests.client.crowd import ROW, crowd
 from tests.client.engine import ship
 from tests.client.listening import Listening
+from tests.integration.changes import newer_image
 from tests.lab.cluster import CLIENTS_HOST, LabCluster, engine_of, running
 
 # docs/guarantees.md has what a failover takes; a busy machine needs longer.
 AGAIN_S = 120.0
 MARK = "no host reads this"
+CLIENTS = 200
+# What PostgreSQL, Pgpool-II and PgBouncer say in every login that is not encrypted.
+LOGIN = "SCRAM-SHA-256"
 
 
 @pytest.fixture(scope="module")
@@ -34,7 +39,8 @@ def cluster(four: Lab, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab
 
 
 # The file is where `inv dsn` says, as if this host had the project's directory too.
-CLIENT = 'mkdir -p "$(dirname "$1")"; cat > "$1"; exec psql -XAtq "$2" -c "$3"'
+KEEP = 'mkdir -p "$(dirname "$1")"; cat > "$1"'
+CLIENT = f'{KEEP}; exec psql -XAtq "$2" -c "$3"'
 
 
 def psql(cluster: LabCluster, uri: str, sql: str) -> str:
@@ -66,14 +72,14 @@ def test_it_connects_as_dsn_says_and_goes_on_after_a_failover(cluster: LabCluste
     asks = "SELECT ssl, NOT pg_is_in_recovery() FROM pg_stat_ssl WHERE pid = pg_backend_pid()"
     assert psql(cluster, uri, asks) == "t|t"
     psql(cluster, uri, "CREATE TABLE IF NOT EXISTS mark (text text)")
-    with Listening() as network:
+    with Listening(cluster.lab.name, MARK) as network:
         psql(cluster, uri, f"INSERT INTO mark VALUES ('{MARK}')")
         cluster.inv("failover")
         end = time.monotonic() + AGAIN_S
         while (answer := psql(cluster, uri, asks)) != "t|t":
             assert time.monotonic() < end, answer
         assert MARK in psql(cluster, uri, "SELECT text FROM mark")
-    assert network.context(MARK) == b""
+    assert network.heard == {}
     plain = uri.replace("verify-full", "disable")
     assert "t|t" not in psql(cluster, plain, asks)
 
@@ -101,3 +107,35 @@ def test_an_interface_that_a_host_lacks_is_named_before_a_node_restarts(
     for command in ("apply", "dsn", "doctor"):
         told = cluster.inv(command, "--json", check=3, environ={"PUBLISH": "wg7"})
         assert "node-1 has no wg7 with an IPv4 address" in told.stdout
+
+
+def test_no_client_of_the_pooler_sees_a_change_and_the_network_shows_no_plain_text(
+    cluster: LabCluster,
+) -> None:
+    client = cluster.at_home().client
+    # docs/figures.md: two cores do not open so many sessions within the limit of `inv dsn`.
+    uri = cluster.inv("dsn", "--pooler").stdout.strip() + "&connect_timeout=60"
+    file = cluster.env.with_suffix(".ca.crt")
+    client.docker(
+        "exec", "-i", client.name, "sh", "-c", KEEP, "sh", str(file), stdin=file.read_text()
+    )
+    settings = cluster.settings
+    passwords = (settings.postgres_password, settings.replication_password, settings.pcp_password)
+    secrets = ("PRIVATE KEY", *(password.reveal() for password in passwords))
+    with Listening(cluster.lab.name, MARK, ROW, "pg_sleep", LOGIN, *secrets) as network:
+        with crowd(client, uri, CLIENTS, a_second=50) as seen:
+            cluster.inv("failover")
+            cluster.inv("failback")
+            cluster.set_server(shared_buffers="200MB")
+            cluster.inv("apply")
+            newer_image(cluster)
+            cluster.inv("apply")
+        # Whoever does try plain text is refused, and heard: also inside the Swarm's networks.
+        plain = f"{client.conninfo(door=False)} sslmode=disable application_name='{MARK}'"
+        with pytest.raises(AssertionError, match="no encryption"):
+            client.docker("exec", client.name, "psql", plain)
+    assert network.heard.keys() == {MARK}, network.heard
+    assert seen.errors == ()
+    assert seen.transactions > CLIENTS
+    print(f"{network.packets} packets, {seen.transactions} transactions, {seen.longest_s:.2f} s")
+    cluster.becomes("healthy")
