@@ -185,7 +185,7 @@ def own_passwords(settings: Settings) -> Operation:
                     _at_pgpools(state, f"Let Pgpool-II on {{}} know {name}", _set(name, password))
                     for name, password in roles
                 ),
-                tuple(_end_of_change(topology.node(n.name)) for n in state.answering),
+                tuple(_end_of_change(settings, topology.node(n.name)) for n in state.answering),
             ),
             notes=(
                 f"Whoever logs in as {settings.postgres_user} needs the new password.",
@@ -200,35 +200,42 @@ def own_passwords(settings: Settings) -> Operation:
     return plan
 
 
-# Each file is one line. It is on the disk before it takes the old one's place.
+# Each file is one line. It is on the disk before it takes the old one's place. `.new` is the name
+# of the node's agent, which may write the same file at this moment.
 WRITE = """umask 077
 for path do
-    IFS= read -r line && printf '%s\\n' "$line" > "$path.new" && sync "$path.new" &&
-        mv "$path.new" "$path" || exit 1
+    IFS= read -r line && printf '%s\\n' "$line" > "$path.given" && sync "$path.given" &&
+        mv "$path.given" "$path" || exit 1
 done"""
+
+
+def _write(node: Node, files: tuple[File, ...]) -> Command:
+    lines = Secret("".join(file.content.reveal() for file in files))
+    command = Command(("sh", "-c", WRITE, "write", *(f.path for f in files)), lines, "postgres")
+    return docker.exec_in(node.container, command)
 
 
 def _password_files(settings: Settings, node: Node) -> Step:
     """With which this node follows others, and steers its Pgpool-II."""
     files = (File(str(paths.PASSWORDS_BEGUN), Secret("yes\n")), *password_files(settings))
-    lines = Secret("".join(file.content.reveal() for file in files))
-    command = Command(("sh", "-c", WRITE, "write", *(f.path for f in files)), lines, "postgres")
     return Step(
         f"Give {node.name} the new passwords",
         node.name,
         container_runs(node.name),
-        Run((docker.exec_in(node.container, command),)),
+        Run((_write(node, files),)),
         container_runs(node.name),
     )
 
 
-def _end_of_change(node: Node) -> Step:
+def _end_of_change(settings: Settings, node: Node) -> Step:
+    """The files once more: an agent that had missed a change of a role takes them over from another
+    node, and that one may still have had the old ones."""
     command = Command(("rm", "-f", str(paths.PASSWORDS_BEGUN)), user="postgres")
     return Step(
         f"Note that {node.name} has them all",
         node.name,
         container_runs(node.name),
-        Run((docker.exec_in(node.container, command),)),
+        Run((_write(node, password_files(settings)), docker.exec_in(node.container, command))),
         container_runs(node.name),
     )
 

@@ -5,14 +5,19 @@ from __future__ import annotations
 import itertools
 import os
 import stat
+import subprocess
 from pathlib import Path
 
 import pytest
 
 from pgha.cluster.env_source import Source, exposures
 from pgha.errors import Refused
-from pgha.operations.users import own_passwords
+from pgha.hosts.processes import run_here
+from pgha.node import paths
+from pgha.node.state import write_durably
+from pgha.operations.users import WRITE, own_passwords
 from pgha.settings.load import load, parse
+from pgha.waiting import Deadline
 from tests.unit.builders import cluster, missing, primary, silent, standby, witness
 
 OWN = ("POSTGRES_PASSWORD", "REPLICATION_PASSWORD", "PCP_PASSWORD")
@@ -167,10 +172,6 @@ def test_a_node_that_is_away_learns_them_from_others_with_today_s_image():
 
 
 def test_the_files_of_a_node_are_written_whole_for_its_owner_alone(tmp_path: Path) -> None:
-    from pgha.hosts.processes import run_here
-    from pgha.operations.users import WRITE
-    from pgha.waiting import Deadline
-
     one, other = tmp_path / "one", tmp_path / "other"
     words = ("sh", "-c", WRITE, "write", str(one), str(other))
     status, _, said = run_here(words, b"a\\b \nc:d\n", Deadline(10.0), None)
@@ -178,3 +179,25 @@ def test_the_files_of_a_node_are_written_whole_for_its_owner_alone(tmp_path: Pat
     assert (one.read_text(), other.read_text()) == ("a\\b \n", "c:d\n")
     assert stat.S_IMODE(one.stat().st_mode) == 0o600
     assert sorted(os.listdir(tmp_path)) == ["one", "other"]
+
+
+def test_an_agent_that_writes_the_same_file_meanwhile_is_not_in_the_way(tmp_path: Path) -> None:
+    file = tmp_path / "pgpass"
+    stops_at_sync = f"sync() {{ echo written; read -r _; }}\n{WRITE}"
+    words = ("sh", "-c", stops_at_sync, "write", str(file))
+    with subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as shell:
+        shell.stdin.write(b"given\n")
+        assert shell.stdout.readline() == b"written\n"
+        write_durably(file, b"learned\n")
+        shell.stdin.write(b"go on\n")
+    assert (shell.returncode, file.read_text()) == (0, "given\n")
+
+
+def test_old_passwords_that_an_agent_has_learned_meanwhile_are_replaced_in_the_end() -> None:
+    last = own_passwords(STRONG)(HEALTHY).stages[-1]
+    assert [step.node for step in last] == ["node-0", "node-1", "node-2"]
+    for step in last:
+        writes, unmarks = step.commands()
+        assert str(paths.PGPASS) in writes.words
+        assert str(paths.PASSWORDS_BEGUN) not in writes.words
+        assert unmarks.words[-3:] == ("rm", "-f", str(paths.PASSWORDS_BEGUN))
