@@ -38,3 +38,19 @@ def test_a_change_has_the_next_number() -> None:
     assert door_roles.take(2, "app:AESx\nold:AESy\n", rather=False)
     door_roles.drop("old")
     assert door_roles.known() == (3, "app:AESx\n")
+
+
+def test_a_node_that_missed_changes_without_effect_does_not_undo_the_next_one() -> None:
+    """A role came and went while it was away. Then the other node is away during a change."""
+    roles = "app:AESx\nold:AESy\n"
+    assert door_roles.take(3, roles, rather=False)
+    assert not door_roles.take(5, roles, rather=False)
+    door_roles.drop("old")
+    assert not door_roles.take(5, roles, rather=False)
+    assert door_roles.known() == (6, "app:AESx\n")
+
+
+def test_the_same_roles_under_an_older_number_change_nothing() -> None:
+    assert door_roles.take(3, "app:AESx\n", rather=False)
+    assert not door_roles.take(2, "app:AESx\n", rather=True)
+    assert door_roles.known() == (3, "app:AESx\n")

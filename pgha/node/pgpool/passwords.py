@@ -88,10 +88,17 @@ def take(number: int, text: str, *, rather: bool) -> bool:
     """
     with _alone():
         own, mine = known()
+        if text == mine and number > own:
+            # Otherwise our next change would count as older than what the other node has now.
+            _note(number)
         if text == mine or number < own or (number == own and not rather):
             return False
         _write(text, number)
         return True
+
+
+def _note(number: int) -> None:
+    write_durably(paths.DOOR_ROLES, f"{number}\n".encode(), mode=0o600)
 
 
 def _write(text: str, number: int) -> None:
@@ -101,7 +108,7 @@ def _write(text: str, number: int) -> None:
     number comes last: who dies in between has something new under an old one, and learns it again.
     """
     write_durably(_PASSWD, text.encode(), mode=0o600)
-    write_durably(paths.DOOR_ROLES, f"{number}\n".encode(), mode=0o600)
+    _note(number)
     children, main = pgpool_process.children(), pgpool_process.main()
     # The children directly as well: the main process passes it on only when it is at leisure.
     for pid in (*children, *((main,) if main is not None else ())):
