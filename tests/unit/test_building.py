@@ -148,6 +148,15 @@ def test_a_fresh_one_is_made_though_every_host_has_the_image() -> None:
     assert "--no-cache" in made.stages[0][0].commands()[-1].words
 
 
+def test_an_image_that_was_built_from_other_files_is_made_anew() -> None:
+    site = Site()
+    older = Image("sha256:older", {BUILD_LABEL: "of other files", BASE_LABEL: BASE.id})
+    for name in NAMES:
+        site.engines[name].images[NAME] = older
+    site.build()
+    assert site.ids == dict.fromkeys(NAMES, "sha256:made-on-node-0")
+
+
 def test_an_image_on_an_older_base_is_made_anew() -> None:
     """A base that was fetched again has new packages."""
     site = Site()

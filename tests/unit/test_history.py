@@ -345,6 +345,13 @@ def test_a_standby_that_replays_for_hours_is_told_once_with_how_often_and_until_
     assert last(told).as_dict()["until"] is None
 
 
+def test_news_of_one_kind_that_differ_are_each_told() -> None:
+    journals = made()
+    for why in ("its disk hangs", "it hears no majority"):
+        journals.event("node-0", "stepped-down", 1, why=why)
+    assert [event.times for event in journals.told().events[1:]] == [1, 1]
+
+
 def test_an_election_that_came_to_nothing_is_said() -> None:
     journals = made()
     journals.event("node-1", "elected", 2, voters=["node-1", "node-2"], timeline=1, lsn=0x4000)
