@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import time
 from pathlib import Path
 
 import pytest
@@ -14,6 +16,7 @@ from pgha.node.pgpool import passwords as door_roles
 def place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setattr(paths, "DOOR_ROLES", tmp_path / "door-roles")
     monkeypatch.setattr(door_roles, "_PASSWD", tmp_path / "pool_passwd")
+    monkeypatch.setattr(door_roles, "SETTLES_S", 0.0)
     return tmp_path
 
 
@@ -54,3 +57,17 @@ def test_the_same_roles_under_an_older_number_change_nothing() -> None:
     assert door_roles.take(3, "app:AESx\n", rather=False)
     assert not door_roles.take(2, "app:AESx\n", rather=True)
     assert door_roles.known() == (3, "app:AESx\n")
+
+
+@pytest.mark.parametrize("clock_s", [-7200, 7200], ids=["later", "after the clock was set back"])
+def test_a_change_is_not_undone_by_a_node_that_the_command_has_not_reached_yet(
+    place: Path, monkeypatch: pytest.MonkeyPatch, clock_s: int
+) -> None:
+    roles = "app:AESx\nold:AESy\n"
+    assert door_roles.take(3, roles, rather=False)
+    monkeypatch.setattr(door_roles, "SETTLES_S", 3600.0)
+    door_roles.drop("old")
+    assert not door_roles.take(5, roles, rather=True)
+    assert door_roles.known() == (4, "app:AESx\n")
+    os.utime(place / "pool_passwd", (time.time() + clock_s,) * 2)
+    assert door_roles.take(5, roles, rather=True)

@@ -9,6 +9,7 @@ import contextlib
 import fcntl
 import os
 import signal
+import time
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
@@ -21,6 +22,9 @@ from pgha.node.state import write_durably
 
 ENCRYPT_S, LOCK_S = 5.0, 5.0
 EACH_S = 0.05
+# A command changes all nodes at once, yet busy ones seconds apart. Until it has reached the others,
+# theirs is the older file, whatever its number.
+SETTLES_S = 15.0
 
 _PASSWD = Path(commands.PASSWD_FILE)
 
@@ -93,8 +97,14 @@ def take(number: int, text: str, *, rather: bool) -> bool:
             _note(number)
         if text == mine or number < own or (number == own and not rather):
             return False
+        if _just_changed():
+            return False
         _write(text, number)
         return True
+
+
+def _just_changed() -> bool:
+    return _PASSWD.exists() and 0 <= time.time() - _PASSWD.stat().st_mtime < SETTLES_S
 
 
 def _note(number: int) -> None:
