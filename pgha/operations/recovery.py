@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pgha.errors import Refused
-from pgha.limits import COPY_S, HALT_S
+from pgha.limits import COPY_S, FENCE_S, HALT_S
 from pgha.node.report import Role
 from pgha.operations.conditions import Condition, container_runs, has_role, is_primary
 from pgha.operations.keeping import TITLE, Limits, keeping
@@ -99,6 +99,7 @@ def _returns(
     return stages(
         tuple(start_container(topology, n.name) for n in joining if not n.running),
         tuple(fence_for_good(n.name, primary.name) for n in data if may_be_a_primary(n)),
+        tuple(_silence(n.name) for n in copied if n in slots and _asks_in_vain(state, n)),
         tuple(_check(n.name, primary.name, term) for n in rewound),
         tuple(_rewind(n.name, primary.name, term) for n in rewound),
         *(keep_wal(state, n.name) for n in slots),
@@ -147,6 +148,13 @@ def _needs_it(state: ClusterState, node: NodeState) -> bool:
     return not (kept(state, node.name) and counted(state, node.name))
 
 
+def _asks_in_vain(state: ClusterState, node: NodeState) -> bool:
+    """A standby that runs and does not stream. One that streams goes on during its copy, since
+    commits may wait for it."""
+    follower = state.follower(node.name)
+    return node.role is Role.STANDBY and (follower is None or follower.state != "streaming")
+
+
 def _surely_empty(node: NodeState) -> bool:
     return node.report is not None and not node.has_data and not node.report.busy
 
@@ -182,6 +190,17 @@ def _remedy(state: ClusterState, node: NodeState) -> str:
     if node.container is ContainerStatus.MISSING:
         return "inv start"
     return node.typed(f"docker restart {container}") if node.running else "inv status"
+
+
+def _silence(name: str) -> Step:
+    """Each time that it asks for WAL, PostgreSQL would set its new slot back to the lost WAL."""
+    return Step(
+        f"Stop PostgreSQL on {name}",
+        name,
+        container_runs(name),
+        verb("fence", reason="it needs a new copy", checkpoint_s=0, timeout_s=FENCE_S),
+        has_role(name, Role.FENCED),
+    )
 
 
 def _check(name: str, primary: str, term: int) -> Step:

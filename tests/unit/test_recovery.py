@@ -177,6 +177,16 @@ def test_a_slot_that_lost_its_wal_is_made_anew_before_the_copy() -> None:
     assert titles[0] == "Let node-1 keep WAL for node-0"
 
 
+@pytest.mark.parametrize("streams", [False, True])
+def test_a_standby_that_asks_for_lost_wal_is_stopped_before_its_slot_is_made_anew(streams) -> None:
+    """It would set the slot back. One that streams is needed for commits."""
+    keeper = primary("node-1", timeline=4, lost_slots=("node-0",))
+    state = cluster(standby("node-0", follows=streams), keeper, WITNESS)
+    titles = recovery(state, "node-0", force=True).titles
+    before = titles[: titles.index("Let node-1 keep WAL for node-0")]
+    assert list(before) == ([] if streams else ["Stop PostgreSQL on node-0"])
+
+
 def test_who_does_not_count_is_not_counted_for_its_slot_before_its_copy() -> None:
     """Commits would wait for it as long as it is copied."""
     keeper = primary("node-1", timeline=4, voters=("node-1",), lost_slots=("node-0",))
