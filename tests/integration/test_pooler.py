@@ -10,6 +10,7 @@ from contextlib import ExitStack, contextmanager
 from typing import Any
 
 from pgha.commands.pgpool import parse_config
+from pgha.waiting import wait_until
 from tests.client.client import Client, docker
 from tests.extent import first_line
 from tests.integration.real_cluster import RealCluster
@@ -149,6 +150,14 @@ def test_status_says_which_pgpool_runs_and_whether_it_has_a_place_left(
         assert pooler(cluster, "node-1")["full"] is False
 
 
+def unacknowledged(cluster: RealCluster, node: str) -> int:
+    """Bytes that the node's Pgpool-II has sent and its clients have not confirmed (proc(5))."""
+    _, *lines = docker("exec", cluster.container(node), "cat", "/proc/net/tcp").splitlines()
+    port = f":{cluster.settings.pgpool_port:04X}"
+    ours = (fields for fields in map(str.split, lines) if fields[1].endswith(port))
+    return sum(int(fields[4].partition(":")[0], 16) for fields in ours)
+
+
 def test_a_client_whose_host_lost_power_gives_its_locks_back_within_seconds(
     cluster: RealCluster,
 ) -> None:
@@ -157,6 +166,12 @@ def test_a_client_whose_host_lost_power_gives_its_locks_back_within_seconds(
     lost.start()
     try:
         with holding(lost, "BEGIN; LOCK TABLE locked", "node-1"):
+            # An answer that is not acknowledged yet makes it the case of two minutes.
+            wait_until(
+                lambda: not unacknowledged(cluster, "node-1"),
+                timeout_s=FORGOTTEN_S,
+                what="the client is idle",
+            )
             # Its device is gone, so nothing says that its connections are.
             docker("network", "disconnect", cluster.client.topology.frontend_network, lost.name)
             begun = time.monotonic()

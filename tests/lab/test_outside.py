@@ -135,7 +135,7 @@ def test_no_client_of_the_pooler_sees_a_change_and_the_network_shows_no_plain_te
         with pytest.raises(AssertionError, match="no encryption"):
             client.docker("exec", client.name, "psql", plain)
     assert network.heard.keys() == {MARK}, network.heard
-    assert seen.errors == ()
+    assert not seen.errors, "\n".join((*seen.errors, cluster.said()))
     assert seen.transactions > CLIENTS
     print(f"{network.packets} packets, {seen.transactions} transactions, {seen.longest_s:.2f} s")
     cluster.becomes("healthy")
