@@ -60,11 +60,18 @@ def crowd(client: Client, where: str, clients: int, a_second: int) -> Iterator[C
         )
         assert process.poll() is None, process.stdout and process.stdout.read()
         yield seen
+        # A pooler that stays paused gives no error.
+        more = f"SELECT 1 FROM crowd WHERE n > {client.psql('SELECT max(n) FROM crowd')} LIMIT 1"
+        wait_until(
+            lambda: process.poll() is not None or client.psql(more),
+            timeout_s=_ENDS_S,
+            what="the clients go on",
+        )
     finally:
         client.docker("exec", client.name, "pkill", "-INT", "pgbench", check=False)
         said, _ = process.communicate(timeout=_ENDS_S)
-    lines = client.docker("exec", client.name, "sh", "-c", f"cat {_LOG}.[0-9]*").splitlines()
-    # client, transaction, its time in microseconds, …; the last line may be half written.
+    lines = client.docker("exec", client.name, "sh", "-c", f"awk 1 {_LOG}.[0-9]*").splitlines()
+    # client, transaction, its time in microseconds, …; a file's last line may be half written.
     fields = [line.split() for line in lines]
     times = [int(each[2]) / 1e6 for each in fields if len(each) > 5]
     seen.transactions, seen.longest_s = len(times), max(times, default=0.0)

@@ -96,6 +96,20 @@ def test_who_waits_for_a_planned_move_goes_on_with_the_next_primary(speaking):
     assert pooler.held_for() is None
 
 
+def test_clients_that_were_let_go_before_they_waited_do_not_wait_for_ever(speaking, monkeypatch):
+    pooling, asked = Pooling(NODE, print), []
+
+    def overtaken(server, text, timeout_s):
+        if text == "PAUSE":
+            pooling._turn("node-0")
+        asked.append(text)
+
+    monkeypatch.setattr(pooler, "ask", overtaken)
+    pooler.hold(NODE, 1.0)
+    pooling._turn("node-1")
+    assert asked == ["RELOAD", "RESUME", "PAUSE", "RELOAD", "RESUME"]
+
+
 def test_a_move_that_never_began_lets_them_go_on(speaking, monkeypatch):
     pooling = Pooling(NODE, print)
     pooling._turn("node-0")

@@ -71,6 +71,9 @@ def hold(node: Node, wait_s: float) -> str:
     except Failed as error:
         # It goes on waiting by itself. One that does not run has no clients either.
         return f"the pooler's clients wait ({error.message})"
+    finally:
+        # The agent may have let them go before the pooler heard us: then nobody would again.
+        HELD.touch()
     return "the pooler's clients wait"
 
 
