@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pgha.errors import Refused
-from pgha.limits import COPY_S, FENCE_S, HALT_S
+from pgha.limits import COPY_S, HALT_S
 from pgha.node.report import Role
 from pgha.operations.conditions import Condition, container_runs, has_role, is_primary
 from pgha.operations.keeping import TITLE, Limits, keeping
@@ -13,6 +13,7 @@ from pgha.operations.primary import might_lead, require_primary
 from pgha.operations.steps import (
     can_follow,
     complete,
+    fence_at_once,
     fence_for_good,
     follow,
     may_be_a_primary,
@@ -96,10 +97,12 @@ def _returns(
     # counted last: commits would wait for it as long as it is copied.
     slots = [n for n in joining if not kept(state, n.name)]
     voices = [n for n in joining if not counted(state, n.name)]
+    # Each time that such a one asks for WAL, PostgreSQL would set its new slot back.
+    stranded = [n for n in copied if n in slots and _asks_in_vain(state, n)]
     return stages(
         tuple(start_container(topology, n.name) for n in joining if not n.running),
         tuple(fence_for_good(n.name, primary.name) for n in data if may_be_a_primary(n)),
-        tuple(_silence(n.name) for n in copied if n in slots and _asks_in_vain(state, n)),
+        tuple(fence_at_once(n.name, "it needs a new copy") for n in stranded),
         tuple(_check(n.name, primary.name, term) for n in rewound),
         tuple(_rewind(n.name, primary.name, term) for n in rewound),
         *(keep_wal(state, n.name) for n in slots),
@@ -190,17 +193,6 @@ def _remedy(state: ClusterState, node: NodeState) -> str:
     if node.container is ContainerStatus.MISSING:
         return "inv start"
     return node.typed(f"docker restart {container}") if node.running else "inv status"
-
-
-def _silence(name: str) -> Step:
-    """Each time that it asks for WAL, PostgreSQL would set its new slot back to the lost WAL."""
-    return Step(
-        f"Stop PostgreSQL on {name}",
-        name,
-        container_runs(name),
-        verb("fence", reason="it needs a new copy", checkpoint_s=0, timeout_s=FENCE_S),
-        has_role(name, Role.FENCED),
-    )
 
 
 def _check(name: str, primary: str, term: int) -> Step:

@@ -62,6 +62,11 @@ def may_be_a_primary(node: NodeState) -> bool:
 def fence_for_good(name: str, primary: str) -> Step:
     """Nobody waits for its checkpoint: it finds no majority any more."""
     reason = f"replaced by {primary}" if name != primary else "it begins a new term"
+    return fence_at_once(name, reason)
+
+
+def fence_at_once(name: str, reason: str) -> Step:
+    """Without a checkpoint."""
     return Step(
         f"Fence {name}",
         name,

@@ -86,9 +86,10 @@ def test_a_standby_that_was_away_for_too_long_is_told_of_a_new_copy(cluster: Rea
         timeout_s=BECOMES_S,
         what="status advises a new copy",
     )
+    wait_until(lambda: cluster.role("node-1") == "standby", timeout_s=BECOMES_S, what="node-1 asks")
     # Otherwise it goes on asking for the lost WAL, and sets its new slot back.
     done = cluster.inv("recovery", "--node", "node-1", "--force", "--yes")
-    assert "✓ Stop PostgreSQL on node-1" in done.stderr
+    assert "✓ Fence node-1" in done.stderr
     cluster.becomes("healthy")
 
 

@@ -184,7 +184,7 @@ def test_a_standby_that_asks_for_lost_wal_is_stopped_before_its_slot_is_made_ane
     state = cluster(standby("node-0", follows=streams), keeper, WITNESS)
     titles = recovery(state, "node-0", force=True).titles
     before = titles[: titles.index("Let node-1 keep WAL for node-0")]
-    assert list(before) == ([] if streams else ["Stop PostgreSQL on node-0"])
+    assert list(before) == ([] if streams else ["Fence node-0"])
 
 
 def test_who_does_not_count_is_not_counted_for_its_slot_before_its_copy() -> None:
