@@ -52,6 +52,7 @@ def _run_again(host: Host, command: Command, action: Run | Relay) -> None:
     # Both begin with the first failure: one try alone may take longer.
     limit = ready = None
     while True:
+        at_once = Deadline(READY_AGAIN_S)
         try:
             if isinstance(action, Run) and action.hidden:
                 _hidden(host, command, action.command_s)
@@ -67,7 +68,9 @@ def _run_again(host: Host, command: Command, action: Run | Relay) -> None:
             swarm = _swarm(host)
             why = trouble(host.name, swarm) if isinstance(swarm, SwarmInfo) else swarm
             # Where its Swarm is in order, a failure has another reason, which seldom goes away.
-            if why or ready is None:
+            # But a try that took long has waited for the Swarm, and what it leaves in the engine
+            # fails the next one with "network not found".
+            if why or ready is None or at_once.passed:
                 ready = Deadline(min(action.again_s, READY_AGAIN_S))
             if limit.passed or ready.passed:
                 why = why or _given_up(host, swarm)

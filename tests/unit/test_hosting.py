@@ -101,6 +101,24 @@ def test_a_start_is_tried_again_though_the_first_try_took_longer_than_all_may(
     hosting.run(Played(answers), Run((START,), again_s=10.0))
 
 
+def test_tries_that_waited_for_the_swarm_leave_time_for_one_more(monkeypatch):
+    now_s, tries = 0.0, iter(((1, 0.1), (1, 20.0), (1, 0.1), (0, 1.0)))
+    monkeypatch.setattr("pgha.waiting.time.monotonic", lambda: now_s)
+    monkeypatch.setattr(hosting, "AGAIN_PAUSE_S", 0.0)
+
+    def answers(command):
+        nonlocal now_s
+        if command != START:
+            return 0, info()
+        status, took_s = next(tries)
+        now_s += took_s
+        return status, ""
+
+    host = Played(answers)
+    hosting.run(host, Run((START,), again_s=90.0))
+    assert host.count(START) == 4
+
+
 def test_a_swarm_that_does_not_come_back_is_what_the_error_says() -> None:
     lost = info(ControlAvailable=True, Error="no leader")
     host = Played(lambda command: (1, "") if command == START else (0, lost))
