@@ -257,7 +257,7 @@ def _hand_over(state: ClusterState, primary: NodeState, heir: NodeState) -> Plan
             put_right(primary),
             checkpoint(old) if written else None,
             tuple(vote(name, term, new) for name in before),
-            pauses(state),
+            pauses(state, leaves=old),
             _fencing(state, old, new, written=written),
             tuple(vote(name, term, new) for name in after),
             (promote, close(old)) if written else promote,

@@ -63,14 +63,15 @@ def _answers(state: ClusterState, name: str) -> bool:
     return report is not None and report.pooler is True
 
 
-def pauses(state: ClusterState) -> tuple[Step, ...]:
-    """The poolers' clients end their transactions, and begin none. The agents let them go on."""
+def pauses(state: ClusterState, leaves: str = "") -> tuple[Step, ...]:
+    """The poolers' clients end their transactions, and begin none. The agents let them go on.
+    leaves: the primary that is to be one no more; "": it only restarts."""
     return tuple(
         Step(
             f"Let clients of {n.name}'s pooler wait",
             n.name,
             container_runs(n.name),
-            verb("pause_clients", wait_s=str(WAIT_S)),
+            verb("pause_clients", wait_s=str(WAIT_S), leaves=leaves),
             anything(),
             may_fail=True,
         )

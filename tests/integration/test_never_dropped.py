@@ -48,16 +48,26 @@ def test_no_client_sees_an_error_while_the_primary_moves_and_every_node_changes(
     cluster.becomes("healthy")
 
 
-def test_clients_go_on_with_the_next_primary(cluster: RealCluster) -> None:
+def test_clients_go_on_with_the_next_primary_and_see_nothing_of_the_repair(
+    cluster: RealCluster,
+) -> None:
     """Who had a transaction under way loses that one, and its session."""
-    cluster.kill(cluster.status()["primary"])
+    uri, dead = where(cluster), cluster.status()["primary"]
+    # Its agent dies with it, and its pooler has to search.
+    own = f"{uri}&host={cluster.container(dead)}-pooler"
 
-    def answers() -> bool:
-        words = ("exec", cluster.client.name, "psql", "-XAtq", where(cluster), "-c", "SELECT 1")
+    def answers(at: str) -> bool:
+        words = ("exec", cluster.client.name, "psql", "-XAtq", at, "-c", "SELECT 1")
         return cluster.client.docker(*words, check=False).strip() == "1"
 
-    wait_until(answers, timeout_s=60.0, what="the pooler leads to the next primary")
-    cluster.inv("recovery")
+    assert answers(own)
+    cluster.kill(dead)
+    wait_until(lambda: answers(own), timeout_s=60.0, what="its pooler has found the next primary")
+    wait_until(lambda: answers(uri), timeout_s=60.0, what="the pooler leads to the next primary")
+    with crowd(cluster.client, own, CLIENTS, a_second=100) as seen:
+        cluster.inv("recovery")
+        cluster.inv("failover")
+    assert seen.errors == ()
 
 
 def test_a_role_that_sql_has_made_may_log_in(cluster: RealCluster) -> None:

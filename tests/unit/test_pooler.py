@@ -15,6 +15,7 @@ from pgha.node import paths
 from pgha.node.agent.pooling import MOST_S, Pooling
 from pgha.node.errors import Failed
 from pgha.node.pooler import pooler
+from pgha.node.pooler.stand_in import AWAY_S, GONE_S, StandIn
 from pgha.node.talk import Server, ask
 from pgha.operations.poolers import pauses, poolers
 from tests.unit.builders import cluster, primary, provision_of, standby, witness
@@ -40,7 +41,7 @@ class Speaking(threading.Thread):
 
     def __init__(self, path, answers):
         super().__init__(daemon=True)
-        self.asked, self._answers = [], answers
+        self.asked, self.answers = [], answers
         self._socket = socket.socket(socket.AF_UNIX)
         self._socket.bind(str(path))
         self._socket.listen()
@@ -54,14 +55,14 @@ class Speaking(threading.Thread):
                 session.sendall(message(b"R", struct.pack("!I", 0)) + READY)
                 text = session.recv(1000)[5:-1].decode()
                 self.asked.append(text)
-                session.sendall(self._answers.get(text, b"") + READY)
+                session.sendall(self.answers.get(text, b"") + READY)
                 session.recv(1000)
 
 
 @pytest.fixture
 def speaking(tmp_path, monkeypatch):
     monkeypatch.setattr(paths, "POOLER", tmp_path)
-    for name in ("DATABASES", "USERS", "HELD"):
+    for name in ("DATABASES", "SEARCH", "USERS", "HELD"):
         monkeypatch.setattr(pooler, name, tmp_path / name.lower())
     return Speaking(
         tmp_path / ".s.PGSQL.6432",
@@ -85,15 +86,70 @@ def test_rows_come_as_they_are_and_a_refusal_in_the_servers_words(speaking, tmp_
 def test_who_waits_for_a_planned_move_goes_on_with_the_next_primary(speaking):
     pooling = Pooling(NODE, print)
     pooling._turn("node-0")
-    assert "host=node-0,node-1 " in pooler.DATABASES.read_text()
+    assert "host=node-0 " in pooler.DATABASES.read_text()
     pooler.hold(NODE, 1.0)
     pooling._turn("node-0")  # it still leads
     pooling._turn(None)
     assert speaking.asked == ["RELOAD", "PAUSE"]
     pooling._turn("node-1")
-    assert "host=node-1,node-0 " in pooler.DATABASES.read_text()
+    assert "host=node-1 " in pooler.DATABASES.read_text()
     assert speaking.asked[2:] == ["RELOAD", "RESUME"]
-    assert pooler.held_for() is None
+    assert pooler.pause() is None
+
+
+def test_a_primary_that_is_about_to_leave_and_is_heard_again_lets_nobody_go_on(speaking):
+    pooling = Pooling(NODE, print)
+    pooler.hold(NODE, 1.0, leaves="node-0")
+    for heard in ("node-0", None, "node-0", None):
+        pooling._turn(heard)
+    assert "RESUME" not in speaking.asked
+    pooling._turn("node-1")
+    assert speaking.asked[-2:] == ["RELOAD", "RESUME"]
+
+
+def test_who_waits_for_a_restart_goes_on_with_the_same_primary(speaking):
+    pooling = Pooling(NODE, print)
+    pooling._turn("node-0")
+    pooler.hold(NODE, 1.0)
+    pooling._turn(None)
+    pooling._turn("node-0")
+    assert speaking.asked == ["RELOAD", "PAUSE", "RELOAD", "RESUME"]
+
+
+def server(state):
+    return row(b"S", b"app", b"app", b"none", state)
+
+
+def test_without_the_agent_a_pooler_searches_only_once_it_has_lost_the_primary(speaking):
+    pooling, stand_in = Pooling(NODE, print), StandIn(6432, 0.0)
+    pooling._turn("node-1")
+    stand_in.turn(0.0)
+    stand_in.turn(AWAY_S / 2)
+    speaking.answers["SHOW SERVERS"] = server(b"idle")
+    stand_in.turn(100.0)
+    assert "host=node-1 " in pooler.DATABASES.read_text()
+    speaking.answers["SHOW SERVERS"] = server(b"new")
+    stand_in.turn(101.0)
+    stand_in.turn(102.0)
+    assert "host=node-1,node-0 " in pooler.DATABASES.read_text()
+    assert speaking.asked == ["RELOAD", "SHOW SERVERS", "SHOW SERVERS", "RELOAD"]
+    # The agent was only late.
+    pooling._turn("node-1")
+    stand_in.turn(103.0)
+    assert "host=node-1 " in pooler.DATABASES.read_text()
+    assert speaking.asked[4:] == ["RELOAD"]
+
+
+def test_clients_whose_agent_dies_during_a_planned_move_do_not_wait_for_it(speaking):
+    stand_in = StandIn(6432, 0.0)
+    Pooling(NODE, print)._turn("node-0")
+    pooler.hold(NODE, 1.0, leaves="node-0")
+    stand_in.turn(0.0)
+    stand_in.turn(GONE_S - 1)
+    assert speaking.asked == ["RELOAD", "PAUSE"]
+    stand_in.turn(GONE_S)
+    assert speaking.asked[2:] == ["RELOAD", "RESUME"]
+    assert "host=node-0,node-1 " in pooler.DATABASES.read_text()
 
 
 def test_clients_that_were_let_go_before_they_waited_do_not_wait_for_ever(speaking, monkeypatch):
@@ -166,10 +222,10 @@ def test_a_pooler_that_was_late_is_told_again_to_let_its_clients_go_on(speaking,
     monkeypatch.setattr(pooler, "ask", late)
     with pytest.raises(Failed):
         pooling._turn("node-1")
-    assert pooler.held_for() is not None
+    assert pooler.pause() is not None
     pooling._turn("node-1")
     assert asked == ["RELOAD", "RESUME"] * 2
-    assert pooler.held_for() is None
+    assert pooler.pause() is None
 
 
 def test_start_starts_the_poolers_that_do_not_run_and_no_other():

@@ -39,19 +39,27 @@ class Pooling:
             except (VerbError, OSError) as error:
                 self._complain(str(error))
             # While nobody leads, clients wait.
-            waits = self.primary is None or pooler.held_for() is not None
+            waits = self.primary is None or pooler.pause() is not None
             time.sleep(SOON_S if waits else LOOK_S)
 
     def _turn(self, primary: str | None) -> None:
+        port, pause = self._node.pooler_port, pooler.pause()
         if primary is None:
             self._leads_to = None
+            if pause:
+                pooler.is_steered()
             return
-        held, moved = pooler.held_for(), primary != self._leads_to
-        if moved:
-            pooler.lead_to(self._node, primary)
-        if held is not None and (moved or held > MOST_S):
-            pooler.let_go(self._node)
-        self._leads_to = primary  # last: what has failed is done again
+        came = primary != self._leads_to
+        # The file is another one where the stand-in has been at work.
+        if pooler.lead_to(self._node, primary) or came:
+            self._leads_to = None  # what fails is done again
+            pooler.reload(port)
+        # A primary that is about to leave may be heard again after a gap: that is no move.
+        if pause and ((came and primary != pause.leaves) or pause.for_s > MOST_S):
+            pooler.let_go(port)
+        self._leads_to = primary
+        pooler.leave_search(self._node, primary)
+        pooler.is_steered()  # last: on a full disk the stand-in does better
 
     def _learn(self) -> None:
         """New roles, new passwords, and the node's present certificate."""
@@ -63,7 +71,7 @@ class Pooling:
                 new = pooler.learn_users(self._node), pooler.learn_certificate(self._node)
                 told &= not any(new)
                 if not told:
-                    pooler.reload(self._node)
+                    pooler.reload(self._node.pooler_port)
                     told = True
             except (VerbError, OSError):
                 continue  # PostgreSQL does not run, or the pooler is busy: next time

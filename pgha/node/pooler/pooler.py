@@ -5,7 +5,9 @@ the node restarts. Both see one directory, with its files and its socket.
 from __future__ import annotations
 
 import contextlib
+import os
 import time
+from dataclasses import dataclass
 from pathlib import Path
 
 from pgha.node import paths
@@ -15,20 +17,22 @@ from pgha.node.talk import NO_TRIGGERS, Server, ask
 
 ASK_S, LOOK_S = 2.0, 0.5
 DATABASES, USERS = paths.POOLER / "databases.ini", paths.POOLER / "users.txt"
-# When its clients were last told to wait for a planned move.
+# What takes the place of DATABASES when the agent is away. The agent touches it while it steers.
+SEARCH = paths.POOLER / "search.ini"
+# When its clients were last told to wait for a planned move, and which primary that leaves.
 HELD = paths.POOLER / "clients-wait"
 # PgBouncer lets its own user in at its own socket.
 _OWN = "pgbouncer"
 
 
-def console(node: Node) -> Server:
-    return Server(paths.POOLER / f".s.PGSQL.{node.pooler_port}", _OWN, _OWN)
+def console(port: int) -> Server:
+    return Server(paths.POOLER / f".s.PGSQL.{port}", _OWN, _OWN)
 
 
 def runs(node: Node) -> bool | None:
     """Whether it answers; None: it does not in time, as on a busy machine."""
     try:
-        ask(console(node), "SHOW VERSION", LOOK_S)
+        ask(console(node.pooler_port), "SHOW VERSION", LOOK_S)
     except Failed as error:
         return False if error.code == "absent" else None
     return True
@@ -39,56 +43,83 @@ def runs(node: Node) -> bool | None:
 _ON_PRIMARY = "SELECT pg_terminate_backend(pg_backend_pid()) WHERE pg_is_in_recovery()"
 
 
-def databases(node: Node, primary: str) -> str:
-    """Every database is where the primary is; by the nodes' names on the applications' network."""
-    others = (m.name for m in node.nodes if m.kind == "data" and m.name != primary)
-    where = f"host={','.join((primary, *others))} load_balance_hosts=disable port={node.pgport}"
+def _databases(node: Node, *hosts: str) -> str:
+    """Every database is there; by the nodes' names on the applications' network."""
+    where = f"host={','.join(hosts)} load_balance_hosts=disable port={node.pgport}"
     return f"[databases]\n* = {where} connect_query='{_ON_PRIMARY}'\n"
 
 
-def lead_to(node: Node, primary: str) -> None:
-    """Send every transaction that begins from now on there."""
-    _write(DATABASES, databases(node, primary))
-    reload(node)
+def lead_to(node: Node, primary: str) -> bool:
+    """Name the primary in its file; whether that is new. Never a list: PgBouncer 1.24 keeps its
+    place in one over a RELOAD, and would go to whoever stands there then."""
+    return _write(DATABASES, _databases(node, primary))
 
 
-def reload(node: Node) -> None:
+def leave_search(node: Node, primary: str) -> None:
+    """Where it is to look for the primary without us."""
+    others = (m.name for m in node.nodes if m.kind == "data" and m.name != primary)
+    _write(SEARCH, _databases(node, primary, *others))
+
+
+def is_steered() -> None:
+    """Tell the stand-in that the agent is here."""
+    with contextlib.suppress(FileNotFoundError):
+        os.utime(SEARCH)
+
+
+def reload(port: int) -> None:
     """It reads its files again. One that does not run reads them when it starts."""
     try:
-        ask(console(node), "RELOAD", ASK_S)
+        ask(console(port), "RELOAD", ASK_S)
     except Failed as error:
         if error.code != "absent":
             raise
 
 
-def hold(node: Node, wait_s: float) -> str:
-    """Let clients wait before their next transaction; for those that run, at most `wait_s`."""
+def hold(node: Node, wait_s: float, leaves: str = "") -> str:
+    """Let clients wait before their next transaction; for those that run, at most `wait_s`.
+    leaves: the primary that is to be one no more; "": it only restarts."""
     if not node.pooler_port:
         return "there is no pooler"
-    HELD.write_text("")
+    _mark(leaves)
     try:
-        ask(console(node), "PAUSE", wait_s)
+        ask(console(node.pooler_port), "PAUSE", wait_s)
     except Failed as error:
         # It goes on waiting by itself. One that does not run has no clients either.
         return f"the pooler's clients wait ({error.message})"
     finally:
         # The agent may have let them go before the pooler heard us: then nobody would again.
-        HELD.touch()
+        _mark(leaves)
     return "the pooler's clients wait"
 
 
-def held_for() -> float | None:
-    """Since how many seconds; None: nobody waits."""
+def _mark(leaves: str) -> None:
+    """Whole at once, since the agent reads it at any time; no disk is waited for."""
+    beside = HELD.with_suffix(".new")
+    beside.write_text(leaves)
+    beside.replace(HELD)
+
+
+@dataclass(frozen=True)
+class Pause:
+    """for_s: since how many seconds clients wait. leaves: as for `hold`."""
+
+    for_s: float
+    leaves: str
+
+
+def pause() -> Pause | None:
+    """None: nobody waits."""
     try:
-        return time.time() - HELD.stat().st_mtime
+        return Pause(time.time() - HELD.stat().st_mtime, HELD.read_text())
     except FileNotFoundError:
         return None
 
 
-def let_go(node: Node) -> None:
+def let_go(port: int) -> None:
     """Who waits goes on."""
     try:
-        ask(console(node), "RESUME", ASK_S)
+        ask(console(port), "RESUME", ASK_S)
     except Failed as error:
         # One that has started anew holds nobody. One that is late still has to hear it.
         if error.code == "silent":

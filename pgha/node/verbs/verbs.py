@@ -374,7 +374,7 @@ def _checkpoint(args: Args) -> str:
 
 
 def _pause_clients(args: Args) -> str:
-    return pooler.hold(state.read_node(), args.number("wait_s", 1.0))
+    return pooler.hold(state.read_node(), args.number("wait_s", 1.0), args.text("leaves", ""))
 
 
 def _survey(args: Args) -> str:
@@ -405,7 +405,9 @@ VERBS: Mapping[str, Verb] = {
         lambda args: hold.take(args.text("reason", "")), "reason", locks=False, light=True
     ),
     "checkpoint": Verb(_checkpoint, "timeout_s", locks=False, light=True),
-    "pause_clients": Verb(_pause_clients, "wait_s", locks=False, light=True, report_first=True),
+    "pause_clients": Verb(
+        _pause_clients, "wait_s leaves", locks=False, light=True, report_first=True
+    ),
     "release": Verb(lambda args: hold.release(), locks=False, light=True),
     "stand_by": Verb(lambda args: following.stand_by(state.read_node()), light=True),
     "fetch": Verb(_fetch, "source", light=True),
