@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Protocol
 
 from pgha.errors import Refused
+from pgha.node.pooler.names import RESOLV_CONF
 from pgha.provision.templating import render
 from pgha.settings.locales import Locale, of_image
 
@@ -33,6 +34,12 @@ import sys
 sys.path.append("/usr/lib/pgha")
 from pgha.node.verbs.cli import main
 sys.exit(main())
+"""
+_POOLER_SCRIPT = b"""#!/usr/bin/python3 -IS
+import sys
+sys.path.append("/usr/lib/pgha")
+from pgha.node.pooler.main import main
+main(int(sys.argv[1]))
 """
 _MAIN_SCRIPT = b"""#!/usr/bin/python3 -IS
 import runpy
@@ -150,6 +157,8 @@ def build_inputs(settings: ImageSettings, node_files: Mapping[str, bytes]) -> Bu
         *((_pgpool_script(settings, pgpool_suite),) if pgpool_suite else ()),
         File("rootfs/usr/bin/pgha-main", _MAIN_SCRIPT, 0o755),
         File("rootfs/usr/bin/pgha-node", _NODE_SCRIPT, 0o755),
+        File("rootfs/usr/bin/pgha-pooler", _POOLER_SCRIPT, 0o755),
+        File("rootfs/usr/lib/pgha/pooler-resolv.conf", RESOLV_CONF.encode()),
         *(File(f"rootfs/usr/lib/pgha/pgha/{path}", package[path]) for path in sorted(package)),
     )
     return Build(image_name(settings), base, dockerfile, files, _tar(files))

@@ -17,8 +17,6 @@ CLUSTER_LABEL = "io.pgha.cluster"
 NODE_LABEL = "io.pgha.node"
 HELPER_LABEL = docker.HELPER_LABEL
 POOLER_LABEL = "io.pgha.pooler"
-# PgBouncer is the main process, and gets the container's signals.
-_POOLER = 'pgha-node stand_in "$1" & exec /usr/sbin/pgbouncer "$2"'
 
 # A client whose host is gone without a word must not hold its locks for two hours, as Linux would
 # have it. Pgpool-II switches keepalives on for its clients and has no setting for their times: so
@@ -103,11 +101,10 @@ class Provision:
         the node restarts."""
         topology, port = self.topology, self.settings.pooler_port
         shared = f"{node.volumes.etc_pgpool}/{paths.POOLER.relative_to('/etc/pgpool2')}"
-        config = paths.POOLER / "pgbouncer.ini"
         return docker.ServiceSpec(
             name=node.pooler,
             image=self.image,
-            words=("/bin/sh", "-c", _POOLER, "pooler", str(port), str(config)),
+            words=("pgha-pooler", str(port)),
             labels={CLUSTER_LABEL: topology.cluster, POOLER_LABEL: node.name},
             attachment=docker.Attachment(topology.frontend_network, None, (topology.pooler_alias,)),
             mounts=(docker.Mount(shared, str(paths.POOLER)),),

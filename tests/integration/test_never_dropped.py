@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import contextmanager
 
 import pytest
 
+from pgha.settings.topology import topology
 from pgha.waiting import wait_until
+from tests.client.client import docker
 from tests.client.crowd import crowd
 from tests.extent import ALL, extent, first_line
 from tests.integration.changes import from_own_image, newer_image
-from tests.integration.image import PREFIX
+from tests.integration.image import IMAGE, PREFIX
 from tests.integration.real_cluster import RealCluster
 
 CLIENTS = extent(20, 100, 200)
@@ -48,6 +51,19 @@ def test_no_client_sees_an_error_while_the_primary_moves_and_every_node_changes(
     cluster.becomes("healthy")
 
 
+@contextmanager
+def taken(cluster: RealCluster, address: str) -> Iterator[None]:
+    """Another container on the applications' network has it."""
+    name, network = f"{PREFIX}-pooler-tenant", topology(cluster.settings).frontend_network
+    words = ("--name", name, "--network", network, "--ip", address, "--entrypoint", "sleep")
+    docker("run", "--detach", *words, IMAGE, "infinity")
+    try:
+        yield
+    finally:
+        docker("rm", "--force", "--volumes", name)
+
+
+@first_line
 def test_clients_go_on_with_the_next_primary_and_see_nothing_of_the_repair(
     cluster: RealCluster,
 ) -> None:
@@ -61,10 +77,12 @@ def test_clients_go_on_with_the_next_primary_and_see_nothing_of_the_repair(
         return cluster.client.docker(*words, check=False).strip() == "1"
 
     assert answers(own)
+    address = cluster.client.docker("exec", cluster.client.name, "getent", "hosts", dead).split()[0]
     cluster.kill(dead)
     wait_until(lambda: answers(own), timeout_s=60.0, what="its pooler has found the next primary")
     wait_until(lambda: answers(uri), timeout_s=60.0, what="the pooler leads to the next primary")
-    with crowd(cluster.client, own, CLIENTS, a_second=100) as seen:
+    # It comes back at another address, and leads again.
+    with taken(cluster, address), crowd(cluster.client, own, CLIENTS, a_second=100) as seen:
         cluster.inv("recovery")
         cluster.inv("failover")
     assert seen.errors == ()

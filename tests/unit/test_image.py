@@ -68,16 +68,18 @@ def test_a_changed_file_changes_the_digest_and_not_the_name() -> None:
     assert build.tag == usual.tag
 
 
-def test_the_context_holds_the_node_part_and_two_programs() -> None:
+def test_the_context_holds_the_node_part_and_its_programs() -> None:
     found = members(build_inputs(Variables(), NODE))
     assert sorted(found) == [
         "Dockerfile",
         "build/pgpool.sh",
         "rootfs/usr/bin/pgha-main",
         "rootfs/usr/bin/pgha-node",
+        "rootfs/usr/bin/pgha-pooler",
         "rootfs/usr/lib/pgha/pgha/__init__.py",
         "rootfs/usr/lib/pgha/pgha/node/__init__.py",
         "rootfs/usr/lib/pgha/pgha/node/cli.py",
+        "rootfs/usr/lib/pgha/pooler-resolv.conf",
     ]
     assert found["rootfs/usr/bin/pgha-node"].mode == 0o755
     assert {(each.uid, each.gid, each.mtime) for each in found.values()} == {(0, 0, 0)}

@@ -14,7 +14,7 @@ import pytest
 from pgha.node import paths
 from pgha.node.agent.pooling import MOST_S, Pooling
 from pgha.node.errors import Failed
-from pgha.node.pooler import pooler
+from pgha.node.pooler import names, pooler
 from pgha.node.pooler.stand_in import AWAY_S, GONE_S, StandIn
 from pgha.node.talk import Server, ask
 from pgha.operations.poolers import pauses, poolers
@@ -236,3 +236,34 @@ def test_start_starts_the_poolers_that_do_not_run_and_no_other():
     assert [s.title for s in poolers(state, made, made.topology.names)] == ["Start node-1's pooler"]
     # Its clients wait before the primary moves; whoever has no pooler has none.
     assert [s.title for s in pauses(state)] == ["Let clients of node-0's pooler wait"]
+
+
+def test_the_name_server_says_a_nodes_present_address_and_lets_nobody_keep_it(monkeypatch):
+    known = {"node-0": "10.0.0.4"}
+
+    def find(name):
+        if name not in known:
+            raise socket.gaierror
+        return known[name]
+
+    monkeypatch.setattr(names.socket, "gethostbyname", find)
+    desk = names.listen(("127.0.0.1", 0))
+    threading.Thread(target=names.serve, args=(desk,), daemon=True).start()
+
+    def asked(kind=1):
+        question = b"id\1\0\0\1\0\0\0\0\0\0\6node-0\0" + struct.pack("!HH", kind, 1)
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asker:
+            asker.settimeout(60.0)
+            asker.sendto(b"no question", desk.getsockname())
+            asker.sendto(question, desk.getsockname())
+            said = asker.recv(512)
+        assert (said[:2], said[12 : len(question)]) == (b"id", question[12:])
+        # Its code, how many answers; the answer's seconds, size and address.
+        return said[3] & 15, said[7], said[len(question) + 6 :]
+
+    assert asked() == (0, 1, b"\0\0\0\0\0\4" + bytes((10, 0, 0, 4)))
+    assert asked(kind=28) == (0, 0, b"")
+    del known["node-0"]
+    assert asked() == (3, 0, b"")
+    known["node-0"] = "10.0.0.9"
+    assert asked()[2].endswith(bytes((10, 0, 0, 9)))

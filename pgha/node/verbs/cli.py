@@ -1,7 +1,7 @@
 """`pgha-node VERB key=value … [< JSON]`: one verb, one JSON answer; exit 0 done, 3 refused, 1 not.
 
 `pgha-node session` reads {"verb": …, "args": {…}} a line and answers a line each, until the end of
-its input: several verbs cost one start of Python. `pgha-node stand_in PORT` runs beside a pooler.
+its input: several verbs cost one start of Python.
 """
 
 from __future__ import annotations
@@ -16,7 +16,6 @@ from typing import Any
 
 from pgha.node.backup.commands import lent as lent_to_backup
 from pgha.node.errors import Failed, VerbError
-from pgha.node.pooler import stand_in
 from pgha.node.verbs import verbs
 from pgha.node.verbs.requests import answer
 
@@ -32,8 +31,6 @@ def main(argv: Sequence[str] | None = None) -> int:
         return 1
     if words[0] == "session":
         return _session()
-    if words[0] == "stand_in":
-        stand_in.run(int(words[1]))
     if words[0] == "hand_out" and (lent := lent_to_backup(words[1:])):
         # Another node backs up this one, and reads its files through pgBackRest.
         os.execv(lent[0], lent)

@@ -1,0 +1,56 @@
+"""PgBouncer's name server: it passes on what Docker's says, as an answer that nobody may keep.
+
+A node that starts again may get another address. PgBouncer asks through c-ares, which keeps an
+answer for Docker's ten minutes whatever `dns_max_ttl` is, and has no setting against that.
+(RFC 1035, section 4.1, has the messages.)
+"""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+import struct
+import threading
+from typing import NoReturn
+
+ADDRESS = "127.0.0.1", 5353
+RESOLV_CONF = f"nameserver {ADDRESS[0]}:{ADDRESS[1]}\n"
+_HEAD, _LONGEST = 12, 512
+_IPV4 = struct.pack("!HH", 1, 1)  # type A, class IN
+_ANSWERED, _NO_SUCH_NAME = 0x8180, 3
+_SAME_NAME = b"\xc0\x0c"
+
+
+def listen(address: tuple[str, int] = ADDRESS) -> socket.socket:
+    """Questions wait from now on."""
+    desk = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+    desk.bind(address)
+    return desk
+
+
+def serve(desk: socket.socket) -> NoReturn:
+    """Each question in a thread: a name that is gone may take seconds."""
+    while True:
+        threading.Thread(target=_reply, args=(desk, *desk.recvfrom(_LONGEST)), daemon=True).start()
+
+
+def _reply(desk: socket.socket, question: bytes, asker: tuple[str, int]) -> None:
+    # What is no question gets no answer, and whoever gets none asks again.
+    with contextlib.suppress(IndexError, UnicodeError, OSError):
+        desk.sendto(answer(question), asker)
+
+
+def answer(question: bytes) -> bytes:
+    """The name's present IPv4 address, for 0 seconds. The nodes have no other kind."""
+    labels, at = [], _HEAD
+    while size := question[at]:
+        labels.append(question[at + 1 : at + 1 + size].decode("ascii"))
+        at += 1 + size
+    asked, flags, record = question[_HEAD : at + 5], _ANSWERED, b""
+    if asked.endswith(_IPV4):
+        try:
+            address = socket.inet_aton(socket.gethostbyname(".".join(labels)))
+            record = _SAME_NAME + _IPV4 + struct.pack("!IH", 0, len(address)) + address
+        except socket.gaierror:
+            flags |= _NO_SUCH_NAME
+    return question[:2] + struct.pack("!5H", flags, 1, 1 if record else 0, 0, 0) + asked + record
