@@ -189,7 +189,8 @@ class Agent:
     new: it started less than `ELECTION_TIMEOUT` ago: some may not have been heard yet. why: what
     keeps this node from being what it should be, a sentence; needs_copy: only a new copy helps.
     held: an operator's command is at work. disk_hangs: a write beside the data does not end.
-    members: whom it counts, as node.json was when it started (an older image does not tell)."""
+    members: whom it counts, as node.json was when it started (an older image does not tell).
+    opening: it serves as the primary, and lets clients in once a majority has its first commit."""
 
     running: bool
     term: int = 0
@@ -202,6 +203,7 @@ class Agent:
     needs_copy: bool = False
     disk_hangs: bool = False
     members: tuple[str, ...] = ()
+    opening: bool = False
 
 
 @dataclass(frozen=True)

@@ -26,7 +26,9 @@ def require_primary(state: ClusterState, refused: str) -> NodeState:
 
 def might_lead(state: ClusterState) -> tuple[NodeState, ...]:
     """Nodes that may be the primary, and had no time to tell. None where a majority tells: it would
-    hear one."""
+    hear one, unless that was just elected."""
+    if elected := links.just_elected(state):
+        return (state.node(elected),)
     if len(state.answering) >= state.topology.majority:
         return ()
     return tuple(n for n in state.nodes if n.may_be_busy and n.kind is Kind.DATA)

@@ -70,6 +70,15 @@ def speechless_primary(state: ClusterState) -> str | None:
     return None
 
 
+def just_elected(state: ClusterState) -> str | None:
+    """The same of one that is about to let clients in: a node is never busier than then."""
+    for node in state.having(Role.UNKNOWN) if state.primary is None else ():
+        agent = _agent(state, node.name)
+        if agent is not None and agent.opening and agent.term >= state.term:
+            return node.name
+    return None
+
+
 def heard_as_primary(state: ClusterState) -> str | None:
     """The node that does not answer us, though others heard it as the primary within
     `ELECTION_TIMEOUT`, and make a majority with it; or that its own agent says is one. None where
@@ -116,7 +125,7 @@ def late(state: ClusterState) -> tuple[str, ...]:
     may not log in never will.) Where nobody answered, every host may be busy."""
     if not state.answering:
         return tuple(n.name for n in state.nodes if n.is_late or n.may_be_busy)
-    slow = (speechless_primary(state), *state.late_standbys)
+    slow = (speechless_primary(state), just_elected(state), *state.late_standbys)
     return tuple(n.name for n in state.nodes if n.is_late or (n.name in slow and not n.locked_out))
 
 

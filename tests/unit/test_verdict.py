@@ -550,6 +550,15 @@ def test_a_primary_that_was_too_busy_to_tell_its_state_is_not_said_to_be_gone():
     assert lacks_a_word(state)
 
 
+def test_a_primary_that_was_just_elected_and_had_no_time_is_asked_again():
+    state = speechless(opened=False, opening=True)
+    assert alive_unseen(state) == ("node-0",)
+    with pytest.raises(Refused, match="node-0 did not answer in time"):
+        primary_of(state)
+    # One that hangs does not keep a failover waiting.
+    assert alive_unseen(speechless(opened=False)) == ()
+
+
 @pytest.mark.parametrize("told", [{"opened": False}, {"leader": "node-1"}, {"running": False}])
 def test_a_primary_that_takes_no_connection_by_its_agents_word_is_down(told):
     verdict, problems = judge(speechless(**told))

@@ -389,6 +389,7 @@ class Agent:
             "hears": list(election.hears(now)),
             "new": election.is_new(now),
             "opened": local.serving and local.opened,
+            "opening": local.serving and not local.opened,
             "held": local.held,
             "why": election.why,
             "needs_copy": election.needs_copy,

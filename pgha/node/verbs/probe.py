@@ -185,6 +185,7 @@ def _agent() -> Agent:
             needs_copy=bool(told["needs_copy"]),
             disk_hangs=bool(told["disk_hangs"]),
             members=tuple(told["members"]),
+            opening=bool(told["opening"]),
         )
     except (OSError, ValueError, KeyError, TypeError):
         return Agent(running=False)
