@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterator
 
 from pgha.node.report import Agent, Role
 from pgha.settings.topology import Kind
@@ -63,20 +64,20 @@ def majority_meets(state: ClusterState) -> bool:
 def speechless_primary(state: ClusterState) -> str | None:
     """The node whose agent says that it leads and lets clients in, while its PostgreSQL told us
     nothing: on a busy machine a new session may take longer than a look."""
-    for node in state.having(Role.UNKNOWN) if state.primary is None else ():
-        agent = _agent(state, node.name)
-        if agent is not None and agent.opened and agent.leader == node.name:
-            return node.name if agent.term >= state.term else None
-    return None
+    return next((name for name, agent in _untold_leaders(state) if agent.opened), None)
 
 
 def just_elected(state: ClusterState) -> str | None:
     """The same of one that is about to let clients in: a node is never busier than then."""
+    return next((name for name, agent in _untold_leaders(state) if agent.opening), None)
+
+
+def _untold_leaders(state: ClusterState) -> Iterator[tuple[str, Agent]]:
+    """Nodes that lead in the newest term by their agent's word alone."""
     for node in state.having(Role.UNKNOWN) if state.primary is None else ():
         agent = _agent(state, node.name)
-        if agent is not None and agent.opening and agent.term >= state.term:
-            return node.name
-    return None
+        if agent is not None and agent.leader == node.name and agent.term >= state.term:
+            yield node.name, agent
 
 
 def heard_as_primary(state: ClusterState) -> str | None:
