@@ -118,7 +118,16 @@ def alive_unseen(state: ClusterState) -> tuple[str, ...]:
     """Nodes that did not answer us and may yet: their container runs, or others hear them, so that
     their host is busy rather than dead."""
     heard = (n.name for n in state.nodes if n.is_unseen and is_heard(state, n.name))
-    return tuple(dict.fromkeys((*late(state), *heard)))
+    return tuple(dict.fromkeys((*late(state), *heard, *_with_silent_pgpool(state))))
+
+
+def _with_silent_pgpool(state: ClusterState) -> Iterator[str]:
+    """Nodes whose Pgpool-II had no time to say where it leads. Without a primary nobody waits for
+    that."""
+    for node in state.answering if state.primary is not None else ():
+        door = node.report.door if node.report else None
+        if door is None or (door.running and not door.backends):
+            yield node.name
 
 
 def late(state: ClusterState) -> tuple[str, ...]:

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
-from pgha.commands.pgpool import parse_config
+from pgha.commands.pgpool import PID_FILE, parse_config
 from pgha.waiting import wait_until
 from tests.client.client import Client, docker
 from tests.extent import first_line
@@ -148,6 +148,31 @@ def test_status_says_which_pgpool_runs_and_whether_it_has_a_place_left(
             sessions.enter_context(holding(cluster.client, "BEGIN", "node-2"))
         assert pooler(cluster, "node-2")["full"] is True
         assert pooler(cluster, "node-1")["full"] is False
+
+
+# Its control process stands still while the node is steered where it leads already.
+SILENT = """
+control=$(pgrep -f '^pgpool: PCP')
+kill -STOP $control
+{meanwhile}
+pgha-node steer primary=node-0 up=node-0 > /dev/null || exit
+wait
+"""
+
+
+@first_line
+def test_a_pgpool_that_is_slow_to_answer_keeps_its_sessions_and_one_that_hangs_is_replaced(
+    cluster: RealCluster,
+) -> None:
+    def sh(script: str) -> str:
+        return docker("exec", "-u", "postgres", cluster.container("node-1"), "sh", "-c", script)
+
+    before = sh(f"cat {PID_FILE}")
+    sh(SILENT.format(meanwhile="(sleep 2.5; kill -CONT $control) &"))
+    assert sh(f"cat {PID_FILE}") == before
+    sh(SILENT.format(meanwhile=""))
+    assert sh(f"cat {PID_FILE}") != before
+    cluster.becomes("healthy")
 
 
 def unacknowledged(cluster: RealCluster, node: str) -> int:

@@ -353,6 +353,14 @@ def test_who_is_unseen_and_heard_by_others_is_busy_and_asked_once_more() -> None
     assert alive_unseen(hearing(ended, node_0="node-1 node-2")) == ("node-2",)
 
 
+def test_a_pgpool_that_had_no_time_to_answer_is_asked_once_more_while_there_is_a_primary() -> None:
+    slow = standby("node-1", door=Door(True, (), "pcp_node_info did not end within 0.6 s"))
+    assert alive_unseen(cluster(primary("node-0"), slow, witness("node-2"))) == ("node-1",)
+    assert alive_unseen(cluster(fenced("node-0"), slow, witness("node-2"))) == ()
+    ended = standby("node-1", door=Door(False))
+    assert alive_unseen(cluster(primary("node-0"), ended, witness("node-2"))) == ()
+
+
 def test_a_primary_that_nobody_follows_stands_still() -> None:
     state = cluster(primary("node-0"), stopped("node-1"), stopped("node-2", Role.WITNESS))
     assert judge(state)[0] is Verdict.DOWN

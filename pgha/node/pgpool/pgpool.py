@@ -26,9 +26,11 @@ from pgha.node.pgpool import process as pgpool_process
 from pgha.node.report import Assignment, Door, Role
 
 # Seconds. A control command takes 0.006; one that hangs (the control process is replaced a second
-# after each change) is killed, and another one tried.
+# after each change) is killed, and another one tried. That has twice the time: it may only be slow.
 PCP_S = 0.4
 PCP_TRIES_S = 1.0
+# One that was steered the right way may be silent for so long before its sessions are ended.
+SILENT_S = 4.0
 START_S = 5.0
 STEER_S = 10.0
 # For so long after an attachment sleepers are woken: it asks all attached nodes who is primary.
@@ -37,16 +39,18 @@ LEAVE_S = 1.0
 
 _CONFIG = Path(commands.CONFIG_FILE)
 _STATUS = Path(commands.STATUS_FILE)
+# How the Pgpool-II that runs was steered last: the primary's name, then all that are attached.
+_STEERED = Path(commands.RUN_DIR) / "steered"
 
 
-def backends() -> Door:
-    """What this Pgpool-II believes of the nodes; costs about 10 ms, never more than a second."""
+def backends(limit_s: float) -> Door:
+    """What this Pgpool-II believes of the nodes; costs about 10 ms, never more than the limit."""
     version = _version()
     if pgpool_process.main() is None:
         return Door(running=False, version=version)
     full = pgpool_process.is_full()
     try:
-        return Door(True, _backends(PCP_TRIES_S), version=version, full=full)
+        return Door(True, _backends(limit_s), version=version, full=full)
     except Failed as error:
         return Door(True, error=error.message, version=version, full=full)
 
@@ -73,6 +77,7 @@ def _stop(when_free: Callable[[], None]) -> None:
     with contextlib.suppress(Failed):  # a node that was never configured has none to stop
         settings = _settings()
     pgpool_process.stop((settings.get("port", ""), settings.get("pcp_port", "")), when_free)
+    _STEERED.unlink(missing_ok=True)
 
 
 def _always(primary: str) -> bool:
@@ -111,9 +116,11 @@ def steer(primary: str, up: Sequence[str]) -> tuple[Backend, ...]:
             raise Refused("unknown-node", f"Pgpool-II's configuration has no node {name}.")
     end, fresh, word = time.monotonic() + STEER_S, True, state.read_assignment()
     knows = False
-    now = _seen()
+    now = _seen(SILENT_S if _needs_no_restart(primary, wanted) else PCP_TRIES_S)
     while True:
         if _leads_to(now, primary) and _attached(now) == wanted:
+            with contextlib.suppress(OSError):  # on a full disk it leads there all the same
+                _STEERED.write_text(" ".join((primary, *sorted(wanted))))
             return now
         if _overtaken(word, primary) or not still_wanted(primary):
             stop()
@@ -133,6 +140,15 @@ def steer(primary: str, up: Sequence[str]) -> tuple[Backend, ...]:
                 with contextlib.suppress(Failed):
                     _learn_own_password()
                     knows = True
+
+
+def _needs_no_restart(primary: str, wanted: frozenset[str]) -> bool:
+    """By how it was steered last. Where it needs one, clients wait and no time is to be lost."""
+    try:
+        last = _STEERED.read_text().split()
+    except FileNotFoundError:
+        return False
+    return last[:1] == [primary] and set(last) <= wanted
 
 
 def _learn_own_password() -> None:
@@ -208,12 +224,13 @@ def _run(command: Command, timeout_s: float) -> process.Done:
 
 def _control(command: Command, within_s: float) -> str:
     """Run a pcp_* command, again where it fails or hangs; raises Failed with its last complaint."""
-    end = time.monotonic() + within_s
+    end, try_s = time.monotonic() + within_s, PCP_S
     while True:
-        left = max(0.05, min(PCP_S, end - time.monotonic()))
-        done = _run(command, left)
+        done = _run(command, max(0.05, min(try_s, end - time.monotonic())))
         if done.status == 0:
             return done.stdout
+        if done.status == process.LATE:
+            try_s *= 2
         if time.monotonic() >= end:
             raise Failed("pgpool-silent", f"{command.words[0]}: {done.reason}")
         time.sleep(0.01)
@@ -228,12 +245,12 @@ def _backends(within_s: float) -> tuple[Backend, ...]:
         raise Failed("pgpool-silent", str(error)) from error
 
 
-def _seen() -> tuple[Backend, ...]:
+def _seen(within_s: float = PCP_TRIES_S) -> tuple[Backend, ...]:
     """What it believes now; nothing where it does not run or does not answer."""
     if pgpool_process.main() is None:
         return ()
     with contextlib.suppress(Failed):
-        return _backends(PCP_TRIES_S)
+        return _backends(within_s)
     return ()
 
 

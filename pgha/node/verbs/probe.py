@@ -99,7 +99,7 @@ def probe(*, offline: bool = False, light: bool = False, limit_s: float = PART_S
         if not light:
             parts["tablespaces"] = tablespaces.outside
     if not light:
-        parts["door"] = lambda: Door(running=False) if offline else _pgpool()
+        parts["door"] = lambda: Door(running=False) if offline else _pgpool(limit_s - PART_S)
     found = _at_once(parts, REST_S if offline else limit_s)
     if "data" in parts and "data" not in found:
         found.setdefault("data error", "its data did not answer in time")
@@ -352,7 +352,7 @@ def _wal(node: Node, offline: bool) -> Wal:
     return Wal(running, end.timeline if end else None, end.lsn if end else None)
 
 
-def _pgpool() -> Door:
+def _pgpool(more_s: float) -> Door:
     from pgha.node.pgpool import pgpool
 
-    return pgpool.backends()
+    return pgpool.backends(pgpool.PCP_TRIES_S + more_s)
