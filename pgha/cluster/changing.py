@@ -94,7 +94,7 @@ class Changing:
         prepare: what to do, from the state at the beginning. A node that does not come back from
         its turn gets back what it had; then the rest is left alone.
         """
-        from pgha.operations.execute import Outcome, StepDone
+        from pgha.operations.execute import Outcome, StepDone, after
         from pgha.operations.membership import require_a_host, require_members, require_no_mirror
         from pgha.operations.plan import Plan
 
@@ -114,7 +114,8 @@ class Changing:
             if self._listener is not None and work.changes and not dry_run:
                 self._listener.planned(whole)
             for turn in () if dry_run else work.turns:
-                outcome = self._taken(command, turn)
+                with after(done):
+                    outcome = self._taken(command, turn)
                 done, state = [*done, *outcome.done], outcome.state
             if done and state.primary is not None:
                 self._remember(command, state.primary.name, whole)

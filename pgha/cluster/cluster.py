@@ -469,7 +469,7 @@ class Cluster:
         """
         from pgha.cluster.members import other_members
         from pgha.operations.apply import Pair, Work, apply
-        from pgha.operations.execute import joined
+        from pgha.operations.execute import after, joined
         from pgha.operations.wanted import READ, wanted
         from pgha.provision.actual import read_actual
         from pgha.provision.certified import new_certificates
@@ -499,7 +499,8 @@ class Cluster:
             moved = moving.in_turn("apply", others.prepare, dry_run=dry_run)
         if dry_run:
             return moved
-        return joined(moved, self._changing.in_turn("apply", prepare, dry_run=False))
+        with after(moved.done):
+            return joined(moved, self._changing.in_turn("apply", prepare, dry_run=False))
 
     def restart(self, node: str | None = None, *, dry_run: bool = False) -> Outcome:
         """Restart every node in turn, the primary last; or `node` alone."""

@@ -6,12 +6,13 @@ real nodes (`pgha.cluster.world`) and against the model in the unit tests.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
 from typing import Protocol
 
-from pgha.errors import Failed, PghaError
+from pgha.errors import Failed, PghaError, Refused
 from pgha.limits import FRESH_S, NEEDED_S, UNTOLD_S
 from pgha.operations.conditions import Condition
 from pgha.operations.plan import Plan, Stage, Step
@@ -170,6 +171,25 @@ def done_before(done: Iterable[StepDone]) -> tuple[str, ...]:
     """What is told of these steps beside an error that came after them."""
     lines = tuple(f"Done before: {item.step.title}." for item in done)
     return lines or ("Nothing was done before.",)
+
+
+@contextmanager
+def after(done: Sequence[StepDone]) -> Iterator[None]:
+    """Around a later plan of the command that did these steps: its error names them too.
+
+    Raises Failed for a refusal, whose exit code promises that nothing was changed.
+    """
+    try:
+        yield
+    except PghaError as error:
+        if not done:
+            raise
+        own = (line for line in error.details if line not in done_before(()))
+        error.details = (*done_before(done), *own)
+        error.message = error.message.replace(" Nothing was changed.", "")
+        if isinstance(error, Refused):
+            raise Failed(error.message, next=error.next, details=error.details) from error
+        raise
 
 
 def _refreshed(state: ClusterState, world: World, stage: Stage) -> ClusterState:

@@ -10,7 +10,10 @@ from functools import partial
 
 import pytest
 
+from pgha import Cluster
+from pgha.errors import Failed
 from pgha.images.inputs import image_name
+from pgha.operations.execute import Listener
 from pgha.waiting import wait_until
 from tests.client.client import docker
 from tests.extent import at_night, first_line
@@ -210,3 +213,27 @@ def test_one_node_restarts_alone_and_a_primary_hands_over_first(cluster) -> None
     with written(cluster):
         cluster.inv("restart", "--node", primary)
     assert cluster.becomes("healthy")["primary"] != primary
+
+
+def test_a_restart_that_stops_halfway_names_the_nodes_that_had_their_turn(cluster) -> None:
+    last = cluster.status()["primary"]
+
+    class FailsOver(Listener):
+        """Once the first node is back, the primary dies."""
+
+        def finished(self, done) -> None:
+            self.title = done.step.title
+            docker("kill", cluster.container(last))
+            wait_until(
+                lambda: cluster.status()["primary"] not in (None, last),
+                timeout_s=120.0,
+                what="another node leads",
+            )
+
+    listener = FailsOver()
+    with Cluster(cluster.settings, listener=listener) as own, pytest.raises(Failed) as failure:
+        own.restart()
+    assert "has taken over" in failure.value.message
+    assert failure.value.details == (f"Done before: {listener.title}.",)
+    cluster.inv("recovery")
+    cluster.becomes("healthy")

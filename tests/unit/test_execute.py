@@ -7,11 +7,11 @@ from dataclasses import replace
 
 import pytest
 
-from pgha.errors import Failed, PghaError, Unreachable
+from pgha.errors import Failed, PghaError, Refused, Unreachable
 from pgha.limits import FRESH_S, UNTOLD_S
 from pgha.node.report import Role
 from pgha.operations.conditions import Condition, anything, has_role
-from pgha.operations.execute import Listener, StepDone, execute
+from pgha.operations.execute import Listener, StepDone, after, execute
 from pgha.operations.failover import failover
 from pgha.operations.plan import Plan, Step, stages, verb
 from pgha.status.state import ClusterState, NodeState
@@ -130,6 +130,30 @@ def test_a_step_whose_needs_do_not_hold_is_not_done() -> None:
     assert failure.value.details == ("Done before: a.",)
     assert failure.value.next == "inv status"
     assert "do b" not in world.log
+
+
+def test_a_later_plan_that_fails_names_what_earlier_ones_did() -> None:
+    world = Told(HEALTHY)
+    world.errors["c"] = Unreachable("c is away.")
+    done = run(world, step("a"))
+    with pytest.raises(Unreachable) as at_once, after(done):
+        run(world, step("c"))
+    assert at_once.value.details == ("Done before: a.",)
+    world.errors["c"] = Unreachable("c is away.")
+    with pytest.raises(Unreachable) as later, after(done):
+        run(world, step("b"), step("c"))
+    assert later.value.details == ("Done before: a.", "Done before: b.")
+
+
+def test_a_refusal_is_a_failure_once_something_was_done() -> None:
+    refusal = Refused("b is away. Nothing was changed.", next="inv recovery")
+    with pytest.raises(Refused) as first, after(()):
+        raise refusal
+    assert (first.value.message, first.value.details) == ("b is away. Nothing was changed.", ())
+    with pytest.raises(Failed) as later, after(run(Told(HEALTHY), step("a"))):
+        raise refusal
+    told = later.value.message, later.value.details, later.value.next
+    assert told == ("b is away.", ("Done before: a.",), "inv recovery")
 
 
 def test_needs_are_looked_at_again_before_a_step_is_given_up() -> None:
