@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from pgha.errors import Failed
 from pgha.waiting import wait_until
 from tests.applications.writers import (
     DRIVERS,
@@ -39,6 +40,23 @@ CREATE DATABASE app OWNER app;
 \\connect app
 SET ROLE app;
 CREATE TABLE written (door text, n bigint, PRIMARY KEY (door, n));
+CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END';
+CREATE TRIGGER slow BEFORE INSERT ON written FOR EACH ROW EXECUTE FUNCTION slow();
+"""
+# On the server that runs this, and on no other, a new row takes an hour.
+SLOW = """
+\\connect app
+SELECT format($f$
+    CREATE OR REPLACE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+        PERFORM pg_sleep(3600) WHERE pg_postmaster_start_time() = %L;
+        RETURN NEW;
+    END $$
+$f$, pg_postmaster_start_time()) \\gexec
+"""
+# A kernel confirms what it has received within 0.2 s.
+RECEIVED = """
+SELECT 1 FROM pg_stat_activity WHERE usename = 'app' AND wait_event = 'PgSleep'
+HAVING max(query_start) < now() - interval '0.5 s'
 """
 
 root_only = pytest.mark.skipif(
@@ -75,10 +93,23 @@ def move(cluster: ChaosCluster, node: str) -> Fault:
     return Fault("move", (node,), lambda: cluster.inv("failover") and None)
 
 
+def mid_statement(cluster: ChaosCluster, node: str) -> Fault:
+    """A host falls silent after it received a statement: the client has nothing to send again, so
+    its kernel notices nothing."""
+    cluster.client.psql(SLOW, door=False)
+    wait_until(
+        lambda: cluster.client.psql(RECEIVED, door=False),
+        timeout_s=GOES_ON_S,
+        what="a statement is under way",
+    )
+    return net.isolate(cluster, node)
+
+
+FAULTS = {"moved": move, "killed": faults.kill, "silent": net.isolate, "at work": mid_statement}
+
+
 @root_only
-@pytest.mark.parametrize(
-    "fault", [move, faults.kill, net.isolate], ids=["moved", "killed", "silent"]
-)
+@pytest.mark.parametrize("fault", FAULTS.values(), ids=FAULTS)
 @pytest.mark.parametrize("driver", DRIVERS, ids=str)
 def test_a_driver_goes_on_and_finds_every_row(
     cluster: ChaosCluster,
@@ -107,11 +138,14 @@ def test_a_driver_goes_on_and_finds_every_row(
 
 def goes_on(writers: list[Writing], since: float) -> None:
     for writer in writers:
-        wait_until(
-            lambda writer=writer: writer.writes_since(since),
-            timeout_s=GOES_ON_S,
-            what=f"{writer.name} writes again: {writer.said[-3:]}",
-        )
+        try:
+            wait_until(
+                lambda writer=writer: writer.writes_since(since),
+                timeout_s=GOES_ON_S,
+                what=f"{writer.name} writes again",
+            )
+        except Failed as error:
+            pytest.fail(f"{error.message} It said last: {writer.said[-10:]}")
 
 
 @first_line

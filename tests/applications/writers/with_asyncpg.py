@@ -27,11 +27,13 @@ async def write(pool: asyncpg.Pool, door: str, number: int) -> None:
     while True:
         try:
             async with pool.acquire(timeout=10) as connection:
+                transaction = connection.transaction()
                 try:
-                    async with connection.transaction():
-                        await connection.execute(INSERT, door, number)
-                except TimeoutError:
-                    connection.terminate()  # or the pool waits for the same silent host
+                    await transaction.start()
+                    await connection.execute(INSERT, door, number)
+                    await transaction.commit()
+                except BaseException:
+                    connection.terminate()  # no rollback: it could wait without end
                     raise
             return
         except LOST as error:
