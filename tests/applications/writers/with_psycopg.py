@@ -48,6 +48,7 @@ def main(door: str) -> None:
         timeout=5,  # how long one waits for a session
         max_lifetime=1800,
         check=ConnectionPool.check_connection,  # asks before a session is given out
+        kwargs={"prepare_threshold": None},
         open=True,
     )
     number = 0

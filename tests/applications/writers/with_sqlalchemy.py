@@ -40,7 +40,8 @@ def tell(**what: object) -> None:
 
 def main(door: str) -> None:
     url = {"db": DB, "direct": DIRECT}[door]
-    engine = create_engine(url, connect_args=LIMITS, pool_pre_ping=True, pool_recycle=1800)
+    options = {**LIMITS, "prepare_threshold": None}  # see psycopg 3
+    engine = create_engine(url, connect_args=options, pool_pre_ping=True, pool_recycle=1800)
     number = 0
     while True:
         write(engine, door, number)
