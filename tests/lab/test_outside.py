@@ -32,9 +32,7 @@ def cluster(four: Lab, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab
     addresses = f"{standing['node-0']},eth0,eth0"
     directory = tmp_path_factory.mktemp("outside")
     settings = {"PUBLISH": addresses, "TLS": "required", "POOLER_PORT": "6432"}
-    # Four hosts and 200 clients share two cores. docs/guarantees.md, "Busy machines": an agent that
-    # gets no processor for this long is taken for dead. Every move here is a planned one.
-    made = LabCluster(four, "outside", directory, ELECTION_TIMEOUT="10", **settings)
+    made = LabCluster(four, "outside", directory, **settings)
     with running(made, units=False) as cluster:
         ship(client_image(cluster.settings), engine_of(four, CLIENTS_HOST))
         yield cluster
