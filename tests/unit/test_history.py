@@ -345,6 +345,15 @@ def test_a_standby_that_replays_for_hours_is_told_once_with_how_often_and_until_
     assert last(told).as_dict()["until"] is None
 
 
+def test_what_an_operator_asked_for_twice_is_told_twice() -> None:
+    journals = made()
+    for _ in range(2):
+        journals.verb("node-1", "copy", "a fresh copy of node-0", upstream="node-0")
+        journals.verb("node-1", "follow", term="1", upstream="node-0")
+        journals.wait(3600)
+    assert kinds(journals.told()) == ["init", "recovery", "recovery"]
+
+
 def test_news_of_one_kind_that_differ_are_each_told() -> None:
     journals = made()
     for why in ("its disk hangs", "it hears no majority"):
