@@ -36,6 +36,7 @@ from pgha.operations.wanted import Wanted
 from pgha.provision.actual import Actual
 from pgha.provision.container import Provision
 from pgha.provision.shared import AUTHORITY
+from pgha.settings.topology import Kind
 from pgha.status.state import NOT_RUNNING, ClusterState, ContainerStatus
 
 
@@ -107,8 +108,28 @@ def apply(state: ClusterState, provision: Provision, pairs: Mapping[str, Pair]) 
         )
     )
     costs = {name: max((c.cost for c in each), default=None) for name, each in found.items()}
-    turns = tuple(_turns(state, provision, pairs, changes, costs, limits))
+    taken = {name: _as_taken(state, pair) for name, pair in pairs.items()}
+    turns = tuple(_turns(state, provision, taken, changes, costs, limits))
     return Work(changes, turns, _moved(state, turns))
+
+
+def _as_taken(state: ClusterState, pair: Pair) -> Pair:
+    """A node that is just starting counts as stopped, so its turn restarts it: its PostgreSQL can
+    neither reload nor tell which settings need a restart.
+
+    Raises Refused where the primary does not tell: a guess could cost a switchover.
+    """
+    now, node = pair.now, state.node(pair.now.name)
+    differ = server_values(now.files) != server_values(pair.wanted.files)
+    untold = node.kind is Kind.DATA and differ and not now.contexts
+    if untold and node is state.primary:
+        raise Refused(
+            f"PostgreSQL on {node.name} does not tell which of the new settings need a restart. "
+            "Nothing was changed.",
+            next="inv status",
+        )
+    starting = untold or node.container in NOT_RUNNING
+    return replace(pair, now=replace(now, runs=False)) if starting else pair
 
 
 def _moved(state: ClusterState, turns: Iterable[Turn]) -> tuple[str, ...]:

@@ -135,6 +135,38 @@ def test_a_setting_that_waits_for_a_restart_gets_it() -> None:
     )
 
 
+def untold(name, text=""):
+    """The container of `name` runs, and its PostgreSQL answered no question."""
+    now = nodes(text)
+    return {**now, name: replace(now[name], contexts={}, verifiers={})}
+
+
+def test_a_standby_that_does_not_tell_what_needs_a_restart_gets_one() -> None:
+    work = applied("MEMORY_MB=8192", untold("node-1", "MEMORY_MB=1024"))
+    done = titles(work)
+    assert "Give node-1 its new settings" not in done
+    assert done.index("Restart node-1 with its new settings") < done.index("Promote node-1")
+
+
+def test_a_node_that_started_after_it_was_seen_stopped_has_a_stopped_node_s_turn() -> None:
+    """Its host has just booted: the container runs when its files are read."""
+    state = cluster(primary("node-0"), stopped("node-1"), witness("node-2"))
+    done = titles(applied("ELECTION_TIMEOUT=3", untold("node-1"), state), state)
+    assert [title for title in done if "node-1" in title] == [
+        "Restart node-1 with its new settings"
+    ]
+
+
+def test_a_primary_that_does_not_tell_what_needs_a_restart_is_not_guessed_at() -> None:
+    with pytest.raises(Refused, match="node-0 does not tell which of the new settings need"):
+        applied("MEMORY_MB=8192", untold("node-0", "MEMORY_MB=1024"))
+
+
+@pytest.mark.parametrize("name", ["node-0", "node-1"])
+def test_a_server_that_does_not_tell_is_left_alone_where_nothing_differs(name) -> None:
+    assert applied(now=untold(name)) == Work(())
+
+
 def test_fewer_connections_come_to_the_primary_first() -> None:
     """A standby with fewer than its primary replays no more."""
     work = applied("MEMORY_MB=1024", nodes("MEMORY_MB=8192"))
