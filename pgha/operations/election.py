@@ -94,12 +94,14 @@ def mute(node: NodeState) -> str:
     report = node.report
     if report is not None and report.rewinding:
         return "a rewind of it was cut off"
-    if report is None or report.busy:
+    if report is None:
         return ""
     if node.kind is Kind.WITNESS:
+        # Also while a verb is at work: an agent that has lost its primary runs one after the other.
         gone = report.wal is not None and report.wal.lsn is None and not report.wal.error
     else:
-        gone = report.data is None and not (report.postgres and report.postgres.running)
+        runs = report.postgres is not None and report.postgres.running
+        gone = report.data is None and not runs and not report.busy
     return "its log is gone" if gone else ""
 
 

@@ -163,8 +163,23 @@ def _steps_to_the_vote(state: ClusterState, election: Election) -> tuple[Stage, 
             for n in election.voters
             if may_be_a_primary(n)
         ),
-        tuple(vote(n.name, election.term, election.heir.name) for n in election.voters),
+        tuple(_vote(n, election) for n in election.voters),
     )
+
+
+def _vote(voter: NodeState, election: Election) -> Step:
+    """A witness's vote counts only with a log, as in the agents' election. The look before the plan
+    may have been too short to tell."""
+    name, step = voter.name, vote(voter.name, election.term, election.heir.name)
+    if voter.kind is not Kind.WITNESS:
+        return step
+    counts = Condition(
+        f"{name} has a log, without which its vote does not count",
+        (name,),
+        lambda s: step.ensures.holds(s) and s.node(name).position is not None,
+        hopeless=lambda s: bool(mute(s.node(name))),
+    )
+    return replace(step, ensures=counts)
 
 
 def _given(state: ClusterState, election: Election) -> bool:

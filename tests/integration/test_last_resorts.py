@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from pgha.errors import Unreachable
+from pgha.node import paths
 from pgha.waiting import wait_until
 from tests.client.client import docker
 from tests.extent import at_night
@@ -197,6 +198,7 @@ def refused(cluster: RealCluster, why: str, *words: str) -> str:
 
     def said() -> str:
         done = cluster.inv("failover", *words, check=None)
+        assert done.code != 0, f"it was not refused: {done}"
         if done.code != 3 or why not in done.stderr:
             raise Unreachable(done.stderr)
         return done.stderr
@@ -217,6 +219,16 @@ def test_a_node_of_empty_directories_is_made_anew(tmp_path: Path) -> None:
         cluster.becomes("healthy")
 
 
+@contextlib.contextmanager
+def at_work(cluster: RealCluster, node: str) -> Iterator[None]:
+    """As if a verb ran there meanwhile."""
+    holds = ("flock", str(paths.LOCK), "sh", "-c", "echo held; cat")
+    words = ("docker", "exec", "-i", "-u", "postgres", cluster.container(node), *holds)
+    with subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
+        assert holder.stdout.readline() == b"held\n"
+        yield
+
+
 def test_a_witness_without_its_log_makes_no_majority(tmp_path: Path) -> None:
     with made("log", tmp_path) as cluster:
         cluster.kill("node-2")
@@ -225,6 +237,8 @@ def test_a_witness_without_its_log_makes_no_majority(tmp_path: Path) -> None:
             shutil.rmtree(file) if file.is_dir() else file.unlink()
         docker("start", cluster.container("node-2"))
         assert "2 are needed" in refused(cluster, "its log is gone")
+        with at_work(cluster, "node-2"):
+            assert "2 are needed" in refused(cluster, "its log is gone", "--dry-run")
         cluster.inv("start")
         cluster.inv("recovery", check=None)
         cluster.becomes("healthy")

@@ -613,6 +613,27 @@ def test_a_witness_that_lost_its_log_has_no_voice() -> None:
     assert "node-2: its log is gone." in refusal.value.details
 
 
+def test_a_witness_that_lost_its_log_has_no_voice_while_a_verb_is_at_work_on_it() -> None:
+    state = cluster(GONE, standby("node-1"), idle_witness("node-2", lsn=None))
+    empty = state.node("node-2")
+    busy = replace(empty, report=replace(empty.report, busy="tend"))
+    with pytest.raises(Refused, match="1 of 3 nodes answer and 2 are needed") as refusal:
+        failover(state.with_nodes(busy))
+    assert "node-2: its log is gone." in refusal.value.details
+
+
+def test_the_vote_of_a_witness_counts_only_once_its_log_was_seen() -> None:
+    def voted(**log: object) -> ClusterState:
+        return cluster(GONE, standby("node-1"), idle_witness("node-2", term=2, **log))
+
+    late = {"lsn": None, "error": "it did not answer in time"}
+    plan = failover(cluster(GONE, standby("node-1"), idle_witness("node-2", **late)))
+    counts = step(plan, "Let node-2 vote for node-1 in term 2").ensures
+    assert counts.holds(voted())
+    assert (counts.holds(voted(**late)), counts.hopeless(voted(**late))) == (False, False)
+    assert (counts.holds(voted(lsn=None)), counts.hopeless(voted(lsn=None))) == (False, True)
+
+
 def test_a_witness_whose_log_cannot_be_read_is_left_out_by_force() -> None:
     """Its vote would fail; without force it is needed, and says why."""
     state = cluster(GONE, standby("node-1"), idle_witness("node-2", lsn=None, error="EIO"))
