@@ -15,6 +15,11 @@ from tests.integration.changes import KINDS, Kind, from_own_image, own_user
 from tests.integration.image import PREFIX
 
 
+def elected(cluster: ChaosCluster) -> str:
+    """The primary; in the middle of an election `status` names none."""
+    return until(lambda: cluster.status()["primary"], timeout_s=HEALS_S, what="there is a primary")
+
+
 def command_dies(cluster: ChaosCluster, at: str) -> None:
     cluster.cut_off("apply", at=at, by=signal.SIGKILL)
 
@@ -24,7 +29,7 @@ def primary_dies(cluster: ChaosCluster, at: str) -> None:
     primary = cluster.status()["primary"]
     cluster.interrupted("apply", at=at, by=lambda _: cluster.host_dies(primary))
     cluster.containers_run()
-    until(lambda: cluster.status()["primary"], timeout_s=HEALS_S, what="there is a primary again")
+    elected(cluster)
 
 
 FAULTS = (command_dies, primary_dies)
@@ -61,6 +66,6 @@ def test_the_same_command_finishes_a_change_that_was_cut_off(changed, fault, kin
         fault(changed, kind.at)
         changed.inv("apply")
         # A new node may have been elected, and the direct clients name only those of before.
-        if changed.status()["primary"] not in known:
+        if elected(changed) not in known:
             changed.inv("failback")
     assert changed.inv("apply", "--dry-run", "--json").json["changes"] == []
