@@ -78,7 +78,7 @@ def test_on_a_busy_machine_the_agent_and_who_watches_it_come_first(cluster: Real
     for node in ("node-0", "node-1", "node-2"):
         listed = cluster.engine(node)("top", cluster.container(node), "-eo", "pid,ni,comm,uid")
         # Numbers of processes begin anew at some time, so their order tells nothing.
-        urgent = sorted(who.split() for _, nice, who in rows(listed) if nice == "-10")
+        urgent = sorted(who.split() for _, nice, who in rows(listed) if nice == "-20")
         assert urgent == [["pgha-agent", str(POSTGRES_UID)], ["pgha-main", "0"]]
 
 

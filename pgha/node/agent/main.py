@@ -40,7 +40,8 @@ AGAIN_S = 0.4
 PRUNE_S = 5.0
 # So long after a stall a process that was killed in it is gone.
 WAKES_S = 0.02
-NICE = -10
+# It weighs as much as 87 ordinary processes. At -10 (9 of them) busy sessions starve the agent.
+NICE = -20
 # `docker stop` gives more than this before it kills (variable of the container's creation).
 SHUTDOWN_S = 100.0
 BACKOFF_S = 5.0
