@@ -211,9 +211,10 @@ def _electors(
     return in_order(before, state), in_order(after, state)
 
 
-def _fencing(state: ClusterState, old: str, new: str, *, written: bool) -> Stage:
-    """written: a step before has made the checkpoint, so writes stop at once, and the other nodes
-    use the time to stop Pgpool-II. In older images the fence makes it, while clients go on."""
+def _fencing(state: ClusterState, old: str, new: str, *, written: bool) -> tuple[Stage, ...]:
+    """written: a step before has made the checkpoint, so writes stop at once. Every Pgpool-II stops
+    first then: greeting the clients that try again takes the processors from the shutdown. In
+    older images the fence makes the checkpoint, while clients go on."""
     reason, flag = f"hand-over to {new}", "true" if written else None
     fence = Step(
         f"Fence {old}",
@@ -222,7 +223,7 @@ def _fencing(state: ClusterState, old: str, new: str, *, written: bool) -> Stage
         verb("fence", to=new, reason=reason, written=flag, timeout_s=FENCE_S),
         has_role(old, Role.FENCED),
     )
-    return (fence, *(close(n.name) for n in state.answering if written and n.name != old))
+    return stages(tuple(close(n.name) for n in state.answering if written), fence)
 
 
 def _hand_over(state: ClusterState, primary: NodeState, heir: NodeState) -> Plan:
@@ -258,9 +259,9 @@ def _hand_over(state: ClusterState, primary: NodeState, heir: NodeState) -> Plan
             checkpoint(old) if written else None,
             tuple(vote(name, term, new) for name in before),
             pauses(state, leaves=old),
-            _fencing(state, old, new, written=written),
+            *_fencing(state, old, new, written=written),
             tuple(vote(name, term, new) for name in after),
-            (promote, close(old)) if written else promote,
+            promote,
             *take_over(
                 new,
                 term,

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
+from functools import reduce
+from operator import and_
 from typing import Any
 
 from pgha.commands import docker
@@ -221,8 +223,17 @@ def take_over(
     second = tuple(follow(name, new, term) for name in (slow if enough else ()))
     attach = tuple(_attach(name, new, up) for name in pgpools) if up != (new,) else ()
     if pooled:
-        return stages(first, (confirm(new, term), *opening), second, attach)
+        early, let_in = _verified_by(confirm(new, term), first)
+        return stages(early, (let_in, *opening), second, attach)
     return stages((*first, *opening), confirm(new, term), second, attach)
+
+
+def _verified_by(later: Step, follows: Stage) -> tuple[Stage, Step]:
+    """The same steps, with the later one waiting for the results of all. It runs on the primary,
+    whose word on its followers comes with its report: a look of its own would keep clients out."""
+    ensures = reduce(and_, (step.ensures for step in follows), later.ensures)
+    early = tuple(replace(step, ensures=anything()) for step in follows)
+    return early, replace(later, ensures=ensures, timeout_s=FOLLOW_S)
 
 
 def _attach(name: str, primary: str, up: tuple[str, ...]) -> Step:

@@ -88,14 +88,15 @@ def test_the_primary_is_fenced_the_standby_promoted_and_the_rest_follows() -> No
     assert (plan.loses, plan.notes) == ("", ())
 
 
-def test_pgpool_stops_after_the_checkpoint_and_on_nodes_that_have_nothing_else_to_do() -> None:
+def test_every_pgpool_stops_after_the_checkpoint_and_before_the_fence() -> None:
     old = HEALTHY.node("node-0")
     plan = failover(HEALTHY.with_nodes(replace(old, report=replace(old.report, checkpoints=True))))
-    assert [[s.title for s in stage] for stage in plan.stages[:4]] == [
+    assert [[s.title for s in stage] for stage in plan.stages[:5]] == [
         ["Have node-0 write what it has changed"],
         ["Let node-2 vote for node-1 in term 4"],
-        ["Fence node-0", "Stop Pgpool-II on node-1", "Stop Pgpool-II on node-2"],
-        ["Promote node-1", "Stop Pgpool-II on node-0"],
+        [f"Stop Pgpool-II on node-{number}" for number in range(3)],
+        ["Fence node-0"],
+        ["Promote node-1"],
     ]
     assert argument(plan, "Fence node-0", "written") == "true"
     # An older image would refuse it.
@@ -745,3 +746,12 @@ def test_with_a_pooler_the_first_follower_comes_before_any_restart_of_pgpool():
 
     assert restarts_first(state)
     assert not restarts_first(state.with_nodes(replace(state.nodes[0], pooler=True)))
+
+
+def test_with_a_pooler_the_step_that_lets_clients_in_verifies_the_first_follower():
+    state = HEALTHY.with_nodes(replace(HEALTHY.node("node-0"), pooler=True))
+    ensures = {step.title: step.ensures for step in failover(state).steps}
+    assert ensures["Let node-2 follow node-1"].nodes == ()
+    assert ensures["Let clients in on node-1"].words == (
+        "node-1 lets clients in and node-2 streams from node-1"
+    )
