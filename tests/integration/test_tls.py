@@ -1,25 +1,19 @@
-"""Encrypted connections on a real cluster: who may do without, and how certificates are renewed."""
+"""Encrypted connections on a real cluster: who may do without, and what nodes tell of them."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager
-from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
 
-from pgha.commands.base import Secret
-from pgha.node import paths
-from pgha.node.certificates import making
-from pgha.waiting import wait_until
 from tests.client.engine import docker
 from tests.client.listening import Listening
 from tests.extent import first_line
 from tests.integration.real_cluster import RealCluster
 
-SOON_S = 120.0
 MARK = "nobody reads this"
 # Whether the session that asks, and every follower, is encrypted.
 OWN = "SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()"
@@ -93,38 +87,6 @@ def test_apply_encrypts_a_running_cluster_and_then_requires_it(
         assert cluster.client.psql("SELECT text FROM mark") == MARK
     assert [network.heard for network in networks] == [{}, {}]
     assert cluster.client.psql(FOLLOWERS) == "2|t"
-
-
-def test_a_certificate_that_ends_tomorrow_is_renewed_and_no_direct_session_ends(
-    cluster: RealCluster,
-) -> None:
-    node = cluster.status()["primary"]
-    container = cluster.container(node)
-
-    def read(path: Path) -> str:
-        return docker("exec", container, "cat", str(path))
-
-    authority = making.Issued(read(paths.AUTHORITY), Secret(read(paths.AUTHORITY_KEY)))
-    long_ago = datetime.now(UTC) - making.LASTS + timedelta(days=1)
-    old = making.issue(authority, node, (node, "db"), long_ago)
-    with cluster.client.writing(door=False) as writing:
-        script = f"cat > {paths.CERTIFICATE}"
-        text = old.certificate + old.key.reveal()
-        docker("exec", "-i", "-u", "postgres", container, "sh", "-c", script, stdin=text)
-
-        def renewed() -> bool:
-            return making.read(read(paths.CERTIFICATE)).ends > datetime.now(UTC) + timedelta(days=9)
-
-        wait_until(renewed, timeout_s=SOON_S, what="the certificate is renewed")
-        wait_until(
-            lambda: ask(cluster, "SELECT 1", "verify-full", door=False, host=node) == "1",
-            timeout_s=SOON_S,
-            what="PostgreSQL has the new one",
-        )
-    assert writing.written is not None
-    assert writing.written.errors == {}
-    assert cluster.client.lost(writing.written) == []
-    cluster.becomes("healthy")
 
 
 @first_line

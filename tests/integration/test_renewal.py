@@ -1,0 +1,112 @@
+"""Every node serves a certificate that ends tomorrow, and renews it while clients work."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import pytest
+
+from pgha.commands.base import Secret
+from pgha.node import paths
+from pgha.node.certificates import making
+from pgha.waiting import wait_until
+from tests.client.crowd import crowd
+from tests.client.engine import docker
+from tests.extent import extent
+from tests.integration.real_cluster import RealCluster
+
+SOON_S = 180.0
+CLIENTS = extent(20, 100, 200)
+KEY_ASIDE = f"{paths.AUTHORITY_KEY}.aside"
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[RealCluster]:
+    made = RealCluster("renewal", tmp_path, TLS="required", POOLER_PORT="6432")
+    try:
+        made.inv("init")
+        made.client.start()
+        authority = made.inv("certificates", "--authority").stdout
+        docker("exec", "-i", made.client.name, "sh", "-c", "cat > /tmp/ca.crt", stdin=authority)
+        yield made
+    finally:
+        made.tear_down()
+
+
+def on(cluster: RealCluster, node: str, *words: str, stdin: str = "") -> str:
+    return docker("exec", "-i", "-u", "postgres", cluster.container(node), *words, stdin=stdin)
+
+
+def age(cluster: RealCluster, node: str) -> None:
+    """Its certificate ends tomorrow, and it cannot renew it: the authority's key is away."""
+    key = Secret(on(cluster, node, "cat", str(paths.AUTHORITY_KEY)))
+    authority = making.Issued(on(cluster, node, "cat", str(paths.AUTHORITY)), key)
+    names = making.read(on(cluster, node, "cat", str(paths.CERTIFICATE))).names
+    long_ago = datetime.now(UTC) - making.LASTS + timedelta(days=1)
+    old = making.issue(authority, node, names, long_ago)
+    on(cluster, node, "mv", str(paths.AUTHORITY_KEY), KEY_ASIDE)
+    text = old.certificate + old.key.reveal()
+    on(cluster, node, "sh", "-c", f"cat > {paths.CERTIFICATE}", stdin=text)
+
+
+def ports(cluster: RealCluster) -> list[str]:
+    """Of Pgpool-II, PostgreSQL and PgBouncer, on every node that has them."""
+    topology, settings = cluster.client.topology, cluster.settings
+    return [
+        *(f"{node.name}:{settings.pgpool_port}" for node in topology.nodes),
+        *(f"{node.name}:{settings.pgport}" for node in topology.data_nodes),
+        *(f"{node.pooler}:{settings.pooler_port}" for node in topology.data_nodes),
+    ]
+
+
+def days_left(cluster: RealCluster, port: str) -> int | None:
+    """Of the certificate that a new client is shown there; None: it gets none that it can trust."""
+    trust = ("-CAfile", "/tmp/ca.crt", "-verify_return_error")
+    words = ("timeout", "10", "openssl", "s_client", "-starttls", "postgres", *trust)
+    said = docker("exec", cluster.client.name, *words, "-connect", port, check=False)
+    if "Verify return code: 0 (ok)" not in said or "BEGIN CERTIFICATE" not in said:
+        return None
+    return round((making.read(said).ends - datetime.now(UTC)) / timedelta(days=1))
+
+
+def all_show(cluster: RealCluster, days: int) -> None:
+    for port in ports(cluster):
+        wait_until(
+            lambda port=port: days_left(cluster, port) == days,
+            timeout_s=SOON_S,
+            what=f"{port} shows a certificate with {days} days left",
+            pause_s=1.0,
+        )
+
+
+def warned_of(cluster: RealCluster) -> set[str]:
+    told = cluster.status()["problems"]
+    return {each["node"] for each in told if each["code"] == "certificate-ends"}
+
+
+def test_certificates_that_end_tomorrow_are_renewed_under_load(cluster: RealCluster) -> None:
+    client, nodes = cluster.client, cluster.client.topology.names
+    for node in nodes:
+        age(cluster, node)
+    cluster.inv("stop")
+    cluster.inv("start")
+    all_show(cluster, days=1)
+    wait_until(lambda: warned_of(cluster) == set(nodes), timeout_s=SOON_S, what="status warns")
+    # docs/figures.md: two cores do not open so many sessions within the limit of `inv dsn`.
+    uri = cluster.inv("dsn", "--pooler").stdout.strip() + "&connect_timeout=60"
+    with (
+        crowd(client, uri, CLIENTS, a_second=100) as pooled,
+        client.writing(door=False, table="directly") as direct,
+        client.writing(table="through_pgpool") as through_pgpool,
+    ):
+        for node in nodes:
+            on(cluster, node, "mv", KEY_ASIDE, str(paths.AUTHORITY_KEY))
+        all_show(cluster, days=making.LASTS.days)
+    assert pooled.errors == ()
+    assert direct.written.errors == {}
+    # Pgpool-II has to start again for it: its sessions end, and nothing is lost.
+    assert client.lost(direct.written) == client.lost(through_pgpool.written) == []
+    assert warned_of(cluster) == set()
+    assert cluster.becomes("healthy")["primary"] == nodes[0]
