@@ -66,10 +66,12 @@ class Client:
         image = client_image(self.settings)
         ship(image, self.docker)
         self.remove()
-        # docs/applications.md: a dead node's name is asked of this machine's name servers.
-        network = ("--network", self.topology.frontend_network, "--dns-opt", "timeout:1")
-        self.docker("run", "-d", "--name", self.name, *network, image)
+        self.docker("run", "-d", "--name", self.name, *self._network(), image)
         self.knows(self.settings.postgres_user, self.settings.postgres_password.reveal())
+
+    def _network(self) -> tuple[str, ...]:
+        # docs/applications.md: a dead node's name is asked of this machine's name servers.
+        return ("--network", self.topology.frontend_network, "--dns-opt", "timeout:1")
 
     def knows(self, user: str, password: str) -> None:
         """The client logs in as this role from now on, too."""

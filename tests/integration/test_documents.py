@@ -48,6 +48,7 @@ ON_THEIR_OWN = (
     "bench.changes",
     "bench.faults",
     "bench.growth",
+    "bench.outside",
     "bench.receiving",
 )
 

@@ -1,25 +1,23 @@
 """An application on a host without a node, outside Docker: it knows an address, a port and the
-authority's certificate."""
+authority's certificate. `bench.outside` tells how long it waits."""
 
 from __future__ import annotations
 
-import subprocess
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from lab import Lab
-from tests.client.client import client_image
+from pgha.waiting import wait_until
+from tests.chaos.world import GOES_ON_S
 from tests.client.crowd import ROW, crowd
-from tests.client.engine import ship
 from tests.client.listening import Listening
 from tests.integration.changes import newer_image
-from tests.lab.cluster import CLIENTS_HOST, LabCluster, engine_of, running
+from tests.lab import host_faults
+from tests.lab.cluster import LabChaosCluster, LabCluster
+from tests.lab.outside import WAYS, Outsider, killed, outsiders, published, trusts, write_through
 
-# docs/guarantees.md has what a failover takes; a busy machine needs longer.
-AGAIN_S = 120.0
 MARK = "no host reads this"
 CLIENTS = 200
 # What PostgreSQL, Pgpool-II and PgBouncer say in every login that is not encrypted.
@@ -27,71 +25,43 @@ LOGIN = "SCRAM-SHA-256"
 
 
 @pytest.fixture(scope="module")
-def cluster(four: Lab, tmp_path_factory: pytest.TempPathFactory) -> Iterator[LabCluster]:
-    standing = {host.host: host.address for host in four.status()}
-    addresses = f"{standing['node-0']},eth0,eth0"
-    directory = tmp_path_factory.mktemp("outside")
-    settings = {"PUBLISH": addresses, "TLS": "required", "POOLER_PORT": "6432"}
-    made = LabCluster(four, "outside", directory, **settings)
-    with running(made, units=False) as cluster:
-        ship(client_image(cluster.settings), engine_of(four, CLIENTS_HOST))
-        yield cluster
+def cluster(four: Lab, tmp_path_factory: pytest.TempPathFactory) -> Iterator[LabChaosCluster]:
+    with published(four, tmp_path_factory.mktemp("outside")) as made:
+        yield made
 
 
-# The file is where `inv dsn` says, as if this host had the project's directory too.
-KEEP = 'mkdir -p "$(dirname "$1")"; cat > "$1"'
-CLIENT = f'{KEEP}; exec psql -XAtq "$2" -c "$3"'
+@pytest.fixture(scope="module")
+def outside(cluster: LabChaosCluster) -> Iterator[dict[str, Outsider]]:
+    with outsiders(cluster) as made:
+        yield made
 
 
-def psql(cluster: LabCluster, uri: str, sql: str) -> str:
-    """What it answers, or complains about, on the network of the host itself."""
-    password = f"PGPASSWORD={cluster.settings.postgres_password.reveal()}"
-    words = ("run", "--rm", "-i", "--network", "host", "-e", password, "--entrypoint", "sh")
-    file = cluster.env.with_suffix(".ca.crt")
-    image = client_image(cluster.settings)
-    done = subprocess.run(
-        engine_of(cluster.lab, CLIENTS_HOST).words(
-            *words, image, "-c", CLIENT, "sh", str(file), uri, sql
-        ),
-        input=file.read_text(),
-        capture_output=True,
-        text=True,
-        timeout=AGAIN_S,
-        check=False,
-    )
-    return (done.stdout or done.stderr).strip()
-
-
-WAYS = {"Pgpool-II": (), "pooler": ("--pooler",), "direct": ("--direct",)}
-
-
-@pytest.mark.parametrize("way", WAYS.values(), ids=WAYS)
-def test_it_connects_as_dsn_says_and_goes_on_after_a_failover(cluster: LabCluster, way) -> None:
-    uri = cluster.inv("dsn", *way).stdout.strip()
-    assert "sslmode=verify-full" in uri
+@pytest.mark.parametrize("way", WAYS)
+def test_it_connects_as_dsn_says_and_goes_on_after_a_failover(
+    cluster: LabChaosCluster, outside: dict[str, Outsider], way: str
+) -> None:
+    client = outside[way]
+    assert "sslmode=verify-full" in client.uri
     asks = "SELECT ssl, NOT pg_is_in_recovery() FROM pg_stat_ssl WHERE pid = pg_backend_pid()"
-    assert psql(cluster, uri, asks) == "t|t"
-    psql(cluster, uri, "CREATE TABLE IF NOT EXISTS mark (text text)")
+    assert client.says(asks) == "t|t"
+    client.psql("CREATE TABLE IF NOT EXISTS mark (text text)")
     with Listening(cluster.lab.name, MARK) as network:
-        psql(cluster, uri, f"INSERT INTO mark VALUES ('{MARK}')")
+        client.psql(f"INSERT INTO mark VALUES ('{MARK}')")
         cluster.inv("failover")
-        end = time.monotonic() + AGAIN_S
-        while (answer := psql(cluster, uri, asks)) != "t|t":
-            assert time.monotonic() < end, answer
-        assert MARK in psql(cluster, uri, "SELECT text FROM mark")
+        wait_until(lambda: client.says(asks) == "t|t", timeout_s=GOES_ON_S, what="psql connects")
+        assert MARK in client.says("SELECT text FROM mark")
     assert network.heard == {}
-    plain = uri.replace("verify-full", "disable")
-    assert "t|t" not in psql(cluster, plain, asks)
+    assert "t|t" not in client.says(asks, client.uri.replace("verify-full", "disable"))
 
 
-def test_doctor_finds_the_published_ports_open(cluster: LabCluster) -> None:
+def test_doctor_finds_the_published_ports_open(cluster: LabChaosCluster) -> None:
     found = cluster.inv("doctor", "--json", check=None).json
     told = [check for check in found["findings"] if check["check"] == "publish"]
     assert [check["level"] for check in told] == ["fine"] * 3
 
 
 def test_a_port_that_is_taken_is_named_before_anything_is_made(
-    four: Lab, cluster: LabCluster, tmp_path: Path
+    four: Lab, cluster: LabChaosCluster, tmp_path: Path
 ) -> None:
     address = cluster.settings.publish[0]
     same = ",".join(cluster.settings.publish)
@@ -101,7 +71,7 @@ def test_a_port_that_is_taken_is_named_before_anything_is_made(
 
 
 def test_an_interface_that_a_host_lacks_is_named_before_a_node_restarts(
-    cluster: LabCluster,
+    cluster: LabChaosCluster,
 ) -> None:
     assert "is what its files say" in str(cluster.inv("apply", "--dry-run"))
     for command in ("apply", "dsn", "doctor"):
@@ -110,15 +80,12 @@ def test_an_interface_that_a_host_lacks_is_named_before_a_node_restarts(
 
 
 def test_no_client_of_the_pooler_sees_a_change_and_the_network_shows_no_plain_text(
-    cluster: LabCluster,
+    cluster: LabChaosCluster,
 ) -> None:
     client = cluster.at_home().client
     # docs/figures.md: two cores do not open so many sessions within the limit of `inv dsn`.
     uri = cluster.inv("dsn", "--pooler").stdout.strip() + "&connect_timeout=60"
-    file = cluster.env.with_suffix(".ca.crt")
-    client.docker(
-        "exec", "-i", client.name, "sh", "-c", KEEP, "sh", str(file), stdin=file.read_text()
-    )
+    trusts(client, cluster)
     settings = cluster.settings
     passwords = (settings.postgres_password, settings.replication_password, settings.pcp_password)
     secrets = ("PRIVATE KEY", *(password.reveal() for password in passwords))
@@ -139,3 +106,24 @@ def test_no_client_of_the_pooler_sees_a_change_and_the_network_shows_no_plain_te
     assert seen.transactions > CLIENTS
     print(f"{network.packets} packets, {seen.transactions} transactions, {seen.longest_s:.2f} s")
     cluster.becomes("healthy")
+
+
+LOSSES = {
+    "container killed": killed,
+    "host silent": lambda cluster, node: host_faults.silence(cluster.lab, node),
+}
+
+
+@pytest.mark.parametrize("loss", LOSSES.values(), ids=LOSSES)
+def test_it_goes_on_while_the_primary_is_lost(
+    cluster: LabChaosCluster, outside: dict[str, Outsider], loss
+) -> None:
+    """The lost node's address is the first that clients try, and nobody ends their sessions with a
+    silent host: only the limits of `inv dsn` get them to the next primary."""
+    cluster.at_home()
+    with Listening(cluster.lab.name, "INSERT INTO", LOGIN) as network:
+        seen = write_through(outside, loss(cluster, "node-0"))
+    assert network.heard == {}
+    assert cluster.heals().primary == "node-1"
+    for way, written in seen.items():
+        assert outside[way].lost(written) == [], way

@@ -1,0 +1,66 @@
+"""What a new primary costs clients outside Docker: `python -m bench.outside [--runs 3]`.
+
+A cluster with `PUBLISH` and `TLS=required` on three hosts of a lab of its own. On a fourth host one
+client for each way writes without pause, by the URI that `inv dsn` prints. The primary is on the
+host whose address comes first there. The gap is the longest time between two acknowledged writes.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import statistics
+import tempfile
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager
+from pathlib import Path
+
+from tests.lab import host_faults
+from tests.lab.cluster import LabChaosCluster, four_hosts
+from tests.lab.outside import WAYS, killed, outsiders, published, write_through
+
+Break = Callable[[LabChaosCluster, str], AbstractContextManager[object]]
+
+
+@contextlib.contextmanager
+def _failover(cluster: LabChaosCluster, primary: str) -> Iterator[None]:
+    cluster.inv("failover")
+    yield
+
+
+FAULTS: Mapping[str, Break] = {
+    "`failover`": _failover,
+    "the primary's container is killed": killed,
+    "the primary's host is cut off, silently": lambda c, node: host_faults.silence(c.lab, node),
+}
+
+
+def _cell(gaps: list[float]) -> str:
+    return f"{statistics.median(gaps):.1f} ({max(gaps):.1f})"
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--runs", type=int, default=3)
+    words = parser.parse_args()
+    with (
+        tempfile.TemporaryDirectory() as place,
+        four_hosts("outside") as lab,
+        published(lab, Path(place)) as cluster,
+        outsiders(cluster) as writers,
+    ):
+        print(f"| gap in s: median (longest) | {' | '.join(WAYS)} | rows lost |")
+        print("| --- |" + " ---: |" * (len(WAYS) + 1))
+        for name, fault in FAULTS.items():
+            gaps, lost = {way: list[float]() for way in WAYS}, 0
+            for _ in range(words.runs):
+                seen = write_through(writers, fault(cluster, cluster.at_home().roles().primary))
+                cluster.heals()
+                for way, written in seen.items():
+                    gaps[way].append(written.gap_s)
+                    lost += len(writers[way].lost(written))
+            print(f"| {name} | {' | '.join(map(_cell, gaps.values()))} | {lost} |", flush=True)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,103 @@
+"""Applications on a host without a node, in none of Docker's networks: they know what `inv dsn`
+prints, the authority's certificate and a password."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from pathlib import Path
+
+from lab import Lab
+from pgha.waiting import wait_until
+from tests.chaos.faults import Fault
+from tests.chaos.world import GOES_ON_S
+from tests.client.client import Client, Written
+from tests.lab.cluster import CLIENTS_HOST, LabChaosCluster, engine_of, running
+
+# The flags of `inv dsn` for each way to the primary.
+WAYS = {"Pgpool-II": (), "pooler": ("--pooler",), "direct": ("--direct",)}
+# The file is where `inv dsn` says, as if this host had the project's directory too.
+KEEP = 'mkdir -p "$(dirname "$1")"; cat > "$1"'
+
+
+@contextmanager
+def published(lab: Lab, directory: Path) -> Iterator[LabChaosCluster]:
+    """A cluster that requires TLS, at an address of one host and at an interface of the others."""
+    address = next(host.address for host in lab.status() if host.host == "node-0")
+    settings = {"PUBLISH": f"{address},eth0,eth0", "TLS": "required", "POOLER_PORT": "6432"}
+    with running(LabChaosCluster(lab, "outside", directory, **settings), units=False) as cluster:
+        yield cluster
+
+
+def trusts(client: Client, cluster: LabChaosCluster) -> None:
+    """It gets the file that `inv dsn` has written."""
+    file = cluster.env.with_suffix(".ca.crt")
+    words = ("exec", "-i", client.name, "sh", "-c", KEEP, "sh", str(file))
+    client.docker(*words, stdin=file.read_text())
+
+
+class Outsider(Client):
+    """It has its host's own network, and connects by the URI of `inv dsn` as that is printed."""
+
+    def __init__(self, cluster: LabChaosCluster, way: str) -> None:
+        name = f"{cluster.name}-{way.lower()}-outsider"
+        super().__init__(cluster.settings, name, engine_of(cluster.lab, CLIENTS_HOST))
+        self.uri = cluster.inv("dsn", *WAYS[way]).stdout.strip()
+        self.table = "written_" + way.lower().replace("-", "_")
+
+    def _network(self) -> tuple[str, ...]:
+        return ("--network", "host")
+
+    def conninfo(self, *, door: bool = True, user: str = "") -> str:
+        return self.uri
+
+    def says(self, sql: str, uri: str = "") -> str:
+        """What a new psql answers, or complains about."""
+        script = 'psql -XAtq "$1" -c "$2" 2>&1'
+        words = ("exec", self.name, "sh", "-c", script, "sh", uri or self.uri, sql)
+        return self.docker(*words, check=False).strip()
+
+    def goes_on(self) -> None:
+        """Wait until its writer has written a row later than now, and psql finds it."""
+        wait_until(
+            lambda: (last := self._last()) is not None and (self._last() or 0) > last,
+            timeout_s=GOES_ON_S,
+            what=f"{self.name} writes",
+        )
+
+    def _last(self) -> int | None:
+        said = self.says(f"SELECT max(n) FROM {self.table}")
+        return int(said) if said.isdecimal() else None
+
+
+@contextmanager
+def outsiders(cluster: LabChaosCluster) -> Iterator[dict[str, Outsider]]:
+    """One for each way."""
+    with ExitStack() as stack:
+        all_ = {way: Outsider(cluster, way) for way in WAYS}
+        for outsider in all_.values():
+            stack.callback(outsider.remove)
+            outsider.start()
+            trusts(outsider, cluster)
+        yield all_
+
+
+def killed(cluster: LabChaosCluster, node: str) -> Fault:
+    """Its container dies, and an operator brings it back at the end."""
+
+    def recover() -> None:
+        cluster.inv("recovery")
+
+    return Fault("kill container", (node,), lambda: cluster.kill(node), recover)
+
+
+def write_through(
+    writers: dict[str, Outsider], fault: AbstractContextManager[object]
+) -> dict[str, Written]:
+    """Each writes without pause. The fault lasts until all of them write again."""
+    with ExitStack() as lasting, ExitStack() as writing:
+        runs = {w: writing.enter_context(o.writing(table=o.table)) for w, o in writers.items()}
+        lasting.enter_context(fault)
+        for outsider in writers.values():
+            outsider.goes_on()
+    return {way: run.written for way, run in runs.items()}
