@@ -1,23 +1,69 @@
-"""How long a client cannot write: `python -m bench.outage -e NAME [--runs 5] [--direct]`.
+"""How long a client cannot write: `python -m bench.outage -e NAME [--runs 5] [--direct|--pooler]`.
 
 A client writes without pause through the alias (or by the direct door) while the primary is moved
 away and home again. The gap is the longest time between two acknowledged writes. It moves the
 primary of the cluster that it is given, and drops and makes the table `written` there.
+
+Each stage is shown with its time, and with the processor time that this whole machine used in it.
 """
 
 from __future__ import annotations
 
 import argparse
+import os
 import statistics
+import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 
 from rich.console import Console
 from rich.table import Table
 
 from pgha import Cluster
-from pgha.operations.execute import Outcome
+from pgha.operations.execute import Listener, Outcome, StepDone
+from pgha.operations.plan import Plan, Step
 from tests.client.client import Client
+
+
+@dataclass(frozen=True)
+class Cost:
+    """Of one stage. used_s: processor time."""
+
+    titles: tuple[str, ...]
+    seconds: float
+    used_s: float
+
+
+class Profile(Listener):
+    """What each stage of the last plan has cost."""
+
+    def __init__(self) -> None:
+        self.costs: list[Cost] = []
+        self._running: list[str] = []
+        self._left = 0
+        self._begun = self._used_s = 0.0
+
+    def planned(self, plan: Plan) -> None:
+        self.costs = []
+
+    def started(self, step: Step) -> None:
+        if not self._left:
+            self._running, self._begun, self._used_s = [], time.monotonic(), _used_s()
+        self._running.append(step.title)
+        self._left += 1
+
+    def finished(self, done: StepDone) -> None:
+        self._left -= 1
+        if not self._left:
+            seconds, used_s = time.monotonic() - self._begun, _used_s() - self._used_s
+            self.costs.append(Cost(tuple(self._running), seconds, used_s))
+
+
+def _used_s() -> float:
+    """By all processors since the boot (proc(5), /proc/stat)."""
+    user, nice, system, _, _, irq, softirq = map(int, Path("/proc/stat").read_text().split()[1:8])
+    return (user + nice + system + irq + softirq) / os.sysconf("SC_CLK_TCK")
 
 
 @dataclass(frozen=True)
@@ -28,16 +74,17 @@ class Run:
     lost: int
     acknowledged: int
     outcome: Outcome
+    costs: tuple[Cost, ...]
 
 
-def measure(cluster: Cluster, client: Client, move: Callable[[], Outcome], door: bool) -> Run:
+def measure(profile: Profile, client: Client, move: Callable[[], Outcome], door: bool) -> Run:
     """Move the primary once, with a writer running. Raises AssertionError where it cannot write."""
     with client.writing(door=door) as writing:
         outcome = move()
     written = writing.written
     assert written is not None
     lost = len(client.lost(written, door=door))
-    return Run(written.gap_s, lost, len(written.acknowledged), outcome)
+    return Run(written.gap_s, lost, len(written.acknowledged), outcome, tuple(profile.costs))
 
 
 def summary(runs: Sequence[Run]) -> tuple[str, ...]:
@@ -48,13 +95,13 @@ def summary(runs: Sequence[Run]) -> tuple[str, ...]:
 
 
 def print_steps(console: Console, name: str, runs: Sequence[Run]) -> None:
-    """Where the time goes: each step's median, in seconds from the beginning of its stage."""
-    table = Table(
-        "step", "median, s", title=f"{name}, step by step", box=None, title_justify="left"
-    )
-    for index, done in enumerate(runs[0].outcome.done):
-        figures = [run.outcome.done[index].seconds for run in runs if index < len(run.outcome.done)]
-        table.add_row(done.step.title, f"{statistics.median(figures):.3f}")
+    """Where the time goes: medians of each stage."""
+    heads = ("steps, side by side", "s", "processor, s")
+    table = Table(*heads, title=f"{name}, stage by stage", box=None, title_justify="left")
+    for costs in zip(*(run.costs for run in runs), strict=False):
+        seconds = statistics.median(cost.seconds for cost in costs)
+        used_s = statistics.median(cost.used_s for cost in costs)
+        table.add_row("\n".join(costs[0].titles), f"{seconds:.2f}", f"{used_s:.2f}")
     console.print(table)
 
 
@@ -62,20 +109,26 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("-e", "--env", help="the cluster's environment")
     parser.add_argument("--runs", type=int, default=5)
-    parser.add_argument(
-        "--direct", action="store_true", help="by the direct door, not by Pgpool-II"
-    )
+    way = parser.add_mutually_exclusive_group()
+    way.add_argument("--direct", action="store_true", help="by the direct door, not by Pgpool-II")
+    way.add_argument("--pooler", action="store_true", help="at the pooler")
     words = parser.parse_args()
     console, results = Console(), dict[str, list[Run]]()
-    with Cluster.load(words.env) as cluster:
+    profile = Profile()
+    with Cluster.load(words.env, listener=profile) as cluster:
         client = Client(cluster.settings, f"{cluster.topology.cluster}-bench-client")
+        if words.pooler:
+            if not cluster.settings.pooler_port:
+                parser.error("this cluster has no POOLER_PORT")
+            alias, port = cluster.topology.pooler_alias, cluster.settings.pooler_port
+            client.where = f"host={alias} port={port}"
         client.start()
         try:
             cluster.failback()
             moves = {"failover": cluster.failover, "failback": cluster.failback}
             for _ in range(words.runs):
                 for name, move in moves.items():
-                    run = measure(cluster, client, move, not words.direct)
+                    run = measure(profile, client, move, not words.direct)
                     results.setdefault(name, []).append(run)
                     console.print(
                         f"{name}: gap {run.gap_s:.3f} s, command {run.outcome.seconds:.2f} s"

@@ -12,7 +12,10 @@ row: a Pgpool-II of its own beside the primary, with the cluster's configuration
 
 It creates the database pgha_bench on the primary and drops it; the cluster is not changed
 otherwise (but for `classic`). Rounds are interleaved, so that what else the machine does hits all
-rows alike; the table has medians. It is a measurement, never a pass or a fail.
+rows alike; the tables have medians. It is a measurement, never a pass or a fail.
+
+pgbench shares the machine with the cluster, and a login costs it more than it costs the pooler. So
+a second table counts the servers' processor time: the primary's container, and the row's own.
 """
 
 from __future__ import annotations
@@ -54,6 +57,20 @@ SHARED_SETTINGS = (
     *("work_mem", "max_wal_size", "synchronous_commit", "checkpoint_timeout", "wal_level"),
 )
 ROLE_CONF = "/etc/pgpool2/pgha/role.conf"
+# A container's processor time in microseconds, with control groups of version 2 or 1.
+USED_US = """cd /sys/fs/cgroup
+if [ -e cpu.stat ]; then sed -n 's/^usage_usec //p' cpu.stat
+else echo $(($(cat cpuacct/cpuacct.usage) / 1000)); fi"""
+# By row, by workload and clients, one number a round.
+Figures = dict[str, dict[str, list[float]]]
+
+
+@dataclass(frozen=True)
+class Results:
+    """costs_ms: the servers' processor time for one transaction."""
+
+    a_second: Figures = field(default_factory=dict)
+    costs_ms: Figures = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
@@ -74,6 +91,7 @@ class Bench:
     primary: Node
     image: str
     client: str = ""
+    sslmode: str = "prefer"
     made: list[str] = field(default_factory=list)
 
     def docker(self, *words: str, timeout_s: float = 60.0, check: bool = True) -> str:
@@ -119,10 +137,15 @@ class Bench:
         user = self.cluster.settings.postgres_user
         return self.inside(
             self.client,
-            *("env", "PGPASSFILE=/bench/pgpass", "pgbench", "-h", row.host, "-p", str(row.port)),
-            *("-U", user, *words, DATABASE),
+            *("env", "PGPASSFILE=/bench/pgpass", f"PGSSLMODE={self.sslmode}", "pgbench"),
+            *("-h", row.host, "-p", str(row.port), "-U", user, *words, DATABASE),
             timeout_s=timeout_s,
         )
+
+    def servers_used_ms(self, row: Row) -> float:
+        """The processor time until now of the containers that serve a row's clients."""
+        serving = {self.primary.container, *({row.host} - {self.primary.name})}
+        return sum(int(self.inside(name, "sh", "-c", USED_US)) for name in serving) / 1000
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -131,13 +154,16 @@ def main(arguments: Sequence[str]) -> int:
     cluster = Cluster.load(options.env)
     try:
         with cluster, _bench(cluster) as bench:
+            bench.sslmode = options.sslmode
             results = _measure(bench, options)
     except PghaError as error:
         print(f"{error.message} {' '.join(error.details)}", file=sys.stderr)
         return error.exit_code
     if options.json:
-        Path(options.json).write_text(json.dumps(results, indent=2) + "\n")
-    _print(results)
+        Path(options.json).write_text(json.dumps(results.a_second, indent=2) + "\n")
+    _print("transactions a second", results.a_second, digits=0)
+    print()
+    _print("the servers' processor time for one, ms", results.costs_ms, digits=2)
     return 0
 
 
@@ -151,6 +177,7 @@ def _options(arguments: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--runs", type=int, default=3, help="rounds; the median counts")
     parser.add_argument("--scale", type=int, default=32, help="pgbench's; at least the clients")
     parser.add_argument("--pgpool-set", action="append", default=[], metavar="KEY=VALUE[,…]")
+    parser.add_argument("--sslmode", default="prefer", help="of pgbench's sessions")
     parser.add_argument("--json", metavar="FILE")
     options = parser.parse_args(arguments)
     for name, known in (("rows", ROWS), ("workloads", tuple(WORKLOADS))):
@@ -186,8 +213,7 @@ def _bench(cluster: Cluster) -> Iterator[Bench]:
         reach.close()
 
 
-def _measure(bench: Bench, options: argparse.Namespace) -> dict[str, dict[str, list[float]]]:
-    """Transactions a second: by row, by workload and clients, one number a round."""
+def _measure(bench: Bench, options: argparse.Namespace) -> Results:
     settings, node = bench.cluster.settings, bench.primary
     direct = Row("direct", node.name, settings.pgport)
     rows = [direct] if "direct" in options.rows else []
@@ -205,7 +231,7 @@ def _measure(bench: Bench, options: argparse.Namespace) -> dict[str, dict[str, l
             alone = _alone(bench)
             rows.insert(0, alone)
             _fill(bench, alone, options.scale)
-        results: dict[str, dict[str, list[float]]] = {}
+        results = Results()
         for number in range(options.runs):
             for row in rows:
                 _round(bench, row, options, results, number)
@@ -237,13 +263,10 @@ def _fill(bench: Bench, row: Row, scale: int) -> None:
 
 
 def _round(
-    bench: Bench,
-    row: Row,
-    options: argparse.Namespace,
-    results: dict[str, dict[str, list[float]]],
-    number: int,
+    bench: Bench, row: Row, options: argparse.Namespace, results: Results, number: int
 ) -> None:
-    of_row = results.setdefault(row.name, {})
+    a_second = results.a_second.setdefault(row.name, {})
+    costs_ms = results.costs_ms.setdefault(row.name, {})
     for workload in options.workloads:
         for clients in map(int, options.clients.split(",")):
             # pgbench waits where it prepares a statement, and one of its threads for all clients of
@@ -252,10 +275,14 @@ def _round(
             threads = clients if waits else min(2, clients)
             words = ["-n", "-c", str(clients), "-j", str(threads)]
             words += ["-T", str(options.seconds), *WORKLOADS[workload]]
+            before_ms = bench.servers_used_ms(row)
             output = bench.pgbench(row, *words, timeout_s=options.seconds + 60.0)
+            used_ms = bench.servers_used_ms(row) - before_ms
             found = re.search(r"^tps = ([0-9.]+)", output, re.MULTILINE)
             tps = float(found[1]) if found else 0.0
-            of_row.setdefault(f"{workload}, {clients}", []).append(tps)
+            (done,) = re.findall(r"actually processed: (\d+)", output)
+            a_second.setdefault(f"{workload}, {clients}", []).append(tps)
+            costs_ms.setdefault(f"{workload}, {clients}", []).append(used_ms / max(1, int(done)))
             print(f"{number + 1} {row.name}: {workload}, {clients}: {tps:.0f}", file=sys.stderr)
 
 
@@ -341,10 +368,10 @@ def _classical(bench: Bench) -> Iterator[None]:
         bench.sql(container, "SELECT pg_reload_conf()")
 
 
-def _print(results: dict[str, dict[str, list[float]]]) -> None:
+def _print(title: str, results: Figures, *, digits: int) -> None:
     """A table in Markdown: medians, and in brackets the part of `direct`."""
     columns = list(results)
-    print("| workload, clients | " + " | ".join(columns) + " |")
+    print(f"| {title}: workload, clients | " + " | ".join(columns) + " |")
     print("| --- |" + " ---: |" * len(columns))
     for key in next(iter(results.values())):
         base = statistics.median(results["direct"][key]) if "direct" in results else 0.0
@@ -352,7 +379,7 @@ def _print(results: dict[str, dict[str, list[float]]]) -> None:
         for column in columns:
             median = statistics.median(results[column][key])
             part = f" ({median / base:.2f})" if base and column != "direct" else ""
-            cells.append(f"{median:.0f}{part}")
+            cells.append(f"{median:.{digits}f}{part}")
         print(f"| {key} | " + " | ".join(cells) + " |")
 
 
