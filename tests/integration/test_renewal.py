@@ -17,7 +17,7 @@ from tests.client.engine import docker
 from tests.extent import extent
 from tests.integration.real_cluster import RealCluster
 
-SOON_S = 180.0
+SOON_S = 120.0
 CLIENTS = extent(20, 100, 200)
 KEY_ASIDE = f"{paths.AUTHORITY_KEY}.aside"
 
@@ -51,19 +51,19 @@ def age(cluster: RealCluster, node: str) -> None:
     on(cluster, node, "sh", "-c", f"cat > {paths.CERTIFICATE}", stdin=text)
 
 
-def ports(cluster: RealCluster) -> list[str]:
-    """Of Pgpool-II, PostgreSQL and PgBouncer, on every node that has them."""
+def ports(cluster: RealCluster) -> list[tuple[str, str]]:
+    """Of Pgpool-II, PostgreSQL and PgBouncer, each with its node's name."""
     topology, settings = cluster.client.topology, cluster.settings
     return [
-        *(f"{node.name}:{settings.pgpool_port}" for node in topology.nodes),
-        *(f"{node.name}:{settings.pgport}" for node in topology.data_nodes),
-        *(f"{node.pooler}:{settings.pooler_port}" for node in topology.data_nodes),
+        *((f"{node.name}:{settings.pgpool_port}", node.name) for node in topology.nodes),
+        *((f"{node.name}:{settings.pgport}", node.name) for node in topology.data_nodes),
+        *((f"{node.pooler}:{settings.pooler_port}", node.name) for node in topology.data_nodes),
     ]
 
 
-def days_left(cluster: RealCluster, port: str) -> int | None:
+def days_left(cluster: RealCluster, port: str, name: str) -> int | None:
     """Of the certificate that a new client is shown there; None: it gets none that it can trust."""
-    trust = ("-CAfile", "/tmp/ca.crt", "-verify_return_error")
+    trust = ("-CAfile", "/tmp/ca.crt", "-verify_hostname", name, "-verify_return_error")
     words = ("timeout", "10", "openssl", "s_client", "-starttls", "postgres", *trust)
     said = docker("exec", cluster.client.name, *words, "-connect", port, check=False)
     if "Verify return code: 0 (ok)" not in said or "BEGIN CERTIFICATE" not in said:
@@ -72,9 +72,9 @@ def days_left(cluster: RealCluster, port: str) -> int | None:
 
 
 def all_show(cluster: RealCluster, days: int) -> None:
-    for port in ports(cluster):
+    for port, name in ports(cluster):
         wait_until(
-            lambda port=port: days_left(cluster, port) == days,
+            lambda port=port, name=name: days_left(cluster, port, name) == days,
             timeout_s=SOON_S,
             what=f"{port} shows a certificate with {days} days left",
             pause_s=1.0,

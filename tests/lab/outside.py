@@ -10,10 +10,11 @@ from pathlib import Path
 from lab import Lab
 from pgha.waiting import wait_until
 from tests.chaos.faults import Fault
-from tests.chaos.world import GOES_ON_S
 from tests.client.client import Client, Written
 from tests.lab.cluster import CLIENTS_HOST, LabChaosCluster, engine_of, running
 
+# docs/guarantees.md has what a failover takes; a busy machine needs longer.
+AGAIN_S = 120.0
 # The flags of `inv dsn` for each way to the primary.
 WAYS = {"Pgpool-II": (), "pooler": ("--pooler",), "direct": ("--direct",)}
 # The file is where `inv dsn` says, as if this host had the project's directory too.
@@ -61,7 +62,7 @@ class Outsider(Client):
         """Wait until its writer has written a row later than now, and psql finds it."""
         wait_until(
             lambda: (last := self._last()) is not None and (self._last() or 0) > last,
-            timeout_s=GOES_ON_S,
+            timeout_s=AGAIN_S,
             what=f"{self.name} writes",
         )
 

@@ -10,13 +10,21 @@ import pytest
 
 from lab import Lab
 from pgha.waiting import wait_until
-from tests.chaos.world import GOES_ON_S
 from tests.client.crowd import ROW, crowd
 from tests.client.listening import Listening
 from tests.integration.changes import newer_image
 from tests.lab import host_faults
 from tests.lab.cluster import LabChaosCluster, LabCluster
-from tests.lab.outside import WAYS, Outsider, killed, outsiders, published, trusts, write_through
+from tests.lab.outside import (
+    AGAIN_S,
+    WAYS,
+    Outsider,
+    killed,
+    outsiders,
+    published,
+    trusts,
+    write_through,
+)
 
 MARK = "no host reads this"
 CLIENTS = 200
@@ -48,7 +56,7 @@ def test_it_connects_as_dsn_says_and_goes_on_after_a_failover(
     with Listening(cluster.lab.name, MARK) as network:
         client.psql(f"INSERT INTO mark VALUES ('{MARK}')")
         cluster.inv("failover")
-        wait_until(lambda: client.says(asks) == "t|t", timeout_s=GOES_ON_S, what="psql connects")
+        wait_until(lambda: client.says(asks) == "t|t", timeout_s=AGAIN_S, what="psql connects")
         assert MARK in client.says("SELECT text FROM mark")
     assert network.heard == {}
     assert "t|t" not in client.says(asks, client.uri.replace("verify-full", "disable"))
