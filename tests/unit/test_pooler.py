@@ -14,7 +14,7 @@ import pytest
 from pgha.node import paths
 from pgha.node.agent.pooling import MOST_S, Pooling
 from pgha.node.errors import Failed
-from pgha.node.pooler import names, pooler
+from pgha.node.pooler import names, pooler, users
 from pgha.node.pooler.stand_in import AWAY_S, GONE_S, StandIn
 from pgha.node.talk import Server, ask
 from pgha.operations.poolers import pauses, poolers
@@ -208,6 +208,25 @@ def test_half_an_answer_is_none_and_removes_no_role(speaking, monkeypatch, tmp_p
             pooler.learn_users(NODE)
     assert failed.value.code == "silent"
     assert pooler.USERS.read_text() == '"ann" "SCRAM"\n'
+
+
+VERIFIER = f"SCRAM-SHA-256$4096:c2FsdA==${'B' * 43}=:{'C' * 43}="
+
+
+def test_a_name_that_the_pooler_knows_never_leaves_its_file(speaking, monkeypatch, tmp_path):
+    monkeypatch.setattr(paths, "SOCKETS", tmp_path)
+    Speaking(tmp_path / ".s.PGSQL.5433", {pooler._USERS: row(b"ann", VERIFIER.encode())})
+    pooler.USERS.write_text(users.render({'b"o\r\nb': VERIFIER}))
+    assert pooler.learn_users(NODE)
+    barred = dict.fromkeys(('b"o\r\nb', "jörg", "pgbouncer"), users.BARRED)
+    assert users.parse(pooler.USERS.read_bytes().decode()) == {"ann": VERIFIER, **barred}
+    assert not pooler.learn_users(NODE)
+
+
+@pytest.mark.parametrize("verifier", ["", "md5" + "0" * 32, VERIFIER.replace("c2Fs", "c2Fs" * 600)])
+def test_a_verifier_that_the_pooler_would_misread_bars_its_role_alone(verifier):
+    found = users.with_barred({"ann": verifier, "bob": VERIFIER}, ["ann"])
+    assert found == {"ann": users.BARRED, "bob": VERIFIER}
 
 
 def test_a_pooler_that_was_late_is_told_again_to_let_its_clients_go_on(speaking, monkeypatch):

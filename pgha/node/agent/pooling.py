@@ -73,6 +73,7 @@ class Pooling:
                 if not told:
                     pooler.reload(self._node.pooler_port)
                     told = True
+                pooler.end_barred_sessions(self._node.pooler_port)
             except (VerbError, OSError):
                 continue  # PostgreSQL does not run, or the pooler is busy: next time
 

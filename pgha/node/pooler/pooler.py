@@ -12,6 +12,7 @@ from pathlib import Path
 
 from pgha.node import paths
 from pgha.node.errors import Failed
+from pgha.node.pooler import users
 from pgha.node.state import Node, write_durably
 from pgha.node.talk import NO_TRIGGERS, Server, ask
 
@@ -132,8 +133,45 @@ def learn_users(node: Node) -> bool:
     new. A standby knows what its primary does."""
     path = paths.SOCKETS / f".s.PGSQL.{node.pgport}"
     rows = ask(Server(path, node.postgres_user, "template1", NO_TRIGGERS), _USERS, ASK_S)
-    lines = (f"{_quoted(name or '')} {_quoted(secret or '')}\n" for name, secret in rows)
-    return _write(USERS, "".join(lines))
+    roles = {name or "": verifier or "" for name, verifier in rows}
+    known = (*_listed(), *_remembered(node.pooler_port), _OWN)
+    return _write(USERS, users.render(users.with_barred(roles, known)))
+
+
+def _listed() -> dict[str, str]:
+    try:
+        return users.parse(USERS.read_bytes().decode())
+    except FileNotFoundError:
+        return {}
+
+
+def _remembered(port: int) -> list[str]:
+    """Return the names that PgBouncer knows. An earlier version has dropped some from the file."""
+    try:
+        return [row[0] or "" for row in ask(console(port), "SHOW USERS", ASK_S)]
+    except Failed:
+        return []
+
+
+def end_barred_sessions(port: int) -> None:
+    """End the sessions of roles that may not log in any more, and close their connections."""
+    allowed, at = users.admitted(_listed()), console(port)
+    # Columns: database, user; type, user, database, …, id.
+    pools = ((row[0] or "", row[1]) for row in ask(at, "SHOW POOLS", ASK_S) if _in_use(row))
+    barred = {(db, user) for db, user in pools if db != _OWN and user not in allowed}
+    if not barred:
+        return
+    for row in ask(at, "SHOW CLIENTS", ASK_S):
+        if (row[2], row[1]) in barred:
+            with contextlib.suppress(Failed):  # it has left; or the next look finds it again
+                ask(at, f"KILL_CLIENT {row[20]}", ASK_S)
+    for database in {db for db, _ in barred}:
+        ask(at, f"RECONNECT {users.quoted(database)}", ASK_S)
+
+
+def _in_use(pool: tuple[str | None, ...]) -> bool:
+    """Whether a row of SHOW POOLS counts any client or connection."""
+    return any(count != "0" for count in pool[2:13])
 
 
 def learn_certificate(node: Node) -> bool:
@@ -149,14 +187,10 @@ WHERE rolcanlogin AND rolpassword LIKE 'SCRAM-SHA-256$%' AND (rolsuper OR NOT ro
 ORDER BY rolname"""
 
 
-def _quoted(text: str) -> str:
-    return '"' + text.replace('"', '""') + '"'
-
-
 def _write(file: Path, text: str) -> bool:
     """Whether it was another text."""
     with contextlib.suppress(FileNotFoundError):
-        if file.read_text() == text:
+        if file.read_bytes() == text.encode():
             return False
     write_durably(file, text.encode())
     return True

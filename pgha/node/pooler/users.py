@@ -1,0 +1,46 @@
+"""The text of PgBouncer's `auth_file`: who may log in, and who may not any more. Pure.
+
+PgBouncer 1.24 never forgets a name. One that leaves the file keeps the password "", and SCRAM
+accepts that (src/loader.c, `disable_users`). So the name stays, with a verifier that nothing fits.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+
+# Its stored key is 32 zero bytes: a client would have to know what has this SHA-256.
+_ZEROS = "A" * 43 + "="
+BARRED = f"SCRAM-SHA-256$4096:{'A' * 22}==${_ZEROS}:{_ZEROS}"
+
+# Roles choose their own verifiers. PgBouncer takes a malformed one for a password in plain text,
+# and stops reading the file at one that is too long.
+_KEY = "[A-Za-z0-9+/]{43}="
+_VERIFIER = re.compile(rf"SCRAM-SHA-256\$[0-9]{{1,10}}:[A-Za-z0-9+/=]{{4,512}}\${_KEY}:{_KEY}")
+_LINE = re.compile(r'"((?:[^"]|"")*)" "([^"]*)"\n')
+
+
+def parse(text: str) -> dict[str, str]:
+    """Return the verifier of each name: `"ann" "SCRAM…"` gives {"ann": "SCRAM…"}."""
+    return {name.replace('""', '"'): verifier for name, verifier in _LINE.findall(text)}
+
+
+def render(verifiers: Mapping[str, str]) -> str:
+    """Return the file's text."""
+    return "".join(f"{quoted(name)} {quoted(verifiers[name])}\n" for name in sorted(verifiers))
+
+
+def with_barred(roles: Mapping[str, str], known: Iterable[str]) -> dict[str, str]:
+    """Return the roles' verifiers, and BARRED for each other name that PgBouncer may know."""
+    usable = {name: verifier for name, verifier in roles.items() if _VERIFIER.fullmatch(verifier)}
+    return {**dict.fromkeys(known, BARRED), **usable}
+
+
+def admitted(verifiers: Mapping[str, str]) -> dict[str, str]:
+    """Return the names that may log in, with their verifiers."""
+    return {name: verifier for name, verifier in verifiers.items() if verifier != BARRED}
+
+
+def quoted(text: str) -> str:
+    """Return a name as PgBouncer's files and its console take it."""
+    return '"' + text.replace('"', '""') + '"'
