@@ -38,8 +38,8 @@ class Node:
     backups: WAL and backups go to a repository. backup_schedule: when a backup is due each day.
     backup_rehearse_days: how often one is tried; 0: never by itself.
     tls: `off`, `on` (who wants it connects encrypted) or `required`. certificate_names: by which
-    clients may know this node. inside: the cluster's subnets, where clients connect from elsewhere
-    too, and never without encryption. pooler_port: where PgBouncer listens in a container beside
+    clients may know this node. inside: with published ports, the subnets from which clients may
+    connect without encryption. pooler_port: where PgBouncer listens in a container beside
     this one; 0: there is none.
     """
 

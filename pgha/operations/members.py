@@ -21,6 +21,7 @@ from pgha.operations.conditions import (
 from pgha.operations.electorate import Electorate, Joining, Move, in_order
 from pgha.operations.leaving import gone, hand_over, left
 from pgha.operations.networks import network_stages
+from pgha.operations.peers import admit_peers
 from pgha.operations.plan import Plan, Stage, Step, stages, verb
 from pgha.operations.poolers import pooler_as_others
 from pgha.operations.recovery import copy, kept, primary_of
@@ -166,6 +167,7 @@ def join(state: ClusterState, node: Node, now: Electorate, ground: Ground) -> Pl
         f"Make {node.name} on {node.host}, a follower of {primary.name}",
         stages(
             *(() if ready else _made(state, node, now, ground)),
+            _admitted(state, node, now, ground),
             _keep_for(node, primary.name),
             copied,
             follow(node.name, primary.name, term),
@@ -200,6 +202,15 @@ def _made(state: ClusterState, node: Node, now: Electorate, ground: Ground) -> t
         ),
         begin_container(ground.provision, node, ()),
     )
+
+
+def _admitted(state: ClusterState, node: Node, now: Electorate, ground: Ground) -> tuple[Step, ...]:
+    """With published ports, now or as the file has it, the nodes know one another by address."""
+    if "inside" not in ground.heritage.node and not ground.provision.settings.publish:
+        return ()
+    everybody = (*now.nodes, *ground.provision.topology.nodes)
+    there = (*(n for n in now.nodes if state.node(n.name).answers), node)
+    return tuple(admit_peers(each, everybody) for each in there if each.carries_data)
 
 
 def _keep_for(node: Node, primary: str) -> Step:

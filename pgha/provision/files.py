@@ -23,9 +23,11 @@ from pgha.provision.certificates import names_of
 from pgha.provision.container import Provision
 from pgha.provision.fingerprint import fingerprint
 from pgha.provision.keys import Birth
+from pgha.provision.pooler import pooler_files
 from pgha.provision.server_limits import SENDERS, reserved_connections
 from pgha.provision.sizing import Sizing, sizing
 from pgha.provision.templating import render
+from pgha.provision.trusted import gateway, plain_sources
 from pgha.settings.topology import Kind, Node, Topology
 from pgha.settings.variables import Settings, Tls
 
@@ -37,8 +39,6 @@ OPERATOR_KEY = "/root/.ssh/id_ed25519"
 AUTHORIZED, KNOWN_HOSTS = f"{POSTGRES_HOME_SSH}/authorized_keys", f"{POSTGRES_HOME_SSH}/known_hosts"
 POOL_KEY, POOL_PASSWD = f"{ETC}/pgpoolkey", f"{ETC}/pool_passwd"
 MEGABYTE = 1024 * 1024
-# Each is a socket, and a few kilobytes.
-POOLER_CLIENTS = 5000
 # What an operator's key may do in a container.
 OPERATORS = "restrict,pty"
 # What another node's may: ask for WAL. Its words are split by the shell, and run by none.
@@ -158,7 +158,7 @@ def files(provision: Provision, birth: Birth, node: Node, size: Sizing) -> tuple
         *_of_node(provision, birth, node, tls),
         *_of_postgres(provision, size, tls),
         *_of_pgpool(provision, birth, size, tls),
-        *_of_pooler(provision, node, size, tls),
+        *(File(p, Secret(text)) for p, text in pooler_files(provision, node, size, tls).items()),
         *certificate_files(birth.authority, birth.certificates, node.name),
         *ssh_files(provision, birth, node),
     )
@@ -182,8 +182,7 @@ def tls_values(topology: Topology, node: Node, tls: Tls) -> dict[str, object]:
     if tls is Tls.OFF:
         return {}
     values = {"tls": tls.value, "certificate_names": names_of(topology, node)}
-    inside = [subnet for _, subnet in topology.networks]
-    return {**values, **({"inside": inside} if node.outside else {})}
+    return {**values, **({"inside": plain_sources(topology)} if node.outside else {})}
 
 
 def _of_node(provision: Provision, birth: Birth, node: Node, tls: Tls) -> Iterator[File]:
@@ -249,19 +248,23 @@ def _of_postgres(provision: Provision, size: Sizing, tls: Tls) -> Iterator[File]
         certificate="" if tls is Tls.OFF else str(paths.CERTIFICATE),
     )
     host = "hostssl" if tls is Tls.REQUIRED else "host"
+    # With published ports, the backend network has more sources than the nodes.
+    nodes = [n.address for n in topology.nodes] if settings.publish else []
     hba = render(
         "pg_hba.conf.j2",
         postgres_user=settings.postgres_user,
         replication_user=settings.replication_user,
         backend_subnet=topology.backend_subnet,
         host=host,
+        nodes=nodes,
     )
     clients = render(
         "clients_hba.conf.j2",
         backend_subnet=topology.backend_subnet,
         frontend_subnet=topology.frontend_subnet,
         host=host,
-        published=bool(settings.publish),
+        nodes=nodes,
+        gateway=gateway(topology.frontend_subnet),
     )
     ident = render("pg_ident.conf.j2", postgres_user=settings.postgres_user)
     config = for_backups(config) if settings.backup_repo else config
@@ -292,7 +295,7 @@ def _of_pgpool(provision: Provision, birth: Birth, size: Sizing, tls: Tls) -> It
         read_balance=settings.read_balance,
         certificate="" if tls is Tls.OFF else str(paths.CERTIFICATE),
         authority=str(paths.AUTHORITY) if tls is Tls.REQUIRED else "",
-        hosts=tuple(s for _, s in topology.networks) if settings.publish else ("all",),
+        hosts=plain_sources(topology) if settings.publish else ("all",),
     )
     yield File(f"{ETC}/pgpool.conf", Secret(render("pgpool.conf.j2", config=config)))
     yield File(f"{ETC}/pool_hba.conf", Secret(render("pool_hba.conf.j2", config=config)))
@@ -300,21 +303,6 @@ def _of_pgpool(provision: Provision, birth: Birth, size: Sizing, tls: Tls) -> It
     yield File(POOL_KEY, birth.pgpool)
     # The roles' entries are encrypted on the node, by Pgpool-II's own program: `door_users_set`.
     yield File(POOL_PASSWD, Secret(""))
-
-
-def _of_pooler(provision: Provision, node: Node, size: Sizing, tls: Tls) -> Iterator[File]:
-    """The node's agent writes the others that PgBouncer reads."""
-    if node.pooler:
-        config = render(
-            "pgbouncer.ini.j2",
-            place=paths.POOLER,
-            port=provision.settings.pooler_port,
-            clients=POOLER_CLIENTS,
-            connections=max(4, size.max_connections // (4 * len(provision.topology.data_nodes))),
-            certificate="" if tls is Tls.OFF else str(paths.POOLER / paths.CERTIFICATE.name),
-            required=tls is Tls.REQUIRED,
-        )
-        yield File(str(paths.POOLER / "pgbouncer.ini"), Secret(config))
 
 
 def password_files(settings: Settings) -> tuple[File, ...]:
