@@ -24,6 +24,7 @@ from pgha.operations.members import Ground, changes, counted_by_agent, require_r
 from pgha.operations.wanted import READ, wanted
 from pgha.provision.actual import Actual, read_actual
 from pgha.provision.keys import with_new_keys
+from pgha.provision.own_certificates import require_own_certificates
 from pgha.provision.shared import read_heritage
 from pgha.settings.topology import LOCAL_HOST, Kind, Node, Topology, Volumes
 from pgha.settings.variables import Mode, SynchronousMode
@@ -48,6 +49,7 @@ class Others:
         """What there is to do. Raises Refused where the nodes cannot come and go now, or something
         else in the file could not be done afterwards."""
         will_be = electorate_of(self.named.topology)
+        require_own_certificates(self.named.settings, self.named.topology)
         found = self._settings()
         require_ready(state, self.now, will_be)
 

@@ -153,11 +153,13 @@ def test_files_that_do_not_fit_are_named_with_the_reason(brought):
         ({"signer": other}, "ca.crt has not signed it"),
         ({"at": datetime.now(UTC) - 2 * LASTS}, "it ended on"),
         ({"key": other.key}, "its key belongs to another certificate"),
-        ({"key": Secret("nothing")}, "its key is none, or has a passphrase"),
     ):
         write("node-0", **wrong)
         with pytest.raises(Usage, match=rf"node-0.crt: {reason}"):
             new_certificates(provision, now)
+    write("node-0", key=Secret("nothing"))
+    with pytest.raises(Usage, match=r"node-0.key: it is no PEM file"):
+        new_certificates(provision, now)
     (place / "node-0.key").unlink()
     with pytest.raises(Usage, match=r"node-0.key, for TLS_FILES: no such file"):
         new_certificates(provision, now)

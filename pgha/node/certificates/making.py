@@ -93,35 +93,6 @@ def read(certificate: str) -> Told:
     return Told(found.not_valid_after_utc, frozenset(told))
 
 
-def fits(issued: Issued, authority: str) -> str:
-    """Why a certificate that somebody else made is of no use, as half a sentence; "": it is."""
-    from cryptography import x509
-    from cryptography.exceptions import InvalidSignature
-    from cryptography.hazmat.primitives import serialization
-
-    try:
-        found = x509.load_pem_x509_certificate(issued.certificate.encode())
-        parents = x509.load_pem_x509_certificates(authority.encode())
-    except ValueError:
-        return "this, or ca.crt, is no certificate"
-    try:
-        key = serialization.load_pem_private_key(issued.key.reveal().encode(), None)
-    except (ValueError, TypeError):
-        return "its key is none, or has a passphrase"
-    if key.public_key() != found.public_key():
-        return "its key belongs to another certificate"
-    if found.not_valid_after_utc < datetime.now(UTC):
-        return f"it ended on {found.not_valid_after_utc:%Y-%m-%d}"
-    chain = x509.load_pem_x509_certificates(issued.certificate.encode())
-    for parent in (*chain[1:], *parents):
-        try:
-            found.verify_directly_issued_by(parent)
-        except (ValueError, TypeError, InvalidSignature):
-            continue
-        return ""
-    return "ca.crt has not signed it"
-
-
 # A common name's length (RFC 5280, appendix A.1, ub-common-name).
 _MOST = 64
 

@@ -1,0 +1,179 @@
+"""A node's certificate and its authorities: their order, and what is wrong with them.
+
+A fault is half a sentence about the node's certificate, "it ended on 2026-01-31"; "": none.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from datetime import datetime
+from itertools import pairwise
+from typing import TypeVar
+
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+from cryptography.hazmat.primitives.asymmetric import ec, ed448, rsa
+from cryptography.x509 import Certificate
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID, SignatureAlgorithmOID
+
+_Extension = TypeVar("_Extension", bound=x509.ExtensionType)
+
+# OpenSSL's security level 2, which is Debian's.
+_LEAST_RSA_BITS = 2048
+_WEAK_HASHES = ("md5", "sha1")
+# Those of TLS 1.3 itself (RFC 8446, "Signature Algorithms"). Brainpool came later, for few clients.
+_CURVES = ("secp256r1", "secp384r1", "secp521r1")
+# Channel binding hashes the certificate with its signature's hash (RFC 5929), and these have none:
+# libpq, which binds by default, says "could not find digest for NID UNDEF".
+_WITHOUT_HASH = {SignatureAlgorithmOID.ED25519: "Ed25519", SignatureAlgorithmOID.ED448: "Ed448"}
+
+
+def ordered(leaf: Certificate, among: Sequence[Certificate]) -> list[Certificate]:
+    """Return `leaf`, its issuers, their issuers and so on; none that has no part in its chain."""
+    chain = [leaf]
+    for child in chain:
+        chain.extend(each for each in among if _issues(each, child) and each not in chain)
+    return chain
+
+
+def unusable(leaf: Certificate) -> str:
+    """Return a fault that locks clients out even if a handshake on this machine succeeds."""
+    key = leaf.public_key()
+    if isinstance(key, ec.EllipticCurvePublicKey) and key.curve.name not in _CURVES:
+        return f"its key is on the curve {key.curve.name}; clients take P-256, P-384 and P-521"
+    if isinstance(key, ed448.Ed448PublicKey):
+        return "its key is Ed448, which many clients do not take; they take RSA and P-256"
+    if name := _WITHOUT_HASH.get(leaf.signature_algorithm_oid):
+        return (
+            f"it is signed with {name}, with which libpq's channel binding fails;"
+            " its issuer needs an RSA or ECDSA key"
+        )
+    return ""
+
+
+def explained(chain: Sequence[Certificate], trusted: Sequence[Certificate], now: datetime) -> str:
+    """Return the likely fault of a chain that OpenSSL has refused: OpenSSL names no certificate.
+
+    chain: what the server sends, its own first. trusted: those of ca.crt.
+    """
+    path = _path(chain, trusted, now)
+    leaf, *authorities = path
+    faults = (
+        *(f"it {fault}" for fault in (*_of_any(leaf, now), *_of_server(leaf))),
+        *(
+            f"its authority {each.subject.rfc4514_string()} {fault}"
+            for each in authorities
+            for fault in (*_of_any(each, now), *_of_authority(each))
+        ),
+    )
+    return _gap(path[-1], trusted) or next(iter(faults), "") or _namesake(path)
+
+
+def is_for(leaf: Certificate, host: str) -> bool:
+    """Whether libpq's verify-full takes it for this name or address: *.a.org for db.a.org.
+
+    PostgreSQL 17, "Client Verification of Server Certificates".
+    """
+    others = _extension(leaf, x509.SubjectAlternativeName) or x509.SubjectAlternativeName([])
+    hosts = others.get_values_for_type(x509.DNSName)
+    addresses = [str(each) for each in others.get_values_for_type(x509.IPAddress)]
+    common = [str(each.value) for each in leaf.subject.get_attributes_for_oid(NameOID.COMMON_NAME)]
+    is_address = ":" in host or host.replace(".", "").isdigit()
+    names = (*hosts, *addresses, *(() if (addresses if is_address else hosts) else common[:1]))
+    host = host.lower()
+    return any(name.lower() in (host, f"*.{host.partition('.')[2]}") for name in names)
+
+
+def _path(
+    chain: Sequence[Certificate], trusted: Sequence[Certificate], now: datetime
+) -> list[Certificate]:
+    """As far up as it goes. As OpenSSL, it prefers ca.crt's, and of those a valid one."""
+    path = [chain[0]]
+    known = (*sorted(trusted, key=lambda each: each.not_valid_after_utc < now), *chain)
+    while not _issues(path[-1], path[-1]):
+        above = [each for each in known if _issues(each, path[-1]) and each not in path]
+        if not above:
+            break
+        path.append(above[0])
+    return path
+
+
+def _gap(top: Certificate, trusted: Sequence[Certificate]) -> str:
+    """Why a path that ends at `top` does not reach a root of ca.crt."""
+    name, issuer = top.subject.rfc4514_string(), top.issuer.rfc4514_string()
+    if _issues(top, top):
+        return (
+            "" if top in trusted else f"ca.crt has not signed it: its root {name} is not in ca.crt"
+        )
+    if top in trusted:
+        return (
+            f"ca.crt has the intermediate {name}, but not its issuer {issuer};"
+            " libpq needs the root there"
+        )
+    return f"ca.crt has not signed it: the authority {issuer} is neither in this file nor in ca.crt"
+
+
+def _namesake(path: Sequence[Certificate]) -> str:
+    """An authority that was made anew has its old name, and has signed nothing of the old one's."""
+    for child, parent in pairwise(path):
+        try:
+            child.verify_directly_issued_by(parent)
+        except InvalidSignature:
+            name = parent.subject.rfc4514_string()
+            return f"ca.crt has not signed it: the authority {name} that did has another key"
+        except (UnsupportedAlgorithm, ValueError, TypeError):
+            continue
+    return ""
+
+
+def _of_any(certificate: Certificate, now: datetime) -> Iterator[str]:
+    if certificate.not_valid_after_utc < now:
+        yield f"ended on {certificate.not_valid_after_utc:%Y-%m-%d}"
+    if certificate.not_valid_before_utc > now:
+        yield f"is not valid before {certificate.not_valid_before_utc:%Y-%m-%d %H:%M:%S} UTC"
+    with suppress(UnsupportedAlgorithm, ValueError):
+        key = certificate.public_key()
+        if isinstance(key, rsa.RSAPublicKey) and key.key_size < _LEAST_RSA_BITS:
+            yield f"has an RSA key of {key.key_size} bits; OpenSSL wants {_LEAST_RSA_BITS} or more"
+        digest = certificate.signature_hash_algorithm
+        # Nobody checks a root's signature.
+        if digest and digest.name in _WEAK_HASHES and not _issues(certificate, certificate):
+            yield f"is signed with {digest.name.upper()}; OpenSSL wants SHA-256 or better"
+
+
+def _of_server(leaf: Certificate) -> Iterator[str]:
+    yield from _of_purpose(leaf)
+    usage = _extension(leaf, x509.KeyUsage)
+    if usage and not usage.digital_signature:
+        yield "is not for servers: its keyUsage lacks digitalSignature"
+
+
+def _of_authority(authority: Certificate) -> Iterator[str]:
+    constraints = _extension(authority, x509.BasicConstraints)
+    if not (constraints.ca if constraints else _issues(authority, authority)):
+        yield "may not sign certificates: its basicConstraints lack CA:TRUE"
+    usage = _extension(authority, x509.KeyUsage)
+    if usage and not usage.key_cert_sign:
+        yield "may not sign certificates: its keyUsage lacks keyCertSign"
+    yield from _of_purpose(authority)
+
+
+def _of_purpose(certificate: Certificate) -> Iterator[str]:
+    purposes = _extension(certificate, x509.ExtendedKeyUsage)
+    if purposes and ExtendedKeyUsageOID.SERVER_AUTH not in purposes:
+        yield "is not for servers: its extendedKeyUsage lacks serverAuth"
+
+
+def _extension(certificate: Certificate, kind: type[_Extension]) -> _Extension | None:
+    try:
+        return certificate.extensions.get_extension_for_class(kind).value
+    # OpenSSL reads some extensions that this library does not.
+    except (x509.ExtensionNotFound, x509.DuplicateExtension, ValueError):
+        return None
+
+
+def _issues(parent: Certificate, child: Certificate) -> bool:
+    """By name, compared as loosely as OpenSSL does. The handshake checks the signature."""
+    subject, issuer = (name.rfc4514_string().casefold() for name in (parent.subject, child.issuer))
+    return subject.split() == issuer.split()

@@ -1,0 +1,59 @@
+"""A TLS handshake in memory: OpenSSL loads a certificate as a server, and verifies it as libpq."""
+
+from __future__ import annotations
+
+import os
+import ssl
+import tempfile
+from contextlib import suppress
+
+from pgha.commands.base import Secret
+
+# Debian's level, whatever this machine's is: no RSA below 2048 bits, no SHA-1.
+_CIPHERS = "HIGH:!aNULL:@SECLEVEL=2"
+# TLS 1.3 needs two round trips at most.
+_ROUNDS = 4
+
+
+def complaint(chain: str, key: Secret, authority: str) -> str:
+    """Return OpenSSL's words for why a client of this authority does not connect; "": it does."""
+    try:
+        _shake_hands(_server(chain, key), _client(authority))
+    except ssl.SSLCertVerificationError as error:
+        return error.verify_message
+    except ssl.SSLError as error:
+        return (error.reason or str(error)).lower().replace("_", " ")
+    return ""
+
+
+def _server(chain: str, key: Secret) -> ssl.SSLContext:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.set_ciphers(_CIPHERS)
+    # Python loads from files only. The key goes through a pipe, so that no copy is left on a disk.
+    reading, writing = os.pipe()
+    with open(reading, "rb"), tempfile.NamedTemporaryFile(prefix="pgha-", buffering=0) as file:
+        with open(writing, "wb") as pipe:
+            pipe.write(key.reveal().encode())
+        file.write(chain.encode())
+        context.load_cert_chain(file.name, f"/dev/fd/{reading}")
+    return context
+
+
+def _client(authority: str) -> ssl.SSLContext:
+    # Not create_default_context: since Python 3.13 it takes a chain without a root, and refuses
+    # an authority without keyUsage. libpq does neither.
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.set_ciphers(_CIPHERS)
+    context.load_verify_locations(cadata=authority)
+    return context
+
+
+def _shake_hands(server: ssl.SSLContext, client: ssl.SSLContext) -> None:
+    up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
+    ends = (client.wrap_bio(down, up), server.wrap_bio(up, down, server_side=True))
+    for end in ends * _ROUNDS:
+        with suppress(ssl.SSLWantReadError):
+            end.do_handshake()
+    for end in ends:
+        end.do_handshake()

@@ -1,0 +1,106 @@
+"""Turn the operator's files into what a node gets, or refuse them with the cause."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from pathlib import Path
+
+from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric.types import PublicKeyTypes
+
+from pgha.commands.base import Secret
+from pgha.errors import Usage
+from pgha.node.certificates import chain, handshake, pem
+from pgha.node.certificates.making import Issued
+
+_UNREADABLE = (ValueError, UnsupportedAlgorithm, x509.InvalidVersion)
+
+
+@dataclass(frozen=True)
+class PemFile:
+    path: Path
+    text: str = field(repr=False)
+
+    def refusal(self, cause: str) -> Usage:
+        return Usage(f"{self.path}: {cause}.", next=f"correct the files in {self.path.parent}")
+
+    def blocks(self) -> tuple[pem.Block, ...]:
+        try:
+            return pem.blocks(self.text)
+        except ValueError as error:
+            raise self.refusal(str(error)) from error
+
+    def certificates(self) -> dict[x509.Certificate, pem.Block]:
+        """In the file's order. Raises Usage."""
+        found = (block for block in self.blocks() if block.is_certificate)
+        try:
+            return {x509.load_pem_x509_certificate(block.text.encode()): block for block in found}
+        except _UNREADABLE as error:
+            raise self.refusal("a certificate in it cannot be read") from error
+
+
+def authority_text(ca: PemFile) -> str:
+    """Return ca.crt as nodes and clients get it: without any key. Raises Usage."""
+    if not ca.certificates():
+        raise ca.refusal("it has no certificate")
+    return pem.written(ca.text, [block for block in ca.blocks() if block.is_certificate])
+
+
+def tried(crt: PemFile, key: PemFile, ca: PemFile) -> Issued:
+    """Return a chain and its key that the servers load and libpq verifies. Raises Usage.
+
+    `crt` and `key` may be the same file.
+    """
+    private, public = _key(key)
+    if not crt.certificates():
+        raise crt.refusal("it has no certificate")
+    known = crt.certificates() | key.certificates()
+    leaf = next((each for each in known if _has_key(each, public)), None)
+    if leaf is None:
+        raise crt.refusal("its key belongs to another certificate")
+    if fault := chain.unusable(leaf):
+        raise crt.refusal(fault)
+    sent, trusted = chain.ordered(leaf, [*known]), ca.certificates()
+    text = pem.written(crt.text, [known[each] for each in sent])
+    roots = "".join(block.text for block in trusted.values())
+    if said := handshake.complaint(text, Secret(private.text), roots):
+        fault = chain.explained(sent, [*trusted], datetime.now(UTC))
+        raise crt.refusal(fault or f'it does not work with ca.crt, OpenSSL says "{said}"')
+    return Issued(text, Secret(pem.written(key.text, [private])))
+
+
+def require_name(crt: PemFile, issued: Issued, hosts: Sequence[str]) -> None:
+    """Raises Usage if verify-full would take the certificate for none of these hosts."""
+    leaf = x509.load_pem_x509_certificate(issued.certificate.encode())
+    if not any(chain.is_for(leaf, host) for host in hosts):
+        raise crt.refusal(
+            f"it has none of the names of the node and of TLS_NAMES ({', '.join(hosts)}),"
+            " so sslmode=verify-full fails"
+        )
+
+
+def _key(file: PemFile) -> tuple[pem.Block, PublicKeyTypes]:
+    """The first one, as OpenSSL takes it, and its public half."""
+    block = next((each for each in file.blocks() if each.is_key), None)
+    if block is None:
+        raise file.refusal("it has no private key")
+    if block.is_encrypted:
+        raise Usage(
+            f"{file.path}: the key has a passphrase, which nobody types when a node starts.",
+            next=f"put the key there as `openssl pkey -in {file.path}` prints it",
+        )
+    try:
+        return block, serialization.load_pem_private_key(block.text.encode(), None).public_key()
+    except _UNREADABLE as error:
+        raise file.refusal("the key cannot be read: it is damaged, or of a rare kind") from error
+
+
+def _has_key(certificate: x509.Certificate, key: PublicKeyTypes) -> bool:
+    try:
+        return certificate.public_key() == key
+    except _UNREADABLE:
+        return False

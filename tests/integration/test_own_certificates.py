@@ -1,0 +1,78 @@
+"""The operator's own certificates with the image's PostgreSQL, Pgpool-II, PgBouncer and libpq."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from pgha.provision.certified import FILES, new_certificates
+from tests.certificate_kinds import REFUSED, REPAIRED, WELL_FORMED, Workshop, put
+from tests.client.engine import docker
+from tests.integration.image import IMAGE, PREFIX
+from tests.integration.real_cluster import LIMIT_S, RealCluster
+from tests.unit.builders import provision_of
+from tests.unit.test_apply import nodes
+
+AUTHORITY, _, CERTIFICATE = FILES
+SERVERS = ("PostgreSQL", "Pgpool-II", "PgBouncer")
+
+
+def test_every_kind_that_is_taken_serves_in_all_three_servers(tmp_path: Path) -> None:
+    workshop, kinds = Workshop(tmp_path), {**WELL_FORMED, **REPAIRED}
+    given = tmp_path / "given"
+    given.mkdir()
+    for kind, make in kinds.items():
+        provision = provision_of(f"TLS_FILES={put(make(workshop), tmp_path / 'brought')}")
+        got = {f.path: f.content.reveal() for f in new_certificates(provision, nodes())["node-0"]}
+        put({"server.pem": got[CERTIFICATE], "ca.crt": got[AUTHORITY]}, given / kind)
+    for path in (given, *given.rglob("*")):
+        path.chmod(0o755)
+    name, script = f"{PREFIX}-three-servers", Path(__file__).with_name("three_servers.sh")
+    try:
+        said = docker(
+            *("run", "-i", "--name", name, "--network", "none", "--user", "postgres"),
+            *("--volume", f"{given}:/given:ro", "--entrypoint", "bash", IMAGE, "-s", "/given"),
+            stdin=script.read_text(),
+            timeout_s=LIMIT_S,
+        )
+    finally:
+        docker("rm", "-fv", name, check=False)
+    assert set(said.splitlines()) == {f"{kind}|{server}|t" for kind in kinds for server in SERVERS}
+
+
+def test_a_cluster_serves_with_untidy_files_and_keeps_them_when_worse_ones_come(
+    tmp_path: Path,
+) -> None:
+    w = Workshop(tmp_path)
+    names = "subjectAltName=DNS:db,DNS:node-0,DNS:db-pooler"
+    own = w.server(w.lower, names)
+    files = w.files(own, chain=(w.upper, w.lower, own))
+    place = put({name: f"\ufeff{text.strip()}" for name, text in files.items()}, tmp_path / "tls")
+    cluster = RealCluster("own", tmp_path, TLS="required", TLS_FILES=str(place), POOLER_PORT="6432")
+    try:
+        cluster.inv("init")
+        cluster.client.start()
+        client, settings = cluster.client, cluster.settings
+        docker("exec", "-i", client.name, "sh", "-c", "cat > /tmp/ca.crt", stdin=w.root.crt)
+        ways = (
+            f"host=node-0 port={settings.pgport}",
+            f"host=db port={settings.pgpool_port}",
+            f"host={client.topology.pooler_alias} port={settings.pooler_port}",
+        )
+        for way in ways:
+            client.where = f"{way} sslmode=verify-full sslrootcert=/tmp/ca.crt"
+            assert client.psql("SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()") == "t"
+        assert cluster.inv("apply", "--dry-run", "--json").json["changes"] == []
+
+        before = cluster.fingerprint()
+        make, cause = REFUSED["RSA-1024"]
+        put(make(w), place)
+        assert cause in cluster.inv("apply", check=2).stderr
+        assert cause in cluster.inv("init", "--force", "--yes", check=2).stderr
+        assert cluster.fingerprint() == before
+        # The witness would leave before the others get their files.
+        cluster.change(WITNESS_NODE="")
+        assert cause in cluster.inv("apply", check=2).stderr
+        cluster.change(WITNESS_NODE="node-2")
+        assert cluster.fingerprint() == before
+    finally:
+        cluster.tear_down()
