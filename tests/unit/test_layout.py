@@ -14,8 +14,8 @@ ROOT = Path(__file__).parents[2]
 PACKAGES = (
     *("tasks", "cluster", "images", "operations", "history", "checks", "provision", "status"),
     *("hosts.ssh", "hosts", "settings"),
-    *("node.agent", "node.verbs", "node.backup", "node.election", "node.postgres"),
-    *("node.pgpool", "node"),
+    *("node.agent", "node.verbs", "node.backup", "node.election", "node.pooler"),
+    *("node.postgres", "node.pgpool", "node"),
     "commands",
 )
 MODULES = {

@@ -14,7 +14,7 @@ import pytest
 from pgha.node import paths
 from pgha.node.agent.pooling import MOST_S, Pooling
 from pgha.node.errors import Failed
-from pgha.node.pooler import names, pooler, users
+from pgha.node.pooler import databases, login_service, logins, names, pooler, users
 from pgha.node.pooler.stand_in import AWAY_S, GONE_S, StandIn
 from pgha.node.talk import Server, ask
 from pgha.operations.poolers import pauses, poolers
@@ -62,7 +62,7 @@ class Speaking(threading.Thread):
 @pytest.fixture
 def speaking(tmp_path, monkeypatch):
     monkeypatch.setattr(paths, "POOLER", tmp_path)
-    for name in ("DATABASES", "SEARCH", "USERS", "HELD"):
+    for name in ("DATABASES", "SEARCH", "USERS", "HELD", "DATABASE_NAMES"):
         monkeypatch.setattr(pooler, name, tmp_path / name.lower())
     return Speaking(
         tmp_path / ".s.PGSQL.6432",
@@ -189,10 +189,10 @@ def test_one_that_is_late_is_not_taken_for_one_that_does_not_run(speaking, monke
 
 
 def test_half_an_answer_is_none_and_removes_no_role(speaking, monkeypatch, tmp_path):
-    monkeypatch.setattr(paths, "SOCKETS", tmp_path)
     pooler.USERS.write_text('"ann" "SCRAM"\n')
+    postgres = Server(tmp_path / ".s.PGSQL.5433", "postgres", "postgres")
     with socket.socket(socket.AF_UNIX) as ending:
-        ending.bind(str(tmp_path / ".s.PGSQL.5433"))
+        ending.bind(str(postgres.path))
         ending.listen()
 
         def end() -> None:
@@ -205,7 +205,7 @@ def test_half_an_answer_is_none_and_removes_no_role(speaking, monkeypatch, tmp_p
 
         threading.Thread(target=end, daemon=True).start()
         with pytest.raises(Failed) as failed:
-            pooler.learn_users(NODE)
+            logins.Logins(6432).turn(lambda _: ask(postgres, "SELECT", 5.0))
     assert failed.value.code == "silent"
     assert pooler.USERS.read_text() == '"ann" "SCRAM"\n'
 
@@ -213,14 +213,47 @@ def test_half_an_answer_is_none_and_removes_no_role(speaking, monkeypatch, tmp_p
 VERIFIER = f"SCRAM-SHA-256$4096:c2FsdA==${'B' * 43}=:{'C' * 43}="
 
 
-def test_a_name_that_the_pooler_knows_never_leaves_its_file(speaking, monkeypatch, tmp_path):
-    monkeypatch.setattr(paths, "SOCKETS", tmp_path)
-    Speaking(tmp_path / ".s.PGSQL.5433", {pooler._USERS: row(b"ann", VERIFIER.encode())})
+ACCESS = logins.Access({"ann": VERIFIER}, ["postgres", "shop"], [("shop", "ann")])
+
+
+def test_a_name_that_the_pooler_knows_leaves_its_file_only_when_it_starts_anew(speaking):
     pooler.USERS.write_text(users.render({'b"o\r\nb': VERIFIER}))
-    assert pooler.learn_users(NODE)
+    known = logins.Logins(6432)
+    known.turn(lambda _: ACCESS)
+    known.turn(lambda _: ACCESS)
     barred = dict.fromkeys(('b"o\r\nb', "jörg", "pgbouncer"), users.BARRED)
     assert users.parse(pooler.USERS.read_bytes().decode()) == {"ann": VERIFIER, **barred}
-    assert not pooler.learn_users(NODE)
+    assert speaking.asked.count("RELOAD") == 1
+    logins.forget_barred()
+    assert users.parse(pooler.USERS.read_text()) == {"ann": VERIFIER}
+
+
+def test_only_the_poolers_key_opens_the_primarys_logins():
+    listener, asked = socket.create_server(("127.0.0.1", 0)), []
+
+    def source(pairs):
+        asked.append(pairs)
+        return ACCESS
+
+    key, address = login_service.poolers_key(b"the agents'"), listener.getsockname()
+    threading.Thread(target=login_service.serve, args=(listener, key, source), daemon=True).start()
+    with pytest.raises(Failed):
+        login_service.fetch(address, login_service.poolers_key(b"another"), [("a", "b")])
+    assert login_service.fetch(address, key, [("shop", "ann")]) == ACCESS
+    assert asked == [[("shop", "ann")]]
+
+
+def test_no_database_loses_its_line_when_the_primary_moves_or_is_searched(speaking):
+    limits = {"shop": "max_db_connections=7", "*": "max_db_connections=1"}
+    pooler.write_databases(databases.Databases(("node-0",), 5433, limits))
+    Pooling(NODE, print)._turn("node-1")
+    assert pooler.read_databases(pooler.DATABASES) == databases.Databases(("node-1",), 5433, limits)
+    assert pooler.read_databases(pooler.SEARCH).limits == limits
+    newer = {**limits, "blog": "max_db_connections=2"}
+    pooler.write_databases(databases.Databases(("node-1",), 5433, newer))
+    pooler.begin_search()
+    searching = databases.Databases(("node-1", "node-0"), 5433, newer)
+    assert pooler.read_databases(pooler.DATABASES) == searching
 
 
 @pytest.mark.parametrize("verifier", ["", "md5" + "0" * 32, VERIFIER.replace("c2Fs", "c2Fs" * 600)])

@@ -1,17 +1,23 @@
-"""Keeps this node's pooler at the primary, and lets its clients go on after a move."""
+"""Keeps this node's pooler at the primary, lets its clients go on after a move, and tells it who
+may log in and how many connections each database may have."""
 
 from __future__ import annotations
 
+import contextlib
+import socket
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from functools import partial
 
 from pgha.node import process
-from pgha.node.errors import VerbError
-from pgha.node.pooler import pooler
+from pgha.node.errors import Failed, VerbError
+from pgha.node.pooler import login_service, logins, pooler
+from pgha.node.pooler.rationing import Rationing
+from pgha.node.postgres import wal_client
 from pgha.node.state import Node
 
-SOON_S, LOOK_S, USERS_S = 0.02, 0.1, 0.5
+SOON_S, LOOK_S = 0.02, 0.1
 # A move that was cut off before it began lets them go on after this.
 MOST_S = 10.0
 
@@ -24,9 +30,13 @@ class Pooling:
         self.primary: str | None = None
         self._leads_to: str | None = None
         self._said = ""
+        self._rationing = Rationing(node.pooler_port)
+        self._key, self._primary_has_answered = "", False
 
     def start(self) -> None:
         if self._node.pooler_port:
+            self._key = login_service.poolers_key(wal_client.key())
+            threading.Thread(target=self._serve, name="poolers' logins", daemon=True).start()
             threading.Thread(target=self._run, name="pooling", daemon=True).start()
             threading.Thread(target=self._learn, name="pooler's users", daemon=True).start()
 
@@ -35,6 +45,7 @@ class Pooling:
         while True:
             try:
                 self._turn(self.primary)
+                self._ration()
                 self._said = ""
             except (VerbError, OSError) as error:
                 self._complain(str(error))
@@ -61,21 +72,61 @@ class Pooling:
         pooler.leave_search(self._node, primary)
         pooler.is_steered()  # last: on a full disk the stand-in does better
 
-    def _learn(self) -> None:
-        """New roles, new passwords, and the node's present certificate."""
-        process.be_calm()
-        told = False
+    def _ration(self) -> None:
+        if self._leads_to is None or pooler.pause() is not None:
+            return
+        try:
+            self._rationing.turn(time.monotonic())
+        except Failed as error:
+            if error.code != "absent":
+                raise
+
+    def _serve(self) -> None:
+        """On both networks. An agent that was killed a moment ago may still have the port."""
         while True:
-            time.sleep(USERS_S)
             try:
-                new = pooler.learn_users(self._node), pooler.learn_certificate(self._node)
-                told &= not any(new)
-                if not told:
+                listener = socket.create_server(("", login_service.PORT))
+            except OSError as error:
+                self._complain(f"port {login_service.PORT}: {error}")
+                time.sleep(logins.LOOK_S)
+            else:
+                login_service.serve(listener, self._key, partial(logins.read_access, self._node))
+
+    def _learn(self) -> None:
+        """New roles, passwords and rights; the node's present certificate; new settings."""
+        process.be_calm()
+        known, loaded = logins.Logins(self._node.pooler_port), None
+        while True:
+            time.sleep(logins.LOOK_S)
+            # PostgreSQL does not run, or the pooler is busy: next time.
+            with contextlib.suppress(VerbError, OSError):
+                pooler.write(pooler.KEY, self._key)
+                if pooler.learn_certificate(self._node):
+                    loaded = None
+                settings = [f.read_bytes() for f in (pooler.CONFIG, pooler.RULES) if f.exists()]
+                if settings != loaded:
                     pooler.reload(self._node.pooler_port)
-                    told = True
-                pooler.end_barred_sessions(self._node.pooler_port)
-            except (VerbError, OSError):
-                continue  # PostgreSQL does not run, or the pooler is busy: next time
+                    loaded = settings
+            with contextlib.suppress(VerbError, OSError):
+                known.turn(self._ask_primary)
+
+    def _ask_primary(self, pairs: Sequence[logins.Pair]) -> logins.Access:
+        """A standby may be far behind. It stands in only for a primary of an earlier image."""
+        node, primary = self._node, self.primary
+        if primary is None:
+            raise Failed("silent", "nobody leads")
+        if primary == node.node:
+            return logins.read_access(node, pairs)
+        address = node.member(primary).address, login_service.PORT
+        try:
+            access = login_service.fetch(address, self._key, pairs)
+        except Failed as error:
+            if error.code != "absent" or self._primary_has_answered:
+                raise
+            # It may not know a GRANT yet, so it ends no session.
+            return logins.read_access(node, (), standby_will_do=True)
+        self._primary_has_answered = True
+        return access
 
     def _complain(self, why: str) -> None:
         if why != self._said:

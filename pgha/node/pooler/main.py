@@ -6,8 +6,7 @@ import os
 import threading
 from typing import NoReturn
 
-from pgha.node import paths
-from pgha.node.pooler import names, stand_in
+from pgha.node.pooler import logins, names, pooler, stand_in
 
 PGBOUNCER = "/usr/sbin/pgbouncer"
 
@@ -15,7 +14,8 @@ PGBOUNCER = "/usr/sbin/pgbouncer"
 def main(port: int) -> NoReturn:
     """PgBouncer becomes the main process, and gets the container's signals."""
     desk = names.listen()
+    logins.forget_barred()
     if os.fork():
-        os.execv(PGBOUNCER, (PGBOUNCER, str(paths.POOLER / "pgbouncer.ini")))
+        os.execv(PGBOUNCER, (PGBOUNCER, str(pooler.CONFIG)))
     threading.Thread(target=stand_in.run, args=(port,), daemon=True).start()
     names.serve(desk)

@@ -7,27 +7,30 @@ from __future__ import annotations
 import contextlib
 import os
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from pgha.node import paths
 from pgha.node.errors import Failed
-from pgha.node.pooler import users
+from pgha.node.pooler import databases
 from pgha.node.state import Node, write_durably
-from pgha.node.talk import NO_TRIGGERS, Server, ask
+from pgha.node.talk import Server, ask
 
 ASK_S, LOOK_S = 2.0, 0.5
 DATABASES, USERS = paths.POOLER / "databases.ini", paths.POOLER / "users.txt"
+CONFIG, RULES = paths.POOLER / "pgbouncer.ini", paths.POOLER / "hba.conf"
+# The primary's databases, and the key with which the stand-in asks the primary's agent.
+DATABASE_NAMES, KEY = paths.POOLER / "databases.json", paths.POOLER / "key"
 # What takes the place of DATABASES when the agent is away. The agent touches it while it steers.
 SEARCH = paths.POOLER / "search.ini"
 # When its clients were last told to wait for a planned move, and which primary that leaves.
 HELD = paths.POOLER / "clients-wait"
 # PgBouncer lets its own user in at its own socket.
-_OWN = "pgbouncer"
+OWN = "pgbouncer"
 
 
 def console(port: int) -> Server:
-    return Server(paths.POOLER / f".s.PGSQL.{port}", _OWN, _OWN)
+    return Server(paths.POOLER / f".s.PGSQL.{port}", OWN, OWN)
 
 
 def runs(node: Node) -> bool | None:
@@ -39,27 +42,71 @@ def runs(node: Node) -> bool | None:
     return True
 
 
-# While the agent is away, the primary may move: a session that came to a standby ends before any
-# client has it, and PgBouncer tries the next node.
-_ON_PRIMARY = "SELECT pg_terminate_backend(pg_backend_pid()) WHERE pg_is_in_recovery()"
+@dataclass(frozen=True)
+class Pool:
+    """One role in one database. clients, waiting: its sessions, and those that wait for a
+    connection. connections: to PostgreSQL; active ones serve a client, opening ones log in."""
+
+    database: str
+    user: str
+    clients: int = 0
+    waiting: int = 0
+    connections: int = 0
+    active: int = 0
+    opening: int = 0
+
+    @property
+    def demand(self) -> int:
+        """How many connections it could use now."""
+        return self.active + self.waiting
 
 
-def _databases(node: Node, *hosts: str) -> str:
-    """Every database is there; by the nodes' names on the applications' network."""
-    where = f"host={','.join(hosts)} load_balance_hosts=disable port={node.pgport}"
-    return f"[databases]\n* = {where} connect_query='{_ON_PRIMARY}'\n"
+def pools(port: int) -> list[Pool]:
+    """Return the pools that have a client or a connection. Raises Failed."""
+    found = []
+    for database, user, *rest in ask(console(port), "SHOW POOLS", ASK_S):
+        # cl_active, cl_waiting, two of cancel requests; then sv_active, …, sv_login.
+        served, waiting, _, _, *servers = (int(count or 0) for count in rest[:11])
+        if database != OWN and (served or waiting or any(servers)):
+            counts = served + waiting, waiting, sum(servers), servers[0], servers[-1]
+            found.append(Pool(database or "", user or "", *counts))
+    return found
+
+
+def read_databases(file: Path) -> databases.Databases:
+    """Return what DATABASES or SEARCH says; an empty value if it is not there."""
+    try:
+        return databases.parse(file.read_text())
+    except FileNotFoundError:
+        return databases.Databases()
+
+
+def write_databases(wanted: databases.Databases) -> bool:
+    """Whether that is new."""
+    return write(DATABASES, databases.render(wanted))
 
 
 def lead_to(node: Node, primary: str) -> bool:
     """Name the primary in its file; whether that is new. Never a list: PgBouncer 1.24 keeps its
     place in one over a RELOAD, and would go to whoever stands there then."""
-    return _write(DATABASES, _databases(node, primary))
+    return write_databases(replace(read_databases(DATABASES), hosts=(primary,), port=node.pgport))
 
 
 def leave_search(node: Node, primary: str) -> None:
     """Where it is to look for the primary without us."""
     others = (m.name for m in node.nodes if m.kind == "data" and m.name != primary)
-    _write(SEARCH, _databases(node, primary, *others))
+    write(SEARCH, databases.render(replace(read_databases(DATABASES), hosts=(primary, *others))))
+
+
+def begin_search() -> None:
+    """Put the hosts of SEARCH in the primary's place. The limits stay: they may be newer."""
+    search = read_databases(SEARCH)
+    try:
+        if search.hosts:
+            write_databases(replace(search, limits=read_databases(DATABASES).limits))
+        SEARCH.unlink()
+    except OSError:
+        SEARCH.replace(DATABASES)  # that needs no room on the disk
 
 
 def is_steered() -> None:
@@ -128,69 +175,19 @@ def let_go(port: int) -> None:
     HELD.unlink(missing_ok=True)
 
 
-def learn_users(node: Node) -> bool:
-    """Whom this node's PostgreSQL knows, with what it checks their passwords by; whether that is
-    new. A standby knows what its primary does."""
-    path = paths.SOCKETS / f".s.PGSQL.{node.pgport}"
-    rows = ask(Server(path, node.postgres_user, "template1", NO_TRIGGERS), _USERS, ASK_S)
-    roles = {name or "": verifier or "" for name, verifier in rows}
-    known = (*_listed(), *_remembered(node.pooler_port), _OWN)
-    return _write(USERS, users.render(users.with_barred(roles, known)))
-
-
-def _listed() -> dict[str, str]:
-    try:
-        return users.parse(USERS.read_bytes().decode())
-    except FileNotFoundError:
-        return {}
-
-
-def _remembered(port: int) -> list[str]:
-    """Return the names that PgBouncer knows. An earlier version has dropped some from the file."""
-    try:
-        return [row[0] or "" for row in ask(console(port), "SHOW USERS", ASK_S)]
-    except Failed:
-        return []
-
-
-def end_barred_sessions(port: int) -> None:
-    """End the sessions of roles that may not log in any more, and close their connections."""
-    allowed, at = users.admitted(_listed()), console(port)
-    # Columns: database, user; type, user, database, …, id.
-    pools = ((row[0] or "", row[1]) for row in ask(at, "SHOW POOLS", ASK_S) if _in_use(row))
-    barred = {(db, user) for db, user in pools if db != _OWN and user not in allowed}
-    if not barred:
-        return
-    for row in ask(at, "SHOW CLIENTS", ASK_S):
-        if (row[2], row[1]) in barred:
-            with contextlib.suppress(Failed):  # it has left; or the next look finds it again
-                ask(at, f"KILL_CLIENT {row[20]}", ASK_S)
-    for database in {db for db, _ in barred}:
-        ask(at, f"RECONNECT {users.quoted(database)}", ASK_S)
-
-
-def _in_use(pool: tuple[str | None, ...]) -> bool:
-    """Whether a row of SHOW POOLS counts any client or connection."""
-    return any(count != "0" for count in pool[2:13])
-
-
 def learn_certificate(node: Node) -> bool:
     """The node's present one; whether that is new."""
     if node.tls == "off":
         return False
-    return _write(paths.POOLER / paths.CERTIFICATE.name, paths.CERTIFICATE.read_text())
+    return write(paths.POOLER / paths.CERTIFICATE.name, paths.CERTIFICATE.read_text())
 
 
-_USERS = """SELECT rolname, rolpassword FROM pg_catalog.pg_authid
-WHERE rolcanlogin AND rolpassword LIKE 'SCRAM-SHA-256$%' AND (rolsuper OR NOT rolreplication)
- AND coalesce(rolvaliduntil, 'infinity') > now()
-ORDER BY rolname"""
-
-
-def _write(file: Path, text: str) -> bool:
-    """Whether it was another text."""
+def write(file: Path, text: str) -> bool:
+    """Whether it was another text. Each container writes beside it under a name of its own."""
     with contextlib.suppress(FileNotFoundError):
         if file.read_bytes() == text.encode():
             return False
-    write_durably(file, text.encode())
+    beside = file.with_name(f"{file.name}.{'node' if paths.NODE.exists() else 'pooler'}")
+    write_durably(beside, text.encode())
+    beside.replace(file)
     return True

@@ -1,16 +1,20 @@
 """Runs beside PgBouncer, in its container, and acts only while the node's agent is away.
 
 The agent names one host to PgBouncer. Without the agent, a pooler that has lost that host gets the
-list of all nodes with data, and looks for the primary itself.
+list of all nodes with data, and looks for the primary itself. The stand-in also takes over the
+agent's other work: it learns who may log in, and divides the connections among the databases.
 """
 
 from __future__ import annotations
 
 import sys
+import threading
 import time
+from collections.abc import Callable, Sequence
 
 from pgha.node.errors import Failed
-from pgha.node.pooler import pooler
+from pgha.node.pooler import login_service, logins, pooler
+from pgha.node.pooler.rationing import Rationing
 from pgha.node.talk import ask
 
 LOOK_S = 0.25
@@ -29,6 +33,8 @@ class StandIn:
         self._port, self._seen_at = port, now
         self._touched: int | None = None
         self._to_reload = False
+        self._rationing, self._logins = Rationing(port), logins.Logins(port)
+        self._answered = ""
 
     def turn(self, now: float) -> None:
         """Raises Failed and OSError; the next turn does again what has failed."""
@@ -43,13 +49,42 @@ class StandIn:
         if touched is not None:
             if not waiting and self._is_connected():
                 return
-            pooler.SEARCH.replace(pooler.DATABASES)
+            pooler.begin_search()
             self._to_reload = True
             print("pgha: the node's agent is away; looking for the primary", file=sys.stderr)
         pooler.reload(self._port)
         if waiting:
             pooler.let_go(self._port)
         self._to_reload = False
+
+    def ration(self, now: float) -> None:
+        """Divide the connections, if the agent does not. Raises as `turn`."""
+        if self._is_needed(now) and pooler.pause() is None:
+            self._rationing.turn(now)
+
+    def learn(self, now: float) -> None:
+        """Learn who may log in, if the agent does not. Raises as `turn`."""
+        if self._is_needed(now):
+            self._logins.turn(self._ask_primary)
+
+    def _is_needed(self, now: float) -> bool:
+        """An agent of an earlier image leaves no key, and would undo what we write."""
+        return now - self._seen_at >= AWAY_S and pooler.KEY.exists()
+
+    def _ask_primary(self, pairs: Sequence[logins.Pair]) -> logins.Access:
+        """Only the primary's agent answers. A dead node's name takes long, so it comes last."""
+        files = (pooler.DATABASES, pooler.SEARCH)
+        hosts = dict.fromkeys(host for file in files for host in pooler.read_databases(file).hosts)
+        for host in sorted(hosts, key=lambda host: host != self._answered):
+            try:
+                found = login_service.fetch(
+                    (host, login_service.PORT), pooler.KEY.read_text(), pairs
+                )
+            except Failed:
+                continue
+            self._answered = host
+            return found
+        raise Failed("silent", "no primary says who may log in; the last passwords stay")
 
     def _is_connected(self) -> bool:
         """A primary that stops or becomes a standby ends all its sessions."""
@@ -59,13 +94,20 @@ class StandIn:
 
 def run(port: int) -> None:
     """Until the container ends."""
-    stand_in, said = StandIn(port, time.monotonic()), ""
+    stand_in = StandIn(port, time.monotonic())
+    threading.Thread(target=_repeat, args=(logins.LOOK_S, stand_in.learn), daemon=True).start()
+    _repeat(LOOK_S, stand_in.turn, stand_in.ration)
+
+
+def _repeat(pause_s: float, *turns: Callable[[float], None]) -> None:
+    said = dict.fromkeys(turns, "")
     while True:
-        time.sleep(LOOK_S)
-        try:
-            stand_in.turn(time.monotonic())
-            said = ""
-        except (Failed, OSError) as error:
-            if str(error) != said:
-                said = str(error)
-                print(f"pgha: {said}", file=sys.stderr)
+        time.sleep(pause_s)
+        for turn in turns:
+            try:
+                turn(time.monotonic())
+                said[turn] = ""
+            except (Failed, OSError) as error:
+                if str(error) != said[turn]:
+                    said[turn] = str(error)
+                    print(f"pgha: {error}", file=sys.stderr)

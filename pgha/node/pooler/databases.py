@@ -1,0 +1,52 @@
+"""The text of PgBouncer's section [databases]: where the primary is, and each database's limits.
+
+Pure. A database that leaves the file loses its clients, so whoever writes it keeps the others'
+lines.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+OTHERS = "*"
+# While the agent is away, the primary may move: a session that came to a standby ends before any
+# client has it, and PgBouncer tries the next node.
+_ON_PRIMARY = "SELECT pg_terminate_backend(pg_backend_pid()) WHERE pg_is_in_recovery()"
+_LINE = re.compile(r"^(\S+) = host=(\S+) \S+ port=(\d+) connect_query='[^']*' ?(.*)$", re.MULTILINE)
+
+
+@dataclass(frozen=True)
+class Databases:
+    """hosts: the nodes' names on the applications' network. limits: the rest of each database's
+    line, such as {"shop": "max_db_connections=8"}; OTHERS stands for those without a line."""
+
+    hosts: tuple[str, ...] = ()
+    port: int = 0
+    limits: Mapping[str, str] = field(default_factory=dict)
+
+
+def can_be_listed(name: str) -> bool:
+    """Whether PgBouncer 1.24 takes the name as a key. It knows no quoting there."""
+    return re.fullmatch(r"[A-Za-z0-9_.-]+", name) is not None
+
+
+def parse(text: str) -> Databases:
+    """Return what `render` wrote; an empty value for an empty text."""
+    lines = _LINE.findall(text)
+    if not lines:
+        return Databases()
+    _, hosts, port, _ = lines[0]
+    return Databases(tuple(hosts.split(",")), int(port), {line[0]: line[3] for line in lines})
+
+
+def render(databases: Databases) -> str:
+    """Return the file's text. OTHERS comes last: a change of that line ends the connections of all
+    databases that have had no line until then."""
+    where = f"host={','.join(databases.hosts)} load_balance_hosts=disable port={databases.port}"
+    lines = (
+        f"{name} = {where} connect_query='{_ON_PRIMARY}' {databases.limits.get(name, '')}".rstrip()
+        for name in (*sorted(databases.limits.keys() - {OTHERS}), OTHERS)
+    )
+    return "".join(f"{line}\n" for line in ("[databases]", *lines))

@@ -1,0 +1,156 @@
+"""Keeps a pooler's logins those of the primary: its passwords, and who may use which database.
+
+PostgreSQL checks a login only when the pooler opens a connection, and clients share those.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import json
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+
+from pgha.node import paths
+from pgha.node.errors import Failed
+from pgha.node.pooler import pooler, users
+from pgha.node.postgres import sql
+from pgha.node.state import Node
+from pgha.node.talk import NO_TRIGGERS, Server, ask
+
+LOOK_S = 0.5
+# A database and a role.
+Pair = tuple[str, str]
+
+
+@dataclass(frozen=True)
+class Access:
+    """What PostgreSQL allows. verifiers: of the roles that may log in. databases: those that take
+    connections. refused: the pairs, of those that were asked about, that may not connect."""
+
+    verifiers: dict[str, str]
+    databases: list[str]
+    refused: list[Pair]
+
+
+# Users may set any of these for the cluster, a database or the superuser. A session's own win.
+_SETTINGS = (
+    *sql.OPTIONS,
+    *("search_path=pg_catalog", "client_encoding=SQL_ASCII", "statement_timeout=2000"),
+    *("session_preload_libraries=", "local_preload_libraries=", "jit=off"),
+    *("log_statement=none", "log_duration=off", "log_min_duration_statement=-1"),
+    *("log_min_duration_sample=-1", "log_transaction_sample_rate=0", "log_disconnections=off"),
+)
+_OPTIONS = " ".join((*(f"-c {setting}" for setting in _SETTINGS), NO_TRIGGERS))
+# The checks of src/backend/utils/init/ (PostgreSQL 17): InitializeSessionUserId, CheckMyDatabase.
+# A connection limit of -2 marks a database that is half dropped.
+_ACCESS = """SELECT 'role', rolname::text, rolpassword FROM pg_authid
+WHERE rolcanlogin AND rolpassword IS NOT NULL AND (rolsuper OR rolconnlimit <> 0)
+ AND coalesce(rolvaliduntil, 'infinity') > now()
+UNION ALL SELECT 'database', datname::text, '' FROM pg_database
+WHERE datallowconn AND datconnlimit <> -2
+UNION ALL SELECT 'refused', asked.db, asked.role
+FROM unnest('{{{databases}}}'::text[], '{{{roles}}}'::text[]) AS asked (db, role)
+ LEFT JOIN pg_database d ON 'x' || encode(textsend(datname::text), 'hex') = asked.db
+ JOIN pg_authid r ON 'x' || encode(textsend(rolname::text), 'hex') = asked.role
+WHERE (datallowconn AND datconnlimit <> -2 AND (rolsuper OR datconnlimit <> 0)
+ AND has_database_privilege(r.oid, d.oid, 'CONNECT')) IS NOT TRUE
+UNION ALL SELECT 'standby', '', '' WHERE pg_is_in_recovery()"""
+
+
+def read_access(node: Node, pairs: Sequence[Pair], *, standby_will_do: bool = False) -> Access:
+    """Ask this node's PostgreSQL. Raises Failed if it does not answer, or is a standby."""
+    coded = {(_coded(database), _coded(role)): (database, role) for database, role in pairs}
+    names = {"databases": ",".join(d for d, _ in coded), "roles": ",".join(r for _, r in coded)}
+    rows = [tuple(value or "" for value in row) for row in _query(node, _ACCESS.format(**names))]
+    if not standby_will_do and any(kind == "standby" for kind, _, _ in rows):
+        raise Failed("standby", f"{node.node} is not the primary")
+    roles = {name: verifier for kind, name, verifier in rows if kind == "role"}
+    # It may read every file of the server.
+    roles.pop(node.replication_user, None)
+    return Access(
+        roles,
+        sorted(name for kind, name, _ in rows if kind == "database" and name != pooler.OWN),
+        [coded[database, role] for kind, database, role in rows if kind == "refused"],
+    )
+
+
+def _coded(name: str) -> str:
+    """Clients choose these names: no character of theirs gets into the statement."""
+    return f"x{name.encode().hex()}"
+
+
+def _query(node: Node, text: str) -> list[tuple[str | None, ...]]:
+    """Users may drop, close or lock either database."""
+    path = paths.SOCKETS / f".s.PGSQL.{node.pgport}"
+    try:
+        return ask(Server(path, node.postgres_user, sql.HOME, _OPTIONS), text, pooler.ASK_S)
+    except Failed:
+        return ask(Server(path, node.postgres_user, sql.ALWAYS_THERE, _OPTIONS), text, pooler.ASK_S)
+
+
+class Logins:
+    """port: PgBouncer's. The agent calls `turn`, or the stand-in while the agent is away."""
+
+    def __init__(self, port: int) -> None:
+        self._port = port
+        self._to_reload = True
+
+    def turn(self, source: Callable[[Sequence[Pair]], Access]) -> None:
+        """Raises Failed and OSError; the next turn does again what has failed."""
+        # Before the question: a session that a GRANT has just allowed must not meet an old answer.
+        pools, remembered = self._seen()
+        access = source([(pool.database, pool.user) for pool in pools])
+        with _only_writer():
+            verifiers = users.with_barred(access.verifiers, (*_listed(), *remembered, pooler.OWN))
+            self._to_reload |= pooler.write(pooler.USERS, users.render(verifiers))
+            pooler.write(pooler.DATABASE_NAMES, json.dumps(access.databases))
+        if self._to_reload:
+            pooler.reload(self._port)
+            self._to_reload = False
+        allowed, refused = users.admitted(verifiers), set(access.refused)
+        self._end([p for p in pools if p.user not in allowed or (p.database, p.user) in refused])
+
+    def _seen(self) -> tuple[list[pooler.Pool], list[str]]:
+        """Return PgBouncer's pools, and the names that it knows: an earlier version of ours has
+        dropped some from the file. One that does not answer gets the file all the same."""
+        try:
+            names = ask(pooler.console(self._port), "SHOW USERS", pooler.ASK_S)
+            return pooler.pools(self._port), [row[0] or "" for row in names]
+        except Failed:
+            return [], []
+
+    def _end(self, pools: list[pooler.Pool]) -> None:
+        """End these pools' sessions and connections. PostgreSQL itself refuses the next ones."""
+        console = pooler.console(self._port)
+        refused = {(pool.database, pool.user) for pool in pools}
+        if any(pool.clients for pool in pools):
+            # Columns: type, user, database, …, id (20).
+            for row in ask(console, "SHOW CLIENTS", pooler.ASK_S):
+                if (row[2], row[1]) in refused:
+                    with contextlib.suppress(Failed):  # it has left, or the next turn finds it
+                        ask(console, f"KILL_CLIENT {row[20]}", pooler.ASK_S)
+        # RECONNECT concerns all roles of a database, so a refused login must not bring it about.
+        for database in {pool.database for pool in pools if pool.connections > pool.opening}:
+            ask(console, f"RECONNECT {users.quoted(database)}", pooler.ASK_S)
+
+
+def forget_barred() -> None:
+    """Drop the barred names from the file. Only for a PgBouncer that has yet to start."""
+    with contextlib.suppress(OSError), _only_writer():
+        pooler.write(pooler.USERS, users.render(users.admitted(_listed())))
+
+
+def _listed() -> dict[str, str]:
+    try:
+        return users.parse(pooler.USERS.read_bytes().decode())
+    except FileNotFoundError:
+        return {}
+
+
+@contextlib.contextmanager
+def _only_writer() -> Iterator[None]:
+    """The agent may come back while the stand-in writes. Raises BlockingIOError then."""
+    with pooler.USERS.with_suffix(".lock").open("a") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        yield

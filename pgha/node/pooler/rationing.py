@@ -1,0 +1,194 @@
+"""Keeps all pools of one pooler within its budget, and gives connections to those who wait."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import math
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+
+from pgha.node.errors import Failed
+from pgha.node.pooler import databases, pooler, shares, users
+from pgha.node.pooler.pooler import Pool
+from pgha.node.talk import ask
+
+# How often shares are checked while nobody waits. Also a database's turn, if there are more busy
+# databases than connections.
+TURN_S = 1.0
+# A database's demand is the highest of this time. The same holds for its number of busy roles.
+PEAK_S = 5.0
+# The line of a dropped database stays so long: tests drop and create databases of one name.
+FORGET_S = 60.0
+# PAUSE answers when the database's transactions have ended. It holds without that.
+_PAUSE_S = 0.05
+# A lower limit closes no connection, and RECONNECT fails clients if it meets a login. A short
+# lifetime closes each one after its transaction. PgBouncer spreads that over lifetime / pool_size.
+_CLOSE_SOON = "server_lifetime=1"
+_CLOSE_ALL = f"{_CLOSE_SOON} pool_size=2000000"
+_BUDGET = re.compile(r"^default_pool_size = (\d+)$", re.MULTILINE)
+
+
+@dataclass
+class _Use:
+    """What a database's clients did of late. roles: how many shared it when one got nothing."""
+
+    peak: int = 0
+    peak_at: float = -math.inf
+    used_at: float = -math.inf
+    opened_at: float = -math.inf
+    unserved_since: float = math.inf
+    roles: int = 1
+    roles_at: float = -math.inf
+
+    def note(self, pools: list[Pool], now: float) -> None:
+        demand = sum(pool.demand for pool in pools)
+        if demand >= self.peak or now - self.peak_at > PEAK_S:
+            self.peak, self.peak_at = demand, now
+        if demand:
+            self.used_at = now
+        unserved = demand and not any(pool.active for pool in pools)
+        self.unserved_since = min(self.unserved_since, now) if unserved else math.inf
+        if now - self.roles_at > PEAK_S:
+            self.roles = 1
+
+    def urgency(self, now: float) -> tuple[bool, float, float]:
+        """Lowest first: who has its turn, who has waited longest, who was busy last."""
+        has_turn = self.used_at == now and now - self.opened_at < TURN_S
+        return not has_turn, self.unserved_since, -self.used_at
+
+
+@dataclass(frozen=True)
+class _Database:
+    """A row of SHOW DATABASES. limit: 0 while it is paused."""
+
+    limit: int
+    connections: int
+    clients: int
+
+
+class Rationing:
+    """port: PgBouncer's. The agent calls `turn`, or the stand-in while the agent is away."""
+
+    def __init__(self, port: int) -> None:
+        self._port = port
+        self._uses: dict[str, _Use] = {}
+        self._wanted: dict[str, int] = {}
+        self._dropped_at: dict[str, float] = {}
+        self._budget = 0
+        self._due_at = -math.inf
+        self._to_reload = False
+
+    def turn(self, now: float) -> None:
+        """Raises Failed and OSError; the next turn does again what has failed."""
+        if not pooler.DATABASE_NAMES.exists():
+            return
+        pools: dict[str, list[Pool]] = {}
+        for pool in pooler.pools(self._port):
+            pools.setdefault(pool.database, []).append(pool)
+        for name, use in self._uses.items():
+            use.note(pools.get(name, []), now)
+        waiting = {name for name, each in pools.items() if any(pool.waiting for pool in each)}
+        if waiting or now >= self._due_at:
+            settled = self._divide(pools, waiting, now)
+            self._due_at = now + TURN_S * settled
+
+    def _divide(self, pools: Mapping[str, list[Pool]], waiting: set[str], now: float) -> bool:
+        """Take one step toward fair shares; whether they are reached."""
+        existing: list[str] = json.loads(pooler.DATABASE_NAMES.read_bytes())
+        budget = _budget()
+        # Databases that can have no line have equal parts of half the budget.
+        unlisted = frozenset(name for name in existing if not databases.can_be_listed(name))
+        each = max(1, budget // (2 * len(unlisted))) if unlisted else 1
+        if each > 1:
+            budget -= each * len(unlisted)
+        names = [name for name in existing if each == 1 or name not in unlisted]
+        self._want(budget, names, unlisted, waiting, now)
+
+        told = self._told(budget)
+        has = {name: told.get(name, _Database(each, 0, 0)) for name in names}
+        limits = {name: has[name].limit for name in names}
+        opened = {name: has[name].connections for name in names}
+        after = shares.toward(budget, self._wanted, limits, opened)
+        lines = {
+            name: self._line(name, after[name], opened[name], pools.get(name, []), now)
+            for name in names
+            if name not in unlisted
+        }
+        self._write({**lines, databases.OTHERS: f"max_db_connections={each}"}, told, now)
+        for name, database in {**told, **has}.items():
+            # Clients of a dropped database are to hear so from PostgreSQL.
+            self._switch(name, database, after.get(name, 1) > 0, pools.get(name, []), now)
+        return after == self._wanted == limits and all(opened[n] <= after[n] for n in names)
+
+    def _want(
+        self, budget: int, names: list[str], single: frozenset[str], waiting: set[str], now: float
+    ) -> None:
+        """Shares change only for somebody who waits: each change costs connections."""
+        self._uses = {name: self._uses.get(name) or _Use() for name in names}
+        urgent = sorted(names, key=lambda name: self._uses[name].urgency(now))
+        fair = shares.fair(budget, {name: self._uses[name].peak for name in urgent}, single)
+        same = budget == self._budget and fair.keys() == self._wanted.keys()
+        if not same or any(fair[name] > self._wanted[name] for name in waiting & fair.keys()):
+            self._budget, self._wanted = budget, fair
+
+    def _told(self, budget: int) -> dict[str, _Database]:
+        """Columns: name, …, max_connections (11), current_connections, …, its clients, paused."""
+        return {
+            row[0] or "": _Database(
+                0 if row[15] == "1" else int(row[11] or 0) or budget,
+                int(row[12] or 0),
+                int(row[14] or 0),
+            )
+            for row in ask(pooler.console(self._port), "SHOW DATABASES", pooler.ASK_S)
+        }
+
+    def _line(self, name: str, limit: int, opened: int, pools: list[Pool], now: float) -> str:
+        """PgBouncer takes idle connections from one role for another, but no busy ones."""
+        limit, use = max(1, limit), self._uses[name]
+        words = f"max_db_connections={limit}"
+        if opened > limit:
+            return f"{words} {_CLOSE_ALL}"
+        full = sum(pool.active for pool in pools) >= limit
+        starves = full and any(pool.waiting and not pool.connections for pool in pools)
+        if starves:
+            use.roles, use.roles_at = max(use.roles, sum(p.demand > 0 for p in pools)), now
+        if use.roles > 1:
+            words += f" pool_size={max(1, limit // use.roles)}"
+        return f"{words} {_CLOSE_SOON}" if starves else words
+
+    def _write(self, lines: dict[str, str], told: Mapping[str, _Database], now: float) -> None:
+        before = pooler.read_databases(pooler.DATABASES)
+        dropped = before.limits.keys() - lines.keys()
+        self._dropped_at = {
+            name: now if name in told and told[name].clients else self._dropped_at.get(name, now)
+            for name in dropped
+        }
+        kept = (name for name in dropped if now - self._dropped_at[name] < FORGET_S)
+        limits = {**lines, **dict.fromkeys(kept, "max_db_connections=1")}
+        if before.hosts:
+            self._to_reload |= pooler.write_databases(replace(before, limits=limits))
+        if self._to_reload:
+            pooler.reload(self._port)
+            self._to_reload = False
+
+    def _switch(
+        self, name: str, database: _Database, serves: bool, pools: list[Pool], now: float
+    ) -> None:
+        """Pause a database, or let it go on. PAUSE fails clients if it meets a login."""
+        console = pooler.console(self._port)
+        if serves and not database.limit:
+            ask(console, f"RESUME {users.quoted(name)}", pooler.ASK_S)
+            self._uses.get(name, _Use()).opened_at = now
+        elif not serves and database.limit and not any(pool.opening for pool in pools):
+            with contextlib.suppress(Failed):  # the next turn sees whether it is paused
+                ask(console, f"PAUSE {users.quoted(name)}", _PAUSE_S)
+
+
+def _budget() -> int:
+    """One pool may have all that the pooler has."""
+    found = _BUDGET.search(pooler.CONFIG.read_text())
+    if found is None:
+        raise Failed("pooler", f"{pooler.CONFIG.name} has no default_pool_size")
+    return max(1, int(found[1]))

@@ -1,0 +1,52 @@
+"""Divides one pooler's connections to PostgreSQL among the databases. Pure.
+
+PgBouncer limits the connections of each database, and has no limit for all of them. So the limits
+of the databases must never add up to more than the pooler's budget. A share of 0 means that the
+database is paused: its clients wait.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+
+def fair(budget: int, demand: Mapping[str, int], single: frozenset[str]) -> dict[str, int]:
+    """Return each database's share: 10 for {"shop": 50, "blog": 2, "postgres": 0} gives 7, 2, 1.
+
+    demand: how many connections each could use, the most urgent first. single: databases that
+    cannot have more than one. Idle databases keep one each, up to half of the budget, so that their
+    next client need not wait.
+    """
+    shares = dict.fromkeys(demand, 0)
+    busy = [name for name in demand if demand[name]]
+    idle = [name for name in demand if not demand[name]]
+    for most in (
+        dict.fromkeys(busy, 1),
+        dict.fromkeys(idle[: budget // 2], 1),
+        {name: demand[name] for name in busy if name not in single},
+        dict.fromkeys(idle, 1),
+        {name: budget for name in busy or idle if name not in single},
+    ):
+        _deal(shares, most, budget - sum(shares.values()))
+    return shares
+
+
+def _deal(shares: dict[str, int], most: Mapping[str, int], left: int) -> None:
+    """Add one to each share in turn, until each has its `most` or nothing is left."""
+    while takers := [name for name in most if shares[name] < most[name]][: max(0, left)]:
+        for name in takers:
+            shares[name] += 1
+        left -= len(takers)
+
+
+def toward(
+    budget: int, wanted: Mapping[str, int], limits: Mapping[str, int], opened: Mapping[str, int]
+) -> dict[str, int]:
+    """Return the next limits on the way from `limits` to `wanted`. A limit falls at once, and rises
+    only by what no other database has or may take. opened: each database's connections."""
+    held = {name: max(limits[name], opened[name]) for name in wanted}
+    free, after = max(0, budget - sum(held.values())), {}
+    for name, share in wanted.items():
+        after[name] = min(share, held[name] + free)
+        free -= max(0, after[name] - held[name])
+    return after
