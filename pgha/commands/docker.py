@@ -201,6 +201,16 @@ def kill(*names: str, signal: str = "KILL") -> Command:
     return _docker("container", "kill", "--signal", signal, *names)
 
 
+def never_restart(name: str) -> Command:
+    """The engine leaves the container stopped once it has ended."""
+    return _docker("container", "update", "--restart", "no", name)
+
+
+def wait(name: str) -> Command:
+    """Return once the container has ended."""
+    return _docker("container", "wait", name)
+
+
 def rename(name: str, other: str) -> Command:
     """Another name for a container; what it is stays."""
     return _docker("container", "rename", name, other)
@@ -346,6 +356,11 @@ def exec_in(container: str, command: Command) -> Command:
         *(container, *command.words),
     )
     return Command(words, stdin=command.stdin)
+
+
+def exec_detached(container: str, command: Command) -> Command:
+    """Begin a command inside a running container. It gets no input, and nobody waits for it."""
+    return _docker("exec", "--detach", "--user", command.user or "root", container, *command.words)
 
 
 def _docker(*words: str) -> Command:

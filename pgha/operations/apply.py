@@ -11,11 +11,11 @@ from pgha.commands import logical, scram
 from pgha.commands.limits_of_standbys import NOT_LESS
 from pgha.errors import Refused
 from pgha.node import paths
+from pgha.operations import pooler_changes
 from pgha.operations.change import Change, Cost, merged
 from pgha.operations.differences import (
     PASSWORDS,
     PGPOOL,
-    POOLER,
     SETTINGS,
     agent_reads,
     differences,
@@ -27,7 +27,7 @@ from pgha.operations.differences import (
 )
 from pgha.operations.keeping import Limits, keeping, told
 from pgha.operations.plan import Plan, stages
-from pgha.operations.poolers import end_pooler, run_pooler
+from pgha.operations.pooler_changes import PoolerPair
 from pgha.operations.primary import require_primary
 from pgha.operations.renewing import in_place, pgpool_anew, reloaded, rewritten, without_networks
 from pgha.operations.rolling import Renewal, Turn, forget, roll
@@ -90,8 +90,10 @@ def apply(state: ClusterState, provision: Provision, pairs: Mapping[str, Pair]) 
     whole = tuple(c for p in pairs.values() for c in of_all_nodes(p.now, p.wanted))
     _require_empty(state, [name for name, pair in pairs.items() if whole or pair.stale])
     found = {name: tuple(differences(p.now, p.wanted)) for name, p in pairs.items()}
+    poolers = {name: PoolerPair(provision, p.now, p.wanted) for name, p in pairs.items()}
     if all(n.container in NOT_RUNNING for n in state.nodes):
-        every = merged((*whole, *(c for each in found.values() for c in each)))
+        files = (c for pooler in poolers.values() for c in pooler.file_changes)
+        every = merged((*whole, *(c for each in found.values() for c in each), *files))
         return _at_rest(provision, pairs, whole, every)
     _require_one_by_one(whole)
     _require_all(state)
@@ -105,12 +107,25 @@ def apply(state: ClusterState, provision: Provision, pairs: Mapping[str, Pair]) 
             *_of_passwords(state, provision, pairs),
             *_of_limits(state, limits),
             *(c for each in found.values() for c in each),
+            *(c for pooler in poolers.values() for c in pooler.changes),
         )
     )
     costs = {name: max((c.cost for c in each), default=None) for name, each in found.items()}
-    taken = {name: _as_taken(state, pair) for name, pair in pairs.items()}
-    turns = tuple(_turns(state, provision, taken, changes, costs, limits))
+    taken = {n: _as_taken(state, _without_pooler(p, poolers[n])) for n, p in pairs.items()}
+    turns = (
+        *pooler_changes.first_turns(poolers),
+        *_turns(state, provision, taken, changes, costs, limits),
+        *pooler_changes.last_turns(poolers),
+    )
     return Work(changes, turns, _moved(state, turns))
+
+
+def _without_pooler(pair: Pair, pooler: PoolerPair) -> Pair:
+    """A pooler that is there gets its files in a turn of its own."""
+    if not pooler.stays:
+        return pair
+    written = tuple(f for f in pair.wanted.written if f.path not in pooler_changes.FILES)
+    return replace(pair, wanted=replace(pair.wanted, written=written))
 
 
 def _as_taken(state: ClusterState, pair: Pair) -> Pair:
@@ -206,24 +221,6 @@ def _turns(
             hard = {name: each for name, each in hard.items() if name != primary.name}
     if hard:
         yield from roll(state, provision, {n: p.now for n, p in pairs.items()}, hard)
-    stale = tuple(name for name, pair in pairs.items() if _pooler_differs(provision, name, pair))
-    if stale:
-        yield Turn(lambda _: _other_poolers(provision, stale))
-
-
-def _pooler_differs(provision: Provision, name: str, pair: Pair) -> bool:
-    """Another image alone is no reason to end its clients' sessions."""
-    node, old, new = provision.topology.node(name), pair.now.files, pair.wanted.files
-    if not node.pooler or pair.now.pooler is None:
-        return bool(node.pooler) or pair.now.pooler is not None
-    wanted = " ".join(f"{ip}:{outer}" for ip, outer, _ in provision.pooler(node).published)
-    return pair.now.pooler != wanted or old.get(POOLER) != new.get(POOLER)
-
-
-def _other_poolers(provision: Provision, names: tuple[str, ...]) -> Plan:
-    nodes = [provision.topology.node(name) for name in names]
-    steps = tuple(run_pooler(provision, n) if n.pooler else end_pooler(n) for n in nodes)
-    return Plan("Start the poolers that differ", stages(steps))
 
 
 def _forgotten(state: ClusterState, names: Iterable[str]) -> Plan:

@@ -15,6 +15,8 @@ class Cost(IntEnum):
     PGPOOL = 2
     RESTART = 3
     STOP = 4
+    # Of a pooler, whose container is not the node's.
+    POOLER = 5
 
     @property
     def words(self) -> str:
@@ -24,6 +26,7 @@ class Cost(IntEnum):
             Cost.PGPOOL: "a restart of Pgpool-II, node by node",
             Cost.RESTART: "a restart of each node, one switchover",
             Cost.STOP: "a stop of the whole cluster",
+            Cost.POOLER: "each pooler ends in turn; its clients finish, then connect again",
         }[self]
 
 

@@ -17,7 +17,6 @@ from pgha.status.problems import short_id
 POSTGRESQL = str(paths.POSTGRESQL_CONF)
 SETTINGS = f"{OURS}/settings.conf"
 PGPOOL = f"{ETC}/pgpool.conf"
-POOLER = str(paths.POOLER / "pgbouncer.ini")
 PASSWORDS = {
     f"{OURS}/pgpass": "REPLICATION_PASSWORD",
     f"{ETC}/pcp.conf": "PCP_PASSWORD",
@@ -27,7 +26,6 @@ PASSWORDS = {
 _RULES = (
     *(f"{OURS}/pg_hba.conf", f"{OURS}/clients_hba.conf", f"{OURS}/pg_ident.conf"),
     *(f"{OURS}/pgbackrest.conf", f"{OURS}/backup_login"),
-    POOLER,
 )
 _POOL_RULES = f"{ETC}/pool_hba.conf"
 _SSHD = f"{SSH}/sshd_config"

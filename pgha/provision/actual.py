@@ -60,6 +60,15 @@ print(json.dumps({"files": files, "settings": settings, "roles": roles}))
 
 
 @dataclass(frozen=True)
+class ActualPooler:
+    """A pooler's container as it is. image: its id. made: the options that settings decide."""
+
+    runs: bool
+    image: str
+    made: Mapping[str, str]
+
+
+@dataclass(frozen=True)
 class Actual:
     """A node as it is.
 
@@ -69,7 +78,7 @@ class Actual:
     change is still there. files: by their paths. contexts: when PostgreSQL takes a new value of
     each setting (its own words: `sighup`, `postmaster`, …); empty where it does not tell. waiting:
     settings whose new value waits for a restart. verifiers: role → what PostgreSQL checks its
-    password with. memory_bytes: its host's. pooler: where that is published (None: it has none).
+    password with. memory_bytes: its host's. pooler: None if it has none.
     """
 
     name: str
@@ -84,7 +93,7 @@ class Actual:
     contexts: Mapping[str, str] = field(default_factory=dict, repr=False)
     waiting: frozenset[str] = frozenset()
     verifiers: Mapping[str, str] = field(default_factory=dict, repr=False)
-    pooler: str | None = None
+    pooler: ActualPooler | None = None
 
 
 def read_actual(reach: Reach, provision: Provision, wanted: tuple[str, ...]) -> dict[str, Actual]:
@@ -134,7 +143,9 @@ def read_node(reach: Reach, provision: Provision, node: Node, wanted: tuple[str,
         files={path: str(content) for path, content in table(told, "files").items()},
         contexts={name: context for name, context, _ in settings},
         waiting=frozenset(name for name, _, waits in settings if waits == "t"),
-        pooler=published(found[names[2]]) if names[2] in found else None,
+        pooler=_pooler(found[names[2]], provision.topology.frontend_network)
+        if names[2] in found
+        else None,
         verifiers={role: verifier for role, verifier, *_ in _rows(told, "roles")},
     )
 
@@ -195,6 +206,31 @@ def made_with(document: Table, frontend: str) -> dict[str, str]:
         "kernel settings": " ".join(
             f"{k}={v}" for k, v in sorted(texts_of(host, "Sysctls").items())
         ),
+    }
+
+
+def _pooler(document: Table, frontend: str) -> ActualPooler:
+    made = made_with(document, frontend)
+    return ActualPooler(
+        runs=text(table(document, "State"), "Status") == "running",
+        image=text(document, "Image"),
+        made={
+            "port": " ".join(map(str, items(table(document, "Config"), "Cmd"))),
+            "name": made["PGPOOL_ALIAS"],
+            **{name: made[name] for name in ("PUBLISH", "LOG_MAX_MB", "kernel settings")},
+        },
+    )
+
+
+def pooler_to_make_with(provision: Provision, node: Node) -> dict[str, str]:
+    """The options of a pooler's container, as the settings will have them."""
+    spec = provision.pooler(node)
+    return {
+        "port": str(provision.settings.pooler_port),
+        "name": provision.topology.pooler_alias,
+        "PUBLISH": " ".join(sorted(f"{ip}:{outer}" for ip, outer, _ in spec.published)),
+        "LOG_MAX_MB": str(spec.log_max_mb),
+        "kernel settings": " ".join(f"{k}={v}" for k, v in sorted(spec.sysctls.items())),
     }
 
 

@@ -28,6 +28,9 @@ SILENT_CLIENTS = {
     "net.ipv4.tcp_keepalive_probes": "3",
     "net.ipv4.tcp_retries2": "8",
 }
+# A pooler gives up a primary that acknowledges nothing after 3 retries (3 s). `tcp_user_timeout`
+# would do that too, but it also ends a peer that answers and only reads slowly.
+SILENT_PRIMARY = {**SILENT_CLIENTS, "net.ipv4.tcp_retries2": "3"}
 
 
 @dataclass(frozen=True)
@@ -109,7 +112,7 @@ class Provision:
             attachment=docker.Attachment(topology.frontend_network, None, (topology.pooler_alias,)),
             mounts=(docker.Mount(shared, str(paths.POOLER)),),
             log_max_mb=self.settings.log_max_mb,
-            sysctls=SILENT_CLIENTS,
+            sysctls=SILENT_PRIMARY,
             published=(self._outside(node.outside, port),) if node.outside else (),
         )
 

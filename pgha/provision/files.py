@@ -130,6 +130,7 @@ def sizing_beside(
         clients=settings.pgpool_clients,
         shm_mb=settings.shm_size_mb,
         reserved=reserved_connections(provision.server),
+        poolers=sum(bool(n.pooler) for n in topology.nodes),
     )
 
 

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 from pgha.commands.base import Secret
 from pgha.node.certificates.making import Issued
+from pgha.provision import pooler
 from pgha.provision.container import Provision
 from pgha.provision.files import ETC, OURS, SSH, File, files, node_sizing
 from pgha.provision.keys import Birth, KeyPair
@@ -18,10 +19,10 @@ FOLLOWING = (
     *(f"{OURS}/{name}" for name in ("clients_hba.conf", "pg_ident.conf", "pgpass")),
     *(f"{OURS}/{name}" for name in ("pgbackrest.conf", "backup_login")),
     *(f"{ETC}/{name}" for name in ("pgpool.conf", "pool_hba.conf", "pcp.conf", "pcppass")),
-    *(f"{SSH}/sshd_config", f"{OURS}/pooler/pgbouncer.ini"),
+    *(f"{SSH}/sshd_config", pooler.RULES, pooler.CONFIG),
 )
 # What follows from the memory of all hosts as well.
-SIZED = (f"{OURS}/postgresql.conf", f"{ETC}/pgpool.conf")
+SIZED = (f"{OURS}/postgresql.conf", f"{ETC}/pgpool.conf", pooler.CONFIG)
 
 
 def following(

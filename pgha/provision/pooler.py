@@ -6,11 +6,13 @@ from pgha.node import paths
 from pgha.provision.container import Provision
 from pgha.provision.sizing import Sizing
 from pgha.provision.templating import render
+from pgha.provision.trusted import plain_sources
 from pgha.settings.topology import Node
 from pgha.settings.variables import Tls
 
 # Each is a socket, and a few kilobytes.
 POOLER_CLIENTS = 5000
+CONFIG, RULES = str(paths.POOLER / "pgbouncer.ini"), str(paths.POOLER / "hba.conf")
 
 
 def pooler_files(provision: Provision, node: Node, size: Sizing, tls: Tls) -> dict[str, str]:
@@ -22,8 +24,10 @@ def pooler_files(provision: Provision, node: Node, size: Sizing, tls: Tls) -> di
         place=paths.POOLER,
         port=provision.settings.pooler_port,
         clients=POOLER_CLIENTS,
-        connections=max(4, size.max_connections // (4 * len(provision.topology.data_nodes))),
+        connections=size.pooled,
         certificate="" if tls is Tls.OFF else str(paths.POOLER / paths.CERTIFICATE.name),
         required=tls is Tls.REQUIRED,
     )
-    return {str(paths.POOLER / "pgbouncer.ini"): config}
+    plain = plain_sources(provision.topology) if node.outside else ("all",)
+    # The rules first: whoever reads the other file finds them.
+    return {RULES: render("pgbouncer_hba.conf.j2", plain=plain), CONFIG: config}

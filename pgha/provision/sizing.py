@@ -21,7 +21,8 @@ _OWN = 10
 @dataclass(frozen=True)
 class Sizing:
     """num_init_children, max_pool: of each Pgpool-II. The rest: of each PostgreSQL, in MB where so
-    named; superuser_reserved is within max_connections."""
+    named; superuser_reserved is within max_connections. pooled: the connections that all pools of
+    one pooler may have together."""
 
     num_init_children: int
     max_pool: int
@@ -33,6 +34,7 @@ class Sizing:
     maintenance_work_mem_mb: int
     wal_buffers_mb: int
     max_wal_mb: int
+    pooled: int = 0
 
 
 def sizing(
@@ -44,6 +46,7 @@ def sizing(
     clients: int = 0,
     shm_mb: int = 2048,
     reserved: int = RESERVED,
+    poolers: int = 0,
 ) -> Sizing:
     """Fit PostgreSQL's and Pgpool-II's processes to one another and to a host's memory.
 
@@ -52,6 +55,7 @@ def sizing(
     max_connections: the cluster's, the least that any host with data gives; None: what this memory
     gives. clients: that each Pgpool-II is to serve at a time; 0: what fits. shm_mb: the shared
     memory that a container may have. reserved: connections that are kept from clients.
+    poolers: how many PgBouncers the cluster has.
 
     Memory, of each server's share (memory / data_nodes_on_host):
 
@@ -68,11 +72,14 @@ def sizing(
     of those, Pgpool-II would let a client in, and PostgreSQL would refuse it. So (Pgpool-II 4.6,
     "Connection Pooling", times all pools):
 
-        pgpools * num_init_children * max_pool + own + direct + reserved <= max_connections
+        pgpools * num_init_children * max_pool + pooled + own + direct + reserved <= max_connections
 
     with max_pool 1 (nothing is kept for a next client), own = 10 and two a pool for the agents,
     probes and Pgpool-II's own questions, direct = a fifth of max_connections for clients that
-    connect to PostgreSQL itself.
+    connect to PostgreSQL itself, and pooled = a quarter for all poolers together. That quarter is
+    added to what the memory gives, so Pgpool-II loses nothing by it. If the operator names
+    max_connections, Pgpool-II has fewer clients instead; if it cannot, the poolers get what is
+    left, and at least half of the direct clients' fifth.
     WAL senders (standbys, the witness, base backups) are not within max_connections since
     PostgreSQL 12. Each host's pools have 8 to 100 processes: each is started anew in a failover,
     0.4 to 2 ms apiece, and where three pools share two cores that is what clients wait for. Where
@@ -90,12 +97,17 @@ def sizing(
     own = _own(pgpools)
 
     affordable = max_connections or min(_MOST_CONNECTIONS, share_mb * 30 // 100 // _CONNECTION_MB)
-    by_connections = (affordable * 4 // 5 - own - reserved) // pgpools
+    quarter = affordable // 4 if poolers and max_connections else 0
+    by_connections = (affordable * 4 // 5 - quarter - own - reserved) // pgpools
     most = _MOST_CHILDREN // pools_here
     children = clients or max(_FEWEST_CHILDREN, min(most, by_memory, by_connections))
 
     # Up from what the pools take, so that it fits whichever bound it was.
     connections = max(affordable, least_connections(pgpools, children, reserved))
+    taken = pgpools * children + own + reserved
+    while poolers and not max_connections and connections * 4 // 5 - taken < connections // 4:
+        connections += 1
+    pooled = _within(connections // 10, connections * 4 // 5 - taken, connections // 4)
     return Sizing(
         num_init_children=children,
         max_pool=1,
@@ -107,6 +119,7 @@ def sizing(
         maintenance_work_mem_mb=_within(16, share_mb * 5 // 100, 1024),
         wal_buffers_mb=_within(1, share_mb // 128, 16),
         max_wal_mb=_within(256, share_mb, 4096),
+        pooled=max(1, pooled // poolers) if poolers else 0,
     )
 
 

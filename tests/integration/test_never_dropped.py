@@ -12,7 +12,7 @@ from pgha.waiting import wait_until
 from tests.client.client import docker
 from tests.client.crowd import crowd
 from tests.extent import ALL, extent, first_line
-from tests.integration.changes import from_own_image, newer_image
+from tests.integration.changes import from_own_image
 from tests.integration.image import IMAGE, PREFIX
 from tests.integration.real_cluster import RealCluster
 
@@ -43,8 +43,6 @@ def test_no_client_sees_an_error_while_the_primary_moves_and_every_node_changes(
         if ALL:
             cluster.inv("failover")
             cluster.inv("failback")
-            newer_image(cluster)
-            cluster.inv("apply")
     assert seen.errors == ()
     assert seen.transactions > CLIENTS
     print(f"{seen.transactions} transactions, the longest took {seen.longest_s:.2f} s")

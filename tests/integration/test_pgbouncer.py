@@ -1,21 +1,32 @@
-"""The pooler lets in whom PostgreSQL would, and nobody else."""
+"""The pooler lets in whom PostgreSQL would, and nobody else, and leaves room for other clients."""
 
 from __future__ import annotations
 
+import json
+import signal
 import subprocess
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
 
 import pytest
 
+from pgha.commands.pgbouncer import CLIENTS_S
+from pgha.node.pooler.pooler import DATABASES
+from pgha.operations.differences import values_of
+from pgha.provision.pooler import CONFIG
 from pgha.waiting import wait_until
 from tests.client.client import docker
+from tests.client.login import login
 from tests.extent import first_line
-from tests.integration.changes import from_own_image
-from tests.integration.image import PREFIX
+from tests.integration.changes import from_own_image, newer_image
+from tests.integration.image import IMAGE, PREFIX
 from tests.integration.real_cluster import RealCluster
 
 PASSWORD = "its own"
 SOON_S = 20.0
+# An address of this machine at which no other cluster publishes.
+LOOPBACK = "127.0.64.32"
 NODES = ("node-0", "node-1")
 
 
@@ -31,7 +42,10 @@ def host(cluster: RealCluster, node: str) -> str:
 
 
 def logins(
-    cluster: RealCluster, user: str, password: str = PASSWORD, database: str = "postgres"
+    cluster: RealCluster,
+    user: str,
+    password: str = PASSWORD,
+    database: str = "postgres",
 ) -> set[str]:
     """What the poolers answer: `in`, or why not."""
     words = ("exec", "-i", cluster.client.name, "python3", "/client/login.py")
@@ -51,14 +65,31 @@ def new_role(cluster: RealCluster, name: str, options: str = "") -> None:
     wait_until(lambda: logins(cluster, name) == {"in"}, timeout_s=SOON_S, what=f"{name} logs in")
 
 
+def at_pooler(
+    cluster: RealCluster, user: str = "postgres", database: str = "postgres", node: str = "node-1"
+) -> str:
+    return f"host={host(cluster, node)} port=6432 user={user} dbname={database}"
+
+
+def run(cluster: RealCluster, *words: str) -> subprocess.CompletedProcess[str]:
+    """A program in the client's container."""
+    inside = docker.words("exec", cluster.client.name, *words)
+    return subprocess.run(inside, capture_output=True, text=True, timeout=300.0)
+
+
 def busy(cluster: RealCluster, user: str, database: str = "postgres") -> subprocess.Popen[bytes]:
     """A session at the pooler in the middle of a long statement."""
-    where = f"host={host(cluster, 'node-1')} port=6432 user={user} dbname={database}"
+    where = at_pooler(cluster, user, database)
     words = ("exec", cluster.client.name, "psql", "-X", where, "-c", "SELECT pg_sleep(90)")
     session = subprocess.Popen(docker.words(*words), stderr=subprocess.DEVNULL)
     sleeps = f"SELECT 1 FROM pg_stat_activity WHERE usename = '{user}' AND wait_event = 'PgSleep'"
     wait_until(lambda: bool(sql(cluster, sleeps)), timeout_s=SOON_S, what="its statement runs")
     return session
+
+
+def becomes_refused(cluster: RealCluster, name: str) -> None:
+    wait_until(lambda: "in" not in logins(cluster, name), timeout_s=SOON_S, what="it is refused")
+    assert logins(cluster, name, password="") == {"SASL authentication failed"}
 
 
 @pytest.mark.parametrize(
@@ -77,5 +108,211 @@ def test_a_role_that_lost_its_login_is_refused_with_any_password_and_its_session
     session = busy(cluster, name)
     sql(cluster, statement)
     assert session.wait(SOON_S) != 0
-    wait_until(lambda: "in" not in logins(cluster, name), timeout_s=SOON_S, what="it is refused")
-    assert logins(cluster, name, password="") == {"SASL authentication failed"}
+    becomes_refused(cluster, name)
+
+
+@pytest.mark.parametrize(
+    ("name", "statement"),
+    [
+        ("revoked", "REVOKE CONNECT ON DATABASE revoked FROM PUBLIC"),
+        ("closed", "ALTER DATABASE closed ALLOW_CONNECTIONS false"),
+    ],
+)
+def test_pooled_connections_open_no_database_that_postgresql_has_closed(
+    cluster: RealCluster, name: str, statement: str
+) -> None:
+    new_role(cluster, name)
+    sql(cluster, f"CREATE DATABASE {name}")
+
+    def answers(database: str) -> bool:
+        where = at_pooler(cluster, name, database)
+        return run(cluster, "psql", "-X", where, "-c", "SELECT 1").returncode == 0
+
+    session = busy(cluster, name, name)
+    assert answers(name)  # and leaves an idle connection
+    sql(cluster, statement)
+    assert session.wait(SOON_S) != 0
+    wait_until(lambda: not answers(name), timeout_s=SOON_S, what="it is refused")
+    assert answers("postgres")
+
+
+def test_a_role_with_replication_logs_in_but_not_the_clusters_own(cluster: RealCluster) -> None:
+    new_role(cluster, "capturing", "REPLICATION")
+    own = cluster.settings
+    said = logins(cluster, own.replication_user, own.replication_password.reveal())
+    assert said == {"SASL authentication failed"}
+
+
+def test_no_setting_of_users_keeps_the_pooler_from_the_passwords(cluster: RealCluster) -> None:
+    new_role(cluster, "admin", "SUPERUSER")
+    settings = (
+        "default_transaction_isolation = serializable",
+        "default_transaction_read_only = on",
+        "statement_timeout = 1",
+        "transaction_timeout = 1",
+        "search_path = public, pg_catalog",
+        "role = pg_monitor",
+        "log_statement = 'all'",
+        "client_encoding = LATIN1",
+    )
+
+    def as_admin(text: str) -> None:
+        cluster.client.psql(text, door=False, user="admin")
+
+    as_admin("CREATE TABLE public.pg_authid (rolname text)")
+    as_admin("".join(f"ALTER ROLE postgres SET {setting};" for setting in settings))
+    try:
+        as_admin(f"CREATE ROLE \"späť\" LOGIN PASSWORD '{PASSWORD}'")
+        wait_until(lambda: logins(cluster, "späť") == {"in"}, timeout_s=SOON_S, what="it logs in")
+        as_admin('ALTER ROLE "späť" NOLOGIN')
+        becomes_refused(cluster, "späť")
+    finally:
+        as_admin("ALTER ROLE postgres RESET ALL; DROP TABLE public.pg_authid")
+    assert "rolpassword" not in cluster.said()
+
+
+def test_a_client_may_read_as_slowly_as_it_likes(cluster: RealCluster) -> None:
+    rows = "COPY (SELECT repeat(chr(120), 40) FROM generate_series(1, 1000000)) TO STDOUT"
+    script = f"psql -X '{at_pooler(cluster)}' -c '{rows}' | (sleep 15; wc -l)"
+    assert run(cluster, "sh", "-c", script).stdout.strip() == "1000000"
+
+
+def test_a_primary_that_acknowledges_nothing_is_given_up_within_seconds(
+    cluster: RealCluster,
+) -> None:
+    """A statement is on its way then, so no keepalive is sent."""
+    primary, topology = cluster.status()["primary"], cluster.client.topology
+    place = topology.frontend_network, cluster.container(primary)
+    words = docker.words("exec", "-i", cluster.client.name, "psql", "-XAtq", at_pooler(cluster))
+    with subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as held:
+        assert held.stdin is not None
+        assert held.stdout is not None
+        print("BEGIN; SELECT 'begun';", file=held.stdin, flush=True)
+        assert held.stdout.readline() == "begun\n"
+        docker("network", "disconnect", *place)
+        try:
+            held.communicate("SELECT 1;\n", timeout=10.0)
+        finally:
+            held.kill()
+            docker("network", "connect", "--alias", primary, "--alias", topology.alias, *place)
+    assert held.returncode == 2
+    new_role(cluster, "afterwards")
+
+
+def budget(cluster: RealCluster) -> int:
+    config = docker("exec", host(cluster, "node-1"), "cat", CONFIG)
+    return int(values_of(config)["default_pool_size"])
+
+
+def crowds(cluster: RealCluster, pools: list[tuple[str, str]], clients: int) -> dict[str, Any]:
+    """What tests/client/pools.py saw at node-1's pooler. pools: a role and a database each."""
+    wheres = [at_pooler(cluster, role, database) for role, database in pools]
+    direct = cluster.client.conninfo(door=False)
+    done = run(cluster, "python3", "/client/pools.py", direct, str(clients), *wheres)
+    assert done.returncode == 0, done.stderr
+    seen: dict[str, Any] = json.loads(done.stdout)
+    print(seen)
+    return seen
+
+
+def test_busy_pools_share_one_budget_and_idle_ones_lock_nobody_out(cluster: RealCluster) -> None:
+    most, roles = budget(cluster), ("pool_a", "pool_b", "pool_c")
+    names = [f"tenant_{n}" for n in range(most + 5)]
+    for role in roles:
+        new_role(cluster, role)
+    sql(cluster, "".join(f"CREATE DATABASE {name};" for name in names))
+    wait_until(
+        lambda: names[-1] in docker("exec", host(cluster, "node-1"), "cat", str(DATABASES)),
+        timeout_s=SOON_S,
+        what="the pooler knows the databases",
+    )
+    scenes = (
+        ([("pool_a", names[0])], 2 * most),
+        # The connections of before are idle now.
+        ([(role, names[1]) for role in roles], most),
+        ([("pool_b", name) for name in names[2:5]], most),
+        # More databases than connections.
+        ([(role, name) for role in roles[:2] for name in names], 1),
+    )
+    for pools, clients in scenes:
+        seen = crowds(cluster, pools, clients)
+        assert seen["errors"] == []
+        assert most // 2 <= seen["most_connections"] <= most
+        assert seen["longest_s"] < 10.0
+    sql(cluster, "".join(f"DROP DATABASE {name} WITH (FORCE);" for name in names))
+    cluster.becomes("healthy")
+
+
+def test_a_database_of_any_name_is_served(cluster: RealCluster) -> None:
+    new_role(cluster, "pool_d")
+    sql(cluster, 'CREATE DATABASE "büro=1"')
+    seen = crowds(cluster, [("pool_d", "büro=1"), ("pool_d", "postgres")], budget(cluster))
+    assert seen["errors"] == []
+    assert seen["most_connections"] <= budget(cluster)
+    sql(cluster, 'DROP DATABASE "büro=1" WITH (FORCE)')
+
+
+def test_a_pooler_whose_node_is_down_has_the_primarys_passwords(cluster: RealCluster) -> None:
+    new_role(cluster, "before")
+    (standby,) = set(NODES) - {cluster.status()["primary"]}
+    docker("stop", cluster.container(standby))
+    try:
+        new_role(cluster, "meanwhile")
+        sql(cluster, "ALTER ROLE before NOLOGIN")
+        becomes_refused(cluster, "before")
+    finally:
+        cluster.inv("start")
+    cluster.becomes("healthy")
+
+
+def inspected(cluster: RealCluster, field: str) -> list[str]:
+    return [docker("inspect", "-f", f"{{{{{field}}}}}", host(cluster, n)).strip() for n in NODES]
+
+
+def test_a_new_image_reaches_one_pooler_after_the_other_and_transactions_finish(
+    cluster: RealCluster,
+) -> None:
+    # Only the poolers have an earlier image, as after the `apply` of an earlier version.
+    earlier = inspected(cluster, ".Image")
+    newer_image(cluster)
+    nodes_alone = cluster.cut_off("apply", at="container update", by=signal.SIGKILL)
+    assert "pooler" in nodes_alone.stderr
+    assert inspected(cluster, ".Image") == earlier
+    assert "each pooler ends in turn" in " ".join(cluster.inv("apply", "--dry-run").stdout.split())
+
+    where = at_pooler(cluster, node="node-0")
+    long = f"SELECT 'finished' FROM pg_sleep({CLIENTS_S + 12})"
+    words = docker.words("exec", cluster.client.name, "psql", "-XAtq", where, "-c", long)
+    with subprocess.Popen(words, stdout=subprocess.PIPE, text=True) as session:
+        with ThreadPoolExecutor() as beside:
+            applying = beside.submit(cluster.inv, "apply")
+            either = "host=db-pooler port=6432 user=postgres connect_timeout=5"
+            while not applying.done():
+                said = run(cluster, "psql", "-X", either, "-c", "SELECT 1")
+                assert said.returncode == 0, said.stderr
+            applying.result()
+        assert session.communicate(timeout=SOON_S)[0] == "finished\n"
+    newest = docker("inspect", "-f", "{{.Image}}", cluster.container("node-0")).strip()
+    assert inspected(cluster, ".Image") == [newest, newest]
+    assert json.loads(cluster.inv("apply", "--dry-run", "--json").stdout)["changes"] == []
+
+
+def test_a_published_pooler_takes_only_tls_from_outside(cluster: RealCluster) -> None:
+    cluster.change(PUBLISH=LOOPBACK)
+    cluster.inv("apply")
+    own = cluster.settings.postgres_password.reveal()
+    assert logins(cluster, "postgres", own) == {"in"}
+    assert login(LOOPBACK, "6432", "postgres", "postgres", own.encode()).startswith("no auth")
+    outside = f"host={LOOPBACK} port=6432 user=postgres sslmode=require"
+    script = f"read -r PGPASSWORD; export PGPASSWORD; psql -XAtq '{outside}' -c 'SELECT 1'"
+    words = ("run", "--rm", "-i", "--network", "host", "--entrypoint", "sh", IMAGE, "-c", script)
+    assert docker(*words, stdin=f"{own}\n").strip() == "1"
+
+
+def test_settings_that_a_reload_brings_replace_no_pooler(cluster: RealCluster) -> None:
+    containers = inspected(cluster, ".Id")
+    cluster.change(TLS="required")
+    cluster.inv("apply")
+    assert inspected(cluster, ".Id") == containers
+    assert logins(cluster, "postgres") == {"SSL required"}
+    assert run(cluster, "psql", "-X", at_pooler(cluster), "-c", "SELECT 1").returncode == 0

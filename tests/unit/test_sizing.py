@@ -10,7 +10,7 @@ from pgha.checks.site import HostFacts
 from pgha.commands.docker_answers import EngineInfo
 from pgha.provision.container import Provision
 from pgha.provision.files import node_sizing
-from pgha.provision.sizing import MEGABYTE, Sizing, sizing
+from pgha.provision.sizing import MEGABYTE, Sizing, least_connections, sizing
 from pgha.settings.load import parse
 from pgha.settings.topology import topology
 
@@ -150,3 +150,27 @@ def test_nothing_to_divide_is_an_error(arguments: tuple[int, int, int]) -> None:
 def test_hashes_that_several_processes_build_fit_the_shared_memory(shm_mb: int) -> None:
     size = sizing(256 * GIGABYTE, 1, 3, 100, shm_mb=shm_mb)
     assert size.work_mem_mb == min(64, shm_mb // 24)
+
+
+@given(memories, data_nodes, pools, st.integers(min_value=1, max_value=6))
+def test_poolers_get_a_quarter_and_take_nothing_from_pgpool_or_direct_clients(
+    memory: int, nodes: int, pgpools: int, poolers: int
+) -> None:
+    most = sizing(memory, nodes, pgpools, poolers=poolers).max_connections
+    size = sizing(memory, nodes, pgpools, most, poolers=poolers)
+    assert size.max_connections == most
+    assert size.pooled == most // 4 // poolers
+    assert size.num_init_children >= sizing(memory, nodes, pgpools).num_init_children
+    taken = pgpools * size.num_init_children + poolers * size.pooled + size.superuser_reserved
+    assert most - taken >= most // 5 + 10 + 2 * pgpools
+
+
+@given(memories, pools, st.integers(min_value=0, max_value=900))
+def test_poolers_fit_into_the_max_connections_that_the_operator_names(
+    memory: int, pgpools: int, more: int
+) -> None:
+    most, poolers = least_connections(pgpools) + more, min(pgpools, 6)
+    size = sizing(memory, 1, pgpools, most, poolers=poolers)
+    assert size.max_connections == most
+    taken = pgpools * size.num_init_children + poolers * size.pooled + size.superuser_reserved
+    assert most - taken >= most // 10 + 10 + 2 * pgpools

@@ -1,0 +1,163 @@
+"""`apply` for the poolers: a reload if that is enough, else one replacement at a time. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from functools import partial
+
+from pgha.commands import pgbouncer
+from pgha.node import paths
+from pgha.operations.change import Change, Cost
+from pgha.operations.conditions import anything, container_runs
+from pgha.operations.differences import EARLIER, PRESENT, values_of
+from pgha.operations.plan import Plan, Run, Step, stages
+from pgha.operations.poolers import end_pooler, run_pooler
+from pgha.operations.renewing import write
+from pgha.operations.rolling import Turn
+from pgha.operations.wanted import Wanted
+from pgha.provision.actual import Actual, pooler_to_make_with
+from pgha.provision.container import Provision
+from pgha.provision.files import File
+from pgha.provision.pooler import CONFIG, RULES
+from pgha.settings.topology import Node
+from pgha.status.problems import short_id
+from pgha.status.state import ClusterState
+
+FILES = (RULES, CONFIG)
+# PgBouncer reads these only when it starts.
+_AT_START = ("listen_addr", "listen_port", "resolv_conf", "unix_socket_dir", "unix_socket_mode")
+_SIZE, _TLS = "default_pool_size", "server_tls_sslmode"
+# Docker's own time, beside that for the clients.
+_DRAIN_S = pgbouncer.CLIENTS_S + pgbouncer.TRANSACTIONS_S + 60.0
+
+
+@dataclass(frozen=True)
+class PoolerPair:
+    """A node's pooler as it is and as the settings want it."""
+
+    provision: Provision
+    now: Actual
+    wanted: Wanted
+
+    @property
+    def node(self) -> Node:
+        return self.provision.topology.node(self.now.name)
+
+    @property
+    def files(self) -> tuple[File, ...]:
+        """Its files that differ."""
+        own = (file for file in self.wanted.written if file.path in FILES)
+        return tuple(f for f in own if self.now.files.get(f.path) != f.content.reveal())
+
+    def setting(self, name: str) -> tuple[str, str]:
+        """Return a value of pgbouncer.ini, now and afterwards."""
+        files = (self.now.files, self.wanted.files)
+        now, after = (values_of(each.get(CONFIG, "")).get(name, "") for each in files)
+        return now, after
+
+    @property
+    def changes(self) -> tuple[Change, ...]:
+        """The difference, as people read it."""
+        made = tuple(Change(*each, (self.now.name,)) for each in self._of_container())
+        return (*made, *self.file_changes) if self.stays else made
+
+    def _of_container(self) -> Iterator[tuple[str, str, str, Cost]]:
+        has = self.now.pooler
+        if has is None or not self.node.pooler:
+            if has is not None:
+                yield "pooler", "runs", "-", Cost.POOLER
+            elif self.node.pooler:
+                yield "pooler", "-", "runs", Cost.NOTHING
+            return
+        if has.image != self.now.newest:
+            yield "pooler's image", short_id(has.image), short_id(self.now.newest), Cost.POOLER
+        for name, value in pooler_to_make_with(self.provision, self.node).items():
+            if has.made[name] != value:
+                said = (has.made[name] or "-", value or "-")
+                now, after = (EARLIER, PRESENT) if name == "kernel settings" else said
+                yield f"pooler's {name}", now, after, Cost.POOLER
+
+    @property
+    def file_changes(self) -> tuple[Change, ...]:
+        """The difference of its files."""
+        names = (f"pooler's {file.path.rpartition('/')[2]}" for file in self.files)
+        cost = Cost.POOLER if self._needs_start else Cost.RELOAD
+        return tuple(Change(name, EARLIER, PRESENT, cost, (self.now.name,)) for name in names)
+
+    @property
+    def _needs_start(self) -> bool:
+        return any(now != after for now, after in map(self.setting, _AT_START))
+
+    @property
+    def stays(self) -> bool:
+        """There is one, and there is to be one."""
+        return self.now.pooler is not None and bool(self.node.pooler)
+
+    @property
+    def runs(self) -> bool:
+        return self.now.pooler is not None and self.now.pooler.runs
+
+    @property
+    def replaced(self) -> bool:
+        """It gets another container, its first, or none."""
+        stopped = bool(self.files) and not self.runs
+        return stopped or any(change.cost is not Cost.RELOAD for change in self.changes)
+
+    @property
+    def goes_first(self) -> bool:
+        """Its new files must hold before PostgreSQL insists on TLS, or has fewer connections."""
+        (size, new_size), (tls, new_tls) = self.setting(_SIZE), self.setting(_TLS)
+        fewer = int(new_size or 0) < int(size or 0) and tls == new_tls
+        needed = fewer or (tls, new_tls) == ("disable", "require")
+        able = self.stays and self.runs and self.now.runs
+        return needed and able and not self._needs_start
+
+
+def first_turns(poolers: Mapping[str, PoolerPair]) -> Iterator[Turn]:
+    """Before the nodes change."""
+    if steps := tuple(_reload(each) for each in poolers.values() if each.goes_first):
+        yield Turn(lambda _: Plan("Have the poolers read their new settings", stages(steps)))
+
+
+def last_turns(poolers: Mapping[str, PoolerPair]) -> Iterator[Turn]:
+    """After the nodes have changed. Poolers that do not run come first: they take the clients of
+    the others."""
+    soft = (p for p in poolers.values() if p.files and not p.replaced and not p.goes_first)
+    if steps := tuple(map(_reload, soft)):
+        yield Turn(lambda _: Plan("Have the poolers read their new settings", stages(steps)))
+    for pooler in sorted(poolers.values(), key=lambda each: each.runs):
+        if pooler.replaced:
+            yield Turn(partial(_replace, pooler))
+
+
+def _reload(pooler: PoolerPair) -> Step:
+    node = pooler.node
+    commands = write(node.container, pooler.files), pgbouncer.reload(node.pooler)
+    title, there = f"Give {node.name}'s pooler its new settings", container_runs(node.name)
+    return Step(title, node.name, there, Run(commands), there)
+
+
+def _replace(pooler: PoolerPair, state: ClusterState) -> Plan:
+    node, has = pooler.node, pooler.now.pooler
+    finish = None
+    if has is not None and has.runs and not _hangs(pooler, state):
+        name = f"{node.container}-pooler"
+        commands = pgbouncer.drain(name, paths.POOLER / f".s.PGSQL.{has.made['port']}")
+        title = f"Let the clients of {node.name}'s pooler finish"
+        finish = Step(title, node.name, anything(), Run(commands, each_s=_DRAIN_S), anything())
+    if not node.pooler:
+        return Plan(f"End {node.name}'s pooler", stages(finish, end_pooler(node)))
+    written = None
+    if pooler.stays and pooler.files:
+        title, there = f"Give {node.name}'s pooler its new settings", container_runs(node.name)
+        written = Step(title, node.name, there, Run((write(node.container, pooler.files),)), there)
+    begin = run_pooler(pooler.provision, node)
+    return Plan(begin.title, stages(written, finish, begin))
+
+
+def _hangs(pooler: PoolerPair, state: ClusterState) -> bool:
+    """Its node gets no answer from it. A node that expects it at another port cannot tell."""
+    report, has = state.node(pooler.node.name).report, pooler.now.pooler
+    asked = has is not None and has.made["port"] == str(pooler.provision.settings.pooler_port)
+    return asked and (report is None or report.pooler is False)
