@@ -92,6 +92,8 @@ def encrypted(session: socket.socket) -> socket.socket:
     context = ssl.create_default_context(cafile=str(paths.AUTHORITY))
     # Only nodes have certificates of that authority.
     context.check_hostname = False
+    # As libpq does. Python 3.13 would refuse an authority without keyUsage, as `openssl req` makes.
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     return context.wrap_socket(session)
 
 
