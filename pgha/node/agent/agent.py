@@ -50,6 +50,7 @@ from pgha.node.election.types import (
 from pgha.node.errors import VerbError
 from pgha.node.pgpool import pgpool
 from pgha.node.pgpool.lobby import Lobby
+from pgha.node.postgres import gate
 from pgha.node.postgres import server as postgres
 from pgha.node.postgres import wal_client as courier
 from pgha.node.state import Node
@@ -166,6 +167,11 @@ class Agent:
         self._certifying.start()
         self._pooling.start()
         threading.Thread(target=self._follow_settings, name="settings", daemon=True).start()
+        # `apply` starts another agent when READ_BALANCE changes.
+        try:
+            gate.admit_balancing(self._node)
+        except (VerbError, OSError) as error:
+            say(f"the gate stays as it is: {error}")
         # The agent before this one may have opened the gate, and died before it said so.
         postgres.reload()
         say(f"{self._node.node} takes part, as process {os.getpid()}")

@@ -53,6 +53,13 @@ def open_to_readers(node: Node) -> None:
         postgres.reload()
 
 
+def admit_balancing(node: Node) -> None:
+    """Let Pgpool-II in at a follower's open gate, once READ_BALANCE is on. The caller reloads."""
+    with only_writer():
+        if node.read_balance and is_open() and read_assignment().role is Role.STANDBY:
+            _write(_lets_in())
+
+
 def _lets_in(but: str = "") -> bytes:
     return f"{but}include {paths.CLIENTS_HBA.name}\n".encode()
 
