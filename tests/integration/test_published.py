@@ -1,0 +1,79 @@
+"""A published port takes TLS only, also from clients that Docker's proxy brings."""
+
+from __future__ import annotations
+
+import socket
+
+import pytest
+
+from tests.client.client import docker
+from tests.extent import first_line
+from tests.integration.image import IMAGE
+from tests.integration.real_cluster import PASSWORDS, RealCluster
+
+# psql in the host's own network; each further line of stdin is a connection string.
+TRY = """
+read -r PGPASSWORD; export PGPASSWORD
+while read -r where; do
+    psql -XAtq "host=127.0.0.1 $where" -c 'SHOW port' 2>&1 < /dev/null | head -n 1
+done
+"""
+
+
+def free_base():
+    """A port from which the three nodes' ports are free: 100 apart, two each."""
+    for base in range(21000, 29000, 307):
+        try:
+            for port in (base + shift + n for shift in (0, 100, 200, 300) for n in (0, 1)):
+                socket.create_server(("127.0.0.1", port)).close()
+        except OSError:
+            continue
+        return base
+    raise AssertionError("no free ports")
+
+
+@pytest.fixture(scope="module")
+def published(tmp_path_factory):
+    base = free_base()
+    ports = {"PGPOOL_PORT": str(base), "PGPORT": str(base + 1)}
+    made = RealCluster("public", tmp_path_factory.mktemp("public"), PUBLISH="127.0.0.1", **ports)
+    try:
+        made.inv("init")
+        made.client.start()
+        yield made
+    finally:
+        made.tear_down()
+
+
+def from_the_host(password, *each):
+    words = ("run", "--rm", "-i", "--network", "host", "--entrypoint", "sh", IMAGE, "-c", TRY)
+    return docker(*words, stdin="".join(f"{line}\n" for line in (password, *each))).splitlines()
+
+
+@first_line
+def test_a_client_at_loopback_needs_tls_and_is_no_node(published):
+    settings = published.settings
+    ways = [f"port={p} user=postgres" for p in (settings.pgpool_port, settings.pgport)]
+    password = PASSWORDS["POSTGRES_PASSWORD"]
+    encrypted = from_the_host(password, *(f"{way} sslmode=require" for way in ways))
+    assert encrypted == [str(settings.pgport)] * 2
+    pgpool, direct = from_the_host(password, *(f"{way} sslmode=disable" for way in ways))
+    assert "client authentication failed" in pgpool
+    assert "pg_hba.conf rejects connection" in direct
+
+    copier = f"port={settings.pgport} user={settings.replication_user} sslmode=require"
+    kinds = (f"{copier} {kind}" for kind in ("replication=true", "dbname=postgres"))
+    refused = from_the_host(PASSWORDS["REPLICATION_PASSWORD"], *kinds)
+    assert ["pg_hba.conf rejects" in line for line in refused] == [True, True]
+
+    for door in (True, False):
+        inside = f"{published.client.conninfo(door=door)} sslmode=disable"
+        assert docker("exec", published.client.name, "psql", "-XAtc", "SELECT 1", inside) == "1\n"
+
+
+def test_a_node_that_joins_replicates_and_can_lead(published):
+    published.change(STANDBY_2_NODE="node-3")
+    published.inv("apply", "--yes")
+    published.inv("failover", "--to", "node-3")
+    assert published.becomes("healthy")["primary"] == "node-3"
+    assert published.inv("apply", "--dry-run", "--json").json["changes"] == []
