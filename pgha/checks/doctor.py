@@ -10,6 +10,7 @@ from pgha.checks.drift import KEYS, Held, drifted
 from pgha.checks.facts import Facts, HostFacts, NodeFacts
 from pgha.checks.findings import Checkup, fine, warning, wrong
 from pgha.checks.vitals import Disk, Vitals
+from pgha.commands.pgpool import is_ours
 from pgha.errors import PghaError
 from pgha.problem import Level, Problem
 from pgha.status.problems import DISK_WARNING_BYTES, DISK_WARNING_SHARE, short_id
@@ -20,8 +21,6 @@ CLOCK_WARNING_S = 1.0
 # How long a key is used before people renew it; NIST SP 800-57 has one to two years.
 KEY_WARNING_DAYS = 730
 DAY_S = 86_400
-# COPY by the extended protocol hangs in older ones (docs/pgpool.md).
-SOUND_PGPOOL = (4, 7)
 MEGABYTE = 1024 * 1024
 # What stat(1) calls file systems that lose everything, and those that PostgreSQL has trouble with.
 _VOLATILE = frozenset({"tmpfs", "ramfs"})
@@ -208,9 +207,9 @@ def _node(facts: Facts, node: NodeFacts) -> Iterator[Problem]:
     if isinstance(host.vitals, Vitals) and host.vitals.systemd and node.name not in host.units:
         message = f"Nothing starts it when {host.name} starts."
         yield warning("units", node.name, message, "inv units")
-    if node.pgpool and tuple(map(int, node.pgpool.split("."))) < SOUND_PGPOOL:
+    if node.pgpool and not is_ours(node.pgpool):
         message = f"Its Pgpool-II is {node.pgpool}, with faults that applications meet."
-        yield warning("image", node.name, message, "See docs/images.md for a newer one.")
+        yield warning("image", node.name, message, "PGPOOL_SUITE=auto, inv build, then inv apply")
     if isinstance(node.held, PghaError):
         yield _unseen("configuration", node.name, node.held, "inv status")
     elif node.held is not None:

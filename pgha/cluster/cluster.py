@@ -340,7 +340,7 @@ class Cluster:
         self._access.admit()
         found = restoring.find_lost(self._access, "latest", name)
         made = self.init(force=force, source=found, dry_run=dry_run)
-        note = "Pgpool-II does not know the roles' passwords yet: inv user.passwords"
+        note = "For clients that connect to Pgpool-II without TLS: inv user.passwords"
         return restoring.told(made, note, dry_run=dry_run)
 
     def start(self, *, dry_run: bool = False) -> Outcome:

@@ -157,6 +157,11 @@ def parse_version(output: str) -> str:
     return found[1] if found else ""
 
 
+def is_ours(version: str) -> bool:
+    """Tell whether pgha built this Pgpool-II: "4.6.1.1" has a fourth number, "4.7.3" has none."""
+    return version.count(".") == 3
+
+
 def parse_encrypted(output: str, count: int) -> tuple[str, ...]:
     """The entries ("AES" and base64) in pg_enc's output, in the passwords' order; raises ValueError
     where there are not so many."""

@@ -63,6 +63,14 @@ def prepared(password: str) -> bytes:
         return password.encode()
 
 
+def prepared_bytes(password: bytes) -> bytes:
+    """As `prepared`, for what a client sent: bytes that are no UTF-8 stay as they are."""
+    try:
+        return prepared(password.decode())
+    except UnicodeDecodeError:
+        return password
+
+
 def verifier(password: str, salt: bytes, iterations: int = ITERATIONS) -> str:
     """`SCRAM-SHA-256$4096:salt$StoredKey:ServerKey`; salt: 16 random bytes.
 

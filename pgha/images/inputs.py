@@ -12,7 +12,7 @@ from typing import Protocol
 
 from pgha.errors import Refused
 from pgha.node.pooler.names import RESOLV_CONF
-from pgha.provision.templating import render
+from pgha.provision.templating import render, text_of
 from pgha.settings.locales import Locale, of_image
 
 BASE_NAME = "pgha-base"
@@ -21,9 +21,9 @@ BASE_LABEL = "io.pgha.base"
 
 # The Debian suite that carries a major version of PostgreSQL.
 SUITES = {17: "trixie", 18: "forky"}
-# What PGPOOL_SUITE=auto means where its packages can be had; else the base's own is taken.
-PGPOOL_SUITE = "forky"
+# PGPOOL_SUITE=auto: Pgpool-II is built from these files of templates/pgpool.
 AUTO = "auto"
+_PGPOOL_SOURCES = ("build.sh", "hooks.patch", "balancing.patch", "startup.c", "login.c", "relay.c")
 
 # postgres' uid and gid in the image, and so the owner of what is on the hosts.
 POSTGRES_UID = 999
@@ -40,6 +40,13 @@ import sys
 sys.path.append("/usr/lib/pgha")
 from pgha.node.pooler.main import main
 main(int(sys.argv[1]))
+"""
+# Pgpool-II runs it for a password that is not ASCII (templates/pgpool/login.c).
+_SASLPREP_SCRIPT = b"""#!/usr/bin/python3 -IS
+import sys
+sys.path.append("/usr/lib/pgha")
+from pgha.commands.scram import prepared_bytes
+sys.stdout.buffer.write(prepared_bytes(sys.stdin.buffer.read()))
 """
 _MAIN_SCRIPT = b"""#!/usr/bin/python3 -IS
 import runpy
@@ -139,14 +146,14 @@ def base_suite(settings: ImageSettings) -> str:
 def build_inputs(settings: ImageSettings, node_files: Mapping[str, bytes]) -> Build:
     """What the image is built from. node_files: path below the package `pgha` → content."""
     base, apt_file = base_name(settings), _apt_file(settings.apt_source)
-    pgpool_suite = _pgpool_suite(settings)
+    pgpool_stage = _pgpool_stage(settings)
     dockerfile = render(
         "Dockerfile.j2",
         base=base,
         version=settings.postgres_version,
         apt_source=apt_file is not None,
         uid=POSTGRES_UID,
-        pgpool_suite=pgpool_suite,
+        pgpool_stage=bool(pgpool_stage),
         locales=of_image(settings.locales),
         packages=sorted(settings.extra_packages),
     )
@@ -154,10 +161,11 @@ def build_inputs(settings: ImageSettings, node_files: Mapping[str, bytes]) -> Bu
     files = (
         File("Dockerfile", dockerfile.encode()),
         *((apt_file,) if apt_file else ()),
-        *((_pgpool_script(settings, pgpool_suite),) if pgpool_suite else ()),
+        *pgpool_stage,
         File("rootfs/usr/bin/pgha-main", _MAIN_SCRIPT, 0o755),
         File("rootfs/usr/bin/pgha-node", _NODE_SCRIPT, 0o755),
         File("rootfs/usr/bin/pgha-pooler", _POOLER_SCRIPT, 0o755),
+        File("rootfs/usr/lib/pgpool/saslprep", _SASLPREP_SCRIPT, 0o755),
         File("rootfs/usr/lib/pgha/pooler-resolv.conf", RESOLV_CONF.encode()),
         *(File(f"rootfs/usr/lib/pgha/pgha/{path}", package[path]) for path in sorted(package)),
     )
@@ -174,15 +182,14 @@ def node_files() -> dict[str, bytes]:
     }
 
 
-def _pgpool_suite(settings: ImageSettings) -> str:
-    """Where Pgpool-II is taken from; nothing: it is the base's, whose suite that may be."""
-    suite = PGPOOL_SUITE if settings.pgpool_suite == AUTO else settings.pgpool_suite
-    return "" if not settings.base_image and base_suite(settings) == suite else suite
-
-
-def _pgpool_script(settings: ImageSettings, suite: str) -> File:
-    must = settings.pgpool_suite != AUTO
-    return File("build/pgpool.sh", render("pgpool_of_suite.sh.j2", suite=suite, must=must).encode())
+def _pgpool_stage(settings: ImageSettings) -> tuple[File, ...]:
+    """The files of the stage that makes Pgpool-II; none if the image takes the base's package."""
+    suite = settings.pgpool_suite
+    if suite == AUTO:
+        return tuple(File(f"build/{n}", text_of(f"pgpool/{n}").encode()) for n in _PGPOOL_SOURCES)
+    if not suite or (not settings.base_image and base_suite(settings) == suite):
+        return ()
+    return (File("build/build.sh", render("pgpool_of_suite.sh.j2", suite=suite).encode()),)
 
 
 def _apt_file(source: str) -> File | None:

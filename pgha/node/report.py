@@ -307,7 +307,7 @@ class Report:
     that its data came from ("": they came from none). certificate: None without TLS. pooler:
     whether the node's PgBouncer answers; None: it has none, or is late. mirror: None unless
     `init --from --follow` is under way. checkpoints: its image has the verb `checkpoint`, and a
-    fence that makes none.
+    fence that makes none. tls: as TLS in the env file ("": an older image does not tell).
     """
 
     node: str
@@ -338,6 +338,7 @@ class Report:
     pooler: bool | None = None
     mirror: Mirror | None = None
     checkpoints: bool = False
+    tls: str = ""
 
 
 def to_json(value: Any) -> Any:

@@ -100,7 +100,7 @@ def _left_out(found: Elsewhere) -> tuple[str, ...]:
     if found.closed:
         lines.append(f"Not copied, since we may not connect to them: {', '.join(found.closed)}.")
     if found.superuser:
-        lines.append("Pgpool-II does not know the roles' passwords yet: inv user.passwords")
+        lines.append("For clients that connect to Pgpool-II without TLS: inv user.passwords")
     else:
         lines.append("Only a superuser sees the roles' passwords; set them: inv user.passwords")
     return tuple(lines)

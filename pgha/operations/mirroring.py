@@ -191,7 +191,7 @@ def _taking_over(state: ClusterState, provision: Provision, theirs: Original) ->
         notes=(
             "Not copied: settings of the server itself, its replication slots, the rows of "
             "unlogged tables.",
-            "Pgpool-II does not know the roles' passwords yet: inv user.passwords",
+            "For clients that connect to Pgpool-II without TLS: inv user.passwords",
             "The other server still runs. Shut it down, so that nobody writes to it.",
         ),
     )

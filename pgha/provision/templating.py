@@ -16,11 +16,11 @@ def render(template: str, **values: object) -> str:
         keep_trailing_newline=True,
         autoescape=False,
     )
-    return environment.from_string(_text(template)).render(values)
+    return environment.from_string(text_of(template)).render(values)
 
 
-def _text(name: str) -> str:
-    """An installed package has templates/ within it, a checkout beside it."""
+def text_of(name: str) -> str:
+    """Read a file of templates/, which lies within an installed package and beside a checkout."""
     package = Path(__file__).parents[1]
     inside = package / "templates" / name
     place = inside if inside.is_file() else package.parent / "templates" / name

@@ -376,9 +376,9 @@ class Settings:
     pgpool_suite: str = variable(
         kinds.pattern(r"[a-z]*", "auto, a Debian suite such as forky, or an empty value"),
         "auto",
-        "The Debian suite that Pgpool-II comes from, by the base's own mirror: Debian 13 has one"
-        " with faults that applications meet. auto: forky, where the mirror has it. Empty: the"
-        " Pgpool-II of the base or of APT_SOURCE.",
+        "Where Pgpool-II comes from. auto: pgha builds it from Debian 13's source, with patches."
+        " A Debian suite: that suite's package, by the base's own mirror. Empty: the package of the"
+        " base or of APT_SOURCE. The packages have faults that applications meet.",
     )
     locales: tuple[Locale, ...] = variable(
         LOCALES,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator
 
+from pgha.commands.pgpool import is_ours
 from pgha.node import paths
 from pgha.problem import Problem
 from pgha.settings.topology import Kind
@@ -50,13 +51,18 @@ def _of_roles(state: ClusterState) -> Iterator[Problem]:
     """Those that SQL has made: a migration, Terraform, a dump that was restored."""
     report = state.primary.report if state.primary else None
     names = report.postgres.strangers if report and report.postgres else ()
-    if not names:
+    if not report or not names:
+        return
+    doors = (n.report.door for n in state.answering if n.report and n.report.door)
+    over_tls = report.tls in ("on", "required") and all(is_ours(door.version) for door in doors)
+    if over_tls and report.tls == "required":
         return
     several = len(names) > 1
     shown = ", ".join(names[:SHOWN]) + (" and more" if len(names) > SHOWN else "")
+    way = "there only over TLS" if over_tls else "at PostgreSQL's own port only"
     message = (
         f"Pgpool-II does not know the {'passwords' if several else 'password'} of {shown}, made by "
-        f"SQL: {'they' if several else 'it'} can log in at PostgreSQL's own port only."
+        f"SQL: {'they' if several else 'it'} can log in {way}."
     )
     remedy = "inv user.passwords" if several else f"inv user.password {shlex.quote(names[0])}"
     yield Problem("unknown-role", None, message, remedy)

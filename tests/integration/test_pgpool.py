@@ -1,5 +1,4 @@
-"""Pgpool-II, as applications meet it: what PostgreSQL answers comes through, and nobody who is gone
-keeps a lock."""
+"""Pgpool-II, as applications meet it: its places, and that nobody who is gone keeps a lock."""
 
 from __future__ import annotations
 
@@ -9,102 +8,14 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
-from pgha.commands.pgpool import PID_FILE, parse_config
+from pgha.commands.pgpool import PID_FILE, is_ours, parse_config
 from pgha.waiting import wait_until
 from tests.client.client import Client, docker
 from tests.extent import first_line
 from tests.integration.real_cluster import RealCluster
 
-# Of one conversation. A healthy one takes a second; a faulty Pgpool-II never ended some.
-TALK_S = 30
 # Keepalives: 10 s of silence, three times 5 s, and what a busy machine adds.
 FORGOTTEN_S = 45.0
-
-# Each statement is sent as drivers send it that prepare or bind: by the extended protocol.
-OPEN = """
-import sys
-from psycopg import pq
-conn = pq.PGconn.connect(sys.argv[1].encode())
-assert conn.status == pq.ConnStatus.OK, conn.error_message
-def said(result):
-    state = result.error_field(pq.DiagnosticField.SQLSTATE) or b""
-    print(pq.ExecStatus(result.status).name, state.decode())
-def bound(statement):
-    said(conn.exec_params(statement, None))
-def plain(statement):
-    said(conn.exec_(statement))
-"""
-
-
-def talk(cluster: RealCluster, script: str, *, door: bool = True) -> list[str]:
-    """What a client of libpq's own calls prints, through Pgpool-II or directly."""
-    words = ("exec", "-i", cluster.client.name, "timeout", str(TALK_S), "python3", "-")
-    said = docker(*words, cluster.client.conninfo(door=door), stdin=OPEN + script)
-    return said.splitlines()
-
-
-def as_direct(cluster: RealCluster, script: str) -> list[str]:
-    """What comes through Pgpool-II, which must be what comes directly."""
-    directly = talk(cluster, script, door=False)
-    assert talk(cluster, script) == directly
-    return directly
-
-
-COPY_IN = """
-plain(b"CREATE TEMPORARY TABLE copied (n int)")
-bound(b"COPY copied FROM STDIN")
-conn.put_copy_data(b"1\\n2\\n")
-conn.put_copy_end()
-said(conn.get_result())
-while conn.get_result(): pass
-print(conn.exec_(b"SELECT sum(n) FROM copied").get_value(0, 0).decode())
-"""
-
-COPY_OUT = """
-bound(b"COPY (SELECT generate_series(1, 3)) TO STDOUT")
-while True:
-    length, row = conn.get_copy_data(0)
-    if length <= 0: break
-    print(bytes(row).decode().strip())
-said(conn.get_result())
-while conn.get_result(): pass
-plain(b"SELECT 1")
-"""
-
-
-@first_line
-def test_copy_by_the_extended_protocol_comes_to_its_end_both_ways(cluster: RealCluster) -> None:
-    assert as_direct(cluster, COPY_IN)[-2:] == ["COMMAND_OK ", "3"]
-    assert as_direct(cluster, COPY_OUT) == [
-        *("COPY_OUT ", "1", "2", "3"),
-        *("COMMAND_OK ", "TUPLES_OK "),
-    ]
-
-
-@first_line
-def test_an_application_looks_whether_its_session_lives_and_rolls_back_to_a_savepoint(
-    cluster: RealCluster,
-) -> None:
-    """The look is an empty statement, which PostgreSQL answers in a failed transaction too."""
-    script = """
-plain(b"BEGIN"); plain(b"SAVEPOINT one"); bound(b"SELECT 1/0")
-plain(b";")
-plain(b"ROLLBACK TO SAVEPOINT one"); bound(b"SELECT 1"); plain(b"COMMIT")
-"""
-    assert as_direct(cluster, script)[2:5] == ["FATAL_ERROR 22012", "EMPTY_QUERY ", "COMMAND_OK "]
-
-
-@first_line
-def test_a_prepared_statement_that_does_not_exist_is_an_error_and_the_session_goes_on(
-    cluster: RealCluster,
-) -> None:
-    script = """
-said(conn.exec_prepared(b"nobody prepared this", None))
-plain(b"SELECT 1")
-"""
-    assert talk(cluster, script, door=False) == ["FATAL_ERROR 26000", "TUPLES_OK "]
-    # Its own error, which has no better SQLSTATE (4.7.3).
-    assert talk(cluster, script) == ["FATAL_ERROR XX000", "TUPLES_OK "]
 
 
 def pooler(cluster: RealCluster, node: str) -> dict[str, Any]:
@@ -141,7 +52,7 @@ def test_status_says_which_pgpool_runs_and_whether_it_has_a_place_left(
     cluster: RealCluster,
 ) -> None:
     first = pooler(cluster, "node-2")
-    assert tuple(map(int, first["version"].split("."))) >= (4, 7, 3)
+    assert is_ours(first["version"])
     assert first["full"] is False
     with ExitStack() as sessions:
         for _ in range(places(cluster)):

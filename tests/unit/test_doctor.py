@@ -209,7 +209,8 @@ def test_a_pgpool_with_faults_is_named() -> None:
         return [f.message for f in bad(checkup(replace(FACTS, nodes=nodes)))]
 
     assert told("4.6.1") == ["Its Pgpool-II is 4.6.1, with faults that applications meet."]
-    assert told("4.7.3") == told("") == []
+    assert told("4.7.3") == ["Its Pgpool-II is 4.7.3, with faults that applications meet."]
+    assert told("4.6.1.1") == told("") == []
 
 
 def test_commands_are_shown_as_the_operator_types_them_wherever_they_stand() -> None:

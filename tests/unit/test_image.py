@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import tarfile
 from dataclasses import dataclass, replace
+from pathlib import Path
 
 import pytest
 
@@ -70,9 +71,8 @@ def test_a_changed_file_changes_the_digest_and_not_the_name() -> None:
 
 def test_the_context_holds_the_node_part_and_its_programs() -> None:
     found = members(build_inputs(Variables(), NODE))
-    assert sorted(found) == [
+    assert sorted(name for name in found if not name.startswith("build/")) == [
         "Dockerfile",
-        "build/pgpool.sh",
         "rootfs/usr/bin/pgha-main",
         "rootfs/usr/bin/pgha-node",
         "rootfs/usr/bin/pgha-pooler",
@@ -80,6 +80,7 @@ def test_the_context_holds_the_node_part_and_its_programs() -> None:
         "rootfs/usr/lib/pgha/pgha/node/__init__.py",
         "rootfs/usr/lib/pgha/pgha/node/cli.py",
         "rootfs/usr/lib/pgha/pooler-resolv.conf",
+        "rootfs/usr/lib/pgpool/saslprep",
     ]
     assert found["rootfs/usr/bin/pgha-node"].mode == 0o755
     assert {(each.uid, each.gid, each.mtime) for each in found.values()} == {(0, 0, 0)}
@@ -117,18 +118,32 @@ def test_a_version_that_no_debian_has_is_refused_and_the_variables_are_named() -
 def test_the_dockerfile_starts_from_the_base_and_installs_that_version() -> None:
     build = build_inputs(replace(Variables(), postgres_version=18), NODE)
     assert "FROM pgha-base:forky\n" in build.dockerfile
-    assert " postgresql-18 pgpool2 openssh-server " in build.dockerfile
+    assert " postgresql-18 openssh-server " in build.dockerfile
     assert "{{" not in build.dockerfile
 
 
-def test_pgpool_comes_from_its_own_suite_unless_the_base_is_that_suite_or_nobody_wants_it() -> None:
-    taken = build_inputs(Variables(), NODE)
+def test_pgpool_is_built_with_every_patch_on_every_base():
+    ours = {
+        f"build/{file.name}" for file in (Path(__file__).parents[2] / "templates/pgpool").iterdir()
+    }
+    for variables in (Variables(), Variables(18), Variables(base_image="own:1")):
+        built = build_inputs(variables, NODE)
+        assert ours <= set(members(built))
+        assert " pgpool2 " not in built.dockerfile
+
+
+def test_pgpool_comes_from_a_named_suite_unless_the_base_is_that_suite() -> None:
+    taken = build_inputs(Variables(pgpool_suite="forky"), NODE)
+    assert "build/relay.c" not in members(taken)
     assert "FROM pgha-base:trixie AS pgpool\n" in taken.dockerfile
     assert "COPY --from=pgpool /pgpool/ /usr/lib/pgpool/\n" in taken.dockerfile
     assert " pgpool2 " not in taken.dockerfile
     # What an image that somebody names has is not known.
-    assert "AS pgpool" in build_inputs(Variables(18, base_image="own:1"), NODE).dockerfile
-    for own in (Variables(postgres_version=18), Variables(pgpool_suite="")):
+    assert (
+        "AS pgpool"
+        in build_inputs(Variables(18, base_image="own:1", pgpool_suite="forky"), NODE).dockerfile
+    )
+    for own in (Variables(18, pgpool_suite="forky"), Variables(pgpool_suite="")):
         found = build_inputs(own, NODE)
         assert "AS pgpool" not in found.dockerfile
         assert " pgpool2 " in found.dockerfile

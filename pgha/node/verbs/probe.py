@@ -135,6 +135,7 @@ def probe(*, offline: bool = False, light: bool = False, limit_s: float = PART_S
         rewound=_rewound(node),
         restored_to=restored_to(),
         backups=keeping.told() if node.backups and not offline else None,
+        tls=node.tls,
         certificate=None if offline or node.tls == "off" else _certificate(),
         pooler=None if light or offline or not node.pooler_port else pooler.runs(node),
         mirror=mirroring.told(node),

@@ -1,0 +1,149 @@
+"""Who logs in at Pgpool-II, and by which method."""
+
+from __future__ import annotations
+
+import json
+
+from tests.client.client import docker
+from tests.extent import first_line
+
+# Prints for each login `in`, or libpq's error.
+LOGINS = """
+import json, sys, psycopg
+for words in json.loads(sys.argv[2]):
+    try:
+        psycopg.connect(sys.argv[1], **{"connect_timeout": 20, **words}).close()
+        print("in")
+    except psycopg.OperationalError as error:
+        print(" ".join(str(error).split()))
+"""
+# Prints the first answers to a startup message: a kind, and a request's number or an SQLSTATE.
+FIRST_WORDS = """
+import socket, ssl, struct, sys
+host, port, tls, minor, *pairs = sys.argv[1:]
+session = socket.create_connection((host, int(port)), 20)
+if tls:
+    session.sendall(struct.pack("!II", 8, 80877103))
+    assert session.recv(1) == b"S"
+    session = ssl._create_unverified_context().wrap_socket(session)
+body = "".join(word + "\\0" for word in pairs).encode() + b"\\0"
+session.sendall(struct.pack("!IHH", 8 + len(body), 3, int(minor)) + body)
+stream, kind = session.makefile("rb"), b"v"
+while kind == b"v":
+    kind, size = struct.unpack("!cI", stream.read(5))
+    body = stream.read(size - 4)
+    print(kind.decode(), "" if kind == b"E" else struct.unpack_from("!I", body)[0], body[8:] if kind == b"v" else "")
+"""  # noqa: E501
+CLEAR_TEXT, SCRAM, REFUSED = "R 3", "R 10", "E"
+
+
+def logins(cluster, *each):
+    words = ("exec", "-i", cluster.client.name, "python3", "-", cluster.client.conninfo())
+    return docker(*words, json.dumps(each), stdin=LOGINS).splitlines()
+
+
+def first_words(cluster, user, *more, tls, host="node-1", port=5432, minor=0):
+    asked = (host, str(port), "tls" * tls, str(minor), "user", user, "database", "postgres", *more)
+    said = docker("exec", "-i", cluster.client.name, "python3", "-", *asked, stdin=FIRST_WORDS)
+    return " ".join(said.split())
+
+
+def by_sql(cluster, statement):
+    cluster.client.psql(statement, door=False)
+
+
+@first_line
+def test_a_role_that_sql_made_logs_in_at_once_with_each_password_that_it_gets(cluster):
+    by_sql(cluster, "CREATE ROLE migrated LOGIN")
+    try:
+        before = "never"
+        # Longer than pool_passwd takes; changed by SASLprep; refused by it, and so taken as it is.
+        for password in ("first", "x" * 300, "pa\u0308ss \u2168\u00a0", "\u00e4\u0007"):
+            by_sql(cluster, f"ALTER ROLE migrated PASSWORD '{password}'")
+            now, old = logins(
+                cluster, *({"user": "migrated", "password": p} for p in (password, before))
+            )
+            assert now == "in"
+            assert 'password authentication failed for user "migrated"' in old
+            before = password
+        by_sql(cluster, "ALTER ROLE migrated NOLOGIN")
+        (said,) = logins(cluster, {"user": "migrated", "password": before})
+        assert "is not permitted to log in" in said
+    finally:
+        by_sql(cluster, "DROP ROLE migrated")
+
+
+@first_line
+def test_a_known_role_logs_in_by_scram_until_sql_changes_its_password(cluster):
+    cluster.inv("user.create", "shop", "--password-file", "-", stdin="known\n")
+    try:
+        known, changed = ({"user": "shop", "password": p} for p in ("known", "changed"))
+        strict = {**known, "require_auth": "scram-sha-256"}
+        *good, wrong = logins(cluster, strict, strict, {**strict, "sslmode": "disable"}, changed)
+        assert good == ["in"] * 3
+        assert 'password authentication failed for user "shop"' in wrong
+        by_sql(cluster, "ALTER ROLE shop PASSWORD 'changed'")
+        first, again, old, plain = logins(
+            cluster, changed, changed, known, {**known, "sslmode": "disable"}
+        )
+        assert (first, again) == ("in", "in")
+        assert "password authentication failed" in old
+        assert plain != "in"
+        # The same password with another salt.
+        by_sql(cluster, "ALTER ROLE shop PASSWORD 'known'")
+        assert logins(cluster, strict) == ["in"]
+    finally:
+        cluster.inv("user.delete", "shop")
+
+
+@first_line
+def test_the_reason_for_a_refusal_is_postgresqls_own(cluster):
+    each = ({"dbname": "nowhere", "sslmode": mode} for mode in ("require", "disable"))
+    assert ['database "nowhere" does not exist' in s for s in logins(cluster, *each)] == [True] * 2
+
+
+def test_a_wrong_password_begins_no_session(cluster):
+    cluster.inv("user.create", "audited", "--password-file", "-", stdin="right\n")
+    by_sql(
+        cluster,
+        """CREATE TABLE audit (who text);
+        CREATE FUNCTION audit() RETURNS event_trigger SECURITY DEFINER LANGUAGE plpgsql AS $$ BEGIN
+          IF session_user = 'audited' THEN INSERT INTO audit VALUES (session_user); END IF;
+        END $$;
+        CREATE EVENT TRIGGER audit ON login EXECUTE FUNCTION audit()""",
+    )
+    try:
+        said = logins(cluster, *({"user": "audited", "password": p} for p in ("wrong", "right")))
+        assert [each == "in" for each in said] == [False, True]
+        assert cluster.client.psql("SELECT count(*) FROM audit") == "1"
+    finally:
+        by_sql(cluster, "DROP EVENT TRIGGER audit; DROP FUNCTION audit; DROP TABLE audit")
+        cluster.inv("user.delete", "audited")
+
+
+@first_line
+def test_it_never_asks_for_a_password_without_tls_at_its_port_or_behind_the_lobby(cluster):
+    # The lobby hands a client on in this way, whatever it has said.
+    ends = ("TCP-LISTEN:5555,fork,reuseaddr", "UNIX-CONNECT:/var/run/postgresql/.s.PGSQL.5432")
+    node = cluster.container("node-1")
+    start = 'socat "$@" & until (: > /dev/tcp/127.0.0.1/5555); do :; done; echo $!'
+    pid = docker(
+        *("exec", "-u", "postgres", node, "bash", "-c"),
+        *(start.replace('"$@"', '"$@" > /dev/null 2>&1'), "-", *ends),
+    )
+    try:
+        for port in (5432, 5555):
+            assert first_words(cluster, "stranger", tls=True, port=port) == CLEAR_TEXT
+            assert first_words(cluster, "stranger", tls=False, port=port) == REFUSED
+            for tls in (True, False):
+                assert first_words(cluster, "postgres", tls=tls, port=port) == SCRAM
+                replication = cluster.settings.replication_user
+                assert first_words(cluster, replication, tls=tls, port=port) == REFUSED
+    finally:
+        docker("exec", "-u", "postgres", node, "kill", pid.strip())
+
+
+def test_a_client_that_asks_for_a_newer_protocol_is_offered_the_old_one(cluster):
+    offered = first_words(cluster, "postgres", "_pq_.new", "on", tls=True, minor=2)
+    assert offered == f"v {3 << 16} b'_pq_.new\\x00' {SCRAM}"
+    assert first_words(cluster, "postgres", "a name without a value", tls=True) == REFUSED

@@ -1,0 +1,213 @@
+"""A session through Pgpool-II gets the answers that a direct one gets, with one backend and with
+READ_BALANCE=on."""
+
+from __future__ import annotations
+
+import pytest
+
+from pgha.waiting import wait_until
+from tests.client.client import docker
+from tests.extent import everything, first_line
+from tests.integration.real_cluster import RealCluster
+
+# Of one conversation. A healthy one takes a second; a faulty Pgpool-II never ended some.
+TALK_S = 60
+
+# Each statement is sent as drivers send it that prepare or bind: by the extended protocol.
+OPEN = """
+import sys
+from psycopg import pq
+conn = pq.PGconn.connect(sys.argv[1].encode())
+assert conn.status == pq.ConnStatus.OK, conn.error_message
+def said(result):
+    state = result.error_field(pq.DiagnosticField.SQLSTATE) or b""
+    print(pq.ExecStatus(result.status).name, state.decode())
+def bound(statement):
+    said(conn.exec_params(statement, None))
+def plain(statement):
+    said(conn.exec_(statement))
+def value(statement):
+    print(conn.exec_(statement).get_value(0, 0).decode())
+def rest():
+    while result := conn.get_result():
+        said(result)
+"""
+OK, ROWS = "COMMAND_OK ", "TUPLES_OK "
+
+
+@pytest.fixture(scope="module")
+def balanced(tmp_path_factory):
+    made = RealCluster("balanced", tmp_path_factory.mktemp("balanced"))
+    try:
+        made.inv("init")
+        made.change(READ_BALANCE="on")
+        made.inv("apply")
+        made.client.start()
+        wait_until(
+            lambda: made.client.psql("SHOW pool_nodes").count("|5433|up|") == 2,
+            timeout_s=TALK_S,
+            what="the standby is attached",
+        )
+        yield made
+    finally:
+        made.tear_down()
+
+
+@pytest.fixture(params=["cluster", *everything("balanced")])
+def either(request):
+    return request.getfixturevalue(request.param)
+
+
+def talk(cluster, script, *, door=True, more=""):
+    """What a client of libpq's own calls prints, through Pgpool-II or directly."""
+    words = ("exec", "-i", cluster.client.name, "timeout", str(TALK_S), "python3", "-")
+    # A client that does not read for a while is not to give up by its own limit.
+    where = f"{cluster.client.conninfo(door=door)} tcp_user_timeout=0 connect_timeout=20 {more}"
+    return docker(*words, where, stdin=OPEN + script, timeout_s=2 * TALK_S).splitlines()
+
+
+def as_direct(cluster, script, more=""):
+    """What comes through Pgpool-II, which must be what comes directly."""
+    directly = talk(cluster, script, door=False, more=more)
+    # With READ_BALANCE, chance decides which node a session reads from.
+    for _ in range(8 if cluster.settings.read_balance else 1):
+        assert talk(cluster, script, more=more) == directly
+    return directly
+
+
+DEFERRED = """
+plain(b"CREATE TEMPORARY TABLE parent (n int PRIMARY KEY)")
+plain(b"CREATE TEMPORARY TABLE child (n int REFERENCES parent DEFERRABLE INITIALLY DEFERRED)")
+"""
+
+
+@first_line
+@pytest.mark.parametrize("send", ["plain", "bound"])
+def test_a_session_goes_on_after_a_commit_that_fails(either, send):
+    script = f"""{DEFERRED}
+{send}(b"BEGIN"); {send}(b"INSERT INTO child VALUES (1)"); {send}(b"COMMIT")
+plain(b"SELECT 1")
+{send}(b"INSERT INTO child VALUES (2)")
+bound(b"SELECT 1"); plain(b"SELECT 1")
+"""
+    failed = "FATAL_ERROR 23503"
+    assert as_direct(either, script)[4:] == [failed, ROWS, failed, ROWS, ROWS]
+
+
+COPY_IN = """
+plain(b"CREATE TEMPORARY TABLE copied (n int)")
+for rows in (b"1\\n2\\n", b"no number\\n"):
+    bound(b"COPY copied FROM STDIN")
+    conn.put_copy_data(rows)
+    conn.put_copy_end()
+    rest()
+bound(b"COPY nowhere FROM STDIN")
+value(b"SELECT sum(n) FROM copied")
+"""
+
+COPY_OUT = """
+bound(b"COPY (SELECT generate_series(1, 3)) TO STDOUT")
+while True:
+    length, row = conn.get_copy_data(0)
+    if length <= 0: break
+    print(bytes(row).decode().strip())
+rest()
+plain(b"SELECT 1")
+"""
+
+
+@first_line
+def test_copy_by_the_extended_protocol_comes_to_its_end_both_ways(either):
+    assert as_direct(either, COPY_IN)[1:] == [
+        *("COPY_IN ", OK, "COPY_IN ", "FATAL_ERROR 22P02"),
+        *("FATAL_ERROR 42P01", "3"),
+    ]
+    assert as_direct(either, COPY_OUT) == ["COPY_OUT ", "1", "2", "3", OK, ROWS]
+
+
+@first_line
+def test_an_application_looks_whether_its_session_lives_and_rolls_back_to_a_savepoint(either):
+    """The look is an empty statement, which PostgreSQL answers in a failed transaction too."""
+    script = """
+plain(b"BEGIN"); plain(b"SAVEPOINT one"); bound(b"SELECT 1/0")
+plain(b";")
+plain(b"ROLLBACK TO SAVEPOINT one"); bound(b"SELECT 1"); plain(b"COMMIT")
+"""
+    assert as_direct(either, script)[2:5] == ["FATAL_ERROR 22012", "EMPTY_QUERY ", OK]
+
+
+@first_line
+def test_a_prepared_statement_that_does_not_exist_is_an_error_and_the_session_goes_on(either):
+    script = """
+said(conn.exec_prepared(b"nobody prepared this", None))
+said(conn.describe_prepared(b"nor this"))
+plain(b"SELECT 1")
+"""
+    assert as_direct(either, script) == ["FATAL_ERROR 26000", "FATAL_ERROR 26000", ROWS]
+
+
+@first_line
+def test_pgpool_answers_its_own_commands_and_leaves_the_transaction_as_it_is(cluster):
+    script = f"""{COPY_IN}
+plain(b"BEGIN")
+print(conn.exec_(b"/* which? */ SHOW POOL_NODES;").ntuples, conn.transaction_status)
+value(b"PGPOOL SHOW use_watchdog")
+value(b"SELECT 'show pool_nodes'")
+plain(b"SHOW pool_nothing"); plain(b"SHOW pool_nodes"); plain(b"ROLLBACK")
+value(b"SHOW pool_version")
+"""
+    *_, nodes, watchdog, text, unknown, aborted, back, version = talk(cluster, script)
+    assert nodes == "2 2"  # PQTRANS_INTRANS
+    assert (watchdog, text) == ("off", "show pool_nodes")
+    assert (unknown, aborted, back) == ("FATAL_ERROR 42704", "FATAL_ERROR 25P02", OK)
+    assert version.startswith("4.6.1.")
+
+
+@first_line
+@pytest.mark.parametrize("mode", ["require", "disable"])
+def test_much_goes_both_ways_at_once_and_a_statement_can_be_cancelled(cluster, mode):
+    """In a pipeline the client writes while PostgreSQL answers: a relay that waits for either
+    direction stops both."""
+    script = """
+import psycopg, threading
+with psycopg.connect(sys.argv[1], autocommit=True) as session:
+    with session.pipeline():
+        asked = [session.execute("SELECT %s::text", [str(n) * 200_000]) for n in range(100)]
+    print(all(each.fetchone()[0] == str(n) * 200_000 for n, each in enumerate(asked)))
+    done = threading.Event()
+    def cancel():
+        while not done.wait(0.3):
+            session.cancel()
+    threading.Thread(target=cancel).start()
+    try:
+        session.execute("SELECT pg_sleep(50)")
+    except psycopg.errors.QueryCanceled:
+        print("cancelled")
+    done.set()
+"""
+    assert talk(cluster, script, more=f"sslmode={mode}") == ["True", "cancelled"]
+
+
+def test_an_idle_session_gets_notifications_and_the_reason_for_its_end(cluster):
+    script = """
+import select
+other = pq.PGconn.connect(sys.argv[1].encode())
+def wait():
+    select.select([conn.socket], [], [])
+    conn.consume_input()
+plain(b"LISTEN news"); other.exec_(b"NOTIFY news, 'today'")
+wait(); print(conn.notifies().extra.decode())
+conn.notice_handler = said
+other.exec_(b"SELECT pg_terminate_backend(%d)" % conn.backend_pid)
+wait(); conn.is_busy()
+"""
+    assert as_direct(cluster, script) == [OK, "today", "NONFATAL_ERROR 57P01"]
+
+
+def test_reads_go_to_the_standby_too_if_that_is_asked_for(balanced):
+    def reached():
+        seen.add(balanced.client.psql("SELECT pg_is_in_recovery()"))
+        return seen == {"t", "f"}
+
+    seen = set()
+    wait_until(reached, timeout_s=TALK_S, what="both nodes answer reads")
