@@ -15,6 +15,7 @@ from pgha.node import paths
 from pgha.node.agent.pooling import MOST_S, Pooling
 from pgha.node.errors import Failed
 from pgha.node.pooler import databases, login_service, logins, names, pooler, users
+from pgha.node.pooler.rationing import Rationing
 from pgha.node.pooler.stand_in import AWAY_S, GONE_S, StandIn
 from pgha.node.talk import Server, ask
 from pgha.operations.poolers import pauses, poolers
@@ -241,6 +242,21 @@ def test_only_the_poolers_key_opens_the_primarys_logins():
         login_service.fetch(address, login_service.poolers_key(b"another"), [("a", "b")])
     assert login_service.fetch(address, key, [("shop", "ann")]) == ACCESS
     assert asked == [[("shop", "ann")]]
+
+
+def test_a_file_whose_writer_died_before_the_reload_is_read_all_the_same(speaking):
+    known = logins.Logins(6432)
+    known.turn(lambda _: ACCESS)
+    pooler.USERS.write_text(pooler.USERS.read_text().replace(VERIFIER, users.BARRED))
+    known.turn(lambda _: replace(ACCESS, verifiers={}))
+    assert speaking.asked.count("RELOAD") == 2
+
+
+def test_pools_that_cannot_be_read_are_an_error_that_the_agent_outlives(speaking):
+    pooler.DATABASE_NAMES.write_text('["shop"]')
+    speaking.answers["SHOW POOLS"] = row(b"shop", b"ann", b"another version's column")
+    with pytest.raises(Failed, match="cannot be read"):
+        Rationing(6432).turn(0.0)
 
 
 def test_no_database_loses_its_line_when_the_primary_moves_or_is_searched(speaking):

@@ -94,7 +94,8 @@ class Logins:
 
     def __init__(self, port: int) -> None:
         self._port = port
-        self._to_reload = True
+        # What PgBouncer has read at our word. The other writer may have died before its RELOAD.
+        self._loaded: dict[str, str] | None = None
 
     def turn(self, source: Callable[[Sequence[Pair]], Access]) -> None:
         """Raises Failed and OSError; the next turn does again what has failed."""
@@ -103,11 +104,12 @@ class Logins:
         access = source([(pool.database, pool.user) for pool in pools])
         with _only_writer():
             verifiers = users.with_barred(access.verifiers, (*_listed(), *remembered, pooler.OWN))
-            self._to_reload |= pooler.write(pooler.USERS, users.render(verifiers))
+            if pooler.write(pooler.USERS, users.render(verifiers)):
+                self._loaded = None
             pooler.write(pooler.DATABASE_NAMES, json.dumps(access.databases))
-        if self._to_reload:
+        if self._loaded != verifiers:
             pooler.reload(self._port)
-            self._to_reload = False
+            self._loaded = verifiers
         allowed, refused = users.admitted(verifiers), set(access.refused)
         self._end([p for p in pools if p.user not in allowed or (p.database, p.user) in refused])
 

@@ -78,12 +78,20 @@ class Rationing:
         self._dropped_at: dict[str, float] = {}
         self._budget = 0
         self._due_at = -math.inf
-        self._to_reload = False
+        # What PgBouncer has read at our word. The other writer may have died before its RELOAD.
+        self._loaded: dict[str, str] | None = None
 
     def turn(self, now: float) -> None:
         """Raises Failed and OSError; the next turn does again what has failed."""
         if not pooler.DATABASE_NAMES.exists():
             return
+        try:
+            self._turn(now)
+        except (ValueError, IndexError) as error:
+            # The caller's thread also leads the pooler to the primary, and must go on.
+            raise Failed("pooler", f"its pools cannot be read: {error}") from error
+
+    def _turn(self, now: float) -> None:
         pools: dict[str, list[Pool]] = {}
         for pool in pooler.pools(self._port):
             pools.setdefault(pool.database, []).append(pool)
@@ -167,11 +175,11 @@ class Rationing:
         }
         kept = (name for name in dropped if now - self._dropped_at[name] < FORGET_S)
         limits = {**lines, **dict.fromkeys(kept, "max_db_connections=1")}
-        if before.hosts:
-            self._to_reload |= pooler.write_databases(replace(before, limits=limits))
-        if self._to_reload:
+        if before.hosts and pooler.write_databases(replace(before, limits=limits)):
+            self._loaded = None
+        if self._loaded != limits:
             pooler.reload(self._port)
-            self._to_reload = False
+            self._loaded = limits
 
     def _switch(
         self, name: str, database: _Database, serves: bool, pools: list[Pool], now: float
