@@ -259,6 +259,11 @@ def test_pools_that_cannot_be_read_are_an_error_that_the_agent_outlives(speaking
         Rationing(6432).turn(0.0)
 
 
+def test_the_agents_port_for_poolers_is_none_that_users_have_chosen():
+    assert login_service.port_of(types.SimpleNamespace(pgport=5433, pgpool_port=5432)) == 5440
+    assert login_service.port_of(types.SimpleNamespace(pgport=5441, pgpool_port=5440)) == 5442
+
+
 def test_no_database_loses_its_line_when_the_primary_moves_or_is_searched(speaking):
     limits = {"shop": "max_db_connections=7", "*": "max_db_connections=1"}
     pooler.write_databases(databases.Databases(("node-0",), 5433, limits))

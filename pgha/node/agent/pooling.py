@@ -83,11 +83,12 @@ class Pooling:
 
     def _serve(self) -> None:
         """On both networks. An agent that was killed a moment ago may still have the port."""
+        port = login_service.port_of(self._node)
         while True:
             try:
-                listener = socket.create_server(("", login_service.PORT))
+                listener = socket.create_server(("", port))
             except OSError as error:
-                self._complain(f"port {login_service.PORT}: {error}")
+                self._complain(f"port {port}: {error}")
                 time.sleep(logins.LOOK_S)
             else:
                 login_service.serve(listener, self._key, partial(logins.read_access, self._node))
@@ -100,7 +101,7 @@ class Pooling:
             time.sleep(logins.LOOK_S)
             # PostgreSQL does not run, or the pooler is busy: next time.
             with contextlib.suppress(VerbError, OSError):
-                pooler.write(pooler.KEY, self._key)
+                pooler.write(pooler.KEY, f"{login_service.port_of(self._node)} {self._key}")
                 if pooler.learn_certificate(self._node):
                     loaded = None
                 settings = [f.read_bytes() for f in (pooler.CONFIG, pooler.RULES) if f.exists()]
@@ -117,7 +118,7 @@ class Pooling:
             raise Failed("silent", "nobody leads")
         if primary == node.node:
             return logins.read_access(node, pairs)
-        address = node.member(primary).address, login_service.PORT
+        address = node.member(primary).address, login_service.port_of(node)
         try:
             access = login_service.fetch(address, self._key, pairs)
         except Failed as error:

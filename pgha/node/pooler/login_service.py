@@ -22,10 +22,16 @@ from pgha.node import process
 from pgha.node.errors import Failed
 from pgha.node.pooler.logins import Access, Pair
 from pgha.node.postgres.wal_client import MAC_BYTES, NONCE_BYTES, hang_up, mac
+from pgha.node.state import Node
 
-PORT = 5440
+_PORTS = (5440, 5441, 5442)
 CONNECT_S, ANSWER_S = 1.0, 6.0
 _SIZE_BYTES = 4
+
+
+def port_of(node: Node) -> int:
+    """Return the agents' port for poolers: 5440, unless users have chosen that for a server."""
+    return next(port for port in _PORTS if port not in (node.pgport, node.pgpool_port))
 
 
 def poolers_key(agents_key: bytes) -> str:

@@ -19,7 +19,7 @@ from pgha.node.talk import Server, ask
 ASK_S, LOOK_S = 2.0, 0.5
 DATABASES, USERS = paths.POOLER / "databases.ini", paths.POOLER / "users.txt"
 CONFIG, RULES = paths.POOLER / "pgbouncer.ini", paths.POOLER / "hba.conf"
-# The primary's databases, and the key with which the stand-in asks the primary's agent.
+# The primary's databases, and the port and key with which the stand-in asks the primary's agent.
 DATABASE_NAMES, KEY = paths.POOLER / "databases.json", paths.POOLER / "key"
 # What takes the place of DATABASES when the agent is away. The agent touches it while it steers.
 SEARCH = paths.POOLER / "search.ini"

@@ -73,13 +73,12 @@ class StandIn:
 
     def _ask_primary(self, pairs: Sequence[logins.Pair]) -> logins.Access:
         """Only the primary's agent answers. A dead node's name takes long, so it comes last."""
+        port, key = pooler.KEY.read_text().split()
         files = (pooler.DATABASES, pooler.SEARCH)
         hosts = dict.fromkeys(host for file in files for host in pooler.read_databases(file).hosts)
         for host in sorted(hosts, key=lambda host: host != self._answered):
             try:
-                found = login_service.fetch(
-                    (host, login_service.PORT), pooler.KEY.read_text(), pairs
-                )
+                found = login_service.fetch((host, int(port)), key, pairs)
             except Failed:
                 continue
             self._answered = host
