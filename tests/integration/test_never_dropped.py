@@ -43,6 +43,9 @@ def test_no_client_sees_an_error_while_the_primary_moves_and_every_node_changes(
         if ALL:
             cluster.inv("failover")
             cluster.inv("failback")
+            # Every node gets another container. A new image would replace the poolers too.
+            cluster.change(SHM_SIZE_MB="1024")
+            cluster.inv("apply")
     assert seen.errors == ()
     assert seen.transactions > CLIENTS
     print(f"{seen.transactions} transactions, the longest took {seen.longest_s:.2f} s")

@@ -103,8 +103,9 @@ def test_no_client_of_the_pooler_sees_a_change_and_the_network_shows_no_plain_te
             cluster.inv("failback")
             cluster.set_server(shared_buffers="200MB")
             cluster.inv("apply")
-            newer_image(cluster)
-            cluster.inv("apply")
+        # That replaces the poolers too, which ends their sessions.
+        newer_image(cluster)
+        cluster.inv("apply")
         # Whoever does try plain text is refused, and heard: also inside the Swarm's networks.
         plain = f"{client.conninfo(door=False)} sslmode=disable application_name='{MARK}'"
         with pytest.raises(AssertionError, match="no encryption"):
