@@ -23,6 +23,19 @@ def doors(cluster: RealCluster) -> list[str]:
 
 def open_doors(cluster: RealCluster, name: str, password: str) -> list[str]:
     """The doors that let this name in as nobody else."""
-    words = ("exec", "-i", cluster.client.name, "sh", "-c", LOGINS, "sh", *doors(cluster))
+    # Only without TLS does it matter what Pgpool-II knows.
+    mode = f"PGSSLMODE={'require' if cluster.settings.tls.value == 'required' else 'disable'}"
+    words = (
+        "exec",
+        "-i",
+        "-e",
+        mode,
+        cluster.client.name,
+        "sh",
+        "-c",
+        LOGINS,
+        "sh",
+        *doors(cluster),
+    )
     said = cluster.client.docker(*words, stdin=f"{name}\n{password}\n", check=False).split("\n")
     return [door for door in doors(cluster) if f"{door} {name}" in said]

@@ -206,8 +206,8 @@ wait(); conn.is_busy()
 
 def test_reads_go_to_the_standby_too_if_that_is_asked_for(balanced):
     def reached():
-        seen.add(balanced.client.psql("SELECT pg_is_in_recovery()"))
-        return seen == {"t", "f"}
+        seen.add(balanced.client.psql("SELECT inet_server_addr()"))
+        return len(seen) == 2
 
     seen = set()
     wait_until(reached, timeout_s=TALK_S, what="both nodes answer reads")

@@ -35,8 +35,8 @@ def free_base():
 @pytest.fixture(scope="module")
 def published(tmp_path_factory):
     base = free_base()
-    ports = {"PGPOOL_PORT": str(base), "PGPORT": str(base + 1)}
-    made = RealCluster("public", tmp_path_factory.mktemp("public"), PUBLISH="127.0.0.1", **ports)
+    more = {"PGPOOL_PORT": str(base), "PGPORT": str(base + 1), "WITNESS_NODE": ""}
+    made = RealCluster("public", tmp_path_factory.mktemp("public"), PUBLISH="127.0.0.1", **more)
     try:
         made.inv("init")
         made.client.start()
