@@ -264,6 +264,46 @@ def test_the_agents_port_for_poolers_is_none_that_users_have_chosen():
     assert login_service.port_of(types.SimpleNamespace(pgport=5441, pgpool_port=5440)) == 5442
 
 
+def rationed(speaking, monkeypatch, tmp_path, waits_at_blog):
+    """The agent has given shop 9 of 10 connections, which all work."""
+    for name, text in (("CONFIG", "default_pool_size = 10\n"), ("KEY", "5440 key")):
+        monkeypatch.setattr(pooler, name, tmp_path / name)
+        getattr(pooler, name).write_text(text)
+    pooler.DATABASE_NAMES.write_text('["blog", "shop"]')
+    Pooling(NODE, print)._turn("node-0")
+
+    def counts(*values):
+        return (str(value).encode() for value in values)
+
+    speaking.answers["SHOW POOLS"] = row(b"shop", b"ann", *counts(9, 0, 0, 0, 9, *[0] * 6)) + row(
+        b"blog", b"ann", *counts(0, waits_at_blog, *[0] * 9)
+    )
+    speaking.answers["SHOW DATABASES"] = b"".join(
+        row(name, *counts(*[0] * 10, limit, opened, 0, 1, 0))
+        for name, limit, opened in ((b"shop", 9, 9), (b"blog", 1, 0))
+    )
+
+
+def test_whoever_takes_over_goes_on_from_the_shares_that_are_there(speaking, monkeypatch, tmp_path):
+    rationed(speaking, monkeypatch, tmp_path, waits_at_blog=0)
+    Rationing(6432).turn(0.0)
+    assert pooler.read_databases(pooler.DATABASES).limits["shop"] == "max_db_connections=9"
+
+
+def test_connections_that_the_stand_in_has_closed_are_no_lost_primary(
+    speaking, monkeypatch, tmp_path
+):
+    rationed(speaking, monkeypatch, tmp_path, waits_at_blog=20)
+    stand_in = StandIn(6432, 0.0)
+    stand_in.turn(0.0)
+    stand_in.ration(10.0)
+    assert "server_lifetime" in pooler.read_databases(pooler.DATABASES).limits["shop"]
+    stand_in.turn(10.25)
+    assert pooler.read_databases(pooler.DATABASES).hosts == ("node-0",)
+    stand_in.turn(12.0)
+    assert pooler.read_databases(pooler.DATABASES).hosts == ("node-0", "node-1")
+
+
 def test_no_database_loses_its_line_when_the_primary_moves_or_is_searched(speaking):
     limits = {"shop": "max_db_connections=7", "*": "max_db_connections=1"}
     pooler.write_databases(databases.Databases(("node-0",), 5433, limits))

@@ -77,7 +77,7 @@ class Rationing:
         self._wanted: dict[str, int] = {}
         self._dropped_at: dict[str, float] = {}
         self._budget = 0
-        self._due_at = -math.inf
+        self._due_at = self._divided_at = self._closed_at = -math.inf
         # What PgBouncer has read at our word. The other writer may have died before its RELOAD.
         self._loaded: dict[str, str] | None = None
 
@@ -90,6 +90,10 @@ class Rationing:
         except (ValueError, IndexError) as error:
             # The caller's thread also leads the pooler to the primary, and must go on.
             raise Failed("pooler", f"its pools cannot be read: {error}") from error
+
+    def closes(self, now: float) -> bool:
+        """Whether it has had connections closed just now, so that none may be left."""
+        return now - self._closed_at < TURN_S
 
     def _turn(self, now: float) -> None:
         pools: dict[str, list[Pool]] = {}
@@ -112,18 +116,23 @@ class Rationing:
         if each > 1:
             budget -= each * len(unlisted)
         names = [name for name in existing if each == 1 or name not in unlisted]
-        self._want(budget, names, unlisted, waiting, now)
-
         told = self._told(budget)
         has = {name: told.get(name, _Database(each, 0, 0)) for name in names}
         limits = {name: has[name].limit for name in names}
         opened = {name: has[name].connections for name in names}
+        if now - self._divided_at > PEAK_S and sum(limits.values()) == budget:
+            # The agent and the stand-in go on from each other's shares.
+            self._budget, self._wanted = budget, limits
+        self._divided_at = now
+        self._want(budget, names, unlisted, waiting, now)
         after = shares.toward(budget, self._wanted, limits, opened)
         lines = {
             name: self._line(name, after[name], opened[name], pools.get(name, []), now)
             for name in names
             if name not in unlisted
         }
+        if any(_CLOSE_SOON in line for line in lines.values()):
+            self._closed_at = now
         self._write({**lines, databases.OTHERS: f"max_db_connections={each}"}, told, now)
         for name, database in {**told, **has}.items():
             # Clients of a dropped database are to hear so from PostgreSQL.

@@ -47,7 +47,8 @@ class StandIn:
         if away_s < (GONE_S if waiting else AWAY_S):
             return
         if touched is not None:
-            if not waiting and self._is_connected():
+            # Other hosts fail the clients of a pool whose connection is just logging in.
+            if not waiting and (self._rationing.closes(now) or self._is_connected()):
                 return
             pooler.begin_search()
             self._to_reload = True
