@@ -1,14 +1,16 @@
-# One image with every driver of docs/applications.md that Debian has, and a writer for each.
+# One image with every driver of docs/applications.md that Debian has, and for each a writer and a
+# program that fails a COMMIT.
 ARG BASE
 FROM ${BASE} AS compiled
-# Debian 13 has pgx 4; the writer is one file without libraries, so that testing may make it.
+# Debian 13 has pgx 4; a program is one file without libraries, so that testing may make it.
 RUN set -eu; \
     sed -n 's/^deb \([^ ]*\) trixie main$/deb \1 forky main/p' /etc/apt/sources.list \
         > /etc/apt/sources.list.d/forky.list; \
     apt-get -o Acquire::Check-Valid-Until=false update; \
     apt-get install -y --no-install-recommends -t forky golang-go golang-github-jackc-pgx-v5-dev
-COPY writers/with_pgx.go /build/
-RUN cd /build && GO111MODULE=off GOPATH=/usr/share/gocode CGO_ENABLED=0 go build with_pgx.go
+COPY writers/with_pgx.go failed_commit/in_go.go /build/
+ENV GO111MODULE=off GOPATH=/usr/share/gocode CGO_ENABLED=0
+RUN cd /build && go build with_pgx.go && go build in_go.go
 
 FROM ${BASE}
 # Java's packages link their manuals into a directory that a bare base lacks.
@@ -24,3 +26,6 @@ ENV NODE_PATH=/usr/share/nodejs CLASSPATH=/writers:/usr/share/java/postgresql.ja
 COPY --from=compiled /build/with_pgx /writers/
 COPY writers/ /writers/
 RUN javac -d /writers /writers/WithJdbc.java
+COPY --from=compiled /build/in_go /failed_commit/
+COPY failed_commit/ /failed_commit/
+RUN javac -d /writers /failed_commit/InJava.java
