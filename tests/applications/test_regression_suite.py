@@ -1,0 +1,182 @@
+"""`db:5432` answers as PostgreSQL does: PostgreSQL's own regression suite tells no difference.
+
+    .venv/bin/python -m pytest tests/applications -k regression_suite -rP
+
+With PGHA_TEST_READ_BALANCE=on the cluster has READ_BALANCE=on. The test then fails, and shows what
+that setting costs.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from pgha.images.inputs import base_name, image_name
+from pgha.node import paths
+from pgha.settings.load import Settings
+from tests.client.client import docker
+from tests.integration.real_cluster import RealCluster
+
+HERE = Path(__file__).parent
+SUITE = "/suite"
+READ_BALANCE = os.environ.get("PGHA_TEST_READ_BALANCE", "off")
+BUILD_S = 900.0
+# Of one run, which takes minutes. A session that is out of step may wait for ever.
+RUNS_S = 1200
+# PostgreSQL 17 has more than 220 tests.
+FEWEST_TESTS = 200
+# A test that differs directly says nothing about Pgpool-II. A few may: PostgreSQL 18's `numa`
+# needs a system call that Docker forbids.
+MOST_DIFFERING_DIRECTLY = 3
+# The suite would open 20 sessions at once, all of them at the first address of `db`.
+SESSIONS = 8
+
+
+@dataclass(frozen=True)
+class Run:
+    """One run of pg_regress. agrees: for each test that ended, whether its output is as expected.
+    diffs: by test."""
+
+    said: str
+    agrees: dict[str, bool]
+    diffs: dict[str, str]
+
+    @property
+    def differing(self) -> list[str]:
+        return [test for test, agrees in self.agrees.items() if not agrees]
+
+    def report(self, tests: list[str]) -> str:
+        """Return the diffs of these tests, after pg_regress's own words."""
+        return "\n".join((self.said, *(self.diffs.get(t, f"{t}: no result") for t in tests)))
+
+
+def parse_results(said: str) -> dict[str, bool]:
+    """Read pg_regress's output: `not ok 7  + int4  52 ms` gives {"int4": False}."""
+    found = re.findall(r"^(ok|not ok) +\d+ +[-+] (\S+)", said, re.MULTILINE)
+    return {test: verdict == "ok" for verdict, test in found}
+
+
+def parse_diffs(text: str) -> dict[str, str]:
+    """Split regression.diffs by test. Each part begins `diff -U3 … …/results/int4.out`."""
+    parts = re.split(r"^(diff .*/results/(\S+)\.out)$", text, flags=re.MULTILINE)[1:]
+    heads, tests, bodies = parts[0::3], parts[1::3], parts[2::3]
+    return {test: head + body for head, test, body in zip(heads, tests, bodies, strict=True)}
+
+
+def build(settings: Settings) -> str:
+    """Build the node's image with the suite of its very PostgreSQL, and return its name."""
+    node, major = image_name(settings), settings.postgres_version
+    query = ("-W", "-f", "${Version} ${source:Version}", f"postgresql-{major}")
+    version, source = docker("run", "--rm", "--entrypoint", "dpkg-query", node, *query).split()
+    arguments = (
+        *(f"BASE={base_name(settings)}", f"NODE_IMAGE={node}"),
+        *(f"MAJOR={major}", f"VERSION={version}", f"SOURCE_VERSION={source}"),
+    )
+    image = f"pgha-test-regression:{major}"
+    options = (word for argument in arguments for word in ("--build-arg", argument))
+    docker("build", "-q", "-t", image, *options, str(HERE / "regression"), timeout_s=BUILD_S)
+    return image
+
+
+class Suite:
+    """A client's container with pg_regress, which shares the suite's files with the servers."""
+
+    def __init__(self, cluster: RealCluster) -> None:
+        self.cluster = cluster
+        self.name = f"{cluster.name}-suite"
+        self.primary = cluster.client.topology.node(cluster.status()["primary"])
+        # Some tests write a file on the server and read it in the client: both have the results
+        # at the same path, in the primary's volume.
+        self._results = paths.VOLUME / "regression"
+        self._results_here = Path(str(self.primary.volumes.postgres_data), "regression")
+
+    def start(self, image: str) -> None:
+        """Start the container, and give the servers the suite's data and modules."""
+        cluster, settings = self.cluster, self.cluster.settings
+        docker("exec", "-u", "postgres", self.primary.container, "mkdir", str(self._results))
+        options = (
+            *("--name", self.name, "--user", "postgres"),
+            *("--network", cluster.client.topology.frontend_network),
+            *("--volume", f"{self._results_here}:{self._results}"),
+        )
+        docker("run", "-d", *options, image, "sleep", "infinity")
+        login = f"*:*:*:{settings.postgres_user}:{settings.postgres_password.reveal()}\n"
+        docker("exec", "-i", self.name, "sh", "-c", "umask 077; cat > ~/.pgpass", stdin=login)
+        copy = cluster.directory / "suite"
+        docker("cp", f"{self.name}:{SUITE}", str(copy))
+        for node in cluster.client.topology.data_nodes:
+            docker("cp", str(copy), f"{node.container}:{SUITE}")
+
+    def remove(self) -> None:
+        docker("rm", "-f", self.name, check=False)
+
+    def scheduled(self) -> set[str]:
+        """Return the names of all tests."""
+        schedule = docker("exec", self.name, "cat", f"{SUITE}/parallel_schedule")
+        return set(" ".join(re.findall(r"^test:(.*)", schedule, re.MULTILINE)).split())
+
+    def run(self, host: str, port: int) -> Run:
+        """Run all tests at this address, in a new database."""
+        output = self._results / host
+        words = (
+            *("timeout", "--verbose", str(RUNS_S), "pg_regress", "--bindir=/usr/local/bin"),
+            *(f"--host={host}", f"--port={port}", f"--user={self.cluster.settings.postgres_user}"),
+            *(f"--inputdir={SUITE}", f"--expecteddir={SUITE}", f"--dlpath={SUITE}"),
+            *(f"--schedule={SUITE}/parallel_schedule", f"--max-connections={SESSIONS}"),
+            f"--outputdir={output}",
+        )
+        begun = time.monotonic()
+        # Two streams: in one, Docker would put a part of a remark before a result.
+        running = docker.words("exec", self.name, *words)
+        done = subprocess.run(running, capture_output=True, text=True, timeout=RUNS_S + 60)
+        # There is no such file if all agree. Some tests print other encodings than UTF-8.
+        reading = docker.words("exec", self.name, "cat", str(output / "regression.diffs"))
+        diffs = subprocess.run(reading, capture_output=True, timeout=60.0).stdout
+        said = re.sub(r"^(ok |# parallel group).*\n", "", done.stdout, flags=re.MULTILINE)
+        by_test = parse_diffs(diffs.decode(errors="replace"))
+        run = Run(said + done.stderr, parse_results(done.stdout), by_test)
+        took_s = time.monotonic() - begun
+        print(f"{host}:{port}: {len(run.agrees)} tests in {took_s:.0f} s; differ: {run.differing}")
+        return run
+
+
+@pytest.fixture
+def suite(tmp_path: Path) -> Iterator[Suite]:
+    cluster = RealCluster("regression", tmp_path, READ_BALANCE=READ_BALANCE)
+    with ExitStack() as stack:
+        stack.callback(cluster.tear_down)
+        image = build(cluster.settings)
+        # Some tests expect VACUUM to leave no dead row, and the standby's feedback keeps them for
+        # a moment: their plans would differ by chance.
+        cluster.set_server(hot_standby_feedback="off")
+        cluster.inv("init")
+        made = Suite(cluster)
+        stack.callback(made.remove)
+        made.start(image)
+        yield made
+
+
+def test_no_test_differs_through_pgpool_that_agrees_directly(suite: Suite) -> None:
+    settings, scheduled = suite.cluster.settings, suite.scheduled()
+    assert len(scheduled) >= FEWEST_TESTS
+
+    direct = suite.run(suite.primary.name, settings.pgport)
+    if set(direct.agrees) != scheduled or len(direct.differing) > MOST_DIFFERING_DIRECTLY:
+        report = direct.report(direct.differing)
+        pytest.fail(f"The direct run is nothing to compare with.\n{report}", pytrace=False)
+    print(direct.report(direct.differing))
+
+    through = suite.run(suite.cluster.client.topology.alias, settings.pgpool_port)
+    # A test that never ended differs too.
+    worse = [t for t, agrees in direct.agrees.items() if agrees and not through.agrees.get(t)]
+    if worse:
+        report = through.report(worse)
+        pytest.fail(f"Only through Pgpool-II differ: {', '.join(worse)}\n{report}", pytrace=False)
