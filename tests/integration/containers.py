@@ -424,6 +424,7 @@ def pg_hba_conf(subnet: str) -> str:
         replication_user="replication",
         backend_subnet=subnet,
         host="host",
+        nodes=(),
     )
 
 
@@ -433,7 +434,7 @@ def clients_hba_conf(subnet: str) -> str:
         backend_subnet=subnet,
         frontend_subnet=subnet,
         host="host",
-        published=False,
+        nodes=(),
     )
 
 
