@@ -39,6 +39,7 @@ flags="-w -std=gnu17 -fno-strict-aliasing -fwrapv -fstack-protector-strong"
     --sysconfdir=/etc/pgpool2 CFLAGS="-O1 $flags" CPPFLAGS=-D_FORTIFY_SOURCE=2 \
     LDFLAGS='-s -Wl,-z,relro,-z,now'
 sed -i "s/VERSION \"$version\"/VERSION \"$version.$revision\"/" src/include/config.h
+sed -i 's/^SUBDIRS = .*/SUBDIRS = pcp pgmd5 pgenc/' src/tools/Makefile
 make -s -j "$(nproc)" -C src LIBTOOLFLAGS=--silent
 cp src/pgpool src/tools/pgenc/pg_enc src/tools/pgmd5/pg_md5 /pgpool/bin/
 for name in $(find src/tools/pcp -maxdepth 1 -name 'pcp_*' -type f -executable); do

@@ -146,6 +146,18 @@ plain(b"SELECT 1")
     assert as_direct(either, script) == ["FATAL_ERROR 26000", "FATAL_ERROR 26000", ROWS]
 
 
+def test_a_temporary_table_hides_another_and_a_session_may_ask_to_write(either):
+    # Only the standby applies WAL, so it has the table then.
+    made = "SET synchronous_commit = remote_apply; CREATE TABLE IF NOT EXISTS hidden (n int)"
+    either.client.psql(made, door=False)
+    either.client.psql("SELECT count(*) FROM hidden")
+    script = """
+plain(b"CREATE TEMPORARY TABLE hidden AS SELECT 1 AS n"); value(b"SELECT count(*) FROM hidden")
+plain(b"BEGIN"); plain(b"SET transaction_read_only = 0"); plain(b"COMMIT")
+"""
+    assert as_direct(either, script) == [OK, "1", OK, OK, OK]
+
+
 @first_line
 def test_pgpool_answers_its_own_commands_and_leaves_the_transaction_as_it_is(cluster):
     script = f"""{COPY_IN}
