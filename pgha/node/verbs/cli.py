@@ -14,7 +14,7 @@ import sys
 from collections.abc import Sequence
 from typing import Any
 
-from pgha.node.backup.commands import lent as lent_to_backup
+from pgha.node.backup.lending import lent as lent_to_backup
 from pgha.node.errors import Failed, VerbError
 from pgha.node.verbs import verbs
 from pgha.node.verbs.requests import answer
