@@ -13,9 +13,12 @@ class PghaError(Exception):
     message: what is true now, one sentence.
     next: the command to type, or "" where there is none.
     details: further lines, one fact each (all the mistakes of a file, what was done so far).
+    again: not None if `next` is the very command that failed, with these flags added. The console
+    then prints it as the operator typed it.
     """
 
     exit_code = 1
+    again: tuple[str, ...] | None = None
 
     def __init__(self, message: str, *, next: str = "", details: tuple[str, ...] = ()) -> None:
         super().__init__(message)

@@ -45,7 +45,7 @@ class HostFacts:
     cluster's containers ask for when they start. ports: None where nobody has looked. esp: whether
     its kernel can encrypt an overlay network; None: it does not tell. locale: whether the image
     there has POSTGRES_LOCALE, where that is the C library's. not_offered: (`192.168.56.11:5432`,
-    why) of what PUBLISH asks for."""
+    why) of what PUBLISH asks for. mounted: (container, directory of the host) of all containers."""
 
     name: str
     error: str = ""
@@ -63,6 +63,7 @@ class HostFacts:
     esp: bool | None = None
     locale: bool = True
     not_offered: tuple[tuple[str, str], ...] = ()
+    mounted: tuple[tuple[str, str], ...] = ()
 
     def volume(self, path: str) -> VolumeFacts | None:
         return next((v for v in self.volumes if v.path == path), None)

@@ -88,6 +88,7 @@ def _host(reach: Reach, provision: Provision, node: Node) -> HostFacts:
         image=image,
         containers=tuple((name, c.labels.get(CLUSTER_LABEL, "")) for name, c in containers.items()),
         in_use=tuple(_in_use(containers.values(), cluster)),
+        mounted=tuple((name, path) for name, c in containers.items() for path in c.mounts.values()),
         networks=_networks(host),
         swarm_nodes=_swarm_nodes(host) if engine.swarm.manager else (),
     )

@@ -22,9 +22,7 @@ from pgha.commands.base import Secret
 from pgha.errors import Refused, Usage
 from pgha.hosts.account import user_name
 from pgha.hosts.credentials import Ask
-from pgha.plain_text import decoded
-from pgha.settings.load import Settings, load, parse
-from pgha.settings.placing import rewrite
+from pgha.settings.load import Settings, load
 from pgha.settings.server_settings import NOTHING, ServerSettings
 
 if TYPE_CHECKING:
@@ -574,27 +572,46 @@ class Cluster:
             self.certificates()
         return file
 
-    def restore(self, to: str, into: str, *, dry_run: bool = False) -> Outcome:
+    def restore(
+        self,
+        to: str,
+        into: str,
+        *,
+        replace: bool = False,
+        dry_run: bool = False,
+        confirm: Confirm | None = None,
+    ) -> Outcome:
         """Make a new cluster beside this one, as this one was at a time (`2026-12-21 10:30:00Z`) or
         is now (`latest`). Nothing of this one changes.
 
         to: also an LSN, `xid:NUMBER` or `point:NAME`.
         into: the new cluster's name; its env file is beside this one's, and made if there is none.
+        replace: an earlier copy of that name is stopped and its data are moved aside, if `confirm`
+        says yes. No other cluster is ever replaced.
         Raises Usage for a time without a zone, Refused for one that cannot be restored.
         """
-        from pgha.cluster import restoring
+        from pgha.cluster import beside, restoring
         from pgha.operations.execute import Listener
 
-        listener = self._listener or Listener()
-        found = restoring.find_origin(self._access, to, listener.said, dry_run=dry_run)
-        file, content = restoring.env_file_beside(self._access, self._source, into)
-        settings = parse(decoded(content), source=file.name, environ=os.environ)
-        if not dry_run:
-            rewrite(file, content)
+        said = (self._listener or Listener()).said
+        find = partial(restoring.find_origin, self._access, to, said, dry_run=dry_run)
+        make = partial(self._make_beside, dry_run=dry_run, confirm=confirm)
+        original = beside.Original(self._access, self._source, find, make)
+        return beside.restore(original, to, into, replaces=replace, dry_run=dry_run)
+
+    def _make_beside(
+        self,
+        settings: Settings,
+        source: Source,
+        making: Making,
+        *,
+        dry_run: bool,
+        confirm: Confirm | None,
+    ) -> Outcome:
+        """Make another cluster's nodes, with this one's PostgreSQL settings and listeners."""
         server = self._access.provision.server
-        with Cluster(settings, server=server, **self._told) as new:
-            outcome = new.init(source=found, dry_run=dry_run)
-        return restoring.told(outcome, f"Its env file is {file}.", dry_run=dry_run)
+        with Cluster(settings, source=source, server=server, **self._told) as new:
+            return new._make(making, dry_run, confirm)
 
     def restore_in_place(
         self, to: str, *, dry_run: bool = False, confirm: Confirm | None = None

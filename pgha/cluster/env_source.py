@@ -49,6 +49,19 @@ class Source:
         own = path if path == cwd / shown else cwd / "env" / "default.env"
         return cls(path, shown, own, environ)
 
+    def beside(self, name: str) -> Source:
+        """Return NAME.env in the same folder; it need not exist."""
+        path = self.own.parent / f"{name}.env"
+        return Source(path, str(self._own_shown.parent / path.name), path, self.environ)
+
+    @property
+    def flag(self) -> str:
+        """What `-e` takes for this file: `prod` for env/prod.env, else a path with a slash."""
+        shown = self._own_shown
+        if shown.parent == Path("env") and shown.suffix == ".env":
+            return shown.stem
+        return str(shown) if "/" in str(shown) else f"./{shown}"
+
     def server_file(self, settings: Settings) -> Path | None:
         """The file of PostgreSQL's own settings, as POSTGRESQL_CONF would name it; None: none."""
         named = settings.postgresql_conf

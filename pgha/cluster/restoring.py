@@ -1,4 +1,4 @@
-"""`restore`: a new cluster beside this one, as this one was at some moment."""
+"""`restore`: find the backup and the WAL that lead to a moment."""
 
 from __future__ import annotations
 
@@ -7,25 +7,20 @@ import time
 from collections.abc import Callable
 from dataclasses import replace
 from datetime import datetime
-from ipaddress import IPv4Network
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from pgha.cluster.backups import LOOK_S, read_listing, understood
 from pgha.cluster.connections import Access
-from pgha.cluster.env_source import Source
 from pgha.commands import docker
 from pgha.commands.base import Secret
 from pgha.commands.lsn import SEGMENT_BYTES
-from pgha.errors import Failed, Refused, Usage
+from pgha.errors import Failed, Refused
 from pgha.limits import BACKUPS_S, SQL_S, UNTOLD_S
 from pgha.node import paths
 from pgha.operations.moment import LATEST, exact, moment_of
 from pgha.operations.restore import Origin, origin
 from pgha.provision.backups import backup_config, backup_directory, login
 from pgha.provision.container import HELPER_LABEL
-from pgha.settings.beside import beside
-from pgha.settings.kinds import PREFIX, Unfit
 from pgha.status.backups import repository
 from pgha.status.listing import listing_of
 from pgha.status.state import ContainerStatus
@@ -144,41 +139,6 @@ def _ship_last(access: Access, state: ClusterState) -> bool:
     longest = max(able, key=lambda n: n.log_end or (0, 0))
     access.world.nodes.ask(longest.name, "ship_last", {}, timeout_s=BACKUPS_S)
     return True
-
-
-def env_file_beside(access: Access, source: Source | None, name: str) -> tuple[Path, bytes]:
-    """The new cluster's env file, beside this one's, and what it holds: or is to hold, where there
-    is none yet. Raises Usage, Refused.
-    """
-    if source is None:
-        raise Usage("These settings came from no file: there is none to make another one from.")
-    try:
-        PREFIX.read(name)
-    except Unfit as error:
-        raise Usage(f"--into {name}: {PREFIX.expected} was expected.") from error
-    file = source.own.parent / f"{name}.env"
-    if file == source.own or name == access.settings.compose_project_name:
-        raise Usage(f"{name} is this cluster itself: --into takes another name.")
-    if file.exists():
-        return file, file.read_bytes()
-    settings = beside(access.settings, name, _taken(access))
-    named = source.server_file(access.settings)
-    if named is not None:
-        settings["POSTGRESQL_CONF"] = str(named)
-    if clash := sorted(settings.keys() & source.environ.keys()):
-        raise Refused(
-            f"{', '.join(clash)} in the environment would win over the new cluster's file.",
-            next=f"unset {' '.join(clash)}",
-        )
-    return file, source.with_values(settings)
-
-
-def _taken(access: Access) -> list[IPv4Network]:
-    from pgha.checks.survey import survey_networks
-
-    site = survey_networks(access.reach, access.provision)
-    texts = (text for host in site.hosts for network in host.networks for text in network.subnets)
-    return [IPv4Network(text, strict=False) for text in texts if ":" not in text]
 
 
 def told(outcome: Outcome, *notes: str, dry_run: bool) -> Outcome:

@@ -82,6 +82,9 @@ def prepare_document(
     size = node_sizing(provision, node, memory_bytes)
     mark = File(str(paths.INITIALISING), Secret(FORCED))
     made = (*files(provision, birth, node, size), *((mark,) if forced else ()))
+    if birth.copy_mark:
+        # First, and at the top of the volume, whose entries the survey lists.
+        made = (File(str(paths.CONFIG.parent / birth.copy_mark), Secret("")), *made)
     return document(directories(provision, node), made, stamp)
 
 

@@ -36,6 +36,7 @@ class Birth:
     message is of this cluster's agent. pgpool: encrypts passwords in Pgpool-II's password file.
     stamp: when, in UTC, fit for a directory's name. superuser, replication: what PostgreSQL stores
     of these passwords. authority: signs the nodes' certificates (None: there is no TLS).
+    copy_mark: the name of the file that tells a copy made by `restore --into`; "": it is none.
     """
 
     stamp: str
@@ -48,6 +49,7 @@ class Birth:
     replication: Secret
     authority: Issued | None = None
     certificates: Mapping[str, Issued] = field(default_factory=dict)
+    copy_mark: str = ""
 
 
 def make_birth(settings: Settings, topology: Topology) -> Birth:

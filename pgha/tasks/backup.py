@@ -42,6 +42,8 @@ def backup(
         "to": "A time with its zone, such as '2026-12-21 10:30:00Z'; or latest, an LSN, xid:NUMBER"
         " or point:NAME.",
         "into": "The new cluster's name; its commands then take -e NAME.",
+        "replace": "With --into: stop the earlier copy of that name, move its data aside, and"
+        " restore anew.",
         "rehearse": "Try whether the newest backup can be restored; nothing changes.",
         "in-place": "Restore this cluster itself, with its present data moved aside.",
     },
@@ -53,6 +55,7 @@ def restore(
     into: str | None = None,
     in_place: bool = False,
     rehearse: bool = False,
+    replace: bool = False,
     dry_run: bool = False,
     yes: bool = False,
     json: bool = False,
@@ -62,7 +65,7 @@ def restore(
     It runs beside this one, with containers, networks and directories of its own, and its backups
     go on under its own name. Nothing of this cluster changes, unless you say --in-place.
     """
-    if rehearse and not (to or into or in_place):
+    if rehearse and not (to or into or in_place or replace):
         return changes(lambda cluster, how: cluster.rehearse(dry_run=how.dry_run))
     if rehearse:
         raise Usage("--rehearse tries the newest backup, and takes no other flag of a restore.")
@@ -70,13 +73,19 @@ def restore(
         raise Usage(
             "Say which time (--to), and what the new cluster is called (--into), or --in-place."
         )
+    if in_place and replace:
+        raise Usage("--replace is for a copy that --into made, and does not go with --in-place.")
     if in_place:
         return changes(
             lambda cluster, how: cluster.restore_in_place(
                 to, dry_run=how.dry_run, confirm=how.confirm
             )
         )
-    return changes(lambda cluster, how: cluster.restore(to, into or "", dry_run=how.dry_run))
+    return changes(
+        lambda cluster, how: cluster.restore(
+            to, into or "", replace=replace, dry_run=how.dry_run, confirm=how.confirm
+        )
+    )
 
 
 @cluster_task(

@@ -185,6 +185,8 @@ class Printer:
         """One sentence, its details as lines, and the command that helps."""
         self.quieten(failed=True)
         next, details = self.caller.typed(error.next), tuple(map(self.caller.typed, error.details))
+        if error.again is not None:
+            next = self.caller.again(*error.again)
         if self.caller.as_json:
             self.document(
                 {

@@ -9,16 +9,9 @@ import sys
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-PROGRAMS = ("inv", "invoke", "fab", "pgha")
+from pgha.advice import COMMAND, env_flag
 
-# A command of ours wherever it stands in a text: `inv`, a task's name, flags. No flag's value ends
-# with a full stop: that is the sentence's.
-_OURS = re.compile(
-    r"\binv (?P<task>build|init|start|stop|status|doctor|history|failover|failback|recovery|"
-    r"apply|restart|backups?|restore|dsn|certificates|units|passwords|import-env|user\.[a-z]+)\b"
-    r"(?P<flags>( (--to|--node|--password-file|--env|-e)[ =][\w./@:-]*[\w@-]| --?[a-z-]+[a-z])*"
-    r"( -[a-z]\b)*)"
-)
+PROGRAMS = ("inv", "invoke", "fab", "pgha")
 
 # A password in a URI, which is not shown again: before the host, also if it has signs that should
 # have been escaped, or among the parameters.
@@ -29,6 +22,7 @@ _PARAMETER = re.compile(r"(?<=[?&])password=[^&#]*&?")
 _SWITCHES = {
     **{"single": "--single", "remove": "--remove", "force": "-f", "full": "--full"},
     **{"incremental": "--incremental", "in_place": "--in-place", "rehearse": "--rehearse"},
+    "replace": "--replace",
 }
 
 # Where our collection is mounted in somebody else's (`db.` of `inv db.failover`), by our task's own
@@ -86,14 +80,11 @@ class Invocation:
     def typed(self, text: str) -> str:
         """A command of ours, or a sentence with some in it (`inv recovery --node node-0`), as this
         operator types it: the same program, the names as they are mounted there, the same `-e`."""
-        return text if isinstance(text, Typed) else _OURS.sub(self._typed, text)
+        return text if isinstance(text, Typed) else COMMAND.sub(self._typed, text)
 
     def _typed(self, found: re.Match[str]) -> str:
-        task, flags = found["task"], found["flags"]
-        words = f"{self.program} {self._prefix}{task}{flags}"
-        if self.env is None or re.search(r"\s(-e|--env)\b", flags):
-            return words
-        return f"{words} -e {shlex.quote(self.env)}"
+        words = f"{self.program} {self._prefix}{found['task']}{found['flags']}"
+        return words + env_flag(found, self.env)
 
     @property
     def _prefix(self) -> str:

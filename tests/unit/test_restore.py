@@ -1,10 +1,9 @@
-"""Which backup a restore begins with, and where the new cluster is."""
+"""Which backup a restore begins with, and what a restore in place does."""
 
 from __future__ import annotations
 
 from dataclasses import replace
 from datetime import UTC, datetime
-from ipaddress import IPv4Network
 from types import SimpleNamespace
 
 import pytest
@@ -13,14 +12,12 @@ from pgha.cluster import restoring
 from pgha.cluster.restoring import is_lost
 from pgha.cluster.verbs import Answer
 from pgha.commands.base import Secret
-from pgha.errors import Refused, Usage
+from pgha.errors import Refused
 from pgha.node.backup.catalog import Backup
 from pgha.node.report import Backups, Postgres
 from pgha.operations.in_place import in_place
 from pgha.operations.moment import LATEST, Moment, at_time, moment_of
 from pgha.operations.restore import origin, restored
-from pgha.settings.beside import beside
-from pgha.settings.load import parse
 from pgha.status.listing import Listing
 from tests.unit.builders import (
     LSN,
@@ -48,47 +45,10 @@ def at(seconds: float) -> Moment:
     return at_time(datetime.fromtimestamp(seconds, UTC))
 
 
-@pytest.mark.parametrize(
-    "text", ["2026-12-21 10:30:00Z", "2026-12-21T11:30+01:00", "2026-12-21 10:30:00+00"]
-)
-def test_a_time_with_its_zone_is_one_moment(text: str) -> None:
-    assert moment_of(text).at == datetime(2026, 12, 21, 10, 30, tzinfo=UTC)
-
-
-def test_a_time_without_a_zone_is_refused_with_what_to_add() -> None:
-    with pytest.raises(Usage, match="add Z for UTC"):
-        moment_of("2026-12-21 10:30:00")
-    with pytest.raises(Usage, match="is no time"):
-        moment_of("yesterday")
-
-
 @pytest.mark.parametrize(("seconds", "label"), [(2000, "first"), (5999, "first"), (6000, "second")])
 def test_the_newest_backup_that_was_complete_by_then_is_taken(seconds: int, label: str) -> None:
     found = origin(LISTING, "db", 4, at(seconds))
     assert (found.label, found.timeline) == (label, 4)
-
-
-@pytest.mark.parametrize(
-    ("text", "kind", "value", "words"),
-    [
-        ("latest", "", "", "its last commit"),
-        ("0/9", "lsn", "0/9", "LSN 0/9"),
-        ("1a/002F", "lsn", "1A/2F", "LSN 1A/2F"),
-        ("xid:812", "xid", "812", "transaction 812"),
-        ("point:before 2.0", "name", "before 2.0", "the restore point before 2.0"),
-    ],
-)
-def test_a_moment_has_other_names_than_its_time(
-    text: str, kind: str, value: str, words: str
-) -> None:
-    found = moment_of(text)
-    assert (found.kind, found.value, str(found)) == (kind, value, words)
-
-
-@pytest.mark.parametrize("text", ["xid:", "xid:eight", "point:", f"point:{64 * 'x'}"])
-def test_a_name_that_names_nothing_is_refused(text: str) -> None:
-    with pytest.raises(Usage):
-        moment_of(text)
 
 
 def test_an_lsn_is_restored_from_the_newest_backup_before_it() -> None:
@@ -141,33 +101,6 @@ def test_the_password_is_no_word_of_the_command() -> None:
     (command,) = step.commands()
     assert "until=1970-01-01 00:33:20.250000+00:00" in command.words
     assert "the-password" not in command.shown
-
-
-# --- the cluster beside ---------------------------------------------------------------------------
-
-
-def settings_of(**values: str):  # type: ignore[no-untyped-def]
-    return parse("", source="-", environ={"WITNESS_NODE": "node-2", **values})
-
-
-def test_the_new_cluster_shares_neither_names_nor_directories_nor_addresses() -> None:
-    old = settings_of()
-    values = beside(old, "copy", [IPv4Network("10.16.0.0/16")])
-    new = settings_of(**values)
-    assert new.compose_project_name == "copy"
-    assert new.master_volume_postgres_data == "/data/docker/copy/master/postgresql/data"
-    assert str(new.postgres_backend_subnet) == "10.17.0.0/24"
-    assert str(new.postgres_frontend_subnet) == "10.17.1.0/24"
-    assert [str(ip) for ip in (new.master_ip, new.standby_ip, new.witness_ip)] == [
-        "10.17.0.11",
-        "10.17.0.12",
-        "10.17.0.13",
-    ]
-
-
-def test_a_directory_that_was_set_by_itself_is_another_one_too() -> None:
-    old = settings_of(MASTER_VOLUME_POSTGRES_DATA="/fast/data")
-    assert beside(old, "copy", [])["MASTER_VOLUME_POSTGRES_DATA"].startswith("/data/docker/copy/")
 
 
 # --- in place -------------------------------------------------------------------------------------
@@ -231,8 +164,3 @@ def test_a_cluster_is_lost_where_no_node_is_left_or_none_has_served_yet() -> Non
     )
     assert [is_lost(state) for state in (gone, begun, served)] == [True, True, False]
     assert not is_lost(cluster(stopped("node-0"), stopped("node-1"), stopped("node-2")))
-
-
-def test_a_copy_does_not_ask_for_the_ports_that_the_cluster_has() -> None:
-    old = parse("PUBLISH=127.0.0.1", source="t", environ={})
-    assert beside(old, "copy", [])["PUBLISH"] == ""

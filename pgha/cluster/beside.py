@@ -1,0 +1,164 @@
+"""`restore --into`: the new cluster beside this one, its env file, and the advice about it."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import shlex
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, replace
+from ipaddress import IPv4Network
+from typing import TYPE_CHECKING
+
+from pgha.advice import COMMAND, env_flag
+from pgha.checks.survey import survey_networks
+from pgha.cluster import restoring
+from pgha.errors import Failed, PghaError, Refused, Usage
+from pgha.operations.beside import (
+    CopyExists,
+    CopyRequest,
+    require_apart,
+    require_copy_or_nothing,
+    restore_copy,
+)
+from pgha.plain_text import decoded
+from pgha.settings.beside import beside
+from pgha.settings.kinds import PREFIX, Unfit
+from pgha.settings.load import Settings, exists, file_text, parse
+from pgha.settings.placing import rewrite
+from pgha.settings.topology import topology
+
+if TYPE_CHECKING:
+    from pgha.checks.site import Site
+    from pgha.cluster.connections import Access
+    from pgha.cluster.env_source import Source
+    from pgha.operations.execute import Outcome
+    from pgha.operations.plan import Plan
+    from pgha.operations.restore import Origin
+    from pgha.provision.container import Provision
+    from pgha.provision.keys import Birth
+    from pgha.status.state import ClusterState
+
+    Making = Callable[[ClusterState, Site, Provision, Birth], Plan]
+
+
+@dataclass(frozen=True)
+class Original:
+    """The cluster whose backups are restored.
+
+    source: its env file. find: returns what the copy is made of; it is the first to contact a host.
+    make: opens the cluster of these settings and this file, and carries out a plan that makes it.
+    """
+
+    access: Access
+    source: Source | None
+    find: Callable[[], Origin]
+    make: Callable[[Settings, Source, Making], Outcome]
+
+
+def restore(original: Original, to: str, into: str, *, replaces: bool, dry_run: bool) -> Outcome:
+    """Make the copy `into`, finish it, or with `replaces` make it anew. Raises Usage, Refused.
+
+    to: the moment as it was typed. It only tells the same command from another one.
+    """
+    access = original.access
+    own, file = _env_files(access, original.source, into)
+    written = _settings_in(access, file) if exists(file.path) else None
+    origin = original.find()
+    content = file.path.read_bytes() if written else _new_env_file(access, own, into)
+    settings = written or _apart(access, file, decoded(content))
+    request = CopyRequest(access.topology.cluster, to, replaces)
+
+    def making(state: ClusterState, site: Site, provision: Provision, birth: Birth) -> Plan:
+        # No file is written that would lead commands to another cluster of this name.
+        require_copy_or_nothing(site, provision, request.original)
+        if not dry_run:
+            rewrite(file.path, content)
+        return restore_copy(state, site, provision, birth, request=request, origin=origin)
+
+    command = shlex.join(("inv", "restore", "--to", to, "--into", into, *["--replace"] * replaces))
+    with _advising(file.flag, command):
+        made = original.make(settings, file, making)
+    made = restoring.told(made, f"Its env file is {file.path}.", dry_run=dry_run)
+    notes = tuple(for_copy(note, file.flag) for note in made.plan.notes)
+    return replace(made, plan=replace(made.plan, notes=notes))
+
+
+def _env_files(access: Access, source: Source | None, name: str) -> tuple[Source, Source]:
+    """Return the original's env file and the copy's, which need not exist. Raises Usage."""
+    if source is None:
+        raise Usage("These settings came from no file: there is none to make another one from.")
+    try:
+        PREFIX.read(name)
+    except Unfit as error:
+        raise Usage(f"--into {shlex.quote(name)}: {PREFIX.expected} was expected.") from error
+    file = source.beside(name)
+    if file.path == source.own or name == access.settings.compose_project_name:
+        raise Usage(f"{name} is this cluster itself: --into takes another name.")
+    return source, file
+
+
+def _settings_in(access: Access, file: Source) -> Settings:
+    return _apart(access, file, file_text(file.path, file.shown))
+
+
+def _apart(access: Access, file: Source, text: str) -> Settings:
+    """Parse the copy's env file. Raises Usage; Refused if it asks for what the original has."""
+    settings = parse(text, source=file.shown, environ=file.environ)
+    require_apart(access.topology, topology(settings), file.shown)
+    return settings
+
+
+def _new_env_file(access: Access, source: Source, name: str) -> bytes:
+    """Return the original's env file with the copy's name, networks and directories."""
+    values = beside(access.settings, name, _taken(access, name))
+    named = source.server_file(access.settings)
+    if named is not None:
+        values["POSTGRESQL_CONF"] = str(named)
+    if clash := sorted(values.keys() & source.environ.keys()):
+        raise Refused(
+            f"{', '.join(clash)} in the environment would win over the new cluster's file.",
+            next=f"unset {' '.join(clash)}",
+        )
+    return source.with_values(values)
+
+
+def _taken(access: Access, name: str) -> list[IPv4Network]:
+    """Return the hosts' subnets, but those of an earlier copy whose env file is gone."""
+    site = survey_networks(access.reach, access.provision)
+    own = (f"{name}-backend", f"{name}-frontend")
+    networks = (n for host in site.hosts for n in host.networks if n.name not in own)
+    texts = (text for network in networks for text in network.subnets)
+    return [IPv4Network(text, strict=False) for text in texts if ":" not in text]
+
+
+def for_copy(text: str, env: str) -> str:
+    """Give our commands in a text the copy's `-e`: `inv stop` becomes `inv stop -e before`.
+
+    Without one they would get the caller's, and act on the original. Only `restore` and `backups`
+    are meant for that.
+    """
+
+    def named(found: re.Match[str]) -> str:
+        return found[0] + env_flag(found, None if found["task"] in ("restore", "backups") else env)
+
+    return COMMAND.sub(named, text)
+
+
+@contextlib.contextmanager
+def _advising(env: str, command: str) -> Iterator[None]:
+    """Make the advice of errors about the copy lead out. command: this restore."""
+    try:
+        yield
+    except PghaError as error:
+        if isinstance(error, CopyExists):
+            error.next, error.again = f"{command} --replace", ("--replace",)
+        elif isinstance(error, Failed) and error.next in ("", "inv status", "inv init"):
+            # `status` would advise `init`, which makes an empty cluster.
+            error.next, error.again = command, ()
+            error.details += ("The copy is not finished: remove the cause, and restore again.",)
+        else:
+            error.next = for_copy(error.next, env)
+        error.message = for_copy(error.message, env)
+        error.details = tuple(for_copy(line, env) for line in error.details)
+        raise

@@ -1,0 +1,200 @@
+"""`restore --into`: make a copy, finish one that was cut off, or replace an earlier one. Pure.
+
+Only a copy is ever stopped or moved aside. The step that prepares a copy's directories leaves a
+mark in them, an empty file whose name the survey sees. An env file proves nothing: people copy and
+edit those. `init -f` moves the mark aside with all else, so what it makes is no copy.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from ipaddress import IPv4Network
+from pathlib import PurePosixPath
+
+from pgha.checks.preflight import cut_off, held, in_words, may_have_served
+from pgha.checks.site import Site
+from pgha.errors import Refused
+from pgha.operations.init import init
+from pgha.operations.plan import Plan, stages
+from pgha.operations.restore import Origin
+from pgha.operations.startstop import stop
+from pgha.provision.container import Provision
+from pgha.provision.keys import Birth
+from pgha.settings.topology import Node, Topology
+from pgha.status.state import ClusterState, ContainerStatus, NodeState
+
+ANOTHER_NAME = "Give --into a name that no cluster has."
+
+
+class CopyExists(Refused):
+    """An earlier copy has this name, and nobody said that it may be replaced."""
+
+
+@dataclass(frozen=True)
+class CopyRequest:
+    """original: the cluster whose backups are restored. target: the moment as it was typed, by
+    which the same command is known again. replace: an earlier copy may go."""
+
+    original: str
+    target: str
+    replace: bool = False
+
+
+def restore_copy(
+    state: ClusterState,
+    site: Site,
+    provision: Provision,
+    birth: Birth,
+    *,
+    request: CopyRequest,
+    origin: Origin,
+) -> Plan:
+    """Plan the copy that `provision` describes.
+
+    Raises CopyExists; Refused if another cluster is there, or with what is in the way of `init`.
+    """
+    topology = provision.topology
+    require_copy_or_nothing(site, provision, request.original)
+    mark = copy_mark(request.original, topology) + _digest(request.target)
+    birth = replace(birth, copy_mark=mark)
+    begun = [n for n in topology.nodes if cut_off(site, n)]
+    served = [n for n in begun if may_have_served(state, site, n)]
+    if served:
+        # Clients may have written to it, so it is completed as it is: only the same command may.
+        goes_on = all(mark in _marks(site, n) for n in served)
+    else:
+        goes_on = all(n in begun or not held(site, n) for n in topology.nodes)
+    if goes_on:
+        return init(state, site, provision, birth, source=origin)
+    if not request.replace:
+        raise CopyExists(
+            f"{topology.cluster} is there already, as an earlier copy of {request.original}; "
+            "nothing was changed.",
+            details=("--replace stops that copy, moves its data aside and restores anew.",),
+        )
+    return _replacement(state, site, provision, birth, origin)
+
+
+def _replacement(
+    state: ClusterState, site: Site, provision: Provision, birth: Birth, origin: Origin
+) -> Plan:
+    """Plan `stop` and `init -f` as one, so that what would refuse the second refuses both."""
+    name = provision.topology.cluster
+    for node in state.nodes:
+        if node.container in (ContainerStatus.PAUSED, ContainerStatus.UNKNOWN):
+            raise Refused(
+                f"{node.name} of {name} cannot be stopped: {node.silence}; nothing was changed.",
+                next="inv status",
+            )
+    stopped = state.with_nodes(*(_stopped(n) for n in state.nodes))
+    made = init(stopped, _as_complete(site), provision, birth, force=True, source=origin)
+    return Plan(
+        f"Replace the copy {name} with {origin.words}",
+        stages(*stop(state).stages, *made.stages),
+        loses=f"The earlier copy {name} stops, and loses what was written to it: its data are "
+        "moved aside.",
+        notes=made.notes,
+    )
+
+
+def _stopped(node: NodeState) -> NodeState:
+    container = ContainerStatus.STOPPED if node.running else node.container
+    return replace(node, container=container, report=None, pooler=False)
+
+
+def _as_complete(site: Site) -> Site:
+    """Hide that a restore was cut off: `init` would complete it instead of beginning anew."""
+    hosts = (
+        replace(h, volumes=tuple(replace(v, initialising=False, forced=False) for v in h.volumes))
+        for h in site.hosts
+    )
+    return replace(site, hosts=tuple(hosts))
+
+
+def copy_mark(original: str, topology: Topology) -> str:
+    """Return how the mark's name begins, as in `copy-of-prod.5f1c09d2a7e4.`; the target follows.
+
+    It holds for this name and these directories only: an env file that was edited to name those of
+    another cluster finds no mark.
+    """
+    places = sorted(f"{n.host}:{PurePosixPath(p)}" for n in topology.nodes for p in n.volumes.all())
+    return f"copy-of-{original}.{_digest(topology.cluster, *places)}."
+
+
+def _digest(*words: str) -> str:
+    return hashlib.sha256("\0".join(words).encode(errors="replace")).hexdigest()[:12]
+
+
+def _marks(site: Site, node: Node) -> tuple[str, ...]:
+    volume = site.of(node).volume(node.volumes.etc_pgpool)
+    return volume.entries if volume else ()
+
+
+def require_copy_or_nothing(site: Site, provision: Provision, original: str) -> None:
+    """Raise Refused unless the hosts have nothing of this cluster, or a copy of `original`."""
+    topology = provision.topology
+    for host in site.hosts:
+        if host.error:
+            raise Refused(
+                f"{host.name} cannot be looked at; nothing was changed.",
+                next="inv doctor",
+                details=(host.error,),
+            )
+        if not host.image:
+            message = f"{host.name} has no image {provision.image}; nothing was changed."
+            raise Refused(message, next="inv build")
+    # One mark is enough: a node that `recovery` has made anew has none.
+    begin = copy_mark(original, topology)
+    marked = any(entry.startswith(begin) for n in topology.nodes for entry in _marks(site, n))
+    look = _mounted_elsewhere if marked else _found
+    if found := tuple(line for node in topology.nodes for line in look(site, node)):
+        raise Refused(
+            f"{topology.cluster} is there already, and is not known as a copy that restore --into "
+            f"made of {original}. It is never replaced; nothing was changed.",
+            details=(*found, ANOTHER_NAME),
+        )
+
+
+def _found(site: Site, node: Node) -> Iterator[str]:
+    if node.container in dict(site.of(node).containers):
+        yield f"The container {node.container} exists on {node.host}."
+    if paths := held(site, node):
+        yield f"{node.name} has data on {node.host}: {in_words(paths)}."
+
+
+def _mounted_elsewhere(site: Site, node: Node) -> Iterator[str]:
+    """The directories are a copy's, but another cluster may have taken its name since."""
+    sources = [path for name, path in site.of(node).mounted if name == node.container]
+    # Docker Desktop tells a host's directory with a prefix of its own.
+    ours = str(PurePosixPath(node.volumes.etc_pgpool))
+    if sources and not any(str(PurePosixPath(path)).endswith(ours) for path in sources):
+        yield f"The container {node.container} on {node.host} has other directories."
+
+
+def require_apart(original: Topology, copy: Topology, file: str) -> None:
+    """Raise Refused if the copy's env file asks for what the original has on the same hosts."""
+    if not set(original.hosts) & set(copy.hosts):
+        return
+    if shared := tuple(dict.fromkeys(_shared(original, copy))):
+        raise Refused(
+            f"{file} does not describe a cluster beside {original.cluster}; nothing was changed.",
+            details=(*shared, f"Correct that file. Or: {ANOTHER_NAME}"),
+        )
+
+
+def _shared(original: Topology, copy: Topology) -> Iterator[str]:
+    if copy.cluster == original.cluster:
+        yield f"Both have COMPOSE_PROJECT_NAME={copy.cluster}."
+    for _, subnet in copy.networks:
+        if any(IPv4Network(subnet).overlaps(IPv4Network(s)) for _, s in original.networks):
+            yield f"{subnet} overlaps with a subnet of {original.cluster}."
+    for node in copy.nodes:
+        theirs = [p for n in original.nodes if n.host == node.host for p in n.volumes.all()]
+        if both := tuple(p for p in node.volumes.all() if any(_nested(p, t) for t in theirs)):
+            yield f"{node.name} would use directories of {original.cluster}: {in_words(both)}."
+
+
+def _nested(one: str, other: str) -> bool:
+    return PurePosixPath(one).is_relative_to(other) or PurePosixPath(other).is_relative_to(one)
