@@ -11,7 +11,7 @@ import pytest
 from tests.extent import ALL
 from tests.scheduling import ByCluster, turn
 
-_PARTS = ("integration", "lab", "chaos", "applications")
+_PARTS = ("integration", "lab", "chaos", "applications", "stories")
 ON_CONTAINERS = [Path(__file__).parent / part for part in _PARTS]
 
 # Who was started in the background (`bin/test &`) ignores it, and so would all that a test starts.

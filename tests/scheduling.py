@@ -1,7 +1,8 @@
 """Which tests are one worker's, one after the other, where several workers run (pytest-xdist).
 
 Each worker makes the clusters and the lab that its tests share, once: so a file is never divided,
-and every change's few tests of faults, and of several hosts, have one worker each.
+and every change's few tests of faults, and of several hosts, have one worker each. A story shares
+nothing, so any worker takes the next one.
 """
 
 from __future__ import annotations
@@ -23,6 +24,8 @@ class ByCluster(LoadScopeScheduling):  # type: ignore[misc]
 
     def _split_scope(self, nodeid: str) -> str:
         file = nodeid.partition("::")[0]
+        if file.startswith("tests/stories/"):
+            return nodeid
         return file if ALL else scope(file)
 
 
@@ -35,4 +38,5 @@ def scope(file: str) -> str:
 
 def turn(nodeid: str) -> int:
     """What takes longest comes first: three hosts are to be made, then clusters."""
-    return {"lab": 0, "integration": 1, "chaos": 1}.get(scope(nodeid.partition("::")[0]), 2)
+    turns = {"lab": 0, "integration": 1, "chaos": 1, "stories": 1}
+    return turns.get(scope(nodeid.partition("::")[0]), 2)

@@ -1,0 +1,348 @@
+"""Do the steps of a story to a real cluster, and check what each command promises."""
+
+from __future__ import annotations
+
+import os
+import re
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from pgha.waiting import wait_until
+from tests.client.engine import docker
+from tests.integration.forked import Done
+from tests.integration.real_cluster import BECOMES_S
+from tests.stories.drawing import Kind, Step, Story
+from tests.stories.recorded_cluster import (
+    DATA_NODES,
+    SWITCH,
+    RecordedCluster,
+    primary_of,
+    sql,
+    target,
+)
+
+REFUSED = 3
+IN_PLACE = ("--in-place", "--yes")
+# The end of a backup is known to the second, and the range begins with the next whole one.
+ROUNDING_S = 2.0
+TIME = re.compile(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d")
+
+
+def play(story: Story, directory: Path) -> None:
+    """Run a story on a cluster of its own. An error has the story's name and its steps so far."""
+    player = Player(f"story-{story.name}", directory)
+    begun = ["init, back up"]
+    try:
+        player.begin()
+        for step in story.steps:
+            begun.append(str(step))
+            print(f"\n==> {step}")
+            player.do(step)
+        begun.append("restore both ends of the range, and a moment within it")
+        print(f"\n==> {begun[-1]}")
+        player.end(story.share)
+    except Exception as error:
+        error.add_note(f"Story {story.name} failed in the last of these steps:")
+        error.add_note("\n".join(f"{i:4}. {step}" for i, step in enumerate(begun)))
+        print(player.cluster.said())
+        raise
+    finally:
+        player.cluster.tear_down()
+
+
+class Player(RecordedCluster):
+    """Between two steps the cluster is healthy, and has the rows of the ledger's present life."""
+
+    # When the backup ended with which the printed range has to begin; None: there is none.
+    _backed_up: float | None = None
+    # The lives of which a drill was made, by their place in the ledger.
+    _drilled: frozenset[int] = frozenset()
+
+    def begin(self) -> None:
+        since = time.time()
+        self.inv("init")
+        self.begin_empty(since)
+        self.write()
+        self._need_backup()
+        self.write()
+
+    def do(self, step: Step) -> None:
+        """Do a step, and write a row after it."""
+        {
+            Kind.WRITE: self._write_some,
+            Kind.SWITCHOVER: self._switch_over,
+            Kind.KILL: self._kill,
+            Kind.RAISE_LIMIT: self._raise_limit,
+            Kind.BACK_UP: self._back_up,
+            Kind.RESTORE_BESIDE: self._beside,
+            Kind.RESTORE_IN_PLACE: self._in_place,
+            Kind.LOSE_ALL: self._lose_all,
+            Kind.DRILL: self._drill,
+            Kind.INIT_ANEW: self._init_anew,
+            Kind.REPOSITORY_AWAY: self._repository_away,
+            Kind.DAMAGE: self._damage,
+        }[step.kind](step)
+        self.wait_until_healthy()
+        self.write()
+        found, right = self.rows(), self.ledger.present.numbers
+        assert found == right, f"The cluster has {found}; right: {right}"
+
+    def end(self, share: float) -> None:
+        """Restore both ends of the printed range, and a moment within it."""
+        begin, end = self._range()
+        for moment in (end, begin, self.ledger.moment(begin, end, share)):
+            self.restore_beside(moment)
+
+    def _write_some(self, step: Step) -> None:
+        """Write rows into two segments."""
+        self.write()
+        self.sql(SWITCH)
+        self.write()
+
+    def _switch_over(self, step: Step) -> None:
+        self.inv("failover", "--to", self._standby)
+
+    def _kill(self, step: Step) -> None:
+        """Kill a node, write without it, and start it as a host's boot would."""
+        nodes = {"primary": self.primary, "standby": self._standby, "witness": "node-2"}
+        node = nodes[step.variant]
+        self.cluster.kill(node)
+        if node == self.primary:
+            self.primary = self._standby
+            wait_until(
+                lambda: self.cluster.status()["primary"] == self.primary,
+                timeout_s=BECOMES_S,
+                what=f"{self.primary} takes over",
+            )
+        self.write()
+        docker("start", self.cluster.container(node))
+
+    def _raise_limit(self, step: Step) -> None:
+        higher = str(int(self.sql(f"SHOW {step.variant}")) + 10)
+        self.cluster.set_server(**{step.variant: higher})
+        self.inv("apply", "--yes")
+        self.wait_until_healthy()
+        assert self.sql(f"SHOW {step.variant}") == higher
+
+    def _back_up(self, step: Step) -> None:
+        if self._backed_up is None:
+            self._need_backup()
+        else:
+            self.inv("backup", step.variant)
+
+    def _beside(self, step: Step) -> None:
+        self.restore_beside(self._moment(step))
+
+    def _in_place(self, step: Step) -> None:
+        self.restore_in_place(self._moment(step))
+
+    def _lose_all(self, step: Step) -> None:
+        begin, end = self._range()
+        life, shipped = self._life(), self.ledger.present.numbers
+        moment = None if step.variant == "latest" else self.ledger.moment(begin, end, step.share)
+        if moment is None:
+            self.write()  # its segment is not finished, unless archive_timeout comes first
+        self.lose_hosts()
+        since = time.time()
+        chosen = self._restore_lost(moment, life)
+        if moment is None:
+            self.begin_restored(since, {shipped, self.ledger.present.numbers}, cut=True)
+        else:
+            self.begin_restored(since, (self.ledger.present if chosen else self.ledger).at(moment))
+
+    def _restore_lost(self, moment: float | None, life: str) -> bool:
+        """Restore without any node; return whether `--life` had to choose.
+
+        Only a drill leaves two lives. If the present one has gone on after a drill, `latest` must
+        be refused; an older drill may still count, or not.
+        """
+        words = ("restore", "--to", target(moment), *IN_PLACE)
+        two = moment is None and len(self.ledger.lives) in self._drilled
+        done = self.inv(*words, check=REFUSED if two else None if self._drilled else 0)
+        if done.code == 0:
+            return False
+        assert done.code == REFUSED, done
+        assert life in done.stdout + done.stderr, f"The refusal does not list {life}: {done}"
+        self.inv(*words, "--life", life)
+        return True
+
+    def _drill(self, step: Step) -> None:
+        """Practise the loss of all hosts in other directories, against the real repository."""
+        self._range()
+        life, real = self._life(), self.cluster.settings.volume_root
+        # The drill's containers and networks have the names of the real ones.
+        self.inv("stop")
+        self.remove_containers()
+        self.cluster.change(VOLUME_ROOT=str(self.cluster.directory / "drill"))
+        self._restore_lost(None, life)
+        self.primary = primary_of(self.cluster)
+        found, right = self.rows(), self.ledger.present.numbers
+        assert found == right, f"The drill has {found}; right: {right}"
+        self.sql("INSERT INTO written VALUES (-1), (-2)")
+        self.ship()
+        self.lose_hosts()
+        self.cluster.change(VOLUME_ROOT=real)
+        self.inv("start")
+        self.wait_until_healthy()
+        # Only a segment after the drill tells the repository that the real life goes on.
+        self.write()
+        self.ship()
+        self._drilled |= {len(self.ledger.lives)}
+        assert self._life() == life
+
+    def _init_anew(self, step: Step) -> None:
+        self.inv("stop")
+        since = time.time()
+        self.inv("init", "-f", "--yes")
+        self.begin_empty(since)
+        self._backed_up = None
+        self.write()
+        self.ship()
+        found = self.listing()["restorable"]
+        assert (found["from"], found["to"]) == (None, None), f"Without a backup: {found}"
+        self._must_fail_and_change_nothing()
+
+    def _repository_away(self, step: Step) -> None:
+        self._need_backup()
+        with (_unreadable if step.variant == "unreadable" else _read_only)(self.repository):
+            self._write_some(step)
+            self._must_fail_and_change_nothing()
+            self._write_some(step)
+        self.ship()
+
+    def _damage(self, step: Step) -> None:
+        """Damage a segment that has one row, after the newest backup and before another row."""
+        self._need_backup()
+        self.ship()
+        kept = self.ledger.present.numbers
+        self.write()
+        file = self.ship()
+        self.write()
+        self._range()
+        if step.variant == "beyond repair":
+            self._damage_beyond_repair(file, step.share)
+            return
+        words: tuple[str, ...] = ("restore", "--to", "latest", *IN_PLACE)
+        if step.variant == "hosts lost":
+            words += ("--life", self._life()) if self._drilled else ()
+            self.lose_hosts()
+            _spoil(file, step.share)
+            _must_name_the_damage(self.inv(*words, check=None), file)
+        else:
+            _spoil(file, step.share)
+            _must_name_the_damage(self._must_fail_and_change_nothing(), file)
+        if step.variant == "repaired":
+            self.inv("backups", "--verify")
+            self.restore_beside(None)
+        else:
+            since = time.time()
+            self.inv(*words, "--accept-loss")
+            self.begin_restored(since, {kept}, cut=True)
+
+    def _damage_beyond_repair(self, file: Path, share: float) -> None:
+        """Damage a segment that no node has any more: the range begins with the next backup."""
+        since = time.time()
+        self.inv("backup", "--full")
+        self._backed_up = time.time()
+        # After a checkpoint neither node needs the segment for a start.
+        for node in (self.primary, self._standby):
+            sql(self.cluster, node, "CHECKPOINT")
+        for each in list(Path(self.cluster.settings.volume_root).rglob(f"{_segment(file)}*")):
+            each.unlink(missing_ok=True)  # PostgreSQL may recycle it meanwhile
+        _spoil(file, share)
+        self.inv("backups", "--verify", check=1)
+        begin, _ = self._range()
+        assert begin >= int(since), f"The range begins at {target(begin)}, before the damage."
+
+    def _must_fail_and_change_nothing(self) -> Done:
+        """Ask for `latest` in place, which cannot be had; the same server goes on serving."""
+        began = "SELECT pg_postmaster_start_time(), pg_is_in_recovery()"
+
+        def seen() -> object:
+            return [sql(self.cluster, node, began) for node in DATA_NODES], self.rows()
+
+        before = seen()
+        done = self.inv("restore", "--to", "latest", *IN_PLACE, check=None)
+        assert done.code != 0, f"The restore ended with 0: {done}"
+        assert seen() == before, f"The restore failed, and changed the cluster: {done}"
+        return done
+
+    @property
+    def _standby(self) -> str:
+        return next(node for node in DATA_NODES if node != self.primary)
+
+    def _life(self) -> str:
+        """Return the name of the present life."""
+        (present,) = (each["life"] for each in self.listing()["lives"] if each["present"])
+        return str(present)
+
+    def _need_backup(self) -> None:
+        """Make the first backup after an `init`. A restored life needs none."""
+        if self._backed_up is None:
+            self.inv("backup")
+            self._backed_up = time.time()
+
+    def _range(self) -> tuple[float, float]:
+        """Return the printed range, which must not be shorter than the backups allow."""
+        self._need_backup()
+        begin, end = self.printed_range()
+        assert self._backed_up is not None
+        assert begin <= self._backed_up + ROUNDING_S, (
+            f"The range begins at {target(begin)}; a backup ended by {target(self._backed_up)}."
+        )
+        return begin, end
+
+    def _moment(self, step: Step) -> float | None:
+        """Pick a target for a running cluster. For `latest` the restore itself has to ship."""
+        self._need_backup()
+        if step.variant == "latest":
+            self.write()
+            return None
+        return self.ledger.moment(*self._range(), step.share)
+
+
+def _segment(file: Path) -> str:
+    return file.name.partition("-")[0]
+
+
+def _spoil(file: Path, share: float) -> None:
+    """Cut a file short or flip bytes in it, so near its beginning that no record can be read."""
+    whole = file.read_bytes()
+    flipped = whole[:32] + bytes(byte ^ 0xFF for byte in whole[32:96]) + whole[96:]
+    print(f"{'cut short' if share < 0.5 else 'bytes flipped'}: {file}")
+    file.write_bytes(whole[:48] if share < 0.5 else flipped)
+
+
+def _must_name_the_damage(done: Done, file: Path) -> None:
+    said = done.stdout + done.stderr
+    assert done.code != 0, f"The restore needs {file.name}, and ended with 0: {done}"
+    assert _segment(file) in said, f"The segment {_segment(file)} is not named: {done}"
+    assert TIME.search(said), f"The last moment that can be had is not named: {done}"
+
+
+@contextmanager
+def _unreadable(repository: Path) -> Iterator[None]:
+    """Give the repository to root; the nodes use it as postgres."""
+    was = repository.stat()
+    os.chown(repository, 0, 0)
+    repository.chmod(0o700)
+    try:
+        yield
+    finally:
+        repository.chmod(was.st_mode)
+        os.chown(repository, was.st_uid, was.st_gid)
+
+
+@contextmanager
+def _read_only(repository: Path) -> Iterator[None]:
+    """Let no file be made, renamed or removed in the repository."""
+    modes = {Path(folder): os.stat(folder).st_mode for folder, _, _ in os.walk(repository)}
+    for folder, mode in modes.items():
+        folder.chmod(mode & ~0o222)
+    try:
+        yield
+    finally:
+        for folder, mode in modes.items():
+            folder.chmod(mode)

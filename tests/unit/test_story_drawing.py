@@ -1,0 +1,29 @@
+"""The stories that seeds give."""
+
+from __future__ import annotations
+
+from itertools import combinations
+
+from tests.stories.drawing import SEEDS, VARIANTS, Kind, draw
+
+STORIES = [draw(seed) for seed in SEEDS]
+
+
+def test_a_seed_gives_the_same_ten_steps_each_time() -> None:
+    assert draw(7) == draw(7)
+    assert (draw(7).name, len(draw(7).steps)) == ("seed-07", 10)
+
+
+def test_there_are_twenty_different_stories() -> None:
+    assert len({tuple(map(str, story.steps)) for story in STORIES}) == 20
+
+
+def test_they_have_every_variant_of_every_step() -> None:
+    drawn = {(step.kind, step.variant) for story in STORIES for step in story.steps}
+    assert drawn == {(kind, each) for kind in Kind for each in VARIANTS.get(kind, ("",))}
+
+
+def test_all_hosts_are_lost_after_each_step_that_begins_a_life_or_raises_a_limit() -> None:
+    pairs = (pair for story in STORIES for pair in combinations(story.steps, 2))
+    before = {first.kind for first, then in pairs if then.kind is Kind.LOSE_ALL}
+    assert before >= {Kind.DRILL, Kind.INIT_ANEW, Kind.RESTORE_IN_PLACE, Kind.RAISE_LIMIT}
