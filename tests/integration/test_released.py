@@ -12,7 +12,8 @@ import pytest
 from pgha.images.inputs import image_name
 from tests.client.engine import docker
 from tests.integration.image import PREFIX
-from tests.integration.real_cluster import INVOKE, LIMIT_S, ROOT, RealCluster, environment
+from tests.integration.real_cluster import LIMIT_S, ROOT, RealCluster, environment
+from tests.integration.releases import check_out, inv_of
 
 # Its data are format version 1.
 RELEASED = "721147317fbf"
@@ -36,11 +37,7 @@ with Cluster.load("prod") as cluster:
 @pytest.fixture(scope="module")
 def checkout(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """That version's files."""
-    place = tmp_path_factory.mktemp("released")
-    files = subprocess.run(("git", "archive", RELEASED), cwd=ROOT, capture_output=True)
-    assert files.returncode == 0, f"This clone lacks the commit {RELEASED}: {files.stderr!r}"
-    subprocess.run(("tar", "-x", "-C", str(place)), input=files.stdout, check=True)
-    return place
+    return check_out(RELEASED, tmp_path_factory.mktemp("released"))
 
 
 @pytest.fixture(scope="module")
@@ -50,16 +47,7 @@ def cluster(checkout: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterato
     made = RealCluster("released", tmp_path_factory.mktemp("old"), DOCKER_HUB_IMAGE_NAME=image)
     try:
         for command in ("build", "init"):
-            done = subprocess.run(
-                (*INVOKE, command, "-e", str(made.env)),
-                cwd=checkout,
-                env=environment(),
-                stdin=subprocess.DEVNULL,
-                capture_output=True,
-                text=True,
-                timeout=LIMIT_S,
-            )
-            assert done.returncode == 0, done
+            inv_of(checkout, made, command)
         made.client.start()
         yield made
     finally:

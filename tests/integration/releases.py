@@ -1,0 +1,30 @@
+"""The files and the commands of a released version."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+from tests.integration.real_cluster import INVOKE, LIMIT_S, ROOT, RealCluster, environment
+
+
+def check_out(commit: str, place: Path) -> Path:
+    """Write a commit's files into a directory, and return that."""
+    files = subprocess.run(("git", "archive", commit), cwd=ROOT, capture_output=True)
+    assert files.returncode == 0, f"This clone lacks the commit {commit}: {files.stderr!r}"
+    subprocess.run(("tar", "-x", "-C", str(place)), input=files.stdout, check=True)
+    return place
+
+
+def inv_of(checkout: Path, cluster: RealCluster, *words: str) -> None:
+    """Run that checkout's `inv WORDS` for a cluster; it must succeed."""
+    done = subprocess.run(
+        (*INVOKE, *words, "-e", str(cluster.env)),
+        cwd=checkout,
+        env=environment(),
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        timeout=LIMIT_S,
+    )
+    assert done.returncode == 0, done
