@@ -6,7 +6,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.integration.image import PREFIX
+from pgha.images.inputs import image_name
+from tests.client.engine import docker
+from tests.integration.image import PREFIX, VERSION
 from tests.integration.real_cluster import RealCluster
 
 
@@ -25,3 +27,18 @@ def copy_of(cluster: RealCluster, directory: Path, **settings: str) -> Iterator[
         yield made
     finally:
         made.tear_down()
+
+
+@contextmanager
+def with_schedulers(directory: Path) -> Iterator[str]:
+    """The name of an image that has Debian's extensions which act by themselves."""
+    names = ("cron", "partman", "pglogical", "squeeze", "timescaledb")
+    packages = " ".join(("pgagent", *(f"postgresql-{VERSION}-{name}" for name in names)))
+    builder = RealCluster("schedulers", directory, EXTRA_PACKAGES=packages)
+    image = image_name(builder.settings)
+    try:
+        builder.inv("build")
+        yield image
+    finally:
+        builder.tear_down()
+        docker("rmi", image, check=False)

@@ -1,0 +1,105 @@
+"""Ask every database of restored data, whatever its name, its encoding and its settings."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+
+from pgha.node.errors import Failed
+from pgha.node.postgres.sql import ALWAYS_THERE, HOME
+
+# (SQL text, database name) -> the non-empty lines of `psql -XAt`, as the superuser. Raises Failed.
+Sql = Callable[[str, str], list[str]]
+
+# No function of a user's may stand in for one of PostgreSQL's, and no trigger fires. Only a
+# prepared transaction can hold a lock here, and that one never ends.
+_BEGIN = """SET search_path = pg_catalog, pg_temp; SET client_encoding = SQL_ASCII;
+SET session_replication_role = replica; SET lock_timeout = '5s';
+"""
+# Values travel as hex digits, since a name may hold a newline or psql's separator.
+_UTF8 = "CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END::name"
+_ROW = "row"
+# `datconnlimit` of a database whose DROP DATABASE has begun (PostgreSQL 17, "pg_database").
+INVALID = -2
+# Nobody can have put anything into template0 without opening it; a subscription is looked for.
+_DATABASES = f"""SELECT concat_ws('|', '{_ROW}', oid, encode(textsend(datname), 'hex'),
+ datallowconn, datconnlimit <> {INVALID}) FROM pg_database
+ WHERE datallowconn OR datname <> 'template0' OR oid IN (SELECT subdbid FROM pg_subscription)
+ ORDER BY datname;"""
+
+
+@dataclass(frozen=True)
+class Database:
+    """One database, and the way to it."""
+
+    sql: Sql
+    name: str
+    oid: int = 0
+    takes_connections: bool = True
+    valid: bool = True
+
+    def __str__(self) -> str:
+        return identifier(self.name)
+
+    def run(self, text: str) -> list[list[str]]:
+        """Run statements; return the fields of the rows that we marked. Raises Failed."""
+        lines = (line.split("|") for line in self.sql(_BEGIN + text, self.name))
+        return [fields for first, *fields in lines if first == _ROW]
+
+    def select(self, columns: Sequence[str], rest: str) -> list[tuple[str, ...]]:
+        """Return the rows of `SELECT columns rest` as texts; NULL is "". Raises Failed."""
+        fields = (f"encode(convert_to(coalesce(({c})::text, ''), {_UTF8}), 'hex')" for c in columns)
+        rows = self.run(f"SELECT concat_ws('|', '{_ROW}', {', '.join(fields)}) {rest};")
+        return [tuple(bytes.fromhex(f).decode(errors="replace") for f in row) for row in rows]
+
+
+def databases(sql: Sql) -> tuple[Database, list[Database]]:
+    """Return a database that takes connections, and all that there are. Raises Failed."""
+    home = Database(sql, HOME)
+    try:
+        rows = home.run(_DATABASES)
+    except Failed:
+        # People drop or close `postgres`. Any other cause is raised by this second question.
+        home = Database(sql, ALWAYS_THERE)
+        rows = home.run(_DATABASES)
+    return home, [
+        Database(sql, os.fsdecode(bytes.fromhex(name)), int(oid), takes == "t", valid == "t")
+        for oid, name, takes, valid in rows
+    ]
+
+
+@contextlib.contextmanager
+def opened(database: Database, home: Database) -> Iterator[None]:
+    """Let a database take connections meanwhile; a failure names it."""
+    allow = f"UPDATE pg_database SET datallowconn = {{}} WHERE oid = {database.oid};"
+    if not database.takes_connections:
+        home.run(allow.format("true"))
+    try:
+        yield
+    except Failed as error:
+        raise Failed(error.code, f"In the restored database {database}: {error.message}") from error
+    finally:
+        if not database.takes_connections:
+            home.run(allow.format("false"))
+
+
+def identifier(name: str) -> str:
+    r"""Quote a name for SQL on one line: `"a b"`; with a newline in it, `U&"a\+00000Ab"`."""
+    doubled = name.replace('"', '""')
+    if name.isprintable():
+        return f'"{doubled}"'
+    return 'U&"' + _escaped(doubled, "\\+{:06X}") + '"'
+
+
+def literal(text: str) -> str:
+    r"""Quote a text for SQL on one line: `'a b'`; with a newline in it, `E'a\U0000000Ab'`."""
+    doubled = text.replace("'", "''")
+    if text.isprintable() and "\\" not in text:
+        return f"'{doubled}'"
+    return "E'" + _escaped(doubled, "\\U{:08X}") + "'"
+
+
+def _escaped(text: str, form: str) -> str:
+    return "".join(c if c.isprintable() and c != "\\" else form.format(ord(c)) for c in text)

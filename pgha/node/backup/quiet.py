@@ -1,0 +1,247 @@
+"""Switch off what would act by itself in a restored copy, and say what a restore cannot bring.
+
+Both run after the promotion, on a server that lets nobody in and starts no background worker. A
+copy that kept its subscriptions would take rows from the publisher that the original then lacks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from pgha.node.backup.databases import Database, Sql, databases, identifier, literal, opened
+
+__all__ = ["Sql", "remarks", "silence"]
+
+NAMED = 5
+
+
+@dataclass(frozen=True)
+class Scheduler:
+    """A table with one row for each job.
+
+    product: the extension that has the table, or else its schema. key, label: the columns that
+    identify and name a job. switch: the column that says `on` or `off`. jobs: which rows count.
+    """
+
+    product: str
+    table: str
+    key: str
+    label: str
+    switch: str
+    on: str = "true"
+    off: str = "false"
+    jobs: str = "true"
+    title: str = ""
+
+
+SCHEDULERS = (
+    Scheduler("pg_cron", "job", "jobid", "jobname", "active"),
+    Scheduler("pgagent", "pga_job", "jobid", "jobname", "jobenabled", title="pgAgent"),
+    Scheduler("timetable", "chain", "chain_id", "chain_name", "live", title="pg_timetable"),
+    # Those below 1000 are TimescaleDB's own housekeeping.
+    Scheduler(
+        *("timescaledb", "bgw_job", "id", "application_name", "scheduled"),
+        jobs="id >= 1000",
+        title="TimescaleDB",
+    ),
+    Scheduler(
+        *("pg_partman", "part_config", "parent_table", "parent_table", "automatic_maintenance"),
+        on="'on'",
+        off="'off'",
+    ),
+)
+# Libraries whose workers the data have no switch for.
+WORKERS = ("pg_squeeze", "pglogical_ticker", "pg_net", "powa")
+
+
+def silence(sql: Sql) -> tuple[str, ...]:
+    """Switch off subscriptions and scheduled jobs in every database. Raises Failed.
+
+    Returns sentences: what is off now, with the SQL that switches it on, and what is still on.
+    """
+    home, found = databases(sql)
+    said = list[str]()
+    for database in (each for each in found if each.valid):
+        with opened(database, home):
+            sentences = (*_subscriptions(database), *_extensions(database))
+        said += (f"Database {database}: {sentence}" for sentence in sentences)
+    return (*said, *_workers(home))
+
+
+_HERE = "subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())"
+# Such a table may have a slot of its own at the publisher. Its name is made of numbers that the
+# copy shares with the original, and DROP SUBSCRIPTION drops it also with `slot_name = NONE`. So the
+# copy forgets the table, and the origin that would keep a later REFRESH from copying it.
+_UNSYNCED = "srsubstate NOT IN ('r', 's')"
+_DETACH = f"""DO $$ DECLARE name name; BEGIN
+ FOR name IN SELECT subname FROM pg_subscription WHERE {_HERE} LOOP
+  EXECUTE format('ALTER SUBSCRIPTION %I DISABLE', name);
+  EXECUTE format('ALTER SUBSCRIPTION %I SET (slot_name = NONE)', name);
+ END LOOP;
+ PERFORM pg_replication_origin_drop(roname) FROM pg_replication_origin WHERE roname IN
+  (SELECT format('pg_%s_%s', srsubid, srrelid) FROM pg_subscription_rel WHERE {_UNSYNCED});
+ DELETE FROM pg_subscription_rel WHERE {_UNSYNCED};
+END $$;"""
+
+
+def _subscriptions(database: Database) -> Iterator[str]:
+    """Disable them, and take their slots away: DROP SUBSCRIPTION would drop the original's."""
+    columns = ("oid", "subname", "subenabled", "subslotname")
+    found = database.select(columns, f"FROM pg_subscription WHERE {_HERE} ORDER BY subname")
+    if not found:
+        return
+    unsynced = database.select(
+        ("srsubid", "nspname", "relname"),
+        "FROM pg_subscription_rel JOIN pg_class c ON c.oid = srrelid"
+        f" JOIN pg_namespace n ON n.oid = relnamespace WHERE {_UNSYNCED} ORDER BY nspname, relname",
+    )
+    database.run(_DETACH)
+    for oid, name, enabled, slot in found:
+        what, alter = f"subscription {identifier(name)}", f"ALTER SUBSCRIPTION {identifier(name)}"
+        if slot:
+            back = f"{alter} SET (slot_name = {literal(slot)});"
+            back += f" {alter} ENABLE;" if enabled == "true" else ""
+            yield _detached(what, enabled == "true", back)
+        if tables := [_table(schema, table) for of, schema, table in unsynced if of == oid]:
+            yield (
+                f"{what} had not finished copying {_listed(tables, len(tables))}. Once it is on, "
+                f"empty what is named here and run: {alter} REFRESH PUBLICATION;"
+            )
+
+
+def _detached(what: str, was_on: bool, back: str) -> str:
+    state = "is switched off and detached" if was_on else "was off, and is now detached"
+    return (
+        f"{what} {state} from its slot. A slot serves one subscriber, so undo this only if the "
+        f"original is gone: {back}"
+    )
+
+
+_TABLES = """FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+ JOIN pg_roles r ON r.oid = relowner
+ LEFT JOIN pg_depend d ON (classid, objid, deptype) = ('pg_class'::regclass, c.oid, 'e')
+ LEFT JOIN pg_extension e ON e.oid = refobjid
+ WHERE relkind = 'r' AND (coalesce(extname, nspname), relname, true) IN ({}) ORDER BY nspname"""
+_HAS_COLUMN = "EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attname = '{}')"
+
+
+def _extensions(database: Database) -> Iterator[str]:
+    """Find the schedulers' tables, in whichever schema they are, and switch their jobs off."""
+    known = {(s.product, s.table): s for s in SCHEDULERS}
+    wanted = [(s.product, s.table, s.switch) for s in SCHEDULERS]
+    wanted.append(("pglogical", "subscription", "sub_enabled"))
+    rows = ", ".join(f"('{p}', '{t}', {_HAS_COLUMN.format(c)})" for p, t, c in wanted)
+    columns = ("coalesce(extname, nspname)", "nspname", "relname", "rolsuper")
+    for product, schema, name, trusted in database.select(columns, _TABLES.format(rows)):
+        table, scheduler = _table(schema, name), known.get((product, name))
+        if scheduler is None:
+            yield from _pglogical(database, table) if trusted == "true" else ()
+        elif trusted == "true":
+            yield from _jobs(database, scheduler, table)
+        else:
+            # Its owner's constraints and triggers would run with the superuser's rights.
+            yield (
+                f"the jobs of {scheduler.title or product} are still on, because no superuser owns "
+                f"their table. As its owner, run: UPDATE {table} SET {scheduler.switch} = "
+                f"{scheduler.off};"
+            )
+
+
+def _jobs(database: Database, scheduler: Scheduler, table: str) -> Iterator[str]:
+    """Switch off the jobs that are on. Those that were off are not in the SQL that undoes it."""
+    key, switch = scheduler.key, scheduler.switch
+    running = f"WHERE {switch} = {scheduler.on} AND {scheduler.jobs}"
+    jobs = database.select((key, scheduler.label), f"FROM {table} {running} ORDER BY {key}")
+    if not jobs:
+        return
+    database.run(f"UPDATE {table} SET {switch} = {scheduler.off} {running};")
+    names = [identifier(label) if label else f"number {number}" for number, label in jobs]
+    keys = ", ".join(literal(number) for number, _ in jobs)
+    yield (
+        f"{_count(len(jobs), f'{scheduler.title or scheduler.product} job')} switched off: "
+        f"{_listed(names, len(names))}. To undo it: UPDATE {table} SET {switch} = {scheduler.on} "
+        f"WHERE {key} IN ({keys});"
+    )
+
+
+def _pglogical(database: Database, table: str) -> Iterator[str]:
+    """As `_subscriptions`. pglogical's cannot be without a slot, so they name one that is none."""
+    attached = "WHERE sub_slot_name <> 'detached'"
+    columns = ("sub_id", "sub_name", "sub_enabled", "sub_slot_name")
+    found = database.select(columns, f"FROM {table} {attached} ORDER BY sub_name")
+    database.run(f"UPDATE {table} SET sub_enabled = false, sub_slot_name = 'detached' {attached};")
+    for number, name, enabled, slot in found:
+        back = f"UPDATE {table} SET sub_slot_name = {literal(slot)} WHERE sub_id = {number};"
+        if enabled == "true":
+            back += f" SELECT pglogical.alter_subscription_enable({literal(name)});"
+        yield _detached(f"pglogical's subscription {identifier(name)}", enabled == "true", back)
+
+
+def _workers(home: Database) -> Iterator[str]:
+    ((loaded,),) = home.select(("current_setting('shared_preload_libraries')",), "")
+    names = {name.strip(' "').rpartition("/")[2].removesuffix(".so") for name in loaded.split(",")}
+    for name in (name for name in WORKERS if name in names):
+        yield (
+            f"{name} is still on, and may act by itself: to stop it, take it out of the copy's "
+            "shared_preload_libraries."
+        )
+
+
+def remarks(sql: Sql) -> tuple[str, ...]:
+    """Return sentences on unlogged tables, invalid databases and prepared transactions.
+
+    Raises Failed.
+    """
+    home, found = databases(sql)
+    said = list[str]()
+    for database in found:
+        if not database.valid:
+            said.append(
+                f"Database {database} is invalid, because DROP DATABASE had begun: restore an "
+                "earlier moment to get it back."
+            )
+            continue
+        with opened(database, home):
+            said += (f"Database {database}: {sentence}" for sentence in _unlogged(database))
+            said += (f"Database {database}: {sentence}" for sentence in _prepared(database))
+    return tuple(said)
+
+
+def _unlogged(database: Database) -> Iterator[str]:
+    for kind, noun, fate in (("r", "table", "emptied"), ("S", "sequence", "reset")):
+        found = database.select(
+            ("nspname", "relname", "count(*) OVER ()"),
+            "FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace WHERE relpersistence = 'u'"
+            f" AND relkind = '{kind}' ORDER BY nspname, relname LIMIT {NAMED}",
+        )
+        if found:
+            total, names = int(found[0][2]), [_table(schema, name) for schema, name, _ in found]
+            yield (
+                f"{_count(total, f'unlogged {noun}')} {fate}, because no backup holds what is "
+                f"unlogged: {_listed(names, total)}."
+            )
+
+
+def _prepared(database: Database) -> Iterator[str]:
+    rest = "FROM pg_prepared_xacts WHERE database = current_database() ORDER BY prepared"
+    if names := [literal(name) for (name,) in database.select(("gid",), rest)]:
+        yield (
+            f"{_count(len(names), 'prepared transaction')} left open: {_listed(names, len(names))}."
+            " Each holds its locks and keeps VACUUM back until COMMIT PREPARED or ROLLBACK "
+            "PREPARED."
+        )
+
+
+def _table(schema: str, name: str) -> str:
+    return f"{identifier(schema)}.{identifier(name)}"
+
+
+def _count(number: int, noun: str) -> str:
+    """Return `1 job is` or `2 jobs are`."""
+    return f"1 {noun} is" if number == 1 else f"{number} {noun}s are"
+
+
+def _listed(names: Sequence[str], total: int) -> str:
+    """Return the first few names, as in `a, b, c, d, e and 3 more`."""
+    return ", ".join(names[:NAMED]) + (f" and {total - NAMED} more" if total > NAMED else "")

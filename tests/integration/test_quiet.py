@@ -1,0 +1,282 @@
+"""What is switched off in a copy, and what is said of it, on real servers with real extensions."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+from collections.abc import Iterator
+
+import pytest
+
+from pgha.commands.postgres import conninfo, quote_identifier
+from pgha.node.backup.quiet import remarks, silence
+from pgha.node.errors import Failed
+from pgha.waiting import wait_until
+from tests.client.engine import docker
+from tests.integration.copies import with_schedulers
+from tests.integration.image import PREFIX
+
+LIBRARIES = "pg_cron,timescaledb,pglogical,pg_partman_bgw"
+ODD = 'it\'s "odd"\n| a=b \\ é'
+PUBLISHER = "host=/tmp port=5001 dbname=postgres"
+SLOTS = "SELECT slot_name FROM pg_replication_slots ORDER BY 1"
+WAITS_S = 60.0
+
+
+class Server:
+    """A PostgreSQL in the test's container. Calling it is the `Sql` that a restore hands over."""
+
+    def __init__(self, container: str, port: int) -> None:
+        self.container, self.port, self.data = container, port, f"/tmp/data-{port}"
+
+    def start(self, libraries: str = LIBRARIES, workers: int = 0) -> None:
+        options = (
+            f"-p {self.port} -k /tmp -c fsync=off -c wal_level=logical -c cron.database_name=jobs "
+            f"-c max_prepared_transactions=9 -c max_worker_processes={workers} "
+            f"-c shared_preload_libraries={libraries}"
+        )
+        self.program("pg_ctl", "start", "-l", f"{self.data}.log", "-o", options)
+
+    def restart(self, libraries: str = LIBRARIES, workers: int = 0) -> None:
+        self.program("pg_ctl", "stop")
+        self.start(libraries, workers)
+
+    def program(self, *words: str) -> None:
+        docker("exec", self.container, *words, "-D", self.data)
+
+    def __call__(self, text: str, database: str = "postgres") -> list[str]:
+        where = conninfo({"host": "/tmp", "port": str(self.port), "dbname": database})
+        options = "PGOPTIONS=-c default_transaction_read_only=off -c event_triggers=off"
+        psql = ("psql", "-XAtq", "-v", "ON_ERROR_STOP=1", "-d", where)
+        words = docker.words("exec", "-i", "-e", options, self.container, *psql)
+        done = subprocess.run(words, input=text, capture_output=True, text=True, timeout=WAITS_S)
+        if done.returncode != 0:
+            raise Failed("sql", done.stderr)
+        return [line for line in done.stdout.split("\n") if line]
+
+    def comes_to(self, text: str, lines: list[str], database: str = "postgres") -> None:
+        wait_until(lambda: self(text, database) == lines, timeout_s=WAITS_S, what=text)
+
+
+@pytest.fixture(scope="module")
+def image(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    with with_schedulers(tmp_path_factory.mktemp("quiet")) as name:
+        yield name
+
+
+@pytest.fixture
+def copy(image: str) -> Iterator[Server]:
+    """As a restore runs it: with the libraries, and without background workers."""
+    name = f"{PREFIX}-quiet"
+    options = ("--name", name, "--network", "none", "-u", "postgres", "--entrypoint", "sleep")
+    docker("run", "-d", "--init", *options, image, "infinity")
+    try:
+        server = Server(name, 5000)
+        server.program("initdb", "-N", "-E", "UTF8", "--locale", "C")
+        server.start()
+        yield server
+    finally:
+        docker("rm", "-f", name)
+
+
+@pytest.fixture
+def publisher(copy: Server) -> Server:
+    server = Server(copy.container, 5001)
+    server.program("initdb", "-N", "-E", "UTF8", "--locale", "C")
+    server.start("pglogical", workers=8)
+    server("CREATE TABLE t (i int PRIMARY KEY); CREATE PUBLICATION p FOR TABLE t")
+    return server
+
+
+def subscribe(server: Server, database: str, name: str = "s") -> None:
+    server(
+        f"SET client_encoding = UTF8; CREATE TABLE t (i int PRIMARY KEY); CREATE SUBSCRIPTION "
+        f"{quote_identifier(name)} CONNECTION '{PUBLISHER}' PUBLICATION p "
+        f"WITH (slot_name = s, copy_data = false)",
+        database,
+    )
+
+
+def advised(sentence: str) -> str:
+    """The SQL with which a sentence ends."""
+    return "SET client_encoding = UTF8; " + re.split(r"(?:gone|undo it|run): ", sentence)[1]
+
+
+def test_nothing_is_said_of_data_in_which_nothing_acts_or_is_lost(copy: Server) -> None:
+    copy("CREATE SCHEMA timetable; CREATE TABLE timetable.chain (of_a_railway int)")
+    assert (silence(copy), remarks(copy)) == ((), ())
+
+
+@pytest.mark.parametrize("encoding", ["UTF8", "LATIN1"])
+def test_a_subscription_is_off_in_a_closed_read_only_database_with_an_odd_name(
+    copy: Server, publisher: Server, encoding: str
+) -> None:
+    database = quote_identifier(ODD)
+    copy(f"CREATE DATABASE {database} ENCODING {encoding} TEMPLATE template0")
+    subscribe(copy, ODD, name=ODD)
+    copy(f"ALTER DATABASE {database} SET default_transaction_read_only = on")
+    copy(f"ALTER DATABASE {database} ALLOW_CONNECTIONS false")
+    (said,) = silence(copy)
+    assert said.isprintable()
+    assert copy("SELECT subenabled, subslotname IS NULL FROM pg_subscription") == ["f|t"]
+    assert copy("SELECT count(*) FROM pg_database WHERE NOT datallowconn") == ["2"]
+
+    publisher("INSERT INTO t VALUES (1)")
+    copy(f"ALTER DATABASE {database} RESET ALL; ALTER DATABASE {database} ALLOW_CONNECTIONS true")
+    copy.restart("pglogical", workers=8)
+    copy(advised(said), ODD)
+    copy.comes_to("TABLE t", ["1"], ODD)
+
+
+def test_dropping_the_copys_subscription_drops_no_slot_of_the_original(
+    copy: Server, publisher: Server
+) -> None:
+    # No worker runs, so the table stays as it is while the original copies it.
+    copy(f"CREATE TABLE t (i int); CREATE SUBSCRIPTION s CONNECTION '{PUBLISHER}' PUBLICATION p")
+    (syncing,) = copy(
+        "SELECT format('pg_%s_sync_%s_%s', srsubid, srrelid, system_identifier) "
+        "FROM pg_subscription_rel, pg_control_system()"
+    )
+    publisher(f"SELECT pg_create_logical_replication_slot('{syncing}', 'pgoutput')")
+    silence(copy)
+    copy("DROP SUBSCRIPTION s")
+    assert publisher(SLOTS) == [syncing, "s"]
+
+
+def test_a_table_whose_first_copy_was_under_way_is_copied_by_what_is_advised(
+    copy: Server, publisher: Server
+) -> None:
+    publisher("INSERT INTO t VALUES (1)")
+    copy(f"CREATE TABLE t (i int); CREATE SUBSCRIPTION s CONNECTION '{PUBLISHER}' PUBLICATION p")
+    off, unfinished = silence(copy)
+    assert '"public"."t"' in unfinished
+    copy.restart("pglogical", workers=8)
+    copy(advised(off) + advised(unfinished))
+    copy.comes_to("TABLE t", ["1"])
+
+
+def test_a_subscription_that_was_off_is_detached_and_stays_off(
+    copy: Server, publisher: Server
+) -> None:
+    subscribe(copy, "postgres")
+    copy("ALTER SUBSCRIPTION s DISABLE")
+    (said,) = silence(copy)
+    assert silence(copy) == ()
+    copy(advised(said))
+    assert copy("SELECT subenabled, subslotname FROM pg_subscription") == ["f|s"]
+
+
+def test_pglogical_is_off_and_cannot_drop_the_originals_slot(
+    copy: Server, publisher: Server
+) -> None:
+    node = "CREATE EXTENSION pglogical; SELECT pglogical.create_node('{}', '{}');"
+    # Newer minor versions decode only with the plugins that this setting lists.
+    if publisher("SELECT 1 FROM pg_settings WHERE name = 'output_plugin_libraries'"):
+        publisher("ALTER SYSTEM SET output_plugin_libraries = pglogical_output")
+        publisher.restart("pglogical", workers=8)
+    publisher(node.format("there", PUBLISHER))
+    copy.restart("pglogical", workers=8)
+    copy(node.format("here", "host=/tmp port=5000 dbname=postgres"))
+    copy(f"SELECT pglogical.create_subscription('s', '{PUBLISHER}')")
+    status = "SELECT status FROM pglogical.show_subscription_status()"
+    copy.comes_to(status, ["replicating"])
+    slots = publisher(SLOTS)
+    copy.restart()
+    (said,) = silence(copy)
+    copy.restart("pglogical", workers=8)
+    assert copy(status) == ["disabled"]
+    copy(advised(said))
+    copy.comes_to(status, ["replicating"])
+
+    copy.restart()
+    silence(copy)
+    copy("SELECT pglogical.drop_subscription('s')")
+    assert publisher(SLOTS) == slots != []
+
+
+TIMETABLE = """CREATE SCHEMA timetable;
+CREATE TABLE timetable.chain (chain_id bigserial, chain_name text, live bool);
+INSERT INTO timetable.chain (chain_name, live) VALUES ('a', true), ('b', false);"""
+# How two jobs are made of which the second is off, and how to see which are on.
+JOBS = {
+    "pg_cron": (
+        """CREATE EXTENSION pg_cron; SELECT cron.schedule('* * * * *', 'SELECT 1');
+        SELECT cron.alter_job(cron.schedule('b', '* * * * *', 'SELECT 1'), active := false)""",
+        "SELECT active FROM cron.job ORDER BY jobid",
+    ),
+    "pgAgent": (
+        """CREATE EXTENSION pgagent; INSERT INTO pgagent.pga_job (jobjclid, jobname, jobenabled)
+        VALUES (1, E'a\\n|', true), (1, 'b', false)""",
+        "SELECT jobenabled FROM pgagent.pga_job ORDER BY jobid",
+    ),
+    # Debian's edition has the table, and no `add_job`.
+    "TimescaleDB": (
+        """CREATE EXTENSION timescaledb; INSERT INTO _timescaledb_config.bgw_job (application_name,
+        schedule_interval, max_runtime, max_retries, retry_period, proc_schema, proc_name,
+        scheduled) SELECT 'a', '1h', '1h', 1, '1h', 'public', 'p', n = 1
+        FROM generate_series(1, 2) n""",
+        "SELECT scheduled FROM timescaledb_information.jobs WHERE job_id >= 1000 ORDER BY job_id",
+    ),
+    "pg_partman": (
+        """CREATE SCHEMA parts; CREATE EXTENSION pg_partman SCHEMA parts;
+        CREATE TABLE a (i int NOT NULL) PARTITION BY RANGE (i);
+        CREATE TABLE b (LIKE a) PARTITION BY RANGE (i);
+        SELECT parts.create_parent('public.a', 'i', '10');
+        SELECT parts.create_parent('public.b', 'i', '10', p_automatic_maintenance := 'off')""",
+        "SELECT automatic_maintenance = 'on' FROM parts.part_config ORDER BY parent_table",
+    ),
+    "pg_timetable": (TIMETABLE, "SELECT live FROM timetable.chain ORDER BY chain_id"),
+}
+
+
+@pytest.mark.parametrize("product", JOBS)
+def test_jobs_are_off_and_the_advised_sql_brings_back_those_that_were_on(
+    copy: Server, product: str
+) -> None:
+    make, look = JOBS[product]
+    copy("CREATE DATABASE jobs")
+    copy(make, "jobs")
+    (said,) = silence(copy)
+    assert said.startswith(f'Database "jobs": 1 {product} job is switched off: ')
+    assert copy(look, "jobs") == ["f", "f"]
+    copy(advised(said), "jobs")
+    assert copy(look, "jobs") == ["t", "f"]
+
+
+def test_what_cannot_be_switched_off_is_named(copy: Server) -> None:
+    copy(f"CREATE ROLE app; GRANT CREATE ON DATABASE postgres TO app; SET ROLE app; {TIMETABLE}")
+    copy.restart("pg_squeeze")
+    jobs, worker = silence(copy)
+    assert "pg_timetable are still on" in jobs
+    assert worker.startswith("pg_squeeze is still on")
+    copy(f"SET ROLE app; {advised(jobs)}")
+    assert copy("SELECT bool_or(live) FROM timetable.chain") == ["f"]
+
+
+def test_a_job_that_a_prepared_transaction_holds_fails_with_its_database(copy: Server) -> None:
+    copy("CREATE DATABASE jobs")
+    copy(f"{TIMETABLE} BEGIN; LOCK timetable.chain; PREPARE TRANSACTION 'x'", "jobs")
+    copy("ALTER DATABASE jobs ALLOW_CONNECTIONS false")
+    with pytest.raises(Failed, match=r'In the restored database "jobs": .*lock timeout'):
+        silence(copy)
+    assert copy("SELECT datallowconn FROM pg_database WHERE datname = 'jobs'") == ["f"]
+
+
+def test_what_a_restore_cannot_bring_is_said_also_without_the_database_postgres(
+    copy: Server,
+) -> None:
+    copy("CREATE DATABASE shop; CREATE DATABASE dropped")
+    tables = "".join(f"CREATE UNLOGGED TABLE u{n} (i int PRIMARY KEY);" for n in range(7))
+    copy(f"{tables} CREATE UNLOGGED SEQUENCE s; BEGIN; PREPARE TRANSACTION 'it''s'", "shop")
+    copy(
+        "DROP DATABASE postgres; ALTER DATABASE shop ALLOW_CONNECTIONS false;"
+        "UPDATE pg_database SET datconnlimit = -2 WHERE datname = 'dropped'",
+        "template1",
+    )
+    invalid, unlogged, sequence, prepared = remarks(copy)
+    assert invalid.startswith('Database "dropped" is invalid')
+    assert unlogged.startswith('Database "shop": 7 unlogged tables are emptied')
+    assert unlogged.endswith('"public"."u3", "public"."u4" and 2 more.')
+    assert "1 unlogged sequence is reset" in sequence
+    assert "1 prepared transaction is left open: 'it''s'." in prepared
+    assert silence(copy) == ()
