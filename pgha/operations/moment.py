@@ -1,4 +1,4 @@
-"""Which moment of a cluster's past `restore --to` names. Pure."""
+"""Which moment of a cluster's past `restore --to` names."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from datetime import UTC, datetime
 
 from pgha.commands.lsn import parse_lsn, show_lsn
 from pgha.errors import Usage
+from pgha.operations.times import EXAMPLES, is_relative, time_of
 
 _LSN = re.compile(r"[0-9A-Fa-f]{1,8}/[0-9A-Fa-f]{1,8}")
-_TIMES = "2026-12-21 10:30:00Z, or 2026-12-21 11:30:00+01:00"
 
 
 @dataclass(frozen=True)
@@ -52,28 +52,37 @@ def at_time(when: datetime) -> Moment:
     return Moment("time", when.astimezone(UTC).isoformat(sep=" "), when)
 
 
-def moment_of(text: str) -> Moment:
-    """What `--to` says. Raises Usage for what is no moment, and for a time without a zone."""
+def moment_of(text: str, now: datetime | None = None) -> Moment:
+    """Read `--to`. now: what `10 minutes ago` counts from; None: this machine's clock.
+
+    Raises Usage for what is no moment, and for a time without a zone or with two meanings.
+    """
     kind, colon, value = text.partition(":")
     if text == "latest":
         return LATEST
     if _LSN.fullmatch(text):
         return Moment("lsn", show_lsn(parse_lsn(text)))
     if colon and kind == "xid":
-        if not value.isdecimal():
+        if not (value.isascii() and value.isdecimal()):
             raise Usage(f"{value!r} is no transaction: write its number, as in xid:812.")
         return Moment("xid", value)
     if colon and kind == "point":
         if not value or len(value.encode()) > 63 or not value.isprintable():
             raise Usage(f"{value!r} cannot name a restore point: a name has 1 to 63 bytes.")
         return Moment("name", value)
-    try:
-        found = datetime.fromisoformat(text)
-    except ValueError as error:
+    found = time_of(text, now or datetime.now(UTC))
+    if found is None:
         raise Usage(
-            f"{text!r} is no time: write one such as {_TIMES}. Or write latest, an LSN, xid:NUMBER"
-            " or point:NAME."
-        ) from error
-    if found.tzinfo is None:
-        raise Usage(f"{text} has no time zone: add Z for UTC, or the zone, as in {_TIMES}.")
+            f"{text!r} is no time: write one such as {EXAMPLES}. Or write latest, an LSN, "
+            "xid:NUMBER or point:NAME."
+        )
     return at_time(found)
+
+
+def read_as(text: str, moment: Moment) -> str:
+    """Return the sentence that says how `text` was read; "" if it would only repeat the text."""
+    typed = " ".join(text.split())
+    if moment.at is None or typed == exact(moment.at):
+        return ""
+    clock = ", by this machine's clock" if is_relative(text) else ""
+    return f"'{typed}' is read as {exact(moment.at)}{clock}."

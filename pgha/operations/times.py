@@ -1,0 +1,201 @@
+"""Read a time as psql or the server's log prints it, or as `10 minutes ago`.
+
+A restore to the wrong hour looks like a right one, so a text with two meanings is refused with
+both. Zones and their abbreviations come from the tz database; nothing else is read.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from datetime import UTC, datetime, timedelta, timezone
+from functools import cache
+from zoneinfo import ZoneInfo, available_timezones
+
+from pgha.errors import Usage
+
+EXAMPLES = "'2026-12-21 10:30:00Z', '2026-12-21 11:30:00+01:00' or '10 minutes ago'"
+
+_MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
+_CLOCK = r"(?P<hour>\d\d?):(?P<minute>\d\d)(?::(?P<second>\d\d)(?:[.,](?P<fraction>\d+))?)?"
+_ZONE = r" ?(?P<zone>[+-][\d:]+|[a-z][\w/+:-]*)?"
+_YEAR, _DAY, _MONTH = r"(?P<year>\d{4})", r"(?P<day>\d\d?)", rf"(?P<month>{'|'.join(_MONTHS)})"
+_WEEKDAY = r"(?:mon|tue|wed|thu|fri|sat|sun)"
+# PostgreSQL 17, "Date/Time Output": the styles ISO, German, SQL and Postgres (in both orders); and
+# what date(1) prints.
+_STYLES = (
+    rf"{_YEAR}-(?P<month>\d\d)-{_DAY}[ T]{_CLOCK}{_ZONE}",
+    rf"{_DAY}\.(?P<month>\d\d?)\.{_YEAR} {_CLOCK}{_ZONE}",
+    rf"(?P<first>\d\d?)/(?P<then>\d\d?)/{_YEAR} {_CLOCK}{_ZONE}",
+    rf"{_WEEKDAY} {_MONTH} {_DAY} {_CLOCK} {_YEAR}{_ZONE}",
+    rf"{_WEEKDAY} {_DAY} {_MONTH} {_CLOCK} {_YEAR}{_ZONE}",
+    rf"{_WEEKDAY} {_MONTH} {_DAY} {_CLOCK}{_ZONE} {_YEAR}",
+)
+# `fromisoformat` reads ISO 8601's other forms. It gets no letters: it takes `….123456 MEZ` for UTC.
+_ISO = r"[\dTW:.,+ -]+Z?"
+_OFFSET = r"([+-])(\d\d?)(?::?([0-5]\d)(?::?([0-5]\d))?)?"
+_UNITS_S = {
+    **dict.fromkeys(("s", "sec", "secs", "second", "seconds"), 1),
+    **dict.fromkeys(("m", "min", "mins", "minute", "minutes"), 60),
+    **dict.fromkeys(("h", "hr", "hrs", "hour", "hours"), 3600),
+    **dict.fromkeys(("d", "day", "days"), 86400),
+    **dict.fromkeys(("w", "week", "weeks"), 7 * 86400),
+}
+_AMOUNT = r"(\d+(?:\.\d+)?|an? ) ?([a-z]+)"
+
+
+def time_of(text: str, now: datetime) -> datetime | None:
+    """Return the time that a text names, with a fixed offset; None if it does not look like one.
+
+    `2026-12-21 11:30:00.123 CET` is 11:30:00.123+01:00. Raises Usage for a time that has no zone,
+    two meanings or none.
+    """
+    text = " ".join(text.split())
+    try:
+        found = _before(now, text) if is_relative(text) else _absolute(text)
+        if found is not None:
+            found.astimezone(UTC)  # in the years 1 and 9999 this may overflow
+    except (ValueError, OverflowError) as error:
+        raise Usage(f"{text!r} is no time that exists: write one such as {EXAMPLES}.") from error
+    return found
+
+
+def is_relative(text: str) -> bool:
+    return text.lower().split()[-1:] == ["ago"]
+
+
+def _before(now: datetime, text: str) -> datetime:
+    """Count back from the last whole second. A day has 24 hours, also if the clocks changed."""
+    amounts = re.sub(r",| and ", " ", text.lower().removesuffix("ago"))
+    parts = re.findall(_AMOUNT, amounts)
+    if (
+        not parts
+        or re.sub(_AMOUNT, "", amounts).strip()
+        or any(u not in _UNITS_S for _, u in parts)
+    ):
+        raise Usage(
+            f"{text!r} is no time: count in seconds, minutes, hours, days or weeks, as in "
+            "'2 hours 5 minutes ago'."
+        )
+    seconds = sum((1 if n[0] == "a" else float(n)) * _UNITS_S[unit] for n, unit in parts)
+    return now.astimezone(UTC).replace(microsecond=0) - timedelta(seconds=seconds)
+
+
+def _absolute(text: str) -> datetime | None:
+    matches = (re.fullmatch(style, text, re.IGNORECASE | re.ASCII) for style in _STYLES)
+    if match := next(filter(None, matches), None):
+        if not match["zone"]:
+            raise _without_zone(text)
+        return _one_of(text, [_in_zone(text, wall, match["zone"]) for wall in _walls(match)])
+    if not re.fullmatch(_ISO, text, re.ASCII) or not re.match(r"\d{4}-?(W|\d\d-?\d\d)", text):
+        return None
+    found = datetime.fromisoformat(text)
+    if found.tzinfo is None:
+        raise _without_zone(text)
+    return found
+
+
+def _without_zone(text: str) -> Usage:
+    return Usage(
+        f"{text} has no time zone: add Z for UTC, or the zone, as in '2026-12-21 11:30:00+01:00' "
+        "or '2026-12-21 11:30:00 Europe/Berlin'."
+    )
+
+
+def _walls(match: re.Match[str]) -> list[datetime]:
+    """Return what the clock on the wall showed; two times for `03/04/2026`. Raises ValueError."""
+    part = match.groupdict()
+    if "first" in part:
+        first, then = int(part["first"]), int(part["then"])
+        dates = sorted({d for d in ((first, then), (then, first)) if d[0] <= 12}) or [(first, then)]
+    else:
+        name = part["month"].lower()
+        dates = [(_MONTHS.index(name) + 1 if name in _MONTHS else int(name), int(part["day"]))]
+    hour, minute, second = (int(part[name] or 0) for name in ("hour", "minute", "second"))
+    micro = int((part["fraction"] or "").ljust(6, "0")[:6])
+    return [datetime(int(part["year"]), m, d, hour, minute, second, micro) for m, d in dates]
+
+
+def _one_of(text: str, times: list[datetime]) -> datetime:
+    if len(times) > 1:
+        raise _choose(f"{text} does not say which is the day and which the month", times)
+    return times[0]
+
+
+def _choose(why: str, times: Iterable[datetime]) -> Usage:
+    return Usage(f"{why}: write {' or '.join(map(_typed, times))}.")
+
+
+def _typed(time: datetime) -> str:
+    return f"'{time.isoformat(sep=' ')}'"
+
+
+def _in_zone(text: str, wall: datetime, zone: str) -> datetime:
+    if zone.upper() in ("Z", "UTC", "GMT"):
+        return wall.replace(tzinfo=UTC)
+    if zone[0] in "+-":
+        return _at(wall, _offset(zone))
+    if posix := re.fullmatch(r"(?:UTC|GMT)([+-][\d:]+)", zone, re.IGNORECASE):
+        # PostgreSQL 17, "POSIX Time Zone Specifications".
+        offset = _offset(posix[1])
+        why = f"PostgreSQL reads the sign of {zone} the other way round than most people do"
+        raise _choose(why, (_at(wall, offset), _at(wall, -offset)))
+    # As in PostgreSQL, an abbreviation comes first: CET is +01:00 in July too.
+    if zone.isalpha() and (meant := _abbreviated(wall, zone.upper())):
+        if len(meant) > 1:
+            details = tuple(f"{_typed(time)} for {name}" for time, name in meant.items())
+            message = f"{zone} is the name of {len(meant)} time zones: write one of these."
+            raise Usage(message, details=details)
+        return next(iter(meant))
+    if zone.lower() in _zones():
+        return _in_named_zone(text, wall, _zones()[zone.lower()])
+    if not _zones():
+        raise Usage(f"This machine has no tz database that knows {zone}: pip install tzdata.")
+    raise Usage(
+        f"No time zone is called {zone} on {wall.date()}: write its offset, such as +01:00, or a "
+        "name such as Europe/Berlin."
+    )
+
+
+def _offset(text: str) -> timedelta:
+    """Read `+01`, `-0330` or `+05:30`. Raises ValueError."""
+    match = re.fullmatch(_OFFSET, text)
+    if match is None:
+        raise ValueError(text)
+    hours, minutes, seconds = (int(part or 0) for part in match.groups()[1:])
+    return int(f"{match[1]}1") * timedelta(hours=hours, minutes=minutes, seconds=seconds)
+
+
+def _at(wall: datetime, offset: timedelta | None) -> datetime:
+    return wall.replace(tzinfo=timezone(offset or timedelta()), fold=0)
+
+
+def _in_named_zone(text: str, wall: datetime, zone: ZoneInfo) -> datetime:
+    earlier, later = (_at(wall, wall.replace(tzinfo=zone, fold=f).utcoffset()) for f in (0, 1))
+    if earlier < later:
+        raise _choose(f"{text} came twice, because the clocks were put back", (earlier, later))
+    if earlier > later:
+        raise _choose(f"{text} never came, because the clocks were put forward", (later, earlier))
+    return earlier
+
+
+def _abbreviated(wall: datetime, abbreviation: str) -> dict[datetime, str]:
+    """Return each time at which some zone's clocks showed this, with the name of one such zone."""
+    meant = dict[datetime, list[str]]()
+    for zone in _zones().values():
+        for local in (wall.replace(tzinfo=zone, fold=fold) for fold in (0, 1)):
+            if (local.tzname() or "").upper() == abbreviation:
+                meant.setdefault(_at(wall, local.utcoffset()), []).append(zone.key)
+    return {time: min(names, key=_obscurity) for time, names in sorted(meant.items())}
+
+
+def _obscurity(name: str) -> tuple[bool, str]:
+    """People know an offset that many zones share by its largest city."""
+    cities = ("Chicago", "Los_Angeles", "Shanghai", "Kolkata", "Jerusalem", "Dublin")
+    return name.rpartition("/")[2] not in cities, name
+
+
+@cache
+def _zones() -> dict[str, ZoneInfo]:
+    """Return all zones by their names in lower case."""
+    return {name.lower(): ZoneInfo(name) for name in available_timezones() - {"localtime"}}
