@@ -96,3 +96,5 @@ PORTS_S = 8.0
 HELPER_S = 20.0
 # Looking at a host's directories from a helper container.
 SURVEY_S = 30.0
+# A helper container tries BACKUP_KEY, or keeps a marker in BACKUP_REPO while other hosts look.
+REPOSITORY_S = 60.0

@@ -38,6 +38,7 @@ def checkup(facts: Facts) -> Checkup:
             *(finding for host in facts.hosts for finding in _host(facts, host)),
             *_between(facts),
             *_passwords(facts),
+            *facts.repository,
             *facts.drifted,
             *(finding for node in facts.nodes for finding in _node(facts, node)),
             *_outside(facts),

@@ -12,6 +12,8 @@ from pgha.checks.facts import Facts, HostFacts, NodeFacts
 from pgha.checks.letters import ask_letters
 from pgha.checks.networks import network_obstacles
 from pgha.checks.outside import knock
+from pgha.checks.repository import of_key, of_sharing
+from pgha.checks.repository_survey import look_at_sharing, try_key
 from pgha.checks.survey import survey
 from pgha.checks.vitals import Vitals, ask_vitals, parse_vitals
 from pgha.commands.base import Command
@@ -21,6 +23,8 @@ from pgha.hosts.engine import ask_engine, image_of
 from pgha.hosts.host import Host
 from pgha.hosts.reach import Reach
 from pgha.limits import DOCKER_S, DOCTOR_S
+from pgha.problem import Problem
+from pgha.provision.backups import backup_directory
 from pgha.provision.container import Provision, unit_name
 from pgha.provision.sorting import ask_sorted, differing, parse_sorted
 from pgha.settings.topology import LOCAL_HOST, Node
@@ -71,7 +75,21 @@ def examine(reach: Reach, provision: Provision, state: ClusterState) -> Facts:
             reach, state, ask_sorted(provision.settings), lambda t: differing(parse_sorted(t))
         ),
         outside=knock(provision, [n for n in topology.nodes if state.node(n.name).running]),
+        repository=_repository(reach, provision, state, hosts),
     )
+
+
+def _repository(
+    reach: Reach, provision: Provision, state: ClusterState, hosts: list[HostFacts]
+) -> tuple[Problem, ...]:
+    """Ask it from the hosts that have the image."""
+    able = {host.name for host in hosts if host.image_id}
+    if not provision.settings.backup_repo or not able:
+        return ()
+    there = replace(state, nodes=tuple(n for n in state.nodes if n.host in able))
+    sharing = look_at_sharing(reach, provision, there)
+    shared = (of_sharing(backup_directory(provision.settings), sharing),) if sharing else ()
+    return (*shared, of_key(provision, try_key(reach, provision, there)))
 
 
 def _lines(text: str) -> tuple[str, ...]:

@@ -59,6 +59,7 @@ class Facts:
     ascii_only: databases whose full-text search knows no other letters.
     mis_sorted: databases whose indexes were made with other libraries.
     outside: of each node that runs and has published ports, those that do not answer us, and why.
+    repository: whether the hosts share BACKUP_REPO, and whether BACKUP_KEY opens it.
     """
 
     cluster: str
@@ -76,6 +77,7 @@ class Facts:
     ascii_only: tuple[str, ...] = ()
     mis_sorted: tuple[str, ...] = ()
     outside: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    repository: tuple[Problem, ...] = ()
 
     @property
     def exists(self) -> bool:

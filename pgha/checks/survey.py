@@ -24,17 +24,23 @@ from pgha.hosts.engine import ask_engine
 from pgha.hosts.host import Host
 from pgha.hosts.reach import Reach
 from pgha.limits import DOCKER_S, SURVEY_S
+from pgha.provision.backups import backup_directory
 from pgha.provision.container import CLUSTER_LABEL, HELPER_LABEL, Provision
 from pgha.settings.topology import Node
 from pgha.waiting import at_once
 
 
-def survey(reach: Reach, provision: Provision, *, ports: bool = True) -> Site:
+def survey(
+    reach: Reach, provision: Provision, *, ports: bool = True, repository: bool = False
+) -> Site:
     """Look at every host; nothing is changed. What cannot be seen is said in `error`. ports: knock
-    at those between the hosts too, where that is of interest."""
+    at those between the hosts too, where that is of interest. repository: look at BACKUP_REPO's
+    directory too; storage that hangs then holds up the whole survey."""
     topology = provision.topology
     first = {n.host: n for n in reversed(topology.nodes)}
-    jobs = {h: (lambda h=h: _host(reach, provision, first[h])) for h in topology.hosts}
+    directory = backup_directory(provision.settings)
+    more = (directory,) if repository and directory else ()
+    jobs = {h: (lambda h=h: _host(reach, provision, first[h], more)) for h in topology.hosts}
     site = _seen(at_once(jobs, timeout_s=SURVEY_S + DOCKER_S))
     return look_at_ports(reach, provision, site) if ports else site
 
@@ -73,7 +79,7 @@ def _seen(answers: Mapping[str, HostFacts | PghaError]) -> Site:
     )
 
 
-def _host(reach: Reach, provision: Provision, node: Node) -> HostFacts:
+def _host(reach: Reach, provision: Provision, node: Node, more: tuple[str, ...]) -> HostFacts:
     host = reach.host(node.name)
     engine = ask_engine(host, timeout_s=DOCKER_S)
     if provision.topology.swarm and trouble(node.host, engine.swarm):
@@ -92,7 +98,7 @@ def _host(reach: Reach, provision: Provision, node: Node) -> HostFacts:
         networks=_networks(host),
         swarm_nodes=_swarm_nodes(host) if engine.swarm.manager else (),
     )
-    return _directories(host, provision, node, facts) if image else facts
+    return _directories(host, provision, node, facts, more) if image else facts
 
 
 def _containers(host: Host) -> Mapping[str, ContainerInfo]:
@@ -129,11 +135,13 @@ def _swarm_nodes(host: Host) -> tuple[SwarmNode, ...]:
     return parse_swarm_nodes(host.run(swarm.nodes(), timeout_s=DOCKER_S, check=False).stdout)
 
 
-def _directories(host: Host, provision: Provision, node: Node, facts: HostFacts) -> HostFacts:
+def _directories(
+    host: Host, provision: Provision, node: Node, facts: HostFacts, more: tuple[str, ...]
+) -> HostFacts:
     """With the volumes of all nodes of this host, its routes and its addresses: seen by a helper
-    container that changes nothing."""
+    container that changes nothing. more: other directories to look at."""
     nodes = [n for n in provision.topology.nodes if n.host == node.host]
-    paths = [path for n in nodes for path in n.volumes.all()]
+    paths = [*(path for n in nodes for path in n.volumes.all()), *more]
     known = [n for n in nodes if n.outside and not n.outside.is_interface]
     doors = [door for n in known for door in provision.doors(n)]
     asked = {"root": "/host", "paths": paths, "locale": provision.libc_locale, "doors": doors}

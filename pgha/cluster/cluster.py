@@ -234,21 +234,24 @@ class Cluster:
         """Survey the hosts, and carry out a plan that makes the nodes."""
         from pgha.checks.preflight import cut_off
         from pgha.checks.survey import survey
+        from pgha.cluster.repository_guard import before_init
         from pgha.provision.keys import make_birth
         from pgha.provision.server_check import check_server_settings
 
         reach, provision = self._access.reach, self._located()
 
         def operation(state: ClusterState) -> Plan:
-            birth, site = make_birth(self.settings, self.topology), survey(reach, provision)
+            birth = make_birth(self.settings, self.topology)
+            site, doubts = survey(reach, provision, repository=True), tuple[str, ...]()
             if all(host.image for host in site.hosts):
+                doubts = before_init(self._access, state, site)
                 site = replace(site, mistakes=check_server_settings(reach, provision))
             if any(cut_off(site, node) for node in self.topology.nodes):
                 # What it left may have been in use: nodes that do not run tell at rest.
                 state = self._access.whole(rest=True, patient=True)
             plan = making(state, site, provision, birth)
             told = (f"{p.message} → {p.remedy}" for p in exposures(self.settings, self._source))
-            return replace(plan, notes=(*plan.notes, *told))
+            return replace(plan, notes=(*plan.notes, *doubts, *told))
 
         made = self._changing.change("init", operation, dry_run=dry_run, confirm=confirm)
         if not dry_run and self._source is not None:
@@ -438,6 +441,7 @@ class Cluster:
 
     def _replacement(self, state: ClusterState, site: Site, name: str) -> Plan:
         from pgha.checks.knock import look_at_ports
+        from pgha.cluster.repository_guard import before_replacement
         from pgha.operations.recovery import primary_of
         from pgha.operations.replacing import replacement
         from pgha.provision.keys import with_new_keys
@@ -447,7 +451,8 @@ class Cluster:
         heritage = read_heritage(reach, self.topology, primary_of(state).name)
         birth = with_new_keys(heritage.birth, self.settings, self.topology, name)
         heir = replace(heritage, birth=birth)
-        return replacement(state, look_at_ports(reach, provision, site), provision, heir, name)
+        plan = replacement(state, look_at_ports(reach, provision, site), provision, heir, name)
+        return replace(plan, notes=(*plan.notes, *before_replacement(self._access, state)))
 
     def _unread_site(self, state: ClusterState) -> Site:
         """What the hosts have, if a stopped node's volumes could not be read; else nothing."""
@@ -466,6 +471,7 @@ class Cluster:
         Raises Refused where something cannot be changed so, or not now.
         """
         from pgha.cluster.members import other_members
+        from pgha.cluster.repository_guard import guarded
         from pgha.operations.apply import Pair, Work, apply
         from pgha.operations.execute import after, joined
         from pgha.operations.wanted import READ, wanted
@@ -491,10 +497,10 @@ class Cluster:
         self._access.admit()
         others = other_members(self._access)
         if others is None:
-            return self._changing.in_turn("apply", prepare, dry_run=dry_run)
+            return self._changing.in_turn("apply", guarded(self._access, prepare), dry_run=dry_run)
         with contextlib.closing(others.access):
             moving = self._changing.among(others.access)
-            moved = moving.in_turn("apply", others.prepare, dry_run=dry_run)
+            moved = moving.in_turn("apply", guarded(self._access, others.prepare), dry_run=dry_run)
         if dry_run:
             return moved
         with after(moved.done):

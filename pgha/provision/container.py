@@ -134,14 +134,16 @@ class Provision:
     ) -> Command:
         """A short-lived container with the node's volumes, as root, without a network.
 
-        reads: it changes nothing, so the volumes must be there, and others may look beside it.
+        reads: it changes nothing, so the volumes must be there, and others may look beside it. It
+        does without BACKUP_REPO's directory, which the settings may name before it exists.
         """
+        mounts = self.mounts(node, must_exist=reads)
         return docker.run_helper(
             self.image,
             words,
             name=None if reads else f"{node.container}-helper",
             labels={HELPER_LABEL: self.topology.cluster},
-            mounts=self.mounts(node, must_exist=reads),
+            mounts=tuple(m for m in mounts if not reads or m.target != str(paths.BACKUPS)),
             stdin=stdin,
         )
 

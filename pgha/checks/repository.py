@@ -1,0 +1,188 @@
+"""Judge the repository of backups: does BACKUP_KEY open it, and do the hosts share it? Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from pgha.checks.findings import fine, warning, wrong
+from pgha.errors import Refused
+from pgha.node import paths
+from pgha.problem import Level, Problem
+from pgha.provision.backups import backup_config, backup_directory
+from pgha.provision.container import Provision
+from pgha.provision.files import ETC
+
+CHECK = "repository"
+_KEY = "repo1-cipher-pass"
+# The options of pgbackrest.conf that say where the repository is.
+_PLACE = (
+    *("repo1-type", "repo1-path", "repo1-s3-bucket", "repo1-s3-endpoint", "repo1-storage-port"),
+    *("repo1-sftp-host", "repo1-sftp-host-port", "repo1-sftp-host-user"),
+)
+_NEW_PLACE = "or name a new, empty place in BACKUP_REPO"
+
+
+@dataclass(frozen=True)
+class KeyTrial:
+    """What came of trying BACKUP_KEY at the repository.
+
+    stanzas: the cluster's, each with `opens`, `encrypted` (with another key), `plain` (not
+    encrypted, while there is a key) or `empty`. error: why the repository could not be read.
+    """
+
+    stanzas: Mapping[str, str] = field(default_factory=dict)
+    error: str = ""
+
+    @property
+    def unopened(self) -> frozenset[str]:
+        """How the stanzas that the key does not open are stored: `encrypted`, `plain`."""
+        return frozenset(self.stanzas.values()) - {"opens", "empty"}
+
+
+@dataclass(frozen=True)
+class DirectoryView:
+    """The repository's directory as one host sees it.
+
+    marked: it sees the writer's marker. stanzas: a digest of each. error: why it cannot look.
+    """
+
+    marked: bool = False
+    stanzas: Mapping[str, str] = field(default_factory=dict)
+    error: str = ""
+
+
+@dataclass(frozen=True)
+class Sharing:
+    """All hosts' views. writer: the host that laid a marker. unwritable: why it could not."""
+
+    writer: str
+    views: Mapping[str, DirectoryView]
+    unwritable: str = ""
+
+
+@dataclass(frozen=True)
+class NodeConfig:
+    """A node's pgbackrest.conf. directory: what its container mounts; None: it has no container."""
+
+    text: str = field(repr=False)
+    directory: str | None = None
+
+
+def of_sharing(directory: str, sharing: Sharing) -> Problem:
+    """Judge whether all hosts see the same directory.
+
+    A marker decides. A read-only or full repository takes none, and a restore from it must work:
+    then the hosts must see the same stanzas.
+    """
+    views, writer = sharing.views, sharing.writer
+    seen = {name: view for name, view in views.items() if not view.error and name != writer}
+    if views[writer].error:
+        apart = []
+    elif sharing.unwritable:
+        apart = [name for name, view in seen.items() if view.stanzas != views[writer].stanzas]
+    else:
+        apart = [name for name, view in seen.items() if not view.marked]
+    if apart:
+        return wrong(
+            CHECK,
+            None,
+            f"The hosts do not share BACKUP_REPO: {directory} on {' and '.join(apart)} is another "
+            f"directory than on {writer}.",
+            f"Mount the same storage at {directory} on every host, or use s3:// or sftp://.",
+        )
+    unknown = "Whether the hosts share BACKUP_REPO is not known"
+    if blind := [name for name, view in views.items() if view.error]:
+        why = views[blind[0]].error.rstrip(".")
+        return warning(CHECK, None, f"{unknown}: on {blind[0]}, {why}.", "inv doctor")
+    if sharing.unwritable:
+        told = f"{unknown}: {writer} cannot write to {directory} ({sharing.unwritable})."
+        return warning(CHECK, None, told, "Make it writable; no backup can be made until then.")
+    return fine(CHECK, None, f"{', '.join(views)} share {directory}.")
+
+
+def of_key(provision: Provision, trial: KeyTrial) -> Problem:
+    """Judge whether BACKUP_KEY opens what the repository has of this cluster."""
+    settings, cluster = provision.settings, provision.topology.cluster
+    place = settings.backup_repo
+    if trial.error:
+        told = f"BACKUP_KEY could not be tried: {place} cannot be read: {trial.error.rstrip('.')}."
+        return warning(CHECK, None, told, _access(provision))
+    backups = f"{cluster}'s backups in {place}"
+    earlier = f"Write the earlier BACKUP_KEY into the env file, {_NEW_PLACE}."
+    if "plain" in trial.unopened:
+        told = f"BACKUP_KEY is set, but {backups} are not encrypted."
+        return wrong(CHECK, None, told, f"Empty BACKUP_KEY in the env file, {_NEW_PLACE}.")
+    if trial.unopened and not settings.backup_key:
+        return wrong(CHECK, None, f"BACKUP_KEY is empty, but {backups} are encrypted.", earlier)
+    if trial.unopened:
+        return wrong(CHECK, None, f"BACKUP_KEY does not open {backups}.", earlier)
+    if "opens" not in trial.stanzas.values():
+        return fine(CHECK, None, f"{place} has nothing of {cluster} yet.")
+    return fine(CHECK, None, f"{backups} can be opened.")
+
+
+def _access(provision: Provision) -> str:
+    """Say what makes an unreadable repository readable."""
+    if provision.settings.backup_repo.startswith("sftp://"):
+        return "Check that the server runs, and lets in the key that inv backups --key prints."
+    return "Check the storage, and the BACKUP_ variables of the env file."
+
+
+def require_shared(found: Problem) -> tuple[str, ...]:
+    """Return the notes for a finding of `of_sharing`. Raises Refused if it is wrong."""
+    if found.level is Level.WRONG:
+        raise Refused(f"{found.message} Nothing was changed.", next=found.remedy)
+    return notes(found)
+
+
+def require_key(
+    provision: Provision, trial: KeyTrial, nodes: Mapping[str, NodeConfig], *, anew: bool
+) -> tuple[str, ...]:
+    """Return notes if nodes may get BACKUP_KEY. Raises Refused if that could cut off backups.
+
+    nodes: what they have now; none is needed if the key opens the repository. anew: a new database
+    is about to begin there (`init`).
+
+    The repository decides, not the nodes: it knows itself under any spelling of its place, and it
+    lets the right key replace a wrong one. The nodes decide only if it cannot be read.
+    """
+    found, wanted = of_key(provision, trial), _options(backup_config(provision.settings).reveal())
+    had = {name: _options(node.text) for name, node in nodes.items()}
+    others = [name for name, options in had.items() if options.get(_KEY) != wanted.get(_KEY)]
+    kept = tuple(_kept(provision, name) for name in others[:1] if _KEY in had[name])
+    if trial.error and others:
+        raise Refused(
+            f"BACKUP_KEY is not the key that {others[0]} has, and the repository does not tell "
+            "whether it has backups under that one. Nothing was changed.",
+            next=f"Write the earlier BACKUP_KEY into the env file. For a new place: {found.remedy}",
+            details=(found.message, *kept),
+        )
+    # Nodes that have this very key and place lose nothing by it: other changes may go on.
+    directory = backup_directory(provision.settings)
+    same = all(
+        nodes[name].directory in (None, directory)
+        and all(options.get(each) == wanted.get(each) for each in (_KEY, *_PLACE))
+        for name, options in had.items()
+    )
+    if trial.unopened and (anew or not nodes or not same):
+        raise Refused(f"{found.message} Nothing was changed.", next=found.remedy, details=kept)
+    return notes(found)
+
+
+def notes(found: Problem) -> tuple[str, ...]:
+    """Return a finding as a command's note; none if it is fine."""
+    return () if found.level is Level.FINE else (f"{found.message} → {found.remedy}",)
+
+
+def _kept(provision: Provision, name: str) -> str:
+    """Say where a key can be read that the env file no longer has."""
+    node = provision.topology.node(name)
+    file = f"{node.volumes.etc_pgpool}/{paths.BACKUP_CONF.relative_to(ETC)}"
+    return f"{name}'s key is {_KEY} in {file} on {node.host}."
+
+
+def _options(config: str) -> dict[str, str]:
+    """`repo1-path=/a` → {"repo1-path": "/a"}"""
+    lines = (line.partition("=") for line in config.split("\n"))
+    return {name: value for name, equals, value in lines if equals}

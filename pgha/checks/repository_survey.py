@@ -1,0 +1,161 @@
+"""Ask the repository of backups itself, with the env file's settings, from helper containers."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import secrets
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from pgha.checks.repository import DirectoryView, KeyTrial, Sharing
+from pgha.commands import docker
+from pgha.commands.base import Command, Secret
+from pgha.errors import PghaError
+from pgha.hosts.host import Host, Result, Stream, last_lines
+from pgha.hosts.reach import Reach
+from pgha.limits import HELPER_S, REPOSITORY_S
+from pgha.node import paths
+from pgha.node.backup import inspection
+from pgha.provision.backups import backup_config, backup_directory, login
+from pgha.provision.container import HELPER_LABEL, Provision
+from pgha.status.state import ClusterState, ContainerStatus
+from pgha.waiting import at_once
+
+# The first line of standard input is the program; it reads the second one itself.
+_PYTHON = ("python3", "-IS", "-c", "import json, sys; exec(json.loads(sys.stdin.readline()))")
+_ROOT = "/host"
+_ANSWER_S = REPOSITORY_S + HELPER_S
+
+
+def try_key(reach: Reach, provision: Provision, state: ClusterState) -> KeyTrial:
+    """Try BACKUP_KEY at the repository; nothing is changed. What goes wrong is in its `error`."""
+    node = min(state.nodes, key=lambda n: (not n.running, n.container is ContainerStatus.UNKNOWN))
+    host, settings = reach.host(node.name), provision.settings
+    directory, key = backup_directory(settings), login(settings)
+    asked = {
+        "do": "keys",
+        "cluster": provision.topology.cluster,
+        "config": backup_config(settings).reveal(),
+        "login": key.private.reveal() if key else "",
+    }
+    # A node may know the storage by a name that only its own networks have.
+    container = provision.topology.node(node.name).container
+    network = f"container:{container}" if node.running else "bridge"
+    command = docker.run_helper(
+        provision.image,
+        _PYTHON,
+        labels={HELPER_LABEL: provision.topology.cluster},
+        mounts=(docker.Mount(directory, str(paths.BACKUPS), read_only=True),) if directory else (),
+        user="postgres",
+        network="none" if directory else network,
+        stdin=Secret(_input(asked)),
+    )
+    trial = KeyTrial(**_answer(host, command))
+    if trial.error and directory:
+        # It may not exist yet, or still be root's: the first node gives it to postgres.
+        view = _look(host, provision, "")
+        if not view.error and not view.stanzas:
+            return KeyTrial()
+    return trial
+
+
+def look_at_sharing(reach: Reach, provision: Provision, state: ClusterState) -> Sharing | None:
+    """Lay a marker on one host and look for it on the others; it is gone afterwards.
+
+    Hosts that do not answer are left out. None: the repository is no directory, or only one host
+    is left, and nothing was run.
+    """
+    there = (n for n in state.nodes if n.container is not ContainerStatus.UNKNOWN)
+    hosts = {n.host: reach.host(n.name) for n in there}
+    if not backup_directory(provision.settings) or len(hosts) < 2:
+        return None
+    writer, *others = hosts
+    with _marked(hosts[writer], provision) as laid:
+        marker, unwritable = laid.pop("marker", ""), laid.pop("unwritable", "")
+        jobs = {name: partial(_look, hosts[name], provision, marker) for name in others}
+        seen = at_once(jobs, timeout_s=_ANSWER_S)
+    views = {
+        name: DirectoryView(error=view.in_full) if isinstance(view, PghaError) else view
+        for name, view in seen.items()
+    }
+    return Sharing(writer, {writer: DirectoryView(**laid), **views}, unwritable)
+
+
+def _look(host: Host, provision: Provision, marker: str) -> DirectoryView:
+    asked = _about_directory(provision, do="look", marker=marker)
+    return DirectoryView(**_answer(host, _on_host(provision, asked, read_only=True)))
+
+
+@contextlib.contextmanager
+def _marked(host: Host, provision: Provision) -> Iterator[dict[str, Any]]:
+    """Keep a marker in the directory meanwhile; yields the answer of `inspection.mark`.
+
+    Afterwards the answer has an `error` if the marker may have gone early, or is still there.
+    """
+    asked = _about_directory(provision, do="mark", name=f".pgha-shared-{secrets.token_hex(8)}")
+    try:
+        stream = host.open(_on_host(provision, asked, read_only=False), timeout_s=HELPER_S)
+    except PghaError as error:
+        yield {"error": error.in_full}
+        return
+    with contextlib.closing(stream):
+        laid = _in_time(host, partial(_first_line, stream, asked))
+        yield laid
+        if "error" not in laid:
+            laid |= _in_time(host, lambda: _failure(stream.end()))
+
+
+def _in_time(host: Host, job: Callable[[], dict[str, Any]]) -> dict[str, Any]:
+    answer = at_once({host.name: job}, timeout_s=_ANSWER_S)[host.name]
+    return {"error": answer.in_full} if isinstance(answer, PghaError) else answer
+
+
+def _first_line(stream: Stream, asked: str) -> dict[str, Any]:
+    stream.write(asked.encode())
+    said = b""
+    while not said.endswith(b"\n"):
+        piece = stream.read()
+        if not piece:
+            return _failure(stream.end()) or {"error": "the helper container said nothing"}
+        said += piece
+    return dict(json.loads(said))
+
+
+def _about_directory(provision: Provision, **asked: str) -> str:
+    return _input({**asked, "root": _ROOT, "directory": backup_directory(provision.settings)})
+
+
+def _on_host(provision: Provision, asked: str, *, read_only: bool) -> Command:
+    """The host's root is mounted, since Docker would make a directory that is missing."""
+    return docker.run_helper(
+        provision.image,
+        _PYTHON,
+        labels={HELPER_LABEL: provision.topology.cluster},
+        mounts=(docker.Mount("/", _ROOT, read_only=read_only),),
+        stdin=Secret(asked),
+    )
+
+
+def _input(asked: Mapping[str, str]) -> str:
+    program = Path(inspection.__file__).read_text(encoding="utf-8")
+    return f"{json.dumps(program)}\n{json.dumps({**asked, 'limit_s': REPOSITORY_S})}\n"
+
+
+def _answer(host: Host, command: Command) -> dict[str, Any]:
+    """Return the program's answer, or {"error": why there is none}."""
+    try:
+        done = host.run(command, timeout_s=_ANSWER_S, check=False)
+    except PghaError as error:
+        return {"error": error.in_full}
+    return _failure(done) or dict(json.loads(done.stdout))
+
+
+def _failure(done: Result) -> dict[str, Any]:
+    """Return {"error": its last words} for a helper that failed, else nothing."""
+    if not done.status:
+        return {}
+    said = last_lines(done.stderr)
+    return {"error": said[-1] if said else f"the helper container ended with {done.status}"}

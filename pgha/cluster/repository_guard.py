@@ -1,0 +1,93 @@
+"""Keep a command from giving nodes a key or a directory with which backups would be lost."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING
+
+from pgha.checks.repository import NodeConfig, notes, of_sharing, require_key, require_shared
+from pgha.checks.repository_survey import look_at_sharing, try_key
+from pgha.errors import PghaError
+from pgha.limits import DOCKER_S
+from pgha.node import paths
+from pgha.provision.actual import read_node
+from pgha.provision.backups import backup_directory
+from pgha.status.state import ContainerStatus
+from pgha.waiting import at_once
+
+if TYPE_CHECKING:
+    from pgha.checks.site import Site
+    from pgha.cluster.changing import Prepare
+    from pgha.cluster.connections import Access
+    from pgha.operations.apply import Work
+    from pgha.problem import Problem
+    from pgha.status.state import ClusterState
+
+
+def guarded(access: Access, prepare: Prepare) -> Prepare:
+    """Check the repository before `apply` plans: nobody should stop a cluster for a change that
+    is refused afterwards."""
+
+    def checked(state: ClusterState) -> tuple[str, Work]:
+        # Nodes that are about to leave are not the env file's concern.
+        named = tuple(n for n in state.nodes if n.name in access.topology.names)
+        seen = replace(state, topology=access.topology, nodes=named)
+        told = (*_shared(access, seen), *_key(access, seen, anew=False))
+        title, work = prepare(state)
+        return title, replace(work, notes=(*told, *work.notes))
+
+    return checked
+
+
+def before_init(access: Access, state: ClusterState, site: Site) -> tuple[str, ...]:
+    """Return notes about the repository. Raises Refused."""
+    directory = backup_directory(access.settings)
+    seen = (host.volume(directory) for host in site.hosts)
+    # The survey has looked already: a first `init` starts no container for the key.
+    bare = all(v is not None and not v.problem and "archive" not in v.entries for v in seen)
+    return (*_shared(access, state), *(() if bare else _key(access, state, anew=True)))
+
+
+def before_replacement(access: Access, state: ClusterState) -> tuple[str, ...]:
+    """Return notes about the repository. Raises Refused for the key alone: a cluster must get its
+    node back while the storage is away."""
+    found = _sharing(access, state)
+    return (*(notes(found) if found else ()), *_key(access, state, anew=False))
+
+
+def _sharing(access: Access, state: ClusterState) -> Problem | None:
+    sharing = look_at_sharing(access.reach, access.provision, state)
+    return of_sharing(backup_directory(access.settings), sharing) if sharing else None
+
+
+def _shared(access: Access, state: ClusterState) -> tuple[str, ...]:
+    found = _sharing(access, state)
+    return require_shared(found) if found else ()
+
+
+def _key(access: Access, state: ClusterState, *, anew: bool) -> tuple[str, ...]:
+    if not access.settings.backup_repo:
+        return ()
+    trial = try_key(access.reach, access.provision, state)
+    nodes = _configs(access, state) if trial.error or trial.unopened else {}
+    return require_key(access.provision, trial, nodes, anew=anew)
+
+
+def _configs(access: Access, state: ClusterState) -> dict[str, NodeConfig]:
+    """Read pgbackrest.conf of the nodes that have one, stopped ones too.
+
+    A node that cannot be read is left out: `recovery --force` is there for such nodes, and `apply`
+    reads all of them again and fails then.
+    """
+    file, provision = str(paths.BACKUP_CONF), access.provision
+    jobs = {
+        n.name: partial(read_node, access.reach, provision, access.topology.node(n.name), (file,))
+        for n in state.nodes
+        if n.container is not ContainerStatus.UNKNOWN
+    }
+    return {
+        name: NodeConfig(node.files[file], node.made.get("BACKUP_REPO"))
+        for name, node in at_once(jobs, timeout_s=2 * DOCKER_S).items()
+        if not isinstance(node, PghaError) and file in node.files
+    }

@@ -1,0 +1,176 @@
+"""Inspect a repository of backups from a helper container, with settings that no node has yet.
+
+The operator's side sends this file's text to the container's Python. It imports nothing of pgha, so
+it also runs in an image of an earlier version. One line of JSON comes in, and one goes out.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+import tempfile
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+PROGRAM = "/usr/bin/pgbackrest"
+# pgBackRest waits a minute for silent storage, and tries again for as long.
+SILENT_S = 5
+BESIDE = 4
+# How an info file begins, and how OpenSSL's encrypted form of it does.
+_PLAIN, _ENCRYPTED = b"[backrest]", b"Salted__"
+# Each stanza has these four, all under BACKUP_KEY itself: one that is whole is enough.
+_INFO = (
+    *("archive/{}/archive.info", "archive/{}/archive.info.copy"),
+    *("backup/{}/backup.info", "backup/{}/backup.info.copy"),
+)
+
+
+class UnreadableError(Exception):
+    """pgBackRest could not read the repository; the text says why."""
+
+
+def is_stanza_of(cluster: str, name: str) -> bool:
+    """Tell whether a stanza is one of the cluster's: `db` and `db.0a1b2c3d` are of `db`."""
+    return re.fullmatch(rf"{re.escape(cluster)}(\.[0-9a-f]{{8}})?", name) is not None
+
+
+def keys(cluster: str, config: str, login: str) -> dict[str, Any]:
+    """Try the key of `config` (a pgbackrest.conf) at each of the cluster's stanzas.
+
+    login: the private key for an SFTP server, or "". Nothing is written to the repository.
+    Returns {"stanzas": {name: what `_tried` says}}, or {"error": why it cannot be read}.
+    """
+    with tempfile.TemporaryDirectory() as place:
+        Path(place, "conf").write_text(config)
+        Path(place, "login").write_text(login)
+        words: tuple[str, ...] = (PROGRAM, f"--config={place}/conf", f"--io-timeout={SILENT_S}")
+        words += (f"--repo1-sftp-private-key-file={place}/login",) if login else ()
+        try:
+            there = _read(*words, "repo-ls", "archive").decode().splitlines()
+            names = [name for name in there if is_stanza_of(cluster, name)]
+            with ThreadPoolExecutor(BESIDE) as pool:
+                found = list(pool.map(lambda name: _tried(words, name), names))
+        except UnreadableError as error:
+            return {"error": str(error)}
+    return {"stanzas": dict(zip(names, found, strict=True))}
+
+
+def _tried(words: tuple[str, ...], stanza: str) -> str:
+    """Return `opens`; `encrypted` or `plain` for a stanza that the key does not open; or `empty`
+    if none of its info files is there and whole. Raises UnreadableError."""
+    found = "empty"
+    for file in (each.format(stanza) for each in _INFO):
+        opened = _run(*words, "repo-get", file)
+        if opened.returncode == 0 and opened.stdout.startswith(_PLAIN):
+            return "opens"
+        raw = _read(*words, "--raw", "--ignore-missing", "repo-get", file, fine=(0, 1))
+        if raw.startswith(_PLAIN):
+            found = "plain"
+        elif raw.startswith(_ENCRYPTED):
+            found = "encrypted"
+    return found
+
+
+def _run(*words: str) -> subprocess.CompletedProcess[bytes]:
+    try:
+        return subprocess.run(words, stdin=subprocess.DEVNULL, capture_output=True, check=False)
+    except FileNotFoundError as error:
+        raise UnreadableError("the image has no pgBackRest (inv build)") from error
+
+
+def _read(*words: str, fine: tuple[int, ...] = (0,)) -> bytes:
+    """fine: exit codes; `repo-get --ignore-missing` ends with 1 for a file that is missing."""
+    done = _run(*words)
+    if done.returncode not in fine:
+        said = (done.stderr + done.stdout).decode(errors="replace")
+        first, _, rest = (said.partition("ERROR: ")[2] or said).strip().partition("\n")
+        more = rest.strip().partition("\n")[0] if first.endswith(":") else ""
+        raise UnreadableError(f"{first} {more}".strip() or f"exit code {done.returncode}")
+    return done.stdout
+
+
+def look(directory: Path, marker: str) -> dict[str, Any]:
+    """Tell whether a marker is there, and what the repository holds; "": no marker is looked for.
+
+    `stanzas` has a digest of each archive.info. Raises OSError.
+    """
+    archive = directory / "archive"
+    names = sorted(os.listdir(archive)) if archive.is_dir() else []
+    infos = {name: archive / name / "archive.info" for name in names}
+    return {
+        "marked": bool(marker) and os.path.exists(marker),
+        "stanzas": {
+            name: hashlib.sha256(file.read_bytes()).hexdigest()
+            for name, file in infos.items()
+            if file.is_file()
+        },
+    }
+
+
+def mark(directory: Path, name: str) -> None:
+    """Keep an empty file for the other hosts to find, until standard input ends.
+
+    So the file also goes if the operator's command is killed or loses its connection. The answer
+    is that of `look`, with `marker`: the file's path, or "" and `unwritable`: why there is none.
+    """
+    marker, seen = nearest(directory) / name, look(directory, "")
+    try:
+        marker.touch(exist_ok=False)
+    except OSError as error:
+        _say({**seen, "marker": "", "unwritable": error.strerror})
+        return
+    try:
+        _say({**seen, "marker": str(marker)})
+        sys.stdin.read()
+    finally:
+        marker.unlink()
+
+
+def nearest(directory: Path) -> Path:
+    """Return the directory, or the one above it in which Docker would make it."""
+    return next(each for each in (directory, *directory.parents) if os.path.isdir(each))
+
+
+def _enter(root: str, directory: Path) -> None:
+    """See the host's files as the host does, links included, and as the repository's owner: NFS
+    takes root for nobody unless it exports with no_root_squash (exports(5))."""
+    os.chroot(root)
+    os.chdir("/")
+    owner = nearest(directory).stat()
+    os.setgid(owner.st_gid)
+    os.setuid(owner.st_uid)
+
+
+def _say(answer: dict[str, Any]) -> None:
+    sys.stdout.write(json.dumps(answer) + "\n")
+    sys.stdout.flush()
+
+
+def main() -> None:
+    """Do what the next line of standard input asks for, within its `limit_s`."""
+    asked = json.loads(sys.stdin.readline())
+    for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT, signal.SIGALRM):
+        signal.signal(number, lambda *_: sys.exit("It did not end in time, or was interrupted."))
+    signal.alarm(int(asked["limit_s"]))
+    if asked["do"] == "keys":
+        _say(keys(asked["cluster"], asked["config"], asked["login"]))
+        return
+    directory = Path(asked["directory"])
+    try:
+        _enter(asked["root"], directory)
+        if asked["do"] == "mark":
+            mark(directory, asked["name"])
+        else:
+            _say(look(directory, asked["marker"]))
+    except OSError as error:
+        _say({"error": f"{error.filename}: {error.strerror}"})
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,147 @@
+"""No command gives the nodes a BACKUP_KEY that does not open the cluster's backups."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from pgha.node import paths
+from tests.client.engine import docker
+from tests.integration.real_cluster import RealCluster
+from tests.integration.rented import storage
+
+KEY, OTHER = "the-first-key-of-a-test", "another-key-of-a-test"
+NODES = ("node-0", "node-1", "node-2")
+
+
+@pytest.fixture(scope="module")
+def made(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealCluster]:
+    directory = tmp_path_factory.mktemp("guard")
+    cluster = RealCluster("guard", directory, BACKUP_REPO=f"{directory}/repository", BACKUP_KEY=KEY)
+    try:
+        cluster.inv("init")
+        cluster.inv("backup")
+        yield cluster
+    finally:
+        cluster.tear_down()
+
+
+@pytest.fixture
+def cluster(made: RealCluster) -> Iterator[RealCluster]:
+    """It has a backup; afterwards it has its env file back, and runs."""
+    before = dict(made._values)
+    yield made
+    made._values = before
+    made.change()
+    made.at_home()
+
+
+def conf(cluster: RealCluster, node: str) -> Path:
+    volumes = cluster.client.topology.node(node).volumes
+    return Path(volumes.etc_pgpool, "pgha", paths.BACKUP_CONF.name)
+
+
+def refused(cluster: RealCluster, *words: str) -> str:
+    """The command names BACKUP_KEY, shows no key, and leaves every node's key alone."""
+    files = [file for node in NODES if (file := conf(cluster, node)).exists()]
+    before = [file.read_text() for file in files]
+    done = cluster.inv(*words, "--yes", check=3, environ={"DEBUG": "1"})
+    said = done.stdout + done.stderr
+    assert "BACKUP_KEY" in done.stderr
+    assert KEY not in said
+    assert OTHER not in said
+    assert [file.read_text() for file in files] == before
+    return " ".join(done.stderr.split())
+
+
+def findings(cluster: RealCluster) -> list[tuple[str, str]]:
+    found = cluster.inv("doctor", "--json", check=None).json["findings"]
+    return [(f["level"], f["message"]) for f in found if f["check"] == "repository"]
+
+
+@pytest.mark.parametrize(("key", "words"), [(OTHER, "does not open"), ("", "is empty")])
+def test_apply_refuses_another_key_or_none(cluster: RealCluster, key: str, words: str) -> None:
+    assert [level for level, _ in findings(cluster)] == ["fine"]
+    cluster.change(BACKUP_KEY=key)
+    assert words in refused(cluster, "apply")
+    ((level, message),) = findings(cluster)
+    assert (level, words in message) == ("wrong", True)
+
+
+def test_the_place_is_known_under_another_name(cluster: RealCluster) -> None:
+    link = cluster.directory / "link"
+    link.symlink_to(cluster.settings.backup_repo)
+    cluster.change(BACKUP_KEY=OTHER, BACKUP_REPO=str(link))
+    assert "does not open" in refused(cluster, "apply")
+
+
+def test_a_node_that_comes_gets_no_other_key(cluster: RealCluster) -> None:
+    cluster.change(BACKUP_KEY=OTHER, STANDBY_2_NODE="node-3")
+    refused(cluster, "apply")
+    assert not conf(cluster, "node-3").exists()
+
+
+def test_a_node_that_is_rebuilt_gets_no_other_key(cluster: RealCluster) -> None:
+    docker("rm", "-f", cluster.container("node-2"))
+    shutil.rmtree(conf(cluster, "node-2").parents[1])
+    cluster.change(BACKUP_KEY=OTHER)
+    refused(cluster, "apply")
+    refused(cluster, "recovery", "--node", "node-2", "--force")
+    cluster.change(BACKUP_KEY=KEY)
+    cluster.inv("recovery", "--node", "node-2", "--force", "--yes")
+    assert KEY in conf(cluster, "node-2").read_text()
+
+
+def test_a_stopped_cluster_gets_no_other_key(cluster: RealCluster) -> None:
+    cluster.inv("stop")
+    cluster.change(BACKUP_KEY=OTHER)
+    refused(cluster, "apply")
+    refused(cluster, "init", "-f")
+
+
+def test_nodes_that_have_a_wrong_key_get_the_right_one_back(cluster: RealCluster) -> None:
+    for file in (conf(cluster, node) for node in NODES):
+        file.write_text(file.read_text().replace(KEY, OTHER))
+    cluster.inv("apply", "--yes")
+    assert all(KEY in conf(cluster, node).read_text() for node in NODES)
+    cluster.inv("backup")
+
+
+def test_a_key_comes_with_a_new_place_and_not_later(tmp_path: Path) -> None:
+    cluster = RealCluster("new-place", tmp_path, BACKUP_REPO=f"{tmp_path}/plain")
+    try:
+        cluster.inv("init")
+        cluster.inv("backup")
+        cluster.change(BACKUP_KEY=KEY)
+        assert "not encrypted" in refused(cluster, "apply")
+        cluster.change(BACKUP_REPO=f"{tmp_path}/encrypted")
+        assert "inv stop" in cluster.inv("apply", "--yes", check=3).stderr
+        for command in ("stop", "apply", "start", "backup"):
+            cluster.inv(command, "--yes")
+        assert len(cluster.inv("backups", "--json").json["backups"]) == 1
+    finally:
+        cluster.tear_down()
+
+
+def test_rented_storage_is_asked_too(tmp_path: Path) -> None:
+    with storage() as place:
+        cluster = RealCluster("guard-rented", tmp_path, BACKUP_KEY=KEY, **place.sftp())
+        try:
+            place.let_in(cluster.inv("backups", "--key").stdout)
+            cluster.inv("init")
+            cluster.inv("backup")
+            # The login follows from the key: the server does not even let the new one in.
+            cluster.change(BACKUP_KEY=OTHER)
+            assert "inv backups --key" in refused(cluster, "apply")
+            place.let_in(cluster.inv("backups", "--key").stdout)
+            assert "does not open" in refused(cluster, "apply")
+            cluster.change(**place.s3())
+            cluster.inv("apply", "--yes")
+            cluster.inv("backup")
+            cluster.change(BACKUP_KEY=KEY)
+            assert "does not open" in refused(cluster, "apply")
+        finally:
+            cluster.tear_down()
