@@ -142,7 +142,9 @@ def for_copy(text: str, env: str) -> str:
     def named(found: re.Match[str]) -> str:
         return found[0] + env_flag(found, None if found["task"] in ("restore", "backups") else env)
 
-    return COMMAND.sub(named, text)
+    changed = COMMAND.sub(named, text)
+    # The console knows a command that it has typed already by its class, which `sub` loses.
+    return text if changed == text else changed
 
 
 @contextlib.contextmanager
