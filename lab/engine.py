@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv4Network
 
 from lab.image import IMAGE
-from lab.layout import HOST_LABEL, LAB_LABEL, REGISTRY, ROOT_LABEL, Layout, Place, number_of
+from lab.layout import HOST_LABEL, LAB_LABEL, REGISTRY, ROOT_LABEL, SHARED, Layout, Place, number_of
 from pgha.commands import docker
 from pgha.commands.base import Command
 from pgha.commands.docker_answers import parse_info, parse_network_list, parse_networks
@@ -139,6 +139,7 @@ def create_host(layout: Layout, place: Place) -> Command:
             *("docker", "create", "--pull", "never", "--name", place.container),
             *("--hostname", place.name, *_labels(layout, place.name)),
             *("--network", layout.name, "--ip", str(place.address)),
+            *docker.Mount(str(layout.files.shared), SHARED, must_exist=False).words,
             *(*POWERS, "--stop-timeout", str(STOP_S), "--restart", "no", IMAGE),
         )
     )

@@ -19,6 +19,7 @@ LAB_LABEL = "io.pgha.lab"
 HOST_LABEL = "io.pgha.lab.host"
 ROOT_LABEL = "io.pgha.lab.root"
 REGISTRY = "registry"
+SHARED = "/shared"
 
 _NAME = re.compile(r"[a-z0-9][a-z0-9-]{0,39}")
 # Within a host only its own networks matter; none of them may hide the lab's. These two are the
@@ -108,6 +109,11 @@ class Files:
     def store(self) -> Path:
         """docker-machine's store."""
         return self.folder / "machine"
+
+    @property
+    def shared(self) -> Path:
+        """What every host has at SHARED, as if it had mounted one NFS export."""
+        return self.folder / "shared"
 
     @property
     def known_hosts(self) -> Path:
