@@ -1,4 +1,4 @@
-"""No command gives the nodes a BACKUP_KEY that does not open the cluster's backups."""
+"""No command gives the nodes a wrong BACKUP_KEY, and no node lends more than a backup needs."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from pgha.node import paths
 from tests.client.engine import docker
 from tests.integration.real_cluster import RealCluster
 from tests.integration.rented import storage
+from tests.unit.test_backup_lending import ASKED
 
 KEY, OTHER = "the-first-key-of-a-test", "another-key-of-a-test"
 NODES = ("node-0", "node-1", "node-2")
@@ -93,6 +94,25 @@ def test_a_node_that_is_rebuilt_gets_no_other_key(cluster: RealCluster) -> None:
     cluster.change(BACKUP_KEY=KEY)
     cluster.inv("recovery", "--node", "node-2", "--force", "--yes")
     assert KEY in conf(cluster, "node-2").read_text()
+
+
+@pytest.mark.parametrize(
+    ("here", "there", "why"),
+    [
+        ("node-2", "node-0", "is no standby of node-0"),
+        ("node-0", "node-1", "node-1 is not the primary"),
+        ("node-1", "node-2", "node-2 is not the primary"),
+    ],
+)
+def test_only_the_primary_starts_pgbackrest_and_only_for_a_standby(
+    cluster: RealCluster, here: str, there: str, why: str
+) -> None:
+    address = cluster.client.topology.node(there).address
+    ssh = ("sh", "-c", '"$@" 2>&1; echo "exit $?"', "sh", "ssh", "-n", "-o", "BatchMode=yes")
+    words = (*ssh, address, f"pgha-node hand_out {ASKED}")
+    said = docker("exec", "-u", "postgres", cluster.container(here), *words)
+    assert why in said
+    assert "exit 3" in said
 
 
 def test_a_stopped_cluster_gets_no_other_key(cluster: RealCluster) -> None:

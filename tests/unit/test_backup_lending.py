@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from pgha.node.backup import lending
+from pgha.node.report import Role
+from pgha.node.state import Member, Node
 
 # As pgBackRest 2.55 writes it.
 ASKED = (
@@ -39,3 +43,34 @@ def test_another_node_may_ask_for_the_remote_end_of_a_backup():
 )
 def test_another_node_may_ask_pgbackrest_for_nothing_else(other):
     assert lending.lent(tuple(other.split())) is None
+
+
+MEMBERS = (
+    Member("node-0", "data", "10.0.0.11", "node_0"),
+    Member("node-1", "data", "10.0.0.12", "node_1"),
+    Member("node-2", "witness", "10.0.0.13", "node_2"),
+)
+NODE = Node(
+    *("db", "node-0", "data", MEMBERS, 5433, 5432, "postgres", "replication", "pcp", True),
+    *(0, 0, "builtin", "C", "/data", "/archive"),
+    backups=True,
+)
+STANDBY = "10.0.0.12 40112 10.0.0.11 22"
+
+
+def test_the_primary_starts_it_for_a_standby():
+    assert lending.refusal(NODE, Role.PRIMARY, STANDBY) == ""
+
+
+def test_a_cluster_without_a_repository_starts_it_for_nobody():
+    assert "no repository" in lending.refusal(replace(NODE, backups=False), Role.PRIMARY, STANDBY)
+
+
+@pytest.mark.parametrize("role", [role for role in Role if role is not Role.PRIMARY])
+def test_no_other_node_starts_it(role):
+    assert "not the primary" in lending.refusal(NODE, role, STANDBY)
+
+
+@pytest.mark.parametrize("caller", ["10.0.0.13", "10.0.0.11", "10.0.0.120", ""])
+def test_it_is_not_started_for_the_witness_or_a_stranger(caller):
+    assert "no standby" in lending.refusal(NODE, Role.PRIMARY, f"{caller} 40112 10.0.0.11 22")

@@ -1,4 +1,8 @@
-"""Decide which pgBackRest another node may start on this one, to back up a standby."""
+"""Decide which pgBackRest another node may start on this one, to back up a standby. Pure.
+
+Whatever its options, that pgBackRest reads, writes and removes files as `postgres` and runs SQL for
+whoever started it (pgBackRest 2.55.1, src/command/remote/remote.c). So it matters who may start it.
+"""
 
 from __future__ import annotations
 
@@ -7,9 +11,10 @@ from collections.abc import Sequence
 
 from pgha.node import paths
 from pgha.node.backup.commands import PROGRAM
+from pgha.node.report import Role
+from pgha.node.state import Node
 
-# What pgBackRest tells the one on the other node, and with which values. Any other option could
-# have it write, or read files that are no database: a key that was stolen must not do that.
+# The options that pgBackRest gives the one on the other node, and their values.
 _LENT = {
     "config": re.escape(str(paths.BACKUP_CONF)),
     "pg1-path": re.escape(str(paths.DATA)),
@@ -36,3 +41,19 @@ def lent(words: Sequence[str]) -> tuple[str, ...] | None:
     if name != "backup:remote" or not fits or not set(names) >= _NEEDED:
         return None
     return (PROGRAM, *options, name)
+
+
+def refusal(node: Node, role: Role, connection: str) -> str:
+    """Say why this node starts no pgBackRest for the caller; "": it does.
+
+    Only a standby's backup needs one, and only on the primary. connection: sshd's SSH_CONNECTION,
+    such as `10.0.0.12 40112 10.0.0.11 22`; the caller's address comes first.
+    """
+    address = connection.partition(" ")[0]
+    if not node.backups:
+        return f"{node.node} has no repository of backups."
+    if role is not Role.PRIMARY:
+        return f"{node.node} is not the primary."
+    if not any(each.address == address and each.kind == "data" for each in node.others):
+        return f"{address or 'The caller'} is no standby of {node.node}."
+    return ""

@@ -14,8 +14,9 @@ import sys
 from collections.abc import Sequence
 from typing import Any
 
-from pgha.node.backup.lending import lent as lent_to_backup
-from pgha.node.errors import Failed, VerbError
+from pgha.node import state
+from pgha.node.backup import lending
+from pgha.node.errors import Failed, Refused, VerbError
 from pgha.node.verbs import verbs
 from pgha.node.verbs.requests import answer
 
@@ -31,9 +32,8 @@ def main(argv: Sequence[str] | None = None) -> int:
         return 1
     if words[0] == "session":
         return _session()
-    if words[0] == "hand_out" and (lent := lent_to_backup(words[1:])):
-        # Another node backs up this one, and reads its files through pgBackRest.
-        os.execv(lent[0], lent)
+    if words[0] == "hand_out" and (lent := lending.lent(words[1:])):
+        return _lend(lent)
     try:
         values = {**arguments(words[1:]), **_stdin_values()}
     except VerbError as error:
@@ -48,6 +48,19 @@ def main(argv: Sequence[str] | None = None) -> int:
         # hand_out's reader takes standard output for WAL; its first line says what is wrong.
         return _say(error.exit_code, answer)
     return 0
+
+
+def _lend(words: Sequence[str]) -> int:
+    """Become the pgBackRest that a standby's backup asks for. Returns only if that is refused."""
+    try:
+        node, role = state.read_node(), state.read_assignment().role
+        if why := lending.refusal(node, role, os.environ.get("SSH_CONNECTION", "")):
+            raise Refused("not-lent", why)
+    except VerbError as error:
+        # The caller takes standard output for its protocol, and quotes standard error.
+        print(error.message, file=sys.stderr)
+        return error.exit_code
+    return os.execv(words[0], list(words))
 
 
 def arguments(words: Sequence[str]) -> dict[str, str]:
