@@ -2,34 +2,26 @@
 
 from __future__ import annotations
 
-import json
 import secrets
 import time
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from pgha.cluster.connections import Access
-from pgha.commands.base import Command
-from pgha.errors import Failed, Refused
+from pgha.cluster.repository import LOOK_S, ship_newest
+from pgha.errors import Failed
 from pgha.limits import BACKUP_S, BACKUPS_S
-from pgha.node.report import BackupRun, Role
+from pgha.node.report import BackupRun
 from pgha.operations.backup import backup, rehearsal, run_of
 from pgha.operations.conditions import anything
 from pgha.operations.plan import Step, verb
 from pgha.shown import size_shown
-from pgha.status.listing import Listing, listing_of
+from pgha.status.backups import repository
 from pgha.waiting import Deadline
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-
     from pgha.cluster.changing import Changing
-    from pgha.hosts.host import Result
     from pgha.operations.execute import Listener, Outcome
-    from pgha.status.state import ClusterState
-
-# Between two looks at a backup that is made.
-LOOK_S = 1.0
 
 
 def make_backup(
@@ -47,7 +39,18 @@ def make_backup(
         return begun
     outcome, run = _done(access, listener, begun, request, "Copy {} to the repository")
     sizes = f"{size_shown(run.total_bytes or 0)}, {size_shown(run.done_bytes)} in the repository"
+    _open_range(access)
     return _noted(outcome, f"The backup {run.label} is complete: {sizes}.")
+
+
+def _open_range(access: Access) -> None:
+    """The range that can be restored begins with the second after the first backup. If nobody
+    writes, no WAL would come that reaches it. Raises Failed."""
+    state = access.whole(patient=True)
+    found = repository(state)
+    if state.primary is not None and found is not None and found.restores_from is None:
+        time.sleep(LOOK_S)
+        ship_newest(access, state, state.primary.name)
 
 
 def try_backup(access: Access, changing: Changing, listener: Listener, *, dry_run: bool) -> Outcome:
@@ -99,31 +102,3 @@ def _waited_for(access: Access, listener: Listener, name: str, request: str) -> 
             break
         time.sleep(LOOK_S)
     raise Failed(f"{name} does not tell what became of its backup.", next="inv backups")
-
-
-def read_listing(access: Access, state: ClusterState) -> Listing:
-    """What the repository has, asked now through a node: the witness first, which has the newest
-    WAL. Raises Refused where none answers."""
-    order = (Role.WITNESS, Role.STANDBY, Role.PRIMARY)
-    able = [n for role in order for n in state.having(role) if n.report and n.report.backups]
-    if not able:
-        raise Refused(
-            "No node that answers knows a repository of backups.",
-            next="inv apply" if access.settings.backup_repo else "",
-        )
-    command = Command(("pgha-node", "backups"), user="postgres")
-    answer = access.reach.container(able[0].name).run(command, timeout_s=BACKUPS_S, check=False)
-    return listing_of(understood(answer, able[0].name))
-
-
-def understood(answer: Result, who: str) -> Mapping[str, Any]:
-    """What the verb `backups` said. Raises Failed."""
-    try:
-        document = json.loads(answer.stdout)
-    except ValueError as error:
-        why = answer.stderr.strip().rpartition("\n")[2]
-        raise Failed(f"{who} does not tell of backups: {why}", next="inv status") from error
-    if not document.get("ok", True):
-        raise Failed(f"{who}: {document['error']}", next="inv status")
-    assert isinstance(document, dict)
-    return document

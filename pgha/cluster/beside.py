@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING
 
 from pgha.advice import COMMAND, env_flag
 from pgha.checks.survey import survey_networks
-from pgha.cluster import restoring
 from pgha.errors import Failed, PghaError, Refused, Usage
 from pgha.operations.beside import (
     CopyExists,
@@ -56,18 +55,20 @@ class Original:
     make: Callable[[Settings, Source, Making], Outcome]
 
 
-def restore(original: Original, to: str, into: str, *, replaces: bool, dry_run: bool) -> Outcome:
+def restore(
+    original: Original, to: str, into: str, *, life: str | None, replaces: bool, dry_run: bool
+) -> Outcome:
     """Make the copy `into`, finish it, or with `replaces` make it anew. Raises Usage, Refused.
 
-    to: the moment as it was typed. It only tells the same command from another one.
+    to, life: as they were typed. They only tell the same command from another one.
     """
     access = original.access
     own, file = _env_files(access, original.source, into)
     written = _settings_in(access, file) if exists(file.path) else None
-    origin = original.find()
+    origin = replace(original.find(), before="")
     content = file.path.read_bytes() if written else _new_env_file(access, own, into)
     settings = written or _apart(access, file, decoded(content))
-    request = CopyRequest(access.topology.cluster, to, replaces)
+    request = CopyRequest(access.topology.cluster, f"{to} {life}" if life else to, replaces)
 
     def making(state: ClusterState, site: Site, provision: Provision, birth: Birth) -> Plan:
         # No file is written that would lead commands to another cluster of this name.
@@ -76,11 +77,12 @@ def restore(original: Original, to: str, into: str, *, replaces: bool, dry_run: 
             rewrite(file.path, content)
         return restore_copy(state, site, provision, birth, request=request, origin=origin)
 
-    command = shlex.join(("inv", "restore", "--to", to, "--into", into, *["--replace"] * replaces))
+    flags = (*(("--life", life) if life else ()), *["--replace"] * replaces)
+    command = shlex.join(("inv", "restore", "--to", to, "--into", into, *flags))
     with _advising(file.flag, command):
         made = original.make(settings, file, making)
-    made = restoring.told(made, f"Its env file is {file.path}.", dry_run=dry_run)
-    notes = tuple(for_copy(note, file.flag) for note in made.plan.notes)
+    told = (*made.plan.notes, f"Its env file is {file.path}.")
+    notes = tuple(for_copy(note, file.flag) for note in told)
     return replace(made, plan=replace(made.plan, notes=notes))
 
 

@@ -230,6 +230,16 @@ class Cluster:
 
         return self._make(partial(init, force=force, source=source), dry_run, confirm)
 
+    def _restore_anew(
+        self, making: Making, dry_run: bool, confirm: Confirm | None, *, nodes_run: bool = False
+    ) -> Outcome:
+        """`_make` with data from a backup. nodes_run: those of the cluster that has made it."""
+        from pgha.cluster import restoring
+
+        with restoring.advising(nodes_run=nodes_run):
+            made = self._make(making, dry_run, confirm)
+        return restoring.finished(self._access, made, dry_run=dry_run)
+
     def _make(self, making: Making, dry_run: bool, confirm: Confirm | None) -> Outcome:
         """Survey the hosts, and carry out a plan that makes the nodes."""
         from pgha.checks.preflight import cut_off
@@ -333,16 +343,26 @@ class Cluster:
             elsewhere.compared(self._access, server, made, found.databases) if made.done else made
         )
 
-    def init_from_backup(self, name: str, *, force: bool = False, dry_run: bool = False) -> Outcome:
+    def init_from_backup(
+        self,
+        name: str,
+        *,
+        force: bool = False,
+        dry_run: bool = False,
+        life: str | None = None,
+        accept_loss: bool = False,
+    ) -> Outcome:
         """Make the cluster from all that BACKUP_REPO has of the cluster `name`, which need not
-        exist any more. Raises Refused."""
+        exist any more. life, accept_loss: as in `restore`. Raises Refused."""
         from pgha.cluster import restoring
+        from pgha.operations.init import init
 
         self._access.admit()
-        found = restoring.find_lost(self._access, "latest", name)
-        made = self.init(force=force, source=found, dry_run=dry_run)
+        target = restoring.Target(life=life or "", accepts_loss=accept_loss)
+        found = replace(restoring.find_of(self._access, name, target), before="")
+        made = self._restore_anew(partial(init, force=force, source=found), dry_run, None)
         note = "For clients that connect to Pgpool-II without TLS: inv user.passwords"
-        return restoring.told(made, note, dry_run=dry_run)
+        return replace(made, plan=replace(made.plan, notes=(*made.plan.notes, note)))
 
     def start(self, *, dry_run: bool = False) -> Outcome:
         """Start what does not run, the last primary first."""
@@ -548,12 +568,17 @@ class Cluster:
             raise Usage("Only a BACKUP_REPO that begins with sftp:// has a key.")
         return key.public
 
-    def backups(self) -> Listing:
-        """What the repository of backups has. Raises Refused where no node can tell."""
-        from pgha.cluster.backups import read_listing
+    def backups(self, *, life: str | None = None, verify: bool = False) -> Listing:
+        """What the repository of backups has, also if no node is left.
+
+        life: the backups and the range of that life, and not of the present one.
+        verify: all WAL is read back first, and repaired from the nodes; `faults` names the rest.
+        Raises Refused if there is no repository, Failed if it cannot be read.
+        """
+        from pgha.cluster.repository import listing
 
         self._access.admit()
-        return read_listing(self._access, self._access.whole(patient=True))
+        return listing(self._access, life=life or "", verify=verify)
 
     def certificates(self) -> Certificates:
         """The nodes' certificates. The authority's own is written beside the env file, for clients.
@@ -584,6 +609,8 @@ class Cluster:
         into: str,
         *,
         replace: bool = False,
+        life: str | None = None,
+        accept_loss: bool = False,
         dry_run: bool = False,
         confirm: Confirm | None = None,
     ) -> Outcome:
@@ -594,16 +621,19 @@ class Cluster:
         into: the new cluster's name; its env file is beside this one's, and made if there is none.
         replace: an earlier copy of that name is stopped and its data are moved aside, if `confirm`
         says yes. No other cluster is ever replaced.
+        life: which of the lives that `backups` lists; None: the one that is the cluster.
+        accept_loss: if WAL is missing or damaged, the last moment before that is restored.
         Raises Usage for a time without a zone, Refused for one that cannot be restored.
         """
         from pgha.cluster import beside, restoring
         from pgha.operations.execute import Listener
 
         said = (self._listener or Listener()).said
-        find = partial(restoring.find_origin, self._access, to, said, dry_run=dry_run)
+        target = restoring.target_of(to, life, accept_loss, said)
+        find = partial(restoring.find, self._access, target, said, dry_run=dry_run)
         make = partial(self._make_beside, dry_run=dry_run, confirm=confirm)
         original = beside.Original(self._access, self._source, find, make)
-        return beside.restore(original, to, into, replaces=replace, dry_run=dry_run)
+        return beside.restore(original, to, into, life=life, replaces=replace, dry_run=dry_run)
 
     def _make_beside(
         self,
@@ -617,35 +647,38 @@ class Cluster:
         """Make another cluster's nodes, with this one's PostgreSQL settings and listeners."""
         server = self._access.provision.server
         with Cluster(settings, source=source, server=server, **self._told) as new:
-            return new._make(making, dry_run, confirm)
+            return new._restore_anew(making, dry_run, confirm, nodes_run=True)
 
     def restore_in_place(
-        self, to: str, *, dry_run: bool = False, confirm: Confirm | None = None
+        self,
+        to: str,
+        *,
+        life: str | None = None,
+        accept_loss: bool = False,
+        delete_old_data: bool = False,
+        dry_run: bool = False,
+        confirm: Confirm | None = None,
     ) -> Outcome:
-        """Bring this cluster back to a time, as in `restore`. What was written since is lost to it,
-        so `confirm` is asked; each node's present data are moved aside. Where the cluster is gone
-        with its hosts, it is made anew on those that the settings name."""
+        """Bring this cluster back to a moment, as in `restore`. What was written since is lost to
+        it, so `confirm` is asked. It serves until the restored data are complete; then each node's
+        present data are moved aside. If the cluster is gone with its hosts, it is made anew on
+        those that the settings name.
+
+        delete_old_data: nodes that have no room for both delete their present data.
+        """
         from pgha.cluster import restoring
         from pgha.operations.execute import Listener
-        from pgha.operations.in_place import in_place, require_place
-        from pgha.operations.moment import moment_of
+        from pgha.operations.init import init
 
-        self._access.admit()
-        if restoring.is_lost(self._access.whole(patient=True)):
-            lost = restoring.find_lost(self._access, to, self.topology.cluster)
-            outcome = self.init(source=lost, dry_run=dry_run, confirm=confirm)
-            return restoring.told(outcome, dry_run=dry_run)
-        require_place(moment_of(to))
-        said = (self._listener or Listener()).said
-        found = restoring.find_origin(self._access, to, said, dry_run=dry_run)
-        password = self.settings.postgres_password
-        outcome = self._changing.change(
-            "restore",
-            lambda state: in_place(state, found, password),
-            dry_run=dry_run,
-            confirm=confirm,
+        access, said = self._access, (self._listener or Listener()).said
+        target = restoring.target_of(to, life, accept_loss, said)
+        found = restoring.find(access, target, said, dry_run=dry_run)
+        if restoring.is_lost(access.whole(patient=True)):
+            return self._restore_anew(partial(init, source=found), dry_run, confirm)
+        made = restoring.in_place(
+            access, self._changing, found, deletes=delete_old_data, dry_run=dry_run, confirm=confirm
         )
-        return restoring.told(outcome, dry_run=dry_run)
+        return restoring.finished(access, made, dry_run=dry_run)
 
     def user_create(self, name: str, password: Secret | str, *, dry_run: bool = False) -> Outcome:
         """A role that may log in, at PostgreSQL and through every Pgpool-II."""

@@ -6,11 +6,13 @@ by a text and the status 1 that everything has: what kept it is found out by ask
 
 from __future__ import annotations
 
+import json
 import re
 import time
 from dataclasses import replace
 
 from pgha.checks.swarm import trouble
+from pgha.cluster.verbs import VerbError
 from pgha.commands import docker
 from pgha.commands.base import Command, Secret
 from pgha.commands.docker_answers import parse_info
@@ -30,6 +32,16 @@ def run(host: Host, action: Run) -> None:
     """Every command, in order. Raises what the first one that fails raises."""
     for command in action.commands:
         _run_again(host, command, action)
+
+
+def run_verb(host: Host, node: str, action: Run) -> None:
+    """The same if the last command is a verb. Raises VerbError with what that says."""
+    *before, last = action.commands
+    run(host, replace(action, commands=tuple(before)))
+    result = host.run(last, timeout_s=action.command_s, check=False)
+    if result.status != 0 and result.stdout.startswith("{"):
+        raise VerbError(node, json.loads(result.stdout), None)
+    judge(host.name, last, result)
 
 
 def relay(source: Host, host: Host, action: Relay) -> None:

@@ -1,68 +1,58 @@
-"""`restore`: find the backup and the WAL that lead to a moment."""
+"""`restore`: find a moment in the repository, restore in place, and tell what came of it."""
 
 from __future__ import annotations
 
-import json
+import contextlib
 import time
-from collections.abc import Callable
-from dataclasses import replace
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, replace
 from datetime import datetime
+from functools import partial
 from typing import TYPE_CHECKING
 
-from pgha.cluster.backups import LOOK_S, read_listing, understood
-from pgha.cluster.connections import Access
-from pgha.commands import docker
-from pgha.commands.base import Secret
-from pgha.commands.lsn import SEGMENT_BYTES
-from pgha.errors import Failed, Refused
-from pgha.limits import BACKUPS_S, SQL_S, UNTOLD_S
+from pgha.cluster import repository
+from pgha.cluster.verbs import VerbError
+from pgha.commands.base import Command
+from pgha.commands.lsn import show_lsn
+from pgha.errors import Failed, PghaError, Refused
+from pgha.limits import DOCKER_S
 from pgha.node import paths
-from pgha.operations.moment import LATEST, exact, moment_of
-from pgha.operations.restore import Origin, origin
-from pgha.provision.backups import backup_config, backup_directory, login
-from pgha.provision.container import HELPER_LABEL
-from pgha.status.backups import repository
+from pgha.node.backup import lineage
+from pgha.operations import in_place as plans
+from pgha.operations import restore
+from pgha.operations.execute import Outcome, after, joined
+from pgha.operations.moment import LATEST, Moment, exact, moment_of, read_as
+from pgha.operations.restore import Origin
 from pgha.status.listing import listing_of
 from pgha.status.state import ContainerStatus
-from pgha.waiting import Deadline
 
 if TYPE_CHECKING:
-    from pgha.operations.execute import Outcome
+    from pgha.cluster.changing import Changing, Confirm
+    from pgha.cluster.connections import Access
+    from pgha.node.report import Backups
     from pgha.status.state import ClusterState, NodeState
 
 Tell = Callable[[str], None]
 
 
-def find_origin(access: Access, to: str, tell: Tell, *, dry_run: bool) -> Origin:
-    """What `--to` means in this cluster's repository. Raises Usage, Refused.
+@dataclass(frozen=True)
+class Target:
+    """What an operator asks for. life: "": the one that is the cluster. accepts_loss: less than
+    that is good enough, if WAL is missing."""
 
-    The newest commits are in a segment that is not finished: where a primary runs, it finishes that
-    first, and the node that ships is waited for. (A dry run takes that for granted.)
-    """
+    until: Moment = LATEST
+    life: str = ""
+    accepts_loss: bool = False
+
+
+def target_of(to: str, life: str | None, accepts_loss: bool, tell: Tell) -> Target:
+    """Read the flags, and say how a time was read. Raises Usage; Refused for the future."""
     until = moment_of(to)
-    access.admit()
-    state, least = access.whole(patient=True), 0
-    listing = read_listing(access, state)
-    ends, at = listing.row.shipped_to, until.at
-    if at is None or ends is None or at.timestamp() > ends:
-        if at is not None and at.timestamp() > time.time():
-            raise Refused(f"{to} lies in the future.")
-        if state.primary is not None and dry_run:
-            postgres = state.primary.report.postgres if state.primary.report else None
-            reach = postgres.lsn if postgres else None
-            row = replace(listing.row, shipped_to=time.time(), keeps_from=reach)
-            listing = replace(listing, row=row)
-        elif state.primary is not None:
-            tell("The newest WAL goes to the repository first.")
-            least = _finish_segment(access, state.primary.name)
-            listing = read_listing(access, access.whole(patient=True))
-        elif dry_run or _ship_last(access, state):
-            listing = replace(listing, row=replace(listing.row, shipped_to=time.time()))
-        elif until == LATEST:
-            tell("No node answers: what was written last may not be in the repository.")
-    timeline = _timeline(state)
-    name, term = access.topology.cluster, state.term
-    return origin(listing, name, timeline, until, term=term, least=least)
+    if until.at is not None and until.at.timestamp() > time.time():
+        raise Refused(f"{to} lies in the future.")
+    if said := read_as(to, until):
+        tell(said)
+    return Target(until, life or "", accepts_loss)
 
 
 def is_lost(state: ClusterState) -> bool:
@@ -76,79 +66,149 @@ def is_lost(state: ClusterState) -> bool:
     return all(n.container is ContainerStatus.MISSING or is_new(n) for n in state.nodes)
 
 
-def find_lost(access: Access, to: str, stanza: str) -> Origin:
-    """The same where no node is left: all there is are the settings and the repository. A container
-    on the first host reads that. stanza: the name of the cluster. Raises Refused, Failed."""
-    until, provision = moment_of(to), access.provision
+def find(access: Access, target: Target, tell: Tell, *, dry_run: bool) -> Origin:
+    """Find a target among this cluster's backups; nodes that run ship their newest WAL first. A dry
+    run takes that for granted. Raises Refused, Failed."""
+    access.admit()
+    state, cluster = access.whole(patient=True), access.topology.cluster
+    if is_lost(state):
+        return find_of(access, cluster, target)
+    row, _ = repository.present(access, state)
+    present, end = repository.stanza_of(cluster, row), None
+    ours = not target.life or lineage.stanza_of(cluster, target.life) == present
+    if row is None and target.until == LATEST:
+        tell("No node answers: what was written last may not be in the repository.")
+    if row is not None and ours and not dry_run:
+        end = _ship_newest(access, state, row, target, tell)
+    timeline, lsn = end or (0, 0)
+    current = end is not None or (dry_run and row is not None)
+    ask = partial(_found, access, state, cluster, present=present, current=current)
+    if dry_run and ours and _may_be_unshipped(state, target.until):
+        with contextlib.suppress(Refused):
+            return ask(target)
+        tell(f"The repository lacks {target.until}: the restore would ship the newest WAL first.")
+        return replace(ask(replace(target, until=LATEST)), until=target.until)
+    return ask(target, timeline=timeline, end=lsn and show_lsn(lsn))
+
+
+def find_of(access: Access, cluster: str, target: Target) -> Origin:
+    """Find a target among the backups of a cluster that has no node here. Raises as `find`."""
     if not access.settings.backup_repo:
         raise Refused("BACKUP_REPO is empty: there is nothing to restore from.")
-    node = access.topology.node(access.topology.home)
-    key = login(access.settings)
-    asked = {
-        "stanza": stanza,
-        "config": backup_config(access.settings).reveal(),
-        "login": key.private.reveal() if key else "",
-    }
-    directory = backup_directory(access.settings)
-    command = docker.run_helper(
-        provision.image,
-        ("pgha-node", "backups"),
-        labels={HELPER_LABEL: access.topology.cluster},
-        mounts=(docker.Mount(directory, str(paths.BACKUPS)),) if directory else (),
-        user="postgres",
-        network="bridge",
-        stdin=Secret(json.dumps(asked)),
+    return _found(access, access.whole(patient=True), cluster, target)
+
+
+def _found(
+    access: Access, state: ClusterState, cluster: str, target: Target, **known: object
+) -> Origin:
+    until = target.until
+    chosen = lineage.stanza_of(cluster, target.life) if target.life else ""
+    asked = {"cluster": cluster, "kind": until.kind, "value": until.value, "chosen": chosen}
+    document = repository.read(access, state, finds=True, **asked, **known)
+    if "found" not in document:
+        raise restore.refusal(document["refused"], listing_of(document), until)
+    found = restore.origin(
+        document["found"], until, term=state.term, accepts_loss=target.accepts_loss
     )
-    answer = access.reach.host(node.name).run(command, timeout_s=BACKUPS_S, check=False)
-    document = understood(answer, "The repository")
-    return origin(listing_of(document), stanza, int(document["present"]), until)
-
-
-def _timeline(state: ClusterState) -> int:
-    """The present one: of the primary, or of the newest log."""
-    if state.primary is not None and state.primary.timeline:
-        return state.primary.timeline
-    found = max((n.log_end[0] for n in state.nodes if n.log_end), default=0)
-    if not found:
-        raise Refused("No node tells on which timeline the cluster is.", next="inv status")
+    restore.require_whole(found, nodes_run=bool(known.get("present")))
     return found
 
 
-def _finish_segment(access: Access, primary: str) -> int:
-    """All that was committed by now is in the repository when this returns; up to which LSN."""
-    patient = {"report": f"{UNTOLD_S:.0f}"}
-    answer = access.world.nodes.ask(primary, "finish_segment", patient, timeout_s=SQL_S + UNTOLD_S)
-    postgres, limit = answer.report.postgres, Deadline(BACKUPS_S)
-    if postgres is None or postgres.lsn is None:
-        raise Failed(f"{primary} does not tell how far it is.", next="inv status")
-    end = postgres.lsn // SEGMENT_BYTES * SEGMENT_BYTES
-    while not limit.passed:
-        found = repository(access.whole())
-        if found is not None and not found.waiting and (found.keeps_from or 0) >= end:
-            return end
-        time.sleep(LOOK_S)
-    raise Failed("The newest WAL does not come to the repository.", next="inv status")
+def _may_be_unshipped(state: ClusterState, until: Moment) -> bool:
+    reach = max((node.log_end[1] for node in state.nodes if node.log_end), default=0)
+    return bool(reach) and (until.is_searched or (until.lsn is not None and until.lsn <= reach))
 
 
-def _ship_last(access: Access, state: ClusterState) -> bool:
-    """Without a primary the newest commits are in a segment that nobody finishes. Whether a node
-    has brought it to the repository: the one whose log is the longest."""
-    able = [n for n in state.answering if n.log_end and n.report and n.report.backups]
-    if not able:
-        return False
-    longest = max(able, key=lambda n: n.log_end or (0, 0))
-    access.world.nodes.ask(longest.name, "ship_last", {}, timeout_s=BACKUPS_S)
-    return True
+def _ship_newest(
+    access: Access, state: ClusterState, row: Backups, target: Target, tell: Tell
+) -> tuple[int, int] | None:
+    """Return where the log in the repository ends then; None if the target does without that.
+    Raises Refused if it does not, and the repository takes nothing."""
+    at = target.until.at
+    has_it = at is not None and at.timestamp() <= (row.shipped_to or 0.0)
+    # Nodes that know no lives leave no note of how far they have shipped.
+    if has_it and row.life is not None:
+        return None
+    try:
+        if state.primary is None:
+            return repository.ship_unfinished(access, state)
+        tell("The newest WAL goes to the repository first.")
+        return repository.ship_newest(access, state, state.primary.name)
+    except Failed as error:
+        needs_it = target.until.kind in ("", "time") and not has_it
+        if (needs_it and not target.accepts_loss) or row.restores_from is None:
+            raise Refused(
+                "The newest WAL is not in the repository, which takes none; nothing was changed.",
+                next="inv backups",
+                details=(error.message, f"An earlier time works, or latest {restore.ACCEPT}."),
+            ) from error
+        tell(f"The newest WAL is not in the repository: {error.message}")
+        return None
 
 
-def told(outcome: Outcome, *notes: str, dry_run: bool) -> Outcome:
-    """With a note of what the restored cluster has."""
-    state = outcome.state
-    report = state.primary.report if state.primary else None
-    found = report.restored_to if report else ""
-    last = "No transaction came after the backup."
-    if found:
-        last = f"The last transaction in it is from {exact(datetime.fromisoformat(found))}."
-    first = () if dry_run else (last,)
+def in_place(
+    access: Access,
+    changing: Changing,
+    source: Origin,
+    *,
+    deletes: bool,
+    dry_run: bool,
+    confirm: Confirm | None,
+) -> Outcome:
+    """Restore a cluster that has nodes: beside its data, and then in their place."""
+    source = replace(source, term=source.term + plans.SPARE_TERMS)
+    where = plans.layout(access.whole(patient=True), source, deletes=deletes)
+    prepare = partial(plans.preparation, provision=access.provision, source=source, where=where)
+    swap = partial(plans.swap, provision=access.provision, source=source, where=where)
+    with advising(nodes_run=True), _tidied(access, where.node, dry_run):
+        made = changing.change("restore", prepare, dry_run=dry_run, confirm=confirm, hold=False)
+        with after(made.done):
+            swapped = changing.change("restore", swap, dry_run=dry_run)
+    whole = joined(made, swapped)
+    return replace(whole, plan=replace(whole.plan, loses=made.plan.loses, changes=None))
+
+
+@contextlib.contextmanager
+def _tidied(access: Access, name: str, dry_run: bool) -> Iterator[None]:
+    """An interrupted command leaves no replay that runs for hours."""
+    try:
+        yield
+    except KeyboardInterrupt:
+        for command in () if dry_run else restore.unstage(access.provision, name):
+            access.reach.host(name).run(command, timeout_s=DOCKER_S, check=False)
+        raise
+
+
+@contextlib.contextmanager
+def advising(*, nodes_run: bool) -> Iterator[None]:
+    """Say what helps if the replay meets a damaged segment, or fails."""
+    try:
+        yield
+    except VerbError as error:
+        if error.code == "loss":
+            restore.advise_on_loss(error, nodes_run=nodes_run)
+        elif error.code == "restore":
+            error.details += (f"PostgreSQL's log, if any, is {paths.RESTORE_LOG} on {error.node}.",)
+        raise
+
+
+def finished(access: Access, outcome: Outcome, *notes: str, dry_run: bool) -> Outcome:
+    """Add what the restored cluster has, and have its first WAL shipped."""
+    state, first = outcome.state, list[str]()
+    if not dry_run and state.primary is not None and state.primary.report is not None:
+        name, last = state.primary.name, state.primary.report.restored_to
+        first.append(
+            f"The last transaction in it is from {exact(datetime.fromisoformat(last))}."
+            if last
+            else "No transaction came after the backup."
+        )
+        read = Command(("cat", str(paths.RESTORE_NOTES)), user="postgres")
+        said = access.reach.container(name).run(read, timeout_s=DOCKER_S, check=False)
+        first += said.stdout.splitlines()
+        try:
+            repository.ship_newest(access, state, name)
+            repository.ship(access, name)  # the others began behind a segment that was full
+        except PghaError as error:
+            first.append(f"Its own WAL is not in the repository yet: {error.message}")
     plan = replace(outcome.plan, notes=(*first, *notes, *outcome.plan.notes))
     return replace(outcome, plan=plan)

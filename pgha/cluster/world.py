@@ -80,6 +80,9 @@ class RealWorld:
         )
 
         action = step.action
+        if isinstance(action, Run) and action.answers:
+            hosting.run_verb(self._reach.host(step.node), step.node, action)
+            return None
         if isinstance(action, Run):
             try:
                 hosting.run(self._reach.host(step.node), action)

@@ -41,6 +41,10 @@ BACKUP_CONF = CONFIG / "pgbackrest.conf"
 BACKUP_LOGIN = CONFIG / "backup_login"
 # When the last transaction was of data that came from a backup.
 RESTORED = CONFIG / "restored"
+# What the operator is told of that restore, a sentence a line.
+RESTORE_NOTES = CONFIG / "restored.notes"
+# PostgreSQL's log of a restore or a rehearsal that is under way, or has failed.
+RESTORE_LOG, REHEARSAL_LOG = CONFIG / "restore.log", CONFIG / "rehearsal.log"
 # What came of the last try to restore a backup.
 REHEARSED = CONFIG / "rehearsed.json"
 
@@ -48,6 +52,8 @@ VOLUME = Path("/var/lib/pgha/volume")
 DATA = VOLUME / "pgdata"
 POSTMASTER_PID = DATA / "postmaster.pid"
 INCOMING_DATA = VOLUME / "pgdata.incoming"
+# Where a restore makes its data. Its helper container has this directory as its VOLUME.
+RESTORING = VOLUME / "restoring"
 # Laid before pg_rewind touches the data directory, taken away after it: what has it must not start.
 REWINDING = VOLUME / "rewinding"
 # The pg_wal that a node had before its rewind, as long as that lasts.
@@ -78,6 +84,8 @@ REWIND_LOG = RUN / "rewind.log"
 # What the worker for backups says, what it is asked to do, and pgBackRest's own locks.
 BACKUP = RUN / "backup.json"
 BACKUP_WANTED = RUN / "backup.wanted"
+# Another process has changed the repository: the worker looks at it again.
+BACKUP_CHANGED = RUN / "backup.changed"
 BACKUP_LOCKS = RUN / "backup-locks"
 # Where the agent answers `probe`.
 DESK = RUN / "agent.sock"

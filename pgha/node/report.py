@@ -251,7 +251,9 @@ class Backups:
     waiting: how many finished segments are not there yet; keeps_from: the LSN where the first of
     them begins. shipped_to: when the last one was finished that is there. restores_from: any second
     since then can be restored. newest: when the last backup ended. run: the last one made here.
-    rehearsal: the last one that was tried here.
+    rehearsal: the last one that was tried here. life: the stanza that this node's WAL goes to; "":
+    it does not know yet; None: its image knows no lives. bad_pages: the last backup met pages with
+    a wrong checksum.
     """
 
     checked_at: float | None = None
@@ -265,6 +267,8 @@ class Backups:
     newest: float | None = None
     run: BackupRun | None = None
     rehearsal: Rehearsal | None = None
+    life: str | None = None
+    bad_pages: bool = False
 
 
 @dataclass(frozen=True)

@@ -1,44 +1,132 @@
-"""`restore --in-place`: a cluster goes back to an earlier moment. Pure.
+"""`restore --in-place`: a cluster goes back to an earlier moment, in two plans. Pure.
 
-All nodes are stopped first: two that have the present data could elect one of them meanwhile. What
-each node has is moved aside.
+The first makes the data beside the present ones while the cluster serves and its agents are free to
+act. The second stops all nodes, since two with the present data could elect one of them, and swaps.
 """
 
 from __future__ import annotations
 
-from pgha.commands.base import Secret
+from dataclasses import dataclass
+
 from pgha.errors import Refused
 from pgha.limits import COPY_S, PROMOTE_S
+from pgha.node import paths
+from pgha.node.postgres.room import SPARE_BYTES
 from pgha.node.report import Role
 from pgha.operations.conditions import container_runs, is_primary, services_stopped
-from pgha.operations.moment import Moment
 from pgha.operations.plan import Plan, Step, stages, verb
-from pgha.operations.restore import Origin, restored
+from pgha.operations.restore import Origin, in_a_helper, staged, swapped
 from pgha.operations.startstop import halt
 from pgha.operations.steps import confirm, follow, steer
+from pgha.provision.container import Provision
+from pgha.shown import size_shown
 from pgha.status.state import ClusterState
 
 ASIDE = "What each node had is in aside/<time>/ of its data's directory, as long as you keep it."
+DELETE = "--delete-old-data"
+# The restored data's term lies so far ahead: elections go on while they are made.
+SPARE_TERMS = 10
 
 
-def in_place(state: ClusterState, source: Origin, superuser: Secret) -> Plan:
-    """Plan it. Raises Refused where a node does not answer: it would come back with its old data,
-    and nobody could say what became of them."""
-    require_place(source.until)
-    silent = [node.name for node in state.nodes if not node.answers]
-    if silent:
+@dataclass(frozen=True)
+class Layout:
+    """node: where the data are made; it becomes the primary. cramped: the nodes that have no room
+    for them beside their present ones."""
+
+    node: str
+    cramped: tuple[str, ...] = ()
+
+
+def layout(state: ClusterState, source: Origin, *, deletes: bool) -> Layout:
+    """Find room on every data node, for the primary first.
+
+    Raises Refused if a node does not answer, or lacks the room and may not delete.
+    """
+    _require_all(state, source)
+    first = state.primary.name if state.primary else state.topology.home
+    nodes = (state.topology.node(first), *state.topology.others(first))
+    names = [node.name for node in nodes if node.carries_data]
+    taken: dict[tuple[str, int], int] = {}
+    lacks: dict[str, str] = {}
+    for node in map(state.node, names):
+        disks = node.report.disks if node.report else ()
+        for disk in (disk for disk in disks if disk.path == str(paths.VOLUME)):
+            # Nodes on one host share a disk, unless its size tells otherwise.
+            shared = node.host, disk.total_bytes
+            free = max(0, disk.free_bytes - taken.get(shared, 0))
+            if source.size_bytes + SPARE_BYTES <= free:
+                taken[shared] = taken.get(shared, 0) + source.size_bytes
+            else:
+                lacks[node.name] = f"{node.name} has {size_shown(free)} for them."
+    if lacks and not deletes:
+        raise _no_room(source, tuple(lacks.values()))
+    # Without any room a standby gives up its data, and the primary serves meanwhile.
+    return Layout(next((name for name in names if name not in lacks), names[-1]), tuple(lacks))
+
+
+def _no_room(source: Origin, details: tuple[str, ...]) -> Refused:
+    need = size_shown(source.size_bytes + SPARE_BYTES)
+    error = Refused(
+        f"The restored data need {need} on each node beside the present ones; nothing was changed.",
+        details=(*details, f"Make room, or let {DELETE} delete the present data there. It asks."),
+    )
+    error.again = (DELETE,)
+    return error
+
+
+def _require_all(state: ClusterState, source: Origin) -> None:
+    """A node that does not answer would come back with its old data."""
+    if silent := [node.name for node in state.nodes if not node.answers]:
         raise Refused(f"Every node has to answer, and {silent[0]} does not.", next="inv status")
-    topology, term = state.topology, source.term
-    name = state.primary.name if state.primary else topology.home
-    others = topology.others(name)
-    up = state.to_attach(name, topology.names)
+    if _know_no_lives(state) and source.stanza != state.topology.cluster:
+        raise Refused("The nodes' image is too old to go on from another life.", next="inv apply")
+    if state.term >= source.term:
+        raise Refused(
+            f"The nodes have held {SPARE_TERMS} elections meanwhile; their data are as they were.",
+            next="inv status",
+        )
+
+
+def _know_no_lives(state: ClusterState) -> bool:
+    told = (node.report.backups for node in state.nodes if node.report)
+    return any(each is None or each.life is None for each in told)
+
+
+def preparation(state: ClusterState, provision: Provision, source: Origin, where: Layout) -> Plan:
+    """Plan the replay beside the data. Raises Refused."""
+    _require_all(state, source)
+    name, since = where.node, source.until if source.until.at and not source.lost else source.moment
+    loses = f"The cluster loses everything that was written since {since}."
+    if where.cramped:
+        loses += f" The present data of {' and '.join(where.cramped)} are deleted, not moved aside."
+    make_room: tuple[Step, ...] = ()
+    if name in where.cramped:
+        make_room = (halt(name, "all"), _retired(provision, name, deletes=True))
+        alone = sum(node.carries_data for node in state.topology.nodes) == 1
+        if state.primary is not None and state.primary.name == name and not alone:
+            raise Refused(f"{name} has just become the primary.", next="inv status")
+    return Plan(
+        f"Restore {source.words}, in place",
+        stages(*make_room, staged(provision, name, source, quiet=False)),
+        loses=loses,
+    )
+
+
+def swap(state: ClusterState, provision: Provision, source: Origin, where: Layout) -> Plan:
+    """Plan the rest, once the data are made. Raises Refused."""
+    _require_all(state, source)
+    topology, term, name = state.topology, source.term, where.node
+    others, up = topology.others(name), state.to_attach(name, topology.names)
+    old = _know_no_lives(state)
     return Plan(
         f"Restore {source.words}, in place",
         stages(
             tuple(halt(n.name, "doors") for n in state.nodes),
             tuple(halt(n.name, "all") for n in state.nodes if n.role is Role.PRIMARY),
             tuple(halt(n.name, "all") for n in state.nodes if n.role is not Role.PRIMARY),
-            restored(name, source, superuser, aside=True),
+            _rest_shipped(provision, state.primary.name) if state.primary else None,
+            swapped(provision, name, source, services_stopped(name), ends=True, unmarked=old),
+            tuple(_retired(provision, n.name, deletes=n.name in where.cramped) for n in others),
             Step(
                 f"Start {name} as the primary",
                 name,
@@ -51,19 +139,21 @@ def in_place(state: ClusterState, source: Origin, superuser: Secret) -> Plan:
             confirm(name, term),
             tuple(steer(n.name, name, up) for n in topology.nodes),
         ),
-        loses=f"The cluster loses everything that was written since {source.until}.",
-        notes=(ASIDE,),
+        notes=() if where.cramped else (ASIDE,),
     )
 
 
-def require_place(until: Moment) -> None:
-    """Raises Refused for a moment that may be nowhere: by the time one knew, the cluster would be
-    stopped."""
-    if until.is_searched:
-        raise Refused(
-            f"--in-place takes a time or an LSN, and {until} has to be searched for. Restore into a"
-            " new cluster first: the command tells the time of its last transaction."
-        )
+def _rest_shipped(provision: Provision, name: str) -> Step:
+    action, stopped = in_a_helper(provision, name, "ship_rest"), services_stopped(name)
+    return Step(f"Ship the last WAL of {name}", name, stopped, action, stopped)
+
+
+def _retired(provision: Provision, name: str, *, deletes: bool) -> Step:
+    title = f"Delete the data of {name}" if deletes else f"Move the archive of {name} aside"
+    stopped = services_stopped(name)
+    return Step(
+        title, name, stopped, in_a_helper(provision, name, "retire", deletes=deletes), stopped
+    )
 
 
 def _copied(name: str, primary: str, term: int) -> Step:

@@ -27,7 +27,7 @@ from pgha.operations.membership import require_no_mirror
 from pgha.operations.networks import network_notes, network_stages
 from pgha.operations.plan import Plan, Run, Stage, Step, stages, verb
 from pgha.operations.poolers import poolers
-from pgha.operations.restore import Origin, restored
+from pgha.operations.restore import Origin, staged, swapped
 from pgha.operations.steps import (
     begin_container,
     complete,
@@ -79,13 +79,17 @@ def init(
         require_no_mirror(state)
     nodes, topology = empty_nodes(state, site, provision, birth, force=force), provision.topology
     primary = topology.node(topology.home)
-    made = restored(primary.name, source, birth.superuser) if source else _initdb(primary, birth)
+    name = primary.name
+    # Quiet also if all hosts are lost: that may be a drill, beside the cluster that runs.
+    replay = staged(provision, name, source, quiet=True) if source else None
+    made = swapped(provision, name, source, container_runs(name)) if source else None
     what = f"Restore {source.words}, as the new cluster" if source else "Make the cluster"
     return Plan(
         f"{what} {topology.cluster}: {', '.join(topology.names)}",
         stages(
             *nodes.stages,
-            (made, *pgpools_know(provision)),
+            replay,
+            (made or _initdb(primary, birth), *pgpools_know(provision)),
             *into_service(state, provision, source.term if source else FIRST_TERM),
         ),
         notes=nodes.notes,

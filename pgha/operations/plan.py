@@ -96,7 +96,8 @@ class Run:
     (COMPOSE_HTTP_TIMEOUT, which `Plan.within` puts here).
     again_s: so long one that fails is tried again; it can be run twice.
     hidden: what they print is secret, and nobody is shown it. restarts: the node's container starts
-    in it, so that what was connected to the earlier one is of no use any more.
+    in it, so that what was connected to the earlier one is of no use any more. answers: the last
+    command is a verb in a helper container, whose answer says why it failed.
     """
 
     commands: tuple[Command, ...]
@@ -104,6 +105,7 @@ class Run:
     again_s: float = 0.0
     hidden: bool = False
     restarts: bool = False
+    answers: bool = False
 
     @property
     def command_s(self) -> float:

@@ -1,28 +1,40 @@
-"""`restore`: which backup, which timeline, and how a new cluster is made from it. Pure."""
+"""`restore`: what was found in the repository, and the steps that give a node those data. Pure."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import json
+from collections.abc import Mapping
 from dataclasses import dataclass
+from typing import Any
 
-from pgha.commands.base import Secret
+from pgha.commands import docker
+from pgha.commands.base import Command, Secret
 from pgha.commands.lsn import show_lsn
-from pgha.errors import Refused
+from pgha.errors import PghaError, Refused
 from pgha.limits import RESTORE_S
-from pgha.node.backup.catalog import Backup, that_lead_to
+from pgha.node import paths
+from pgha.node.backup.route import loss
 from pgha.operations.conditions import Condition, container_runs
-from pgha.operations.moment import LATEST, Moment
-from pgha.operations.plan import Step, verb
+from pgha.operations.moment import Moment
+from pgha.operations.plan import Run, Step
+from pgha.provision.backups import backup_directory
+from pgha.provision.container import HELPER_LABEL, Provision
 from pgha.status.backups import shown
-from pgha.status.listing import Listing
+from pgha.status.listing import Listing, life_in_a_line
+
+ACCEPT = "--accept-loss"
 
 
 @dataclass(frozen=True)
 class Origin:
-    """What a cluster's data are made of. stanza: whose backup in the repository; label: which.
-    timeline: the one to end on. least: the WAL has to reach this LSN. older: earlier backups, where
-    `until` may lie before this one. term: the timeline on which the data go on, later than all that
-    the repository has."""
+    """What a cluster's data are made of.
+
+    stanza: the life whose log is replayed; timeline, end: where that log ends (0: unknown). label:
+    the backup. term: the timeline on which the data go on. until: what was asked for. stop: the LSN
+    of the last record to replay; None: the node looks for `until` itself. moment: the time of the
+    data. lost: the segment because of which that is before `until`. before: the stanza of the life
+    that was this cluster; "" for a copy. least, older: unused.
+    """
 
     stanza: str
     label: str
@@ -31,83 +43,144 @@ class Origin:
     until: Moment
     least: int = 0
     older: tuple[str, ...] = ()
+    end: int = 0
+    stop: int | None = None
+    moment: str = ""
+    lost: str = ""
+    size_bytes: int = 0
+    before: str = ""
+    accepts_loss: bool = False
 
     @property
     def words(self) -> str:
-        return f"{self.stanza} as it was at {self.until}"
+        cluster = self.stanza.partition(".")[0]
+        return f"{cluster} as it was at {self.moment if self.lost else self.until}"
 
 
-def origin(
-    listing: Listing,
-    stanza: str,
-    timeline: int,
-    until: Moment,
-    *,
-    term: int = 0,
-    least: int = 0,
-) -> Origin:
-    """Choose the backup. timeline: of the present primary. term: the highest that a node knows.
-    least: what the WAL in the repository reaches at least.
+def origin(found: Mapping[str, Any], until: Moment, *, term: int, accepts_loss: bool) -> Origin:
+    """Read the `found` of the verb `repository`. term: the highest that a node knows."""
+    term = max(term, int(found["timeline"])) + 1
+    return Origin(**found, term=term, until=until, accepts_loss=accepts_loss)
 
-    Raises Refused with what can be restored.
+
+def require_whole(source: Origin, *, nodes_run: bool) -> None:
+    """Raise Refused if the WAL ends before the moment, and nobody has accepted that."""
+    if source.lost and not source.accepts_loss:
+        error = Refused(f"{loss(source.lost, source.moment)} Nothing was changed.")
+        advise_on_loss(error, nodes_run=nodes_run)
+        raise error
+
+
+def advise_on_loss(error: PghaError, *, nodes_run: bool) -> None:
+    """A node that runs may still have the segment; else one can only take what there is."""
+    error.details += (f"{ACCEPT} restores that moment, and gives up what came after it.",)
+    if nodes_run:
+        error.next = "inv backups --verify"
+    else:
+        error.again = (ACCEPT,)
+
+
+def refusal(refused: Mapping[str, str], listing: Listing, until: Moment) -> Refused:
+    """Explain the `refused` of the verb `repository`, with what can be restored."""
+    code, row = refused["code"], listing.row
+    lives = tuple(map(life_in_a_line, listing.lives))
+    details = (*lives, "Name the one that you mean with --life.")
+    if code in ("which-life", "no-life"):
+        return Refused(refused["error"], details=details if lives else ())
+    details = details if len(lives) > 1 else ()
+    if code == "no-backup":
+        others = any(life.first is not None for life in listing.lives)
+        return Refused(refused["error"], next="" if others else "inv backup", details=details)
+    message = refused["error"]
+    if code == "outside" and row.restores_from is not None and row.shipped_to is not None:
+        span = f"{shown(row.restores_from)} to {shown(row.shipped_to)}"
+        message = f"{until} cannot be restored: any second from {span} can be."
+    return Refused(message, next="inv backups", details=details)
+
+
+def staged(provision: Provision, name: str, source: Origin, *, quiet: bool) -> Step:
+    """Unpack and replay beside the node's data, which stay as they are.
+
+    quiet: subscriptions and scheduled jobs are switched off.
     """
-    row = listing.row
-    begin, end = row.restores_from, row.shipped_to
-    if begin is None or end is None:
-        raise Refused("There is no backup that could be restored.", next="inv backup")
-    backups = [b for b in listing.backups if b.label in listing.usable]
-    if until.at is not None and not begin <= until.at.timestamp() <= end:
-        raise Refused(
-            f"{until} cannot be restored: any second from {shown(begin)} to {shown(end)} can be.",
-            next="inv backups",
-        )
-    if until.lsn is not None:
-        _require_reach(until.lsn, backups, max(least, row.keeps_from or 0))
-    fitting = that_lead_to(backups, until.at.timestamp() if until.at else None, until.lsn)
-    if not fitting:
-        raise Refused(f"No backup leads to {until}.", next="inv backups")
-    newest, *older = (backup.label for backup in fitting)
-    return Origin(
-        stanza,
-        newest,
-        timeline,
-        max(timeline, listing.timeline, term) + 1,
-        until,
-        least if until == LATEST else 0,
-        tuple(older) if until.is_searched else (),
+    node, password = provision.topology.node(name), provision.settings.postgres_password
+    known = source.stop is not None
+    values = {
+        **{"stanza": source.stanza, "timeline": source.timeline, "term": source.term},
+        "end": show_lsn(source.end),
+        "kind": "lsn" if known else source.until.kind,
+        "value": show_lsn(source.stop or 0) if known else source.until.value,
+        **{"accepts_loss": source.accepts_loss, "quiet": quiet},
+    }
+    # Its VOLUME is an empty directory within the node's: see `pgha.node.backup.replay`.
+    place = f"{node.volumes.postgres_data}/{paths.RESTORING.name}"
+    mounts = (
+        docker.Mount(node.volumes.etc_pgpool, str(paths.CONFIG.parent)),
+        docker.Mount(place, str(paths.VOLUME)),
+        *(m for m in provision.mounts(node) if m.target == str(paths.BACKUPS)),
     )
+    make = Command(("mkdir", "--mode=700", str(paths.RESTORING)), user="postgres")
+    secret = Secret(json.dumps({"superuser": password.reveal()}))
+    commands = (
+        *unstage(provision, name),
+        docker.exec_in(node.container, make),
+        _helper(provision, name, "stage", values, mounts, secret),
+    )
+    runs = container_runs(name)
+    action = Run(commands, each_s=RESTORE_S, answers=True)
+    return Step(f"Restore {source.words}, on {name}", name, runs, action, runs)
 
 
-def _require_reach(lsn: int, backups: Iterable[Backup], end: int) -> None:
-    """Raises Refused where the WAL in the repository does not come to this LSN."""
-    begin = min((backup.stop for backup in backups), default=end)
-    if not begin <= lsn <= end:
-        raise Refused(
-            f"LSN {show_lsn(lsn)} cannot be restored: any from {show_lsn(begin)} to {show_lsn(end)}"
-            " can be.",
-            next="inv backups",
-        )
+def unstage(provision: Provision, name: str) -> tuple[Command, ...]:
+    """End a replay that an interrupted command has left running, and remove what it made."""
+    container = provision.topology.node(name).container
+    remove = Command(("rm", "-rf", str(paths.RESTORING)), user="postgres")
+    return docker.remove(f"{container}-restore", force=True), docker.exec_in(container, remove)
 
 
-def restored(name: str, found: Origin, superuser: Secret, *, aside: bool = False) -> Step:
-    """The node gets the data; PostgreSQL is stopped afterwards. aside: what it has is moved."""
-    return Step(
-        f"Restore {found.words}",
-        name,
-        container_runs(name),
-        verb(
-            "restore",
-            stanza=found.stanza,
-            label=found.label,
-            timeline=found.timeline,
-            term=found.term,
-            until=found.until.value,
-            kind=None if found.until.kind in ("", "time") else found.until.kind,
-            older=" ".join(found.older) or None,
-            least=show_lsn(found.least),
-            aside="true" if aside else None,
-            timeout_s=RESTORE_S,
-            secrets={"superuser": superuser},
-        ),
-        Condition(f"{name} has data", (name,), lambda s: s.node(name).has_data),
+def swapped(
+    provision: Provision,
+    name: str,
+    source: Origin,
+    needs: Condition,
+    *,
+    ends: bool = False,
+    unmarked: bool = False,
+) -> Step:
+    """The staged data become the node's, and begin a life. ends: the life before it was stopped for
+    this. unmarked: the nodes know no lives, and go on in the same stanza."""
+    values = {"term": source.term, "before": source.before, "ended": ends}
+    action = in_a_helper(
+        provision, name, "swap", **values, cut=bool(source.lost), unmarked=unmarked
+    )
+    has_data = Condition(f"{name} has data", (name,), lambda s: s.node(name).has_data)
+    return Step(f"Put the restored data in place on {name}", name, needs, action, has_data)
+
+
+def in_a_helper(provision: Provision, name: str, verb: str, /, **values: object) -> Run:
+    """Run a verb of the newest image on the node's volumes."""
+    mounts = provision.mounts(provision.topology.node(name))
+    command = _helper(provision, name, verb, values, mounts, None)
+    return Run((command,), each_s=RESTORE_S, answers=True)
+
+
+def _helper(
+    provision: Provision,
+    name: str,
+    verb: str,
+    values: Mapping[str, object],
+    mounts: tuple[docker.Mount, ...],
+    stdin: Secret | None,
+) -> Command:
+    container = provision.topology.node(name).container
+    return docker.run_helper(
+        provision.image,
+        ("pgha-node", verb, *(f"{key}={value}" for key, value in values.items() if value)),
+        name=f"{container}-restore",
+        labels={HELPER_LABEL: provision.topology.cluster},
+        mounts=mounts,
+        user="postgres",
+        # A node may know the storage by a name that only its own networks have.
+        network="none" if backup_directory(provision.settings) else f"container:{container}",
+        stdin=stdin,
     )

@@ -23,13 +23,29 @@ def repository(state: ClusterState) -> Backups | None:
     """The word of the node that ships, which looks all the time; of backups that were made since it
     looked at them another one may know more. None: there is no repository, or nobody tells."""
     told = [n.report.backups for n in state.answering if n.report and n.report.backups]
+    # After `init -f` or a restore a node may still tell of the life before.
+    own = state.primary.report.backups if state.primary and state.primary.report else None
+    told = [b for b in told if not (own and own.life and b.life) or b.life == own.life]
     looked = sorted((b for b in told if b.checked_at is not None), key=lambda b: b.checked_at or 0)
     if not looked:
         return told[0] if told else None
     ships = next((b for b in reversed(looked) if b.ships), looked[-1])
     latest = max(looked, key=lambda b: b.newest or 0)
-    begins = ships.restores_from if latest.newest == ships.newest else latest.restores_from
-    return replace(ships, newest=latest.newest, restores_from=begins, rehearsal=rehearsal(state))
+    knows = ships if latest.newest == ships.newest else latest
+    found = replace(
+        ships, newest=knows.newest, restores_from=knows.restores_from, bad_pages=knows.bad_pages
+    )
+    return replace(promised(found), rehearsal=rehearsal(state))
+
+
+def promised(found: Backups) -> Backups:
+    """Narrow a node's range to the seconds that can be restored. An image that knows no lives
+    begins it within the backup's last second. No WAL may have been shipped since the backup."""
+    begin = found.restores_from
+    if begin is not None and found.life is None:
+        begin += 1
+    empty = begin is None or (found.shipped_to is not None and begin > found.shipped_to)
+    return replace(found, restores_from=None if empty else begin)
 
 
 def rehearsal(state: ClusterState) -> Rehearsal | None:
@@ -50,12 +66,19 @@ def of_backups(state: ClusterState) -> Iterator[Problem]:
     if found.waiting >= MANY:
         message = f"{found.waiting * 16} MB of WAL wait for the repository of backups."
         yield Problem("backup-behind", None, message, "inv backups")
-    if found.gaps:
+    # Once a later backup has begun a new range, nothing is left to do about them.
+    if found.gaps and found.restores_from is None:
         message = (
-            f"The repository lacks {found.gaps} segments of WAL that no node has any more: no time "
-            "in between can be restored, and no later one from an earlier backup."
+            f"{found.gaps} segments of WAL are missing or damaged in the repository, and no node "
+            "has them: no later time can be restored."
         )
         yield Problem("backup-gap", None, message, "inv backup --full")
+    if found.bad_pages:
+        message = (
+            "The last backup has met pages with a wrong checksum: the disk of the node that it was "
+            "made of is damaged, and so is the backup. The log of that node names the files."
+        )
+        yield Problem("backup-damaged", None, message, "inv backups")
     yield from _of_runs(state)
     if found.checked_at is None or found.error:
         return
@@ -101,16 +124,17 @@ def as_dict(found: Backups | None) -> dict[str, Any] | None:
     if found is None:
         return None
     return {
-        "last": _iso(found.newest),
-        "from": _iso(found.restores_from),
-        "to": _iso(found.shipped_to),
+        "last": iso(found.newest),
+        "from": iso(found.restores_from),
+        "to": iso(found.shipped_to),
         "missing_segments": found.gaps,
         "waiting_segments": found.waiting,
         "error": found.error or None,
-        "rehearsed": _iso(found.rehearsal.at) if found.rehearsal else None,
+        "rehearsed": iso(found.rehearsal.at) if found.rehearsal else None,
         "rehearsal_error": (found.rehearsal.error or None) if found.rehearsal else None,
     }
 
 
-def _iso(seconds: float | None) -> str | None:
+def iso(seconds: float | None) -> str | None:
+    """Return a time as the JSON documents have it."""
     return None if seconds is None else datetime.fromtimestamp(seconds, UTC).isoformat()

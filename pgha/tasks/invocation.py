@@ -22,7 +22,8 @@ _PARAMETER = re.compile(r"(?<=[?&])password=[^&#]*&?")
 _SWITCHES = {
     **{"single": "--single", "remove": "--remove", "force": "-f", "full": "--full"},
     **{"incremental": "--incremental", "in_place": "--in-place", "rehearse": "--rehearse"},
-    "replace": "--replace",
+    **{"replace": "--replace", "accept_loss": "--accept-loss", "verify": "--verify"},
+    "delete_old_data": "--delete-old-data",
 }
 
 # Where our collection is mounted in somebody else's (`db.` of `inv db.failover`), by our task's own
@@ -94,7 +95,7 @@ class Invocation:
         """This same command as it is typed, with `more` flags; a password is never part of it."""
         words = [self.program, self.called_as or self.task]
         words += [v for v in map(self.flags.get, ("name", "file")) if isinstance(v, str)]
-        for flag in ("to", "node", "from_", "password_file", "into"):
+        for flag in ("to", "node", "from_", "password_file", "into", "life"):
             value = self.flags.get(flag)
             if isinstance(value, str):
                 words += [f"--{flag.strip('_').replace('_', '-')}", _shown(value)]

@@ -44,6 +44,8 @@ def build(
         "follow": "Make the nodes standbys of that server, while its applications go on.",
         "take-over": "After --follow: get that server's last writes, and become the cluster.",
         "password-file": "Read that server's password from this file (-: standard input).",
+        "life": "With backup:CLUSTER: which of its lives, if several ran side by side.",
+        "accept-loss": "With backup:CLUSTER: if WAL is damaged, take the last moment before it.",
     },
 )
 def init(
@@ -57,6 +59,8 @@ def init(
     password_file: str | None = None,
     follow: bool = False,
     take_over: bool = False,
+    life: str | None = None,
+    accept_loss: bool = False,
 ) -> Work:
     """Create the cluster: networks, data, replication, Pgpool-II.
 
@@ -70,6 +74,8 @@ def init(
         raise Usage("--follow and --take-over need a server: --from postgresql://USER@HOST:PORT/.")
     if take_over and (follow or force):
         raise Usage("--take-over comes after --follow, in a command of its own and without -f.")
+    if (life or accept_loss) and not (from_ or "").startswith(BACKUP):
+        raise Usage("--life and --accept-loss go with --from backup:CLUSTER.")
     if from_ == BACKUP:
         raise Usage("--from backup:CLUSTER needs the other cluster's COMPOSE_PROJECT_NAME.")
 
@@ -78,7 +84,9 @@ def init(
             return cluster.init(force=force, dry_run=how.dry_run, confirm=how.confirm)
         if no_server:
             name = from_.removeprefix(BACKUP)
-            return cluster.init_from_backup(name, force=force, dry_run=how.dry_run)
+            return cluster.init_from_backup(
+                name, force=force, dry_run=how.dry_run, life=life, accept_loss=accept_loss
+            )
         password = secret_from(None, password_file, dry_run=how.dry_run) if password_file else None
         if follow:
             return cluster.follow_server(from_, password, force=force, dry_run=how.dry_run)

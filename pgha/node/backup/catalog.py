@@ -3,26 +3,27 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any
 
 from pgha.commands.lsn import parse_lsn
-from pgha.commands.postgres import History
-from pgha.node.backup.row import start_of
 
 DAY_S = 86_400
 # So old a full backup may be before the next backup is a full one again.
 FULL_S = 7 * DAY_S
 # A backup of the schedule that failed is tried again no sooner than this.
 PAUSE_S = 60.0
+# The codes of `info`: "missing stanza path" and "missing stanza data"; any error.
+_ABSENT, _OTHER = (1, 3), 99
 
 
 @dataclass(frozen=True)
 class Backup:
     """One backup. kind: `full` or `incr`. began, ended: seconds since 1970. start, stop: the LSNs
     between which its files were read; the data can be restored from `stop` on. size_bytes: of the
-    database; stored_bytes: what it added to the repository. failed: a page had a wrong checksum."""
+    database; stored_bytes: what it added to the repository. failed: a page had a wrong checksum.
+    stanza: the part of the repository that has it."""
 
     label: str
     kind: str
@@ -34,40 +35,78 @@ class Backup:
     size_bytes: int
     stored_bytes: int
     failed: bool = False
+    stanza: str = ""
+
+    @property
+    def complete(self) -> int:
+        """The first second that can be restored from it: pgBackRest rounds `ended` down."""
+        return self.ended + 1
+
+    @property
+    def last(self) -> int:
+        """The LSN of its last byte. A commit may begin at `stop`, and is no part of it."""
+        return self.stop - 1
 
 
 @dataclass(frozen=True)
 class Catalog:
     """known: the cluster has a part in the repository. system: the identifier of its data.
-    done_bytes, total_bytes: of a backup that is made on the node that was asked (None: none is)."""
+    done_bytes, total_bytes: of a backup that is made on the node that was asked (None: none is).
+    archive: the directory of its WAL; last: the segment there with the highest name."""
 
     known: bool
     backups: tuple[Backup, ...] = ()
     system: str = ""
     done_bytes: int | None = None
     total_bytes: int | None = None
+    archive: str = ""
+    last: str = ""
+
+
+class WrongKey(ValueError):
+    """What pgBackRest decrypted, or read as plain text, makes no sense."""
 
 
 def parse(text: str) -> Catalog:
-    """pgBackRest's `info` as JSON; the oldest backup first. Raises ValueError."""
-    document = json.loads(text)
+    """pgBackRest's `info` as JSON; the oldest backup first. Raises WrongKey, ValueError."""
+    # Its message may quote the bytes that it could not read.
+    document = json.loads(text, strict=False)
     try:
-        if not document or document[0]["status"]["code"] == 1:  # "missing stanza path"
+        if not document or document[0]["status"]["code"] in _ABSENT:
             return Catalog(known=False)
         stanza = document[0]
-        running = stanza["status"].get("lock", {}).get("backup", {})
+        if stanza["status"]["code"] == _OTHER:
+            _raise(stanza["repo"][0]["status"]["message"])
+        if not stanza.get("db"):
+            return Catalog(known=False)
+        running, database = stanza["status"].get("lock", {}).get("backup", {}), stanza["db"][-1]
         return Catalog(
-            known=bool(stanza.get("db")),
-            backups=tuple(map(_backup, stanza["backup"])),
-            system=str(stanza["db"][-1]["system-id"]) if stanza.get("db") else "",
+            known=True,
+            backups=tuple(_backup(found, stanza["name"]) for found in stanza["backup"]),
+            system=str(database["system-id"]),
             done_bytes=running.get("size-cplt") if running.get("held") else None,
             total_bytes=running.get("size") if running.get("held") else None,
+            archive=f"{database['version']}-{database['id']}",
+            last=max((found["max"] or "" for found in stanza["archive"]), default=""),
         )
     except (KeyError, IndexError, TypeError, AttributeError) as error:
         raise ValueError(f"pgBackRest says nothing of {error}") from error
 
 
-def _backup(found: dict[str, Any]) -> Backup:
+def _raise(message: str) -> None:
+    """The name of pgBackRest's error stands first, in brackets."""
+    if message.startswith(("[CryptoError]", "[FormatError]")):
+        raise WrongKey
+    raise ValueError(" ".join(message.split("\n")[:2]))
+
+
+def tablespaces(text: str) -> dict[str, str]:
+    """Return the directories of a backup's tablespaces by their numbers, from its own `info`."""
+    found = json.loads(text)[0]["backup"][0].get("tablespace") or ()
+    return {str(each["oid"]): each["destination"] for each in found}
+
+
+def _backup(found: dict[str, Any], stanza: str) -> Backup:
     info, lsn, times = found["info"], found["lsn"], found["timestamp"]
     return Backup(
         label=found["label"],
@@ -80,29 +119,8 @@ def _backup(found: dict[str, Any]) -> Backup:
         size_bytes=info["size"],
         stored_bytes=info["repository"]["delta"],
         failed=bool(found.get("error")),
+        stanza=stanza,
     )
-
-
-def leading_to(backups: Iterable[Backup], timeline: int, history: History) -> tuple[Backup, ...]:
-    """Those from which the WAL leads to a timeline: none that was made after a fork."""
-    left = dict(history)
-    return tuple(b for b in backups if b.timeline == timeline or b.stop <= left.get(b.timeline, -1))
-
-
-def whole(backups: Iterable[Backup], gaps: Collection[str]) -> tuple[Backup, ...]:
-    """Those behind the last gap in the WAL: any later second can be restored from them."""
-    last = max(map(start_of, gaps), default=-1)
-    return tuple(b for b in backups if b.start > last)
-
-
-def that_lead_to(
-    backups: Iterable[Backup], until: float | None = None, lsn: int | None = None
-) -> list[Backup]:
-    """Those that were complete by a moment, the newest first. until: seconds since 1970."""
-    fitting = [
-        b for b in backups if (until is None or b.ended <= until) and (lsn is None or b.stop <= lsn)
-    ]
-    return sorted(fitting, key=lambda b: b.ended, reverse=True)
 
 
 def full_is_due(backups: Iterable[Backup], now: float) -> bool:

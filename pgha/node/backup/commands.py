@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 
 from pgha.node import paths
@@ -9,6 +10,7 @@ from pgha.node import paths
 PROGRAM = "/usr/bin/pgbackrest"
 # By which a node's key is let in at another node (pgha/provision/files.py, PEERS).
 HAND_OUT = "pgha-node hand_out"
+UNPACK = ("/usr/bin/zstd", "--decompress", "--stdout", "--quiet")
 
 
 @dataclass(frozen=True)
@@ -62,19 +64,31 @@ def backup(stanza: str, server: Server, primary: Server | None, *, full: bool) -
     return _command("backup", stanza, *server.options(1), *both, f"--type={kind}")
 
 
-def info(stanza: str) -> tuple[str, ...]:
-    """The backups that there are, as JSON (`catalog` reads it)."""
-    return _command("info", stanza, "--output=json")
+def info(stanza: str, label: str = "") -> tuple[str, ...]:
+    """The backups that there are, or all about one, as JSON (`catalog` reads it)."""
+    return _command("info", stanza, "--output=json", *((f"--set={label}",) if label else ()))
 
 
-def listing(stanza: str) -> tuple[str, ...]:
-    """The names of all archived WAL, one a line."""
-    return (*_command("repo-ls", stanza, "--recurse"), f"archive/{stanza}")
+def stanzas() -> tuple[str, ...]:
+    """The names of all stanzas, one a line."""
+    return (PROGRAM, f"--config={paths.BACKUP_CONF}", "repo-ls", "backup")
 
 
-def file(stanza: str, path: str) -> tuple[str, ...]:
-    """A file of the archived WAL, as it was."""
-    return (*_command("repo-get", stanza), f"archive/{stanza}/{path}")
+def listing(stanza: str, path: str) -> tuple[str, ...]:
+    """The names in one directory of the archived WAL, one a line."""
+    return (*_command("repo-ls", stanza), f"archive/{stanza}/{path}")
+
+
+def file(stanza: str, path: str, *, raw: bool = False) -> tuple[str, ...]:
+    """A file of the archived WAL, decrypted unless `raw`."""
+    options = ("--ignore-missing", "--log-level-console=off", "--log-level-stderr=warn")
+    words = _command("repo-get", stanza, *options, *(("--raw",) if raw else ()))
+    return (*words, f"archive/{stanza}/{path}")
+
+
+def put(stanza: str, name: str) -> tuple[str, ...]:
+    """Write standard input to a file beside the WAL. pgBackRest could not decrypt it again."""
+    return (*_command("repo-put", stanza, "--raw"), f"archive/{stanza}/{name}")
 
 
 def remove(stanza: str, path: str) -> tuple[str, ...]:
@@ -82,19 +96,23 @@ def remove(stanza: str, path: str) -> tuple[str, ...]:
     return (*_command("repo-rm", stanza), f"archive/{stanza}/{path}")
 
 
-def details(stanza: str, path: str) -> tuple[str, ...]:
-    """When it was written, as JSON."""
-    return (*_command("repo-ls", stanza, "--output=json"), f"archive/{stanza}/{path}")
+def restore(
+    stanza: str, label: str, data: str, locks: str, moved: Mapping[str, str]
+) -> tuple[str, ...]:
+    """A backup becomes the data directory, without any setting of a recovery: those are ours.
+    moved: other directories for tablespaces, by their numbers."""
+    maps = (f"--tablespace-map={number}={place}" for number, place in moved.items())
+    options = (f"--pg1-path={data}", f"--set={label}", "--type=none", f"--lock-path={locks}")
+    return _command("restore", stanza, *options, *maps)
 
 
-def restore(stanza: str, label: str, server: Server) -> tuple[str, ...]:
-    """A backup becomes the data directory, without any setting of a recovery: those are ours."""
-    where = f"--pg1-path={server.data}"
-    return _command("restore", stanza, where, f"--set={label}", "--type=none")
-
-
-def get(stanza: str, data: str = str(paths.DATA)) -> str:
-    """PostgreSQL's restore_command. data: its directory. The last segment may be there in part
-    alone (`unfinished`)."""
-    words = " ".join(_command("archive-get", stanza, f"--pg1-path={data}"))
-    return f'{words} %f "%p" || {words} %f.partial "%p"'
+def get(data: str, files: str) -> str:
+    """PostgreSQL's restore_command. data: its directory. files: a file with a line `NAME STANZA
+    SEGMENT` for each name that is served. Storage that fails once is asked again. The last segment
+    may be there in part alone (`unfinished`)."""
+    words = " ".join(_command("archive-get", "$2", f"--pg1-path={data}"))
+    fetch = f'{words} $3 "%p" || {words} $3.partial "%p"'
+    return (
+        f'set -- $(grep -m 1 "^%f " {files}); test $# = 3 || exit 1; '
+        f"for pause in 1 2 0; do {{ {fetch}; }} && exit 0; sleep $pause; done; exit 1"
+    )

@@ -9,7 +9,7 @@ from pathlib import Path
 from pgha.commands import postgres as commands
 from pgha.commands.lsn import SEGMENT_BYTES
 from pgha.node import paths
-from pgha.node.backup.row import start_of
+from pgha.node.backup.lineage import start_of
 from pgha.node.postgres import archive, room
 from pgha.node.report import Backups, from_json
 from pgha.node.state import Node
@@ -43,6 +43,6 @@ def told() -> Backups:
     try:
         found = from_json(json.loads(paths.BACKUP.read_text()), Backups)
     except (OSError, ValueError):
-        return Backups()
+        return Backups(life="")
     assert isinstance(found, Backups)
     return found

@@ -1,29 +1,107 @@
-"""What the repository has, read now: for `inv backups` and before a restore."""
+"""The verb `repository`: what it has of a cluster, and where a moment lies in it.
+
+It runs in a container that is thrown away, so it also works when no node is left.
+"""
 
 from __future__ import annotations
 
+import tempfile
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Any
 
-from pgha.node.backup import repository
-from pgha.node.backup.shipping import Shipping
-from pgha.node.errors import Failed
-from pgha.node.report import to_json
-from pgha.node.state import Node
+from pgha.node import paths
+from pgha.node.backup import finding, lives, survey
+from pgha.node.backup.finding import Question
+from pgha.node.backup.lives import Life
+from pgha.node.backup.store import Log, Store
+from pgha.node.errors import Refused
+from pgha.node.report import Backups, to_json
+from pgha.node.state import write_durably
+
+# Missing segments are looked for so long: over SFTP each file costs a round trip.
+GAPS_S = 20.0
+BESIDE = 4
 
 
-def document(node: Node) -> dict[str, Any]:
-    """The backups, the whole row of WAL as this node sees it, and the highest timeline with a
-    history file. What lacks there and is here is shipped first. Raises Failed."""
-    shipping = Shipping(node)
-    while shipping.turn(ships=True):
-        pass
-    if shipping.told.error:
-        raise Failed("repository", shipping.told.error)
-    found, there = repository.look(node.cluster), repository.archived(node.cluster)
-    numbers = (int(name[:8], 16) for name in there)
+def configure(config: str, login: str) -> None:
+    """Give this container pgbackrest.conf, and the key for an SFTP server."""
+    paths.CONFIG.mkdir(mode=0o700, parents=True, exist_ok=True)
+    write_durably(paths.BACKUP_CONF, config.encode())
+    write_durably(paths.BACKUP_LOGIN, login.encode())
+
+
+def document(cluster: str, asked: Question, end: survey.End | None, finds: bool) -> dict[str, Any]:
+    """Return the listing. With `finds`, return `found` instead, or the listing and `refused`.
+
+    end: where the present life's log ends, if the operator knows. Raises Failed.
+    """
+    there = Store()
+    with tempfile.TemporaryDirectory(prefix="pgha-wal-") as name:
+        place, refused = Path(name), None
+        if finds:
+            try:
+                return {"found": _found(there, cluster, asked, end, place)}
+            except Refused as error:
+                refused = {"code": error.code, "error": error.message}
+        found = _read(there, survey.stanzas_of(there, cluster), asked, end, place)
+        return {**_listing(there, cluster, found, asked), "refused": refused}
+
+
+def _read(
+    there: Store, stanzas: Sequence[str], asked: Question, end: survey.End | None, place: Path
+) -> list[Life]:
+    def read(stanza: str) -> Life:
+        life = survey.life(there, stanza, end if stanza == asked.present else None)
+        return survey.with_last_commit(there, life, place)
+
+    with ThreadPoolExecutor(BESIDE) as pool:
+        return list(pool.map(read, stanzas))
+
+
+def _found(
+    there: Store, cluster: str, asked: Question, end: survey.End | None, place: Path
+) -> dict[str, Any]:
+    """Other lives are read only if they can matter: one of them may be damaged."""
+    stanzas = survey.stanzas_of(there, cluster)
+    if asked.chosen and asked.chosen not in stanzas:
+        raise Refused("no-life", "The repository has no such life.")
+    if only := asked.chosen or (asked.present if asked.at is None else ""):
+        stanzas = [stanza for stanza in stanzas if stanza == only]
+    found = _read(there, stanzas, asked, end, place)
+    answer = finding.find(found, asked, lambda life: Log(there, life, place))
+    life, way = answer.life, answer.route
     return {
-        "backups": [to_json(each) for each in found.backups],
-        "row": to_json(shipping.told),
-        "usable": [each.label for each in shipping.whole],
-        "timeline": max(numbers, default=0),
+        **{"stanza": life.stanza, "timeline": life.legs[-1].timeline, "end": life.end},
+        **{"label": way.backup.label, "size_bytes": way.backup.size_bytes, "stop": way.stop},
+        **{"moment": way.moment, "lost": way.lost, "before": answer.before},
+    }
+
+
+def _listing(there: Store, cluster: str, found: list[Life], asked: Question) -> dict[str, Any]:
+    """The backups and the range are those of the life that is the cluster; if several may be, there
+    is no range."""
+    named = asked.chosen or asked.present
+    meant = [life for life in found if life.stanza == named] if named else lives.living(found)
+    meant = [survey.with_gaps(there, life, GAPS_S / len(meant)) for life in meant]
+    found = list({life.stanza: life for life in (*found, *meant)}.values())
+    backups = sorted({b for life in meant for b in life.backups}, key=lambda b: b.ended)
+    life = meant[0] if len(meant) == 1 else None
+    first, last = (life and lives.span(life, found)) or (None, None)
+    row = Backups(
+        gaps=len(lives.needed_faults(life)) if life else 0,
+        restores_from=first,
+        shipped_to=last,
+        newest=float(backups[-1].ended) if backups else None,
+    )
+    present = asked.present or (life.stanza if life and not asked.chosen else "")
+    usable = lives.usable(life.legs, life.backups, life.faults) if life else ()
+    return {
+        "backups": [to_json(each) for each in backups],
+        "row": to_json(row),
+        "usable": [each.label for each in usable],
+        "timeline": life.legs[-1].timeline if life else 0,
+        "lives": [to_json(each) for each in finding.summaries(cluster, found, present)],
+        "faults": [fault.name for fault in lives.needed_faults(life)] if life else [],
     }

@@ -56,23 +56,25 @@ def asked() -> Request | None:
         return None
 
 
-def make(node: Node, primary: str, wanted: Request, tell: Callable[[BackupRun], None]) -> BackupRun:
+def make(
+    node: Node, stanza: str, primary: str, wanted: Request, tell: Callable[[BackupRun], None]
+) -> BackupRun:
     """Make one; what came of it. primary: the node that leads now. tell: told how far it is."""
     request, full = wanted.request, wanted.full
     tell(BackupRun(request, running=True))
     try:
-        before = repository.look(node.cluster)
+        before = repository.look(stanza)
         if full is None:
             full = catalog.full_is_due(before.backups, time.time())
         leads = primary == node.node
         words = commands.backup(
-            node.cluster,
+            stanza,
             repository.server(node),
             None if leads else repository.server(node, primary),
             full=full,
         )
-        _run(node, words, request, tell)
-        after = repository.look(node.cluster).backups
+        _run(stanza, words, request, tell)
+        after = repository.look(stanza).backups
     except VerbError as error:
         return BackupRun(request, running=False, error=error.message)
     newest = max(after, key=lambda b: b.ended)
@@ -80,7 +82,7 @@ def make(node: Node, primary: str, wanted: Request, tell: Callable[[BackupRun], 
 
 
 def _run(
-    node: Node, words: tuple[str, ...], request: str, tell: Callable[[BackupRun], None]
+    stanza: str, words: tuple[str, ...], request: str, tell: Callable[[BackupRun], None]
 ) -> None:
     """Raises Failed("backup")."""
     with subprocess.Popen(
@@ -96,7 +98,7 @@ def _run(
                 break
             except subprocess.TimeoutExpired:
                 with contextlib.suppress(VerbError):  # it goes on without being watched
-                    found = repository.look(node.cluster)
+                    found = repository.look(stanza)
                     done, total = found.done_bytes or 0, found.total_bytes
                     tell(BackupRun(request, running=True, done_bytes=done, total_bytes=total))
     if child.returncode != 0:

@@ -2,21 +2,19 @@
 
 from __future__ import annotations
 
-import hashlib
-import json
-from collections.abc import Iterable
+import subprocess
 from pathlib import Path
 
 from pgha.node import process
-from pgha.node.backup import catalog, commands, row
+from pgha.node.backup import catalog, commands
 from pgha.node.backup.catalog import Catalog
 from pgha.node.backup.commands import Server
 from pgha.node.errors import Failed
-from pgha.node.postgres import data
 from pgha.node.state import Node
 
-# Storage far away may take its time for a list of tens of thousands of names.
 ASK_S, PUSH_S = 120.0, 300.0
+# pgBackRest's exit codes: repo-get found no such file; CryptoError (src/build/error/error.yaml).
+MISSING, GARBLED = 1, 95
 
 
 def server(node: Node, name: str = "") -> Server:
@@ -26,65 +24,61 @@ def server(node: Node, name: str = "") -> Server:
 
 
 def look(stanza: str) -> Catalog:
-    """The backups that there are. Raises Failed("repository")."""
+    """The backups that there are. Raises Failed: "key", "repository"."""
     said = _run("The repository of backups", commands.info(stanza), ASK_S)
     try:
         return catalog.parse(said)
-    except ValueError as error:
-        raise Failed("repository", f"pgBackRest's answer cannot be read: {error}.") from error
-
-
-def archived(stanza: str) -> frozenset[str]:
-    """The WAL that is there, by its files' names. Raises Failed("repository")."""
-    return row.archived(listing(stanza))
-
-
-def listing(stanza: str) -> str:
-    """The paths of the WAL that is there, one a line. Raises Failed("repository")."""
-    return _run("The repository's WAL", commands.listing(stanza), ASK_S)
-
-
-def text_of(stanza: str, path: str) -> str:
-    """A file of the WAL's part. Raises Failed("repository")."""
-    return _run(f"{path} in the repository", commands.file(stanza, path), ASK_S)
-
-
-def time_of(stanza: str, path: str) -> float:
-    """When a file there was written, in seconds since 1970. Raises Failed("repository")."""
-    said = _run(f"{path} in the repository", commands.details(stanza, path), ASK_S)
-    return float(next(iter(json.loads(said).values()))["time"])
-
-
-def begin(node: Node) -> None:
-    """Make the cluster's part of the repository; no harm where it is there. Raises
-    Failed("repository")."""
-    _run("The repository", commands.create(node.cluster, server(node)), ASK_S)
-
-
-def require_own(node: Node, found: Catalog) -> None:
-    """Raises Failed("foreign") where the repository has another database under our name."""
-    system = data.need_control().system_identifier
-    if found.system not in ("", system):
+    except catalog.WrongKey as error:
         raise Failed(
-            "foreign",
-            f"The repository has backups of another database that was called {node.cluster}: name "
-            "another place in BACKUP_REPO, or move these away",
-        )
+            "key",
+            f"BACKUP_KEY does not open the backups of {stanza}: they were made with another key, or"
+            " with none",
+        ) from error
+    except ValueError as error:
+        raise Failed("repository", f"The backups of {stanza} cannot be read: {error}") from error
 
 
-def push(node: Node, file: Path) -> None:
+def stanzas() -> list[str]:
+    """List the stanzas of all clusters. Raises Failed("repository")."""
+    return _run("The repository of backups", commands.stanzas(), ASK_S).split()
+
+
+def listing(stanza: str, path: str) -> str:
+    """List one directory of the WAL, a name a line. Raises Failed("repository")."""
+    return _run("The repository's WAL", commands.listing(stanza, path), ASK_S)
+
+
+def content(stanza: str, path: str, *, raw: bool = False) -> bytes | None:
+    """Read a file beside the WAL; None if it is missing or cannot be decrypted. raw: it is not
+    encrypted. Raises Failed("repository") if the storage fails."""
+    done = _bytes(commands.file(stanza, path, raw=raw))
+    if done.returncode in (0, MISSING, GARBLED):
+        return None if done.returncode else done.stdout
+    said = process.Done(done.returncode, "", done.stderr.decode(errors="replace"))
+    raise Failed("repository", f"{path} in the repository: {reason(said)}")
+
+
+def unpacked(stanza: str, path: str) -> bytes | None:
+    """Read a segment, as `content` does, and unpack it."""
+    packed = content(stanza, path)
+    done = _bytes(commands.UNPACK, packed) if packed else None
+    return done.stdout if done and done.returncode == 0 else None
+
+
+def put(stanza: str, name: str, text: str) -> None:
+    """Write a note beside the WAL. Raises Failed("repository")."""
+    _run(f"{name} in the repository", commands.put(stanza, name), ASK_S, text)
+
+
+def begin(node: Node, stanza: str) -> None:
+    """Make a life's part of the repository; no harm where it is there. Raises
+    Failed("repository")."""
+    _run("The repository", commands.create(stanza, server(node)), ASK_S)
+
+
+def push(stanza: str, file: Path) -> None:
     """Ship a finished segment or a history file. Raises Failed("repository")."""
-    _run(f"{file.name} in the repository", commands.push(node.cluster, str(file)), PUSH_S)
-
-
-def withdraw(stanza: str, files: Iterable[Path]) -> None:
-    """Remove the repository's copies of these segments, so that they can be shipped again. One with
-    another checksum is no copy, and stays. Raises Failed("repository")."""
-    there = listing(stanza)
-    for file in files:
-        checksum = hashlib.sha1(file.read_bytes(), usedforsecurity=False).hexdigest()
-        for path in row.copies(there, file.name, checksum):
-            remove(stanza, path)
+    _run(f"{file.name} in the repository", commands.push(stanza, str(file)), PUSH_S)
 
 
 def remove(stanza: str, path: str) -> None:
@@ -92,11 +86,25 @@ def remove(stanza: str, path: str) -> None:
     _run(f"{path} in the repository", commands.remove(stanza, path), ASK_S)
 
 
-def _run(what: str, words: tuple[str, ...], timeout_s: float) -> str:
-    done = process.run(words, timeout_s=timeout_s)
+def details(stanza: str, label: str) -> str:
+    """Describe one backup, as JSON. Raises Failed("repository")."""
+    return _run(f"The backup {label}", commands.info(stanza, label), ASK_S)
+
+
+def _run(what: str, words: tuple[str, ...], timeout_s: float, stdin: str = "") -> str:
+    done = process.run(words, timeout_s=timeout_s, stdin=stdin)
     if done.status != 0:
         raise Failed("repository", f"{what}: {reason(done)}")
     return done.stdout
+
+
+def _bytes(words: tuple[str, ...], stdin: bytes = b"") -> subprocess.CompletedProcess[bytes]:
+    try:
+        return subprocess.run(
+            words, input=stdin, capture_output=True, timeout=PUSH_S, env=process.environment()
+        )
+    except subprocess.TimeoutExpired as error:
+        raise Failed("repository", f"{words[-1]} did not come within {PUSH_S:g} s") from error
 
 
 def reason(done: process.Done) -> str:

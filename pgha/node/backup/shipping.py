@@ -1,79 +1,107 @@
-"""Ships finished WAL to the repository, and looks whether any is missing there."""
+"""Ships finished WAL to its life's part of the repository, and tells what can be restored."""
 
 from __future__ import annotations
 
-import contextlib
-import os
+import math
 import time
-from collections.abc import Iterable, Mapping
-from concurrent.futures import ThreadPoolExecutor
-from dataclasses import replace
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from pgha.commands import postgres as commands
-from pgha.commands.lsn import SEGMENT_BYTES, segment_start
-from pgha.node import paths
-from pgha.node.backup import catalog, repository, row
-from pgha.node.backup.catalog import Backup, Catalog
-from pgha.node.errors import VerbError
-from pgha.node.lock import locked
-from pgha.node.postgres import data
+from pgha.commands.lsn import SEGMENT_BYTES
+from pgha.node.backup import (
+    audit,
+    catalog,
+    lineage,
+    lives,
+    local,
+    pushing,
+    repository,
+    row,
+    store,
+    survey,
+    waldump,
+)
+from pgha.node.backup.catalog import Backup
+from pgha.node.backup.lineage import Legs, Segment
+from pgha.node.backup.store import Shipped, Store
+from pgha.node.errors import Failed, VerbError
 from pgha.node.report import Backups, Role
 from pgha.node.state import Node, read_assignment
 
-# So often the whole row is compared with what the repository has.
+# So often this node's WAL is compared with what the repository has.
 CHECK_S = 300.0
-# After a fault of the repository.
-AGAIN_S = 10.0
-BESIDE, AT_ONCE = 4, 16
-WHOLE = 24
-# For so long another process of this node may ship its segments.
-TURN_S = repository.PUSH_S * AT_ONCE / BESIDE
+# After a fault of the repository; and until the primary has made the life's part of it.
+AGAIN_S, BEGIN_S = 10.0, 1.0
+# So often a life says that it runs, also if nothing is written: a drill must not pass for its heir.
+ALIVE_S = 60.0
+# The first commit of a segment is among so many of its records, or is not looked for.
+FIRST_RECORDS = 1000
+
+
+@dataclass(frozen=True)
+class Place:
+    """A life's part of the repository, as it was last looked at. backups: those that lead to its
+    log. faults: what is known to be missing or damaged, of its ancestors too."""
+
+    writer: local.Writer
+    legs: Legs
+    backups: tuple[Backup, ...]
+    faults: frozenset[Segment]
+
+    @property
+    def stanza(self) -> str:
+        return self.legs[-1].stanza
+
+    def begin(self, now: float) -> int | None:
+        """Return the LSN from which the life's own WAL is needed; None: no backup needs any.
+
+        Without WAL from the fork on, no ancestor's backup leads here. pgBackRest removes that WAL
+        once the life's own first backup is old enough, which takes a day at least.
+        """
+        own = next((backup for backup in self.backups if backup.stanza == self.stanza), None)
+        inherits = bool(self.backups) and self.backups[0] != own
+        if inherits and (own is None or now - own.ended < catalog.DAY_S):
+            return lineage.own_begin(self.legs)
+        return own.start if own else None
 
 
 class Shipping:
-    """What one node knows of the repository. told: for `status`."""
+    """What one node knows of the repository. told: for `status`. place: None until the primary has
+    made the life's part of it."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
-        self._there: set[str] = set()
-        self._catalog = Catalog(known=False)
+        self._store = Store()
+        self._shipped = Shipped()
+        self._histories: set[str] = set()
         self._first: int | None = None
         self._checked = self._again = float("-inf")
         self._seen: tuple[int, ...] = ()
-        self.told = Backups()
-        # The backups from which the WAL leads to now without a gap, when it was last looked at.
-        self.whole: tuple[Backup, ...] = ()
-        self.timeline = 0
-
-    @property
-    def begun(self) -> bool:
-        """Whether the cluster has its part of the repository. Its primary makes it; until this node
-        has seen it, no backup can be made here."""
-        return self._catalog.known
+        self.place: Place | None = None
+        self.told = Backups(life="")
 
     def check_soon(self) -> None:
         """The repository changed, or somebody wants to know."""
         self._checked = self._again = float("-inf")
 
-    def turn(self, ships: bool) -> bool:
+    def turn(self, ships: bool, serves: bool = False) -> bool:
         """Look once, and ship what lacks; whether there is more to do. ships: it is this node's
-        duty; another node only fills gaps, when it looks at the whole row."""
+        duty; another node only fills gaps, every few minutes. serves: the cluster has a primary."""
         now = time.monotonic()
-        due = now - self._checked > CHECK_S
-        if now < self._again or not (ships or due):
+        due = now - self._checked > CHECK_S or ships != self.told.ships
+        silent = ships and serves and time.time() - self._shipped.at > ALIVE_S
+        if now < self._again:
             return False
-        if self._node.kind != "witness" and not data.has_data():
-            return False  # it is being made
         try:
             # While nobody writes this is all that it costs.
-            seen = tuple(place.stat().st_mtime_ns for place in _places(self._node))
-            if not due and seen == self._seen:
+            seen = tuple(
+                path.stat().st_mtime_ns for path in local.places(self._node) if path.exists()
+            )
+            if not due and not silent and seen == self._seen:
                 return False
-            if due:
-                self._check()
-                self._checked = now
-            more = self._ship(ships)
+            more = self._turn(ships, due=due, alive=silent)
             self._seen = () if more else seen
             return more
         except VerbError as error:
@@ -82,167 +110,133 @@ class Shipping:
             self._fail(f"{error.filename}: {error.strerror}")
         return False
 
+    def ship_all(self) -> None:
+        """Ship all that is finished here, whoever's duty it is. Raises Failed("repository")."""
+        while self.turn(ships=True):
+            pass
+        if self.told.error:
+            raise Failed("repository", self.told.error)
+
     def _fail(self, why: str) -> None:
-        self._again = time.monotonic() + AGAIN_S
+        self._checked, self._again = float("-inf"), time.monotonic() + AGAIN_S
         self.told = replace(self.told, error=why)
 
-    def _check(self) -> None:
-        """First the WAL, then the backups: those that are removed meanwhile ask for no WAL."""
-        there = repository.archived(self._node.cluster)
-        found = repository.look(self._node.cluster)
-        if self._node.kind != "witness":
-            repository.require_own(self._node, found)
-            if not found.known and read_assignment().role is Role.PRIMARY:
-                repository.begin(self._node)
-                found = repository.look(self._node.cluster)
-        self._there, self._catalog = set(there), found
+    def _turn(self, ships: bool, *, due: bool, alive: bool) -> bool:
+        writer = local.writer(self._node)
+        if writer is None or (self.place and self.place.writer.life != writer.life):
+            self.place, self._first, self._histories = None, None, set()
+            self.told = Backups(life="")
+        if writer is not None and (due or self.place is None or self.place.writer != writer):
+            self._check(writer)
+            due = True
+        if self.place is None:
+            self._checked, self._again = float("-inf"), time.monotonic() + BEGIN_S
+            return False
+        return (ships or due) and self._ship(self.place, ships, alive)
 
-    def _ship(self, ships: bool) -> bool:
-        if not self._catalog.known:
-            # The primary makes the cluster's part of the repository.
-            self._checked, self._again = float("-inf"), time.monotonic() + AGAIN_S
-            return self._has_none(ships)
-        here = finished(self._node)
-        segments = [name for name in here if len(name) == WHOLE]
-        if not segments:
-            return self._has_none(ships)
-        timeline, start = max(map(_place, segments))
-        self.timeline = timeline
-        log = _history(here, timeline)
-        if log is None:
-            return self._has_none(ships)  # it comes before the next segment does
-        backups = catalog.leading_to(self._catalog.backups, timeline, log)
-        begin = self._begin(backups, timeline, log, start)
-        wanted = row.row(row.needed(timeline, log, begin, start + SEGMENT_BYTES), self._there)
-        lacking = [*wanted.gaps, *(wanted.waiting if ships else ())]
-        files = [name for name in row.histories(timeline) if name not in self._there]
-        due = [name for name in (*files, *lacking) if name in here]
-        self._push([here[name] for name in due[:AT_ONCE]])
-        wanted = row.row(wanted.names, self._there)
-        self._tell(wanted, here, backups, ships)
-        return len(due) > AT_ONCE
+    def _check(self, writer: local.Writer) -> None:
+        """Forget what was listed, and ask for the backups again."""
+        self._store = Store()
+        stanza = local.stanza_of(self._node.cluster, writer, self._store)
+        self.told = replace(self.told, life=stanza)
+        if not self._store.catalog(stanza).known:
+            self.place = None
+            if read_assignment().role is not Role.PRIMARY:
+                return
+            repository.begin(self._node, stanza)
+            self._store = Store()
+        legs = writer.legs(stanza)
+        self.place = Place(writer, legs, *survey.inherited(self._store, legs))
+        self._shipped, self._checked = store.shipped(stanza), time.monotonic()
 
-    def _has_none(self, ships: bool) -> bool:
-        """This node has no WAL to ship yet, and knows the backups all the same: one may be due."""
-        now = time.time()
-        self.told = replace(self.told, checked_at=now, ships=ships, error="", newest=self._newest)
-        return False
+    def _ship(self, place: Place, ships: bool, alive: bool) -> bool:
+        here = local.finished(self._node)
+        wanted = self._row(place, here)
+        if ships:
+            names = (commands.history_name(leg.timeline) for leg in place.legs)
+            histories = [name for name in names if name in here and name not in self._histories]
+            self._push(place, [here[name] for name in histories])
+            self._histories.update(histories)
+        due = [name for name in (*wanted.gaps, *(wanted.waiting if ships else ())) if name in here]
+        self._push(place, [here[name] for name in due[: pushing.AT_ONCE]])
+        if mendable := [f for f in place.faults if f.stanza == place.stanza and f.name in here]:
+            audit.verify(self._node, place.stanza, mendable)
+            others = (fault for fault in place.faults if fault.stanza != place.stanza)
+            self.place = place = replace(place, faults=store.faults(place.stanza).union(others))
+        wanted = self._row(place, here)
+        if ships:
+            self._say_shipped(place, wanted.last, here, alive)
+        self._tell(place, wanted, ships)
+        return len(due) > pushing.AT_ONCE
 
-    @property
-    def _newest(self) -> float | None:
-        return max((float(b.ended) for b in self._catalog.backups), default=None)
+    def _push(self, place: Place, files: list[Path]) -> None:
+        pushing.push(self._node, self._store, place.stanza, files)
 
-    def _begin(
-        self, backups: Iterable[Backup], timeline: int, log: commands.History, newest: int
-    ) -> int:
-        """Where the row begins: with the oldest backup. Before the first one: with what was last
-        shipped, or with the newest segment."""
-        oldest = min((b.start for b in backups), default=None)
-        if oldest is not None:
-            return oldest
+    def _row(self, place: Place, here: Mapping[str, Path]) -> row.Row:
+        """Compare the WAL that this node has, and all since the last segment that was shipped.
+        The audit looks at what is older."""
+        own = (Segment(place.stanza, name) for name in here if len(name) == local.WHOLE)
+        starts = [segment.start for segment in lives.on(place.legs, own)]
+        if not starts:
+            return row.row((), ())
+        last = lineage.start_of(self._shipped.segment) if self._shipped.segment else None
         if self._first is None:
-            known = {*(t for t, _ in log), timeline}
-            segments = (_place(name) for name in self._there if len(name) == WHOLE)
-            self._first = max((at for t, at in segments if t in known), default=newest)
-        return min(self._first, newest)
+            self._first = min(last or starts[-1], starts[-1])
+        needed = place.begin(time.time()) or self._first
+        begin = max(needed, min(starts[0], last or starts[0]))
+        found = list(lineage.segments(place.legs, begin, starts[-1] + SEGMENT_BYTES))
+        there = {segment.name for segment in found if self._store.has(segment, whole=True)}
+        return row.row((segment.name for segment in found), there)
 
-    def _push(self, files: list[Path]) -> None:
-        """Several at once; each that arrived counts, also where another one failed.
-
-        Two pgBackRest that ship one segment write the same temporary file. The first to finish
-        gives it its name, and the other one fails; if they encrypt, the file may be a mixture. So
-        the processes of one node take turns, and a node that fails replaces what is there.
-        """
-        if not files:
-            return
-        with locked("ship", TURN_S, paths.SHIPPING_LOCK):
-            with ThreadPoolExecutor(BESIDE) as pool:
-                errors = list(pool.map(self._push_one, files))
-            failed = [file for file, error in zip(files, errors, strict=True) if error]
-            if failed:
-                repository.withdraw(self._node.cluster, failed)
-            for file in failed:
-                self._push_again(file)
-
-    def _push_again(self, file: Path) -> None:
-        """At each collision another process gets through, and does not try again: there are a
-        worker and a command on each node at most. Raises VerbError."""
-        tries = 2 * len(self._node.nodes)
-        while (error := self._push_one(file)) is not None:
-            repository.withdraw(self._node.cluster, [file])
-            tries -= 1
-            if not tries:
-                raise error
-
-    def _push_one(self, file: Path) -> VerbError | None:
-        try:
-            repository.push(self._node, file)
-        except VerbError as error:
-            # It may have been removed here meanwhile: then it is a gap for others to fill.
-            return error if file.exists() else None
-        self._there.add(file.name)
-        return None
-
-    def _tell(
-        self, found: row.Row, here: Mapping[str, Path], backups: tuple[Backup, ...], ships: bool
+    def _say_shipped(
+        self, place: Place, last: str | None, here: Mapping[str, Path], alive: bool
     ) -> None:
-        self.whole = catalog.whole(backups, found.gaps)
-        last = here.get(found.last or "")
-        shipped_to = self.told.shipped_to
-        if last is not None:
-            with contextlib.suppress(FileNotFoundError):
-                shipped_to = last.stat().st_mtime
-        lacking = (*found.gaps, *found.waiting)
-        end = row.start_of(found.names[-1]) + SEGMENT_BYTES
+        said = self._shipped
+        if last is not None and last in here and last > said.segment:
+            said = Shipped(last, self._complete(place, here[last]))
+        if said != self._shipped or alive:
+            said = replace(said, at=time.time())
+            store.note_shipped(place.stanza, said)
+            self._shipped = said
+
+    def _complete(self, place: Place, last: Path) -> float:
+        """Return the second until which all commits are in `last` or before it.
+
+        That is when the file was finished, unless this node was behind then: so the first commit of
+        the next segment counts too.
+        """
+        finished, behind = last.stat().st_mtime, lineage.start_of(last.name) + SEGMENT_BYTES
+        file = local.begun(self._node, lineage.segment_at(place.legs, behind).name)
+        records = waldump.records((file,), behind, FIRST_RECORDS) if file else []
+        commits = (record.at for record in records if record.kind == "commit")
+        return float(math.floor(min(finished, next(commits, finished))))
+
+    def _tell(self, place: Place, found: row.Row, ships: bool) -> None:
+        now = time.time()
+        faults = place.faults.union(Segment(place.stanza, name) for name in found.gaps)
+        needed = place.begin(now) or math.inf
+        own = (fault for fault in lives.on(place.legs, faults) if fault.stanza == place.stanza)
+        end = lineage.start_of(found.names[-1]) + SEGMENT_BYTES if found.names else None
         self.told = Backups(
-            checked_at=time.time(),
+            checked_at=now,
             ships=ships,
-            gaps=len(found.gaps),
+            gaps=sum(fault.start + SEGMENT_BYTES > needed for fault in own),
             waiting=len(found.waiting),
-            keeps_from=min(map(row.start_of, lacking), default=end),
-            shipped_to=shipped_to,
-            restores_from=min((float(b.ended) for b in self.whole), default=None),
-            newest=self._newest,
+            keeps_from=min(map(lineage.start_of, (*found.gaps, *found.waiting)), default=end),
+            shipped_to=self._shipped.complete,
+            restores_from=lives.begins(place.legs, place.backups, faults),
+            newest=max((float(backup.ended) for backup in place.backups), default=None),
+            life=place.stanza,
+            bad_pages=bool(place.backups) and place.backups[-1].failed,
         )
 
-
-def _place(name: str) -> tuple[int, int]:
-    return segment_start(name, SEGMENT_BYTES)
-
-
-def _history(here: Mapping[str, Path], timeline: int) -> commands.History | None:
-    """By its file here; None: it has yet to come. A first timeline has none."""
-    if timeline == 1:
-        return ()
-    file = here.get(commands.history_name(timeline))
-    return commands.parse_history(file.read_text()) if file is not None else None
-
-
-def _places(node: Node) -> tuple[Path, ...]:
-    """The directories that change when WAL is finished."""
-    archive = Path(node.archive)
-    return (archive,) if node.kind == "witness" else (archive, paths.DATA / "pg_wal/archive_status")
-
-
-def finished(node: Node) -> dict[str, Path]:
-    """The segments that nobody writes to any more, and the history files, by their names.
-
-    PostgreSQL marks a finished segment for its archiver, on a standby too (`.done` in
-    archive_status). What is in the archive, or was received by a witness, has its plain name only
-    once it is complete.
-    """
-    found: dict[str, Path] = {}
-    if node.kind != "witness":
-        wal = paths.DATA / "pg_wal"
-        marks = (name.rpartition(".") for name in os.listdir(wal / "archive_status"))
-        found |= {name: wal / name for name, _, _ in marks if is_finished(name)}
-        found |= {file.name: file for file in wal.glob("*.history")}
-        found = {name: file for name, file in found.items() if file.exists()}
-    archive = Path(node.archive)
-    found |= {file.name: file for file in archive.iterdir() if is_finished(file.name)}
-    return found
-
-
-def is_finished(name: str) -> bool:
-    """Whether a name is that of a whole segment or of a history file."""
-    return (commands.is_segment(name) and len(name) == WHOLE) or name.endswith(".history")
+    def shipped_range(self, *, inherited: bool = False) -> tuple[Legs, int, int] | None:
+        """Return the log, and the LSNs between which the life's own WAL has to be in the
+        repository by now. inherited: its ancestors' as well."""
+        place, last = self.place, self._shipped.segment
+        begin = place.begin(time.time()) if place else None
+        if inherited and place and place.backups:
+            begin = place.backups[0].start
+        if place is None or begin is None or not last:
+            return None
+        return place.legs, begin, lineage.start_of(last) + SEGMENT_BYTES

@@ -13,6 +13,7 @@ from dataclasses import dataclass, replace
 
 from pgha.node import paths, process, state
 from pgha.node.backup import catalog, duty, making, rehearsing
+from pgha.node.backup.audit import Audit
 from pgha.node.backup.making import Request
 from pgha.node.backup.shipping import AGAIN_S, Shipping
 from pgha.node.errors import VerbError
@@ -22,6 +23,8 @@ from pgha.node.state import Node
 PAUSE_S = 0.5
 # The primary tries three times in it to make the cluster's part of the repository.
 BEGUN_S = 3 * AGAIN_S
+# So often the node that ships reads some of the shipped WAL back.
+AUDIT_S = 600.0
 
 
 def say(text: str) -> None:
@@ -68,9 +71,12 @@ class Worker:
         """Until the node has other settings: main starts the next worker with those."""
         made = _settings()
         while self._busy or _settings() == made:
+            if paths.BACKUP_CHANGED.exists():
+                paths.BACKUP_CHANGED.unlink()
+                self._shipping.check_soon()
             seen = around(self._node)
             ships = duty.shipper(self._node.nodes, seen.alive, seen.primary) == self._node.node
-            more = self._shipping.turn(ships)
+            more = self._shipping.turn(ships, serves=seen.primary is not None)
             self._tell()
             if not more:
                 time.sleep(PAUSE_S)
@@ -81,12 +87,27 @@ class Worker:
 
     def work(self) -> None:
         """For ever: what operators ask for, and what is due by itself."""
+        rehearsing.clear(self._node)
+        audit, audited = Audit(), time.monotonic()
         while True:
+            if time.monotonic() - audited > AUDIT_S:
+                self._audit(audit)
+                audited = time.monotonic()
             seen = around(self._node)
             wanted = making.asked() or self._due(seen)
             if wanted is not None and seen.primary is not None:
                 self._do(wanted, seen.primary)
             time.sleep(PAUSE_S)
+
+    def _audit(self, audit: Audit) -> None:
+        found = self._shipping.shipped_range()
+        if found is None or not self._shipping.told.ships:
+            return
+        try:
+            audit.turn(self._node, *found)
+        except (VerbError, OSError) as error:
+            say(f"shipped WAL cannot be read back: {error}")
+        self._shipping.check_soon()
 
     def _due(self, seen: Around) -> Request | None:
         """What BACKUP_SCHEDULE and BACKUP_REHEARSE ask of this node now."""
@@ -101,46 +122,43 @@ class Worker:
             )
             return Request("", rehearse=True) if due else None
         mine = duty.backed_up(node.nodes, seen.alive, seen.primary) == node.node
-        if not mine or not self._shipping.begun:
+        if not mine or self._shipping.place is None:
             return None
         now, began = time.time(), max(self._made, told.newest or 0.0) or None
         due = now >= self._again and catalog.is_due(node.backup_schedule, began, now)
         return Request("") if due else None
 
     def _do(self, wanted: Request, primary: str) -> None:
-        if wanted.rehearse:
-            self._tell_run(BackupRun(wanted.request, running=True))
-            # Another node may have made a backup since this one looked.
-            now = Shipping(self._node)
-            now.turn(ships=False)
-            newest = now.whole[-1] if now.whole else None
-            found = rehearsing.rehearse(self._node, newest, now.timeline, now.told.error)
-            self._rehearsal = found
+        stanza, began = self._stanza(wanted), time.time()
+        if stanza is None:
+            why = self._shipping.told.error or "The primary has not begun to use the repository"
+            self._run, did = BackupRun(wanted.request, running=False, error=why), ""
+        elif wanted.rehearse:
+            self._rehearsal = found = rehearsing.rehearse(self._node, stanza)
             self._run = BackupRun(wanted.request, False, found.label, found.error)
             did = f"restored {found.label} and read it"
         else:
-            self._wait_until_begun(wanted)
-            began = time.time()
-            self._run = making.make(self._node, primary, wanted, self._tell_run)
-            if self._run.error:
-                self._again = catalog.again_from(began, time.time())
-            else:
-                self._made = began
-            self._shipping.check_soon()
+            self._run = making.make(self._node, stanza, primary, wanted, self._tell_run)
             did = f"made the backup {self._run.label}"
+        if self._run.error:
+            self._again = catalog.again_from(began, time.time())
+        elif not wanted.rehearse:
+            self._made = began
+        self._shipping.check_soon()
         paths.BACKUP_WANTED.unlink(missing_ok=True)
         say(self._run.error or did)
         self._tell()
 
-    def _wait_until_begun(self, wanted: Request) -> None:
-        """Just after `init` or `apply` an operator may ask before the primary has made the
-        cluster's part of the repository. If it never does, the backup fails and says what lacks."""
+    def _stanza(self, wanted: Request) -> str | None:
+        """Return the life's part of the repository. Just after `init`, `apply` or a restore an
+        operator may ask before the primary has made it; None if it does not within BEGUN_S."""
         self._tell_run(BackupRun(wanted.request, running=True))
         for _ in range(round(BEGUN_S / PAUSE_S)):
-            if self._shipping.begun:
-                return
+            if place := self._shipping.place:
+                return place.stanza
             self._shipping.check_soon()
             time.sleep(PAUSE_S)
+        return None
 
     def _tell_run(self, run: BackupRun) -> None:
         self._run = run

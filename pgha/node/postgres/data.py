@@ -36,10 +36,11 @@ def pid() -> int | None:
     return number if process.runs(number, "postgres") else None
 
 
-def accepting() -> bool:
-    """Whether the postmaster says that it takes connections (postmaster.pid, line 8)."""
+def accepting(data: Path | None = None) -> bool:
+    """Whether the postmaster says that it takes connections (postmaster.pid, line 8). data: of
+    another server than this node's."""
     try:
-        lines = paths.POSTMASTER_PID.read_text().splitlines()
+        lines = (data / "postmaster.pid" if data else paths.POSTMASTER_PID).read_text().splitlines()
     except OSError:
         return False
     return len(lines) > 7 and lines[7].strip() == "ready"

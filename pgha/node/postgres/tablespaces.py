@@ -23,7 +23,7 @@ def of(data: Path) -> dict[str, Path]:
     links = data / "pg_tblspc"
     if not links.is_dir():
         return {}
-    return {link.name: Path(os.readlink(link)) for link in links.iterdir() if link.is_symlink()}
+    return {file.name: Path(os.readlink(file)) for file in links.iterdir() if file.is_symlink()}
 
 
 def require_there() -> None:
@@ -88,13 +88,14 @@ def into_place(places: Mapping[str, Path], data: Path, old_data: Path | None) ->
     if old_data is not None:
         for number, place in of(old_data).items():
             if place in beside and beside[place].exists():
-                _link(old_data, number, beside[place])
+                link(old_data, number, beside[place])
     for number, place in places.items():
-        _link(data, number, place)
+        link(data, number, place)
 
 
-def _link(data: Path, number: str, place: Path) -> None:
-    link = data / "pg_tblspc" / number
-    link.unlink(missing_ok=True)
-    link.symlink_to(place)
-    sync_directory(link.parent)
+def link(data: Path, number: str, place: Path) -> None:
+    """Point a data directory's tablespace at a directory."""
+    file = data / "pg_tblspc" / number
+    file.unlink(missing_ok=True)
+    file.symlink_to(place)
+    sync_directory(file.parent)

@@ -47,6 +47,8 @@ def main(argv: Sequence[str] | None = None) -> int:
         answer = {"ok": False, "code": error.code, "error": error.message}
         # hand_out's reader takes standard output for WAL; its first line says what is wrong.
         return _say(error.exit_code, answer)
+    except OSError as error:
+        return _say(1, verbs.of_the_system(error))
     return 0
 
 

@@ -14,7 +14,6 @@ from pgha.commands.lsn import parse_lsn
 from pgha.commands.postgres import copied
 from pgha.node import lock, paths, process
 from pgha.node.backup import keeping
-from pgha.node.backup.restoring import restored_to
 from pgha.node.errors import VerbError
 from pgha.node.pooler import pooler
 from pgha.node.postgres import (
@@ -133,7 +132,7 @@ def probe(*, offline: bool = False, light: bool = False, limit_s: float = PART_S
         quorum_commit=node.quorum_commit,
         joining=tuple(member.name for member in node.joining),
         rewound=_rewound(node),
-        restored_to=restored_to(),
+        restored_to=_restored_to(),
         backups=keeping.told() if node.backups and not offline else None,
         tls=node.tls,
         certificate=None if offline or node.tls == "off" else _certificate(),
@@ -357,3 +356,11 @@ def _pgpool(more_s: float) -> Door:
     from pgha.node.pgpool import pgpool
 
     return pgpool.backends(pgpool.PCP_TRIES_S + more_s)
+
+
+def _restored_to() -> str:
+    """Return the time of the last transaction that a restore brought; "": there was none."""
+    try:
+        return paths.RESTORED.read_text().strip()
+    except OSError:
+        return ""

@@ -296,23 +296,6 @@ def _backup(args: Args) -> str:
     return making.ask_for(state.read_node(), args.text("request"), full)
 
 
-def _restore(args: Args) -> str:
-    from pgha.node.backup import restoring
-
-    wanted = restoring.Wanted(
-        stanza=args.text("stanza"),
-        label=args.text("label"),
-        timeline=int(args.number("timeline")),
-        term=args.term(),
-        until=args.text("until", ""),
-        kind=args.text("kind", "time"),
-        least=args.lsn("least") or 0,
-        older=tuple(args.text("older", "").split()),
-    )
-    moves = args.flag("aside")
-    return restoring.restore(state.read_node(), wanted, args.text("superuser"), moves=moves)
-
-
 def _taking(args: Args) -> Taking:
     from pgha.node.postgres.taking import Taking
 
@@ -339,7 +322,13 @@ def _leave_mirror(args: Args) -> str:
 
 
 def _take_over(args: Args) -> str:
-    return mirroring.take_over(state.read_node(), args.term(), args.text("superuser"))
+    from pgha.node.backup import lineage, local
+
+    term = args.term()
+    did = mirroring.take_over(state.read_node(), term, args.text("superuser"))
+    # The other server has the same system identifier, and may ship to the same repository.
+    local.begin_life(paths.DATA / "pg_wal", term, lineage.Mark())
+    return did
 
 
 def _finish_segment(args: Args) -> str:
@@ -352,13 +341,10 @@ def _ship_last(args: Args) -> str:
     return unfinished.ship(state.read_node())
 
 
-def _backups(args: Args) -> str:
-    from pgha.node.backup import listing, survivor
+def _of_backups(name: str, args: Args) -> str:
+    from pgha.node.verbs import backups
 
-    if config := args.text("config", ""):
-        found = survivor.document(args.text("stanza"), config, args.text("login", ""))
-        return json.dumps(found) + "\n"
-    return json.dumps(listing.document(state.read_node())) + "\n"
+    return json.dumps({"ok": True, **backups.VERBS[name](args)}) + "\n"
 
 
 def _prepare(args: Args) -> str:
@@ -433,7 +419,6 @@ VERBS: Mapping[str, Verb] = {
     "door_users_set": Verb(_pgpool_users_set, "roles"),
     "door_user_drop": Verb(_pgpool_user_drop, "name"),
     "backup": Verb(_backup, "request kind", locks=False, light=True),
-    "restore": Verb(_restore, "stanza label timeline term until kind least older aside superuser"),
     "finish_segment": Verb(_finish_segment, locks=False, light=True),
     "ship_last": Verb(_ship_last, locks=False, light=True),
     "take_roles": Verb(
@@ -455,7 +440,10 @@ VERBS: Mapping[str, Verb] = {
 }
 # These answer with something else than a report, and run where no node is yet.
 RAW: Mapping[str, Callable[[Args], str]] = {
-    "backups": _backups,
+    **{
+        name: partial(_of_backups, name)
+        for name in ("backups", "repository", "stage", "swap", "retire", "ship_rest")
+    },
     "hand_out": _hand_out,
     "journal": lambda args: records.journal(),
     "look_at": _look_at,
@@ -492,9 +480,7 @@ def run(name: str, values: Mapping[str, Any], *, report: bool = True) -> tuple[i
     except VerbError as error:
         code, answer = error.exit_code, {"ok": False, "code": error.code, "error": error.message}
     except OSError as error:
-        # A full or read-only disk: said as what it is, with what is true now.
-        where = f"{error.filename}: " if error.filename else ""
-        code, answer = 1, {"ok": False, "code": "system", "error": f"{where}{error.strerror}"}
+        code, answer = 1, of_the_system(error)
     if name not in ("probe", "hold", "release"):
         _note(name, by, why, values, answer, time.monotonic() - began)
     answer["seconds"] = round(time.monotonic() - began, 4)
@@ -504,6 +490,12 @@ def run(name: str, values: Mapping[str, Any], *, report: bool = True) -> tuple[i
     if report and name not in ("hold", "release"):
         answer["report"] = to_json(seen or look())
     return code, answer
+
+
+def of_the_system(error: OSError) -> dict[str, Any]:
+    """Return the answer for a disk that is full or read-only, or the like."""
+    where = f"{error.filename}: " if error.filename else ""
+    return {"ok": False, "code": "system", "error": f"{where}{error.strerror}"}
 
 
 def _seconds(reported: str) -> float:

@@ -1,0 +1,202 @@
+"""The repository as an operator reaches it: nodes ship to it, and a helper container reads it."""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any
+
+from pgha.commands import docker
+from pgha.commands.base import Command, Secret
+from pgha.commands.lsn import SEGMENT_BYTES
+from pgha.errors import Failed, Refused
+from pgha.limits import BACKUP_S, BACKUPS_S, SQL_S, UNTOLD_S
+from pgha.node import paths
+from pgha.node.backup import lineage
+from pgha.node.report import Backups, Role, from_json
+from pgha.provision.backups import backup_config, backup_directory, login
+from pgha.provision.container import HELPER_LABEL
+from pgha.status import backups as told
+from pgha.status.listing import Listing, listing_of
+from pgha.status.state import ContainerStatus
+from pgha.waiting import Deadline
+
+if TYPE_CHECKING:
+    from pgha.cluster.connections import Access
+    from pgha.hosts.host import Result
+    from pgha.status.state import ClusterState
+
+# Between two looks at a backup that is made, or at WAL that is shipped.
+LOOK_S = 1.0
+# A node's worker may hold pgBackRest's lock for a moment, to make a life's stanza.
+TRIES = 3
+
+
+class OldImage(Refused):
+    """The hosts' image cannot read a repository with lives."""
+
+
+def shippers(state: ClusterState) -> list[str]:
+    """Return the nodes that know a repository; first the witness, which has the newest WAL."""
+    able = (n for n in state.answering if n.report and n.report.backups)
+    order = {Role.WITNESS: 0, Role.STANDBY: 1}
+    return [n.name for n in sorted(able, key=lambda n: order.get(n.role or Role.FENCED, 2))]
+
+
+def ship(access: Access, name: str, *, verify: bool = False) -> Mapping[str, Any]:
+    """Have a node ship its finished WAL and repair what it can. Raises Failed."""
+    command = Command(("pgha-node", "backups", *["verify=true"] * verify), user="postgres")
+    limit_s = BACKUP_S if verify else BACKUPS_S
+    answer = access.reach.container(name).run(command, timeout_s=limit_s, check=False)
+    return _understood(answer, name)
+
+
+def row_of(document: Mapping[str, Any]) -> Backups:
+    """Return what `ship` has said of the WAL."""
+    found: Backups = from_json(document["row"], Backups)
+    return found
+
+
+def ship_newest(access: Access, state: ClusterState, primary: str) -> tuple[int, int]:
+    """Bring all that was committed by now to the repository; return the timeline and the LSN up to
+    which that is. Raises Failed."""
+    patient = {"report": f"{UNTOLD_S:.0f}"}
+    answer = access.world.nodes.ask(primary, "finish_segment", patient, timeout_s=SQL_S + UNTOLD_S)
+    node = replace(state.node(primary), report=answer.report)
+    postgres, limit, failures = answer.report.postgres, Deadline(BACKUPS_S), 0
+    if postgres is None or postgres.lsn is None or not node.timeline:
+        raise Failed(f"{primary} does not tell how far it is.", next="inv status")
+    end = postgres.lsn // SEGMENT_BYTES * SEGMENT_BYTES
+    name = next((name for name in shippers(state) if state.streams(name)), primary)
+    while not limit.passed:
+        try:
+            row = row_of(ship(access, name))
+            if not row.waiting and (row.keeps_from or 0) >= end:
+                return node.timeline, end
+            if row.checked_at is None:
+                ship(access, primary)  # only a primary makes the stanza
+        except Failed:
+            failures += 1
+            if failures == TRIES:
+                raise
+        time.sleep(LOOK_S)
+    raise Failed("The newest WAL does not come to the repository.", next="inv status")
+
+
+def ship_unfinished(access: Access, state: ClusterState) -> tuple[int, int] | None:
+    """Without a primary the newest commits are in a segment that nobody finishes: have the node
+    with the longest log ship it. Returns as `ship_newest`; None if no node can. Raises Failed."""
+    ends = {name: end for name in shippers(state) if (end := state.node(name).log_end)}
+    if not ends:
+        return None
+    name = max(ends, key=lambda name: ends[name])
+    ship(access, name)
+    access.world.nodes.ask(name, "ship_last", {}, timeout_s=BACKUPS_S)
+    return ends[name][0], lineage.floor(ends[name][1] - 1) + SEGMENT_BYTES
+
+
+def present(access: Access, state: ClusterState) -> tuple[Backups | None, Mapping[str, Any]]:
+    """Return what the nodes say of their WAL, and one node's whole answer. A repository that takes
+    nothing can still be read, so its error is a part of the result. Raises Refused."""
+    names = shippers(state)
+    if not access.settings.backup_repo:
+        raise Refused("BACKUP_REPO is empty: this cluster has no backups.")
+    if state.answering and not names:
+        raise Refused("No node that answers knows a repository of backups.", next="inv apply")
+    seen = told.repository(state)
+    if seen is None:
+        return None, {}
+    try:
+        document = ship(access, names[0])
+    except Failed as error:
+        return replace(seen, error=error.message.removeprefix(f"{names[0]}: ")), {}
+    row = row_of(document)
+    return replace(row, life=row.life or seen.life, rehearsal=seen.rehearsal), document
+
+
+def stanza_of(cluster: str, row: Backups | None) -> str:
+    """Return the stanza of the nodes that run; "" if none tells."""
+    return "" if row is None else cluster if row.life is None else row.life
+
+
+def read(access: Access, state: ClusterState, **asked: object) -> Mapping[str, Any]:
+    """Ask the verb `repository`, with the env file's settings. Raises OldImage, Failed."""
+    node = min(state.nodes, key=lambda n: (not n.running, n.container is ContainerStatus.UNKNOWN))
+    settings, directory = access.settings, backup_directory(access.settings)
+    key = login(settings)
+    keys = {
+        "config": backup_config(settings).reveal(),
+        "login": key.private.reveal() if key else "",
+    }
+    container = access.topology.node(node.name).container
+    command = docker.run_helper(
+        access.provision.image,
+        ("pgha-node", "repository", *(f"{name}={value}" for name, value in asked.items() if value)),
+        labels={HELPER_LABEL: access.topology.cluster},
+        mounts=(docker.Mount(directory, str(paths.BACKUPS), read_only=True),) if directory else (),
+        user="postgres",
+        # A node may know the storage by a name that only its own networks have.
+        network="none" if directory else f"container:{container}" if node.running else "bridge",
+        stdin=Secret(json.dumps(keys)),
+    )
+    # To find a transaction or a restore point it may read all WAL.
+    answer = access.reach.host(node.name).run(command, timeout_s=BACKUP_S, check=False)
+    return _understood(answer, "")
+
+
+def listing(access: Access, *, life: str = "", verify: bool = False) -> Listing:
+    """Return what the repository has, also if no node is left. verify: its WAL is read back first,
+    and repaired from the nodes. Raises Refused, Failed."""
+    state, cluster = access.whole(patient=True), access.topology.cluster
+    row, document = present(access, state)
+    if verify:
+        _verify(access, state, row)
+    chosen = lineage.stanza_of(cluster, life) if life else ""
+    try:
+        found = listing_of(
+            read(access, state, cluster=cluster, present=stanza_of(cluster, row), chosen=chosen)
+        )
+    except OldImage:
+        if "backups" not in document or life:
+            raise
+        return listing_of(document)
+    if life and life not in (each.life for each in found.lives):
+        raise Refused(f"The repository has no life {life} of {cluster}.", next="inv backups")
+    if row is None or life:
+        return found
+    said = replace(found.row, error=row.error, waiting=row.waiting, rehearsal=row.rehearsal)
+    return replace(found, row=said)
+
+
+def _verify(access: Access, state: ClusterState, row: Backups | None) -> None:
+    """One node reads and lists the faults; each of the others repairs what it has."""
+    if row is None:
+        raise Refused("--verify needs a node that runs, and none answers.", next="inv status")
+    if row.life is None:
+        raise Refused("The nodes' image is too old to read WAL back.", next="inv apply")
+    first, *others = shippers(state)
+    ship(access, first, verify=True)
+    for name in (*others, first):
+        ship(access, name)
+
+
+def _understood(answer: Result, node: str) -> Mapping[str, Any]:
+    """node: who answered; "": a helper container. Raises OldImage, Failed."""
+    try:
+        document = json.loads(answer.stdout)
+    except ValueError as error:
+        said = [line for line in answer.stderr.splitlines() if line and "--help" not in line]
+        raise Failed(
+            f"{node} does not tell of backups." if node else "The repository cannot be read.",
+            next="inv status" if node else "inv doctor",
+            details=tuple(said[-1:]),
+        ) from error
+    if document.get("code") == "usage":
+        raise OldImage("The hosts' image is of an earlier version of pgha.", next="inv build")
+    if not document.get("ok", True):
+        why = f"{node}: {document['error']}" if node else f"{document['error'].rstrip('.')}."
+        raise Failed(why, next="inv status" if node else "inv doctor")
+    assert isinstance(document, dict)
+    return document

@@ -1,0 +1,73 @@
+"""Reads shipped WAL back, and repairs it from this node's own files.
+
+What a node cannot repair goes into a list in the repository. There the other nodes find it, and so
+does whoever asks what can be restored.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterable
+
+from pgha.commands.lsn import SEGMENT_BYTES
+from pgha.node.backup import lineage, local, pushing, store
+from pgha.node.backup.lineage import Legs, Segment
+from pgha.node.backup.store import Store
+from pgha.node.state import Node
+
+# In one turn: so many of the segments that were shipped since the last one, and of all others.
+NEW, OLD = 8, 4
+DIRECTORY_BYTES = 256 * SEGMENT_BYTES
+
+
+def verify(
+    node: Node, stanza: str, segments: Iterable[Segment], missing: Iterable[Segment] = ()
+) -> None:
+    """Read these, repair what can be, and bring the list of faults up to date. stanza: the only one
+    that is written to. missing: more faults, which need no reading. Raises VerbError, OSError."""
+    found, mended, there = set(missing), set[Segment](), Store()
+    for segment in segments:
+        whole = there.read(segment) is not None
+        whole = whole or (segment.stanza == stanza and _repair(node, there, segment))
+        (mended if whole else found).add(segment)
+    store.note_faults(stanza, found, mended)
+
+
+def _repair(node: Node, there: Store, segment: Segment) -> bool:
+    file = local.finished(node).get(segment.name)
+    if file is None:
+        return False
+    there.withdraw(segment, file.read_bytes())
+    there.remove(segment, f"{segment.name}.partial")
+    pushing.push(node, there, segment.stanza, [file])
+    there.forget(segment)
+    return there.read(segment) is not None
+
+
+class Audit:
+    """Goes round a life's WAL, at a cost for each turn that does not depend on its length."""
+
+    def __init__(self) -> None:
+        self._read_to: int | None = None
+        self._next: int | None = None
+
+    def turn(self, node: Node, legs: Legs, begin: int, end: int) -> None:
+        """Look at some of the WAL from `begin` to `end`. Raises VerbError, OSError."""
+        begin, stanza = lineage.floor(begin), legs[-1].stanza
+        if begin >= end:
+            return
+        if self._next is None or not begin <= self._next < end:
+            # A worker that starts often must not read the same ones each time.
+            anywhere = random.randrange(begin, end, SEGMENT_BYTES)
+            self._next = anywhere if self._next is None else begin
+        since = max(begin, min(end, self._read_to or end - NEW * SEGMENT_BYTES))
+        new = list(lineage.segments(legs, since, end))
+        old = list(lineage.segments(legs, self._next, min(end, self._next + OLD * SEGMENT_BYTES)))
+        first = self._next - self._next % DIRECTORY_BYTES
+        around = lineage.segments(legs, max(begin, first), min(end, first + DIRECTORY_BYTES))
+        there = Store()
+        missing = [segment for segment in (*new, *around) if not there.has(segment)]
+        known = sorted(store.faults(stanza), key=lambda fault: fault.start)
+        read = dict.fromkeys((*new[-NEW:], *old, *known[-OLD:]))
+        verify(node, stanza, read, missing)
+        self._read_to, self._next = end, self._next + OLD * SEGMENT_BYTES

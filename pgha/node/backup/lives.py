@@ -1,0 +1,142 @@
+"""The lives of a cluster in a repository: what each can restore, and which one is meant. Pure."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+
+from pgha.commands.lsn import SEGMENT_BYTES
+from pgha.node.backup import lineage
+from pgha.node.backup.catalog import Backup
+from pgha.node.backup.lineage import Legs, Mark, Segment
+from pgha.node.errors import Refused
+
+
+@dataclass(frozen=True)
+class Life:
+    """One life, as the repository has it. Times are seconds since 1970.
+
+    end: the LSN behind its newest segment; 0: it has shipped none. backups: those that lead to its
+    log, its ancestors' too, oldest first. faults: segments that are missing or damaged. complete:
+    the repository has every commit until then. seen: when its nodes last said that they run.
+    """
+
+    stanza: str
+    legs: Legs
+    born: float
+    end: int = 0
+    backups: tuple[Backup, ...] = ()
+    faults: frozenset[Segment] = frozenset()
+    last_commit: float | None = None
+    complete: float | None = None
+    seen: float = 0.0
+
+    @property
+    def mark(self) -> Mark | None:
+        return lineage.last_mark(self.legs)
+
+    @property
+    def active(self) -> float:
+        """The last time at which it is known to have run."""
+        return max(self.born, self.seen, self.complete or 0.0)
+
+
+def leading_to(legs: Legs, backups: Mapping[str, Iterable[Backup]]) -> tuple[Backup, ...]:
+    """Return the backups from which the WAL leads along `legs`, oldest first: none that ended
+    behind a fork. backups: by stanza."""
+    ends = (*(leg.begin for leg in legs[1:]), math.inf)
+    found = (
+        backup
+        for leg, end in zip(legs, ends, strict=True)
+        for backup in backups.get(leg.stanza, ())
+        if backup.timeline == leg.timeline and backup.stop <= end
+    )
+    return tuple(sorted(found, key=lambda backup: backup.stop))
+
+
+def on(legs: Legs, faults: Iterable[Segment]) -> list[Segment]:
+    """Return those of `faults` that are a part of this log, oldest first."""
+    found = (fault for fault in faults if lineage.segment_at(legs, fault.start) == fault)
+    return sorted(found, key=lambda fault: fault.start)
+
+
+def needed_faults(life: Life) -> list[Segment]:
+    """Return the faults that lie after the beginning of a backup, oldest first."""
+    begin = lineage.floor(life.backups[0].start) if life.backups else math.inf
+    return [fault for fault in on(life.legs, life.faults) if fault.start >= begin]
+
+
+def usable(legs: Legs, backups: Iterable[Backup], faults: Iterable[Segment]) -> tuple[Backup, ...]:
+    """Return the backups behind the log's last fault: any later second can be had from them."""
+    last = max((fault.start for fault in on(legs, faults)), default=-SEGMENT_BYTES)
+    return tuple(backup for backup in backups if backup.start >= last + SEGMENT_BYTES)
+
+
+def begins(legs: Legs, backups: Iterable[Backup], faults: Collection[Segment]) -> float | None:
+    """Return the first second of the range that can be restored; None without a usable backup.
+
+    A time before a restore means the life of that time. If that one has a fault behind the fork,
+    the range begins after the restore.
+    """
+    first = min((backup.complete for backup in usable(legs, backups, faults)), default=None)
+    if first is None:
+        return None
+    restores = (
+        mark.at + 1
+        for leg in legs
+        if (mark := leg.mark) and mark.whole
+        for fault in faults
+        if fault.stanza == mark.before and fault.start >= lineage.floor(leg.begin)
+    )
+    return float(max((first, *restores)))
+
+
+def span(life: Life, lives: Iterable[Life]) -> tuple[float, float] | None:
+    """Return the first and the last second that can be restored; None if there is none."""
+    faults = life.faults.union(*(other.faults for other in lives))
+    first = begins(life.legs, life.backups, faults)
+    if first is None or life.complete is None or first > life.complete:
+        return None
+    return first, life.complete
+
+
+def living(lives: Iterable[Life], at: float = math.inf) -> tuple[Life, ...]:
+    """Return the lives that may have been the cluster at a time: the youngest, and each that went
+    on after the youngest began. A drill leaves two."""
+    born = sorted((life for life in lives if life.born <= at), key=lambda life: life.born)
+    ended = {life.mark.before for life in born if life.mark and life.mark.ended}
+    left = [life for life in born if life.stanza not in ended]
+    return tuple(life for life in left if life is left[-1] or life.active > left[-1].born)
+
+
+def meant(lives: Sequence[Life], present: str, at: float | None) -> Life:
+    """Return the life that is the cluster, or was it last. present: the stanza of the nodes that
+    run; "" if none tells. at: the time to restore, if it is one.
+
+    Raises Refused("which-life") unless it is exactly one.
+    """
+    found = tuple(life for life in lives if life.stanza == present) if present else living(lives)
+    if len(found) > 1 and at is not None:
+        found = living(lives, at) or found
+    if len(found) > 1:
+        raise Refused(
+            "which-life", f"{len(found)} lives of this cluster ran side by side, as after a drill."
+        )
+    if not found:
+        raise Refused("no-backup", "There is no backup that could be restored.")
+    return found[0]
+
+
+def at_time(life: Life, lives: Sequence[Life], at: float) -> Life:
+    """Return the life that had the cluster's data at a time: `life`, or one that a restore put an
+    end to. So a restore in place can be undone."""
+    mark = life.mark
+    if mark is None or at >= mark.at or not mark.whole:
+        return life
+    for stanza in (mark.before, mark.parent):
+        earlier = next((other for other in lives if other.stanza == stanza), None)
+        found = earlier and at_time(earlier, lives, at)
+        if found and any(backup.complete <= at for backup in found.backups):
+            return found
+    return life

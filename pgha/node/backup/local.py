@@ -1,0 +1,120 @@
+"""This node's own WAL: its finished segments, and the life that writes it."""
+
+from __future__ import annotations
+
+import os
+import secrets
+import time
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from pgha.commands import postgres as commands
+from pgha.node import paths
+from pgha.node.backup import lineage
+from pgha.node.backup.lineage import Legs
+from pgha.node.backup.store import Store
+from pgha.node.postgres import data, wal
+from pgha.node.state import Node, write_durably
+
+WHOLE = 24
+# PostgreSQL 17, src/include/access/xlog_internal.h, XLogLongPageHeaderData: xlp_sysid.
+_SYSTEM = slice(24, 32)
+
+
+@dataclass(frozen=True)
+class Writer:
+    """Whose log a node has. system: PostgreSQL's system identifier. history: of its timeline."""
+
+    system: str
+    timeline: int
+    history: str
+
+    def legs(self, stanza: str) -> Legs:
+        return lineage.legs_of(stanza, self.timeline, self.history)
+
+    @property
+    def life(self) -> str:
+        return lineage.life_of(self.system, self.legs(""))
+
+
+def writer(node: Node) -> Writer | None:
+    """Tell by the newest segment that has begun; None while there is none, or while the nodes
+    follow another server, whose WAL is not theirs to ship. Raises OSError."""
+    if paths.MIRROR.exists() or (node.kind != "witness" and not data.has_data()):
+        return None
+    directory = wal.directory_of(node)
+    for name in sorted(filter(commands.is_segment, os.listdir(directory)), reverse=True):
+        try:
+            with (directory / name).open("rb") as file:
+                system = int.from_bytes(file.read(_SYSTEM.stop)[_SYSTEM], "little")
+        except FileNotFoundError:
+            return writer(node)  # it was finished or recycled just now, and has another name
+        timeline = int(name[:8], 16)
+        history = directory / commands.history_name(timeline)
+        if system and (timeline == 1 or history.exists()):
+            return Writer(str(system), timeline, history.read_text() if timeline > 1 else "")
+    return None
+
+
+def stanza_of(cluster: str, found: Writer, store: Store) -> str:
+    """Return where a life's WAL goes. One that began under format version 2 stays in the stanza
+    that has its backups. Raises Failed."""
+    own = lineage.stanza_of(cluster, found.life)
+    if lineage.last_mark(found.legs(own)) or store.catalog(own).known:
+        return own
+    return cluster if store.catalog(cluster).system == found.system else own
+
+
+def begin_life(directory: Path, timeline: int, mark: lineage.Mark) -> None:
+    """Mark a new timeline as the beginning of a life, with a new identifier and the time.
+    directory: the pg_wal of data from which nobody has been served."""
+    file = directory / commands.history_name(timeline)
+    mark = replace(mark, life=secrets.token_hex(4), at=int(time.time()))
+    write_durably(file, lineage.with_mark(file.read_text(), mark).encode())
+
+
+def places(node: Node) -> tuple[Path, ...]:
+    """The directories that change when WAL is finished."""
+    archive = Path(node.archive)
+    return (archive,) if node.kind == "witness" else (archive, paths.DATA / "pg_wal/archive_status")
+
+
+def finished(node: Node) -> dict[str, Path]:
+    """The segments that nobody writes to any more, and the history files, by their names.
+
+    PostgreSQL marks a finished segment for its archiver, on a standby too (`.done` in
+    archive_status). What is in the archive, or was received by a witness, has its plain name only
+    once it is complete.
+    """
+    found: dict[str, Path] = {}
+    if node.kind != "witness":
+        directory = paths.DATA / "pg_wal"
+        marks = (name.rpartition(".") for name in os.listdir(directory / "archive_status"))
+        found |= {name: directory / name for name, _, _ in marks if is_finished(name)}
+        found |= {file.name: file for file in directory.glob("*.history")}
+        found = {name: file for name, file in found.items() if file.exists()}
+    archive = Path(node.archive)
+    found |= {file.name: file for file in archive.iterdir() if is_finished(file.name)}
+    return found
+
+
+def is_finished(name: str) -> bool:
+    """Whether a name is that of a whole segment or of a history file."""
+    return (commands.is_segment(name) and len(name) == WHOLE) or name.endswith(".history")
+
+
+def begun(node: Node, name: str) -> Path | None:
+    """Return the file of a segment that has WAL, finished or not."""
+    directory = wal.directory_of(node)
+    files = (directory / f"{name}.partial", directory / name, Path(node.archive, name))
+    return next(filter(has_begun, files), None)
+
+
+def has_begun(file: Path) -> bool:
+    """Tell whether a segment's file is there with WAL of its own: PostgreSQL recycles old ones."""
+    try:
+        with file.open("rb") as opened:
+            first = opened.read(commands.PAGE_BYTES)
+    except FileNotFoundError:
+        return False
+    return bool(commands.valid_pages(first, lineage.start_of(file.name)))

@@ -1,0 +1,211 @@
+"""Unpacks a backup and replays the WAL up to one record: the code of every restore and rehearsal.
+
+All of VOLUME is its own, and empty at first. Replay makes tablespaces at the paths that the WAL
+names, so the data that are in use must not be there.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import shutil
+import tempfile
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from pgha.commands import postgres as commands
+from pgha.commands.lsn import SEGMENT_BYTES, show_lsn
+from pgha.node import paths, process
+from pgha.node.backup import catalog, lineage, repository, route, survey
+from pgha.node.backup import commands as pgbackrest
+from pgha.node.backup.catalog import Backup
+from pgha.node.backup.private_server import DATA, PrivateServer
+from pgha.node.backup.route import Route
+from pgha.node.backup.store import Log, Store
+from pgha.node.errors import Failed, Refused
+from pgha.node.postgres import data, placeholders, tablespaces, wal
+
+SILENT_S = 600.0
+# pgBackRest's exit codes that an older backup would meet too: PathCreateError, FileWriteError.
+_OUR_DISK = (47, 64, process.LATE)
+# PostgreSQL 17, tablespace.c, create_tablespace_directories; xlogarchive.c.
+_NO_DIRECTORY = re.compile(r'FATAL:  directory "(.*)" does not exist')
+_FETCHED = re.compile(r'restored log file "([0-9A-F]{24})" from archive')
+_ERROR = re.compile(r"(?:FATAL|PANIC):  (.*)")
+
+
+@dataclass(frozen=True)
+class Wanted:
+    """stanza: whose log. end: where that ends, if it is known. kind, value: the moment, as
+    `route.route` takes it. term: the new timeline; 0: the next one. accepts_loss: a fault in the
+    WAL before that moment ends the replay, and not the restore."""
+
+    stanza: str
+    end: survey.End | None = None
+    kind: str = ""
+    value: str = ""
+    term: int = 0
+    accepts_loss: bool = False
+
+
+class Replay:
+    """Of one moment. Once `run` has returned, `server` is a primary that has its data.
+
+    passed_over: why newer backups were not used.
+    """
+
+    def __init__(self, wanted: Wanted, server: PrivateServer) -> None:
+        self._wanted, self.server, self._store = wanted, server, Store()
+        self.life = survey.life(self._store, wanted.stanza, wanted.end)
+        self.wal = Log(self._store, self.life, server.place)
+        self.term = wanted.term or self.life.legs[-1].timeline + 1
+        self.passed_over: list[str] = []
+        self.links: list[Path] = []
+
+    def run(self) -> Route:
+        """Return how far it came. Raises Refused("loss"), Refused as `route.route`, Failed."""
+        found = route.route(self.life, self.wal, self._wanted.kind, self._wanted.value)
+        while True:
+            if found.lost and not self._wanted.accepts_loss:
+                why = (*self.passed_over, route.loss(found.lost, found.moment))
+                raise Refused("loss", " ".join(why))
+            if self._unpack(found.backup) and self._recover(found):
+                self._require_arrival(found)
+                return found
+            again = route.to_lsn(self.life, self.wal, found.stop)
+            found = replace(again, lost=again.lost or found.lost)
+
+    def _unpack(self, backup: Backup) -> bool:
+        """Return False if an older backup is to be tried. Raises Failed("restore")."""
+        self.forget_links()
+        empty(paths.VOLUME)
+        DATA.mkdir(mode=0o700)
+        places = catalog.tablespaces(repository.details(backup.stanza, backup.label))
+        moved = {n: str(_stand_in(Path(p))) for n, p in places.items() if not _is_kept(Path(p))}
+        locks = str(self.server.place)
+        words = pgbackrest.restore(backup.stanza, backup.label, str(DATA), locks, moved)
+        done = process.run(
+            (*process.NICE, *words), timeout_s=SILENT_S, dies_with_us=True, moves_data=True
+        )
+        if done.status == 0:
+            data.clear_configuration(DATA)
+            return True
+        why = f"The backup {backup.label} cannot be unpacked: {repository.reason(done)}."
+        self.passed_over.append(why)
+        older = tuple(other for other in self.life.backups if other.stop < backup.stop)
+        if not older or done.status in _OUR_DISK:
+            raise Failed("restore", " ".join(dict.fromkeys((self.passed_over[0], why))))
+        self.life = replace(self.life, backups=older)
+        return False
+
+    def _recover(self, found: Route) -> bool:
+        """Return False if the WAL has turned out to be damaged. Raises Failed("restore")."""
+        settings = self._prepare(found)
+        while not self.server.start(settings):
+            lacking = _NO_DIRECTORY.search(self.server.said)
+            if lacking and not os.path.lexists(lacking[1]):
+                self._make_tablespace(Path(lacking[1]))
+            elif self._finds_damage(found):
+                return False
+            else:
+                why = next(iter(_ERROR.findall(self.server.said)), "it has ended")
+                raise Failed("restore", f"PostgreSQL cannot replay the WAL: {why}.")
+        return True
+
+    def _prepare(self, found: Route) -> dict[str, str]:
+        """Lay the history files, and return the recovery's settings."""
+        legs, directory = route.legs_to(self.life, found), DATA / "pg_wal"
+        for number, leg in enumerate(legs[1:], start=2):
+            history = lineage.history_of(legs[:number])
+            (directory / commands.history_name(leg.timeline)).write_text(history)
+        timeline = legs[-1].timeline
+        placeholders.lay(directory, timeline, range(timeline + 1, self.term))
+        (DATA / "recovery.signal").touch()
+        files, table = list(route.files(self.life, found)), self.server.place / "files"
+        table.write_text("".join(f"{name} {file.stanza} {file.name}\n" for name, file in files))
+        target = {"recovery_target_lsn": show_lsn(found.stop)}
+        return {
+            **({"recovery_target": "immediate"} if found.at_backup else target),
+            "recovery_target_timeline": str(timeline),
+            "recovery_target_action": "promote",
+            "restore_command": pgbackrest.get(str(DATA), str(table)),
+            # Behind the target such a file has pages of a timeline that the replay does not know.
+            "recovery_prefetch": "off" if any(n != file.name for n, file in files) else "try",
+        }
+
+    def _make_tablespace(self, place: Path) -> None:
+        """The WAL makes one in a directory that somebody had made by hand."""
+        if _is_kept(place):
+            place.mkdir(mode=0o700, parents=True)
+            return
+        _stand_in(place).mkdir(mode=0o700)
+        place.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        place.symlink_to(_stand_in(place))
+        self.links.append(place)
+
+    def forget_links(self) -> None:
+        """Take away what was laid outside VOLUME."""
+        while self.links:
+            self.links.pop().unlink()
+
+    def _finds_damage(self, found: Route) -> bool:
+        """Read the segments around the place where PostgreSQL ended."""
+        fetched = map(lineage.start_of, _FETCHED.findall(self.server.said))
+        first, known = lineage.floor(found.backup.start), set(self.wal.damaged)
+        last = max(fetched, default=first)
+        end = min(last + 2 * SEGMENT_BYTES, self.life.end)
+        for start in range(max(first, last - SEGMENT_BYTES), end, SEGMENT_BYTES):
+            self.wal.file(start)
+        return self.wal.damaged != known
+
+    def _require_arrival(self, found: Route) -> None:
+        """Raise Failed("restore") unless the new timeline begins behind the wanted record."""
+        history = wal.history_of(DATA / "pg_wal", self.term)
+        timeline = route.legs_to(self.life, found)[-1].timeline
+        if not history or history[-1][0] != timeline or history[-1][1] <= found.stop:
+            raise Failed("restore", f"The replay has not reached {show_lsn(found.stop)}.")
+        for number, place in tablespaces.of(DATA).items():
+            if place in self.links:
+                tablespaces.link(DATA, number, _stand_in(place))
+
+
+@contextlib.contextmanager
+def replaying(wanted: Wanted, user: str, log: Path) -> Iterator[Replay]:
+    """Yield a Replay whose server is gone afterwards. If anything fails VOLUME is emptied, and
+    `log` is kept. user: the superuser. Raises Refused("has-data") unless VOLUME is empty."""
+    if any(paths.VOLUME.iterdir()):
+        raise Refused("has-data", f"{paths.VOLUME} is not empty.")
+    log.unlink(missing_ok=True)
+    with tempfile.TemporaryDirectory(prefix="pgha-replay-") as place:
+        replay = Replay(wanted, PrivateServer(user, Path(place), log))
+        try:
+            yield replay
+        except BaseException:
+            replay.server.kill()
+            empty(paths.VOLUME)
+            raise
+        finally:
+            replay.server.kill()
+            replay.forget_links()
+    log.unlink(missing_ok=True)
+
+
+def empty(directory: Path) -> None:
+    """Remove all that a directory has."""
+    for entry in directory.iterdir():
+        if entry.is_dir() and not entry.is_symlink():
+            shutil.rmtree(entry)
+        else:
+            entry.unlink()
+
+
+def _is_kept(place: Path) -> bool:
+    """Tell whether a tablespace can stay where it was: in the volume, and not among the data."""
+    return paths.VOLUME in place.parents and not place.is_relative_to(paths.DATA)
+
+
+def _stand_in(place: Path) -> Path:
+    """`/mnt/fast` → `VOLUME/tablespace-mnt-fast`"""
+    return paths.VOLUME / "-".join(("tablespace", *place.parts[1:]))

@@ -1,0 +1,209 @@
+"""The WAL in the repository, one directory of 256 segments at a time: over SFTP each listed file
+costs a round trip, so nothing here lists all of it."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import re
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass
+from pathlib import Path
+
+from pgha.commands import postgres as commands
+from pgha.commands.lsn import SEGMENT_BYTES
+from pgha.node.backup import lineage, repository, waldump
+from pgha.node.backup.catalog import Catalog
+from pgha.node.backup.lineage import Legs, Segment
+from pgha.node.backup.lives import Life
+from pgha.node.backup.route import Record
+from pgha.node.errors import Failed
+
+FORMAT = 3
+SHIPPED, FAULTS = "pgha-shipped.json", "pgha-faults.json"
+# The last fault decides what can be restored.
+MOST_FAULTS = 1000
+# Segments that a reader keeps on its disk.
+KEPT = 3
+
+_SEGMENT = re.compile(r"([0-9A-F]{24}(?:\.partial)?)-([0-9a-f]{40})\.zst")
+
+
+@dataclass(frozen=True)
+class Shipped:
+    """What a life's nodes last said. segment: the newest that they shipped. complete: the
+    repository has every commit until then. at: when they said it. Seconds since 1970."""
+
+    segment: str = ""
+    complete: float | None = None
+    at: float = 0.0
+
+
+def by_name(listing: str) -> dict[str, str]:
+    """Return the files of a directory's listing by their segments' names, `.partial` included."""
+    found = (_SEGMENT.fullmatch(line.strip()) for line in listing.splitlines())
+    return {match[1]: match[0] for match in found if match}
+
+
+class Store:
+    """Asks the repository, and remembers its answers. Every method raises Failed("repository")."""
+
+    def __init__(self) -> None:
+        self._catalogs: dict[str, Catalog] = {}
+        self._directories: dict[tuple[str, str], dict[str, str]] = {}
+
+    def catalog(self, stanza: str) -> Catalog:
+        """Return a stanza's backups; "" is no stanza."""
+        if stanza not in self._catalogs:
+            self._catalogs[stanza] = repository.look(stanza) if stanza else Catalog(known=False)
+        return self._catalogs[stanza]
+
+    def has(self, segment: Segment, *, whole: bool = False) -> bool:
+        """Tell whether a segment is there. whole: one that was shipped unfinished is not."""
+        files = self._files(segment)
+        return segment.name in files or (not whole and f"{segment.name}.partial" in files)
+
+    def added(self, segment: Segment) -> None:
+        """Remember that this process has shipped it."""
+        self._files(segment).setdefault(segment.name, "")
+
+    def forget(self, segment: Segment) -> None:
+        """Have a segment's directory listed again."""
+        self._directories.pop((segment.stanza, segment.name[:16]), None)
+
+    def _files(self, segment: Segment) -> dict[str, str]:
+        key = segment.stanza, segment.name[:16]
+        if key not in self._directories:
+            known = self.catalog(segment.stanza).known
+            listing = repository.listing(segment.stanza, self._path(segment, "")) if known else ""
+            self._directories[key] = by_name(listing)
+        return self._directories[key]
+
+    def _path(self, segment: Segment, file: str) -> str:
+        return f"{self.catalog(segment.stanza).archive}/{segment.name[:16]}/{file}".rstrip("/")
+
+    def read(self, segment: Segment) -> bytes | None:
+        """Return a segment as it was shipped; None if it is missing or its checksum is wrong."""
+        files = self._files(segment)
+        file = files.get(segment.name) or files.get(f"{segment.name}.partial")
+        content = repository.unpacked(segment.stanza, self._path(segment, file)) if file else None
+        return content if file and content and _checksum(content) in file else None
+
+    def withdraw(self, segment: Segment, content: bytes) -> None:
+        """Remove the repository's copy of a segment, so that it can be shipped again. A file with
+        another checksum is no copy, and stays."""
+        self.forget(segment)
+        if _checksum(content) in self._files(segment).get(segment.name, ""):
+            self.remove(segment, segment.name)
+
+    def remove(self, segment: Segment, name: str) -> None:
+        """Remove a file of a segment, if it is there. name: the segment's, or with `.partial`."""
+        if file := self._files(segment).pop(name, None):
+            repository.remove(segment.stanza, self._path(segment, file))
+
+    def histories(self, stanza: str) -> list[int]:
+        """List the timelines that have a history file. It takes a round trip for each directory."""
+        names = repository.listing(stanza, self.catalog(stanza).archive).split()
+        return [int(name[:8], 16) for name in names if name.endswith(".history")]
+
+    def legs(self, stanza: str, timeline: int) -> Legs:
+        """Return the timelines that lead to one of a stanza's."""
+        name = commands.history_name(timeline)
+        path = f"{self.catalog(stanza).archive}/{name}"
+        text = repository.content(stanza, path) if timeline > 1 else b""
+        if text is None:
+            raise Failed("repository", f"{name} of {stanza} is missing or damaged there.")
+        return lineage.legs_of(stanza, timeline, text.decode(errors="replace"))
+
+
+def _checksum(content: bytes) -> str:
+    return hashlib.sha1(content, usedforsecurity=False).hexdigest()
+
+
+def shipped(stanza: str) -> Shipped:
+    """Read what a life's nodes last said; nothing, in a repository of format version 2."""
+    found = _note(stanza, SHIPPED)
+    segment, complete, at = (found.get(key) for key in ("segment", "complete", "at"))
+    if isinstance(segment, str) and isinstance(complete, float | None) and isinstance(at, float):
+        return Shipped(segment, complete, at)
+    return Shipped()
+
+
+def note_shipped(stanza: str, said: Shipped) -> None:
+    """Write it."""
+    repository.put(stanza, SHIPPED, json.dumps({"format": FORMAT, **vars(said)}))
+
+
+def faults(stanza: str) -> frozenset[Segment]:
+    """Read which segments a life's nodes have found missing or damaged, its ancestors' too."""
+    pairs = _note(stanza, FAULTS).get("segments")
+    return frozenset(Segment(*pair) for pair in (pairs if isinstance(pairs, list) else ()))
+
+
+def note_faults(stanza: str, found: Iterable[Segment], mended: Collection[Segment]) -> None:
+    """Add to that list, and take from it."""
+    before = faults(stanza)
+    after = before.union(found).difference(mended)
+    if after != before:
+        kept = sorted(after, key=lambda fault: fault.start)[-MOST_FAULTS:]
+        pairs = [(fault.stanza, fault.name) for fault in kept]
+        repository.put(stanza, FAULTS, json.dumps({"format": FORMAT, "segments": pairs}))
+
+
+def _note(stanza: str, name: str) -> dict[str, object]:
+    """One that two nodes wrote at once may be garbled: it counts as absent, and is written anew."""
+    text = repository.content(stanza, name, raw=True)
+    try:
+        found = json.loads(text or b"{}")
+    except ValueError:
+        return {}
+    return found if isinstance(found, dict) else {}
+
+
+class Log:
+    """One life's WAL for `route`. place: a directory for its files. damaged: the segments that it
+    has found so. The life's known faults are read again, since somebody may have repaired them."""
+
+    def __init__(self, store: Store, life: Life, place: Path) -> None:
+        self._store, self._legs, self._end, self._place = store, life.legs, life.end, place
+        self._suspects = set(life.faults)
+        self._files: dict[int, Path] = {}
+        self._last: tuple[int, list[Record] | None] = (-1, None)
+        self.damaged: set[Segment] = set()
+
+    def has(self, start: int) -> bool:
+        segment = lineage.segment_at(self._legs, start)
+        if segment in self._suspects:
+            self._suspects.remove(segment)
+            self.file(start)
+        return segment not in self.damaged and self._store.has(segment)
+
+    def records(self, start: int) -> list[Record] | None:
+        if not self.has(start):
+            return None
+        if self._last[0] != start:
+            self._last = start, self._read(start)
+        return self._last[1]
+
+    def _read(self, start: int) -> list[Record] | None:
+        file, behind = self.file(start), start + SEGMENT_BYTES
+        if file is None:
+            return None
+        more = self.file(behind) if behind < self._end and waldump.is_full(file) else None
+        return waldump.records((file, more) if more else (file,), start)
+
+    def file(self, start: int) -> Path | None:
+        """Fetch a segment; None if it is missing or damaged."""
+        segment = lineage.segment_at(self._legs, start)
+        file = self._files.pop(start, None)
+        if file is None:
+            content = self._store.read(segment)
+            if content is None:
+                self.damaged.add(segment)
+                return None
+            file = self._place / f"{segment.stanza}-{segment.name}-{id(self)}"
+            file.write_bytes(content)
+        self._files[start] = file
+        if len(self._files) > KEPT:
+            self._files.pop(next(iter(self._files))).unlink()
+        return file

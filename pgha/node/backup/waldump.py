@@ -1,0 +1,68 @@
+"""Reads the commits and restore points in a segment of WAL, with pg_waldump."""
+
+from __future__ import annotations
+
+import re
+import tempfile
+from collections.abc import Sequence
+from datetime import datetime
+from pathlib import Path
+
+from pgha.commands import postgres as commands
+from pgha.commands.lsn import SEGMENT_BYTES, parse_lsn, segment_name, show_lsn
+from pgha.node import process
+from pgha.node.backup.route import Record
+from pgha.node.errors import Failed
+from pgha.node.postgres import data
+
+READ_S = 120.0
+
+# PostgreSQL 17, src/backend/access/rmgrdesc/xactdesc.c and xlogdesc.c.
+_RECORD = re.compile(
+    r"^rmgr: \w+ +len \(rec/tot\): +\d+/ *\d+, tx: +(?P<xid>\d+), lsn: (?P<lsn>\w+/\w+), prev \S+"
+    r" desc: (?:RESTORE_POINT (?P<point>.*)|(?P<kind>COMMIT|ABORT|PREPARE)"
+    r"(?:_PREPARED (?P<prepared>\d+):| gid .*?:)? (?P<at>\d{4}-\d\d-\d\d [\d:.]+) UTC.*)$",
+    re.MULTILINE,
+)
+# How it ends where a log ends.
+_ENDS = re.compile(r"error in WAL record at|could not find a valid record after")
+
+
+def parse(text: str) -> list[Record]:
+    """Pick the records at which a replay can stop from pg_waldump's lines."""
+    return [_record(found) for found in _RECORD.finditer(text)]
+
+
+def _record(found: re.Match[str]) -> Record:
+    lsn = parse_lsn(found["lsn"])
+    if found["kind"] is None:
+        return Record(lsn, "point", name=found["point"])
+    at = datetime.fromisoformat(f"{found['at']}Z").timestamp()
+    kind = "abort" if found["kind"] == "ABORT" else "commit"
+    return Record(lsn, kind, at, found["prepared"] or found["xid"])
+
+
+def is_full(file: Path) -> bool:
+    """Tell whether a segment's last record may go on in the next one: its last page is in use."""
+    with file.open("rb") as opened:
+        opened.seek(SEGMENT_BYTES - commands.PAGE_BYTES)
+        return any(opened.read(2))
+
+
+def records(files: Sequence[Path], start: int, limit: int | None = None) -> list[Record]:
+    """Read those that begin in the first of some segments that follow one another, from `start`.
+
+    Raises Failed("wal") if pg_waldump ends for another reason than the end of the log.
+    """
+    with tempfile.TemporaryDirectory(prefix="pgha-wal-") as links:
+        # It takes one timeline's names, and does not compare them with the pages.
+        for number, file in enumerate(files):
+            name = segment_name(1, start + number * SEGMENT_BYTES, SEGMENT_BYTES)
+            Path(links, name).symlink_to(file)
+        end = show_lsn(start + len(files) * SEGMENT_BYTES)
+        words = commands.waldump(data.bindir(), links, timeline=1, start=start, limit=limit)
+        kinds = ("--rmgr=Transaction", "--rmgr=XLOG")
+        done = process.run((*words, "--end", end, *kinds), timeout_s=READ_S)
+    if done.status != 0 and not _ENDS.search(done.stderr):
+        raise Failed("wal", f"pg_waldump cannot read {files[0].name}: {done.reason}")
+    return [record for record in parse(done.stdout) if record.lsn < start + SEGMENT_BYTES]
