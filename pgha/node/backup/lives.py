@@ -128,15 +128,39 @@ def meant(lives: Sequence[Life], present: str, at: float | None) -> Life:
     return found[0]
 
 
+def last_active(lives: Iterable[Life]) -> Life:
+    """Return the one that ran last. Of a cluster and its drills that is as a rule the cluster."""
+    return max(lives, key=lambda life: life.active)
+
+
 def at_time(life: Life, lives: Sequence[Life], at: float) -> Life:
     """Return the life that had the cluster's data at a time: `life`, or one that a restore put an
-    end to. So a restore in place can be undone."""
-    mark = life.mark
-    if mark is None or at >= mark.at or not mark.whole:
+    end to. So a restore in place can be undone. That life may have no backup for the time: then no
+    other one stands in for it, since it would give other rows."""
+    mark, others = life.mark, [other for other in lives if other.stanza != life.stanza]
+    if mark is None or at >= mark.at:
         return life
-    for stanza in (mark.before, mark.parent):
-        earlier = next((other for other in lives if other.stanza == stanza), None)
-        found = earlier and at_time(earlier, lives, at)
-        if found and any(backup.complete <= at for backup in found.backups):
-            return found
-    return life
+    named = {other.stanza: other for other in others}
+    before = named.get(mark.before) or named.get(mark.parent)
+    if before is None:
+        return life
+    found = at_time(before, others, at)
+    # A restore with --life may lead back over an `init`, which names no life before it.
+    while at < found.born and not found.mark and _backups_until(life, at):
+        others = [other for other in others if other.born < found.born]
+        if not others:
+            return life
+        found = at_time(last_active(others), others, at)
+    return life if _gave_up(life, found, at) else found
+
+
+def _gave_up(life: Life, earlier: Life, at: float) -> bool:
+    """Tell whether the restore that began `life` accepted the loss of what `earlier` had at a time.
+    It has not if a backup from behind the fault has that."""
+    mark = life.mark
+    cut = mark is not None and not mark.whole and earlier.stanza == mark.before == mark.parent
+    return cut and _backups_until(earlier, at) <= _backups_until(life, at)
+
+
+def _backups_until(life: Life, at: float) -> set[str]:
+    return {f"{each.stanza} {each.label}" for each in life.backups if each.complete <= at}
