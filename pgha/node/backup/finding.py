@@ -62,7 +62,14 @@ def find(found: Sequence[Life], asked: Question, wal_of: Callable[[Life], Wal]) 
     if at is not None and life.backups and not ended and at > (life.complete or 0.0):
         raise Refused("outside", "The repository's WAL does not reach that time.")
     way = route.route(life, wal_of(life), asked.kind, asked.value)
-    return Answer(life, way, asked.present or meant.stanza)
+    return Answer(life, way, asked.present or _last(found, meant, asked).stanza)
+
+
+def _last(found: Sequence[Life], meant: Life, asked: Question) -> Life:
+    """Return the life that was the cluster last, if no node tells. `meant` may have ended long ago:
+    `--life` can name any, and a time before a drill means the life of that time."""
+    living = lives.living(found)
+    return meant if asked.chosen and meant in living else lives.last_active(living)
 
 
 def summaries(cluster: str, found: Sequence[Life], present: str) -> tuple[Summary, ...]:
