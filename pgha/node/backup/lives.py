@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import pairwise
 
 from pgha.commands.lsn import SEGMENT_BYTES
 from pgha.node.backup import lineage
@@ -93,12 +94,25 @@ def begins(legs: Legs, backups: Iterable[Backup], faults: Collection[Segment]) -
 
 
 def span(life: Life, lives: Iterable[Life]) -> tuple[float, float] | None:
-    """Return the first and the last second that can be restored; None if there is none."""
-    faults = life.faults.union(*(other.faults for other in lives))
+    """Return the first and the last second that can be restored; None if there is none.
+
+    Each second is restored from the life of that time, which need not be an ancestor: the range
+    begins after the last second for which that life has no usable backup.
+    """
+    known = tuple(lives)
+    faults = life.faults.union(*(other.faults for other in known))
     first = begins(life.legs, life.backups, faults)
-    if first is None or life.complete is None or first > life.complete:
+    if first is None or life.complete is None:
         return None
-    return first, life.complete
+    # Only at these times does `at_time` change its answer.
+    changes = {other.born for other in known}
+    changes |= {float(backup.complete) for other in known for backup in other.backups}
+    earlier = sorted(at for at in changes if first < at < life.born)
+    for at, until in pairwise((first, *earlier, life.born) if first < life.born else ()):
+        then = at_time(life, known, at)
+        if not any(backup.complete <= at for backup in usable(then.legs, then.backups, faults)):
+            first = until
+    return (first, life.complete) if first <= life.complete else None
 
 
 def living(lives: Iterable[Life], at: float = math.inf) -> tuple[Life, ...]:
