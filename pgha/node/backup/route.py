@@ -74,7 +74,7 @@ def route(life: Life, wal: Wal, kind: str, value: str) -> Route:
     if kind == "time":
         return _to_time(life, wal, datetime.fromisoformat(value).timestamp())
     if kind in ("xid", "name"):
-        return to_lsn(life, wal, _search(life, wal, kind, value))
+        return _search(life, wal, kind, value)
     if not kind:
         return to_lsn(life, wal, life.end - 1)
     lsn, first = parse_lsn(value), life.backups[0].stop
@@ -166,16 +166,24 @@ def last_commit(wal: Wal, end: int, most: int) -> float | None:
     return None
 
 
-def _search(life: Life, wal: Wal, kind: str, name: str) -> int:
-    """Return the LSN of the newest transaction or restore point of that name."""
-    first = life.backups[0].stop
+def _search(life: Life, wal: Wal, kind: str, name: str) -> Route:
+    """Find the newest transaction or restore point of that name. A restore point's name can be used
+    again, so a later segment that cannot be read is a loss: it may have the one that is meant."""
+    first, unread = life.backups[0].stop, ""
     for start in range(life.end - SEGMENT_BYTES, floor(first) - 1, -SEGMENT_BYTES):
-        for record in reversed(wal.records(start) or ()):
+        records = wal.records(start)
+        if records is None:
+            unread = lineage.segment_at(life.legs, start).name
+        for record in reversed(records or ()):
             fits = (record.kind == "point") == (kind == "name") and record.name == name
             if fits and record.lsn >= first:
-                return record.lsn
+                found = to_lsn(life, wal, record.lsn)
+                return replace(found, lost=found.lost or unread) if kind == "name" else found
     what = "restore point" if kind == "name" else "transaction"
-    raise Refused("not-there", f"There is no {what} {name} in the WAL after the oldest backup.")
+    unless = f", unless it is in {unread}, which is missing or damaged" if unread else ""
+    raise Refused(
+        "not-there", f"There is no {what} {name} in the WAL after the oldest backup{unless}."
+    )
 
 
 def legs_to(life: Life, found: Route) -> Legs:
