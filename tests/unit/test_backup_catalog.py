@@ -1,4 +1,4 @@
-"""The backups that there are, and which of them is of use for what."""
+"""The backups that there are, and when the next one is due."""
 
 from __future__ import annotations
 
@@ -7,10 +7,9 @@ from dataclasses import replace
 
 import pytest
 
-from pgha.commands.lsn import segment_name
+from pgha.commands.lsn import SEGMENT_BYTES
 from pgha.node.backup import catalog
 from pgha.node.backup.catalog import Backup
-from pgha.node.backup.row import SEGMENT_BYTES
 
 DAY = 86_400
 FULL = Backup("20260101-020000F", "full", 1000, 2000, 1, 5 * SEGMENT_BYTES, 6 * SEGMENT_BYTES, 9, 3)
@@ -23,7 +22,9 @@ def test_what_pgbackrest_says_is_read():
     said = [
         {
             "status": {"code": 0, "lock": {"backup": {"held": True, "size": 90, "size-cplt": 30}}},
-            "db": [{"system-id": 7_400, "id": 1}],
+            "name": "db.5c1e09aa",
+            "db": [{"system-id": 7_400, "id": 1, "version": "17"}],
+            "archive": [{"max": "000000040000000000000007"}, {"max": None}],
             "backup": [
                 {
                     "label": "20261221-103000F",
@@ -51,8 +52,10 @@ def test_what_pgbackrest_says_is_read():
         Backup(
             *("20261221-103000F", "full", 1000, 1010, 4),
             *(0x5000028, 0x5000158, 31_000_000, 4_000_000),
+            stanza="db.5c1e09aa",
         ),
     )
+    assert (found.archive, found.last) == ("17-1", "000000040000000000000007")
 
 
 @pytest.mark.parametrize("said", [[], [{"status": {"code": 1}, "backup": [], "db": []}]])
@@ -65,23 +68,21 @@ def test_an_answer_of_another_form_is_a_value_error():
         catalog.parse('[{"status": {"code": 0}, "db": [{"system-id": 1}]}]')
 
 
-def test_a_backup_made_after_a_fork_does_not_lead_to_the_present():
-    history = ((1, 7 * SEGMENT_BYTES),)
-    assert catalog.leading_to((FULL, NEXT), 4, history) == (FULL,)
-    assert catalog.leading_to((FULL, NEXT), 1, ()) == (FULL, NEXT)
+def failed_with(message: str) -> str:
+    return json.dumps([{"status": {"code": 99}, "repo": [{"status": {"message": message}}]}])
 
 
-def test_only_backups_behind_the_last_gap_lead_to_any_later_second():
-    gap = segment_name(1, 7 * SEGMENT_BYTES, SEGMENT_BYTES)
-    assert catalog.whole((FULL, NEXT), (gap,)) == (NEXT,)
-    assert catalog.whole((FULL, NEXT), ()) == (FULL, NEXT)
+@pytest.mark.parametrize("error", ["CryptoError", "FormatError"])
+def test_what_cannot_be_decrypted_is_a_wrong_key_also_if_its_bytes_are_quoted(error: str):
+    said = failed_with(f"[{error}] key/value found outside of section: BYTES")
+    with pytest.raises(catalog.WrongKey):
+        catalog.parse(said.replace("BYTES", "\x01\x02"))
 
 
-@pytest.mark.parametrize(
-    ("until", "found"), [(1999, []), (2000, [FULL]), (4500, [NEXT, FULL]), (None, [NEXT, FULL])]
-)
-def test_a_restore_begins_with_the_newest_backup_that_was_complete(until, found):
-    assert catalog.that_lead_to((FULL, NEXT), until) == found
+def test_another_error_of_the_storage_is_no_wrong_key_and_no_empty_repository():
+    with pytest.raises(ValueError, match=r"unable to open: Permission denied$") as error:
+        catalog.parse(failed_with("[FileOpenError] unable to open:\nPermission denied\nHINT: x"))
+    assert not isinstance(error.value, catalog.WrongKey)
 
 
 def test_a_full_backup_is_due_after_a_week():

@@ -2,33 +2,13 @@
 
 from __future__ import annotations
 
-from pgha.commands.lsn import segment_name
-from pgha.node.backup.row import SEGMENT_BYTES, archived, histories, needed, row
-
-MB16 = SEGMENT_BYTES
+from pgha.commands.lsn import SEGMENT_BYTES, segment_name
+from pgha.node.backup.row import row
+from pgha.node.backup.store import by_name
 
 
 def name(timeline: int, number: int) -> str:
-    return segment_name(timeline, number * MB16, MB16)
-
-
-def test_one_timeline_needs_every_segment_from_the_one_with_the_first_byte_to_the_last():
-    found = needed(1, (), 2 * MB16 + 40, 5 * MB16)
-    assert [*found] == [name(1, 2), name(1, 3), name(1, 4)]
-
-
-def test_a_timeline_that_was_left_within_a_segment_goes_on_in_its_copy_on_the_next_one():
-    history = ((1, 3 * MB16 + 100),)
-    assert [*needed(4, history, 2 * MB16, 5 * MB16)] == [name(1, 2), name(4, 3), name(4, 4)]
-
-
-def test_a_timeline_that_was_left_at_a_segments_end_is_needed_up_to_there():
-    assert [*needed(4, ((1, 3 * MB16),), 2 * MB16, 4 * MB16)] == [name(1, 2), name(4, 3)]
-
-
-def test_of_two_failovers_in_one_segment_the_last_timeline_has_it():
-    history = ((1, 3 * MB16 + 100), (4, 3 * MB16 + 900))
-    assert [*needed(9, history, 2 * MB16, 4 * MB16)] == [name(1, 2), name(9, 3)]
+    return segment_name(timeline, number * SEGMENT_BYTES, SEGMENT_BYTES)
 
 
 def test_what_lacks_before_later_wal_is_a_gap_and_what_comes_after_it_is_waiting():
@@ -44,18 +24,8 @@ def test_an_empty_repository_has_no_gap():
     assert (found.gaps, found.waiting, found.last) == ((), (name(1, 1),), None)
 
 
-def test_a_listing_tells_segments_and_history_files_and_nothing_else():
-    listing = f"""
-archive.info
-17-1/00000001.history
-17-1/0000000400000000/{name(4, 3)}-{"0a" * 20}.zst
-17-1/0000000400000000/{name(4, 4)}-{"0b" * 20}
-17-1/0000000400000000/{name(4, 5)}.partial-{"0c" * 20}.zst
-17-1/0000000400000000/{name(4, 6)}-{"0d" * 20}.zst.pgbackrest.tmp
-17-1/00000004.history
-"""
-    assert archived(listing) == {"00000001.history", "00000004.history", name(4, 3), name(4, 4)}
-
-
-def test_numbers_that_were_never_used_need_a_history_file_too():
-    assert [*histories(4)] == ["00000002.history", "00000003.history", "00000004.history"]
+def test_a_listing_tells_segments_and_no_file_whose_shipping_was_cut_off():
+    whole, part = f"{name(4, 3)}-{'0a' * 20}.zst", f"{name(4, 5)}.partial-{'0c' * 20}.zst"
+    others = (f"{name(4, 6)}-{'0d' * 20}.zst.pgbackrest.tmp", f"{name(4, 3)}.00000028.backup")
+    found = by_name("\n".join((whole, part, *others)))
+    assert found == {name(4, 3): whole, f"{name(4, 5)}.partial": part}

@@ -1,0 +1,45 @@
+"""The records that are picked from pg_waldump's lines."""
+
+from __future__ import annotations
+
+import pytest
+
+from pgha.node.backup import waldump
+from pgha.node.backup.route import Record
+
+TIME, AT, LSN = "1970-01-01 00:16:40.250000 UTC", 1000.25, 0x1_0300_0A28
+
+
+def line(desc: str, manager: str = "Transaction", xid: int = 812) -> str:
+    """As XLogDumpDisplayRecord prints it."""
+    return (
+        f"rmgr: {manager:<11} len (rec/tot):     34/    34, tx: {xid:>10}, lsn: 1/03000A28, "
+        f"prev 1/030009E0, desc: {desc}\n"
+    )
+
+
+@pytest.mark.parametrize(
+    ("desc", "kind", "xid"),
+    [
+        (f"COMMIT {TIME}", "commit", "812"),
+        (f"COMMIT {TIME}; rels: base/5/16384; inval msgs: catcache 80", "commit", "812"),
+        (f"ABORT {TIME}", "abort", "812"),
+        (f"PREPARE gid order: 7: {TIME}", "commit", "812"),
+        (f"COMMIT_PREPARED 790: {TIME}", "commit", "790"),
+        (f"ABORT_PREPARED 790: {TIME}", "abort", "790"),
+    ],
+)
+def test_the_end_of_a_transaction_has_its_time_and_its_number(desc, kind, xid) -> None:
+    assert waldump.parse(line(desc)) == [Record(LSN, kind, AT, xid)]
+
+
+def test_a_restore_point_has_its_whole_name_even_if_that_reads_like_a_commit() -> None:
+    found = waldump.parse(line(f"RESTORE_POINT COMMIT {TIME}", "XLOG", 0))
+    assert found == [Record(LSN, "point", name=f"COMMIT {TIME}")]
+
+
+def test_other_records_are_passed_over() -> None:
+    others = (line("SWITCH ", "XLOG"), line("BACKUP_END 1/3000028", "XLOG"), line("INVALIDATION "))
+    assert waldump.parse("".join((*others, line(f"COMMIT {TIME}"), *others))) == [
+        Record(LSN, "commit", AT, "812")
+    ]
