@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import subprocess
+
 import pytest
 
 from pgha.node.backup import commands, duty
@@ -97,7 +99,34 @@ def test_each_node_sees_by_itself_whose_duty_it_is(alive, primary, ships, backed
     assert duty.backed_up(MEMBERS, alive, primary) == backed_up
 
 
-def test_the_last_segment_may_be_there_in_part_alone() -> None:
-    whole, part = commands.get("db", "/d").split(" || ")
-    assert whole.endswith('archive-get %f "%p"')
-    assert part.endswith('archive-get %f.partial "%p"')
+@pytest.fixture
+def fetched(tmp_path, monkeypatch):
+    """Runs restore_command as PostgreSQL does, with a pgBackRest that has the files `there`."""
+    program, table, asked = (tmp_path / name for name in ("pgbackrest", "files", "asked"))
+    table.write_text("WANTED db.5c1e09aa SERVED\n")
+    monkeypatch.setattr(commands, "PROGRAM", str(program))
+
+    def fetch(name: str, there: str) -> tuple[int, list[str]]:
+        program.write_text(f'#!/bin/sh\necho "$2 $5" >> {asked}; test "$5" = {there}\n')
+        program.chmod(0o700)
+        asked.write_text("")
+        line = commands.get("/d", str(table)).replace("%f", name).replace("%p", "to")
+        done = subprocess.run(("sh", "-c", f"sleep() {{ :; }}; {line}"), check=False)
+        return done.returncode, asked.read_text().splitlines()
+
+    return fetch
+
+
+def test_postgresql_gets_the_file_that_the_route_names_and_no_other(fetched) -> None:
+    assert fetched("WANTED", there="SERVED") == (0, ["--stanza=db.5c1e09aa SERVED"])
+    assert fetched("SERVED", there="SERVED") == (1, [])
+
+
+def test_the_last_segment_may_be_there_in_part_alone(fetched) -> None:
+    status, asked = fetched("WANTED", there="SERVED.partial")
+    assert (status, [line.split()[1] for line in asked]) == (0, ["SERVED", "SERVED.partial"])
+
+
+def test_storage_that_fails_is_asked_three_times(fetched) -> None:
+    status, asked = fetched("WANTED", there="nothing")
+    assert (status, asked.count("--stanza=db.5c1e09aa SERVED")) == (1, 3)

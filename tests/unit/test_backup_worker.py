@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import json
 import types
 
 import pytest
@@ -16,6 +17,7 @@ MEMBERS = tuple(types.SimpleNamespace(name=f"node-{n}", kind="data") for n in ra
 NODE = types.SimpleNamespace(
     cluster="c", node="node-1", kind="data", nodes=MEMBERS, backup_schedule="02:30"
 )
+PLACE = types.SimpleNamespace(stanza="c.5c1e09aa")
 
 
 class Ended(Exception):
@@ -28,23 +30,27 @@ def made(tmp_path, monkeypatch):
     for name in ("BACKUP", "BACKUP_WANTED"):
         monkeypatch.setattr(paths, name, tmp_path / name)
     monkeypatch.setattr(worker.rehearsing, "last", lambda: None)
+    monkeypatch.setattr(worker.rehearsing, "clear", lambda _node: None)
 
     def day(*ends, takes_s=0, begun_at=0.0):
         clock, tries, ending = [0.0], [], itertools.chain(ends, itertools.repeat(""))
 
-        def make(_node, _primary, wanted, _tell):
+        def make(_node, _stanza, _primary, wanted, _tell):
             tries.append(round((clock[0] - TIME) / 60))
             clock[0] += takes_s
             return BackupRun(wanted.request, running=False, error=next(ending))
 
         def sleep(seconds):
             clock[0] += 10 * seconds
-            shipping.begun = clock[0] >= begun_at
+            shipping.place = PLACE if clock[0] >= begun_at else None
             if clock[0] > DAY:
                 raise Ended
 
         shipping = types.SimpleNamespace(
-            told=Backups(checked_at=1.0, newest=1.0), begun=begun_at == 0, check_soon=lambda: None
+            told=Backups(checked_at=1.0, newest=1.0),
+            place=None if begun_at else PLACE,
+            check_soon=lambda: None,
+            shipped_range=lambda: None,
         )
         monkeypatch.setattr(worker, "Shipping", lambda _node: shipping)
         monkeypatch.setattr(worker.time, "time", lambda: clock[0])
@@ -76,8 +82,16 @@ def test_none_is_tried_before_the_primary_has_made_the_clusters_part_of_the_repo
     assert made(begun_at=TIME + 3600) == [60]
 
 
-@pytest.mark.parametrize(("begun_at", "minute"), [(120, 2), (2 * DAY, 5)])
-def test_an_operators_backup_waits_a_while_for_that_part(made, begun_at, minute):
-    """This clock makes five minutes of its limit."""
+def test_an_operators_backup_waits_a_while_for_that_part(made):
     paths.BACKUP_WANTED.write_text('{"request": "just after init"}')
-    assert made(begun_at=begun_at)[0] == minute - TIME / 60
+    assert made(begun_at=120)[0] == 2 - TIME / 60
+
+
+def test_an_operator_is_told_if_that_part_does_not_come(made):
+    paths.BACKUP_WANTED.write_text('{"request": "just after init"}')
+    assert made(begun_at=2 * DAY) == []
+    run = json.loads(paths.BACKUP.read_text())["run"]
+    assert (run["running"], run["error"]) == (
+        False,
+        "The primary has not begun to use the repository",
+    )

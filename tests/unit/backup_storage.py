@@ -1,0 +1,99 @@
+"""pgBackRest's repository in memory, and a witness whose segments are small files."""
+
+from __future__ import annotations
+
+import hashlib
+from pathlib import Path
+from types import SimpleNamespace
+
+from pgha.commands.lsn import SEGMENT_BYTES, segment_name
+from pgha.node import paths
+from pgha.node.backup import lineage, repository
+from pgha.node.backup.catalog import Backup, Catalog
+from pgha.node.backup.lineage import Segment
+from pgha.node.errors import Failed
+
+SYSTEM = 7400
+STANZA = lineage.stanza_of("db", lineage.life_of(str(SYSTEM), ()))
+LEGS = lineage.legs_of(STANZA, 1, "")
+FULL = Backup("first", "full", 1000, 2000, 1, 0x1000028, 0x1000100, 0, 0, stanza=STANZA)
+
+
+def segment(number: int, stanza: str = STANZA) -> Segment:
+    return Segment(stanza, segment_name(1, number * SEGMENT_BYTES, SEGMENT_BYTES))
+
+
+def wal(number: int) -> bytes:
+    """It has the system identifier where a segment has it."""
+    return bytes(24) + SYSTEM.to_bytes(8, "little") + str(number).encode()
+
+
+def path_of(name: str, content: bytes) -> str:
+    return f"17-1/{name[:16]}/{name}-{hashlib.sha1(content).hexdigest()}.zst"
+
+
+class Storage:
+    """files: by stanza and path. did: `push` and `remove`. listed, read: paths. collides: so often
+    another node's pgBackRest gets through first."""
+
+    def __init__(self, monkeypatch, tmp_path: Path) -> None:
+        self.catalogs = {STANZA: Catalog(True, (FULL,), str(SYSTEM), archive="17-1")}
+        self.files: dict[tuple[str, str], bytes] = {}
+        self.did: list[str] = []
+        self.listed: list[str] = []
+        self.read: list[str] = []
+        self.collides = 0
+        self.archive = tmp_path / "archive"
+        self.archive.mkdir()
+        self.node = SimpleNamespace(
+            cluster="db", kind="witness", nodes="abc", archive=str(self.archive)
+        )
+        monkeypatch.setattr(paths, "RUN", tmp_path)
+        for name in ("SHIPPING_LOCK", "MIRROR"):
+            monkeypatch.setattr(paths, name, tmp_path / name)
+        for name in ("look", "listing", "content", "unpacked", "put", "push", "remove"):
+            monkeypatch.setattr(repository, name, getattr(self, name))
+
+    def has(self, *numbers: int, stanza: str = STANZA) -> None:
+        for number in numbers:
+            self.files[stanza, path_of(segment(number).name, wal(number))] = wal(number)
+
+    def damage(self, number: int, stanza: str = STANZA) -> None:
+        self.files[stanza, path_of(segment(number).name, wal(number))] = b"garbled"
+
+    def node_has(self, *numbers: int) -> None:
+        for number in numbers:
+            (self.archive / segment(number).name).write_bytes(wal(number))
+
+    def look(self, stanza: str) -> Catalog:
+        return self.catalogs.get(stanza, Catalog(known=False))
+
+    def listing(self, stanza: str, path: str) -> str:
+        self.listed.append(path)
+        names = (name.rpartition("/") for where, name in self.files if where == stanza)
+        return "\n".join(name for directory, _, name in names if directory == path)
+
+    def content(self, stanza: str, path: str, *, raw: bool = False) -> bytes | None:
+        return self.files.get((stanza, path))
+
+    def unpacked(self, stanza: str, path: str) -> bytes | None:
+        self.read.append(path)
+        return self.content(stanza, path)
+
+    def put(self, stanza: str, name: str, text: str) -> None:
+        self.files[stanza, name] = text.encode()
+
+    def push(self, stanza: str, file: Path) -> None:
+        """As pgBackRest, it keeps a file of the same checksum, and refuses another."""
+        self.did.append("push")
+        path = path_of(file.name, file.read_bytes())
+        if any(at == stanza and file.name in name and name != path for at, name in self.files):
+            raise Failed("repository", "it exists with a different checksum")
+        self.files.setdefault((stanza, path), b"mixed" if self.collides else file.read_bytes())
+        if self.collides:
+            self.collides -= 1
+            raise Failed("repository", "unable to move missing source")
+
+    def remove(self, stanza: str, path: str) -> None:
+        self.did.append("remove")
+        del self.files[stanza, path]
