@@ -13,7 +13,9 @@ from pgha.cluster.beside import for_copy
 from pgha.cluster.cluster import Cluster
 from pgha.cluster.connections import Access
 from pgha.cluster.env_source import Source
+from pgha.commands.base import Command
 from pgha.errors import Refused, Usage
+from pgha.node import paths
 from pgha.operations.beside import CopyExists, CopyRequest, require_apart, restore_copy
 from pgha.operations.moment import LATEST
 from pgha.operations.restore import Origin
@@ -144,8 +146,24 @@ def test_the_command_that_confirms_stays_as_the_operator_typed_it() -> None:
 
 
 class Hosts(simulation.Hosts):
-    def _verb_restore(self, node: ModelNode, args: dict[str, str]) -> Iterator[None]:
-        yield from self._verb_initdb(node, args)
+    """staged: the nodes on which restored data lie ready."""
+
+    staged: frozenset[str] = frozenset()
+
+    def _on_host(self, node: ModelNode, command: Command) -> None:
+        words = command.words
+        verb = words[words.index("pgha-node") + 1] if "pgha-node" in words else ""
+        if verb == "stage":
+            self.staged |= {node.name}
+        elif verb == "swap":
+            assert node.name in self.staged
+            self.staged -= {node.name}
+            self._run_verb(node, "initdb", {})
+        elif words[-1] == str(paths.RESTORING):
+            assert node.up
+            self.staged -= {node.name}
+        elif not words[-1].endswith("-restore"):
+            super()._on_host(node, command)
 
 
 def planned(hosts: Hosts, request: CopyRequest, site=None):

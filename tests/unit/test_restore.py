@@ -1,4 +1,4 @@
-"""Which backup a restore begins with, and what a restore in place does."""
+"""What a restore makes of the repository's answer, and how it refuses."""
 
 from __future__ import annotations
 
@@ -8,16 +8,14 @@ from types import SimpleNamespace
 
 import pytest
 
-from pgha.cluster import restoring
+from pgha.cluster import repository
 from pgha.cluster.restoring import is_lost
 from pgha.cluster.verbs import Answer
-from pgha.commands.base import Secret
 from pgha.errors import Refused
-from pgha.node.backup.catalog import Backup
-from pgha.node.report import Backups, Postgres
-from pgha.operations.in_place import in_place
-from pgha.operations.moment import LATEST, Moment, at_time, moment_of
-from pgha.operations.restore import origin, restored
+from pgha.node.backup.finding import Summary
+from pgha.node.report import Backups, Postgres, to_json
+from pgha.operations.moment import LATEST, Moment, at_time
+from pgha.operations.restore import Origin, origin, refusal, require_whole, staged
 from pgha.status.listing import Listing
 from tests.unit.builders import (
     LSN,
@@ -25,130 +23,109 @@ from tests.unit.builders import (
     fenced,
     missing,
     primary,
-    silent,
+    provision,
+    provision_of,
     standby,
     stopped,
     witness,
 )
 
-FIRST = Backup("first", "full", 1000, 2000, 1, 5, 9, 0, 0)
-SECOND = replace(FIRST, label="second", kind="incr", began=5000, ended=6000)
-LISTING = Listing(
-    (FIRST, SECOND),
-    Backups(checked_at=8000.0, restores_from=2000.0, shipped_to=7000.0),
-    timeline=6,
-    usable=("first", "second"),
-)
+FOUND = {
+    **{"stanza": "db.5c1e09aa", "label": "first", "timeline": 6, "end": 0x9000000},
+    **{"stop": 0x5000028, "moment": "1970-01-01 00:40:00Z"},
+}
+LOST = "000000060000000000000006"
+OWN = Summary("5c1e09aa", True, 1000.0, "", 6500.0, 2000.0, 7000.0)
+DRILL = Summary("0000d111", False, 3000.0, "5c1e09aa")
+LISTING = Listing((), Backups(restores_from=2000.0, shipped_to=7000.0), 6, (), (OWN,))
 
 
 def at(seconds: float) -> Moment:
     return at_time(datetime.fromtimestamp(seconds, UTC))
 
 
-@pytest.mark.parametrize(("seconds", "label"), [(2000, "first"), (5999, "first"), (6000, "second")])
-def test_the_newest_backup_that_was_complete_by_then_is_taken(seconds: int, label: str) -> None:
-    found = origin(LISTING, "db", 4, at(seconds))
-    assert (found.label, found.timeline) == (label, 4)
+def source(until: Moment = LATEST, **more: object) -> Origin:
+    return replace(origin(FOUND, until, term=4, accepts_loss=False), **more)
 
 
-def test_an_lsn_is_restored_from_the_newest_backup_before_it() -> None:
-    second = replace(SECOND, stop=0x40)
-    listing = replace(LISTING, backups=(FIRST, second), row=replace(LISTING.row, keeps_from=0x90))
-    found = [origin(listing, "db", 4, moment_of(lsn)).label for lsn in ("0/9", "0/3F", "0/40")]
-    assert found == ["first", "first", "second"]
-    for lsn in ("0/8", "0/91"):
-        with pytest.raises(Refused, match=r"any from 0/9 to 0/90 can be"):
-            origin(listing, "db", 4, moment_of(lsn))
+def refused(code: str, listing: Listing = LISTING) -> Refused:
+    return refusal({"code": code, "error": "The node's words."}, listing, at(7001))
 
 
-def test_a_point_of_which_nobody_knows_the_time_is_searched_from_the_newest_backup_on() -> None:
-    found = origin(LISTING, "db", 4, moment_of("point:release"))
-    assert (found.label, found.older) == ("second", ("first",))
-    (command,) = restored("node-0", found, Secret("x")).commands()
-    assert {"until=release", "kind=name", "older=first"} <= set(command.words)
+@pytest.mark.parametrize(("known", "term"), [(4, 7), (9, 10)])
+def test_the_data_go_on_on_a_timeline_that_neither_the_log_nor_a_node_has_used(known, term) -> None:
+    assert origin(FOUND, LATEST, term=known, accepts_loss=False).term == term
 
 
-def test_in_place_a_point_that_may_be_nowhere_is_refused_before_anything_stops() -> None:
-    state = cluster(primary("node-0"), standby("node-1"), witness("node-2"))
-    with pytest.raises(Refused, match="into a new cluster first"):
-        in_place(state, origin(LISTING, "db", 4, moment_of("xid:812")), Secret("x"))
-
-
-def test_the_data_go_on_on_a_timeline_that_nobody_has_used() -> None:
-    assert origin(LISTING, "db", 4, LATEST).term == 7
-    assert origin(LISTING, "db", 9, LATEST).term == 10
-
-
-@pytest.mark.parametrize("seconds", [1999, 7001])
-def test_a_time_that_cannot_be_restored_is_refused_with_the_range(seconds: int) -> None:
-    with pytest.raises(Refused, match="1970-01-01 00:33:20Z to 1970-01-01 01:56:40Z"):
-        origin(LISTING, "db", 4, at(seconds))
-
-
-def test_a_backup_behind_which_wal_is_missing_is_not_taken() -> None:
-    listing = replace(LISTING, usable=("first",))
-    assert origin(listing, "db", 4, at(6500)).label == "first"
-
-
-def test_without_a_backup_nothing_can_be_restored() -> None:
-    with pytest.raises(Refused) as refusal:
-        origin(replace(LISTING, row=Backups()), "db", 4, LATEST)
-    assert refusal.value.next == "inv backup"
-
-
-def test_the_password_is_no_word_of_the_command() -> None:
-    step = restored("node-0", origin(LISTING, "db", 4, at(2000.25)), Secret("the-password"))
-    (command,) = step.commands()
-    assert "until=1970-01-01 00:33:20.250000+00:00" in command.words
-    assert "the-password" not in command.shown
-
-
-# --- in place -------------------------------------------------------------------------------------
-
-
-def test_in_place_every_node_stops_before_the_first_one_has_older_data() -> None:
-    state = cluster(primary("node-0", timeline=4), standby("node-1"), witness("node-2"))
-    plan = in_place(state, origin(LISTING, "db", 4, at(3000), term=8), Secret("x"))
-    titles = list(plan.titles)
-    restores = next(i for i, title in enumerate(titles) if title.startswith("Restore"))
-    assert {f"Stop PostgreSQL or the WAL receiver on node-{i}" for i in range(3)} <= {
-        *titles[:restores]
-    }
-    assert titles[restores + 1 : restores + 5] == [
-        "Start node-0 as the primary",
-        "Copy node-0 to node-1",
-        "Let node-1 follow node-0",
-        "Let node-2 follow node-0",
-    ]
-    assert plan.loses == (
-        "The cluster loses everything that was written since 1970-01-01 00:50:00Z."
+def test_the_replay_is_told_the_record_that_was_found_and_not_the_time() -> None:
+    command = staged(provision(), "node-0", source(at(2400.25)), quiet=False).commands()[-1]
+    assert command.words[command.words.index("pgha-node") :] == (
+        *("pgha-node", "stage", "stanza=db.5c1e09aa", "timeline=6", "term=7", "end=0/9000000"),
+        *("kind=lsn", "value=0/5000028"),
     )
 
 
-def test_in_place_the_new_term_is_later_than_all_that_a_node_has_heard_of() -> None:
-    assert origin(LISTING, "db", 4, at(3000), term=8).term == 9
+def test_the_password_is_no_word_of_the_command() -> None:
+    step = staged(provision_of("POSTGRES_PASSWORD=the-password"), "node-0", source(), quiet=True)
+    assert "the-password" in step.commands()[-1].stdin.reveal()
+    assert not any("the-password" in command.shown for command in step.commands())
 
 
-def test_in_place_nobody_may_be_away() -> None:
-    state = cluster(primary("node-0"), silent("node-1"), witness("node-2"))
-    with pytest.raises(Refused, match="node-1 does not"):
-        in_place(state, origin(LISTING, "db", 4, at(3000)), Secret("x"))
+def test_a_time_that_cannot_be_restored_is_refused_with_the_range() -> None:
+    assert (refused("outside").message, refused("outside").details) == (
+        "1970-01-01 01:56:41Z cannot be restored: any second from 1970-01-01 00:33:20Z to "
+        "1970-01-01 01:56:40Z can be.",
+        (),
+    )
+    assert refused("outside", replace(LISTING, row=Backups())).message == "The node's words."
 
 
-def test_the_newest_wal_is_waited_for_where_a_session_of_the_primary_takes_seconds() -> None:
+def test_a_backup_is_advised_only_if_no_life_has_one() -> None:
+    assert refused("no-backup", replace(LISTING, lives=(DRILL,))).next == "inv backup"
+    assert refused("no-backup", replace(LISTING, lives=(OWN, DRILL))).next == ""
+
+
+def test_lives_that_ran_side_by_side_are_listed_with_their_last_commits() -> None:
+    assert refused("which-life", replace(LISTING, lives=(OWN, DRILL))).details == (
+        "5c1e09aa: began 1970-01-01 00:16:40Z, by init; last commit 1970-01-01 01:48:20Z",
+        "0000d111: began 1970-01-01 00:50:00Z, restored from 5c1e09aa; no commit was found; "
+        "nothing of it can be restored",
+        "Name the one that you mean with --life.",
+    )
+
+
+def test_a_loss_is_refused_with_the_segment_and_the_last_moment_unless_it_is_accepted() -> None:
+    require_whole(source(), nodes_run=False)
+    require_whole(source(lost=LOST, accepts_loss=True), nodes_run=False)
+    with pytest.raises(Refused, match=f"{LOST} .* 1970-01-01 00:40:00Z") as error:
+        require_whole(source(lost=LOST), nodes_run=False)
+    assert error.value.again == ("--accept-loss",)
+
+
+def test_while_nodes_run_a_repair_is_advised_before_a_loss() -> None:
+    with pytest.raises(Refused) as error:
+        require_whole(source(lost=LOST), nodes_run=True)
+    assert (error.value.next, error.value.again) == ("inv backups --verify", None)
+
+
+def test_after_a_loss_the_plan_names_the_moment_that_it_gives() -> None:
+    assert source(at(3000)).words == "db as it was at 1970-01-01 00:50:00Z"
+    assert source(at(3000), lost=LOST).words == "db as it was at 1970-01-01 00:40:00Z"
+
+
+def test_the_newest_wal_is_waited_for_where_a_session_of_the_primary_takes_seconds(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     state = cluster(primary("node-0"), standby("node-1"), witness("node-2"))
-    node = state.node("node-0")
-    report = replace(node.report, backups=Backups(keeps_from=LSN))
+    report = state.node("node-0").report
     late = replace(report, postgres=Postgres(True, error="it did not answer in time"))
 
     def ask(name, verb, args, *, timeout_s):
         return Answer("", report if 5.0 < float(args.get("report", 0)) < timeout_s else late)
 
-    access = SimpleNamespace(
-        world=SimpleNamespace(nodes=SimpleNamespace(ask=ask)),
-        whole=lambda: state.with_nodes(replace(node, report=report)),
-    )
-    assert restoring._finish_segment(access, "node-0") == 0x3000000
+    monkeypatch.setattr(repository, "ship", lambda *_: {"row": to_json(Backups(keeps_from=LSN))})
+    access = SimpleNamespace(world=SimpleNamespace(nodes=SimpleNamespace(ask=ask)))
+    assert repository.ship_newest(access, state, "node-0") == (1, 0x3000000)
 
 
 # --- all hosts lost -------------------------------------------------------------------------------
