@@ -9,13 +9,18 @@ import pytest
 from pgha.errors import Refused
 from pgha.node.report import BackupRun, Backups, Rehearsal
 from pgha.operations.backup import backup, rehearsal
-from pgha.status.backups import as_dict, in_a_line, of_backups, repository
+from pgha.status.backups import as_dict, in_a_line, of_backups, promised, repository
 from pgha.status.state import ClusterState
 from tests.unit.builders import cluster, primary, standby, witness
 
 DAY = 86_400.0
 FINE = Backups(
-    checked_at=3 * DAY, ships=True, newest=2 * DAY, restores_from=DAY, shipped_to=3 * DAY
+    checked_at=3 * DAY,
+    ships=True,
+    newest=2 * DAY,
+    restores_from=DAY,
+    shipped_to=3 * DAY,
+    life="db.1",
 )
 
 
@@ -58,7 +63,9 @@ def test_the_node_that_ships_knows_how_far_the_wal_is_and_another_one_of_a_newer
         (Backups(), []),  # it has not looked yet
         (replace(FINE, newest=None), ["no-backup"]),
         (replace(FINE, newest=-6 * DAY), ["backup-old"]),
-        (replace(FINE, gaps=2), ["backup-gap"]),
+        (replace(FINE, gaps=2, restores_from=None), ["backup-gap"]),
+        (replace(FINE, gaps=2), []),  # a later backup has begun a new range
+        (replace(FINE, bad_pages=True), ["backup-damaged"]),
         (replace(FINE, error="no route"), ["backup-stuck"]),
         (replace(FINE, waiting=64), ["backup-behind"]),
         (replace(FINE, run=BackupRun("", False, error="it failed")), ["backup-failed"]),
@@ -66,6 +73,27 @@ def test_the_node_that_ships_knows_how_far_the_wal_is_and_another_one_of_a_newer
 )
 def test_what_keeps_from_a_restore_is_a_problem(told: Backups, expected: list[str]):
     assert codes(seen(node_1=told)) == expected
+
+
+@pytest.mark.parametrize(
+    ("life", "begin", "expected"),
+    [
+        ("db.1", 100.0, 100.0),
+        ("db.1", 200.0, 200.0),
+        ("db.1", 201.0, None),  # no WAL was shipped since the backup
+        ("db.1", None, None),
+        (None, 100.0, 101.0),  # an image that knows no lives
+        (None, 200.0, None),
+    ],
+)
+def test_the_range_has_only_seconds_that_can_be_restored(life, begin, expected):
+    told = Backups(restores_from=begin, shipped_to=200.0, life=life)
+    assert promised(told).restores_from == expected
+
+
+def test_a_node_that_tells_of_the_life_before_is_not_believed():
+    new = Backups(checked_at=DAY, life="db.2")
+    assert codes(seen(node_0=new, node_2=FINE)) == ["no-backup"]
 
 
 def test_a_backup_is_made_of_a_standby():

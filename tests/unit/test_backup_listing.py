@@ -1,0 +1,65 @@
+"""What `inv backups` prints."""
+
+from __future__ import annotations
+
+import io
+from dataclasses import replace
+
+from rich.console import Console
+
+from pgha.node.backup.catalog import Backup
+from pgha.node.backup.finding import Summary
+from pgha.node.report import Backups, to_json
+from pgha.status.listing import Listing, listing_of, print_listing
+
+FULL = Backup("19700101-001640F", "full", 1000, 1010, 1, 5, 9, 31_000_000, 4_000_000)
+LIVES = (
+    Summary("first", False, 900.0, "", 2900.0),
+    Summary("5c1e09aa", True, 3000.0, "first", 6500.0, 1011.0, 7000.0),
+)
+ROW = Backups(restores_from=1011.0, shipped_to=7000.0, newest=1010.0)
+LISTING = Listing((FULL,), ROW, 2, (FULL.label,), LIVES)
+
+
+def printed(listing: Listing) -> list[str]:
+    """At 80 columns, into a pipe."""
+    file = io.StringIO()
+    print_listing(listing, Console(file=file, width=80, force_terminal=False))
+    return [line.rstrip() for line in file.getvalue().splitlines()]
+
+
+def test_the_tables_fit_80_columns_and_the_range_comes_last_in_one_line() -> None:
+    assert printed(LISTING) == [
+        "life      began                 from   last commit",
+        "first     1970-01-01 00:15:00Z  init   1970-01-01 00:48:20Z",
+        "5c1e09aa  1970-01-01 00:50:00Z  first  1970-01-01 01:48:20Z  present",
+        "",
+        "backup            kind  complete                took  database  stored",
+        "19700101-001640F  full  1970-01-01 00:16:50Z  10.0 s   29.6 MB  3.8 MB",
+        "",
+        "Last backup: 1970-01-01 00:16:50Z. Any second from 1970-01-01 00:16:51Z to "
+        "1970-01-01 01:56:40Z can be restored.",
+    ]
+
+
+def test_a_single_life_is_not_listed() -> None:
+    assert printed(replace(LISTING, lives=LIVES[1:]))[0].startswith("backup ")
+
+
+def test_without_a_present_life_the_flag_that_chooses_is_named() -> None:
+    lives = tuple(replace(life, present=False) for life in LIVES)
+    assert "--life" in printed(replace(LISTING, lives=lives))[-1]
+
+
+def test_faults_and_an_error_in_brackets_are_told_as_they_are() -> None:
+    row = replace(ROW, gaps=2, error="[/backups] is full")
+    assert printed(replace(LISTING, row=row, faults=("ONE", "TWO")))[-3:-1] == [
+        "2 segments of WAL are missing or damaged, the last one TWO.",
+        "The repository takes no WAL: [/backups] is full",
+    ]
+
+
+def test_the_range_of_an_image_that_knows_no_lives_begins_a_second_later() -> None:
+    document = {"backups": [], "row": to_json(ROW), "usable": [], "timeline": 1}
+    assert listing_of(document).row.restores_from == 1012
+    assert listing_of({**document, "lives": []}).row.restores_from == 1011
