@@ -25,7 +25,13 @@ def verify(
 ) -> None:
     """Read these, repair what can be, and bring the list of faults up to date. stanza: the only one
     that is written to. missing: more faults, which need no reading. Raises VerbError, OSError."""
-    found, mended, there = set(missing), set[Segment](), Store()
+    _verify(node, Store(), stanza, segments, missing)
+
+
+def _verify(
+    node: Node, there: Store, stanza: str, segments: Iterable[Segment], missing: Iterable[Segment]
+) -> None:
+    found, mended = set(missing), set[Segment]()
     for segment in segments:
         whole = there.read(segment) is not None
         whole = whole or (segment.stanza == stanza and _repair(node, there, segment))
@@ -60,7 +66,8 @@ class Audit:
             # A worker that starts often must not read the same ones each time.
             anywhere = random.randrange(begin, end, SEGMENT_BYTES)
             self._next = anywhere if self._next is None else begin
-        since = max(begin, min(end, self._read_to or end - NEW * SEGMENT_BYTES))
+        # This node's last turn may be weeks ago, if another one has shipped since.
+        since = max(begin, end - DIRECTORY_BYTES, self._read_to or end - NEW * SEGMENT_BYTES)
         new = list(lineage.segments(legs, since, end))
         old = list(lineage.segments(legs, self._next, min(end, self._next + OLD * SEGMENT_BYTES)))
         first = self._next - self._next % DIRECTORY_BYTES
@@ -69,5 +76,5 @@ class Audit:
         missing = [segment for segment in (*new, *around) if not there.has(segment)]
         known = sorted(store.faults(stanza), key=lambda fault: fault.start)
         read = dict.fromkeys((*new[-NEW:], *old, *known[-OLD:]))
-        verify(node, stanza, read, missing)
+        _verify(node, there, stanza, read, missing)
         self._read_to, self._next = end, self._next + OLD * SEGMENT_BYTES

@@ -1,0 +1,59 @@
+"""The audit goes round WAL of any length, at the same cost for each turn."""
+
+from __future__ import annotations
+
+import hashlib
+
+import pytest
+
+from pgha.commands.lsn import SEGMENT_BYTES
+from pgha.node.backup import lineage, local, repository, store
+from pgha.node.backup.audit import Audit
+from pgha.node.backup.catalog import Catalog
+
+LEGS = lineage.legs_of("db", 1, "")
+DAY = 1440
+WAL = b"wal"
+
+
+class Repository:
+    """It has every segment but those in `lost`."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.listed: list[str] = []
+        self.lost: set[str] = set()
+        self.notes: dict[str, bytes] = {}
+        monkeypatch.setattr(repository, "look", lambda _: Catalog(known=True, archive="17-1"))
+        monkeypatch.setattr(repository, "listing", self.listing)
+        monkeypatch.setattr(repository, "unpacked", lambda *_: WAL)
+        monkeypatch.setattr(repository, "content", lambda _, name, raw: self.notes.get(name))
+        monkeypatch.setattr(repository, "put", lambda _, name, text: self.put(name, text))
+        monkeypatch.setattr(local, "finished", lambda _: {})
+
+    def put(self, name: str, text: str) -> None:
+        self.notes[name] = text.encode()
+
+    def listing(self, _: str, path: str) -> str:
+        self.listed.append(path)
+        names = {f"{path[-16:]}{number:08X}" for number in range(256)} - self.lost
+        return "\n".join(f"{name}-{hashlib.sha1(WAL).hexdigest()}.zst" for name in names)
+
+
+def turn(audit: Audit, segments: int) -> None:
+    audit.turn(None, LEGS, 0, segments * SEGMENT_BYTES)
+
+
+def test_a_turn_lists_no_directory_twice(monkeypatch: pytest.MonkeyPatch) -> None:
+    there = Repository(monkeypatch)
+    turn(Audit(), 140 * DAY)
+    assert len(there.listed) == len(set(there.listed)) <= 2
+
+
+def test_a_node_that_ships_again_after_weeks_does_not_list_them(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    there, audit = Repository(monkeypatch), Audit()
+    turn(audit, DAY)
+    there.listed.clear()
+    turn(audit, 15 * DAY)
+    assert len(there.listed) <= 3
