@@ -57,3 +57,15 @@ def test_a_node_that_ships_again_after_weeks_does_not_list_them(
     there.listed.clear()
     turn(audit, 15 * DAY)
     assert len(there.listed) <= 3
+
+
+def test_an_old_gap_is_found_within_a_day_while_the_wal_grows(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """14 days of WAL; a turn every ten minutes, and a segment every minute."""
+    there, audit = Repository(monkeypatch), Audit()
+    gaps = {lineage.segment_at(LEGS, day * DAY * SEGMENT_BYTES) for day in (1, 7, 13)}
+    there.lost = {gap.name for gap in gaps}
+    for minute in range(0, DAY, 10):
+        turn(audit, 14 * DAY + minute)
+    assert store.faults("db") == gaps

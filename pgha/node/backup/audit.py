@@ -51,7 +51,11 @@ def _repair(node: Node, there: Store, segment: Segment) -> bool:
 
 
 class Audit:
-    """Goes round a life's WAL, at a cost for each turn that does not depend on its length."""
+    """Goes round a life's WAL, at a cost for each turn that does not depend on its length.
+
+    A turn lists the next directory and reads a few of its segments. A smaller step would fall
+    behind: even an idle cluster may finish ten segments between two turns.
+    """
 
     def __init__(self) -> None:
         self._read_to: int | None = None
@@ -69,12 +73,12 @@ class Audit:
         # This node's last turn may be weeks ago, if another one has shipped since.
         since = max(begin, end - DIRECTORY_BYTES, self._read_to or end - NEW * SEGMENT_BYTES)
         new = list(lineage.segments(legs, since, end))
-        old = list(lineage.segments(legs, self._next, min(end, self._next + OLD * SEGMENT_BYTES)))
         first = self._next - self._next % DIRECTORY_BYTES
-        around = lineage.segments(legs, max(begin, first), min(end, first + DIRECTORY_BYTES))
+        around = list(lineage.segments(legs, max(begin, first), min(end, first + DIRECTORY_BYTES)))
+        old = random.sample(around, min(OLD, len(around)))
         there = Store()
         missing = [segment for segment in (*new, *around) if not there.has(segment)]
         known = sorted(store.faults(stanza), key=lambda fault: fault.start)
         read = dict.fromkeys((*new[-NEW:], *old, *known[-OLD:]))
         _verify(node, there, stanza, read, missing)
-        self._read_to, self._next = end, self._next + OLD * SEGMENT_BYTES
+        self._read_to, self._next = end, first + DIRECTORY_BYTES
