@@ -1,0 +1,111 @@
+"""Makes a stanza look older: `age.py REPOSITORY DAYS`, with the repository's key on standard input.
+
+The repository has one stanza, with a real backup. Below its first real segment go 1,440 segments
+for each day, and into backup.info goes a backup for each day. The segments are hard links to copies
+of a real one, so their checksums hold; the backups are entries alone. Neither can be restored.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import shutil
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+SEGMENTS_A_DAY, DAY_S, IN_A_DIRECTORY = 1440, 86_400, 256
+BACKUPS = "backup:current"
+
+# Values by key and section, as JSON.
+Info = dict[str, dict[str, str]]
+
+
+def name_of(number: int) -> str:
+    """`258` → `000000010000000100000002`"""
+    return f"{1:08X}{number // IN_A_DIRECTORY:08X}{number % IN_A_DIRECTORY:08X}"
+
+
+def number_of(name: str) -> int:
+    """`000000010000000100000002` → `258`"""
+    return int(name[8:16], 16) * IN_A_DIRECTORY + int(name[16:24], 16)
+
+
+def add_segments(archive: Path, begin: int) -> None:
+    """Fill the WAL from the segment `begin` up to the oldest that is there."""
+    oldest = min(min(archive.glob("*/")).glob("*.zst"))
+    newest = max(archive.glob("*/")).glob("*.zst")
+    sample = min(newest, key=lambda file: file.stat().st_size)
+    copy = None
+    for number in range(begin, number_of(oldest.name)):
+        name = name_of(number)
+        file = archive / name[:16] / f"{name}{sample.name[24:]}"
+        # A file has 65,000 names at most (ext4): one copy for each directory.
+        if copy is None or copy.parent != file.parent:
+            file.parent.mkdir(exist_ok=True)
+            copy = shutil.copy(sample, file)
+        else:
+            os.link(copy, file)
+
+
+def earlier(backup: str, days: int) -> tuple[str, str]:
+    """Return the label and the entry of the same backup, made so many days before."""
+    entry = json.loads(backup)
+    for end in ("start", "stop"):
+        entry[f"backup-timestamp-{end}"] -= days * DAY_S
+        number = number_of(entry[f"backup-archive-{end}"]) - days * SEGMENTS_A_DAY
+        entry[f"backup-archive-{end}"] = name_of(number)
+        offset = entry[f"backup-lsn-{end}"].partition("/")[2].zfill(8)[2:]
+        entry[f"backup-lsn-{end}"] = "{:X}/{:02X}".format(*divmod(number, IN_A_DIRECTORY)) + offset
+    label = time.strftime("%Y%m%d-%H%M%SF", time.gmtime(entry["backup-timestamp-start"]))
+    return label, json.dumps(entry, separators=(",", ":"))
+
+
+def parse(text: str) -> Info:
+    """Read an info file, without its checksum."""
+    info: Info = {}
+    for line in filter(None, text.splitlines()):
+        if line.startswith("["):
+            section = info.setdefault(line[1:-1], {})
+        elif not line.startswith("backrest-checksum="):
+            key, _, section[key] = line.partition("=")
+    return info
+
+
+def render(info: Info) -> str:
+    """Write an info file. pgBackRest 2.55.1, src/info/info.c: its checksum is that of its JSON."""
+    text, members = "", []
+    for name, section in info.items():
+        pairs = sorted(section.items())
+        text += f"[{name}]\n" + "".join(f"{key}={value}\n" for key, value in pairs) + "\n"
+        members.append(f'"{name}":{{' + ",".join(f'"{key}":{value}' for key, value in pairs) + "}")
+    checksum = hashlib.sha1(("{" + ",".join(members) + "}").encode()).hexdigest()
+    return f'{text}[backrest]\nbackrest-checksum="{checksum}"\n'
+
+
+def cipher(direction: str, key: str, content: bytes) -> bytes:
+    """Encrypt (`-e`) or decrypt (`-d`) as pgBackRest does."""
+    words = ("openssl", "enc", direction, "-aes-256-cbc", "-md", "sha1", "-pass", "env:KEY")
+    environment = {**os.environ, "KEY": key}
+    done = subprocess.run(words, input=content, env=environment, capture_output=True, check=True)
+    return done.stdout
+
+
+def age(repository: Path, days: int, key: str) -> None:
+    """Add what lacks for this age. The segments come first: nobody must find a gap meanwhile."""
+    (file,) = repository.glob("backup/*/backup.info")
+    (archive,) = repository.glob("archive/*/*-1")
+    info = parse(cipher("-d", key, file.read_bytes()).decode())
+    real = info[BACKUPS][max(info[BACKUPS])]
+    start = number_of(json.loads(real)["backup-archive-start"])
+    add_segments(archive, start - days * SEGMENTS_A_DAY)
+    info[BACKUPS] |= dict(earlier(real, day) for day in range(1, days + 1))
+    beside = file.with_name("backup.info.aged")
+    beside.write_bytes(cipher("-e", key, render(info).encode()))
+    beside.replace(file)
+
+
+if __name__ == "__main__":
+    age(Path(sys.argv[1]), int(sys.argv[2]), sys.stdin.read())
