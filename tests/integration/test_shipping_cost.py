@@ -1,0 +1,41 @@
+"""Shipping does not list an old repository: over SFTP each listed file costs a round trip.
+
+Nothing is timed here (bench/shipping.py does that): the server's log tells what was asked of it.
+"""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+from tests.integration.aged import FIRST_SEGMENT, REPOSITORY, aged
+
+DAYS = 14
+
+
+def test_shipping_leaves_old_directories_alone(tmp_path: Path) -> None:
+    with aged(tmp_path) as made:
+        made.age(DAYS)
+        oldest, *between, newest = made.server.run(f"ls {REPOSITORY}/archive/*/*-1").split()
+        assert len(between) > 70
+        assert newest == FIRST_SEGMENT[:16]
+
+        made.settle()
+        made.ship_segment()
+        row = json.loads(made.check())["row"]
+        made.ship_segment()
+        asked = made.requests()
+        assert (row["error"], row["gaps"]) == ("", 0)
+        # It knows the old backups, so all of the old WAL is needed.
+        assert row["newest"] - row["restores_from"] > (DAYS - 1) * 86_400
+        assert asked.entered == {newest}
+        # `pgbackrest info` reads the names in the oldest one, a hundred to a request.
+        assert asked.listed - {oldest} == {newest}
+
+        shipped_range = made.shipped_range()
+        made.settle()
+        made.audit(shipped_range)
+        asked = made.requests()
+        # The audit's four old segments may lie in two directories.
+        assert len(asked.listed - {oldest, newest}) <= 2
+        assert len(asked.entered - {newest}) <= 2
