@@ -39,10 +39,17 @@ class OldImage(Refused):
 
 
 def shippers(state: ClusterState) -> list[str]:
-    """Return the nodes that know a repository; first the witness, which has the newest WAL."""
-    able = (n for n in state.answering if n.report and n.report.backups)
-    order = {Role.WITNESS: 0, Role.STANDBY: 1}
-    return [n.name for n in sorted(able, key=lambda n: order.get(n.role or Role.FENCED, 2))]
+    """Return the nodes that know a repository and have the cluster's present WAL, the best first:
+    the witness, or without a primary the longest log. After a restore that was cut off, others may
+    have another life's WAL."""
+    told = {n.name: n.report.backups for n in state.answering if n.report and n.report.backups}
+    if state.primary is None:
+        ends = {name: state.node(name).log_end or (0, 0) for name in told}
+        return sorted(told, key=lambda n: (bool(told[n].checked_at), ends[n]), reverse=True)
+    followers = (n.name for role in (Role.WITNESS, Role.STANDBY) for n in state.having(role))
+    return [
+        name for name in (*filter(state.streams, followers), state.primary.name) if name in told
+    ]
 
 
 def ship(access: Access, name: str, *, verify: bool = False) -> Mapping[str, Any]:
@@ -69,7 +76,7 @@ def ship_newest(access: Access, state: ClusterState, primary: str) -> tuple[int,
     if postgres is None or postgres.lsn is None or not node.timeline:
         raise Failed(f"{primary} does not tell how far it is.", next="inv status")
     end = postgres.lsn // SEGMENT_BYTES * SEGMENT_BYTES
-    name = next((name for name in shippers(state) if state.streams(name)), primary)
+    name = next(iter(shippers(state)), primary)
     while not limit.passed:
         try:
             row = row_of(ship(access, name))
@@ -87,14 +94,14 @@ def ship_newest(access: Access, state: ClusterState, primary: str) -> tuple[int,
 
 def ship_unfinished(access: Access, state: ClusterState) -> tuple[int, int] | None:
     """Without a primary the newest commits are in a segment that nobody finishes: have the node
-    with the longest log ship it. Returns as `ship_newest`; None if no node can. Raises Failed."""
-    ends = {name: end for name in shippers(state) if (end := state.node(name).log_end)}
-    if not ends:
+    with the longest log ship it. Returns as `ship_newest`; None if it has no WAL. Raises Failed."""
+    name = shippers(state)[0]
+    end = state.node(name).log_end
+    if end is None:
         return None
-    name = max(ends, key=lambda name: ends[name])
     ship(access, name)
     access.world.nodes.ask(name, "ship_last", {}, timeout_s=BACKUPS_S)
-    return ends[name][0], lineage.floor(ends[name][1] - 1) + SEGMENT_BYTES
+    return end[0], lineage.floor(end[1] - 1) + SEGMENT_BYTES
 
 
 def present(access: Access, state: ClusterState) -> tuple[Backups | None, Mapping[str, Any]]:
@@ -113,6 +120,8 @@ def present(access: Access, state: ClusterState) -> tuple[Backups | None, Mappin
     except Failed as error:
         return replace(seen, error=error.message.removeprefix(f"{names[0]}: ")), {}
     row = row_of(document)
+    if state.primary is None and row.checked_at is None:
+        return None, {}  # nobody was ever served from its data
     return replace(row, life=row.life or seen.life, rehearsal=seen.rehearsal), document
 
 

@@ -14,7 +14,7 @@ from pgha.cluster import repository
 from pgha.cluster.verbs import VerbError
 from pgha.commands.base import Command
 from pgha.commands.lsn import show_lsn
-from pgha.errors import Failed, PghaError, Refused
+from pgha.errors import Failed, PghaError, Refused, Unreachable
 from pgha.limits import DOCKER_S
 from pgha.node import paths
 from pgha.node.backup import lineage
@@ -33,6 +33,9 @@ if TYPE_CHECKING:
     from pgha.status.state import ClusterState, NodeState
 
 Tell = Callable[[str], None]
+# For a time so long before the end of the range no WAL is shipped first. That end is by the clock
+# of the node that ships, which may lag or be wrong.
+SURELY_S = 600.0
 
 
 @dataclass(frozen=True)
@@ -77,7 +80,7 @@ def find(access: Access, target: Target, tell: Tell, *, dry_run: bool) -> Origin
     present, end = repository.stanza_of(cluster, row), None
     ours = not target.life or lineage.stanza_of(cluster, target.life) == present
     if row is None and target.until == LATEST:
-        tell("No node answers: what was written last may not be in the repository.")
+        tell("No node tells of its WAL: what was written last may not be in the repository.")
     if row is not None and ours and not dry_run:
         end = _ship_newest(access, state, row, target, tell)
     timeline, lsn = end or (0, 0)
@@ -127,7 +130,7 @@ def _ship_newest(
     at = target.until.at
     has_it = at is not None and at.timestamp() <= (row.shipped_to or 0.0)
     # Nodes that know no lives leave no note of how far they have shipped.
-    if has_it and row.life is not None:
+    if at is not None and at.timestamp() < (row.shipped_to or 0.0) - SURELY_S and row.life:
         return None
     try:
         if state.primary is None:
@@ -135,8 +138,10 @@ def _ship_newest(
         tell("The newest WAL goes to the repository first.")
         return repository.ship_newest(access, state, state.primary.name)
     except Failed as error:
+        # Such nodes tell no range if the stanza has another database's backups.
+        foreign = row.life is None and row.restores_from is None
         needs_it = target.until.kind in ("", "time") and not has_it
-        if (needs_it and not target.accepts_loss) or row.restores_from is None:
+        if (needs_it and not target.accepts_loss) or foreign:
             raise Refused(
                 "The newest WAL is not in the repository, which takes none; nothing was changed.",
                 next="inv backups",
@@ -160,22 +165,24 @@ def in_place(
     where = plans.layout(access.whole(patient=True), source, deletes=deletes)
     prepare = partial(plans.preparation, provision=access.provision, source=source, where=where)
     swap = partial(plans.swap, provision=access.provision, source=source, where=where)
-    with advising(nodes_run=True), _tidied(access, where.node, dry_run):
+    tidied = partial(_tidied, access, "" if dry_run else where.node)
+    with advising(nodes_run=True), tidied(KeyboardInterrupt):
         made = changing.change("restore", prepare, dry_run=dry_run, confirm=confirm, hold=False)
-        with after(made.done):
-            swapped = changing.change("restore", swap, dry_run=dry_run)
-    whole = joined(made, swapped)
+    with after(made.done), tidied(Refused):
+        whole = joined(made, changing.change("restore", swap, dry_run=dry_run))
     return replace(whole, plan=replace(whole.plan, loses=made.plan.loses, changes=None))
 
 
 @contextlib.contextmanager
-def _tidied(access: Access, name: str, dry_run: bool) -> Iterator[None]:
-    """An interrupted command leaves no replay that runs for hours."""
+def _tidied(access: Access, name: str, kind: type[BaseException]) -> Iterator[None]:
+    """After such an error no replay runs on for hours on that node, and no data fill its disk."""
     try:
         yield
-    except KeyboardInterrupt:
-        for command in () if dry_run else restore.unstage(access.provision, name):
-            access.reach.host(name).run(command, timeout_s=DOCKER_S, check=False)
+    except kind:
+        # If its host is why, the next restore removes them.
+        with contextlib.suppress(Unreachable):
+            for command in restore.unstage(access.provision, name) if name else ():
+                access.reach.host(name).run(command, timeout_s=DOCKER_S, check=False)
         raise
 
 

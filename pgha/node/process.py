@@ -27,8 +27,6 @@ T = TypeVar("T")
 _ERROR = re.compile(r"\b(?:error|ERROR|FATAL|PANIC): ")
 # The status of a program that did not end within its limit, as timeout(1) has it.
 LATE = 124
-# What to begin a command with for which no client waits.
-NICE = ("/usr/bin/nice", "-n", "10")
 _MOST_TOLD = 128 * 1024
 
 

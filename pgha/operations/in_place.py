@@ -109,6 +109,7 @@ def preparation(state: ClusterState, provision: Provision, source: Origin, where
         f"Restore {source.words}, in place",
         stages(*make_room, staged(provision, name, source, quiet=False)),
         loses=loses,
+        notes=source.notes,
     )
 
 
@@ -119,7 +120,7 @@ def swap(state: ClusterState, provision: Provision, source: Origin, where: Layou
     others, up = topology.others(name), state.to_attach(name, topology.names)
     old = _know_no_lives(state)
     return Plan(
-        f"Restore {source.words}, in place",
+        "Stop the cluster, and start it with the restored data",
         stages(
             tuple(halt(n.name, "doors") for n in state.nodes),
             tuple(halt(n.name, "all") for n in state.nodes if n.role is Role.PRIMARY),

@@ -92,7 +92,7 @@ def init(
             (made or _initdb(primary, birth), *pgpools_know(provision)),
             *into_service(state, provision, source.term if source else FIRST_TERM),
         ),
-        notes=nodes.notes,
+        notes=(*(source.notes if source else ()), *nodes.notes),
     )
 
 

@@ -33,7 +33,8 @@ class Origin:
     the backup. term: the timeline on which the data go on. until: what was asked for. stop: the LSN
     of the last record to replay; None: the node looks for `until` itself. moment: the time of the
     data. lost: the segment because of which that is before `until`. before: the stanza of the life
-    that was this cluster; "" for a copy. least, older: unused.
+    that was this cluster; "" for a copy. remark: what the operator should know of that time. least,
+    older: unused.
     """
 
     stanza: str
@@ -50,6 +51,11 @@ class Origin:
     size_bytes: int = 0
     before: str = ""
     accepts_loss: bool = False
+    remark: str = ""
+
+    @property
+    def notes(self) -> tuple[str, ...]:
+        return (self.remark,) if self.remark else ()
 
     @property
     def words(self) -> str:

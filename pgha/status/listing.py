@@ -107,7 +107,7 @@ def print_listing(listing: Listing, console: Console) -> None:
 def _lives(lives: tuple[Summary, ...]) -> Table:
     table = Table(box=None, pad_edge=False, header_style="bold")
     for head in ("life", "began", "from", "last commit", ""):
-        table.add_column(head)
+        table.add_column(head, overflow="fold")
     for life in lives:
         commit = shown(life.last_commit) if life.last_commit else ""
         present = "present" if life.present else ""
@@ -118,9 +118,9 @@ def _lives(lives: tuple[Summary, ...]) -> Table:
 def _backups(backups: tuple[Backup, ...]) -> Table:
     table = Table(box=None, pad_edge=False, header_style="bold")
     for head in ("backup", "kind", "complete", "took", "database", "stored"):
-        table.add_column(
-            head, justify="right" if head in ("took", "database", "stored") else "left"
-        )
+        number = head in ("took", "database", "stored")
+        # A label that is cut short names no backup.
+        table.add_column(head, justify="right" if number else "left", overflow="fold")
     for b in backups:
         kind = "incremental" if b.kind == "incr" else b.kind
         took = seconds_shown(b.ended - b.began)

@@ -51,7 +51,7 @@ class Storage:
         monkeypatch.setattr(paths, "RUN", tmp_path)
         for name in ("SHIPPING_LOCK", "MIRROR"):
             monkeypatch.setattr(paths, name, tmp_path / name)
-        for name in ("look", "listing", "content", "unpacked", "put", "push", "remove"):
+        for name in ("look", "listing", "content", "note", "unpacked", "put", "push", "remove"):
             monkeypatch.setattr(repository, name, getattr(self, name))
 
     def has(self, *numbers: int, stanza: str = STANZA) -> None:
@@ -73,8 +73,10 @@ class Storage:
         names = (name.rpartition("/") for where, name in self.files if where == stanza)
         return "\n".join(name for directory, _, name in names if directory == path)
 
-    def content(self, stanza: str, path: str, *, raw: bool = False) -> bytes | None:
+    def content(self, stanza: str, path: str) -> bytes | None:
         return self.files.get((stanza, path))
+
+    note = content
 
     def unpacked(self, stanza: str, path: str) -> bytes | None:
         self.read.append(path)

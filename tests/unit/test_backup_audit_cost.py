@@ -26,7 +26,7 @@ class Repository:
         monkeypatch.setattr(repository, "look", lambda _: Catalog(known=True, archive="17-1"))
         monkeypatch.setattr(repository, "listing", self.listing)
         monkeypatch.setattr(repository, "unpacked", lambda *_: WAL)
-        monkeypatch.setattr(repository, "content", lambda _, name, raw: self.notes.get(name))
+        monkeypatch.setattr(repository, "note", lambda _, name: self.notes.get(name))
         monkeypatch.setattr(repository, "put", lambda _, name, text: self.put(name, text))
         monkeypatch.setattr(local, "finished", lambda _: {})
 

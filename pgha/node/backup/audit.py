@@ -33,7 +33,7 @@ def _verify(
 ) -> None:
     found, mended = set(missing), set[Segment]()
     for segment in segments:
-        whole = there.read(segment) is not None
+        whole = there.read(segment, whole=True) is not None
         whole = whole or (segment.stanza == stanza and _repair(node, there, segment))
         (mended if whole else found).add(segment)
     store.note_faults(stanza, found, mended)
@@ -77,7 +77,7 @@ class Audit:
         around = list(lineage.segments(legs, max(begin, first), min(end, first + DIRECTORY_BYTES)))
         old = random.sample(around, min(OLD, len(around)))
         there = Store()
-        missing = [segment for segment in (*new, *around) if not there.has(segment)]
+        missing = [segment for segment in (*new, *around) if not there.has(segment, whole=True)]
         known = sorted(store.faults(stanza), key=lambda fault: fault.start)
         read = dict.fromkeys((*new[-NEW:], *old, *known[-OLD:]))
         _verify(node, there, stanza, read, missing)

@@ -11,6 +11,7 @@ PROGRAM = "/usr/bin/pgbackrest"
 # By which a node's key is let in at another node (pgha/provision/files.py, PEERS).
 HAND_OUT = "pgha-node hand_out"
 UNPACK = ("/usr/bin/zstd", "--decompress", "--stdout", "--quiet")
+_GET = ("--ignore-missing", "--log-level-console=off", "--log-level-stderr=warn")
 
 
 @dataclass(frozen=True)
@@ -79,16 +80,20 @@ def listing(stanza: str, path: str) -> tuple[str, ...]:
     return (*_command("repo-ls", stanza), f"archive/{stanza}/{path}")
 
 
-def file(stanza: str, path: str, *, raw: bool = False) -> tuple[str, ...]:
-    """A file of the archived WAL, decrypted unless `raw`."""
-    options = ("--ignore-missing", "--log-level-console=off", "--log-level-stderr=warn")
-    words = _command("repo-get", stanza, *options, *(("--raw",) if raw else ()))
-    return (*words, f"archive/{stanza}/{path}")
+def file(stanza: str, path: str) -> tuple[str, ...]:
+    """A file of the archived WAL, decrypted."""
+    return (*_command("repo-get", stanza, *_GET), f"archive/{stanza}/{path}")
+
+
+def note(stanza: str, name: str) -> tuple[str, ...]:
+    """One of our notes about a stanza. They lie outside it: pgBackRest makes no stanza in a
+    directory that has a file, as it must once somebody has emptied the repository."""
+    return (*_command("repo-get", stanza, *_GET, "--raw"), f"pgha/{stanza}/{name}")
 
 
 def put(stanza: str, name: str) -> tuple[str, ...]:
-    """Write standard input to a file beside the WAL. pgBackRest could not decrypt it again."""
-    return (*_command("repo-put", stanza, "--raw"), f"archive/{stanza}/{name}")
+    """Write standard input to a note. If it were encrypted, pgBackRest could not read it again."""
+    return (*_command("repo-put", stanza, "--raw"), f"pgha/{stanza}/{name}")
 
 
 def remove(stanza: str, path: str) -> tuple[str, ...]:

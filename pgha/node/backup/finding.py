@@ -65,6 +65,18 @@ def find(found: Sequence[Life], asked: Question, wal_of: Callable[[Life], Wal]) 
     return Answer(life, way, asked.present or _last(found, meant, asked).stanza)
 
 
+def remark(answer: Answer, asked: Question) -> str:
+    """Say why the data may not be those that the cluster had at that time; "": they are."""
+    life, at = answer.life, asked.at
+    if at is None:
+        return ""
+    if life.mark and life.mark.before and at < life.mark.at:
+        return f"At that time {life.stanza} had not begun: it has only what it was restored from."
+    if at > (life.complete or 0.0) and not (asked.current and life.stanza == asked.present):
+        return f"The WAL of {life.stanza} in the repository ends before that time."
+    return ""
+
+
 def _last(found: Sequence[Life], meant: Life, asked: Question) -> Life:
     """Return the life that was the cluster last, if no node tells. `meant` may have ended long ago:
     `--life` can name any, and a time before a drill means the life of that time."""

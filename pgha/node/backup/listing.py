@@ -76,6 +76,7 @@ def _found(
         **{"stanza": life.stanza, "timeline": life.legs[-1].timeline, "end": life.end},
         **{"label": way.backup.label, "size_bytes": way.backup.size_bytes, "stop": way.stop},
         **{"moment": way.moment, "lost": way.lost, "before": answer.before},
+        "remark": finding.remark(answer, asked),
     }
 
 

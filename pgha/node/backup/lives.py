@@ -93,6 +93,17 @@ def begins(legs: Legs, backups: Iterable[Backup], faults: Collection[Segment]) -
     return float(max((first, *restores)))
 
 
+def begins_alone(
+    legs: Legs, backups: Iterable[Backup], faults: Collection[Segment]
+) -> float | None:
+    """Return `begins` for a node, which reads only its own life and the ancestors: it promises no
+    time before a restore that ended another life, or that accepted a loss."""
+    first = begins(legs, backups, faults)
+    marks = (leg.mark for leg in legs if leg.mark and leg.mark.before)
+    others = (mark.at + 1 for mark in marks if mark.before != mark.parent or not mark.whole)
+    return None if first is None else float(max((first, *others)))
+
+
 def span(life: Life, lives: Iterable[Life]) -> tuple[float, float] | None:
     """Return the first and the last second that can be restored; None if there is none.
 

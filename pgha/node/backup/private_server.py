@@ -48,10 +48,12 @@ _SETTINGS = {
 
 
 class PrivateServer:
-    """place: a directory that nobody else can enter. log: the file for its messages."""
+    """place: a directory that nobody else can enter. log: the file for its messages. calm: it
+    and the programs for its data give way to others."""
 
-    def __init__(self, user: str, place: Path, log: Path) -> None:
+    def __init__(self, user: str, place: Path, log: Path, *, calm: bool) -> None:
         self.user, self.place, self._log = user, place, log
+        self.nice = ("/usr/bin/nice", "-n", "10") if calm else ()
         self._child: subprocess.Popen[bytes] | None = None
         self._said_from = 0
 
@@ -80,7 +82,7 @@ class PrivateServer:
         with self._log.open("ab") as log:
             self._said_from = log.tell()
             self._child = child = subprocess.Popen(
-                ("/usr/bin/setpriv", "--pdeathsig", "QUIT", "--", *process.NICE, *words),
+                ("/usr/bin/setpriv", "--pdeathsig", "QUIT", "--", *self.nice, *words),
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

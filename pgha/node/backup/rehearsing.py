@@ -106,7 +106,8 @@ def _require_room(node: Node, backup: Backup) -> None:
 
 def _try(node: Node, stanza: str) -> None:
     """Raises VerbError with what did not work. WAL that it found damaged is repaired or listed."""
-    with replay.replaying(replay.Wanted(stanza), node.postgres_user, paths.REHEARSAL_LOG) as made:
+    wanted = replay.Wanted(stanza)
+    with replay.replaying(wanted, node.postgres_user, paths.REHEARSAL_LOG, calm=True) as made:
         try:
             made.run()
         finally:
@@ -121,12 +122,12 @@ def _read_all(made: Replay) -> None:
     """pg_amcheck knows tables and B-trees; the checksums cover the pages of all other indexes."""
     server, directory = made.server, str(private_server.DATA)
     login = ("--host", str(server.place), "--port", str(private_server.PORT))
-    _check(f"{server.bindir}/pg_amcheck", "--all", "--install-missing", *login, "-U", server.user)
+    _check(server, "pg_amcheck", "--all", "--install-missing", *login, "-U", server.user)
     server.stop()
-    _check(f"{server.bindir}/pg_checksums", "--check", "--pgdata", directory)
+    _check(server, "pg_checksums", "--check", "--pgdata", directory)
 
 
-def _check(*words: str) -> None:
-    done = process.run((*process.NICE, *words), timeout_s=LIMIT_S)
+def _check(server: private_server.PrivateServer, program: str, *words: str) -> None:
+    done = process.run((*server.nice, f"{server.bindir}/{program}", *words), timeout_s=LIMIT_S)
     if done.status != 0:
         raise Failed("rehearsal", f"The data are damaged: {done.reason}")

@@ -87,7 +87,7 @@ class Replay:
         locks = str(self.server.place)
         words = pgbackrest.restore(backup.stanza, backup.label, str(DATA), locks, moved)
         done = process.run(
-            (*process.NICE, *words), timeout_s=SILENT_S, dies_with_us=True, moves_data=True
+            (*self.server.nice, *words), timeout_s=SILENT_S, dies_with_us=True, moves_data=True
         )
         if done.status == 0:
             data.clear_configuration(DATA)
@@ -172,14 +172,17 @@ class Replay:
 
 
 @contextlib.contextmanager
-def replaying(wanted: Wanted, user: str, log: Path) -> Iterator[Replay]:
+def replaying(wanted: Wanted, user: str, log: Path, *, calm: bool = False) -> Iterator[Replay]:
     """Yield a Replay whose server is gone afterwards. If anything fails VOLUME is emptied, and
-    `log` is kept. user: the superuser. Raises Refused("has-data") unless VOLUME is empty."""
+    `log` is kept. user: the superuser. calm: nobody waits for it.
+
+    Raises Refused("has-data") unless VOLUME is empty.
+    """
     if any(paths.VOLUME.iterdir()):
         raise Refused("has-data", f"{paths.VOLUME} is not empty.")
     log.unlink(missing_ok=True)
     with tempfile.TemporaryDirectory(prefix="pgha-replay-") as place:
-        replay = Replay(wanted, PrivateServer(user, Path(place), log))
+        replay = Replay(wanted, PrivateServer(user, Path(place), log, calm=calm))
         try:
             yield replay
         except BaseException:

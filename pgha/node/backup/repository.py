@@ -48,10 +48,19 @@ def listing(stanza: str, path: str) -> str:
     return _run("The repository's WAL", commands.listing(stanza, path), ASK_S)
 
 
-def content(stanza: str, path: str, *, raw: bool = False) -> bytes | None:
-    """Read a file beside the WAL; None if it is missing or cannot be decrypted. raw: it is not
-    encrypted. Raises Failed("repository") if the storage fails."""
-    done = _bytes(commands.file(stanza, path, raw=raw))
+def content(stanza: str, path: str) -> bytes | None:
+    """Read a file of the WAL's part; None if it is missing or cannot be decrypted. Raises
+    Failed("repository") if the storage fails."""
+    return _read(commands.file(stanza, path), path)
+
+
+def note(stanza: str, name: str) -> bytes | None:
+    """Read a note about a stanza, as `content` does."""
+    return _read(commands.note(stanza, name), name)
+
+
+def _read(words: tuple[str, ...], path: str) -> bytes | None:
+    done = _bytes(words)
     if done.returncode in (0, MISSING, GARBLED):
         return None if done.returncode else done.stdout
     said = process.Done(done.returncode, "", done.stderr.decode(errors="replace"))
@@ -66,7 +75,7 @@ def unpacked(stanza: str, path: str) -> bytes | None:
 
 
 def put(stanza: str, name: str, text: str) -> None:
-    """Write a note beside the WAL. Raises Failed("repository")."""
+    """Write a note about a stanza. Raises Failed("repository")."""
     _run(f"{name} in the repository", commands.put(stanza, name), ASK_S, text)
 
 

@@ -27,19 +27,21 @@ from pgha.node.state import Node, change, stamp, write_durably
 
 # The cluster is down meanwhile.
 SHIP_REST_S = 20.0
-_STAGED = "staged.json"
+_STAGED, _UNSHIPPED = "staged.json", "unshipped"
+_NO_UNDO = "The repository has not taken the last WAL from before the restore."
 
 
 @dataclass(frozen=True)
 class Staged:
     """Data that are whole and durable. parent: the stanza with the WAL before the timeline
     `term`. last: the time of their last commit; "": none came after the backup. notes: for the
-    operator."""
+    operator. cut: the replay ended early, at damaged WAL."""
 
     term: int
     parent: str
     last: str
     notes: tuple[str, ...]
+    cut: bool
 
 
 def stage(node: Node, wanted: Wanted, superuser_password: str, *, silences: bool) -> str:
@@ -63,7 +65,8 @@ def stage(node: Node, wanted: Wanted, superuser_password: str, *, silences: bool
             raise Failed("restore", f"The data cannot be made durable: {done.reason}")
         at = found.last_commit
         last = datetime.fromtimestamp(at, UTC).isoformat(sep=" ") if at else ""
-        staged = Staged(made.term, route.legs_to(made.life, found)[-1].stanza, last, notes)
+        parent = route.legs_to(made.life, found)[-1].stanza
+        staged = Staged(made.term, parent, last, notes, bool(found.lost))
         write_durably(paths.VOLUME / _STAGED, json.dumps(to_json(staged)).encode())
     return f"restored the backup {found.backup.label} up to {found.moment}"
 
@@ -92,7 +95,8 @@ def swap(node: Node, term: int, mark: Mark | None) -> str:
     lead.require_data_node(node)
     staged, restored = _staged(term), paths.RESTORING / DATA.name
     if mark is not None:
-        local.begin_life(restored / "pg_wal", term, replace(mark, parent=staged.parent))
+        mark = replace(mark, parent=staged.parent, whole=mark.whole and not staged.cut)
+        local.begin_life(restored / "pg_wal", term, mark)
     places = tablespaces.of(restored)
     for place in (*places.values(), None):
         coming = tablespaces.incoming(place) if place else paths.INCOMING_DATA
@@ -107,7 +111,8 @@ def swap(node: Node, term: int, mark: Mark | None) -> str:
     change(lambda a: replace(a, role=Role.FENCED, upstream=None, reason="a restored backup"))
     paths.REWINDING.unlink(missing_ok=True)
     write_durably(paths.RESTORED, f"{staged.last}\n".encode())
-    write_durably(paths.RESTORE_NOTES, "".join(f"{note}\n" for note in staged.notes).encode())
+    notes = (*staged.notes, *[_NO_UNDO] * (paths.RESTORING / _UNSHIPPED).exists())
+    write_durably(paths.RESTORE_NOTES, "".join(f"{note}\n" for note in notes).encode())
     tablespaces.into_place(places, paths.INCOMING_DATA, old_data)
     rebuild.into_place()
     shutil.rmtree(paths.RESTORING)
@@ -140,8 +145,9 @@ def retire(node: Node, *, deletes: bool = False) -> str:
 
 def ship_rest() -> str:
     """Ship what a primary wrote until it stopped, so that a restore can be undone. A repository
-    that takes nothing is no reason to stay down: the journal says so."""
-    done = process.run(("pgha-node", "ship_last"), timeout_s=SHIP_REST_S)
-    if done.status == 0:
+    that takes nothing is no reason to stay down: the journal and the restore's notes say so."""
+    if process.run(("pgha-node", "ship_last"), timeout_s=SHIP_REST_S).status == 0:
         return "shipped the last WAL"
-    return f"the last WAL is not in the repository: {done.reason}"[:300]
+    if paths.RESTORING.is_dir():
+        (paths.RESTORING / _UNSHIPPED).touch()
+    return "the repository has not taken the last WAL"

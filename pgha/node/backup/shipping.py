@@ -224,7 +224,7 @@ class Shipping:
             waiting=len(found.waiting),
             keeps_from=min(map(lineage.start_of, (*found.gaps, *found.waiting)), default=end),
             shipped_to=self._shipped.complete,
-            restores_from=lives.begins(place.legs, place.backups, faults),
+            restores_from=lives.begins_alone(place.legs, place.backups, faults),
             newest=max((float(backup.ended) for backup in place.backups), default=None),
             life=place.stanza,
             bad_pages=bool(place.backups) and place.backups[-1].failed,

@@ -20,7 +20,7 @@ from pgha.node.backup.route import Record
 from pgha.node.errors import Failed
 
 FORMAT = 3
-SHIPPED, FAULTS = "pgha-shipped.json", "pgha-faults.json"
+SHIPPED, FAULTS = "shipped.json", "faults.json"
 # The last fault decides what can be restored.
 MOST_FAULTS = 1000
 # Segments that a reader keeps on its disk.
@@ -82,10 +82,10 @@ class Store:
     def _path(self, segment: Segment, file: str) -> str:
         return f"{self.catalog(segment.stanza).archive}/{segment.name[:16]}/{file}".rstrip("/")
 
-    def read(self, segment: Segment) -> bytes | None:
-        """Return a segment as it was shipped; None if it is missing or its checksum is wrong."""
+    def read(self, segment: Segment, *, whole: bool = False) -> bytes | None:
+        """Return a segment as it was shipped; None unless `has`, or if its checksum is wrong."""
         files = self._files(segment)
-        file = files.get(segment.name) or files.get(f"{segment.name}.partial")
+        file = files.get(segment.name) or (None if whole else files.get(f"{segment.name}.partial"))
         content = repository.unpacked(segment.stanza, self._path(segment, file)) if file else None
         return content if file and content and _checksum(content) in file else None
 
@@ -152,7 +152,7 @@ def note_faults(stanza: str, found: Iterable[Segment], mended: Collection[Segmen
 
 def _note(stanza: str, name: str) -> dict[str, object]:
     """One that two nodes wrote at once may be garbled: it counts as absent, and is written anew."""
-    text = repository.content(stanza, name, raw=True)
+    text = repository.note(stanza, name)
     try:
         found = json.loads(text or b"{}")
     except ValueError:
@@ -176,7 +176,11 @@ class Log:
         if segment in self._suspects:
             self._suspects.remove(segment)
             self.file(start)
-        return segment not in self.damaged and self._store.has(segment)
+        return segment not in self.damaged and self._store.has(segment, whole=self._inner(start))
+
+    def _inner(self, start: int) -> bool:
+        """Only a log's last segment may be unfinished."""
+        return start + SEGMENT_BYTES < self._end
 
     def records(self, start: int) -> list[Record] | None:
         if not self.has(start):
@@ -190,14 +194,22 @@ class Log:
         if file is None:
             return None
         more = self.file(behind) if behind < self._end and waldump.is_full(file) else None
-        return waldump.records((file, more) if more else (file,), start)
+        starts = (start, behind) if more else (start,)
+        read = [lineage.segment_at(self._legs, each) for each in starts]
+        whole = all(self._store.has(segment, whole=True) for segment in read)
+        try:
+            return waldump.records((file, more) if more else (file,), start, whole=whole)
+        except waldump.Unreadable:
+            # It was damaged before it was shipped, so its checksum is right.
+            self.damaged.add(read[0])
+            return None
 
     def file(self, start: int) -> Path | None:
         """Fetch a segment; None if it is missing or damaged."""
         segment = lineage.segment_at(self._legs, start)
         file = self._files.pop(start, None)
         if file is None:
-            content = self._store.read(segment)
+            content = self._store.read(segment, whole=self._inner(start))
             if content is None:
                 self.damaged.add(segment)
                 return None

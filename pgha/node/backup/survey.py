@@ -13,7 +13,7 @@ from pgha.node.backup.catalog import Backup
 from pgha.node.backup.lineage import Legs, Segment
 from pgha.node.backup.lives import Life
 from pgha.node.backup.store import Log, Store
-from pgha.node.errors import Refused
+from pgha.node.errors import Failed
 
 # A life's last commit is looked for in so many segments.
 LAST_SEGMENTS = 16
@@ -23,16 +23,17 @@ End = tuple[int, int]
 
 
 def stanzas_of(there: Store, cluster: str) -> list[str]:
-    """List the stanzas of a cluster's lives. Raises Failed."""
+    """List the stanzas of a cluster's lives. One that has shipped WAL counts also if it cannot be
+    read: else the life before it would pass for the youngest. Raises Failed."""
     names = (name for name in repository.stanzas() if lineage.life_in(cluster, name))
-    return [name for name in names if there.catalog(name).known]
+    return [name for name in names if there.catalog(name).known or store.shipped(name).segment]
 
 
 def life(there: Store, stanza: str, end: End | None = None) -> Life:
-    """Read a life. end: where its log ends, if that is known. Raises Refused, Failed."""
+    """Read a life. end: where its log ends, if that is known. Raises Failed."""
     found = there.catalog(stanza)
     if not found.known:
-        raise Refused("no-backup", f"The repository has nothing of {stanza}.")
+        raise Failed("repository", f"The repository lacks backup/{stanza}/backup.info.")
     said = store.shipped(stanza)
     newest = max(found.last, said.segment)
     if end is not None:
@@ -85,6 +86,7 @@ def with_gaps(there: Store, found: Life, limit_s: float) -> Life:
     for start in range(found.end - SEGMENT_BYTES, begin - 1, -SEGMENT_BYTES):
         if time.monotonic() > ends:
             break
-        if not there.has(segment := lineage.segment_at(found.legs, start)):
+        segment = lineage.segment_at(found.legs, start)
+        if not there.has(segment, whole=start + SEGMENT_BYTES < found.end):
             gaps.add(segment)
     return replace(found, faults=found.faults | gaps)

@@ -25,7 +25,11 @@ _RECORD = re.compile(
     re.MULTILINE,
 )
 # How it ends where a log ends.
-_ENDS = re.compile(r"error in WAL record at|could not find a valid record after")
+_ENDS = re.compile(r"error in WAL record at (\w+/\w+)|could not find a valid record after")
+
+
+class Unreadable(Failed):
+    """The records of a finished segment end before it does."""
 
 
 def parse(text: str) -> list[Record]:
@@ -49,10 +53,13 @@ def is_full(file: Path) -> bool:
         return any(opened.read(2))
 
 
-def records(files: Sequence[Path], start: int, limit: int | None = None) -> list[Record]:
+def records(
+    files: Sequence[Path], start: int, limit: int | None = None, *, whole: bool = False
+) -> list[Record]:
     """Read those that begin in the first of some segments that follow one another, from `start`.
 
-    Raises Failed("wal") if pg_waldump ends for another reason than the end of the log.
+    whole: all of them are finished, so the log cannot end within them.
+    Raises Unreadable if it does; Failed("wal") if pg_waldump ends for another reason.
     """
     with tempfile.TemporaryDirectory(prefix="pgha-wal-") as links:
         # It takes one timeline's names, and does not compare them with the pages.
@@ -63,6 +70,13 @@ def records(files: Sequence[Path], start: int, limit: int | None = None) -> list
         words = commands.waldump(data.bindir(), links, timeline=1, start=start, limit=limit)
         kinds = ("--rmgr=Transaction", "--rmgr=XLOG")
         done = process.run((*words, "--end", end, *kinds), timeout_s=READ_S)
-    if done.status != 0 and not _ENDS.search(done.stderr):
-        raise Failed("wal", f"pg_waldump cannot read {files[0].name}: {done.reason}")
+    ends, why = _ENDS.search(done.stderr), f"pg_waldump cannot read {files[0].name}: {done.reason}"
+    if done.status != 0 and not ends:
+        raise Failed("wal", why)
+    # If one record fills a whole segment, none begins in it.
+    early = ends and (
+        parse_lsn(ends[1]) < start + SEGMENT_BYTES if ends[1] else not is_full(files[0])
+    )
+    if whole and early:
+        raise Unreadable("wal", why)
     return [record for record in parse(done.stdout) if record.lsn < start + SEGMENT_BYTES]

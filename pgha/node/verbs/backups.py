@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from pgha.node import paths, state
 from pgha.node.backup import audit, lineage, listing, restoring, survey
@@ -15,9 +15,7 @@ from pgha.node.backup.finding import Question
 from pgha.node.backup.replay import Wanted
 from pgha.node.backup.shipping import Shipping
 from pgha.node.report import to_json
-
-if TYPE_CHECKING:
-    from pgha.node.verbs.verbs import Args
+from pgha.node.verbs.arguments import Args
 
 
 def _backups(args: Args) -> dict[str, Any]:

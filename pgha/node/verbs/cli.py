@@ -18,6 +18,7 @@ from pgha.node import state
 from pgha.node.backup import lending
 from pgha.node.errors import Failed, Refused, VerbError
 from pgha.node.verbs import verbs
+from pgha.node.verbs.arguments import Args
 from pgha.node.verbs.requests import answer
 
 STDIN_S = 3.0
@@ -42,7 +43,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     if raw is None:
         return _say(*verbs.run(words[0], values))
     try:
-        sys.stdout.write(raw(verbs.Args(values)))
+        sys.stdout.write(raw(Args(values)))
     except VerbError as error:
         answer = {"ok": False, "code": error.code, "error": error.message}
         # hand_out's reader takes standard output for WAL; its first line says what is wrong.

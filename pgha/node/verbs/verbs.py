@@ -10,12 +10,11 @@ import contextlib
 import json
 import sys
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from pgha.commands.lsn import parse_lsn
 from pgha.commands.source import source_of
 from pgha.node import hold, paths, records, state
 from pgha.node.errors import Failed, Refused, VerbError
@@ -27,61 +26,12 @@ from pgha.node.postgres import lead, members, mirroring, needs, rebuild, rewind,
 from pgha.node.postgres import users as roles
 from pgha.node.report import to_json
 from pgha.node.verbs import prepare, probe, tend
+from pgha.node.verbs.arguments import Args
 
 if TYPE_CHECKING:
     from pgha.node.postgres.taking import Taking
 
 SOON_S = 0.5
-
-
-class Args:
-    """A verb's arguments as text or JSON; every reader raises Failed("usage") for what is missing
-    or does not fit."""
-
-    def __init__(self, values: Mapping[str, Any]) -> None:
-        self._values = dict(values)
-
-    def text(self, key: str, default: str | None = None) -> str:
-        value = self._values.pop(key, default)
-        if not isinstance(value, str):
-            raise Failed("usage", f"{key}= is missing or is no text.")
-        return value
-
-    def number(self, key: str, default: float | None = None) -> float:
-        value = self._values.pop(key, default)
-        try:
-            return float(value)
-        except (TypeError, ValueError) as error:
-            raise Failed("usage", f"{key}= is missing or is no number.") from error
-
-    def term(self) -> int:
-        value = self.number("term")
-        if value != int(value) or not 0 < value < 0xFFFFFFFF:
-            raise Failed("usage", "term= is a whole number from 1 on.")
-        return int(value)
-
-    def lsn(self, key: str) -> int | None:
-        value = self._values.pop(key, None)
-        if value in (None, ""):
-            return None
-        try:
-            return int(value) if isinstance(value, int) else parse_lsn(str(value))
-        except ValueError as error:
-            raise Failed("usage", f"{key}= is no LSN.") from error
-
-    def names(self, key: str) -> tuple[str, ...]:
-        value = self._values.pop(key, "")
-        parts = value if isinstance(value, list) else str(value).split(",")
-        return tuple(str(p) for p in parts if p)
-
-    def flag(self, key: str, default: bool = False) -> bool:
-        return str(self._values.pop(key, default)).lower() in ("true", "1", "yes", "on")
-
-    def only(self, known: Sequence[str]) -> None:
-        """Refuse what nobody asks for, before anything is done: a misspelt `lsn` is not none."""
-        unknown = sorted(self._values.keys() - set(known))
-        if unknown:
-            raise Failed("usage", f"Unknown arguments: {', '.join(unknown)}.")
 
 
 @dataclass(frozen=True)
