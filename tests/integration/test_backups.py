@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from pgha.node.backup import commands
-from pgha.node.backup.row import archived
+from pgha.node.backup.store import by_name
 from pgha.waiting import wait_until
 from tests.client.engine import docker
 from tests.extent import at_night
@@ -85,7 +85,7 @@ def test_a_table_that_was_dropped_is_there_as_it_was_a_second_before(
     assert last == "t"
     # What the new cluster ships is apart from the old one's.
     copy.inv("backup")
-    theirs = f"/{copy.name}/"
+    theirs = f"/{copy.name}."
     added = {file for file in repository_of(cluster).rglob("*") if file.is_file()} - before
     own = {file for file in added if theirs not in str(file)}
     assert all("archive" in file.parts for file in own)
@@ -149,9 +149,7 @@ def test_another_cluster_is_made_from_the_repository_alone(
     cluster.becomes("healthy")
     cluster.client.psql("DROP TABLE IF EXISTS written; CREATE TABLE written AS SELECT 7 AS n")
     cluster.inv("backup")
-    assert (
-        "no backup of a cluster" in copy.inv("init", "--from", "backup:nobody", check=None).stderr
-    )
+    assert "no backup" in copy.inv("init", "--from", "backup:nobody", check=3).stderr
     copy.inv("init", "--from", f"backup:{cluster.name}")
     copy.becomes("healthy")
     copy.client.start()
@@ -183,8 +181,8 @@ def test_wal_that_vanishes_from_the_repository_comes_from_a_node(cluster: RealCl
     cluster.inv("backup")
 
     def segments() -> list[Path]:
-        files = repository_of(cluster).glob(f"archive/{cluster.name}/*/*/*")
-        return sorted(file for file in files if archived(file.name))
+        files = repository_of(cluster).glob(f"archive/{cluster.name}.*/*/*/*")
+        return sorted(file for file in files if by_name(file.name))
 
     last = wait_until(lambda: segments()[-2], timeout_s=SHIPPED_S, what="WAL is shipped")
     name = last.name[:24]
@@ -200,8 +198,8 @@ def test_all_nodes_ship_the_same_wal_at_once_and_it_can_be_read(cluster: RealClu
     noise = "SELECT sha512(i::text::bytea) FROM generate_series(1, 500000) i"
     cluster.client.psql(f"CREATE TABLE noise AS {noise}; DROP TABLE noise")
     cluster.inv("backup")
-    files = repository_of(cluster).glob(f"archive/{cluster.name}/*/*/*")
-    lost = sorted(file for file in files if archived(file.name))[-6:-1]
+    files = repository_of(cluster).glob(f"archive/{cluster.name}.*/*/*/*")
+    lost = sorted(file for file in files if by_name(file.name))[-6:-1]
 
     def on(node: str, *words: str) -> str:
         return docker("exec", "-u", "postgres", cluster.container(node), *words, timeout_s=300.0)
@@ -211,10 +209,10 @@ def test_all_nodes_ship_the_same_wal_at_once_and_it_can_be_read(cluster: RealClu
     each(lambda node: on(node, "pgha-node", "backups"), *("node-0", "node-1", "node-2") * 2)
     for file in lost:
         name, _, checksum = file.stem.partition("-")
-        fetches = commands.get(cluster.name).replace("%f", name).replace("%p", "/tmp/segment")
-        assert (
-            on(primary, "sh", "-c", f"({fetches}) && sha1sum /tmp/segment").split()[0] == checksum
-        )
+        table = f"echo {name} {file.parts[-4]} {name} > /tmp/files"
+        get = commands.get("/tmp", "/tmp/files").replace("%f", name).replace("%p", "/tmp/segment")
+        said = on(primary, "sh", "-c", f"{table} && ({get}) && sha1sum /tmp/segment")
+        assert said.split()[0] == checksum
 
 
 def test_a_repository_that_was_away_gets_all_wal_of_that_time(cluster: RealCluster) -> None:

@@ -84,14 +84,14 @@ def test_a_cluster_that_is_no_copy_is_never_replaced(
 def test_a_restore_that_failed_or_was_cut_off_is_finished_by_typing_it_again(
     original: RealCluster, copy: RealCluster
 ) -> None:
-    failed = original.inv(*INTO, "point:nowhere", "--json", check=1).json
-    assert failed["next"].startswith("inv restore ")
+    failed = original.inv(*INTO, "point:nowhere", "--json", check=3).json
+    assert failed["next"].startswith("inv backups ")
     original.cut_off(*INTO, "latest", at="pgha-node follow", by=signal.SIGKILL)
     original.inv(*INTO, "point:one", check=3)
     original.inv(*INTO, "latest")
     assert rows(copy) == ["1", "2"]
 
     again = (*INTO, "point:one", "--replace", "--yes")
-    original.cut_off(*again, at="pgha-node restore", by=signal.SIGKILL)
+    original.cut_off(*again, at="pgha-node stage", by=signal.SIGKILL)
     original.inv(*again)
     assert rows(copy) == ["1"]

@@ -206,7 +206,7 @@ class Player(RecordedCluster):
 
     def _repository_away(self, step: Step) -> None:
         self._need_backup()
-        with (_unreadable if step.variant == "unreadable" else _read_only)(self.repository):
+        with (_unreadable if step.variant == "unreadable" else read_only)(self.repository):
             self._write_some(step)
             self._must_fail_and_change_nothing()
             self._write_some(step)
@@ -336,7 +336,7 @@ def _unreadable(repository: Path) -> Iterator[None]:
 
 
 @contextmanager
-def _read_only(repository: Path) -> Iterator[None]:
+def read_only(repository: Path) -> Iterator[None]:
     """Let no file be made, renamed or removed in the repository."""
     modes = {Path(folder): os.stat(folder).st_mode for folder, _, _ in os.walk(repository)}
     for folder, mode in modes.items():

@@ -6,10 +6,12 @@ from pathlib import Path
 
 import pytest
 
+from tests.extent import first_line
 from tests.stories.drawing import SEEDS, Kind, Step, Story, draw
 from tests.stories.steps import play
 
 
+@first_line
 def test_a_short_story_holds(tmp_path: Path) -> None:
     steps = (
         Step(Kind.SWITCHOVER),

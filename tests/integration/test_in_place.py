@@ -1,0 +1,253 @@
+"""`restore --in-place` and rehearsals when something is in the way: the cluster serves until the
+restored data are whole, and what cannot be had is said."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import signal
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from pgha.node.backup import commands
+from pgha.waiting import wait_until
+from tests.client.engine import docker
+from tests.stories.recorded_cluster import (
+    CLOCK,
+    DATA_NODES,
+    SHIPPED_S,
+    RecordedCluster,
+    sql,
+    target,
+)
+from tests.stories.steps import read_only
+
+IN_PLACE = ("restore", "--in-place", "--to")
+VOLUME = "/var/lib/pgha/volume"
+MB = 1024**2
+
+
+def begun(name: str, directory: Path, **settings: str) -> Iterator[RecordedCluster]:
+    made = RecordedCluster(name, directory, **settings)
+    try:
+        made.inv("init")
+        made.begin_empty(0.0)
+        yield made
+    finally:
+        made.cluster.tear_down()
+
+
+@pytest.fixture(scope="module")
+def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RecordedCluster]:
+    yield from begun("in-place", tmp_path_factory.mktemp("in-place"))
+
+
+@pytest.fixture
+def made(shared: RecordedCluster) -> RecordedCluster:
+    """It is healthy, and has a new backup."""
+    shared.wait_until_healthy()
+    shared.inv("backup", "--full")
+    return shared
+
+
+def now(made: RecordedCluster) -> str:
+    return target(float(made.sql(CLOCK)))
+
+
+def on(made: RecordedCluster, node: str, *words: str) -> str:
+    return docker("exec", "-u", "postgres", made.cluster.container(node), *words).strip()
+
+
+def servers(made: RecordedCluster) -> list[str]:
+    """Return what changes if a server is stopped."""
+    return [sql(made.cluster, node, "SELECT pg_postmaster_start_time()") for node in DATA_NODES]
+
+
+def add_tablespace(made: RecordedCluster, name: str, place: str) -> None:
+    for node in DATA_NODES:
+        on(made, node, "mkdir", "-p", place)
+    made.sql(f"CREATE TABLESPACE {name} LOCATION '{place}'")
+    made.sql(f"CREATE TABLE in_{name} TABLESPACE {name} AS SELECT 1 AS n")
+
+
+def test_tablespaces_from_before_and_after_the_backup_come_back(made: RecordedCluster) -> None:
+    names = ("early", "early_outside", "late", "late_outside")
+    add_tablespace(made, "early", f"{VOLUME}/early")
+    add_tablespace(made, "early_outside", "/var/lib/postgresql/early")
+    made.inv("backup")
+    add_tablespace(made, "late", f"{VOLUME}/deep/late")
+    add_tablespace(made, "late_outside", "/var/lib/postgresql/late")
+    made.sql("CREATE UNLOGGED TABLE sessions AS SELECT 1; SELECT pg_create_restore_point('good')")
+    made.sql("".join(f"INSERT INTO in_{name} VALUES (2);" for name in names))
+    made.ship()
+
+    made.inv("restore", "--rehearse")
+    left = f"ls -d {VOLUME} {made.cluster.settings.cluster_archive}/rehearsal /tmp/pgha-*"
+    left += " /var/lib/postgresql/late /etc/pgpool2/pgha/rehearsal.log; pgrep -x postgres; true"
+    assert on(made, "node-2", "sh", "-c", left) == ""
+
+    said = made.inv(*IN_PLACE, "point:good", "--yes").stderr
+    assert "sessions" in said
+    made.wait_until_healthy()
+    for node in DATA_NODES:
+        found = sql(made.cluster, node, "".join(f"SELECT sum(n) FROM in_{n};" for n in names))
+        assert found.split() == ["1"] * 4
+        assert "restoring" not in on(made, node, "ls", VOLUME)
+    assert "tablespace-outside" not in {p["code"] for p in made.cluster.status()["problems"]}
+    made.sql("".join(f"DROP TABLE in_{name}; DROP TABLESPACE {name};" for name in names))
+
+
+def test_damage_that_only_the_replay_meets_leaves_the_cluster_as_it_is(
+    made: RecordedCluster,
+) -> None:
+    made.write()
+    made.ship()
+    kept = made.rows()
+    made.write()
+    file = made.ship()
+    for _ in range(3):
+        made.write()
+        made.ship()
+    file.write_bytes(file.read_bytes()[:200])
+    before = servers(made), made.rows()
+
+    failed = made.inv(*IN_PLACE, "latest", "--yes", "--json", check=1).json
+    assert file.name[:24] in failed["error"]
+    assert failed["next"].startswith("inv backups --verify")
+    assert (servers(made), made.rows()) == before
+    assert on(made, made.primary, "ls", f"{VOLUME}/restoring") == ""
+
+    assert file.name[:24] in made.inv(*IN_PLACE, "latest", "--yes", "--accept-loss").stderr
+    assert made.rows() == kept
+
+
+def test_a_rehearsal_that_meets_damaged_wal_keeps_its_log_and_has_it_repaired(
+    made: RecordedCluster,
+) -> None:
+    made.write()
+    file = made.ship()
+    for _ in range(2):
+        made.write()
+        made.ship()
+    file.write_bytes(file.read_bytes()[:200])
+    said = made.inv("restore", "--rehearse", check=1).stderr
+    assert file.name[:24] in said
+    log = "/etc/pgpool2/pgha/rehearsal.log"
+    assert log in said
+    assert "recovery ended before" in on(made, "node-2", "cat", log)
+    made.inv("restore", "--rehearse")
+
+
+def test_a_backup_that_is_damaged_is_passed_over_and_fails_its_rehearsal(
+    made: RecordedCluster,
+) -> None:
+    made.write()
+    made.inv("backup", "--full")
+    label = made.listing()["backups"][-1]["label"]
+    bundles = made.repository.glob(f"backup/*/{label}/bundle/*")
+    os.truncate(max(bundles, key=lambda file: file.stat().st_size), 1000)
+    made.write()
+    rows = made.rows()
+    assert f"{label} cannot be unpacked" in made.inv("restore", "--rehearse", check=1).stderr
+    assert f"{label} cannot be unpacked" in made.inv(*IN_PLACE, "latest", "--yes").stderr
+    assert made.rows() == rows
+
+
+def test_wal_that_was_damaged_before_it_was_shipped_is_no_end_of_the_wal(
+    made: RecordedCluster,
+) -> None:
+    """Its checksum in the repository is right, and it is the last segment."""
+    made.write()
+    made.ship()
+    kept = made.rows()
+    made.write()
+    file = made.ship()
+    name, stanza = file.name[:24], file.parts[-4]
+    archive = made.cluster.settings.cluster_archive
+    on(made, "node-2", "cp", f"{archive}/{name}", f"/tmp/{name}")
+    zeros = ("if=/dev/zero", f"of=/tmp/{name}", "bs=8", "seek=8", "count=1", "conv=notrunc")
+    on(made, "node-2", "dd", *zeros)
+    file.unlink()
+    on(made, "node-2", *commands.push(stanza, f"/tmp/{name}"))
+    made.lose_hosts()
+    assert name in made.inv(*IN_PLACE, "latest", check=3).stderr
+    made.inv(*IN_PLACE, "latest", "--accept-loss")
+    made.wait_until_healthy()
+    assert made.rows() == kept
+
+
+def test_shipping_begins_anew_in_a_repository_that_was_emptied(made: RecordedCluster) -> None:
+    for part in ("archive", "backup"):
+        shutil.rmtree(made.repository / part)
+    made.write()
+    wait_until(lambda: made.listing()["lives"], timeout_s=SHIPPED_S, what="there is a stanza")
+    made.inv("backup")
+    made.inv("restore", "--rehearse")
+
+
+def test_a_moment_is_restored_from_a_repository_that_takes_nothing(made: RecordedCluster) -> None:
+    made.write()
+    rows, moment = made.rows(), now(made)
+    made.write()
+    made.printed_range()
+    with read_only(made.repository):
+        made.write()
+        said = made.inv(*IN_PLACE, moment, "--yes").stderr
+        assert made.rows() == rows
+    assert "has not taken the last WAL" in said
+    made.write()
+    made.printed_range()
+
+
+@pytest.mark.parametrize("verb", ["stage", "retire", "copy"])
+def test_a_restore_that_was_killed_is_finished_by_typing_it_again(
+    made: RecordedCluster, verb: str
+) -> None:
+    made.write()
+    rows, words = made.rows(), (*IN_PLACE, now(made), "--yes")
+    made.write()
+    made.cluster.cut_off(*words, at=f"pgha-node {verb}", by=signal.SIGKILL)
+    made.inv(*words)
+    made.wait_until_healthy()
+    assert made.rows() == rows
+
+
+@pytest.fixture
+def small_disk(tmp_path: Path) -> Iterator[Path]:
+    disk = tmp_path / "disk"
+    disk.mkdir()
+    subprocess.run(("mount", "-t", "tmpfs", "-o", "size=3g", "tmpfs", disk), check=True)
+    yield disk
+    subprocess.run(("umount", disk), check=True)
+
+
+@pytest.fixture
+def cramped(small_disk: Path, tmp_path: Path) -> Iterator[RecordedCluster]:
+    yield from begun("cramped", tmp_path, VOLUME_ROOT=str(small_disk / "volumes"))
+
+
+def test_without_room_nothing_is_deleted_unless_that_is_asked_for(
+    cramped: RecordedCluster, small_disk: Path
+) -> None:
+    cramped.sql("CREATE TABLE big AS SELECT repeat('x', 1000) FROM generate_series(1, 120000)")
+    cramped.write()
+    cramped.inv("backup")
+    rows, words = cramped.rows(), (*IN_PLACE, now(cramped))
+    cramped.write()
+    cramped.printed_range()
+    with (small_disk / "filler").open("wb") as filler:
+        os.posix_fallocate(filler.fileno(), 0, shutil.disk_usage(small_disk).free - 350 * MB)
+    before = servers(cramped)
+
+    refused = cramped.inv(*words, "--yes", "--json", check=3).json
+    assert refused["next"].endswith("--delete-old-data")
+    assert "are deleted" in cramped.inv(*words, "--delete-old-data", check=3).stderr
+    assert servers(cramped) == before
+
+    cramped.inv(*words, "--delete-old-data", "--yes")
+    cramped.wait_until_healthy()
+    assert cramped.rows() == rows
+    assert not list(small_disk.glob("volumes/**/aside/*/pgdata"))
