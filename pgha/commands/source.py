@@ -2,16 +2,10 @@
 
 from __future__ import annotations
 
-import re
 from dataclasses import dataclass
 from urllib.parse import quote, unquote, urlencode, urlsplit, urlunsplit
 
-# pg_restore --list: what belongs to a database itself, not to something in it.
-_OF_DATABASE = re.compile(
-    r"^\d+; \d+ \d+ (?:DATABASE|DATABASE PROPERTIES|(?:ACL|COMMENT|SECURITY LABEL) - DATABASE) ",
-    re.MULTILINE,
-)
-_ROLE = re.compile(r'^(?:CREATE|ALTER) ROLE ("(?:[^"]|"")+"|[^\s;]+)')
+from pgha.commands.postgres import History
 
 
 @dataclass(frozen=True)
@@ -33,13 +27,19 @@ class Source:
 
     @property
     def address(self) -> str:
-        """Host and port."""
+        """Host and port; several of them have commas between them."""
         return urlsplit(self.uri).netloc.rpartition("@")[2]
 
+    @property
+    def first_database(self) -> str:
+        """The database that the URI names."""
+        return unquote(urlsplit(self.uri).path[1:])
+
     def with_options(self, **options: str) -> Source:
-        """The same with more of libpq's parameters."""
+        """The same with more of libpq's parameters; they replace those of the same name."""
         parts = urlsplit(self.uri)
-        query = "&".join(filter(None, (parts.query, urlencode(options, quote_via=quote))))
+        kept = (each for each in parts.query.split("&") if each.partition("=")[0] not in options)
+        query = "&".join(filter(None, (*kept, urlencode(options, quote_via=quote))))
         return Source(urlunsplit(parts._replace(query=query)), self.password)
 
     def database(self, name: str) -> str:
@@ -48,25 +48,37 @@ class Source:
         return urlunsplit(parts._replace(path=f"/{quote(name, safe='')}"))
 
 
+@dataclass(frozen=True)
+class WalPosition:
+    """A place in the other server's WAL, and the history of its timeline."""
+
+    timeline: int
+    lsn: int
+    history: History = ()
+
+    def is_reached(self, timeline: int, lsn: int) -> bool:
+        """Tell whether a standby that has replayed so far has all that was committed before."""
+        return (timeline, lsn) >= (self.timeline, self.lsn)
+
+    def is_out_of_reach(self, timeline: int, lsn: int) -> bool:
+        """Tell whether such a standby has replayed WAL that the server lost in a failover.
+
+        If timeline 2 began at LSN 100, then a standby at (1, 101) can never follow it.
+        """
+        on_the_way = any(each == timeline and lsn <= end for each, end in self.history)
+        return timeline < self.timeline and not on_the_way
+
+
 def source_of(text: str) -> Source:
-    """A URI such as postgresql://user:password@host:5432/. Raises ValueError with what is wrong."""
+    """A URI such as postgresql://user:password@host:5432/. With several hosts, `a:5433,b:5433`, it
+    means the one that is the primary. Raises ValueError with what is wrong."""
     parts = urlsplit(text)
     if parts.scheme not in ("postgresql", "postgres"):
         raise ValueError("it does not begin with postgresql://")
-    if not parts.hostname:
-        raise ValueError("it names no host")
-    if (
-        parts.hostname == "localhost"
-        or parts.hostname.startswith("127.")
-        or parts.hostname == "::1"
-    ):
-        raise ValueError(
-            f"{parts.hostname} would be the node's own container: name an address that other "
-            "machines reach the server by"
-        )
-    user, _, password = parts.netloc.rpartition("@")[0].partition(":")
-    host = parts.netloc.rpartition("@")[2]
-    netloc = f"{user}@{host}" if user else host
+    login, _, hosts = parts.netloc.rpartition("@")
+    for each in hosts.split(","):
+        _require_other_machine(urlsplit(f"//{each}").hostname)
+    user, _, password = login.partition(":")
     # Every server has this database; libpq would take the one of the user's name.
     path = parts.path if parts.path.strip("/") else "/postgres"
     options = []
@@ -74,23 +86,23 @@ def source_of(text: str) -> Source:
         name, _, value = option.partition("=")
         if unquote(name) == "password":
             password = value
+        elif unquote(name) == "dbname":
+            # It would win over the path, and each database would be a copy of this one.
+            path = f"/{value}"
         else:
             options.append(option)
+    netloc = f"{user}@{hosts}" if user else hosts
     uri = urlunsplit(parts._replace(netloc=netloc, path=path, query="&".join(options)))
-    return Source(uri, unquote(password))
+    found = Source(uri, unquote(password))
+    # Not `read-write`, which passes over a primary whose sessions are read-only.
+    return found.with_options(target_session_attrs="primary") if "," in hosts else found
 
 
-def entries_of_database(listing: str) -> str:
-    """Those lines of `pg_restore --list` that make the database, and give it its settings."""
-    lines = (line for line in listing.splitlines() if _OF_DATABASE.match(line))
-    return "".join(f"{line}\n" for line in lines)
-
-
-def roles_without(script: str, known: frozenset[str]) -> str:
-    """What `pg_dumpall --roles-only` says of others than these."""
-
-    def is_known(line: str) -> bool:
-        found = _ROLE.match(line)
-        return found is not None and found[1].strip('"').replace('""', '"') in known
-
-    return "".join(f"{line}\n" for line in script.splitlines() if not is_known(line))
+def _require_other_machine(host: str | None) -> None:
+    if not host:
+        raise ValueError("it names no host")
+    if host in ("localhost", "::1") or host.startswith("127."):
+        raise ValueError(
+            f"{host} would be the node's own container: name an address that other "
+            "machines reach the server by"
+        )

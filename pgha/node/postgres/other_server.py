@@ -1,21 +1,91 @@
-"""Asks the server that `init --from` names."""
+"""Asks the server that `init --from` names. The queries work from PostgreSQL 9.4 on."""
 
 from __future__ import annotations
 
 import json
+import locale
 import os
 from collections.abc import Iterable
+from pathlib import Path
 from typing import Any
 
 from pgha.commands import postgres as commands
 from pgha.commands.source import Source
-from pgha.node import process
+from pgha.node import paths, process
 from pgha.node.errors import Failed
 from pgha.node.postgres.data import bindir
 
 ASK_S = 60.0
 APPLICATION = "pgha copy"
-
+# What users have set for a role or a database must not count in our sessions. Statements, since a
+# pooler in front of the server may refuse options. Names keep their bytes: those of databases and
+# roles have no encoding of their own.
+SESSION = """SET statement_timeout = 0; SET lock_timeout = 0; SET search_path = pg_catalog;
+SELECT 'SET client_encoding = ' || quote_literal(getdatabaseencoding()) \\gexec
+SELECT 'SET transaction_timeout = 0' FROM pg_settings WHERE name = 'transaction_timeout' \\gexec
+"""
+_IS_PGHA = f"""EXISTS (SELECT FROM pg_settings
+   WHERE name = 'config_file' AND setting = '{paths.POSTGRESQL_CONF}')"""
+# A catalog's row as JSON has the columns that this version has; the others are NULL then.
+_SERVER = f"""SELECT json_build_object(
+ 'version', current_setting('server_version_num')::int / 10000,
+ 'superuser', (SELECT rolsuper FROM pg_roles WHERE rolname = current_user),
+ 'standby', pg_is_in_recovery(),
+ 'pgha', {_IS_PGHA},
+ 'roles', (SELECT count(*) FROM pg_roles WHERE rolname !~ '^pg_'),
+ 'tablespaces', ARRAY(SELECT spcname FROM pg_tablespace WHERE spcname !~ '^pg_' ORDER BY 1),
+ 'slots', ARRAY(SELECT slot_name FROM pg_replication_slots s WHERE slot_type = 'logical'
+   AND row_to_json(s) ->> 'temporary' IS DISTINCT FROM 'true' ORDER BY 1),
+ 'prepared', ARRAY(SELECT gid FROM pg_prepared_xacts ORDER BY 1));
+"""
+_MD5 = """SELECT to_json(ARRAY(SELECT rolname FROM pg_authid
+ WHERE rolcanlogin AND rolpassword ~ '^md5' ORDER BY 1));
+"""
+_SUBSCRIPTIONS = "SELECT to_json(ARRAY(SELECT subname FROM pg_subscription ORDER BY 1));\n"
+# A limit of -2 marks what a DROP DATABASE that was interrupted has left.
+_DATABASES = """SELECT to_json(ARRAY(SELECT json_build_object('name', datname, 'open', open,
+ 'bytes', CASE WHEN open THEN pg_database_size(id) END, 'locales', ARRAY[datcollate, datctype],
+ 'limit', datconnlimit, 'why', CASE WHEN NOT datallowconn THEN 'it allows no connections' END)
+FROM (SELECT *, oid AS id, has_database_privilege(oid, 'CONNECT') AND datallowconn AS open
+      FROM pg_database WHERE datname <> 'template0' AND datconnlimit <> -2) d ORDER BY datname));
+"""
+OWN_RELATIONS = """FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+WHERE nspname !~ '^pg_' AND nspname <> 'information_schema' AND NOT EXISTS (SELECT FROM pg_depend
+  WHERE classid = 'pg_class'::regclass AND objid = c.oid AND deptype = 'e')"""
+# What initdb makes has lower numbers (src/include/access/transam.h, FirstNormalObjectId). Schemas
+# for temporary tables stay behind their sessions.
+USED = """EXISTS (SELECT FROM pg_class WHERE oid >= 16384 AND relpersistence <> 't')
+  OR EXISTS (SELECT FROM pg_proc WHERE oid >= 16384)
+  OR EXISTS (SELECT FROM pg_type WHERE oid >= 16384 AND typrelid = 0 AND typelem = 0)
+  OR EXISTS (SELECT FROM pg_extension WHERE oid >= 16384)
+  OR EXISTS (SELECT FROM pg_ts_config WHERE oid >= 16384)
+  OR EXISTS (SELECT FROM pg_collation WHERE oid >= 16384 AND collnamespace <> 11)
+  OR EXISTS (SELECT FROM pg_largeobject_metadata)
+  OR EXISTS (SELECT FROM pg_namespace WHERE oid >= 16384 AND nspname !~ '^pg_')"""
+_INSIDE = f"""SELECT json_build_object('used', {USED},
+ 'encoding', getdatabaseencoding(),
+ 'extensions', ARRAY(SELECT extname FROM pg_extension),
+ 'locales', ARRAY(SELECT DISTINCT unnest(ARRAY[collcollate, collctype]::text[]) FROM pg_collation l
+   WHERE coalesce(row_to_json(l) ->> 'collprovider', 'c') = 'c' AND collcollate <> ''
+   AND (collnamespace <> 11 OR oid IN
+     (SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_collation'::regclass))),
+ 'money', CASE WHEN current_setting('lc_monetary') !~ '^(C|POSIX|en_US)([.]|$)' AND (
+     EXISTS (SELECT FROM pg_attribute WHERE atttypid IN ('money'::regtype, 'money[]'::regtype))
+     OR EXISTS (SELECT FROM pg_type WHERE typbasetype = 'money'::regtype))
+   THEN current_setting('lc_monetary') END,
+ 'unlogged', ARRAY(SELECT c.oid::regclass::text {OWN_RELATIONS} AND relkind = 'r'
+   AND relpersistence = 'u'
+   AND CASE WHEN pg_is_in_recovery() THEN true ELSE pg_relation_size(c.oid) > 0 END ORDER BY 1),
+ 'oids', ARRAY(SELECT c.oid::regclass::text {OWN_RELATIONS}
+   AND row_to_json(c) ->> 'relhasoids' = 'true' ORDER BY 1),
+ 'unreadable', ARRAY(SELECT c.oid::regclass::text {OWN_RELATIONS} AND relkind IN ('r', 'p', 'S')
+   AND NOT (has_table_privilege(c.oid, 'SELECT') AND has_schema_privilege(n.oid, 'USAGE'))
+   ORDER BY 1),
+ 'mappings', ARRAY(SELECT DISTINCT srvname FROM pg_user_mappings WHERE umoptions IS NULL
+   AND NOT (SELECT rolsuper FROM pg_roles WHERE rolname = current_user)));
+"""
+# The nodes of a pgha cluster have sessions of their own: at the socket, and as a role that
+# replicates.
 _FILES = f"""SELECT json_build_object(
  'standby', pg_is_in_recovery(),
  'built', version(),
@@ -24,9 +94,12 @@ _FILES = f"""SELECT json_build_object(
  'superusers', ARRAY(SELECT rolname FROM pg_roles WHERE rolsuper AND rolcanlogin ORDER BY oid),
  'tablespaces', ARRAY(SELECT spcname FROM pg_tablespace WHERE spcname !~ '^pg_'),
  'prepared', (SELECT count(*) FROM pg_prepared_xacts),
- 'clients', ARRAY(SELECT DISTINCT usename || ' in ' || datname FROM pg_stat_activity
+ 'clients', ARRAY(SELECT DISTINCT usename || ' in ' || datname
+   FROM pg_stat_activity JOIN pg_roles r ON r.oid = usesysid
    WHERE backend_type = 'client backend' AND application_name <> '{APPLICATION}'
-   AND pid <> pg_backend_pid() AND datname IS NOT NULL AND usename IS NOT NULL));
+   AND pid <> pg_backend_pid() AND datname IS NOT NULL
+   AND NOT ({_IS_PGHA} AND datname = 'postgres'
+     AND (client_addr IS NULL AND application_name ~ '^pgha' OR rolreplication AND NOT rolsuper))));
 """
 # A C library other than GNU's tells no version.
 _SORTED = """SELECT json_build_array(current_database(), provider, locale, coalesce(version, ''))
@@ -41,6 +114,15 @@ WHERE provider = 'i' OR provider = 'c' AND locale !~* '^(C|POSIX|C[.].*)$';
 """
 
 
+class NoAnswer(Failed):
+    """The other server refused a session or a statement. apart: no session came about."""
+
+    def __init__(self, done: process.Done) -> None:
+        # PostgreSQL 17, "psql", "Exit Status".
+        self.reason, self.apart = done.reason, done.status == 2
+        super().__init__("source", f"The other server does not answer as it should: {done.reason}.")
+
+
 def login(source: Source) -> dict[str, str]:
     """The environment of a program that connects to it."""
     limits = {"PGCONNECT_TIMEOUT": "10", "PGAPPNAME": APPLICATION}
@@ -48,27 +130,87 @@ def login(source: Source) -> dict[str, str]:
 
 
 def ask(source: Source, text: str, database: str = "", *, silent_s: float = ASK_S) -> list[str]:
-    """The lines of an answer. Raises Failed with what the other server says."""
+    """The lines of an answer. Raises NoAnswer with what the other server says."""
     uri = source.database(database) if database else source.uri
+    return _lines(source, uri, SESSION + text, silent_s)
+
+
+def ask_json(source: Source, text: str, database: str = "") -> Any:
+    """The one JSON value of an answer. Raises NoAnswer."""
+    return json.loads("\n".join(ask(source, text, database)))
+
+
+def ask_sender(source: Source, command: str) -> str:
+    """The answer to a command of the replication protocol. Raises NoAnswer."""
+    return "\n".join(_lines(source, source.with_options(replication="true").uri, command, ASK_S))
+
+
+def _lines(source: Source, uri: str, text: str, silent_s: float) -> list[str]:
     words = (*commands.psql(bindir(), uri), "-v", "VERBOSITY=terse")
     done = process.run(words, timeout_s=silent_s, stdin=text, env=login(source))
     if done.status != 0:
-        raise Failed("source", f"The other server does not answer as it should: {done.reason}.")
-    return done.stdout.splitlines()
+        raise NoAnswer(done)
+    return [line for line in done.stdout.split("\n") if line]
 
 
-def files(source: Source, databases: Iterable[str]) -> dict[str, Any]:
-    """What decides whether its files can be used here as they are. It has our major version.
+def is_pgha(source: Source) -> bool:
+    """Tell whether it is a node of a pgha cluster. Raises NoAnswer."""
+    return ask(source, f"SELECT {_IS_PGHA};\n") == ["t"]
 
-    Raises Failed where it accepts no connection for replication.
-    """
-    (found,) = map(json.loads, ask(source, _FILES))
-    (system,) = ask(source.with_options(replication="true"), "IDENTIFY_SYSTEM;\n")
-    identifier, timeline, *_ = system.split("|")
-    return {
-        **found,
-        "identifier": identifier,
-        "timeline": int(timeline),
-        "machine": os.uname().machine,
-        "sorted": [json.loads(line) for name in databases for line in ask(source, _SORTED, name)],
-    }
+
+def inside(source: Source, database: str) -> dict[str, Any]:
+    """Return what a database needs, and what a copy of it would lack. Raises NoAnswer."""
+    found: dict[str, Any] = ask_json(source, _INSIDE, database)
+    return found
+
+
+def look(source: Source, *, follows: bool = False) -> dict[str, Any]:
+    """What there is to copy, and what the image lacks for it. No server runs here. follows: its
+    files are to be copied, not its rows."""
+    server = ask_json(source, _SERVER)
+    server["subscriptions"] = ask_json(source, _SUBSCRIPTIONS) if server["version"] >= 10 else []
+    server["md5"] = ask_json(source, _MD5) if server["superuser"] else []
+    found = [_database(source, each) for each in ask_json(source, _DATABASES)]
+    opened = [each for each in found if each["open"]]
+    here = {file.stem for file in Path("/usr/share/postgresql").glob("*/extension/*.control")}
+    extensions = {name for each in opened for name in each["extensions"]} - here
+    locales = {name for each in (found if follows else opened) for name in each["locales"]}
+    if follows and server["superuser"] and str(server["version"]) == Path(bindir()).parent.name:
+        server["files"] = _files(source, (each["name"] for each in opened))
+    wanting = {"extensions": sorted(extensions), "locales": sorted(filter(_is_lacking, locales))}
+    return {**server, "databases": found, **wanting}
+
+
+def _database(source: Source, row: dict[str, Any]) -> dict[str, Any]:
+    if not row["open"]:
+        return row
+    try:
+        more = inside(source, row["name"])
+    except NoAnswer as error:
+        # Managed servers keep a database of their own closed by pg_hba.conf.
+        if not error.apart or "FATAL" not in error.reason:
+            raise
+        return {**row, "open": False, "why": error.reason.rpartition("FATAL:")[2].strip()}
+    return {**row, **more, "locales": [*row["locales"], *more["locales"]]}
+
+
+def _is_lacking(name: str) -> bool:
+    """Ask the C library, as PostgreSQL would: it knows several spellings of one locale."""
+    before = locale.setlocale(locale.LC_COLLATE)
+    try:
+        locale.setlocale(locale.LC_COLLATE, name)
+    except locale.Error:
+        return True
+    locale.setlocale(locale.LC_COLLATE, before)
+    return False
+
+
+def _files(source: Source, databases: Iterable[str]) -> dict[str, Any]:
+    """What decides whether its files can be used here as they are. It has our major version."""
+    found = {**ask_json(source, _FILES), "machine": os.uname().machine}
+    found["sorted"] = [json.loads(row) for name in databases for row in ask(source, _SORTED, name)]
+    try:
+        identifier, timeline, *_ = ask_sender(source, "IDENTIFY_SYSTEM;\n").split("|")
+    except NoAnswer as error:
+        return {**found, "refusal": error.reason.rpartition("FATAL:")[2].strip()}
+    return {**found, "identifier": identifier, "timeline": int(timeline)}

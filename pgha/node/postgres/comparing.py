@@ -1,0 +1,115 @@
+"""Compares what `init --from` has copied with what the other server has now."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+from pgha.commands import dump
+from pgha.commands.source import Source
+from pgha.node.postgres import copy_record
+from pgha.node.postgres.dumping import SILENT_S, Here, OtherDatabase, fingerprint, other_roles
+from pgha.node.postgres.other_server import OWN_RELATIONS, ask, ask_json
+from pgha.node.state import Node
+
+# So that every version writes a value as the same text. Versions differ in a float's last digits.
+# An offset, since a server may have no table of time zones.
+_ALIKE = """SET DateStyle = ISO; SET IntervalStyle = postgres; SET TIME ZONE 0;
+SET extra_float_digits = 0; SET bytea_output = hex; SET lc_monetary = 'C';
+SET quote_all_identifiers = on;
+"""
+# A standby cannot read unlogged tables.
+_READABLE = f"{OWN_RELATIONS} AND (relpersistence = 'p' OR NOT pg_is_in_recovery())"
+_COUNTS = f"""SELECT format('SELECT count(*) FROM ONLY %I.%I', nspname, relname)
+{_READABLE} AND relkind = 'r' \\gexec
+"""
+_SUM = "sum((''x'' || left(md5(%s), 15))::bit(60)::bigint)"
+# A line for each: its name, its rows, and a sum of their hashes, which no order changes. Columns go
+# by name: a restore may give those of a table that inherits another order. A restore fills
+# materialized views by their queries, so it only counts whether they are filled.
+_CONTENTS = f"""{_ALIKE}SELECT format(
+ 'SELECT json_build_array(%L, count(*), {_SUM % "ROW(%s)::text"}) FROM ONLY %I.%I',
+ nspname || '.' || relname, (SELECT string_agg(quote_ident(attname), ',' ORDER BY attname)
+   FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped), nspname, relname)
+{_READABLE} AND relkind = 'r'
+UNION ALL SELECT format('SELECT json_build_array(%L, 0, last_value || is_called::text) FROM %I.%I',
+ nspname || '.' || relname, nspname, relname)
+{_READABLE} AND relkind = 'S' \\gexec
+SELECT json_build_array(nspname || '.' || relname, 0, relispopulated)
+{OWN_RELATIONS} AND relkind = 'm';
+SELECT json_build_array('the list of large objects', 0, ARRAY[count(*), sum(oid::bigint)])
+FROM pg_largeobject_metadata;
+"""
+# Only a superuser reads the pages. A restore writes zeros where the original has a hole.
+_PAGES = """SELECT json_build_array('large objects', 0,
+ sum(('x' || left(md5(loid || ' ' || pageno || ' ' || md5(btrim(data, zero))), 15))::bit(60)::int8))
+FROM pg_largeobject, decode('00', 'hex') zero WHERE btrim(data, zero) <> '';
+"""
+_OURS = """SELECT json_build_object('databases', ARRAY(SELECT datname FROM pg_database),
+ 'bare', ARRAY(SELECT rolname FROM pg_authid WHERE rolcanlogin AND rolpassword IS NULL));
+"""
+_THEIRS = """SELECT json_build_object('databases', ARRAY(SELECT datname FROM pg_database),
+ 'superuser', (SELECT rolsuper FROM pg_roles WHERE rolname = current_user),
+ 'logins', ARRAY(SELECT rolname FROM pg_roles WHERE rolcanlogin AND NOT rolreplication));
+"""
+
+
+def rows(node: Node, source: Source, name: str) -> tuple[int, int]:
+    """Return how many rows a database has here, and there. Raises Failed."""
+    here = Here(node).sql(_COUNTS, name).split()
+    there = ask(source, _COUNTS, name, silent_s=SILENT_S)
+    return sum(map(int, here)), sum(map(int, there))
+
+
+def compare(node: Node, source: Source, names: Sequence[str]) -> dict[str, Any]:
+    """Return the facts from which `operations.left_out` says what the copy lacks. Raises Failed.
+
+    names: the databases.
+    """
+    here, record = Here(node), copy_record.read()
+    ours, theirs = here.value(_OURS), ask_json(source, _THEIRS)
+    superuser = theirs["superuser"]
+    roles = dump.role_fingerprints(other_roles(source, passwords=superuser)[0])
+    ours_now = dump.role_fingerprints(here.roles(passwords=superuser))
+    # A role is in order if it is the same on both sides, or there as it was when it was copied.
+    either = (roles.keys() | record.roles.keys()) - {node.postgres_user, node.replication_user}
+    either |= roles.keys() & record.roles.keys()
+    changed = [n for n in either if roles.get(n) not in (ours_now.get(n), record.roles.get(n, ""))]
+    return {
+        "databases": {name: _database(here, source, name, superuser) for name in names},
+        "gone": sorted(record.databases.keys() & {*ours["databases"]} - {*theirs["databases"]}),
+        "roles": {
+            "errors": record.role_errors,
+            "changed": sorted(changed),
+            "taken": node.replication_user in theirs["logins"],
+            "bare": [] if superuser else sorted(roles.keys() & ours["bare"]),
+        },
+    }
+
+
+def _database(here: Here, source: Source, name: str, superuser: bool) -> dict[str, Any]:
+    text = _CONTENTS + (_PAGES if superuser else "")
+    with ThreadPoolExecutor(1) as beside:
+        asked = beside.submit(ask, source, text, name, silent_s=SILENT_S)
+        ours = _by_name(here.sql(text, name).split("\n"))
+        theirs = _by_name(asked.result())
+    copied = copy_record.read().databases.get(name)
+    schemas = fingerprint(OtherDatabase(source, name).schema()), fingerprint(here.schema(name))
+    # Two versions describe the same objects in other words, so each side is held against its past.
+    as_copied = copied is not None and schemas == (copied.there, copied.here)
+    differing = sorted(key for key in theirs if ours.get(key) != theirs[key])
+    # Somebody may have made by hand what the restore passed over.
+    repaired = schemas[0] == schemas[1] and not differing
+    return {
+        "at": copied.at if copied else "",
+        "errors": copied.errors if copied and not repaired else [],
+        "rows": [sum(count for count, _ in side.values()) for side in (ours, theirs)],
+        "differing": differing,
+        "same_schema": as_copied or schemas[0] == schemas[1],
+    }
+
+
+def _by_name(lines: Iterable[str]) -> dict[str, tuple[int, object]]:
+    return {name: (count, hashed) for name, count, hashed in map(json.loads, filter(None, lines))}

@@ -1,0 +1,198 @@
+"""Runs pg_dump, pg_restore and psql between the server that `init --from` names and this node's.
+
+Scripts keep their bytes: a database may have any encoding, or none (SQL_ASCII).
+"""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import tempfile
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import IO, Any
+
+from pgha.commands import dump
+from pgha.commands import postgres as commands
+from pgha.commands.source import Source
+from pgha.node import paths, process, talk
+from pgha.node.errors import Failed
+from pgha.node.postgres import other_server, sql
+from pgha.node.postgres.data import bindir
+from pgha.node.postgres.users import SILENT
+from pgha.node.state import Node
+
+# While a database is copied it has this setting.
+MARK = "pgha.copied_from_elsewhere"
+# An index of a large table is built in one silent statement.
+SILENT_S = 86_400.0
+# The copied settings of roles and databases must not count in the sessions that copy.
+_SETTINGS = (*sql.OPTIONS, "statement_timeout=0", "session_preload_libraries=", "lc_monetary=C")
+_OPTIONS = " ".join((*(f"-c {each}" for each in _SETTINGS), talk.NO_TRIGGERS))
+# A majority has all of it once the mark is gone: a commit of that waits for it.
+_IN_BULK = f"{_OPTIONS} -c synchronous_commit=local -c maintenance_work_mem=256MB"
+_DUMP = ("--no-tablespaces", "--no-subscriptions")
+_SCHEMA = ("--schema-only", "--create")
+_GLOBALS = """SELECT json_build_array((SELECT rolname FROM pg_roles WHERE oid = 10),
+ ARRAY(SELECT unnest(setconfig) FROM pg_db_role_setting WHERE setdatabase = 0 AND setrole = 0));
+"""
+
+
+class Here:
+    """This node's server, which is the primary."""
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+
+    def sql(self, text: str, database: str) -> str:
+        """Run SQL, and return the answer. Raises Failed."""
+        words = (*commands.psql(bindir(), self.at(database)), "-v", "VERBOSITY=terse")
+        env = {"PGOPTIONS": _OPTIONS}
+        return _run("PostgreSQL said no", words, env, other_server.SESSION + text).stdout
+
+    def value(self, text: str, database: str = "") -> Any:
+        """Return the one JSON value of an answer; database "": any. Raises Failed."""
+        return json.loads(self.sql(text, database or self.any_database()))
+
+    def any_database(self) -> str:
+        """Return `postgres`, or `template1` if a run was cut off while it replaced that one."""
+        return sql.sql(self._node, "SELECT current_database();", timeout_s=other_server.ASK_S)[0]
+
+    def attempt(self, found: Sequence[str], database: str) -> list[str]:
+        """Run each statement, and return the errors. Raises Failed if the session ends."""
+        sent = [*SILENT.splitlines(), *found]
+        with tempfile.TemporaryDirectory() as place:
+            file = Path(place, "script")
+            file.write_bytes("\n".join(sent).encode(errors="surrogateescape"))
+            goes_on = ("-X", "-q", "-w", "-v", "VERBOSITY=terse", "-f", str(file))
+            words = (f"{bindir()}/psql", *goes_on, "-d", self.at(database))
+            done = _run("PostgreSQL said no", words, {"PGOPTIONS": _IN_BULK})
+        return dump.errors_of_psql(sent, done.stderr)
+
+    def schema(self, name: str) -> list[str]:
+        """Return the statements that define a database."""
+        words = (f"{bindir()}/pg_dump", *_DUMP, *_SCHEMA, "--dbname", self.at(name))
+        return _script(f"{name} cannot be read", words, {"PGOPTIONS": _OPTIONS})[0]
+
+    def roles(self, *, passwords: bool) -> list[str]:
+        """Return the statements that define the roles, as `other_roles` writes them."""
+        words = (*_dump_roles(self.any_database(), passwords), "--dbname", self.at(""))
+        found, _ = _script("The roles cannot be read", words, {"PGOPTIONS": _OPTIONS})
+        return _portable(found, *self.value(_GLOBALS))
+
+    def at(self, database: str) -> str:
+        """Return the connection to a database."""
+        where = {"host": str(paths.SOCKETS), "port": str(self._node.pgport)}
+        return commands.conninfo({**where, "user": self._node.postgres_user, "dbname": database})
+
+
+class OtherDatabase:
+    """A database of the other server. Raises Failed if it cannot be read."""
+
+    def __init__(self, source: Source, name: str) -> None:
+        found = other_server.inside(source, name)
+        self._name = name
+        self.used: bool = found["used"]
+        encoding, uri = f"--encoding={found['encoding']}", source.database(name)
+        self._dump = (f"{bindir()}/pg_dump", *_DUMP, encoding, "--dbname", uri)
+        # Both sides have to write amounts alike. Only where it matters: poolers refuse options.
+        money = {"PGOPTIONS": "-c lc_monetary=C"} if found["money"] else {}
+        self._env = {**other_server.login(source), **money}
+
+    def schema(self) -> list[str]:
+        """Return the statements that define it."""
+        return self._script(*_SCHEMA)[0]
+
+    def pour(self, here: Here, schema: Sequence[str]) -> list[str]:
+        """Copy everything in it into the database of its name; return what was passed over."""
+        if list(dump.without_column_versions(schema)) == list(schema):
+            return self._restore(here)
+        # pg_restore runs a table's statements as one, so these have to go through psql.
+        first = dump.without_column_versions(self._script("--section=pre-data")[0])
+        errors = here.attempt(list(first), self._name)
+        return [*errors, *self._restore(here, "--section=data", "--section=post-data")]
+
+    def _script(self, *options: str) -> tuple[list[str], list[str]]:
+        return _script(f"{self._name} cannot be read", (*self._dump, *options), self._env)
+
+    def _restore(self, here: Here, *sections: str) -> list[str]:
+        """Both programs die with this one."""
+        tied = ("/usr/bin/setpriv", "--pdeathsig", "KILL", "--")
+        restore = (f"{bindir()}/pg_restore", "--no-tablespaces", "--dbname", here.at(self._name))
+        with (
+            tempfile.TemporaryFile() as theirs,
+            tempfile.TemporaryFile() as ours,
+            subprocess.Popen(
+                (*tied, *self._dump, "--format=custom", "--compress=0", *sections),
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.PIPE,
+                stderr=theirs,
+                env=process.environment(self._env),
+            ) as reads,
+            subprocess.Popen(
+                (*tied, *restore),
+                stdin=reads.stdout,
+                stdout=subprocess.DEVNULL,
+                stderr=ours,
+                env=process.environment({"PGOPTIONS": _IN_BULK}),
+            ) as writes,
+        ):
+            assert reads.stdout is not None
+            reads.stdout.close()  # so that it ends when the other one does
+            wrote, read = _ended(writes, ours), _ended(reads, theirs)
+        came_to_the_end = wrote.status == 0 or "errors ignored on restore" in wrote.stderr
+        if read.status or not came_to_the_end:
+            # Who reads is killed by the end of who writes, and not the other way round.
+            why = (read if read.status > 0 else wrote).reason
+            raise Failed("copy", f"{self._name} cannot be copied: {why}.")
+        return [*dump.warnings_of_dump(read.stderr), *dump.errors_of_restore(wrote.stderr)]
+
+
+def other_roles(source: Source, *, passwords: bool) -> tuple[list[str], list[str]]:
+    """Return the statements that make the other server's roles here, and what they pass over.
+
+    passwords: the server shows them to us.
+    """
+    words = (*_dump_roles(source.first_database, passwords), "--dbname", source.uri)
+    found, warnings = _script("Its roles cannot be read", words, other_server.login(source))
+    return _portable(found, *other_server.ask_json(source, _GLOBALS)), warnings
+
+
+def _dump_roles(database: str, passwords: bool) -> tuple[str, ...]:
+    hidden = () if passwords else ("--no-role-passwords",)
+    return (f"{bindir()}/pg_dumpall", "--roles-only", *hidden, "--database", database)
+
+
+def _portable(found: Sequence[str], first_superuser: str, of_all: Sequence[str]) -> list[str]:
+    """Return pg_dumpall's statements for any server. of_all: the settings of all roles."""
+    # Our own statements follow, so psql stays restricted to the end.
+    kept = (each for each in found if not each.startswith("\\unrestrict"))
+    granted = (dump.without_grantor(each, first_superuser) for each in kept)
+    return [*granted, *map(dump.setting_of_all_roles, of_all)]
+
+
+def fingerprint(schema: Sequence[str]) -> str:
+    """Return a hash of a database's definitions, whether it is marked or not."""
+    return dump.fingerprint(e for e in schema if MARK not in e and not dump.of_session(e))
+
+
+def _ended(program: subprocess.Popen[bytes], stderr: IO[bytes]) -> process.Done:
+    status = program.wait()
+    stderr.seek(0)
+    return process.Done(status, "", stderr.read().decode(errors="replace"))
+
+
+def _script(what: str, words: Sequence[str], env: Mapping[str, str]) -> tuple[list[str], list[str]]:
+    """Return the statements that a program writes, and its warnings."""
+    with tempfile.TemporaryDirectory() as place:
+        file = Path(place, "script")
+        done = _run(what, (*words, "--no-sync", "--file", str(file)), env)
+        text = file.read_bytes().decode(errors="surrogateescape")
+    return list(dump.statements(text)), dump.warnings_of_dump(done.stderr)
+
+
+def _run(what: str, words: Sequence[str], env: Mapping[str, str], stdin: str = "") -> process.Done:
+    done = process.run(words, timeout_s=SILENT_S, stdin=stdin, env=env)
+    if done.status != 0:
+        raise Failed("copy", f"{what}: {done.reason}.")
+    return done
