@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
@@ -45,7 +44,7 @@ def look_at(access: Access, server: Secret) -> Elsewhere:
 def look_at_original(access: Access, server: Secret) -> tuple[Elsewhere, Original]:
     """The same of a server that the nodes are to follow."""
     document = _seen(access, server, "follows=true")
-    found = elsewhere.understood(document, access.settings.postgres_version)
+    found = elsewhere.understood(document, access.settings.postgres_version, follows=True)
     offered = offered_on(access.reach, access.provision, access.topology.home, sorted_by(document))
     return found, original(document, server, access.settings, offered)
 
@@ -72,14 +71,48 @@ def _seen(access: Access, server: Secret, *more: str) -> dict[str, Any]:
     return document
 
 
-def compared(access: Access, server: Secret, outcome: Outcome, names: Iterable[str]) -> Outcome:
-    """With the number of rows here and there."""
-    assert outcome.state.primary is not None
-    name = outcome.state.primary.name
-    words = ("pgha-node", "rows", f"names={json.dumps(list(names))}")
-    command = Command(words, _told(server), "postgres")
-    answer = access.reach.container(name).run(command, timeout_s=COPY_S)
-    notes = (*elsewhere.compared(answer.stdout), *outcome.plan.notes)
+def verified(access: Access, server: Secret, outcome: Outcome, found: Elsewhere) -> Outcome:
+    """Compare a dump's copy with the other server. Raises Failed with all that it lacks."""
+    facts = _asked(access, server, outcome, "compare", found)
+    user = access.settings.replication_user
+    return _with_notes(outcome, elsewhere.after_dump(found, facts, outcome.plan.notes, user))
+
+
+def taken_over(access: Access, server: Secret, outcome: Outcome, found: Elsewhere) -> Outcome:
+    """Count the rows on both sides after `--take-over`. Raises Failed with all that the cluster
+    lacks; Refused if it took over in an earlier run, and the rows differ."""
+    if not outcome.done:
+        elsewhere.require_same_rows(_asked(access, server, outcome, "compare", found))
+        return outcome
+    rows, plan = _asked(access, server, outcome, "rows", found), outcome.plan
+    notes = elsewhere.after_take_over(found, rows, plan.notes, at_risk=bool(plan.loses))
+    return _with_notes(outcome, notes)
+
+
+def _asked(
+    access: Access, server: Secret, outcome: Outcome, verb: str, found: Elsewhere
+) -> dict[str, Any]:
+    """Return the primary's answer to `rows` or `compare`. Raises Failed."""
+    what = "The cluster's data cannot be compared with the other server's"
+    # On a busy machine the last look of a command may have come without the primary's answer.
+    primary = outcome.state.primary or access.whole(patient=True).primary
+    if primary is None:
+        raise Failed(f"{what}: it has no primary.", next="inv status")
+    words = ("pgha-node", verb, f"names={json.dumps(list(found.databases))}")
+    container = access.reach.container(primary.name)
+    answer = container.run(Command(words, _told(server), "postgres"), timeout_s=COPY_S, check=False)
+    try:
+        document: dict[str, Any] = json.loads(answer.stdout)
+    except ValueError as error:
+        raise Failed(f"{what}: {answer.stderr.strip()}", next="inv status") from error
+    # By identity, since the answer of `rows` has a key for each database.
+    if document.get("ok") is False:
+        earlier_image = document["code"] == "usage"
+        raise Failed(f"{what}: {document['error']}", next="inv apply" if earlier_image else "")
+    return document
+
+
+def _with_notes(outcome: Outcome, notes: tuple[str, ...]) -> Outcome:
     return replace(outcome, plan=replace(outcome.plan, notes=notes))
 
 

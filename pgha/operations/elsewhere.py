@@ -2,32 +2,40 @@
 
 from __future__ import annotations
 
-import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
 from pgha.commands.base import Secret
-from pgha.errors import Refused
+from pgha.errors import Failed, Refused
 from pgha.limits import COPY_S, SQL_S
+from pgha.operations import left_out
 from pgha.operations.conditions import serves
 from pgha.operations.plan import Plan, Step, Verb, stages, verb
 from pgha.shown import size_shown
 from pgha.status.state import ClusterState
 
+# Every server has these, mostly empty.
+_BUILT_IN = ("postgres", "template1")
+ANEW = "to copy anew: inv stop, then this command with -f, which moves the present data aside"
+
 
 @dataclass(frozen=True)
 class Elsewhere:
     """What another server has. superuser: it shows us its roles' passwords. databases: those to
-    copy, with their bytes. closed: those that we may not connect to."""
+    copy, with their bytes. unused: `postgres` and `template1`, if nothing is in them. lacking: what
+    the copy will lack. remarks: what it will have, and yet works otherwise."""
 
     superuser: bool
     databases: Mapping[str, int]
-    closed: tuple[str, ...]
+    unused: tuple[str, ...] = ()
+    lacking: tuple[str, ...] = ()
+    remarks: tuple[str, ...] = ()
 
 
-def understood(document: Mapping[str, Any], version: int) -> Elsewhere:
-    """The answer of the verb `look_at`. version: of the cluster's PostgreSQL.
+def understood(document: Mapping[str, Any], version: int, *, follows: bool = False) -> Elsewhere:
+    """Read the answer of the verb `look_at`. version: of the cluster's PostgreSQL. follows: the
+    server's files are to be copied, not its rows.
 
     Raises Refused with all that keeps the server from being copied.
     """
@@ -47,16 +55,18 @@ def understood(document: Mapping[str, Any], version: int) -> Elsewhere:
             next="inv build, when the variables name the packages and locales",
             details=tuple(lacking),
         )
-    found = document["databases"]
+    if not follows and "prepared" not in document:
+        raise Refused(
+            "The image is of an earlier pgha, which does not copy everything. Nothing was copied.",
+            next="inv build",
+        )
+    found = [each for each in document["databases"] if left_out.can_be_dumped(each)]
     return Elsewhere(
         document["superuser"],
-        {
-            each["name"]: each["bytes"]
-            for each in found
-            # Every server has this one, mostly empty.
-            if each["open"] and (each["used"] or each["name"] != "postgres")
-        },
-        tuple(each["name"] for each in found if not each["open"]),
+        {each["name"]: each["bytes"] for each in found},
+        tuple(each["name"] for each in found if each["name"] in _BUILT_IN and not each["used"]),
+        tuple(left_out.by_following(document) if follows else left_out.by_a_dump(document)),
+        tuple(left_out.remarks(document)),
     )
 
 
@@ -88,33 +98,77 @@ def taking(found: Elsewhere, server: Secret) -> Callable[[ClusterState], Plan]:
                     for database, size in found.databases.items()
                 ),
             ),
-            notes=_left_out(found),
+            notes=(*found.lacking, *_notes(found)),
         )
 
     return plan
 
 
-def _left_out(found: Elsewhere) -> tuple[str, ...]:
-    """What was not taken over."""
-    lines = ["Not copied: settings of the server itself, tablespaces, subscriptions."]
-    if found.closed:
-        lines.append(f"Not copied, since we may not connect to them: {', '.join(found.closed)}.")
+def _notes(found: Elsewhere) -> tuple[str, ...]:
     if found.superuser:
-        lines.append("For clients that connect to Pgpool-II without TLS: inv user.passwords")
+        passwords = "For clients that connect to Pgpool-II without TLS: inv user.passwords"
     else:
-        lines.append("Only a superuser sees the roles' passwords; set them: inv user.passwords")
-    return tuple(lines)
+        passwords = "Only a superuser sees the roles' passwords; set them: inv user.passwords"
+    return (*found.remarks, "Not copied: settings of the server itself.", passwords)
 
 
-def compared(text: str) -> tuple[str, ...]:
-    """The answer of the verb `rows`, as sentences."""
-    rows: dict[str, tuple[int, int]] = json.loads(text)
-    here, there = (sum(counts[i] for counts in rows.values()) for i in (0, 1))
-    differ = [
-        f"{name} has {ours:,} rows here and {theirs:,} there: it was written to meanwhile."
-        for name, (ours, theirs) in rows.items()
-        if ours != theirs
-    ]
-    if differ:
-        return tuple(differ)
-    return (f"All {here:,} rows of {len(rows)} databases are here." if there else "It is empty.",)
+def after_dump(
+    found: Elsewhere, facts: Mapping[str, Any], notes: Sequence[str], replication_user: str
+) -> tuple[str, ...]:
+    """Return the last words of a complete copy. facts: the answer of the verb `compare`.
+
+    Raises Failed with all that the copy lacks.
+    """
+    differing = tuple(left_out.differences(facts))
+    lacking = (*found.lacking, *left_out.not_restored(facts, replication_user), *differing)
+    if lacking:
+        raise _incomplete(lacking, notes, ANEW if differing else "")
+    rows = {name: each["rows"] for name, each in facts["databases"].items()}
+    return (_all_here(found, rows), *notes)
+
+
+def after_take_over(
+    found: Elsewhere, rows: Mapping[str, Sequence[int]], notes: Sequence[str], *, at_risk: bool
+) -> tuple[str, ...]:
+    """Return the last words of `--take-over`. rows: the answer of the verb `rows`. at_risk: clients
+    could write to the other server after the nodes had left it.
+
+    Raises Failed with all that the cluster lacks.
+    """
+    differing = tuple(
+        f"{name} has {here:,} rows here and {there:,} there."
+        for name, (here, there) in rows.items()
+        if here != there
+    )
+    if found.lacking or (differing and at_risk):
+        raise _incomplete((*found.lacking, *differing), (*found.remarks, *notes), "")
+    # Applications may be writing here already.
+    counted = [f"{line[:-1]}: it was written to meanwhile." for line in differing]
+    return (*(counted or [_all_here(found, rows)]), *found.remarks, *notes)
+
+
+def require_same_rows(facts: Mapping[str, Any]) -> None:
+    """Raise Refused if a cluster that took over in an earlier run has not the other server's rows:
+    that run may have been a trial."""
+    if differing := tuple(left_out.other_rows(facts)):
+        raise Refused(
+            "The cluster took over in an earlier run, and its rows are not those that the other "
+            "server has now. Nothing was changed.",
+            next="if that run was a trial: inv stop, then this command with --follow -f in place "
+            "of --take-over",
+            details=differing,
+        )
+
+
+def _incomplete(lacking: Sequence[str], notes: Sequence[str], advice: str) -> Failed:
+    return Failed(
+        "The cluster runs, but it does not have all that the other server has.",
+        next=advice,
+        details=(*lacking, *(f"Note: {note}" for note in notes if note not in lacking)),
+    )
+
+
+def _all_here(found: Elsewhere, rows: Mapping[str, Sequence[int]]) -> str:
+    total = sum(here for here, _ in rows.values())
+    count = len(rows.keys() - found.unused)
+    return f"All {total:,} rows of {count} databases are here." if total else "It is empty."

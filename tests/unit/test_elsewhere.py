@@ -2,25 +2,44 @@
 
 from __future__ import annotations
 
-import json
-
 import pytest
 
 from pgha.cluster.elsewhere import server_of
 from pgha.commands.base import Secret
-from pgha.commands.source import entries_of_database, roles_without, source_of
-from pgha.errors import Refused, Usage
-from pgha.operations.elsewhere import compared, taking, understood
+from pgha.commands.source import WalPosition, source_of
+from pgha.errors import Failed, Refused, Usage
+from pgha.operations.elsewhere import (
+    after_dump,
+    after_take_over,
+    require_same_rows,
+    taking,
+    understood,
+)
 from tests.unit.builders import cluster, missing, primary, standby, witness
 
-APP = {"name": "app", "open": True, "bytes": 3 * 1024**2, "used": True}
+APP = {"name": "app", "open": True, "bytes": 3 * 1024**2, "used": True, "limit": -1, "mappings": []}
 DOCUMENT = {
     "version": 15,
     "superuser": True,
-    "databases": [APP, {"name": "postgres", "open": True, "bytes": 9, "used": False}],
+    "standby": False,
+    "databases": [APP, {**APP, "name": "postgres", "bytes": 9, "used": False}],
     "extensions": [],
     "locales": [],
+    "subscriptions": [],
+    "prepared": [],
 }
+SAME = {"at": "9:00", "errors": [], "rows": [1500, 1500], "differing": [], "same_schema": True}
+ROLES = {"errors": [], "changed": [], "taken": False, "bare": []}
+
+
+def facts(app=(), roles=(), gone=()):
+    databases = {"app": SAME | dict(app), "postgres": SAME | {"rows": [0, 0]}}
+    return {"databases": databases, "roles": ROLES | dict(roles), "gone": gone}
+
+
+def ended(document=(), **more):
+    found = understood(DOCUMENT | dict(document), 17)
+    return after_dump(found, facts(**more), ("A note.",), "repl")
 
 
 def test_a_password_stands_in_no_process_list():
@@ -52,6 +71,7 @@ def test_a_password_from_a_file_wins_over_the_uris():
         ("host=db user=me", "does not begin with postgresql://"),
         ("postgresql:///app", "names no host"),
         ("postgresql://me@127.0.0.1/", "the node's own container"),
+        ("postgresql://me@db.old:1,localhost:2/", "the node's own container"),
     ],
 )
 def test_what_names_no_other_server_is_refused(uri: str, why: str):
@@ -59,30 +79,43 @@ def test_what_names_no_other_server_is_refused(uri: str, why: str):
         server_of(uri, None)
 
 
-def test_of_a_description_the_lines_about_the_database_itself_are_taken():
-    listing = """\
-;     Dumped from database version: 15.4
-3449; 1262 16384 DATABASE - app owner
-3450; 0 0 ACL - DATABASE app owner
-3451; 0 0 DATABASE PROPERTIES - app owner
-215; 1259 16390 TABLE public t owner
-3452; 0 0 ACL - SCHEMA public owner
-3453; 0 0 COMMENT - DATABASE app owner
-"""
-    kept = [line.partition(";")[0] for line in entries_of_database(listing).splitlines()]
-    assert kept == ["3449", "3450", "3451", "3453"]
+def test_several_hosts_mean_their_primary():
+    found = source_of("postgresql://me:p@a:5433,b:5533/?target_session_attrs=any")
+    assert found.uri == "postgresql://me@a:5433,b:5533/postgres?target_session_attrs=primary"
+    assert source_of(found.whole) == found
 
 
-def test_roles_that_are_here_stay_as_they_are():
-    script = 'CREATE ROLE postgres;\nALTER ROLE postgres WITH LOGIN;\nCREATE ROLE "Mc Coy";\n'
-    assert roles_without(script, frozenset(["postgres"])) == 'CREATE ROLE "Mc Coy";\n'
+def test_a_database_among_the_parameters_does_not_stand_in_for_all_others():
+    assert source_of("postgresql://db.old/?dbname=a").database("b") == "postgresql://db.old/b"
 
 
-def test_each_database_is_a_step_and_an_empty_postgres_is_none():
+@pytest.mark.parametrize(
+    ("timeline", "lsn", "reached", "out_of_reach"),
+    [
+        (1, 100, False, False),
+        (1, 101, False, True),
+        (1, 999, False, True),
+        (2, 50, False, True),
+        (3, 199, False, False),
+        (3, 200, True, False),
+        (4, 150, True, False),
+    ],
+)
+def test_a_standby_has_caught_up_only_on_the_servers_timeline(timeline, lsn, reached, out_of_reach):
+    position = WalPosition(3, 200, history=((1, 100),))
+    assert position.is_reached(timeline, lsn) == reached
+    assert position.is_out_of_reach(timeline, lsn) == out_of_reach
+
+
+def test_each_database_is_a_step():
     plan = taking(understood(DOCUMENT, 17), Secret("postgresql://me:hidden@db.old/"))(
         cluster(primary("node-0"), standby("node-1"), witness("node-2"))
     )
-    assert list(plan.titles) == ["Copy the roles", "Copy the database app, 3.0 MB"]
+    assert plan.titles == (
+        "Copy the roles",
+        "Copy the database app, 3.0 MB",
+        "Copy the database postgres, 9 B",
+    )
     assert all("hidden" not in c.shown for step in plan.steps for c in step.commands())
 
 
@@ -104,10 +137,86 @@ def test_what_the_image_lacks_is_named_with_its_variable():
         understood({**DOCUMENT, "version": 18}, 17)
 
 
-def test_rows_are_counted_on_both_sides():
-    assert compared(json.dumps({"app": [1500, 1500], "b": [1, 1]})) == (
-        "All 1,501 rows of 2 databases are here.",
-    )
-    assert compared(json.dumps({"app": [1500, 1502]})) == (
+def test_an_image_that_would_copy_less_is_refused():
+    earlier = {key: value for key, value in DOCUMENT.items() if key != "prepared"}
+    with pytest.raises(Refused) as refusal:
+        understood(earlier, 17)
+    assert refusal.value.next == "inv build"
+    assert understood(earlier, 17, follows=True).lacking == ()
+
+
+def test_a_complete_copy_is_called_so():
+    assert ended() == ("All 1,500 rows of 1 databases are here.", "A note.")
+
+
+@pytest.mark.parametrize(
+    ("document", "said"),
+    [
+        ({"databases": [{**APP, "open": False, "why": None}]}, "app is left out: the user may"),
+        ({"databases": [{**APP, "unreadable": ["a.t"]}]}, "may not read a.t"),
+        ({"databases": [{**APP, "mappings": ["far"]}]}, "user mappings for far"),
+        ({"databases": [{**APP, "name": "postgres", "limit": 3}]}, "connection limit"),
+        ({"databases": [{**APP, "unlogged": ["a.u"]}], "standby": True}, "left out: a.u"),
+        ({"databases": [{**APP, "oids": ["a.t"]}]}, "WITH OIDS are left out: a.t"),
+        ({"subscriptions": ["feed"]}, "feed"),
+        ({"prepared": ["waits"]}, "waits"),
+        ({"slots": [f"s{n}" for n in range(22)]}, "s19 and 2 more"),
+    ],
+)
+def test_what_a_dump_does_not_bring_is_named_in_the_plan_and_fails_the_command(document, said):
+    with pytest.raises(Failed) as failure:
+        ended(document)
+    finding, note = failure.value.details
+    assert (said in finding, note, failure.value.exit_code) == (True, "Note: A note.", 1)
+    state = cluster(primary("node-0"), standby("node-1"), witness("node-2"))
+    plan = taking(understood(DOCUMENT | document, 17), Secret("x"))(state)
+    assert finding in plan.notes
+
+
+@pytest.mark.parametrize(
+    ("other", "said", "anew"),
+    [
+        ({"app": {"differing": ["a.t"]}}, "a.t. app was copied at 9:00.", True),
+        ({"app": {"same_schema": False, "at": ""}}, "app was here before this run.", True),
+        ({"gone": ["trial"]}, "no longer has these databases: trial", True),
+        ({"roles": {"changed": ["", "web"]}}, "the settings of all roles, web", True),
+        ({"app": {"errors": ["CREATE INDEX i: no"]}}, "app: CREATE INDEX i: no", False),
+        ({"roles": {"errors": ["GRANT a TO b: no"]}}, "GRANT a TO b: no", False),
+        ({"roles": {"taken": True}}, "The role repl is left out", False),
+        ({"roles": {"bare": ["web"]}}, "have none: web", False),
+    ],
+)
+def test_a_copy_that_differs_fails_the_command(other, said, anew):
+    with pytest.raises(Failed) as failure:
+        ended(**other)
+    assert said in failure.value.details[0]
+    assert ("-f" in failure.value.next) == anew
+
+
+def test_what_is_copied_and_works_otherwise_is_only_a_note():
+    more = {"md5": ["web"], "tablespaces": ["fast"], "databases": [{**APP, "money": "ja_JP"}]}
+    found = understood(DOCUMENT | more, 17)
+    assert (found.lacking, len(found.remarks)) == ((), 3)
+
+
+def test_after_a_take_over_other_counts_fail_only_if_clients_were_still_there():
+    found, rows = understood(DOCUMENT, 17, follows=True), {"app": [1500, 1502]}
+    assert after_take_over(found, rows, (), at_risk=False) == (
         "app has 1,500 rows here and 1,502 there: it was written to meanwhile.",
     )
+    with pytest.raises(Failed):
+        after_take_over(found, rows, (), at_risk=True)
+
+
+def test_a_take_over_fails_without_the_rows_of_unlogged_tables():
+    document = DOCUMENT | {"databases": [{**APP, "unlogged": ["a.u"]}]}
+    assert understood(document, 17).lacking == ()
+    with pytest.raises(Failed) as failure:
+        after_take_over(understood(document, 17, follows=True), {}, (), at_risk=False)
+    assert failure.value.details == ("app: the rows of unlogged tables are left out: a.u.",)
+
+
+def test_a_take_over_of_an_earlier_trial_is_not_todays():
+    require_same_rows(facts())
+    with pytest.raises(Refused, match="earlier run"):
+        require_same_rows(facts(app={"differing": ["a.t"]}))

@@ -1,0 +1,140 @@
+"""Says what a copy by `init --from` lacks. Pure.
+
+`document` is the answer of the verb `look_at`, `facts` that of the verb `compare`. Each finding is
+one sentence, and any of them ends the command with exit code 1.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+# Of a longer list, the rest is counted.
+NAMED = 20
+
+
+def listed(names: Sequence[str]) -> str:
+    """Join names with commas: "a, b", or "a, b, … and 7 more"."""
+    rest = f" and {len(names) - NAMED:,} more" if len(names) > NAMED else ""
+    return ", ".join(names[:NAMED]) + rest
+
+
+def can_be_dumped(database: Mapping[str, Any]) -> bool:
+    """Tell whether pg_dump can read all of a database; it stops at a table that it may not read."""
+    return bool(database["open"]) and not database.get("unreadable")
+
+
+def by_a_dump(document: Mapping[str, Any]) -> Iterator[str]:
+    """Yield what pg_dump will not bring."""
+    for each in document["databases"]:
+        name = each["name"]
+        if not each["open"]:
+            yield f"The database {name} is left out: {each['why'] or 'the user may not connect'}."
+        elif not can_be_dumped(each):
+            tables = listed(each["unreadable"])
+            yield f"The database {name} is left out: the user may not read {tables}."
+        else:
+            yield from _of_a_database(each, standby=document["standby"])
+    if names := document["subscriptions"]:
+        yield f"Subscriptions are left out, so that they go on there: {listed(names)}."
+    if names := document["prepared"]:
+        yield f"What prepared transactions have written is left out: {listed(names)}."
+    yield from _slots(document)
+
+
+def _of_a_database(database: Mapping[str, Any], *, standby: bool) -> Iterator[str]:
+    name = database["name"]
+    if standby:
+        yield from _unlogged(database)
+    if tables := database.get("oids"):
+        yield f"{name}: the OIDs of tables WITH OIDS are left out: {listed(tables)}."
+    if servers := database["mappings"]:
+        yield f"{name}: the user may not see the options of user mappings for {listed(servers)}."
+    if name == "postgres" and database["limit"] != -1:
+        yield "postgres: its connection limit is left out, because the nodes connect to it."
+
+
+def by_following(document: Mapping[str, Any]) -> Iterator[str]:
+    """Yield what a standby does not get."""
+    for each in document["databases"]:
+        yield from _unlogged(each)
+    yield from _slots(document)
+
+
+def _unlogged(database: Mapping[str, Any]) -> Iterator[str]:
+    if tables := database.get("unlogged"):
+        yield f"{database['name']}: the rows of unlogged tables are left out: {listed(tables)}."
+
+
+def _slots(document: Mapping[str, Any]) -> Iterator[str]:
+    if names := document.get("slots"):
+        yield f"Logical replication slots are left out: {listed(names)}."
+
+
+def not_restored(facts: Mapping[str, Any], replication_user: str) -> Iterator[str]:
+    """Yield what this cluster's PostgreSQL did not take, or was not given."""
+    roles = facts["roles"]
+    yield from (f"Roles: {error}" for error in _first(roles["errors"]))
+    if roles["taken"]:
+        yield (
+            f"The role {replication_user} is left out: the nodes replicate under that name. Choose "
+            "another REPLICATION_USER."
+        )
+    if names := roles["bare"]:
+        yield (
+            f"Only a superuser sees passwords, so these roles have none: {listed(names)}. Set "
+            "them: inv user.passwords"
+        )
+    for name, database in facts["databases"].items():
+        yield from (f"{name}: {error}" for error in _first(database["errors"]))
+
+
+def _first(errors: Sequence[str]) -> Iterator[str]:
+    yield from errors[:NAMED]
+    if len(errors) > NAMED:
+        yield f"{len(errors) - NAMED:,} more errors."
+
+
+def differences(facts: Mapping[str, Any]) -> Iterator[str]:
+    """Yield where the copy is not what the other server has now."""
+    for name, database in facts["databases"].items():
+        found = [*_other_rows(name, database)]
+        if not database["same_schema"]:
+            found.append(f"{name} has other definitions, rights or settings here than there.")
+        if found:
+            at = database["at"]
+            origin = f"{name} was copied at {at}." if at else f"{name} was here before this run."
+            yield " ".join((*found, origin))
+    if names := facts["gone"]:
+        yield f"The other server no longer has these databases: {listed(names)}."
+    if names := [name or "the settings of all roles" for name in facts["roles"]["changed"]]:
+        yield f"Roles here are not as the other server has them now: {listed(names)}."
+
+
+def other_rows(facts: Mapping[str, Any]) -> Iterator[str]:
+    """Yield the databases whose rows differ."""
+    for name, database in facts["databases"].items():
+        yield from _other_rows(name, database)
+
+
+def _other_rows(name: str, database: Mapping[str, Any]) -> Iterator[str]:
+    here, there = database["rows"]
+    if names := database["differing"]:
+        yield f"{name} has {here:,} rows here and {there:,} there; these differ: {listed(names)}."
+
+
+def remarks(document: Mapping[str, Any]) -> Iterator[str]:
+    """Yield what is copied whole, and yet works otherwise here. These are no findings."""
+    if names := document.get("md5"):
+        yield (
+            f"These roles have MD5 passwords, which pgha does not accept: {listed(names)}. Set "
+            "them again: inv user.passwords"
+        )
+    if names := document.get("tablespaces"):
+        yield f"What was in these tablespaces is in the default one here: {listed(names)}."
+    for each in document["databases"]:
+        if locale := each.get("money"):
+            yield (
+                f"{each['name']} has columns of the type money, which show the right amounts only "
+                f"with lc_monetary = '{locale}'."
+            )
