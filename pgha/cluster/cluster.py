@@ -282,7 +282,8 @@ class Cluster:
         """Make the cluster, and copy another server's roles and databases into it. Where a run was
         cut off, the next one goes on with what is lacking.
 
-        uri: postgresql://USER@HOST:PORT/. Raises Usage, and Refused with what is in the way.
+        uri: postgresql://USER@HOST:PORT/. Raises Usage, Refused with what is in the way, and Failed
+        with what the copy lacks.
         """
         from pgha.cluster import elsewhere
         from pgha.operations.elsewhere import taking
@@ -296,9 +297,8 @@ class Cluster:
             begun = self.init(force=force, dry_run=dry_run, confirm=confirm)
         plan = taking(found, server)
         taken = self._changing.change("init", plan, dry_run=dry_run, hold=False)
-        if not dry_run:
-            taken = elsewhere.compared(self._access, server, taken, found.databases)
-        return joined(begun, taken) if begun else taken
+        taken = joined(begun, taken) if begun else taken
+        return taken if dry_run else elsewhere.verified(self._access, server, taken, found)
 
     def follow_server(
         self,
@@ -339,9 +339,7 @@ class Cluster:
         self._access.admit()
         found, theirs = elsewhere.look_at_original(self._access, server)
         made = self._make(partial(take_over, theirs=theirs), dry_run, confirm)
-        return (
-            elsewhere.compared(self._access, server, made, found.databases) if made.done else made
-        )
+        return made if dry_run else elsewhere.taken_over(self._access, server, made, found)
 
     def init_from_backup(
         self,

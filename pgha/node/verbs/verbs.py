@@ -253,12 +253,21 @@ def _taking(args: Args) -> Taking:
 
 
 def _rows(args: Args) -> str:
-    taking = _taking(args)
-    return json.dumps({name: taking.rows(name) for name in json.loads(args.text("names"))}) + "\n"
+    from pgha.node.postgres.comparing import rows
+
+    node, source = state.read_node(), source_of(args.text("server"))
+    return json.dumps({n: rows(node, source, n) for n in json.loads(args.text("names"))}) + "\n"
+
+
+def _compare(args: Args) -> str:
+    from pgha.node.postgres.comparing import compare
+
+    source, names = source_of(args.text("server")), json.loads(args.text("names"))
+    return json.dumps(compare(state.read_node(), source, names)) + "\n"
 
 
 def _look_at(args: Args) -> str:
-    from pgha.node.postgres.taking import look
+    from pgha.node.postgres.other_server import look
 
     return json.dumps(look(source_of(args.text("server")), follows=args.flag("follows"))) + "\n"
 
@@ -394,6 +403,7 @@ RAW: Mapping[str, Callable[[Args], str]] = {
         name: partial(_of_backups, name)
         for name in ("backups", "repository", "stage", "swap", "retire", "ship_rest")
     },
+    "compare": _compare,
     "hand_out": _hand_out,
     "journal": lambda args: records.journal(),
     "look_at": _look_at,
