@@ -15,7 +15,7 @@ from pgha.commands.postgres import PAGE_BYTES
 from pgha.errors import Refused
 from pgha.limits import COPY_S
 from pgha.node.report import Mirror, Role
-from pgha.operations import init
+from pgha.operations import init, left_out
 from pgha.operations.conditions import Condition, container_runs, has_role
 from pgha.operations.plan import Plan, Stage, Step, stages, verb
 from pgha.operations.steps import create_container, start_container
@@ -26,18 +26,29 @@ from pgha.settings.variables import Settings
 from pgha.status.mirroring import FOLLOW, TAKE_OVER
 from pgha.status.state import NOT_RUNNING, ClusterState, ContainerStatus
 
+_SLOTS = (
+    "The other server keeps WAL for the nodes, in replication slots named pgha_…. If you give this "
+    "cluster up, drop them there."
+)
+_FAILOVER = (
+    "The nodes go on over a failover of the other cluster if --from names all its nodes with data: "
+    "postgresql://USER@HOST:PORT,HOST:PORT/."
+)
+
 
 @dataclass(frozen=True)
 class Original:
     """The server that is followed. server: its URI with the password. identifier: of its data.
     clients: who is connected to it, as `app in shop`. prepared: transactions that wait there for
-    their second phase."""
+    their second phase. pgha: it is another pgha cluster. lacking: what the nodes will not get."""
 
     server: Secret
     identifier: str
     timeline: int
     clients: tuple[str, ...] = ()
     prepared: int = 0
+    pgha: bool = False
+    lacking: tuple[str, ...] = ()
 
 
 def sorted_by(document: Mapping[str, Any]) -> tuple[Sorted, ...]:
@@ -60,8 +71,15 @@ def original(
             details=found,
         )
     files = document["files"]
-    clients = tuple(files["clients"])
-    return Original(server, files["identifier"], files["timeline"], clients, files["prepared"])
+    return Original(
+        server,
+        files["identifier"],
+        files["timeline"],
+        tuple(files["clients"]),
+        files["prepared"],
+        document.get("pgha", False),
+        tuple(left_out.by_following(document)),
+    )
 
 
 def _obstacles(
@@ -74,6 +92,13 @@ def _obstacles(
         yield "The user that --from names is no superuser."
         return
     files = document["files"]
+    if "refusal" in files:
+        yield f"It does not let the user replicate: {files['refusal']}."
+        if document["pgha"]:
+            yield (
+                "It is a pgha cluster. Name its POSTGRES_USER, and its nodes' PGPORT. It needs "
+                "PUBLISH, and an `apply` by this version of pgha."
+            )
     if files["standby"]:
         yield "It is a standby: name its primary."
     if settings.postgres_user not in files["superusers"]:
@@ -141,8 +166,8 @@ def _following(
         stages(*before, follows),
         notes=(
             *notes,
-            "The other server keeps WAL for the nodes, in replication slots named pgha_…. If you "
-            "give this cluster up, drop them there.",
+            *theirs.lacking,
+            _FAILOVER if theirs.pgha else _SLOTS,
             "The cluster serves nobody yet. Once the nodes follow, stop the applications, and type "
             "this command with --take-over in place of --follow.",
         ),

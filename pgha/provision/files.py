@@ -264,6 +264,7 @@ def _of_postgres(provision: Provision, size: Sizing, tls: Tls) -> Iterator[File]
     )
     clients = render(
         "clients_hba.conf.j2",
+        postgres_user=settings.postgres_user,
         backend_subnet=topology.backend_subnet,
         frontend_subnet=topology.frontend_subnet,
         host=host,

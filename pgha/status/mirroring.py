@@ -30,7 +30,7 @@ def of_mirrors(state: ClusterState) -> Iterator[Problem]:
             message = f"{node.name} has copied {size_shown(mirror.copy.done_bytes)} of {server}."
             yield Problem("copying", node.name, message, "inv status --watch")
         elif not _is_ready(node, mirror):
-            message = f"{node.name} gets no WAL from {server}, which keeps it for this node."
+            message = f"{node.name} gets no WAL from {server}. Its slot there, if any, keeps it."
             yield Problem("not-following-server", node.name, message, FOLLOW)
     message = f"The nodes are standbys of {server}, and serve nobody yet."
     yield Problem("following-server", None, message, TAKE_OVER)

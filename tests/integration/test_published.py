@@ -65,6 +65,10 @@ def test_a_client_at_loopback_needs_tls_and_is_no_node(published):
     kinds = (f"{copier} {kind}" for kind in ("replication=true", "dbname=postgres"))
     refused = from_the_host(PASSWORDS["REPLICATION_PASSWORD"], *kinds)
     assert ["pg_hba.conf rejects" in line for line in refused] == [True, True]
+    # The superuser may, for another cluster's `init --from --follow`.
+    copies = (f"{ways[1]} replication=true sslmode={mode}" for mode in ("require", "disable"))
+    with_tls, plain = from_the_host(password, *copies)
+    assert (with_tls, "pg_hba.conf" in plain) == (str(settings.pgport), True)
 
     for door in (True, False):
         inside = f"{published.client.conninfo(door=door)} sslmode=disable"

@@ -31,8 +31,9 @@ FILES = {
 }
 
 
-def looked_at(version=17, superuser=True, **files):
-    document = {"version": version, "superuser": superuser, "files": {**FILES, **files}}
+def looked_at(version=17, superuser=True, pgha=False, **files):
+    server = {"version": version, "superuser": superuser, "pgha": pgha, "databases": []}
+    document = {**server, "files": {**FILES, **files}}
     offered = dict.fromkeys(sorted_by(document), "2.41")
     return original(document, Secret("uri"), provision().settings, offered)
 
@@ -68,6 +69,7 @@ def test_a_server_like_the_image_can_be_followed():
         ({"version": 16}, "It is PostgreSQL 16"),
         ({"superuser": False}, "no superuser"),
         ({"standby": True}, "name its primary"),
+        ({"refusal": "no pg_hba.conf entry"}, "not let the user replicate: no pg_hba.conf entry"),
         ({"superusers": ["boss"]}, "POSTGRES_USER=boss"),
         ({"built": "PostgreSQL 17.2 on aarch64-unknown-linux-gnu"}, "Linux for x86_64"),
         ({"built": "PostgreSQL 17.2 on x86_64-windows"}, "Linux for x86_64"),
@@ -82,6 +84,12 @@ def test_files_that_would_mean_something_else_here_are_refused(other, said):
         looked_at(**other)
     (line,) = refusal.value.details
     assert said in line
+
+
+def test_a_pgha_cluster_that_lets_nobody_replicate_is_told_what_it_needs():
+    with pytest.raises(Refused) as refusal:
+        looked_at(pgha=True, refusal="no pg_hba.conf entry")
+    assert "POSTGRES_USER" in refusal.value.details[1]
 
 
 def test_the_primary_leaves_last_and_nothing_is_copied_while_applications_wait():

@@ -13,16 +13,17 @@ import shutil
 import time
 import zlib
 from dataclasses import replace
+from pathlib import Path
 
 from pgha.commands import postgres as commands
 from pgha.commands.lsn import parse_lsn
-from pgha.commands.source import Source
+from pgha.commands.source import Source, WalPosition
 from pgha.node import paths, process
 from pgha.node.errors import Failed, Refused
-from pgha.node.postgres import data, lead, rebuild, room, sql
+from pgha.node.postgres import aside, data, lead, rebuild, room, sql
 from pgha.node.postgres import server as postgres
 from pgha.node.postgres import users as roles
-from pgha.node.postgres.other_server import ask, login
+from pgha.node.postgres.other_server import ask, ask_json, is_pgha, login
 from pgha.node.report import Copy, Mirror, Role, from_json, to_json
 from pgha.node.state import Node, change, write_durably
 
@@ -31,6 +32,21 @@ STUCK_S, UNSENT_S = 600.0, 30.0
 LOOK_S = 0.1
 _PASSWORD = paths.RUN / "mirror.pgpass"
 _LOG = paths.RUN / "mirror.log"
+# A record of our own marks the place: commits with `synchronous_commit = off` may not be on the
+# other server's disk yet, and it sends only what is.
+_POSITION = """SELECT json_build_array(timeline, lsn,
+ coalesce(pg_read_file('pg_wal/' || timeline || '.history', true), ''))
+FROM pg_logical_emit_message(false, 'pgha', 'copied', true) lsn,
+ substr(pg_walfile_name(lsn), 1, 8) timeline;
+"""
+
+
+class Diverged(Failed):
+    """The copy has WAL that the other server lost in a failover."""
+
+    def __init__(self) -> None:
+        what = "The copy has WAL that the other server lost in a failover"
+        super().__init__("diverged", f"{what}: this command with --follow copies it anew.")
 
 
 def told(node: Node) -> Mirror | None:
@@ -60,24 +76,33 @@ def mirror(node: Node, source: Source) -> str:
     postgres.write_role_conf(node, None, ())
     if not data.has_data():
         _copy(node, source)
-    ask(source, commands.slots_sql((_slot(node),)))
-    _follow(node, source)
+    try:
+        _follow(node, source)
+    except Diverged:
+        reason += f"; a copy that had diverged is in {_move_aside()}"
+        _copy(node, source)
+        _follow(node, source)
     if not data.need_control().checksums:
         _add_checksums()
         _follow(node, source)
+    if is_pgha(source):
+        # Its next primary will not have our slot, and nobody is there to make it again. A temporary
+        # one comes with each connection, and wal_keep_size covers the time between two of them.
+        _follow(node, source, temporary_slot=True)
+        _drop_slot(node, source)
     return reason
 
 
 def leave(node: Node, source: Source) -> str:
     """Get what the other server has written until now, and never more. PostgreSQL is stopped.
 
-    Raises Refused("no-mirror"); Failed: "source", "mirror".
+    Raises Refused("no-mirror"); Failed: "source", "mirror", "diverged".
     """
     found = told(node)
     if found is None:
         raise Refused("no-mirror", "This node follows no other server.")
     if not found.left:
-        _catch_up(node, source)
+        _wait_for(node, _position(source))
         _remember(replace(found, left=True))
     postgres.stop(STUCK_S)
     _drop_slot(node, source)
@@ -95,7 +120,7 @@ def take_over(node: Node, term: int, superuser_password: str) -> str:
     postgres.stop(STUCK_S)
     _start({})
     try:
-        _wait_for(node, 0)
+        _wait_for(node, WalPosition(0, 0))
         user = commands.quote_identifier(node.postgres_user)
         password = commands.quote_literal(roles.verifier_of(superuser_password))
         text = (
@@ -162,6 +187,13 @@ def _copy(node: Node, source: Source) -> None:
     rebuild.into_place()
 
 
+def _move_aside() -> Path:
+    postgres.stop(STUCK_S)
+    directory = aside.new_directory(paths.VOLUME)
+    os.rename(paths.DATA, directory / "pgdata")
+    return directory
+
+
 def _add_checksums() -> None:
     """Without them pg_rewind could not bring a replaced primary back."""
     postgres.stop(STUCK_S)
@@ -171,21 +203,33 @@ def _add_checksums() -> None:
         raise Failed("copy", f"pg_checksums failed: {done.reason}")
 
 
-def _follow(node: Node, source: Source) -> None:
+def _follow(node: Node, source: Source, *, temporary_slot: bool = False) -> None:
     """Start anew, since the other server's address, password or limits may be new."""
     postgres.stop(STUCK_S)
+    position, control = _position(source), data.need_control()
+    # PostgreSQL may not even start then.
+    if position.is_out_of_reach(control.timeline, max(control.minimum_lsn, control.checkpoint_lsn)):
+        raise Diverged
+    if not temporary_slot:
+        ask(source, commands.slots_sql((_slot(node),)))
     line = commands.pgpass_line("*", "*", "*", "*", source.password)
     write_durably(_PASSWORD, line.encode(), mode=0o600)
+    # Under a node's name it would count for another pgha cluster's quorum. A WAL receiver ignores
+    # connect_timeout: without a limit of TCP's it would wait minutes for a host that is gone.
+    upstream = source.with_options(
+        passfile=str(_PASSWORD), application_name="pgha", tcp_user_timeout="15000"
+    )
     _start(
         {
-            "primary_conninfo": source.with_options(passfile=str(_PASSWORD)).uri,
-            "primary_slot_name": _slot(node),
+            "primary_conninfo": upstream.uri,
+            "primary_slot_name": "" if temporary_slot else _slot(node),
+            "wal_receiver_create_temp_slot": "on",
             "wal_receiver_timeout": "60s",
             "wal_retrieve_retry_interval": "2s",
             "hot_standby_feedback": "off",
         }
     )
-    _catch_up(node, source)
+    _wait_for(node, position)
 
 
 def _start(more: dict[str, str]) -> None:
@@ -200,28 +244,32 @@ def _start(more: dict[str, str]) -> None:
     )
 
 
-def _catch_up(node: Node, source: Source) -> None:
-    """A record of our own marks the place: commits with `synchronous_commit = off` may not be on
-    the other server's disk yet, and it sends only what is."""
-    (lsn,) = ask(source, "SELECT pg_logical_emit_message(false, 'pgha', 'copied', true);\n")
-    _wait_for(node, parse_lsn(lsn))
+def _position(source: Source) -> WalPosition:
+    """Return where the other server's WAL ends now."""
+    timeline, lsn, history = ask_json(source, _POSITION)
+    return WalPosition(int(timeline, 16), parse_lsn(lsn), commands.parse_history(history))
 
 
+# The timeline last: an LSN of the next timeline must not be taken for one of this.
 _REPLAYED = """SELECT coalesce(pg_last_wal_replay_lsn(), '0/0'),
  EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming');
+IDENTIFY_SYSTEM;
 """
 
 
-def _wait_for(node: Node, lsn: int) -> None:
+def _wait_for(node: Node, position: WalPosition) -> None:
     """Until PostgreSQL takes connections and has replayed so far, for as long as it gets on."""
     before, since = None, time.monotonic()
     while data.pid() is not None:
         now, limit_s = postgres.reads_segment(), STUCK_S
         if data.accepting():
-            replayed, streams = sql.sql(node, _REPLAYED, timeout_s=STUCK_S)[0].split("|")
+            lines = sql.sql(node, _REPLAYED, timeout_s=STUCK_S, replication=True)
+            (replayed, streams), timeline = lines[0].split("|"), int(lines[1].split("|")[1])
             now, limit_s = parse_lsn(replayed), STUCK_S if streams == "t" else UNSENT_S
-            if now >= lsn:
+            if position.is_reached(timeline, now):
                 return
+            if position.is_out_of_reach(timeline, now):
+                raise Diverged
         if now != before:
             before, since = now, time.monotonic()
         elif time.monotonic() - since > limit_s:
