@@ -9,7 +9,7 @@ from urllib.parse import unquote, urlsplit
 
 import pytest
 
-from pgha.node.postgres.taking import MARK
+from pgha.node.postgres.dumping import MARK
 from pgha.waiting import wait_until
 from tests.client.engine import docker
 from tests.integration.image import IMAGE, PREFIX
@@ -95,13 +95,13 @@ def test_a_new_cluster_has_all_that_another_server_has(server: str, tmp_path: Pa
 
         shop("DELETE FROM shop.sold WHERE n > 5")
         cluster.client.psql("ALTER ROLE app CONNECTION LIMIT 7")
-        told = cluster.inv(*words, stdin=PASSWORD)  # what is whole stays as it is
+        told = cluster.inv(*words, stdin=PASSWORD, check=1)  # what is whole stays as it is
         assert "the shop has 5 rows here and 20,000 there" in told.stderr + told.stdout
         limit = "SELECT rolconnlimit FROM pg_roles WHERE rolname = 'app'"
         assert cluster.client.psql(limit) == "7"
         own = "CREATE FUNCTION own() RETURNS int LANGUAGE sql AS 'SELECT 1'"
         shop(f"DROP SCHEMA shop CASCADE; {own}")
-        cluster.inv(*words, stdin=PASSWORD)  # and so is what has no tables
+        cluster.inv(*words, stdin=PASSWORD, check=1)  # and so is what has no tables
         assert shop("SELECT own(), to_regclass('shop.sold') IS NULL") == "1|t"
         cluster.client.psql(f"ALTER DATABASE \"the shop\" SET {MARK} = 'on'")
         cluster.inv(*words, stdin=PASSWORD)  # as after a run that was cut off

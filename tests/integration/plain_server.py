@@ -1,0 +1,59 @@
+"""A PostgreSQL that pgha did not make, in a container on the host's network."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+
+from pgha.waiting import wait_until
+from tests.client.engine import docker
+from tests.integration.image import IMAGE, PREFIX
+from tests.integration.loopback import free_port
+from tests.integration.networks import own_address
+
+NAME, PASSWORD = f"{PREFIX}-plain", "of the plain server"
+# Other versions to copy from, with spaces between them: directories that have bin/postgres, such as
+# conda-forge's, or images of pgha. With PGHA_TEST_POSTGRES_VERSION=18, name the image of 17.
+OTHER_VERSIONS = os.environ.get("PGHA_TEST_OTHER_SERVERS", "").split()
+_SERVE = """set -e
+bin=${3:-$(ls -d /usr/lib/postgresql/*)}/bin
+echo "$2" > /tmp/password
+$bin/initdb -N -D /tmp/data -U boss --pwfile /tmp/password --locale en_US.UTF-8 -A trust
+printf 'local all all trust\\nhost all all all md5\\n' > /tmp/data/pg_hba.conf
+exec $bin/postgres -D /tmp/data -p "$1" -h "$0" -k /tmp -c fsync=off -c wal_level=logical \\
+    -c max_replication_slots=2 -c max_prepared_transactions=2
+"""
+
+
+@dataclass(frozen=True)
+class PlainServer:
+    """Its first superuser is `boss`."""
+
+    address: str
+    port: int
+
+    def uri(self, user: str = "boss") -> str:
+        return f"postgresql://{user}@{self.address}:{self.port}/"
+
+    def sql(self, text: str, database: str = "postgres", *, check: bool = True) -> str:
+        where = ("-h", "/tmp", "-p", str(self.port), "-U", "boss", database)
+        words = ("exec", "-i", NAME, "psql", "-XAtq", "-v", "ON_ERROR_STOP=1", *where)
+        return docker(*words, stdin=text, check=check).strip()
+
+
+@contextmanager
+def plain_server(version: str = IMAGE) -> Iterator[PlainServer]:
+    """version: as an entry of OTHER_VERSIONS."""
+    server = PlainServer(own_address(), free_port())
+    directory = version if version.startswith("/") else ""
+    source = ("--volume", f"{directory}:{directory}:ro", IMAGE) if directory else (version,)
+    words = ("--network", "host", "--user", "postgres", "--entrypoint", "bash", *source, "-c")
+    values = (server.address, str(server.port), PASSWORD, directory)
+    docker("run", "-d", "--name", NAME, *words, _SERVE, *values)
+    try:
+        wait_until(lambda: server.sql("SELECT 1", check=False), timeout_s=120, what="it answers")
+        yield server
+    finally:
+        docker("rm", "-f", "-v", NAME)
