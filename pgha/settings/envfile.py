@@ -64,6 +64,10 @@ class Doubt(ValueError):
     """Why a value cannot be told, as a sentence that shows nothing of it."""
 
 
+class TooMuch(Doubt):
+    """A value is beyond a limit."""
+
+
 class Undefined(LookupError):
     """A `${NAME}` that names nothing; `args[0]` is the name."""
 
@@ -147,6 +151,9 @@ def _escape(match: re.Match[str]) -> str:
 
 # --- references ----------------------------------------------------------------------------------
 
+# Far beyond what people write. Each line can double the length of the one above it.
+MOST_DEPTH, MOST_LENGTH = 32, 65_536
+
 _BRACE = re.compile(r"\$\{:-\$\}|\$\{|[{}]")
 _REFERENCE = re.compile(r"\$\{(?P<name>[A-Za-z_][A-Za-z0-9_]*)(?P<mark>:?[-+?])?")
 
@@ -157,9 +164,16 @@ def interpolate(value: str, known: Mapping[str, str | None], defaults: Mapping[s
     known: what is set above it and in the environment; None: what nobody can tell.
     defaults: what `${NAME}` stands for where NAME is not set, which is ours alone.
     Raises Undefined where Docker Compose would put nothing, with a warning: half a password is
-    worse than none. Raises Doubt where it would read a `$` otherwise than we once did.
+    worse than none. Raises Doubt where it would read a `$` otherwise than we once did, and
+    beyond MOST_DEPTH and MOST_LENGTH.
     """
-    return "".join(_pieces(value, known, defaults))
+    pieces, length = list[str](), 0
+    for piece in _pieces(value, known, defaults):
+        pieces.append(piece)
+        length += len(piece)
+        if length > MOST_LENGTH:
+            raise TooMuch(f"a value of {MOST_LENGTH:,} characters at most was expected")
+    return "".join(pieces)
 
 
 def _pieces(
@@ -191,6 +205,8 @@ def _closing(text: str, at: int) -> int:
             break
         if match[0] == "${":
             depth += 1
+            if depth > MOST_DEPTH:
+                raise TooMuch(f"{MOST_DEPTH} levels of ${{…}} at most were expected")
         elif match[0] == "}":
             depth -= 1
             if not depth:
@@ -209,11 +225,11 @@ def _resolved(text: str, known: Mapping[str, str | None], defaults: Mapping[str,
         raise Undefined(name)
     there = value is not None and (value != "" or not mark.startswith(":"))
     if mark.endswith("+"):
-        return "".join(_pieces(word, known, defaults)) if there else ""
+        return interpolate(word, known, defaults) if there else ""
     if value is not None and there:
         return value
     if mark.endswith("-"):
-        other = "".join(_pieces(word, known, defaults))
+        other = interpolate(word, known, defaults)
         if value is None and defaults.get(name, other) != other:
             raise Doubt(f"{name} is not set above it, and has a default of its own: set it there")
         return other

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from pgha.settings.envfile import Assignment, Doubt, Undefined, interpolate, shown
+from pgha.settings.envfile import Assignment, Doubt, TooMuch, Undefined, interpolate, shown
 from pgha.settings.kinds import Unfit
 from pgha.settings.mistakes import Given
 from pgha.settings.variables import BY_NAME, VARIABLES, Variable
@@ -32,7 +32,8 @@ def given_by(
             value = known[each.name] = _told(each, known, defaults)
         except (Undefined, Doubt) as why:
             known[each.name] = None
-            if last[each.name] is each:
+            # Below, a line that refers to this one would be blamed.
+            if last[each.name] is each or isinstance(why, TooMuch):
                 unclear.append((each, why))
                 # An empty text keeps one mistake from making others below.
                 known[each.name] = ""
