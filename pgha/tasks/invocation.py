@@ -18,13 +18,10 @@ PROGRAMS = ("inv", "invoke", "fab", "pgha")
 _LOGIN = re.compile(r"(?<=://)([^:/?#@]*):.*@")
 _PARAMETER = re.compile(r"(?<=[?&])password=[^&#]*&?")
 
-# Flags without a value that belong to what was asked for; --dry-run, --yes and --json do not.
-_SWITCHES = {
-    **{"single": "--single", "remove": "--remove", "force": "-f", "full": "--full"},
-    **{"incremental": "--incremental", "in_place": "--in-place", "rehearse": "--rehearse"},
-    **{"replace": "--replace", "accept_loss": "--accept-loss", "verify": "--verify"},
-    "delete_old_data": "--delete-old-data",
-}
+# They say how a command goes about it, not what it is to do. A password is never shown.
+_NOT_AGAIN = ("env", "dry_run", "yes", "json", "password")
+# Short flags are ours to give: Invoke would deal them out by the order of the arguments.
+SHORT = {"env": "e", "force": "f"}
 
 # Where our collection is mounted in somebody else's (`db.` of `inv db.failover`), by our task's own
 # name; the parser tells (`pgha.tasks.parsing`), since Invoke hands a task no name.
@@ -57,16 +54,20 @@ class Invocation:
     """One call of one of our tasks.
 
     task: its own name (`user.create`). flags: what was given, None and False where it was not.
+    defaults: of the task's arguments; one that has none stands without a flag.
     """
 
     task: str
     flags: Mapping[str, object]
     program: str = "inv"
     called_as: str = ""
+    defaults: Mapping[str, object] | None = None
 
     @classmethod
-    def of(cls, task: str, flags: Mapping[str, object]) -> Invocation:
-        return cls(task, flags, program_name(), _mounted_as.get(task, task))
+    def of(
+        cls, task: str, flags: Mapping[str, object], defaults: Mapping[str, object] | None = None
+    ) -> Invocation:
+        return cls(task, flags, program_name(), _mounted_as.get(task, task), defaults)
 
     @property
     def env(self) -> str | None:
@@ -94,14 +95,13 @@ class Invocation:
     def again(self, *more: str) -> Typed:
         """This same command as it is typed, with `more` flags; a password is never part of it."""
         words = [self.program, self.called_as or self.task]
-        words += [v for v in map(self.flags.get, ("name", "file")) if isinstance(v, str)]
-        for flag in ("to", "node", "from_", "password_file", "into", "life"):
-            value = self.flags.get(flag)
-            if isinstance(value, str):
-                words += [f"--{flag.strip('_').replace('_', '-')}", _shown(value)]
-        for flag, word in _SWITCHES.items():
-            if self.flags.get(flag):
-                words.append(word)
+        defaults = dict.fromkeys(self.flags) if self.defaults is None else self.defaults
+        given = {k: v for k, v in self.flags.items() if k not in _NOT_AGAIN}
+        words += [str(value) for name, value in given.items() if name not in defaults]
+        for name, value in given.items():
+            if name in defaults and value not in (defaults[name], None, False):
+                flag = f"-{SHORT[name]}" if name in SHORT else f"--{name.strip('_')}"
+                words += [flag.replace("_", "-"), *([] if value is True else [_shown(str(value))])]
         if self.env is not None:
             words += ["-e", self.env]
         return Typed(shlex.join((*words, *more)))

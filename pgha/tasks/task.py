@@ -18,16 +18,13 @@ from invoke.tasks import Task
 
 from pgha.errors import PghaError, Usage
 from pgha.tasks.interrupts import Interrupted, as_interruption, catching
-from pgha.tasks.invocation import Invocation
+from pgha.tasks.invocation import SHORT, Invocation
 from pgha.tasks.leaving import will_end_with
 from pgha.tasks.parsing import ClusterArgument, decides
 
 if TYPE_CHECKING:
     from pgha.tasks.console import Printer
     from pgha.tasks.session import Session, Work
-
-# Short flags are ours to give: Invoke would deal them out by the order of the arguments.
-SHORT = {"env": "e", "force": "f"}
 
 HELP = {
     "env": "Environment: env/NAME.env, or a path (else PGHA_ENV, else env/default.env).",
@@ -75,7 +72,7 @@ class ClusterTask(Task[Callable[..., Any]]):
 
         given = dict(zip(self.argspec(self.body).parameters, args[1:], strict=False))
         flags = {**self._defaults(), **given, **kwargs}
-        invocation = Invocation.of(self.path, flags)
+        invocation = Invocation.of(self.path, flags, self._defaults())
         will_end_with(None)
         with catching():
             code = self._ended(Printer(invocation), invocation, *args, **kwargs)

@@ -485,7 +485,7 @@ def test_interrupted_in_the_middle_says_what_was_done_and_the_command_that_finis
 def test_the_command_that_finishes_the_work_names_its_environment_once() -> None:
     out, err = io.StringIO(), io.StringIO()
     flags = {"name": "app", "password": "hunter2", "env": "prod"}
-    printer = Printer(Invocation("user.create", flags), out=out, err=err)
+    printer = Printer(Invocation("user.create", flags, defaults={}), out=out, err=err)
     printer.progress().started(next(plan().steps))
     printer.interrupted()
     assert err.getvalue().splitlines()[-1] == "→ inv user.create app -e prod"
@@ -569,7 +569,7 @@ def test_a_command_is_shown_as_this_operator_types_it(
 
 def test_the_same_command_again_has_no_password() -> None:
     flags = {"name": "bob", "password": "hunter2", "env": "prod", "password_file": None}
-    again = Invocation("user.create", flags, "inv", "user.create").again()
+    again = Invocation("user.create", flags, "inv", "user.create", {"password_file": None}).again()
     assert again == "inv user.create bob -e prod"
 
 
