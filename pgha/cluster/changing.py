@@ -95,7 +95,12 @@ class Changing:
         its turn gets back what it had; then the rest is left alone.
         """
         from pgha.operations.execute import Outcome, StepDone, after
-        from pgha.operations.membership import require_a_host, require_members, require_no_mirror
+        from pgha.operations.membership import (
+            require_a_host,
+            require_members,
+            require_no_mirror,
+            require_own_directories,
+        )
         from pgha.operations.plan import Plan
 
         with self.locked(command, dry_run=dry_run) as hosts:
@@ -103,6 +108,7 @@ class Changing:
             begun = time.monotonic()
             state = self._settled()
             require_a_host(state)
+            require_own_directories(state)
             require_no_mirror(state)
             if not self._moves_members:
                 require_members(state)
@@ -231,11 +237,17 @@ class Changing:
 
     def _planned(self, command: str, operation: Operation, rest: bool) -> tuple[ClusterState, Plan]:
         """What is true, and what an operation makes of it. Raises Refused."""
-        from pgha.operations.membership import require_a_host, require_members, require_no_mirror
+        from pgha.operations.membership import (
+            require_a_host,
+            require_members,
+            require_no_mirror,
+            require_own_directories,
+        )
 
         state = self._access.whole(rest=rest, patient=True)
         require_a_host(state)
         if command not in ("init", "stop") and not self._moves_members:
+            require_own_directories(state)
             require_no_mirror(state)
             require_members(state)
         return state, operation(state).within(self._access.settings.compose_http_timeout)

@@ -60,3 +60,20 @@ def busy(file: Path = paths.LOCK) -> str:
     except OSError:
         return ""
     return ""
+
+
+def claim(*directories: Path) -> Path | None:
+    """Lock these for as long as this process lives; return the first that another one has locked.
+
+    PostgreSQL's own lock file does not see a server in another container. A directory that is not
+    there, or whose file system has no such locks, is passed over.
+    """
+    for directory in directories:
+        try:
+            handle = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+            fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return directory
+        except OSError:
+            continue
+    return None

@@ -312,6 +312,7 @@ class Report:
     whether the node's PgBouncer answers; None: it has none, or is late. mirror: None unless
     `init --from --follow` is under way. checkpoints: its image has the verb `checkpoint`, and a
     fence that makes none. tls: as TLS in the env file ("": an older image does not tell).
+    cluster: the COMPOSE_PROJECT_NAME that it was made under ("": its image does not tell).
     """
 
     node: str
@@ -343,6 +344,7 @@ class Report:
     mirror: Mirror | None = None
     checkpoints: bool = False
     tls: str = ""
+    cluster: str = ""
 
 
 def to_json(value: Any) -> Any:

@@ -37,6 +37,24 @@ def _is_under_way(state: ClusterState) -> bool:
     return names in lists and all(len(each ^ names) <= 1 for each in lists)
 
 
+def require_own_directories(state: ClusterState) -> None:
+    """Raise Refused if a node's directories are another cluster's, as with an env file that was
+    copied and got another name: a second PostgreSQL on them would destroy that one's data."""
+    ours = state.topology.cluster
+    for node in state.nodes:
+        if node.report is not None and node.report.cluster not in ("", ours):
+            theirs, place = node.report.cluster, state.topology.node(node.name).volumes.etc_pgpool
+            raise Refused(
+                f"The directories of {node.name} belong to the cluster {theirs}, not to {ours}. "
+                "Nothing was changed.",
+                details=(
+                    f"{place} on {node.host} is one of them.",
+                    f"For a cluster of its own, give {ours} another VOLUME_ROOT in its env file.",
+                    f"If you mean the cluster that is there, write COMPOSE_PROJECT_NAME={theirs}.",
+                ),
+            )
+
+
 def require_no_mirror(state: ClusterState) -> None:
     """Raise Refused while the nodes follow another server: they are no cluster yet."""
     if server := mirrored(state):

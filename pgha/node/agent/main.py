@@ -26,6 +26,7 @@ from pgha.node.agent.fork import Offspring
 from pgha.node.agent.watchdog import LOOK_S, Vigil, last_sign
 from pgha.node.backup import keeping, worker
 from pgha.node.errors import VerbError
+from pgha.node.lock import claim
 from pgha.node.postgres import archive, rebuild
 from pgha.node.postgres import server as postgres
 from pgha.node.report import Assignment, Role
@@ -343,6 +344,9 @@ def main() -> int:
     # alone must not come late. Without the capability it goes on as it is.
     with contextlib.suppress(OSError):
         os.setpriority(os.PRIO_PROCESS, 0, NICE)
+    if taken := claim(paths.CONFIG.parent, paths.VOLUME):
+        say(f"another container uses {taken}: each cluster needs a VOLUME_ROOT of its own")
+        return 1
     make_places()
     this = Main()
     rebuild.free_half_a_copy()

@@ -139,6 +139,7 @@ def probe(*, offline: bool = False, light: bool = False, limit_s: float = PART_S
         pooler=None if light or offline or not node.pooler_port else pooler.runs(node),
         mirror=mirroring.told(node),
         checkpoints=True,
+        cluster=node.cluster,
     )
 
 
