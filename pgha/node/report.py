@@ -104,6 +104,17 @@ class Copy:
 
 
 @dataclass(frozen=True)
+class LogicalSlot:
+    """One of a primary's. failover: it is to survive one. invalid: PostgreSQL's reason why it is of
+    no use any more; "": it is. at_risk: it holds back nine tenths of the WAL that is kept."""
+
+    name: str
+    failover: bool
+    invalid: str = ""
+    at_risk: bool = False
+
+
+@dataclass(frozen=True)
 class Postgres:
     """PostgreSQL as it runs. lsn: what is on disk here (primary: flushed; standby: received and
     flushed, or replayed where that is more). history: (timeline, where it was left), oldest first.
@@ -115,7 +126,8 @@ class Postgres:
     nobody has measured it. recovers_at: how far a server is that takes no connections yet: the LSN
     where the segment begins that it replays. logical: a primary's logical slots that are to survive
     a failover, or those that a standby has copied and could serve.
-    receives: its WAL receiver streams, be it from a server outside the cluster.
+    receives: its WAL receiver streams, be it from a server outside the cluster. subscribed: all of
+    a primary's logical slots.
     """
 
     running: bool
@@ -140,6 +152,7 @@ class Postgres:
     recovers_at: int | None = None
     logical: tuple[str, ...] = ()
     receives: bool = False
+    subscribed: tuple[LogicalSlot, ...] = ()
 
 
 @dataclass(frozen=True)

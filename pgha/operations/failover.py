@@ -77,7 +77,17 @@ def failover(state: ClusterState, to: str | None = None, *, force: bool = False)
     heir = _heir(state, primary, to)
     if not force:
         _require_slots(state, heir.name)
-    return _hand_over(state, primary, heir)
+    return replace(_hand_over(state, primary, heir), loses=slots_ending(primary))
+
+
+def slots_ending(primary: NodeState) -> str:
+    """Say which logical slots a switchover ends, since no standby copies them; "": none."""
+    slots = primary.report.postgres.subscribed if primary.report and primary.report.postgres else ()
+    names = ", ".join(slot.name for slot in slots if not slot.failover and not slot.invalid)
+    return names and (
+        f"The switchover ends the logical slots that were made without `failover`: {names}. Their "
+        "subscribers have to begin anew."
+    )
 
 
 def _require_access(state: ClusterState) -> None:

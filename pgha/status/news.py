@@ -11,6 +11,7 @@ from pgha.problem import Problem
 from pgha.settings.topology import Kind
 from pgha.status.backups import of_backups
 from pgha.status.poolers import of_poolers
+from pgha.status.problems import of_disks
 from pgha.status.state import ClusterState
 from pgha.status.wal_news import of_kept_wal
 
@@ -23,6 +24,8 @@ def news(state: ClusterState) -> Iterator[Problem]:
     yield from _of_roles(state)
     yield from _of_tablespaces(state)
     yield from _of_slots(state)
+    yield from _of_subscribers(state)
+    yield from (p for node in state.nodes for p in of_disks(node, grave=False))
     yield from of_kept_wal(state)
     yield from of_backups(state)
     yield from of_poolers(state)
@@ -78,6 +81,25 @@ def _of_slots(state: ClusterState) -> Iterator[Problem]:
             )
             remedy = "wait until their subscribers have read on (docs/settings.md)"
             yield Problem("slots-lacking", node.name, message, remedy)
+
+
+def _of_subscribers(state: ClusterState) -> Iterator[Problem]:
+    """Logical slots whose WAL is about to go, or is gone."""
+    primary = state.primary
+    if primary is None or primary.report is None or primary.report.postgres is None:
+        return
+    for slot in primary.report.postgres.subscribed:
+        if slot.invalid:
+            message = (
+                f"The logical slot {slot.name} is lost ({slot.invalid}): its subscriber has to "
+                "begin anew."
+            )
+            remedy = f"SELECT pg_drop_replication_slot('{slot.name}')"
+            yield Problem("slot-lost", primary.name, message, remedy)
+        elif slot.at_risk:
+            message = f"The logical slot {slot.name} is about to lose WAL that it has not read."
+            remedy = "have its subscriber read on, or raise WAL_KEEP_MAX_MB"
+            yield Problem("slot-behind", primary.name, message, remedy)
 
 
 def _of_tablespaces(state: ClusterState) -> Iterator[Problem]:

@@ -30,7 +30,7 @@ def of_all_nodes(state: ClusterState) -> Iterator[Problem]:
             yield from _of_role(state, node)
             yield from _of_replication(state, node)
             yield from _of_pgpool(state, node)
-            yield from _of_disks(node)
+            yield from of_disks(node)
             yield from _of_agent(state, node)
 
 
@@ -200,13 +200,16 @@ def _of_hanging_disk(node: NodeState) -> Iterator[Problem]:
         yield Problem("disk-hangs", node.name, message, node.typed("dmesg | tail"))
 
 
-def _of_disks(node: NodeState) -> Iterator[Problem]:
+def of_disks(node: NodeState, *, grave: bool = True) -> Iterator[Problem]:
+    """grave: the disks that are below both limits, which count for the verdict; else those that
+    are below one."""
     for disk in node.report.disks if node.report else ():
-        scarce = disk.free_bytes < disk.total_bytes * DISK_WARNING_SHARE
-        if scarce and disk.free_bytes < DISK_WARNING_BYTES:
+        limits = (disk.total_bytes * DISK_WARNING_SHARE, DISK_WARNING_BYTES)
+        if sum(disk.free_bytes < limit for limit in limits) == (2 if grave else 1):
             free = f"{_size(disk.free_bytes)} are free of {_size(disk.total_bytes)}"
             message = f"{node.name}: {free} at {disk.path}."
-            yield Problem("disk-low", node.name, message, "inv status --watch")
+            remedy = "remove what you no longer need of aside/ there, or enlarge that disk"
+            yield Problem("disk-low", node.name, message, remedy)
 
 
 def _of_links(state: ClusterState, node: NodeState) -> Iterator[Problem]:

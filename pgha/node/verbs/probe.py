@@ -40,6 +40,7 @@ from pgha.node.report import (
     Door,
     Follower,
     Keeper,
+    LogicalSlot,
     Postgres,
     Report,
     Role,
@@ -72,6 +73,11 @@ SELECT json_build_object(
  'logical', (SELECT coalesce(json_agg(slot_name ORDER BY slot_name), '[]')
    FROM pg_replication_slots WHERE failover AND NOT temporary AND invalidation_reason IS NULL
    AND (synced OR NOT pg_is_in_recovery())),
+ 'subscribed', (SELECT coalesce(json_agg(json_build_array(slot_name, failover,
+   coalesce(invalidation_reason, ''), wal_status = 'unreserved' OR safe_wal_size * 10 <
+   pg_size_bytes(current_setting('max_slot_wal_keep_size'))) ORDER BY slot_name), '[]')
+   FROM pg_replication_slots WHERE slot_type = 'logical' AND NOT temporary
+   AND NOT pg_is_in_recovery()),
  'receiver', (SELECT json_build_array(status, sender_host) FROM pg_stat_wal_receiver),
  'copies', (SELECT coalesce(json_agg(json_build_array(host(client_addr), backup_streamed,
    backup_total)), '[]') FROM pg_stat_progress_basebackup JOIN pg_stat_activity USING (pid)),
@@ -328,6 +334,10 @@ def _postgres(node: Node, limit_s: float) -> Postgres:
             for address, done, total in found["copies"]
         ),
         logical=tuple(found["logical"]),
+        subscribed=tuple(
+            LogicalSlot(name, failover, invalid, bool(at_risk))
+            for name, failover, invalid, at_risk in found["subscribed"]
+        ),
         replay_bytes_s=_replay_rate(node, lsn - (found["replay"] or 0)) if recovery else None,
     )
 
