@@ -88,7 +88,9 @@ class Changing:
                 plan = now  # something else may be lost now: that is another question
             raise Refused(f"{plan.loses} This was not confirmed: nothing was changed.")
 
-    def in_turn(self, command: str, prepare: Prepare, *, dry_run: bool) -> Outcome:
+    def in_turn(
+        self, command: str, prepare: Prepare, *, dry_run: bool, confirm: Confirm | None = None
+    ) -> Outcome:
         """Carry out several plans under one lock, each made from what is true when its turn comes.
 
         prepare: what to do, from the state at the beginning. A node that does not come back from
@@ -115,10 +117,12 @@ class Changing:
             title, work = prepare(state)
             plans = [turn.operation(state) for turn in work.turns if not turn.later]
             found = tuple(stage for plan in plans for stage in plan.stages)
-            whole = Plan(title, found, notes=work.notes, changes=work.changes)
+            whole = Plan(title, found, work.loses, work.notes, work.changes)
             done = list[StepDone]()
             if self._listener is not None and work.changes and not dry_run:
                 self._listener.planned(whole)
+            if work.loses and not dry_run and not (confirm and confirm(whole)):
+                raise Refused(f"{work.loses} This was not confirmed: nothing was changed.")
             for turn in () if dry_run else work.turns:
                 with after(done):
                     outcome = self._taken(command, turn)

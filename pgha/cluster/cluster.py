@@ -5,7 +5,6 @@ Nothing in here prints or exits: methods return results and raise the errors of 
 
 from __future__ import annotations
 
-import contextlib
 import os
 import socket
 import time
@@ -33,6 +32,7 @@ if TYPE_CHECKING:
     from pgha.operations.execute import Listener, Outcome
     from pgha.operations.plan import Plan
     from pgha.operations.restore import Origin
+    from pgha.operations.risks import Doubts
     from pgha.provision.container import Provision
     from pgha.provision.keys import Birth
     from pgha.settings.topology import Topology
@@ -482,51 +482,33 @@ class Cluster:
             return Site(())
         return survey(self._access.reach, self._access.provision, ports=False)
 
-    def apply(self, *, dry_run: bool = False) -> Outcome:
+    def apply(self, *, dry_run: bool = False, confirm: Confirm | None = None) -> Outcome:
         """Make the cluster what its files say: settings, passwords, image, containers; node by
         node, the primary last. Nodes that the files name, or name no more, come and go before that.
 
+        confirm: asked if backups end, if a switchover ends a logical slot, or if a password comes
+        from the environment and contradicts the file.
         Raises Refused where something cannot be changed so, or not now.
         """
-        from pgha.cluster.members import other_members
-        from pgha.cluster.repository_guard import guarded
-        from pgha.operations.apply import Pair, Work, apply
-        from pgha.operations.execute import after, joined
-        from pgha.operations.wanted import READ, wanted
-        from pgha.provision.actual import read_actual
-        from pgha.provision.certified import new_certificates
-        from pgha.provision.server_check import check_server_settings
-        from pgha.provision.sorting import require_sorting
+        from pgha.cluster.applying import Applying
 
-        reach, provision = self._access.reach, self._located()
+        self._located()
+        applying = Applying(self._access, self._changing, self._doubts())
+        return applying.run(dry_run=dry_run, confirm=confirm)
 
-        def prepare(state: ClusterState) -> tuple[str, Work]:
-            now = read_actual(reach, provision, READ)
-            will = wanted(provision, now, new_certificates(provision, now))
-            pairs = {name: Pair(now[name], will[name]) for name in now}
-            if any(pair.new_server_settings for pair in pairs.values()):
-                _require_right(check_server_settings(reach, provision))
-            work = apply(state, provision, pairs)
-            if state.primary and any(p.now.image != p.now.newest for p in pairs.values()):
-                require_sorting(reach, provision, state.primary.name)
-            title = "Make the cluster what its files say"
-            return (title if work.turns else "The cluster is what its files say"), work
+    def _doubts(self) -> Doubts:
+        from pgha.operations.risks import Doubts
 
-        self._access.admit()
-        others = other_members(self._access)
-        if others is None:
-            return self._changing.in_turn("apply", guarded(self._access, prepare), dry_run=dry_run)
-        with contextlib.closing(others.access):
-            moving = self._changing.among(others.access)
-            moved = moving.in_turn("apply", guarded(self._access, others.prepare), dry_run=dry_run)
-        if dry_run:
-            return moved
-        with after(moved.done):
-            return joined(moved, self._changing.in_turn("apply", prepare, dry_run=False))
+        source = self._source
+        return Doubts(source.shown, source.overridden, source.unset) if source else Doubts()
 
-    def restart(self, node: str | None = None, *, dry_run: bool = False) -> Outcome:
-        """Restart every node in turn, the primary last; or `node` alone."""
+    def restart(
+        self, node: str | None = None, *, dry_run: bool = False, confirm: Confirm | None = None
+    ) -> Outcome:
+        """Restart every node in turn, the primary last; or `node` alone. `confirm` is asked if the
+        switchover ends a logical slot."""
         from pgha.operations.apply import Work, restart
+        from pgha.operations.risks import of_a_switchover
         from pgha.provision.actual import read_actual
 
         if node is not None:
@@ -535,9 +517,11 @@ class Cluster:
 
         def prepare(state: ClusterState) -> tuple[str, Work]:
             now = read_actual(reach, provision, ())
-            return f"Restart {node or 'every node in turn'}", restart(state, provision, now, node)
+            work = restart(state, provision, now, node)
+            title = f"Restart {node or 'every node in turn'}"
+            return title, replace(work, loses=of_a_switchover(state, work))
 
-        return self._changing.in_turn("restart", prepare, dry_run=dry_run)
+        return self._changing.in_turn("restart", prepare, dry_run=dry_run, confirm=confirm)
 
     def backup(self, kind: str = "due", *, dry_run: bool = False) -> Outcome:
         """Make a backup: `full`, `incr` (incremental), or what is `due`. It returns when that is
@@ -709,7 +693,8 @@ class Cluster:
     def passwords(self, *, dry_run: bool = False) -> Outcome:
         """Replace default passwords in the env file, and give the cluster the file's passwords.
 
-        Raises Refused if the file cannot be written; nothing is changed then.
+        Raises Refused if the file cannot be written, or the environment contradicts it; nothing is
+        changed then.
         """
         from pgha.operations.users import own_passwords
 
@@ -717,6 +702,13 @@ class Cluster:
         if source is None:
             raise Usage(
                 "These settings came from no file: there is none to write new passwords into."
+            )
+        own = ("POSTGRES_PASSWORD", "REPLICATION_PASSWORD", "PCP_PASSWORD")
+        if shell := " ".join(name for name in own if name in source.overridden):
+            raise Refused(
+                f"Your shell has another {shell} than {source.shown}, and would win over it. "
+                "Nothing was changed.",
+                next=f"unset {shell}",
             )
         settings, values = source.renewed(self.settings)
 
@@ -732,14 +724,6 @@ class Cluster:
 
 def _secret(password: Secret | str) -> Secret:
     return password if isinstance(password, Secret) else Secret(password)
-
-
-def _require_right(mistakes: tuple[str, ...]) -> None:
-    """Raises Refused with what PostgreSQL itself says against its new settings."""
-    if mistakes:
-        raise Refused(
-            "PostgreSQL cannot use its new settings; nothing was changed.", details=mistakes
-        )
 
 
 def _who() -> str:

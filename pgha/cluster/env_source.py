@@ -17,7 +17,8 @@ from pgha.hosts.account import expanded
 from pgha.plain_text import decoded
 from pgha.problem import Problem
 from pgha.settings.env_edit import edited
-from pgha.settings.envfile import read
+from pgha.settings.envfile import Assignment, read
+from pgha.settings.giving import overridden
 from pgha.settings.load import exists, file_text, find, parse
 from pgha.settings.mistakes import usage
 from pgha.settings.placing import rewrite
@@ -90,6 +91,22 @@ class Source:
         if mistakes := tuple(shortfalls(found, settings, topology(settings))):
             raise usage(mistakes, shown)
         return found
+
+    @property
+    def overridden(self) -> tuple[str, ...]:
+        """The variables to which the environment gives another value than a line of the file."""
+        return overridden(self._assignments(), self.environ)
+
+    @property
+    def unset(self) -> tuple[str, ...]:
+        """The variables that neither the file nor the environment sets."""
+        named = {each.name for each in self._assignments()}
+        return tuple(name for name in BY_NAME if name not in named and name not in self.environ)
+
+    def _assignments(self) -> tuple[Assignment, ...]:
+        """A pipe cannot be read a second time."""
+        text = file_text(self.path, self.shown) if self.path.is_file() else ""
+        return read(text.removeprefix("\ufeff"))[0]
 
     @property
     def _own_shown(self) -> Path:

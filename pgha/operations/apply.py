@@ -14,6 +14,7 @@ from pgha.node import paths
 from pgha.operations import pooler_changes
 from pgha.operations.change import Change, Cost, merged
 from pgha.operations.differences import (
+    LOGIN_RULES,
     PASSWORDS,
     PGPOOL,
     SETTINGS,
@@ -42,11 +43,13 @@ from pgha.status.state import NOT_RUNNING, ClusterState, ContainerStatus
 
 @dataclass(frozen=True)
 class Work:
-    """What differs, and the turns that change it; notes: what people should know afterwards."""
+    """What differs, and the turns that change it; notes: what people should know afterwards.
+    loses: as in a Plan."""
 
     changes: tuple[Change, ...]
     turns: tuple[Turn, ...] = ()
     notes: tuple[str, ...] = ()
+    loses: str = ""
 
 
 @dataclass(frozen=True)
@@ -98,18 +101,10 @@ def apply(state: ClusterState, provision: Provision, pairs: Mapping[str, Pair]) 
     _require_one_by_one(whole)
     _require_all(state)
     _require_level(state, provision)
-    _require_tls(pairs)
     _require_trust(pairs)
     _require_image(provision, pairs)
     limits = Limits(provision.settings.wal_keep_max_mb, provision.settings.archive_max_mb)
-    changes = merged(
-        (
-            *_of_passwords(state, provision, pairs),
-            *_of_limits(state, limits),
-            *(c for each in found.values() for c in each),
-            *(c for pooler in poolers.values() for c in pooler.changes),
-        )
-    )
+    changes = changes_of(state, provision, pairs)
     costs = {name: max((c.cost for c in each), default=None) for name, each in found.items()}
     taken = {n: _as_taken(state, _without_pooler(p, poolers[n])) for n, p in pairs.items()}
     turns = (
@@ -118,6 +113,21 @@ def apply(state: ClusterState, provision: Provision, pairs: Mapping[str, Pair]) 
         *pooler_changes.last_turns(poolers),
     )
     return Work(changes, turns, _moved(state, turns))
+
+
+def changes_of(
+    state: ClusterState, provision: Provision, pairs: Mapping[str, Pair]
+) -> tuple[Change, ...]:
+    """Return all that differs in a cluster that runs."""
+    limits = Limits(provision.settings.wal_keep_max_mb, provision.settings.archive_max_mb)
+    return merged(
+        (
+            *of_passwords(state, provision, pairs),
+            *_of_limits(state, limits),
+            *(c for p in pairs.values() for c in differences(p.now, p.wanted)),
+            *(c for p in pairs.values() for c in PoolerPair(provision, p.now, p.wanted).changes),
+        )
+    )
 
 
 def _without_pooler(pair: Pair, pooler: PoolerPair) -> Pair:
@@ -204,6 +214,8 @@ def _turns(
     for name in (n for n in runs if costs[n] is Cost.PGPOOL):
         yield Turn(partial(pgpool_anew, provision, name, due[name]), hold=True)
     hard = {n: due[n] for n, p in pairs.items() if costs[n] is Cost.RESTART or not p.now.runs}
+    if hard and (relaxed := _relaxed(pairs)):
+        yield Turn(lambda _: reloaded(provision, relaxed, ()))
     left = [n for n, pair in pairs.items() if pair.now.before and n not in hard]
     if left:
         yield Turn(lambda s: _forgotten(s, left))
@@ -223,6 +235,21 @@ def _turns(
         yield from roll(state, provision, {n: p.now for n, p in pairs.items()}, hard)
 
 
+def _relaxed(pairs: Mapping[str, Pair]) -> dict[str, Renewal]:
+    """Return the new rules of nodes that are to require TLS no more. They need them before the
+    first node restarts, which then connects without TLS."""
+
+    def relaxes(pair: Pair) -> bool:
+        now, after = (node_values(f).get("tls") for f in (pair.now.files, pair.wanted.files))
+        return pair.now.runs and now == "required" != after
+
+    return {
+        name: Renewal(tuple(f for f in pair.renewal.files if f.path in LOGIN_RULES))
+        for name, pair in pairs.items()
+        if relaxes(pair)
+    }
+
+
 def _forgotten(state: ClusterState, names: Iterable[str]) -> Plan:
     """What an earlier run left when it was cut off."""
     steps = tuple(forget(state.topology.node(n), state.topology.names) for n in names)
@@ -231,23 +258,9 @@ def _forgotten(state: ClusterState, names: Iterable[str]) -> Plan:
 
 def _lowered(pair: Pair) -> bool:
     """Whether the primary has to have its new settings first: its standbys must not have less.
-
-    Raises Refused where they need more of one thing and less of another: neither order would do.
-    """
+    No other limit rises in the same round (`pgha.operations.rounds`)."""
     now, after = server_values(pair.now.files), server_values(pair.wanted.files)
-    changed = {
-        name: int(after.get(name, default)) - int(now.get(name, default))
-        for name, default in NOT_LESS.items()
-    }
-    less = [name for name, by in changed.items() if by < 0]
-    more = [name for name, by in changed.items() if by > 0]
-    if less and more:
-        raise Refused(
-            f"{' and '.join(more)} would rise and {' and '.join(less)} fall. PostgreSQL's standbys "
-            "need the one before the primary, and the other after it: apply them one by one. "
-            "Nothing was changed."
-        )
-    return bool(less)
+    return any(int(after.get(n, least)) < int(now.get(n, least)) for n, least in NOT_LESS.items())
 
 
 def _require_changeable(pairs: Mapping[str, Pair], version: int) -> None:
@@ -326,25 +339,6 @@ def _require_level(state: ClusterState, provision: Provision) -> None:
         )
 
 
-def _require_tls(pairs: Mapping[str, Pair]) -> None:
-    """Raises Refused where encryption is to be compulsory, and a node does not offer it yet: the
-    first one to insist on it would find nobody."""
-    files = [
-        (name, node_values(p.now.files), node_values(p.wanted.files)) for name, p in pairs.items()
-    ]
-    lacking = [
-        name
-        for name, now, after in files
-        if after.get("tls") == "required" and now and "tls" not in now
-    ]
-    if lacking:
-        raise Refused(
-            f"{', '.join(lacking)}: connections are not encrypted yet, so encryption cannot be "
-            "required. Nothing was changed.",
-            next="TLS=on in the env file, inv apply, then TLS=required and inv apply again",
-        )
-
-
 def _require_trust(pairs: Mapping[str, Pair]) -> None:
     """Raises Refused where nodes that insist on encryption would get certificates of an authority
     which the others do not know yet: no Pgpool-II would find a primary meanwhile."""
@@ -364,7 +358,7 @@ def _require_unexposed(provision: Provision) -> None:
         raise Refused(" ".join((*found, "Nothing was changed.")))
 
 
-def _of_passwords(
+def of_passwords(
     state: ClusterState, provision: Provision, pairs: Mapping[str, Pair]
 ) -> Iterator[Change]:
     """Roles whose password in PostgreSQL is not that of the file."""

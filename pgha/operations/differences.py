@@ -17,10 +17,12 @@ from pgha.status.problems import short_id
 POSTGRESQL = str(paths.POSTGRESQL_CONF)
 SETTINGS = f"{OURS}/settings.conf"
 PGPOOL = f"{ETC}/pgpool.conf"
+PCP_LOGIN = f"{ETC}/pcppass"
+LOGIN_RULES = (f"{OURS}/pg_hba.conf", f"{OURS}/clients_hba.conf")
 PASSWORDS = {
     f"{OURS}/pgpass": "REPLICATION_PASSWORD",
     f"{ETC}/pcp.conf": "PCP_PASSWORD",
-    f"{ETC}/pcppass": "PCP_PASSWORD",
+    PCP_LOGIN: "PCP_PASSWORD",
 }
 # What is read again without a restart of anything, and whose lines tell people little.
 _RULES = (

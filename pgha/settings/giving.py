@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 
 from pgha.settings.envfile import Assignment, Doubt, TooMuch, Undefined, interpolate, shown
@@ -44,6 +45,18 @@ def given_by(
             text = default_of(variable, root)
             given[variable.name] = Given(text, text, None)
     return given, unclear
+
+
+def overridden(assignments: tuple[Assignment, ...], environ: Mapping[str, str]) -> tuple[str, ...]:
+    """Return the variables to which the environment gives another value than a line of the file.
+    A line that refers to its own variable, as `A=${A:-1}` does, means the environment's."""
+    last = {each.name: each.value or "" for each in assignments}
+    found = list[str]()
+    for name in (name for name in last if name in environ and name in BY_NAME):
+        theirs, _ = given_by(assignments, {k: v for k, v in environ.items() if k != name})
+        if theirs[name].value != environ[name] and not re.search(rf"\$\{{{name}\b", last[name]):
+            found.append(name)
+    return tuple(found)
 
 
 def _told(each: Assignment, known: Mapping[str, str | None], defaults: Mapping[str, str]) -> str:

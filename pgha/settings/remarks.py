@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping
 
 from pgha.plain_text import slip
 from pgha.settings.envfile import read
-from pgha.settings.giving import given_by
+from pgha.settings.giving import given_by, overridden
 from pgha.settings.mistakes import ENVIRONMENT, Mask
-from pgha.settings.variables import VARIABLES, Settings
+from pgha.settings.variables import BY_NAME, VARIABLES, Settings
 
 # Variables of ours that an operator's shell may have for PostgreSQL's own programs.
 POSTGRESQLS_OWN = ("PGPORT", "PGDATA")
+# A password that somebody expects a shell or a vault's program to fetch.
+_FETCHES = re.compile(r"\$\(.+\)|`.+`|(op|vault|ref\+\w+)://.+|vault:.+|ENC\[.+\]")
 
 
 def remarks(text: str, *, source: str, environ: Mapping[str, str]) -> Iterator[str]:
@@ -37,7 +40,10 @@ def remarks(text: str, *, source: str, environ: Mapping[str, str]) -> Iterator[s
         if by.line is not None and by.value and (found := slip(by.value)):
             place = f"{source}:{by.line}" if by.line else ENVIRONMENT
             yield f"{place}: {name} {found}."
-    here = {name: environ[name] for name in POSTGRESQLS_OWN if name in environ}
+        if by.line and by.value and BY_NAME[name].kind.hidden and _FETCHES.fullmatch(by.value):
+            yield f"{source}:{by.line}: {name} is taken as it stands: no command or vault is asked."
+    names = (*POSTGRESQLS_OWN, *overridden(assignments, environ))
+    here = {name: environ[name] for name in names if name in environ}
     theirs, _ = given_by(assignments, {k: v for k, v in environ.items() if k not in here})
     for name, value in here.items():
         if value != theirs[name].value:

@@ -21,7 +21,7 @@ def apply(
     Settings, passwords, a new image: what differs is changed, node by node, the primary last.
     --dry-run shows each change and what it costs.
     """
-    return changes(lambda cluster, how: cluster.apply(dry_run=how.dry_run))
+    return changes(lambda cluster, how: cluster.apply(dry_run=how.dry_run, confirm=how.confirm))
 
 
 @cluster_task("restart", help={"node": "The node to restart (else every node in turn)."})
@@ -37,4 +37,6 @@ def restart(
 
     Before the primary is restarted, a standby takes over from it.
     """
-    return changes(lambda cluster, how: cluster.restart(node, dry_run=how.dry_run))
+    return changes(
+        lambda cluster, how: cluster.restart(node, dry_run=how.dry_run, confirm=how.confirm)
+    )

@@ -66,12 +66,9 @@ def test_apply_encrypts_a_running_cluster_and_then_requires_it(
         cluster.client.psql(f"CREATE TABLE plain AS SELECT '{MARK}' AS text")
     assert all(network.heard for network in networks)
     cluster.change(TLS="required")
-    assert "cannot be required" in cluster.inv("apply", check=3).stderr
     with cluster.client.writing() as writing:
-        for step in ("on", "required"):
-            cluster.change(TLS=step)
-            cluster.inv("apply")
-            assert cluster.inv("apply", "--dry-run", "--json").json["changes"] == []
+        cluster.inv("apply")
+        assert cluster.inv("apply", "--dry-run", "--json").json["changes"] == []
     assert writing.written is not None
     assert cluster.client.lost(writing.written) == []
     authority = cluster.inv("certificates", "--authority").stdout

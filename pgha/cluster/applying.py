@@ -1,0 +1,107 @@
+"""`apply`: read what the nodes have, ask about risks, and change them round by round."""
+
+from __future__ import annotations
+
+import contextlib
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from pgha.cluster.members import other_members
+from pgha.cluster.repository_guard import guarded
+from pgha.errors import Failed, Refused
+from pgha.operations import risks
+from pgha.operations.apply import Pair, Work, apply, changes_of
+from pgha.operations.execute import Outcome, after, joined
+from pgha.operations.rounds import first_round
+from pgha.operations.wanted import READ, wanted
+from pgha.provision.actual import read_actual
+from pgha.provision.certified import new_certificates
+from pgha.provision.server_check import check_server_settings
+from pgha.provision.sorting import require_sorting
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from pgha.cluster.changing import Changing, Confirm
+    from pgha.cluster.connections import Access
+    from pgha.provision.actual import Actual
+    from pgha.provision.container import Provision
+    from pgha.status.state import ClusterState
+
+ROUNDS = "These changes take several rounds over the nodes; the steps are those of the first."
+# One for limits that fall, one for TLS.
+LATER_ROUNDS = 2
+
+
+class Applying:
+    """One `apply`. doubts: where the settings' values came from."""
+
+    def __init__(self, access: Access, changing: Changing, doubts: risks.Doubts) -> None:
+        self._access, self._changing, self._doubts = access, changing, doubts
+        self._goes_on = False
+
+    def run(self, *, dry_run: bool, confirm: Confirm | None) -> Outcome:
+        """Let nodes come and go, then change the settings. Raises Refused, Failed."""
+        access, changing = self._access, self._changing
+        access.admit()
+        others = other_members(access)
+        if others is None:
+            return self._settings(dry_run, confirm)
+        with contextlib.closing(others.access):
+            moving = changing.among(others.access)
+            moved = moving.in_turn("apply", guarded(access, others.prepare), dry_run=dry_run)
+        if dry_run:
+            return moved
+        with after(moved.done):
+            return joined(moved, self._settings(False, confirm))
+
+    def _settings(self, dry_run: bool, confirm: Confirm | None) -> Outcome:
+        prepare = guarded(self._access, self._prepare)
+        first = self._changing.in_turn("apply", prepare, dry_run=dry_run, confirm=confirm)
+        if dry_run and self._goes_on:
+            return replace(first, plan=replace(first.plan, notes=(ROUNDS, *first.plan.notes)))
+        whole = first
+        for _ in range(LATER_ROUNDS):
+            if self._goes_on:
+                with after(whole.done):
+                    whole = joined(whole, self._next_round())
+        if self._goes_on:
+            raise Failed("The nodes still need a restart for their settings.", next="inv doctor")
+        return replace(whole, plan=replace(whole.plan, loses=first.plan.loses))
+
+    def _next_round(self) -> Outcome:
+        """The first round has asked for the whole, and has listed all changes."""
+        done = self._changing.in_turn("apply", self._prepare, dry_run=False, confirm=lambda _: True)
+        return replace(done, plan=replace(done.plan, changes=()))
+
+    def _prepare(self, state: ClusterState) -> tuple[str, Work]:
+        reach, provision = self._access.reach, self._access.provision
+        now = read_actual(reach, provision, READ)
+        pairs = _pairs(provision, now)
+        if any(pair.new_server_settings for pair in pairs.values()):
+            _require_right(check_server_settings(reach, provision))
+        first = first_round(provision, pairs.values()) if state.primary else None
+        self._goes_on = first is not None
+        if first is None:
+            work = apply(state, provision, pairs)
+        else:
+            work = apply(state, first, _pairs(first, now))
+            work = replace(work, changes=changes_of(state, provision, pairs))
+        if state.primary and any(p.now.image != p.now.newest for p in pairs.values()):
+            require_sorting(reach, provision, state.primary.name)
+        work = replace(work, loses=risks.loses(state, provision, pairs, work, self._doubts))
+        title = "Make the cluster what its files say"
+        return (title if work.turns else "The cluster is what its files say"), work
+
+
+def _pairs(provision: Provision, now: Mapping[str, Actual]) -> dict[str, Pair]:
+    will = wanted(provision, now, new_certificates(provision, now))
+    return {name: Pair(now[name], will[name]) for name in now}
+
+
+def _require_right(mistakes: tuple[str, ...]) -> None:
+    """Raises Refused with what PostgreSQL itself says against its new settings."""
+    if mistakes:
+        raise Refused(
+            "PostgreSQL cannot use its new settings; nothing was changed.", details=mistakes
+        )

@@ -1,0 +1,76 @@
+"""What a change of settings may cost beyond a pause: `apply` asks first, or refuses. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass
+
+from pgha.errors import Refused
+from pgha.operations.apply import Pair, Work, of_passwords
+from pgha.operations.differences import PCP_LOGIN, node_values
+from pgha.operations.failover import slots_ending
+from pgha.provision.container import Provision
+from pgha.settings.remarks import public_passwords
+from pgha.status.state import ClusterState
+
+
+@dataclass(frozen=True)
+class Doubts:
+    """Variables by where their values came from. file: the env file's name. overridden: the shell
+    has another value than that file. unset: neither has one, so they have their defaults."""
+
+    file: str = ""
+    overridden: Collection[str] = ()
+    unset: Collection[str] = ()
+
+    def of_the_shell(self, names: Collection[str]) -> str:
+        """Say which of these passwords the shell would set; "": none."""
+        found = " and ".join(name for name in names if name in self.overridden)
+        return found and f"The cluster gets {found} of your shell, and not that of {self.file}."
+
+
+def loses(
+    state: ClusterState, provision: Provision, pairs: Mapping[str, Pair], work: Work, doubts: Doubts
+) -> str:
+    """Return the sentences to ask with; "": nothing is at risk.
+
+    Raises Refused if a password would go back to its default because its line is missing.
+    """
+    passwords = tuple(_new_passwords(state, provision, pairs))
+    public = set(public_passwords(provision.settings)).intersection(doubts.unset)
+    if missing := " and ".join(name for name in passwords if name in public):
+        raise Refused(
+            f"{doubts.file} does not set {missing}, and the cluster would go back to the default, "
+            "which everybody can read. Nothing was changed.",
+            details=("Write the cluster's password into the file, or have new ones made:",),
+            next="inv passwords",
+        )
+    backed_up = any(node_values(pair.now.files).get("backups") for pair in pairs.values())
+    ends = "Backups end: nothing that is written from now on can be restored."
+    found = (
+        doubts.of_the_shell(passwords),
+        ends if backed_up and not provision.settings.backup_repo else "",
+        of_a_switchover(state, work),
+    )
+    return " ".join(filter(None, found))
+
+
+def of_a_switchover(state: ClusterState, work: Work) -> str:
+    """Say which logical slots end if these turns move the primary; "": none."""
+    primary = state.primary
+    moves = primary and any(turn.primary not in ("", primary.name) for turn in work.turns)
+    return slots_ending(primary) if primary and moves else ""
+
+
+def _new_passwords(
+    state: ClusterState, provision: Provision, pairs: Mapping[str, Pair]
+) -> Iterator[str]:
+    """A stopped cluster gets none."""
+    if state.primary is None:
+        return
+    yield from (change.name for change in of_passwords(state, provision, pairs))
+    pair = pairs[state.primary.name]
+    now, after = (files.get(PCP_LOGIN, "") for files in (pair.now.files, pair.wanted.files))
+    # `*:*:USER:PASSWORD`
+    if now and now.split(":", 3)[-1] != after.split(":", 3)[-1]:
+        yield "PCP_PASSWORD"
