@@ -7,6 +7,7 @@ import re
 from collections.abc import Iterator, Mapping
 
 from pgha.node import paths
+from pgha.operations.backup_changes import changed_variables
 from pgha.operations.change import Change, Cost
 from pgha.operations.wanted import BEGUN, VERSION, Wanted
 from pgha.provision.actual import Actual
@@ -25,10 +26,8 @@ PASSWORDS = {
     PCP_LOGIN: "PCP_PASSWORD",
 }
 # What is read again without a restart of anything, and whose lines tell people little.
-_RULES = (
-    *(f"{OURS}/pg_hba.conf", f"{OURS}/clients_hba.conf", f"{OURS}/pg_ident.conf"),
-    *(f"{OURS}/pgbackrest.conf", f"{OURS}/backup_login"),
-)
+_RULES = (*LOGIN_RULES, f"{OURS}/pg_ident.conf")
+_OF_BACKUPS = (str(paths.BACKUP_CONF), str(paths.BACKUP_LOGIN))
 _POOL_RULES = f"{ETC}/pool_hba.conf"
 _SSHD = f"{SSH}/sshd_config"
 EARLIER, PRESENT = "of an earlier version", "of this version"
@@ -99,6 +98,7 @@ def differences(actual: Actual, wanted: Wanted) -> Iterator[Change]:
     yield from _of_server(actual, wanted)
     yield from _of_pgpool(actual, wanted)
     yield from _of_node(actual, wanted)
+    yield from _of_backups(actual, wanted)
     for path in _RULES:
         if _differs(actual, wanted, path):
             yield _change(actual, path.rpartition("/")[2], EARLIER, PRESENT, Cost.RELOAD)
@@ -137,6 +137,20 @@ def _of_container(actual: Actual, wanted: Wanted) -> Iterator[Change]:
     for name, value in wanted.made.items():
         if actual.made.get(name, "") != value:
             yield _change(actual, name, actual.made.get(name) or None, value, Cost.RESTART)
+
+
+def _of_backups(actual: Actual, wanted: Wanted) -> Iterator[Change]:
+    """A file stays on a node whose backups have ended, and counts for nothing there."""
+    now, after = (
+        each.files.get(_OF_BACKUPS[0], "") if node_values(each.files).get("backups") else ""
+        for each in (actual, wanted)
+    )
+    named = list(changed_variables(now, after))
+    for name, was, will_be in named:
+        yield _change(actual, name, was, will_be, Cost.RELOAD)
+    for path in () if named else _OF_BACKUPS:
+        if _differs(actual, wanted, path):
+            yield _change(actual, path.rpartition("/")[2], EARLIER, PRESENT, Cost.RELOAD)
 
 
 def _of_server(actual: Actual, wanted: Wanted) -> Iterator[Change]:

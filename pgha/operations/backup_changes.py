@@ -1,0 +1,50 @@
+"""What differs between two pgbackrest.conf, in the variables of the env file. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+_SHOWN = {
+    "retention-full": "BACKUP_KEEP",
+    "s3-endpoint": "BACKUP_S3_ENDPOINT",
+    "s3-region": "BACKUP_S3_REGION",
+}
+_HIDDEN = {
+    "cipher-pass": "BACKUP_KEY",
+    "s3-key": "BACKUP_S3_KEY",
+    "s3-key-secret": "BACKUP_S3_SECRET",
+    "sftp-host-fingerprint": "BACKUP_SFTP_FINGERPRINT",
+}
+
+
+def changed_variables(now: str, will_be: str) -> Iterator[tuple[str, str, str]]:
+    """Yield a variable, what it is and what it will be; "" is no file. Secrets are not shown.
+
+    A directory is told by the containers' mounts, since the file has the same path for each.
+    """
+    old, new = _options(now), _options(will_be)
+    if _place(old) != _place(new):
+        yield "BACKUP_REPO", _place(old), _place(new)
+    if not (old and new):
+        return
+    for option, name in (_SHOWN | _HIDDEN).items():
+        was, then = old.get(option), new.get(option)
+        if was != then and option in _HIDDEN:
+            yield name, "set" if was else "none", "another one" if then else "none"
+        elif was != then:
+            yield name, was or "none", then or "none"
+
+
+def _options(text: str) -> dict[str, str]:
+    pairs = (line.partition("=") for line in text.splitlines() if line.startswith("repo1-"))
+    return {name.removeprefix("repo1-"): value for name, _, value in pairs}
+
+
+def _place(options: dict[str, str]) -> str:
+    kind, path = options.get("type"), options.get("path")
+    if kind == "s3":
+        return f"s3://{options.get('s3-bucket')}{path}"
+    if kind == "sftp":
+        user, host, port = (options.get(f"sftp-host{part}") for part in ("-user", "", "-port"))
+        return f"sftp://{user}@{host}:{port}{path}"
+    return "a directory" if options else "none"
