@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from pgha.node import paths
 from pgha.node.backup import commands
 from pgha.node.backup.store import by_name
 from pgha.waiting import wait_until
@@ -47,6 +48,13 @@ def copy(cluster: RealCluster, tmp_path: Path) -> Iterator[RealCluster]:
 
 def repository_of(cluster: RealCluster) -> Path:
     return Path(cluster._values["BACKUP_REPO"])
+
+
+def segments(cluster: RealCluster) -> list[Path]:
+    """Return the files of the present life's WAL, oldest first."""
+    (life,) = (each for each in cluster.inv("backups", "--json").json["lives"] if each["present"])
+    files = repository_of(cluster).glob(f"archive/{cluster.name}.{life['life']}/*/*/*")
+    return sorted(file for file in files if by_name(file.name))
 
 
 def rows(cluster: RealCluster) -> set[int]:
@@ -180,16 +188,12 @@ def test_wal_that_vanishes_from_the_repository_comes_from_a_node(cluster: RealCl
         cluster.client.psql("INSERT INTO filler VALUES ('x'); SELECT pg_switch_wal()")
     cluster.inv("backup")
 
-    def segments() -> list[Path]:
-        files = repository_of(cluster).glob(f"archive/{cluster.name}.*/*/*/*")
-        return sorted(file for file in files if by_name(file.name))
-
-    last = wait_until(lambda: segments()[-2], timeout_s=SHIPPED_S, what="WAL is shipped")
+    last = wait_until(lambda: segments(cluster)[-2], timeout_s=SHIPPED_S, what="WAL is shipped")
     name = last.name[:24]
     last.unlink()
     document = cluster.inv("backups", "--json").json
     assert document["restorable"]["missing_segments"] == 0
-    assert [file for file in segments() if file.name.startswith(name)]
+    assert [file for file in segments(cluster) if file.name.startswith(name)]
 
 
 def test_all_nodes_ship_the_same_wal_at_once_and_it_can_be_read(cluster: RealCluster) -> None:
@@ -198,8 +202,7 @@ def test_all_nodes_ship_the_same_wal_at_once_and_it_can_be_read(cluster: RealClu
     noise = "SELECT sha512(i::text::bytea) FROM generate_series(1, 500000) i"
     cluster.client.psql(f"CREATE TABLE noise AS {noise}; DROP TABLE noise")
     cluster.inv("backup")
-    files = repository_of(cluster).glob(f"archive/{cluster.name}.*/*/*/*")
-    lost = sorted(file for file in files if by_name(file.name))[-6:-1]
+    lost = segments(cluster)[-6:-1]
 
     def on(node: str, *words: str) -> str:
         return docker("exec", "-u", "postgres", cluster.container(node), *words, timeout_s=300.0)
@@ -210,7 +213,11 @@ def test_all_nodes_ship_the_same_wal_at_once_and_it_can_be_read(cluster: RealClu
     for file in lost:
         name, _, checksum = file.stem.partition("-")
         table = f"echo {name} {file.parts[-4]} {name} > /tmp/files"
-        get = commands.get("/tmp", "/tmp/files").replace("%f", name).replace("%p", "/tmp/segment")
+        get = (
+            commands.get(str(paths.DATA), "/tmp/files")
+            .replace("%f", name)
+            .replace("%p", "/tmp/segment")
+        )
         said = on(primary, "sh", "-c", f"{table} && ({get}) && sha1sum /tmp/segment")
         assert said.split()[0] == checksum
 
