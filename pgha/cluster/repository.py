@@ -117,6 +117,9 @@ def present(access: Access, state: ClusterState) -> tuple[Backups | None, Mappin
         return None, {}
     try:
         document = ship(access, names[0])
+        if state.primary is not None and row_of(document).checked_at is None:
+            ship(access, state.primary.name)  # only a primary makes the stanza
+            document = ship(access, names[0])
     except Failed as error:
         return replace(seen, error=error.message.removeprefix(f"{names[0]}: ")), {}
     row = row_of(document)

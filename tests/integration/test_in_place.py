@@ -19,6 +19,7 @@ from tests.stories.recorded_cluster import (
     CLOCK,
     DATA_NODES,
     SHIPPED_S,
+    SWITCH,
     RecordedCluster,
     sql,
     target,
@@ -183,7 +184,14 @@ def test_shipping_begins_anew_in_a_repository_that_was_emptied(made: RecordedClu
     for part in ("archive", "backup"):
         shutil.rmtree(made.repository / part)
     made.write()
-    wait_until(lambda: made.listing()["lives"], timeout_s=SHIPPED_S, what="there is a stanza")
+    made.sql(SWITCH)
+
+    def promises_nothing() -> bool:
+        told = made.cluster.status()["backups"]
+        return told["from"] is None or told["to"] is None
+
+    wait_until(promises_nothing, timeout_s=SHIPPED_S, what="status has no range any more")
+    assert [life["from"] for life in made.listing()["lives"]] == [None]
     made.inv("backup")
     made.inv("restore", "--rehearse")
 

@@ -60,6 +60,8 @@ class Audit:
     def __init__(self) -> None:
         self._read_to: int | None = None
         self._next: int | None = None
+        # Each round reads other segments of a directory.
+        self._round = random.randrange(DIRECTORY_BYTES // SEGMENT_BYTES)
 
     def turn(self, node: Node, legs: Legs, begin: int, end: int) -> None:
         """Look at some of the WAL from `begin` to `end`. Raises VerbError, OSError."""
@@ -69,13 +71,13 @@ class Audit:
         if self._next is None or not begin <= self._next < end:
             # A worker that starts often must not read the same ones each time.
             anywhere = random.randrange(begin, end, SEGMENT_BYTES)
-            self._next = anywhere if self._next is None else begin
+            self._next, self._round = anywhere if self._next is None else begin, self._round + 1
         # This node's last turn may be weeks ago, if another one has shipped since.
         since = max(begin, end - DIRECTORY_BYTES, self._read_to or end - NEW * SEGMENT_BYTES)
         new = list(lineage.segments(legs, since, end))
         first = self._next - self._next % DIRECTORY_BYTES
         around = list(lineage.segments(legs, max(begin, first), min(end, first + DIRECTORY_BYTES)))
-        old = random.sample(around, min(OLD, len(around)))
+        old = [around[(self._round * OLD + number) % len(around)] for number in range(OLD)]
         there = Store()
         missing = [segment for segment in (*new, *around) if not there.has(segment, whole=True)]
         known = sorted(store.faults(stanza), key=lambda fault: fault.start)

@@ -75,7 +75,7 @@ class Shipping:
         self._node = node
         self._store = Store()
         self._shipped = Shipped()
-        self._histories: set[str] = set()
+        self._has_history = False
         self._first: int | None = None
         self._checked = self._again = float("-inf")
         self._seen: tuple[int, ...] = ()
@@ -124,7 +124,7 @@ class Shipping:
     def _turn(self, ships: bool, *, due: bool, alive: bool) -> bool:
         writer = local.writer(self._node)
         if writer is None or (self.place and self.place.writer.life != writer.life):
-            self.place, self._first, self._histories = None, None, set()
+            self.place = self._first = None
             self.told = Backups(life="")
         if writer is not None and (due or self.place is None or self.place.writer != writer):
             self._check(writer)
@@ -140,23 +140,26 @@ class Shipping:
         stanza = local.stanza_of(self._node.cluster, writer, self._store)
         self.told = replace(self.told, life=stanza)
         if not self._store.catalog(stanza).known:
+            if self.place is not None:
+                gone = "it has nothing of this cluster any more"
+                self.told = Backups(time.time(), self.told.ships, gone, life=stanza)
             self.place = None
             if read_assignment().role is not Role.PRIMARY:
                 return
             repository.begin(self._node, stanza)
             self._store = Store()
         legs = writer.legs(stanza)
+        self._has_history = self._store.history(stanza, writer.timeline) == writer.history
         self.place = Place(writer, legs, *survey.inherited(self._store, legs))
         self._shipped, self._checked = store.shipped(stanza), time.monotonic()
 
     def _ship(self, place: Place, ships: bool, alive: bool) -> bool:
         here = local.finished(self._node)
         wanted = self._row(place, here)
-        if ships:
+        if ships and not self._has_history:
             names = (commands.history_name(leg.timeline) for leg in place.legs)
-            histories = [name for name in names if name in here and name not in self._histories]
-            self._push(place, [here[name] for name in histories])
-            self._histories.update(histories)
+            self._push(place, [here[name] for name in names if name in here])
+            self._has_history = True
         due = [name for name in (*wanted.gaps, *(wanted.waiting if ships else ())) if name in here]
         self._push(place, [here[name] for name in due[: pushing.AT_ONCE]])
         if mendable := [f for f in place.faults if f.stanza == place.stanza and f.name in here]:

@@ -106,14 +106,18 @@ class Store:
         names = repository.listing(stanza, self.catalog(stanza).archive).split()
         return [int(name[:8], 16) for name in names if name.endswith(".history")]
 
+    def history(self, stanza: str, timeline: int) -> str | None:
+        """Return a timeline's history file; "" for the first. None: it is missing or garbled."""
+        path = f"{self.catalog(stanza).archive}/{commands.history_name(timeline)}"
+        text = repository.content(stanza, path) if timeline > 1 else b""
+        return None if text is None else text.decode(errors="replace")
+
     def legs(self, stanza: str, timeline: int) -> Legs:
         """Return the timelines that lead to one of a stanza's."""
-        name = commands.history_name(timeline)
-        path = f"{self.catalog(stanza).archive}/{name}"
-        text = repository.content(stanza, path) if timeline > 1 else b""
+        text, name = self.history(stanza, timeline), commands.history_name(timeline)
         if text is None:
             raise Failed("repository", f"{name} of {stanza} is missing or damaged there.")
-        return lineage.legs_of(stanza, timeline, text.decode(errors="replace"))
+        return lineage.legs_of(stanza, timeline, text)
 
 
 def _checksum(content: bytes) -> str:
