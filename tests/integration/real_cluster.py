@@ -187,7 +187,8 @@ class RealCluster:
         the machine has better to do."""
         if self._opened is None:
             self._opened = Cluster.load(str(self.env), environ={}, cwd=self.env.parent)
-        return dict(self._opened.status(patient=True).as_dict())
+        document = dict(self._opened.status(patient=True).as_dict())
+        return document | {"problems": problems_of(document)}
 
     def close(self) -> None:
         """End what `status` keeps open."""
@@ -322,6 +323,12 @@ class RealCluster:
         names = engine("ps", "-aq", "--filter", f"label=io.pgha.cluster={self.name}").split()
         if names:
             engine("rm", "-f", *names)
+
+
+def problems_of(status: Mapping[str, Any]) -> list[Any]:
+    """Return the problems, but for the news that this machine's own disk is nine tenths full."""
+    healthy = status["verdict"] == "healthy"
+    return [p for p in status["problems"] if not (healthy and p["code"] == "disk-low")]
 
 
 def _is_late(problem: Mapping[str, str]) -> bool:

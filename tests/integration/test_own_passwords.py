@@ -9,7 +9,7 @@ from pgha.waiting import wait_until
 from tests.client.client import docker
 from tests.extent import first_line
 from tests.integration.doors import doors, open_doors
-from tests.integration.real_cluster import BECOMES_S, PASSWORDS, RealCluster
+from tests.integration.real_cluster import BECOMES_S, PASSWORDS, RealCluster, problems_of
 
 
 @first_line
@@ -18,7 +18,7 @@ def test_a_cluster_with_public_passwords_gets_others_by_one_command(tmp_path: Pa
     try:
         assert "inv passwords" in cluster.inv("init").stderr
         cluster.client.start()
-        (told,) = cluster.inv("status", "--json").json["problems"]
+        (told,) = problems_of(cluster.inv("status", "--json").json)
         assert (told["code"], told["remedy"].split()[:2]) == (
             "default-passwords",
             ["inv", "passwords"],
@@ -38,7 +38,7 @@ def test_a_cluster_with_public_passwords_gets_others_by_one_command(tmp_path: Pa
         for node in ("node-1", "node-2"):
             docker("restart", cluster.container(node))
         wait_until(
-            lambda: cluster.inv("status", "--json", check=None).json["problems"] == [],
+            lambda: problems_of(cluster.inv("status", "--json", check=None).json) == [],
             timeout_s=BECOMES_S,
             what="everybody follows again",
         )

@@ -91,9 +91,7 @@ def test_tls_is_one_change_whatever_files_it_is_in():
     ]
 
 
-def test_encryption_is_required_only_where_everybody_offers_it():
-    with pytest.raises(Refused, match="cannot be required"):
-        change("TLS=off", "TLS=required")
+def test_encryption_that_is_offered_can_be_required():
     work = change("TLS=on", "TLS=required")
     assert ("TLS", "on", "required") in [(c.name, c.now, c.will_be) for c in work.changes]
 

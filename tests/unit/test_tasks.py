@@ -286,7 +286,8 @@ def test_where_others_tasks_call_ours_the_next_command_is_named_as_it_is_mounted
 def test_every_command_is_shown_as_this_operator_types_it() -> None:
     invocation = Invocation("status", {"env": "prod"})
     for name in namespace.task_names:
-        assert invocation.typed(f"inv {name}") == f"inv {name} -e prod"
+        env = "" if name == "import-env" else " -e prod"  # it takes none
+        assert invocation.typed(f"inv {name}") == f"inv {name}{env}"
 
 
 def test_the_collection_mounts_under_any_name_beside_others() -> None:

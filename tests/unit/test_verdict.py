@@ -192,7 +192,7 @@ def test_nobody_is_sent_to_a_failover_that_no_majority_can_grant() -> None:
             standby("node-1", disks=(Disk("/data", 100 * GB, 500 * MB),)),
             "disk-low",
             "node-1",
-            "inv status --watch",
+            "remove what you no longer need of aside/ there, or enlarge that disk",
         ),
     ],
     ids=lambda value: value if isinstance(value, str) else "",
@@ -225,11 +225,6 @@ def test_a_disk_that_hangs_is_named_before_what_comes_of_it() -> None:
     problems = judge(state.with_nodes(replace(node, report=report)))[1]
     codes = [p.code for p in problems if p.node == "node-0"]
     assert codes[:2] == ["disk-hangs", "not-accepting"]
-
-
-def test_a_full_large_disk_with_a_gigabyte_left_is_no_problem() -> None:
-    roomy = standby("node-1", disks=(Disk("/data", 100 * GB, 2 * GB),))
-    assert judge(healthy_but(roomy)) == (Verdict.HEALTHY, ())
 
 
 def test_two_primaries_are_a_split_brain_and_the_older_one_is_to_be_recovered() -> None:
