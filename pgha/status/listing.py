@@ -96,7 +96,7 @@ def print_listing(listing: Listing, console: Console) -> None:
         say(f"Pages with a wrong checksum were met by {', '.join(damaged)}.")
     if listing.row.gaps:
         last = f", the last one {listing.faults[-1]}" if listing.faults else ""
-        say(f"{listing.row.gaps} segments of WAL are missing or damaged{last}.")
+        say(f"Segments of WAL that are missing or damaged: {listing.row.gaps}{last}.")
     if listing.row.error:
         say(f"The repository takes no WAL: {listing.row.error}", markup=False)
     say(in_a_line(listing.row) or "There is no backup yet.")

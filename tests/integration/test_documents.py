@@ -44,6 +44,7 @@ ON_THEIR_OWN = (
     "bench.crowd",
     "bench.archiving",
     "bench.backups",
+    "bench.shipping",
     "bench.behind",
     "bench.changes",
     "bench.faults",

@@ -54,7 +54,7 @@ def test_without_a_present_life_the_flag_that_chooses_is_named() -> None:
 def test_faults_and_an_error_in_brackets_are_told_as_they_are() -> None:
     row = replace(ROW, gaps=2, error="[/backups] is full")
     assert printed(replace(LISTING, row=row, faults=("ONE", "TWO")))[-3:-1] == [
-        "2 segments of WAL are missing or damaged, the last one TWO.",
+        "Segments of WAL that are missing or damaged: 2, the last one TWO.",
         "The repository takes no WAL: [/backups] is full",
     ]
 
