@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-import re
 import shlex
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from ipaddress import IPv4Network
 from typing import TYPE_CHECKING
 
-from pgha.advice import COMMAND, env_flag
+from pgha.advice import meant_for
 from pgha.checks.survey import survey_networks
 from pgha.errors import Failed, PghaError, Refused, Usage
 from pgha.operations.beside import (
@@ -140,11 +139,7 @@ def for_copy(text: str, env: str) -> str:
     Without one they would get the caller's, and act on the original. Only `restore` and `backups`
     are meant for that.
     """
-
-    def named(found: re.Match[str]) -> str:
-        return found[0] + env_flag(found, None if found["task"] in ("restore", "backups") else env)
-
-    changed = COMMAND.sub(named, text)
+    changed = meant_for(text, env, but=("restore", "backups"))
     # The console knows a command that it has typed already by its class, which `sub` loses.
     return text if changed == text else changed
 

@@ -5,12 +5,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from pgha.advice import AGAIN
 from pgha.errors import Refused
 from pgha.settings.topology import Kind
 from pgha.status import links
 from pgha.status.state import ClusterState, NodeState
-
-AGAIN = "the same command again"
 
 
 def require_primary(state: ClusterState, refused: str) -> NodeState:

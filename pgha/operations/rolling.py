@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 
+from pgha.advice import AGAIN
 from pgha.commands import docker
 from pgha.commands.base import Command, Secret
 from pgha.errors import Failed, Refused
@@ -16,7 +17,7 @@ from pgha.limits import HALT_S, RETURN_S, START_AGAIN_S
 from pgha.operations.conditions import Condition, comes_back, in_sync
 from pgha.operations.failover import failover
 from pgha.operations.plan import Plan, Run, Step, stages
-from pgha.operations.primary import AGAIN, require_primary
+from pgha.operations.primary import require_primary
 from pgha.provision.actual import Actual, before
 from pgha.provision.container import Provision
 from pgha.provision.files import File, document

@@ -16,6 +16,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Protocol, TextIO
 
+from pgha.advice import AGAIN
 from pgha.errors import PghaError, Refused
 from pgha.plain_text import visible, visible_json
 from pgha.shown import seconds_shown
@@ -185,8 +186,8 @@ class Printer:
         """One sentence, its details as lines, and the command that helps."""
         self.quieten(failed=True)
         next, details = self.caller.typed(error.next), tuple(map(self.caller.typed, error.details))
-        if error.again is not None:
-            next = self.caller.again(*error.again)
+        if error.again is not None or error.next == AGAIN:
+            next = self.caller.again(*error.again or ())
         if self.caller.as_json:
             self.document(
                 {

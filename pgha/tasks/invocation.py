@@ -7,9 +7,10 @@ import re
 import shlex
 import sys
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
-from pgha.advice import COMMAND, env_flag
+from pgha.advice import Advice, rewritten
+from pgha.tasks.grammar import grammar
 
 PROGRAMS = ("inv", "invoke", "fab", "pgha")
 
@@ -37,6 +38,11 @@ class Typed(str):
 def remember_name(task: str, called_as: str) -> None:
     """Our task `task` goes by the name `called_as` in the program that runs."""
     _mounted_as[task] = called_as
+
+
+def called_as(task: str) -> str:
+    """Return the name of our task in the program that runs."""
+    return _mounted_as.get(task, task)
 
 
 def program_name() -> str:
@@ -67,7 +73,7 @@ class Invocation:
     def of(
         cls, task: str, flags: Mapping[str, object], defaults: Mapping[str, object] | None = None
     ) -> Invocation:
-        return cls(task, flags, program_name(), _mounted_as.get(task, task), defaults)
+        return cls(task, flags, program_name(), called_as(task), defaults)
 
     @property
     def env(self) -> str | None:
@@ -82,11 +88,12 @@ class Invocation:
     def typed(self, text: str) -> str:
         """A command of ours, or a sentence with some in it (`inv recovery --node node-0`), as this
         operator types it: the same program, the names as they are mounted there, the same `-e`."""
-        return text if isinstance(text, Typed) else COMMAND.sub(self._typed, text)
+        return text if isinstance(text, Typed) else rewritten(text, grammar(), self._typed)
 
-    def _typed(self, found: re.Match[str]) -> str:
-        words = f"{self.program} {self._prefix}{found['task']}{found['flags']}"
-        return words + env_flag(found, self.env)
+    def _typed(self, advice: Advice) -> str:
+        if advice.env is None and "--env" in grammar()[advice.command]:
+            advice = replace(advice, env=self.env)
+        return advice.shown(self.program, self._prefix)
 
     @property
     def _prefix(self) -> str:
@@ -94,14 +101,12 @@ class Invocation:
 
     def again(self, *more: str) -> Typed:
         """This same command as it is typed, with `more` flags; a password is never part of it."""
-        words = [self.program, self.called_as or self.task]
         defaults = dict.fromkeys(self.flags) if self.defaults is None else self.defaults
         given = {k: v for k, v in self.flags.items() if k not in _NOT_AGAIN}
-        words += [str(value) for name, value in given.items() if name not in defaults]
+        words = [str(value) for name, value in given.items() if name not in defaults]
         for name, value in given.items():
             if name in defaults and value not in (defaults[name], None, False):
                 flag = f"-{SHORT[name]}" if name in SHORT else f"--{name.strip('_')}"
                 words += [flag.replace("_", "-"), *([] if value is True else [_shown(str(value))])]
-        if self.env is not None:
-            words += ["-e", self.env]
-        return Typed(shlex.join((*words, *more)))
+        advice = Advice(self.called_as or self.task, tuple(map(shlex.quote, words)), self.env)
+        return Typed(" ".join((advice.shown(self.program), *more)))

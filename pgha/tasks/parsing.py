@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import sys
 from typing import TYPE_CHECKING
 
@@ -18,27 +19,15 @@ from invoke.exceptions import Exit, ParseError
 from invoke.parser import parser as invoke_parser
 from invoke.parser.argument import Argument
 
-from pgha.tasks.invocation import program_name, remember_name
+from pgha.tasks.grammar import grammar
+from pgha.tasks.invocation import called_as, program_name, remember_name
 
 if TYPE_CHECKING:
     from invoke.parser.context import ParserContext
 
 # Invoke's flags that mean nothing of ours and change a run when given behind our task's name.
 FOREIGN = ("config", "collection", "search-root")
-
-# Flags of ours that some type before the command's name.
-BEHIND = (
-    "-e",
-    "--env",
-    "-f",
-    "--force",
-    "--yes",
-    "--json",
-    "--dry-run",
-    "--to",
-    "--node",
-    "--into",
-)
+_ENV = ("-e", "--env")
 
 
 class ClusterArgument(Argument):
@@ -173,11 +162,23 @@ def _as_usage(error: ParseError) -> ParseError:
             sentence = f"{context.name} needs {missing}."
         return _usage(sentence, f"{program} --help {context.name}", context)
     first = sys.argv[1].split("=")[0] if len(sys.argv) > 1 else ""
-    if first in BEHIND:
+    if any(first in flags for flags in grammar().values()):
         sentence = f"{sentence} {first} goes after the command's name."
-        value = " NAME" if first in ("-e", "--env") else ""
-        return _usage(sentence, f"{program} init {first}{value}", context)
+        return _usage(sentence, f"{program} {_command_first(sys.argv[1:])}", context)
     return _usage(sentence, f"{program} --list", context)
+
+
+def _command_first(words: list[str]) -> str:
+    """Return the words in the order that was meant: `-e prod status` gives `status -e prod`."""
+    names = {called_as(command): command for command in grammar()}
+    # An environment may have a command's name.
+    free = (i for i, word in enumerate(words) if word in names and words[i - 1] not in _ENV)
+    at = next(free, None)
+    if at is None:
+        return "--list"
+    if names[words[at]].startswith("user.") or any("://" in word for word in words):
+        return f"--help {words[at]}"  # A word may be a password, or hold one.
+    return shlex.join((words[at], *words[:at], *words[at + 1 :]))
 
 
 def _without_words(context: ParserContext) -> str:

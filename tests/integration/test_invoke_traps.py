@@ -155,9 +155,9 @@ def refused_as_usage(done: subprocess.CompletedProcess[str], *said: str) -> None
 @first_line
 def test_e_before_the_commands_name_is_refused_and_says_where_it_goes(desk: Desk) -> None:
     refused_as_usage(desk.run("inv", "-e", "init", "-f"), "→ inv init -f -e NAME")
-    refused_as_usage(desk.run("inv", "-e", "prod", "init"), "→ inv init -e NAME")
+    refused_as_usage(desk.run("inv", "-e", "prod", "init"), "→ inv init -e prod")
     refused_as_usage(desk.run("fab", "-e", "stop"), "→ fab stop -e NAME")
-    refused_as_usage(desk.run("pgha", "-e", "init", "-f"), "→ pgha init -e NAME")
+    refused_as_usage(desk.run("pgha", "-e", "init", "-f"), "→ pgha --list")
     refused_as_usage(desk.run("inv", "--env=prod", "init"), "→ inv init --env NAME")
 
 

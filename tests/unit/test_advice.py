@@ -5,14 +5,17 @@ from __future__ import annotations
 import ast
 import re
 import shlex
+import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from invoke.parser import Parser
 
-from pgha.advice import COMMAND
+from pgha.advice import Advice, rewritten
 from pgha.tasks import namespace
+from pgha.tasks.grammar import grammar
 from pgha.tasks.invocation import Invocation
 
 SOURCE = Path(__file__).parents[2] / "pgha"
@@ -37,7 +40,13 @@ def texts() -> Iterator[str]:
                 yield re.sub(r"\{\w*\}", "x", node.value)
 
 
-ADVICE = sorted({found[0] for text in texts() for found in COMMAND.finditer(text)})
+def commands_in(text: str) -> list[Advice]:
+    found = []
+    rewritten(text, grammar(), lambda advice: found.append(advice) or "")
+    return found
+
+
+ADVICE = sorted({advice.shown() for text in texts() for advice in commands_in(text)})
 
 
 @pytest.mark.parametrize("advice", ADVICE)
@@ -55,7 +64,35 @@ def test_every_command_in_a_text_is_found() -> None:
     named = {word for text in texts() for word in re.findall(r"\binv ([a-z][\w.-]*[a-wyz])", text)}
     assert len(ADVICE) > 30
     assert named <= set(namespace.task_names)
-    assert all(COMMAND.fullmatch(f"inv {name}") for name in namespace.task_names)
+
+
+def test_no_advice_has_a_flag_that_its_command_lacks() -> None:
+    for text in texts():
+        assert not re.search(r"\0 --?[a-z]", rewritten(text, grammar(), lambda _: "\0")), text
+
+
+def test_advice_keeps_the_cluster_that_it_names() -> None:
+    text = "Then inv recovery -e 'my copy' --node x: it helps. See inv status."
+    assert commands_in(text) == [Advice("recovery", ("--node", "x"), "my copy"), Advice("status")]
+    assert Invocation("status", {"env": "prod"}, "fab", "db.status").typed(text) == (
+        "Then fab db.recovery --node x -e 'my copy': it helps. See fab db.status -e prod."
+    )
+
+
+@pytest.mark.parametrize(
+    ("typed", "advised"),
+    [
+        ("-e prod status", "pgha status -e prod"),
+        ("-e init status --json", "pgha status -e init --json"),
+        ("--to node-1 failover -e prod", "pgha failover --to node-1 -e prod"),
+        ("-e prod user.create bob secret", "pgha --help user.create"),
+        ("-e prod", "pgha --list"),
+    ],
+)
+def test_flags_before_the_command_lead_to_that_command(typed: str, advised: str) -> None:
+    words = (sys.executable, "-m", "pgha.tasks.program", *typed.split())
+    done = subprocess.run(words, capture_output=True, text=True, timeout=60)
+    assert (done.returncode, done.stderr.splitlines()[-1]) == (2, f"→ {advised}")
 
 
 @pytest.mark.parametrize("name", namespace.task_names)
