@@ -98,3 +98,5 @@ HELPER_S = 20.0
 SURVEY_S = 30.0
 # A helper container tries BACKUP_KEY, or keeps a marker in BACKUP_REPO while other hosts look.
 REPOSITORY_S = 60.0
+# A way in lets a client log in, after new settings. Pgpool-II and poolers need a second or two.
+LOGIN_S = 15.0

@@ -10,27 +10,21 @@ from pgha.cluster.members import other_members
 from pgha.cluster.repository_guard import guarded
 from pgha.errors import Failed, Refused
 from pgha.operations import risks
-from pgha.operations.apply import Pair, Work, apply, changes_of
+from pgha.operations.apply import Work
 from pgha.operations.execute import Outcome, after, joined
-from pgha.operations.rounds import first_round
-from pgha.operations.wanted import READ, wanted
+from pgha.operations.rounds import MOST_ROUNDS, next_round, pairs_of
+from pgha.operations.wanted import READ
 from pgha.provision.actual import read_actual
 from pgha.provision.certified import new_certificates
 from pgha.provision.server_check import check_server_settings
 from pgha.provision.sorting import require_sorting
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-
     from pgha.cluster.changing import Changing, Confirm
     from pgha.cluster.connections import Access
-    from pgha.provision.actual import Actual
-    from pgha.provision.container import Provision
     from pgha.status.state import ClusterState
 
 ROUNDS = "These changes take several rounds over the nodes; the steps are those of the first."
-# One for limits that fall, one for TLS.
-LATER_ROUNDS = 2
 
 
 class Applying:
@@ -61,7 +55,7 @@ class Applying:
         if dry_run and self._goes_on:
             return replace(first, plan=replace(first.plan, notes=(ROUNDS, *first.plan.notes)))
         whole = first
-        for _ in range(LATER_ROUNDS):
+        for _ in range(MOST_ROUNDS - 1):
             if self._goes_on:
                 with after(whole.done):
                     whole = joined(whole, self._next_round())
@@ -77,26 +71,17 @@ class Applying:
     def _prepare(self, state: ClusterState) -> tuple[str, Work]:
         reach, provision = self._access.reach, self._access.provision
         now = read_actual(reach, provision, READ)
-        pairs = _pairs(provision, now)
+        certificates = new_certificates(provision, now)
+        pairs = pairs_of(provision, now, certificates)
         if any(pair.new_server_settings for pair in pairs.values()):
             _require_right(check_server_settings(reach, provision))
-        first = first_round(provision, pairs.values()) if state.primary else None
-        self._goes_on = first is not None
-        if first is None:
-            work = apply(state, provision, pairs)
-        else:
-            work = apply(state, first, _pairs(first, now))
-            work = replace(work, changes=changes_of(state, provision, pairs))
+        due = next_round(state, provision, now, certificates)
+        work, self._goes_on = due.work, not due.last
         if state.primary and any(p.now.image != p.now.newest for p in pairs.values()):
             require_sorting(reach, provision, state.primary.name)
         work = replace(work, loses=risks.loses(state, provision, pairs, work, self._doubts))
         title = "Make the cluster what its files say"
         return (title if work.turns else "The cluster is what its files say"), work
-
-
-def _pairs(provision: Provision, now: Mapping[str, Actual]) -> dict[str, Pair]:
-    will = wanted(provision, now, new_certificates(provision, now))
-    return {name: Pair(now[name], will[name]) for name in now}
 
 
 def _require_right(mistakes: tuple[str, ...]) -> None:

@@ -168,7 +168,19 @@ class Changing:
             except PghaError as error:
                 if turn.back is not None:
                     self._put_back(command, turn.back, error)
+                if turn.undo is not None:
+                    self._undo(command, turn.undo, error)
                 raise
+
+    def _undo(self, command: str, undo: Operation, error: PghaError) -> None:
+        """Take a turn back, and tell in its error what came of that."""
+        try:
+            state, plan = self._planned(command, undo, False)
+            self._carried_out(command, plan, state)
+        except PghaError as other:
+            error.details = (*error.details, f"It could not be taken back: {other.message}")
+        else:
+            error.message = f"The new settings do not work, and were taken back: {error.message}"
 
     def _put_back(self, command: str, back: Back, error: PghaError) -> None:
         """Tell in the error what became of the node."""

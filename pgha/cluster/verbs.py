@@ -331,6 +331,7 @@ NEXT = {
     "waiting": "inv status",
     "busy": "inv status",
     "usage": "inv build",
+    "start": "if its log names a setting, correct that in your file and type inv apply",
 }
 OLDER = "If {node} was made from an older image, replace its container (docs/images.md)."
 

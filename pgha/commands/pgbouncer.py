@@ -42,10 +42,13 @@ finally:
     os.kill(1, signal.SIGQUIT)
 """
 
-
-def reload(container: str) -> Command:
-    """PgBouncer reads its files again. After `docker kill`, a boot would not start it."""
-    return docker.exec_in(container, Command(("sh", "-c", "kill -HUP 1"), user="postgres"))
+# In the node's container, which shares the directory of the console's socket.
+RELOAD = r"""
+import os, sys
+directory, port = sys.argv[1:]
+os.execvp("psql", ["psql", "-Xqw", "-h", directory, "-p", port, "-U", "pgbouncer", "-d",
+                   "pgbouncer", "-c", "RELOAD"])
+"""
 
 
 def drain(container: str, console: Path) -> tuple[Command, ...]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 
@@ -26,17 +26,24 @@ from pgha.operations.differences import (
     of_the_data,
     server_values,
 )
-from pgha.operations.keeping import Limits, keeping, told
+from pgha.operations.keeping import TITLE, Limits, keeping, told
+from pgha.operations.logins import logins
 from pgha.operations.plan import Plan, stages
 from pgha.operations.pooler_changes import PoolerPair
 from pgha.operations.primary import require_primary
-from pgha.operations.renewing import in_place, pgpool_anew, reloaded, rewritten, without_networks
+from pgha.operations.renewing import (
+    in_place,
+    in_place_undone,
+    pgpool_anew,
+    reloaded,
+    rewritten,
+    without_networks,
+)
 from pgha.operations.rolling import Renewal, Turn, forget, roll
 from pgha.operations.users import own_passwords
 from pgha.operations.wanted import Wanted
 from pgha.provision.actual import Actual
 from pgha.provision.container import Provision
-from pgha.provision.shared import AUTHORITY
 from pgha.settings.topology import Kind
 from pgha.status.state import NOT_RUNNING, ClusterState, ContainerStatus
 
@@ -88,7 +95,8 @@ def apply(state: ClusterState, provision: Provision, pairs: Mapping[str, Pair]) 
 
     Raises Refused with what cannot be changed, or not now.
     """
-    _require_changeable(pairs, provision.settings.postgres_version)
+    _require_any(pairs)
+    require_changeable(pairs, provision.settings.postgres_version)
     _require_unexposed(provision)
     whole = tuple(c for p in pairs.values() for c in of_all_nodes(p.now, p.wanted))
     _require_empty(state, [name for name, pair in pairs.items() if whole or pair.stale])
@@ -101,17 +109,21 @@ def apply(state: ClusterState, provision: Provision, pairs: Mapping[str, Pair]) 
     _require_one_by_one(whole)
     _require_all(state)
     _require_level(state, provision)
-    _require_trust(pairs)
     _require_image(provision, pairs)
     limits = Limits(provision.settings.wal_keep_max_mb, provision.settings.archive_max_mb)
     changes = changes_of(state, provision, pairs)
     costs = {name: max((c.cost for c in each), default=None) for name, each in found.items()}
     taken = {n: _as_taken(state, _without_pooler(p, poolers[n])) for n, p in pairs.items()}
+    pooled = [name for name, pooler in poolers.items() if not pooler.replaced]
     turns = (
+        *_cheap_turns(state, provision, changes, limits),
         *pooler_changes.first_turns(poolers),
-        *_turns(state, provision, taken, changes, costs, limits),
+        *_reload_turns(provision, taken, costs, pooled),
+        *_restart_turns(state, provision, taken, costs),
         *pooler_changes.last_turns(poolers),
     )
+    if len(pooled) < len(poolers) or Cost.RESTART in costs.values():
+        turns = (*turns, Turn(partial(_tried, provision)))
     return Work(changes, turns, _moved(state, turns))
 
 
@@ -169,7 +181,7 @@ def _moved(state: ClusterState, turns: Iterable[Turn]) -> tuple[str, ...]:
 def beside(pairs: Mapping[str, Pair], version: int) -> tuple[Change, ...]:
     """What differs on these nodes, while others are to come or go. version: of PostgreSQL. Raises
     Refused as `apply`."""
-    _require_changeable(pairs, version)
+    require_changeable(pairs, version)
     _require_one_by_one(tuple(c for p in pairs.values() for c in of_all_nodes(p.now, p.wanted)))
     return merged(c for p in pairs.values() for c in differences(p.now, p.wanted))
 
@@ -193,29 +205,56 @@ def restart(
     return Work((), turns, _moved(state, turns))
 
 
-def _turns(
+def _cheap_turns(
+    state: ClusterState, provision: Provision, changes: tuple[Change, ...], limits: Limits
+) -> Iterator[Turn]:
+    """These come first: a password that a node lacks would keep it from coming back."""
+    if any(c.will_be == "***" and c.name.endswith("_PASSWORD") for c in changes):
+        yield Turn(own_passwords(provision.settings), hold=True)
+    if keeping(state, limits):
+        yield Turn(lambda s: Plan(TITLE, stages(keeping(s, limits))))
+
+
+def _reload_turns(
+    provision: Provision,
+    pairs: Mapping[str, Pair],
+    costs: Mapping[str, Cost | None],
+    pooled: Collection[str],
+) -> Iterator[Turn]:
+    """Those of nodes that keep running. pooled: whose poolers do too."""
+    runs = {name: pair.renewal for name, pair in pairs.items() if pair.now.runs}
+    earlier = {name: renewal.undone(pairs[name].now) for name, renewal in runs.items()}
+    # Files of which nothing but a comment differs are written all the same, or `doctor` names them.
+    soft = {n: r for n, r in runs.items() if r.files and (costs[n] or Cost.RELOAD) <= Cost.RELOAD}
+    if soft:
+        yield Turn(
+            lambda s: reloaded(provision, soft, logins(provision, s, soft, pooled)),
+            undo=lambda _: reloaded(provision, {name: earlier[name] for name in soft}),
+        )
+    for name in (n for n in runs if costs[n] is Cost.PGPOOL):
+        yield Turn(
+            partial(pgpool_anew, provision, name, runs[name], tried=True),
+            hold=True,
+            undo=partial(pgpool_anew, provision, name, earlier[name]),
+        )
+
+
+def _tried(provision: Provision, state: ClusterState) -> Plan:
+    names = state.topology.names
+    return Plan("Log in at each way in", stages(logins(provision, state, names, names)))
+
+
+def _restart_turns(
     state: ClusterState,
     provision: Provision,
     pairs: Mapping[str, Pair],
-    changes: tuple[Change, ...],
     costs: Mapping[str, Cost | None],
-    limits: Limits,
 ) -> Iterator[Turn]:
-    """Cheap ones first: a password that a node lacks would keep it from coming back."""
-    if any(c.will_be == "***" for c in changes):
-        yield Turn(own_passwords(provision.settings), hold=True)
     due = {name: pair.renewal for name, pair in pairs.items()}
-    # Files of which nothing but a comment differs are written all the same, or `doctor` names them.
-    runs = {name: renewal for name, renewal in due.items() if pairs[name].now.runs}
-    soft = {n: r for n, r in runs.items() if r.files and (costs[n] or Cost.RELOAD) <= Cost.RELOAD}
-    kept = keeping(state, limits)
-    if soft or kept:
-        yield Turn(lambda s: reloaded(provision, soft, keeping(s, limits)))
-    for name in (n for n in runs if costs[n] is Cost.PGPOOL):
-        yield Turn(partial(pgpool_anew, provision, name, due[name]), hold=True)
+    runs = [name for name, pair in pairs.items() if pair.now.runs]
     hard = {n: due[n] for n, p in pairs.items() if costs[n] is Cost.RESTART or not p.now.runs}
     if hard and (relaxed := _relaxed(pairs)):
-        yield Turn(lambda _: reloaded(provision, relaxed, ()))
+        yield Turn(lambda _: reloaded(provision, relaxed))
     left = [n for n, pair in pairs.items() if pair.now.before and n not in hard]
     if left:
         yield Turn(lambda s: _forgotten(s, left))
@@ -226,7 +265,9 @@ def _turns(
     primary = state.primary
     assert primary is not None
     if primary.name in hard and _lowered(pairs[primary.name]):
-        yield Turn(partial(in_place, provision, hard[primary.name]), hold=True)
+        earlier = hard[primary.name].undone(pairs[primary.name].now)
+        undo = partial(in_place_undone, provision, primary.name, earlier)
+        yield Turn(partial(in_place, provision, hard[primary.name]), hold=True, undo=undo)
         if hard[primary.name].anew:
             hard = {**hard, primary.name: Renewal(anew=True)}
         else:
@@ -263,7 +304,17 @@ def _lowered(pair: Pair) -> bool:
     return any(int(after.get(n, least)) < int(now.get(n, least)) for n, least in NOT_LESS.items())
 
 
-def _require_changeable(pairs: Mapping[str, Pair], version: int) -> None:
+def _require_any(pairs: Mapping[str, Pair]) -> None:
+    """Raise Refused if no node that the settings name was ever made."""
+    if not any(pair.now.made or pair.now.files for pair in pairs.values()):
+        raise Refused(
+            f"None of {', '.join(pairs)} has a container or directories. Nothing was changed.",
+            details=("Only `inv init` makes a new cluster.",),
+            next="if the cluster exists, name its nodes in the file again; replace one at a time",
+        )
+
+
+def require_changeable(pairs: Mapping[str, Pair], version: int) -> None:
     """Raises Refused for what is in the data."""
     lines = dict.fromkeys(
         line for p in pairs.values() for line in of_the_data(p.now, p.wanted, version)
@@ -337,20 +388,6 @@ def _require_level(state: ClusterState, provision: Provision) -> None:
             f"Logical slots need wal_level = logical: {', '.join(slots)}. Nothing was changed.",
             next="DROP SUBSCRIPTION …, or SELECT pg_drop_replication_slot('…')",
         )
-
-
-def _require_trust(pairs: Mapping[str, Pair]) -> None:
-    """Raises Refused where nodes that insist on encryption would get certificates of an authority
-    which the others do not know yet: no Pgpool-II would find a primary meanwhile."""
-    for pair in pairs.values():
-        now, after = pair.now.files, pair.wanted.files
-        required = node_values(now).get("tls") == node_values(after).get("tls") == "required"
-        if required and after.get(AUTHORITY, now.get(AUTHORITY)) != now.get(AUTHORITY):
-            raise Refused(
-                "Another authority signs the certificates now, and the nodes insist on the earlier "
-                "one. Nothing was changed.",
-                next="TLS=on in the env file, inv apply, then TLS=required and inv apply again",
-            )
 
 
 def _require_unexposed(provision: Provision) -> None:

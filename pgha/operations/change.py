@@ -34,7 +34,7 @@ class Cost(IntEnum):
 class Change:
     """A setting or a part of a node that is to be another one. now, will_be: as people read them;
     secrets show as ***. nodes: where it differs. price: what it costs, where that is more than the
-    cost says."""
+    cost says. warning: what people must not overlook about it."""
 
     name: str
     now: str
@@ -42,6 +42,7 @@ class Change:
     cost: Cost
     nodes: tuple[str, ...]
     price: str = ""
+    warning: str = ""
 
     def as_dict(self) -> dict[str, object]:
         return {
@@ -50,6 +51,7 @@ class Change:
             "will_be": self.will_be,
             "costs": self.cost.name.lower(),
             "nodes": list(self.nodes),
+            "warning": self.warning or None,
         }
 
 
@@ -62,5 +64,18 @@ def merged(found: Iterable[Change]) -> tuple[Change, ...]:
             by_name[change.name] = change
         else:
             nodes = tuple(dict.fromkeys(known.nodes + change.nodes))
-            by_name[change.name] = replace(known, nodes=nodes, cost=max(known.cost, change.cost))
+            more = "" if change.warning in known.warning else change.warning
+            by_name[change.name] = replace(
+                known,
+                nodes=nodes,
+                cost=max(known.cost, change.cost),
+                warning=f"{known.warning} {more}".strip(),
+            )
     return tuple(by_name.values())
+
+
+def about_ports(now: str, will_be: str) -> str:
+    """Say which published ports open and which close; each text has words like `10.0.0.1:5432`."""
+    before, after = set(now.split()), set(will_be.split())
+    moves = (("Opens", after - before), ("Closes", before - after))
+    return " ".join(f"{verb} {', '.join(sorted(ports))}." for verb, ports in moves if ports)

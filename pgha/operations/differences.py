@@ -5,10 +5,11 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 
 from pgha.node import paths
 from pgha.operations.backup_changes import changed_variables
-from pgha.operations.change import Change, Cost
+from pgha.operations.change import Change, Cost, about_ports
 from pgha.operations.wanted import BEGUN, VERSION, Wanted
 from pgha.provision.actual import Actual
 from pgha.provision.certified import CERTIFICATE
@@ -30,6 +31,7 @@ _RULES = (*LOGIN_RULES, f"{OURS}/pg_ident.conf")
 _OF_BACKUPS = (str(paths.BACKUP_CONF), str(paths.BACKUP_LOGIN))
 _POOL_RULES = f"{ETC}/pool_hba.conf"
 _SSHD = f"{SSH}/sshd_config"
+CERTIFIED = "certificate"
 EARLIER, PRESENT = "of an earlier version", "of this version"
 
 _LINE = re.compile(r"^\s*([A-Za-z_][\w.]*)\s*=\s*('(?:[^']|'')*'|[^#\s]+)", re.MULTILINE)
@@ -50,6 +52,7 @@ _OF_AGENT = {
     "tls": "TLS",
     "pooler_port": "POOLER_PORT",
 }
+_OF_PGPOOL = {"num_init_children": "PGPOOL_CLIENTS"}
 NAMES = "certificate_names"
 _COSTS = {"pgpool_port": Cost.RESTART, "tls": Cost.PGPOOL}
 # What the file does not have where it is so.
@@ -105,7 +108,7 @@ def differences(actual: Actual, wanted: Wanted) -> Iterator[Change]:
     if _differs(actual, wanted, _SSHD):
         yield _change(actual, "sshd_config", EARLIER, PRESENT, Cost.RESTART)
     if CERTIFICATE in actual.files and _differs(actual, wanted, CERTIFICATE):
-        yield _change(actual, "certificate", "another one", "that of TLS_FILES", Cost.RELOAD)
+        yield _change(actual, CERTIFIED, "another one", "that of TLS_FILES", Cost.RELOAD)
     for path, variable in PASSWORDS.items():
         if _differs(actual, wanted, path):
             yield _change(actual, variable, "***", "***", Cost.NOTHING)
@@ -136,7 +139,9 @@ def _of_container(actual: Actual, wanted: Wanted) -> Iterator[Change]:
         yield _change(actual, "image", now, newest, Cost.RESTART)
     for name, value in wanted.made.items():
         if actual.made.get(name, "") != value:
-            yield _change(actual, name, actual.made.get(name) or None, value, Cost.RESTART)
+            now = actual.made.get(name, "")
+            change = _change(actual, name, now or None, value or None, Cost.RESTART)
+            yield replace(change, warning=about_ports(now, value)) if name == "PUBLISH" else change
 
 
 def _of_backups(actual: Actual, wanted: Wanted) -> Iterator[Change]:
@@ -179,7 +184,7 @@ def _of_pgpool(actual: Actual, wanted: Wanted) -> Iterator[Change]:
         after = values_of(wanted.files[PGPOOL])
         for name in dict.fromkeys((*now, *after)):
             if now.get(name) != after.get(name) and not _goes_without_saying(actual, wanted, name):
-                title = f"Pgpool-II's {name}"
+                title = _OF_PGPOOL.get(name, f"Pgpool-II's {name}")
                 yield _change(actual, title, now.get(name), after.get(name), Cost.PGPOOL)
     if _differs(actual, wanted, _POOL_RULES):
         yield _change(actual, "pool_hba.conf", EARLIER, PRESENT, Cost.PGPOOL)
@@ -205,8 +210,11 @@ def _of_node(actual: Actual, wanted: Wanted) -> Iterator[Change]:
     if not now:
         return
     if "tls" in now and "tls" in after and now.get(NAMES) != after.get(NAMES):
-        known, wished = (" ".join(map(str, _names(each))) for each in (now, after))
-        yield _change(actual, "names in the certificate", known, wished, Cost.RELOAD)
+        known, wished = _names(now), _names(after)
+        # The nodes' own names are many, and would hide what differs.
+        goes = " ".join(str(name) for name in known if name not in wished)
+        comes = " ".join(str(name) for name in wished if name not in known)
+        yield _change(actual, "names in the certificate", goes or None, comes or None, Cost.RELOAD)
     for key, variable in _OF_AGENT.items():
         if now.get(key) != after.get(key):
             was, will_be = (each.get(key, _UNSAID.get(key)) for each in (now, after))

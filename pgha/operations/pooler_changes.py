@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from functools import partial
 
 from pgha.commands import pgbouncer
 from pgha.node import paths
-from pgha.operations.change import Change, Cost
+from pgha.operations.change import Change, Cost, about_ports
 from pgha.operations.conditions import anything, container_runs
 from pgha.operations.differences import EARLIER, PRESENT, values_of
+from pgha.operations.logins import logins
 from pgha.operations.plan import Plan, Run, Step, stages
 from pgha.operations.poolers import end_pooler, run_pooler
-from pgha.operations.renewing import write
-from pgha.operations.rolling import Turn
+from pgha.operations.renewing import write, write_then
+from pgha.operations.rolling import Renewal, Turn
 from pgha.operations.wanted import Wanted
 from pgha.provision.actual import Actual, pooler_to_make_with
 from pgha.provision.container import Provision
@@ -60,7 +61,15 @@ class PoolerPair:
     def changes(self) -> tuple[Change, ...]:
         """The difference, as people read it."""
         made = tuple(Change(*each, (self.now.name,)) for each in self._of_container())
+        # Once is enough.
+        made = (*(replace(change, warning=self._ports) for change in made[:1]), *made[1:])
         return (*made, *self.file_changes) if self.stays else made
+
+    @property
+    def _ports(self) -> str:
+        has = self.now.pooler.made if self.now.pooler else {}
+        gets = pooler_to_make_with(self.provision, self.node) if self.node.pooler else {}
+        return about_ports(has.get("PUBLISH", ""), gets.get("PUBLISH", ""))
 
     def _of_container(self) -> Iterator[tuple[str, str, str, Cost]]:
         has = self.now.pooler
@@ -116,26 +125,35 @@ class PoolerPair:
 
 def first_turns(poolers: Mapping[str, PoolerPair]) -> Iterator[Turn]:
     """Before the nodes change."""
-    if steps := tuple(_reload(each) for each in poolers.values() if each.goes_first):
-        yield Turn(lambda _: Plan("Have the poolers read their new settings", stages(steps)))
+    if first := [each for each in poolers.values() if each.goes_first]:
+        yield _reloads(first)
 
 
 def last_turns(poolers: Mapping[str, PoolerPair]) -> Iterator[Turn]:
     """After the nodes have changed. Poolers that do not run come first: they take the clients of
     the others."""
-    soft = (p for p in poolers.values() if p.files and not p.replaced and not p.goes_first)
-    if steps := tuple(map(_reload, soft)):
-        yield Turn(lambda _: Plan("Have the poolers read their new settings", stages(steps)))
+    if soft := [p for p in poolers.values() if p.files and not p.replaced and not p.goes_first]:
+        yield _reloads(soft)
     for pooler in sorted(poolers.values(), key=lambda each: each.runs):
         if pooler.replaced:
             yield Turn(partial(_replace, pooler))
 
 
-def _reload(pooler: PoolerPair) -> Step:
-    node = pooler.node
-    commands = write(node.container, pooler.files), pgbouncer.reload(node.pooler)
+def _reloads(poolers: Sequence[PoolerPair]) -> Turn:
+    title, names = "Have the poolers read their new settings", [p.node.name for p in poolers]
+    new = tuple(_reload(each, each.files) for each in poolers)
+    old = tuple(_reload(each, Renewal(each.files).undone(each.now).files) for each in poolers)
+    return Turn(
+        lambda state: Plan(title, stages(new, logins(poolers[0].provision, state, (), names))),
+        undo=lambda _: Plan(title, stages(old)),
+    )
+
+
+def _reload(pooler: PoolerPair, files: tuple[File, ...]) -> Step:
+    node, port = pooler.node, str(pooler.provision.settings.pooler_port)
+    command = write_then(node.container, files, pgbouncer.RELOAD, str(paths.POOLER), port)
     title, there = f"Give {node.name}'s pooler its new settings", container_runs(node.name)
-    return Step(title, node.name, there, Run(commands), there)
+    return Step(title, node.name, there, Run((command,)), there)
 
 
 def _replace(pooler: PoolerPair, state: ClusterState) -> Plan:

@@ -11,6 +11,7 @@ from pgha.limits import HALT_S, PROMOTE_S
 from pgha.node import paths
 from pgha.node.report import Role
 from pgha.operations.conditions import (
+    Condition,
     anything,
     container_runs,
     doors_closed,
@@ -18,7 +19,8 @@ from pgha.operations.conditions import (
     is_primary,
     services_stopped,
 )
-from pgha.operations.plan import Plan, Run, Step, stages, verb
+from pgha.operations.logins import logins
+from pgha.operations.plan import Plan, Run, Stage, Step, stages, verb
 from pgha.operations.poolers import pauses
 from pgha.operations.primary import require_primary
 from pgha.operations.rolling import Renewal
@@ -28,14 +30,26 @@ from pgha.provision.container import Provision
 from pgha.provision.files import File, document
 from pgha.status.state import ClusterState
 
+# Files are written and read again by one program, which goes on if its caller is cut off: files
+# that nobody has read would look as if nothing were left to do.
+_WRITE_FIRST = r"""
+import os, pwd, subprocess, sys
+if subprocess.run(["pgha-node", "prepare"]).returncode:
+    sys.exit("The files could not be written.")
+postgres = pwd.getpwnam("postgres")
+os.setgid(postgres.pw_gid)
+os.setuid(postgres.pw_uid)
+"""
 # PostgreSQL says itself what it could not take. The agent reads its file when it starts: main has
 # another one at once.
 _RELOAD = r"""
 import json, os, signal, subprocess, sys
 agent, postmaster, status, own = sys.argv[1:]
 node = json.load(open(own))
-if os.path.exists(postmaster):
-    os.kill(int(open(postmaster).readline()), signal.SIGHUP)
+pid = open(postmaster).readline().strip() if os.path.exists(postmaster) else ""
+# One that failed to start may have left its file.
+if pid and os.path.exists(f"/proc/{pid}"):
+    os.kill(int(pid), signal.SIGHUP)
     words = ["psql", "-XAtq", "-h", "/var/run/postgresql", "-p", str(node["pgport"]),
              "-U", node["postgres_user"], "-d", "template1", "-c",
              "SELECT name || ': ' || error FROM pg_file_settings WHERE error IS NOT NULL"]
@@ -60,24 +74,27 @@ def write(container: str, files: tuple[File, ...]) -> Command:
     return docker.exec_in(container, Command(("pgha-node", "prepare"), written, "root"))
 
 
+def write_then(container: str, files: tuple[File, ...], script: str, *words: str) -> Command:
+    """Write these files, and run a Python script as postgres, in one command."""
+    written = Secret(document((), files, None))
+    command = Command(("python3", "-IS", "-c", _WRITE_FIRST + script, *words), written, "root")
+    return docker.exec_in(container, command)
+
+
 def _python(container: str, script: str, *words: str) -> Command:
     command = Command(("python3", "-IS", "-c", script, *words), user="postgres")
     return docker.exec_in(container, command)
 
 
-def reloaded(
-    provision: Provision,
-    due: Mapping[str, Renewal],
-    kept: tuple[Step, ...],
-) -> Plan:
-    """What nobody notices: files that are read again. kept: the steps for WAL's limits.
+def reloaded(provision: Provision, due: Mapping[str, Renewal], tried: Stage = ()) -> Plan:
+    """What nobody notices: files that are read again. tried: the logins that show that it works.
 
     Agents start again one after the other: a majority of them always hears the primary.
     """
     steps = {name: _reload(provision, name, each) for name, each in due.items()}
     at_once = tuple(step for name, step in steps.items() if not due[name].agent)
     in_turn = (step for name, step in steps.items() if due[name].agent)
-    return Plan("Have the nodes read their new settings", stages(kept, at_once, *in_turn))
+    return Plan("Have the nodes read their new settings", stages(at_once, *in_turn, tried))
 
 
 def _reload(provision: Provision, name: str, renewal: Renewal) -> Step:
@@ -88,13 +105,18 @@ def _reload(provision: Provision, name: str, renewal: Renewal) -> Step:
         f"Give {name} its new settings",
         name,
         container_runs(name),
-        Run((write(container, renewal.files), _python(container, _RELOAD, agent, *places))),
+        Run((write_then(container, renewal.files, _RELOAD, agent, *places),)),
         container_runs(name),
     )
 
 
-def pgpool_anew(provision: Provision, name: str, renewal: Renewal, state: ClusterState) -> Plan:
-    """Pgpool-II of one node starts with other settings; its clients connect to the other nodes."""
+def pgpool_anew(
+    provision: Provision, name: str, renewal: Renewal, state: ClusterState, *, tried: bool = False
+) -> Plan:
+    """Pgpool-II of one node starts with other settings; its clients connect to the other nodes.
+
+    It stops first: one that runs has always read the files that are there. tried: a login follows.
+    """
     primary = _primary(state)
     halt = Step(
         f"Stop Pgpool-II on {name}",
@@ -104,8 +126,9 @@ def pgpool_anew(provision: Provision, name: str, renewal: Renewal, state: Cluste
         doors_closed(name),
     )
     begin = steer(name, primary, state.attached)
+    login = logins(provision, state, (name,)) if tried else None
     title = f"Restart Pgpool-II on {name} with its new settings"
-    return Plan(title, stages(_reload(provision, name, renewal), halt, begin))
+    return Plan(title, stages(halt, _reload(provision, name, renewal), begin, login))
 
 
 def in_place(provision: Provision, renewal: Renewal, state: ClusterState) -> Plan:
@@ -122,19 +145,29 @@ def in_place(provision: Provision, renewal: Renewal, state: ClusterState) -> Pla
         Run((_python(container, _CHECKPOINT, str(paths.NODE)),)),
         has_role(name, Role.PRIMARY),
     )
+    again = _started_again(provision, name, renewal, state, is_primary(name, term))
+    return Plan(f"Restart PostgreSQL on the primary, {name}", stages(ready, pauses(state), *again))
+
+
+def in_place_undone(provision: Provision, name: str, earlier: Renewal, state: ClusterState) -> Plan:
+    """Take `in_place` back, wherever it has failed. If another node has taken over meanwhile,
+    `name` only gets its files: it may come back as a follower alone."""
+    title = f"Give {name} back what it had"
+    if state.term > (state.node(name).timeline or 0):
+        return Plan(title, stages(_reload(provision, name, earlier)))
+    return Plan(title, _started_again(provision, name, earlier, state, container_runs(name)))
+
+
+def _started_again(
+    provision: Provision, name: str, renewal: Renewal, state: ClusterState, needs: Condition
+) -> tuple[Stage, ...]:
+    term = state.node(name).timeline or 0
     end = Step(
         f"Stop PostgreSQL on {name}",
         name,
-        is_primary(name, term),
+        needs,
         verb("halt", services="all", reason="new settings", timeout_s=HALT_S),
         services_stopped(name),
-    )
-    settle = Step(
-        f"Give {name} its new settings",
-        name,
-        services_stopped(name),
-        Run((write(container, renewal.files),)),
-        container_runs(name),
     )
     serve = Step(
         f"Start PostgreSQL on {name}",
@@ -143,12 +176,11 @@ def in_place(provision: Provision, renewal: Renewal, state: ClusterState) -> Pla
         verb("serve", term=term, timeout_s=PROMOTE_S),
         is_primary(name, term),
     )
-    up = state.attached
+    # While no primary runs, nobody streams.
+    up = state.attached or state.to_attach(name, (n.name for n in state.having(Role.STANDBY)))
     steering = tuple(replace(steer(n.name, name, up), if_needed=True) for n in state.answering)
-    return Plan(
-        f"Restart PostgreSQL on the primary, {name}",
-        stages(ready, pauses(state), end, settle, serve, confirm(name, term), steering),
-    )
+    settle = replace(_reload(provision, name, renewal), needs=services_stopped(name))
+    return stages(end, settle, serve, confirm(name, term), steering)
 
 
 def rewritten(provision: Provision, now: Actual, name: str, renewal: Renewal, whole: bool) -> Step:

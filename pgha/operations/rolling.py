@@ -36,6 +36,13 @@ class Renewal:
     anew: bool = False
     agent: bool = False
 
+    def undone(self, was: Actual) -> Renewal:
+        """Return what gives a node its earlier files again. Those that it had not stay."""
+        known = (file for file in self.files if file.path in was.files)
+        return replace(
+            self, files=tuple(replace(f, content=Secret(was.files[f.path])) for f in known)
+        )
+
 
 @dataclass(frozen=True)
 class Back:
@@ -52,14 +59,15 @@ class Turn:
     """A part of a long change, planned from what is true when its turn comes.
 
     hold: the agents leave the cluster to it. primary: whom a node follows that is restarted. back:
-    where one node alone is changed, what gives it back what it had. later: what comes before it has
-    to be done before it can be planned.
+    where one node is restarted, what gives it back what it had. undo: the same for a turn that
+    keeps the containers. later: what comes before it has to be done before it can be planned.
     """
 
     operation: Operation
     hold: bool = False
     primary: str = ""
     back: Back | None = None
+    undo: Operation | None = None
     later: bool = False
 
 
@@ -165,11 +173,8 @@ def put_back(provision: Provision, back: Back, now: Actual) -> Plan:
     where nothing of it was changed. now: what there is of it."""
     node, was = back.node, back.was
     container, old = node.container, before(node.container)
-    files = tuple(
-        replace(file, content=Secret(was.files[file.path]))
-        for file in back.renewal.files
-        if file.path in was.files and now.files.get(file.path) != was.files[file.path]
-    )
+    earlier = back.renewal.undone(was).files
+    files = tuple(file for file in earlier if now.files.get(file.path) != was.files[file.path])
     if now.before:
         gone = (docker.remove(container, force=True),) if now.made else ()
         again: tuple[Command, ...] = (*gone, docker.rename(old, container))

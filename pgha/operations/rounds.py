@@ -1,17 +1,68 @@
-"""Changes that `apply` cannot make in one pass over the nodes, and the stop on the way. Pure."""
+"""Changes that `apply` cannot make in one pass over the nodes, and the stops on the way. Pure."""
 
 from __future__ import annotations
 
-from collections.abc import Collection
-from dataclasses import replace
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, replace
 
 from pgha.commands.limits_of_standbys import NOT_LESS
-from pgha.operations.apply import Pair
+from pgha.operations.apply import Pair, Work, apply, changes_of
 from pgha.operations.change import Cost
-from pgha.operations.differences import differences, node_values, server_values
+from pgha.operations.differences import CERTIFIED, differences, node_values, server_values
+from pgha.operations.mending import mending
+from pgha.operations.spoken import spoken
+from pgha.operations.wanted import wanted
+from pgha.provision.actual import Actual
 from pgha.provision.container import Provision
+from pgha.provision.files import File
+from pgha.provision.shared import AUTHORITY
 from pgha.settings import server_settings
 from pgha.settings.variables import Tls
+from pgha.status.state import ClusterState
+
+# For nodes that do not start, for limits that fall, and three for another authority.
+MOST_ROUNDS = 5
+RELAXED = "For a moment, connections without encryption are let in, as with TLS=on."
+
+Certificates = Mapping[str, tuple[File, ...]]
+
+
+@dataclass(frozen=True)
+class Round:
+    """One pass over the nodes. work: its turns, and the changes of all rounds that are left.
+    last: the cluster is what its files say afterwards, or a note says what comes next."""
+
+    work: Work
+    last: bool
+
+
+def pairs_of(
+    provision: Provision, now: Mapping[str, Actual], certificates: Certificates
+) -> dict[str, Pair]:
+    """Return each node as it is, and as these settings and new certificates want it."""
+    will = wanted(provision, now, certificates)
+    return {name: Pair(now[name], will[name]) for name in now}
+
+
+def next_round(
+    state: ClusterState, provision: Provision, now: Mapping[str, Actual], certificates: Certificates
+) -> Round:
+    """Plan what can be done now. It follows from what the nodes have, so a command that was cut off
+    in any round goes on there. Raises Refused."""
+    pairs = pairs_of(provision, now, certificates)
+    # A Pgpool-II that insists on one authority finds no primary that has another's certificate.
+    withheld = _trust_changes(pairs.values()) and Tls.REQUIRED in _tls_now(pairs.values())
+    first = first_round(provision, pairs.values()) if state.primary else None
+    if withheld and state.primary:
+        first = replace(first or provision, settings=replace(provision.settings, tls=Tls.ON))
+    due = pairs_of(first, now, {} if withheld else certificates) if first else pairs
+    mended = mending(state, first or provision, due)
+    work = mended or apply(state, first or provision, due)
+    last = state.primary is None or not (first or mended)
+    changes = work.changes if last else changes_of(state, provision, pairs)
+    if withheld and first and provision.settings.tls is Tls.REQUIRED:
+        changes = tuple(replace(c, warning=RELAXED) if c.name == CERTIFIED else c for c in changes)
+    return Round(replace(work, changes=spoken(changes)), last)
 
 
 def first_round(provision: Provision, pairs: Collection[Pair]) -> Provision | None:
@@ -29,17 +80,27 @@ def first_round(provision: Provision, pairs: Collection[Pair]) -> Provision | No
     return None if first == provision else first
 
 
+def _tls_now(pairs: Collection[Pair]) -> set[Tls]:
+    return {Tls(node_values(pair.now.files).get("tls", "off")) for pair in pairs}
+
+
+def _trust_changes(pairs: Collection[Pair]) -> bool:
+    """Tell whether a node is to know another authority than it does."""
+    known = ((p.now.files.get(AUTHORITY), p.wanted.files.get(AUTHORITY)) for p in pairs)
+    return any(now and after and now != after for now, after in known)
+
+
 def _passes_tls_on(wanted: Tls, pairs: Collection[Pair]) -> bool:
     """Tell whether a node that insists on TLS would meet one that does not use it.
 
-    A reload changes all nodes at once; nodes that restart change one at a time.
+    Nodes change one at a time, so `required` and `off` must never meet.
     """
-    now = {Tls(node_values(pair.now.files).get("tls", "off")) for pair in pairs}
+    now = _tls_now(pairs)
     costs = (change.cost for pair in pairs for change in differences(pair.now, pair.wanted))
     restarts = Cost.RESTART in costs or not all(pair.now.runs for pair in pairs)
     if wanted is Tls.REQUIRED:
-        return Tls.OFF in now or (restarts and Tls.ON in now)
-    return wanted is Tls.OFF and restarts and Tls.REQUIRED in now
+        return Tls.OFF in now or (Tls.ON in now and (restarts or _trust_changes(pairs)))
+    return wanted is Tls.OFF and Tls.REQUIRED in now
 
 
 def _kept_limits(pairs: Collection[Pair]) -> dict[str, int]:

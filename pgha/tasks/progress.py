@@ -14,7 +14,7 @@ from pgha.operations.execute import Listener, StepDone
 from pgha.operations.plan import Plan, Step
 from pgha.plain_text import visible
 from pgha.shown import seconds_shown
-from pgha.tasks.terminal import GREEN, RED, animated, coloured, rich_console
+from pgha.tasks.terminal import BOLD, GREEN, RED, animated, coloured, rich_console
 
 if TYPE_CHECKING:
     from rich.console import Group
@@ -60,6 +60,8 @@ class Progress(Listener):
             self._line(f"{plan.title}:")
             for change in plan.changes:
                 self._line(f"  {change.name}: {change.now} → {change.will_be}")
+                if change.warning:
+                    self._line(f"  ! {change.warning}", BOLD)
         elif titles:
             self._width = min(max(titles), max(self._columns - 16, 10))
             self._line(plan.title)

@@ -85,13 +85,9 @@ class ChaosCluster(RealCluster):
             return 0
 
     def put_right(self) -> Roles:
-        """Healthy, whatever the last scenario left; by an operator's commands where it must be."""
+        """Healthy, whatever the last scenario left; by the advice of `status` where it must be."""
         if _complaint(self.status()):
-            self.containers_run()
-            for words in (("start",), ("recovery",), ("recovery", "-f", "--yes")):
-                self.inv(*words, check=None)
-                if not _complaint(self.status()):
-                    break
+            self.follow_advice()
         return self.heals()
 
     def host_dies(self, node: str) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import shutil
 import signal
 import subprocess
@@ -20,6 +21,7 @@ from pgha.settings.topology import topology
 from pgha.waiting import Deadline, wait_until
 from tests.client.client import Client, Engine, docker
 from tests.integration import forked, networks
+from tests.integration.follower import Follower
 from tests.integration.forked import Done
 from tests.integration.image import PREFIX, SOURCE
 
@@ -293,11 +295,23 @@ class RealCluster:
         """Healthy, its primary at home, whatever the last test left."""
         status = self.status()
         if (status["verdict"], status["primary"]) != ("healthy", "node-0"):
-            for command in ("start", "recovery", "failback"):
-                self.inv(command, check=None)
+            self.follow_advice()
+            self.inv("failback")
             self.becomes("healthy")
             assert self.status()["primary"] == "node-0"
         return self
+
+    def follow_advice(self, said: Done | None = None) -> list[str]:
+        """Type what `said` and `status` advise until it is healthy; return what was typed."""
+        return Follower(self.typed, self.status, f"inv status -e {self.env}").follow(said)
+
+    def typed(self, line: str) -> Done:
+        """Run a line that we have printed, as it stands."""
+        program, *words = shlex.split(line)
+        if program == "inv":
+            return forked.inv(words, cwd=ROOT, stdin="", limit_s=LIMIT_S, env=environment())
+        done = subprocess.run((program, *words), capture_output=True, text=True, timeout=LIMIT_S)
+        return Done(done.returncode, done.stdout, done.stderr)
 
     def container(self, node: str) -> str:
         return topology(self.settings).node(node).container

@@ -158,7 +158,7 @@ def test_e_before_the_commands_name_is_refused_and_says_where_it_goes(desk: Desk
     refused_as_usage(desk.run("inv", "-e", "prod", "init"), "→ inv init -e prod")
     refused_as_usage(desk.run("fab", "-e", "stop"), "→ fab stop -e NAME")
     refused_as_usage(desk.run("pgha", "-e", "init", "-f"), "→ pgha --list")
-    refused_as_usage(desk.run("inv", "--env=prod", "init"), "→ inv init --env NAME")
+    refused_as_usage(desk.run("inv", "--env=prod", "init"), "→ inv init --env=prod")
 
 
 def test_e_before_and_behind_is_what_stands_behind(desk: Desk) -> None:

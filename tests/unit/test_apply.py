@@ -71,8 +71,9 @@ def applied(text="", now=None, state=HEALTHY) -> Work:
 
 
 def titles(work, state=HEALTHY):
+    """Of the steps that change something."""
     planned = (turn.operation(state) for turn in work.turns if not turn.later)
-    return [title for plan in planned for title in plan.titles]
+    return [title for plan in planned for title in plan.titles if not title.startswith("Log in")]
 
 
 def test_nothing_is_done_where_nothing_differs() -> None:

@@ -38,7 +38,7 @@ def pairs_of(made, now):
         ("on", f"TLS=required\n{RESTART}", True),
         ("required", f"TLS=required\n{RESTART}", False),
         ("required", f"TLS=off\n{RESTART}", True),
-        ("required", "TLS=off", False),
+        ("required", "TLS=off", True),
         ("off", f"TLS=on\n{RESTART}", False),
     ],
 )

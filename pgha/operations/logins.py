@@ -1,0 +1,79 @@
+"""Steps that log in as a client does, and so show that new settings work. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+
+from pgha.commands import docker
+from pgha.commands.base import Command, Secret
+from pgha.commands.postgres import pgpass_line
+from pgha.limits import LOGIN_S
+from pgha.operations.conditions import container_runs
+from pgha.operations.plan import Run, Stage, Step
+from pgha.provision.container import Provision
+from pgha.status.state import ClusterState, NodeState
+
+# A script, since nodes may run an older image. A pooler learns a new password a moment after
+# PostgreSQL, so a refusal counts only when it lasts.
+_LOGIN = r"""
+import os, subprocess, sys, tempfile, time
+limit_s, user, *ways = sys.argv[1:]
+with tempfile.NamedTemporaryFile("w") as passwords:
+    passwords.write(sys.stdin.read())
+    passwords.flush()
+    env = {**os.environ, "PGPASSFILE": passwords.name, "PGCONNECT_TIMEOUT": limit_s}
+    for way in ways:
+        host, port = way.split(":")
+        words = ["psql", "-Xw", "-h", host, "-p", port, "-U", user, "-d", "postgres", "-c", r"\q"]
+        end = time.monotonic() + int(limit_s)
+        while (said := subprocess.run(words, env=env, capture_output=True, text=True)).returncode:
+            if time.monotonic() > end:
+                sys.exit(said.stderr)
+            time.sleep(0.2)
+"""
+
+
+def logins(
+    provision: Provision, state: ClusterState, names: Collection[str], pooled: Collection[str] = ()
+) -> Stage:
+    """Log in at PostgreSQL and Pgpool-II of the nodes `names`, and at the poolers of `pooled`.
+
+    A way in that serves nobody in `state` is left out: that is not the fault of new settings.
+    """
+    steps = []
+    for node in state.answering:
+        ways = (
+            *(_own_ways(provision, node) if node.name in names else ()),
+            *(_pooler(provision, node) if node.name in pooled else ()),
+        )
+        if ways:
+            steps.append(_step(provision, node.name, ways))
+    return tuple(steps)
+
+
+def _own_ways(provision: Provision, node: NodeState) -> Iterator[str]:
+    report, address = node.report, provision.topology.node(node.name).address
+    assert report is not None
+    if report.postgres is not None and report.postgres.opened:
+        yield f"{address}:{provision.settings.pgport}"
+    if report.door is not None and report.door.primary and not report.door.full:
+        yield f"{address}:{provision.settings.pgpool_port}"
+
+
+def _pooler(provision: Provision, node: NodeState) -> Iterator[str]:
+    container = provision.topology.node(node.name).pooler
+    if container and node.report is not None and node.report.pooler:
+        yield f"{container}:{provision.settings.pooler_port}"
+
+
+def _step(provision: Provision, name: str, ways: tuple[str, ...]) -> Step:
+    user, password = provision.settings.postgres_user, provision.settings.postgres_password
+    words = ("python3", "-IS", "-c", _LOGIN, str(int(LOGIN_S)), user, *ways)
+    line = Secret(pgpass_line("*", "*", "*", user, password.reveal()))
+    command = docker.exec_in(
+        provision.topology.node(name).container, Command(words, line, "postgres")
+    )
+    there = container_runs(name)
+    # The last try at each way in may begin just before the limit.
+    action = Run((command,), each_s=2 * LOGIN_S * len(ways) + LOGIN_S)
+    return Step(f"Log in at each way in of {name}", name, there, action, there)

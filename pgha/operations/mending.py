@@ -1,0 +1,53 @@
+"""Better settings for nodes whose PostgreSQL does not start with those that it has. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from pgha.node.report import Role
+from pgha.operations.apply import Pair, Work, require_changeable
+from pgha.operations.change import merged
+from pgha.operations.conditions import container_runs
+from pgha.operations.differences import LOGIN_RULES, POSTGRESQL, SETTINGS, differences
+from pgha.operations.differences import of_all_nodes as of_all
+from pgha.operations.plan import Plan, Run, Step, stages
+from pgha.operations.recovery import recovery
+from pgha.operations.renewing import write
+from pgha.operations.rolling import Turn
+from pgha.provision.certified import FILES as CERTIFICATES
+from pgha.provision.container import Provision
+from pgha.provision.files import File
+from pgha.settings.topology import Kind
+from pgha.status.state import ClusterState
+
+# What PostgreSQL reads when it starts. The node's other files wait for its ordinary turn.
+_READ_AT_START = (POSTGRESQL, SETTINGS, *LOGIN_RULES, *CERTIFICATES)
+
+
+def mending(state: ClusterState, provision: Provision, pairs: Mapping[str, Pair]) -> Work | None:
+    """Plan new files for the nodes that run without PostgreSQL; None if none of them lacks any.
+
+    `recovery` and `start` would try the same settings again, and `apply` needs every node. With a
+    primary they follow it afterwards. Without one, `start` decides who may be the primary.
+    """
+    idle = (n.name for n in state.having(Role.DOWN, Role.FENCED) if n.answers)
+    due = {n: files for n in idle if (files := _lacking(pairs[n]))}
+    due = {n: files for n, files in due.items() if state.node(n).kind is Kind.DATA}
+    if not due or any(change for p in pairs.values() for change in of_all(p.now, p.wanted)):
+        return None
+    require_changeable(pairs, provision.settings.postgres_version)
+    steps = tuple(_written(provision, name, files) for name, files in due.items())
+    given = Turn(lambda _: Plan("Give new settings to nodes without PostgreSQL", stages(steps)))
+    changes = merged(c for name in due for c in differences(pairs[name].now, pairs[name].wanted))
+    if state.primary is None:
+        return Work(changes, (given,), ("Next: inv start, then inv apply",))
+    return Work(changes, (given, Turn(recovery, hold=True)))
+
+
+def _lacking(pair: Pair) -> tuple[File, ...]:
+    return tuple(file for file in pair.renewal.files if file.path in _READ_AT_START)
+
+
+def _written(provision: Provision, name: str, files: tuple[File, ...]) -> Step:
+    command, there = write(provision.topology.node(name).container, files), container_runs(name)
+    return Step(f"Give {name} its new settings", name, there, Run((command,)), there)

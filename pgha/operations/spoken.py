@@ -1,0 +1,62 @@
+"""Changes as people know them: by the variables of their files. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import replace
+
+from pgha.operations.change import Change
+
+_RULES = ("TLS", "PUBLISH", "POSTGRES_BACKEND_SUBNET", "POSTGRES_FRONTEND_SUBNET")
+_SIZES = ("PGPOOL_CLIENTS", "MEMORY_MB", "max_connections", "POOLER_PORT")
+# What pgha makes of variables → those that may be why it differs.
+_FOLLOWS_FROM = {
+    **dict.fromkeys(("pg_hba.conf", "clients_hba.conf", "pool_hba.conf"), _RULES),
+    "pooler's pgbouncer_hba.conf": _RULES,
+    "pooler's pgbouncer.ini": ("POOLER_PORT", "TLS", "PGPORT", *_SIZES),
+    "pooler's PUBLISH": ("PUBLISH", "POOLER_PORT"),
+    "pooler's LOG_MAX_MB": ("LOG_MAX_MB",),
+    "pooler's name": ("PGPOOL_ALIAS",),
+    "pooler's port": ("POOLER_PORT",),
+    "pooler's image": ("image",),
+    "Pgpool-II's port": ("PGPOOL_PORT",),
+    "Pgpool-II's load_balance_mode": ("READ_BALANCE",),
+    "backups": ("BACKUP_REPO",),
+    "archive_command": ("BACKUP_REPO",),
+    "archive_timeout": ("BACKUP_REPO",),
+}
+_STRICTNESS = ("off", "on", "required")
+
+
+def spoken(changes: Iterable[Change]) -> tuple[Change, ...]:
+    """Return the changes without those that only follow from another one, which gets their cost.
+
+    TLS: on → required stays, and "pg_hba.conf: of an earlier version → of this version" goes.
+    """
+    found = {change.name: replace(change, warning=_warning(change)) for change in changes}
+    for name, causes in _FOLLOWS_FROM.items():
+        cause = next((found[each] for each in causes if each in found), None)
+        if name in found and cause is not None:
+            effect = found.pop(name)
+            found[cause.name] = replace(
+                cause,
+                price=_price(cause, effect),
+                warning=" ".join(filter(None, (cause.warning, effect.warning))),
+            )
+    return tuple(found.values())
+
+
+def _price(cause: Change, effect: Change) -> str:
+    """Add what the effect costs, if clients notice that beyond what its cause costs."""
+    words = cause.price or cause.cost.words
+    more = effect.cost > cause.cost and effect.cost.words not in words
+    return f"{words}; {effect.cost.words}" if more else cause.price
+
+
+def _warning(change: Change) -> str:
+    """Say what must stand out: ports that open or close, and less TLS."""
+    if change.name == "TLS" and _STRICTNESS.index(change.will_be) < _STRICTNESS.index(change.now):
+        if change.will_be == "off":
+            return "Less TLS: no connection will be encrypted."
+        return "Less TLS: connections without encryption will be let in."
+    return change.warning

@@ -1,0 +1,89 @@
+"""An operator who knows nothing, and types what we print until the cluster is healthy."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Any
+
+from pgha.waiting import wait_until
+from tests.integration.forked import Done
+
+WATCH_S = 300.0
+# The agents work meanwhile, so the same advice may be right a second time.
+CIRCLE = 3
+COMMAND = re.compile(r"(inv|docker|ssh) ")
+# They end the service, or put the data aside.
+HARMS = re.compile(r"inv (stop|init .*(-f|--force))\b")
+
+
+class NeedsAPerson(AssertionError):
+    """The advice is a sentence, or a question that must not be answered blindly."""
+
+
+@dataclass
+class Follower:
+    """run: types a line. look: the document of `status`. status: the line that prints it."""
+
+    run: Callable[[str], Done]
+    look: Callable[[], dict[str, Any]]
+    status: str
+    typed: list[str] = field(default_factory=list)
+
+    def follow(self, said: Done | None = None) -> list[str]:
+        """Begin with the advice of `said`. Raises AssertionError on a circle and on harm."""
+        been, advice = Counter(), advice_of(said) if said else ""
+        while True:
+            seen = self.look()
+            if not advice or (advice.startswith("inv status") and "--watch" not in advice):
+                advice = self._of_status()
+                if not advice:
+                    return self.typed
+            been[where := (situation(seen), advice)] += 1
+            assert been[where] < CIRCLE, f"a circle at {where}: {self.typed}"
+            advice = self._type(advice, seen)
+
+    def _of_status(self) -> str:
+        """The remedy of the gravest problem; "": the cluster is healthy."""
+        document = self.run(f"{self.status} --json").json
+        if document["verdict"] == "healthy":
+            return ""
+        return document["problems"][0]["remedy"]
+
+    def _type(self, advice: str, seen: dict[str, Any]) -> str:
+        """Type each command of the advice; return what the last one advises."""
+        if not COMMAND.match(advice) or advice.endswith(" --yes"):
+            raise NeedsAPerson(f"{advice} (after {self.typed}; {seen['problems']})")
+        said = None
+        for line in advice.partition(", or ")[0].split(", then "):
+            harms = HARMS.match(line) and seen["primary"] and "inv start" not in advice
+            assert not harms, f"{line} would harm a cluster that serves: {self.typed}"
+            self.typed.append(line)
+            if line.startswith("inv status --watch"):
+                self._watch(seen)
+                return ""
+            said = self.run(line)
+            assert said.code != 2, f"{line} is wrong usage: {said}"
+            if said.code:
+                break
+        return advice_of(said)
+
+    def _watch(self, seen: dict[str, Any]) -> None:
+        def changed() -> bool:
+            now = self.look()
+            return now["verdict"] == "healthy" or situation(now) != situation(seen)
+
+        wait_until(changed, timeout_s=WATCH_S, what=f"something changes of {seen['problems']}")
+
+
+def advice_of(said: Done) -> str:
+    """Return the text behind the arrow of a command that failed; "": it has none."""
+    arrows = re.findall(r"^→ (.*)$", said.stderr, re.MULTILINE) if said.code else []
+    return arrows[-1] if arrows else ""
+
+
+def situation(status: dict[str, Any]) -> tuple[object, ...]:
+    problems = ((p["code"], p["node"]) for p in status["problems"])
+    return status["verdict"], status["primary"], *problems

@@ -1,0 +1,168 @@
+"""Edits of several variables at once, and edits that do not work, while a client writes."""
+
+from __future__ import annotations
+
+import contextlib
+import random
+import subprocess
+from collections.abc import Iterator
+
+import pytest
+
+from pgha.errors import Usage
+from pgha.node import paths
+from tests.client.client import docker
+from tests.extent import extent, first_line
+from tests.integration.changes import own_user
+from tests.integration.follower import NeedsAPerson
+from tests.integration.image import VERSION
+from tests.integration.real_cluster import RealCluster
+from tests.integration.test_apply import codes, written
+
+# Lower case: PostgreSQL's own. Some are refused, such as published ports without TLS.
+VALUES = {
+    "TLS": ("off", "on", "required"),
+    "PUBLISH": ("", "127.0.0.1"),
+    "POOLER_PORT": ("0", "26432"),
+    "SHM_SIZE_MB": ("512", "640"),
+    "LOG_MAX_MB": ("20", "40"),
+    "ELECTION_TIMEOUT": ("2", "3"),
+    "READ_BALANCE": ("on", "off"),
+    "PGPOOL_CLIENTS": ("12", "16"),
+    "WAL_KEEP_MAX_MB": ("512", "1024"),
+    "POSTGRES_PASSWORD": ("one of a test", "another of a test"),
+    "REPLICATION_PASSWORD": ("one for followers", "another for followers"),
+    "work_mem": ("5MB", "6MB"),
+    "shared_buffers": ("130MB", "150MB"),
+    "max_connections": ("180", "220", "20"),
+    "max_worker_processes": ("8", "12"),
+}
+FIRST = {name: values[0] for name, values in VALUES.items()} | {"TLS": "on"}
+PORTS = {"PGPOOL_PORT": "24432", "PGPORT": "25532"}
+
+
+def write(cluster: RealCluster, values: dict[str, str]) -> None:
+    cluster.change(**{name: value for name, value in values.items() if name.isupper()})
+    cluster.env.with_suffix(".postgresql.conf").unlink(missing_ok=True)
+    cluster.set_server(**{name: value for name, value in values.items() if name.islower()})
+
+
+@pytest.fixture(scope="module")
+def made(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealCluster]:
+    own = RealCluster("edits", tmp_path_factory.mktemp("edits"), **PORTS)
+    own.values = dict(FIRST)
+    write(own, own.values)
+    try:
+        own.inv("init")
+        own.client.start()
+        own_user(own)
+        yield own
+    finally:
+        own.tear_down()
+
+
+@pytest.fixture
+def cluster(made: RealCluster) -> Iterator[RealCluster]:
+    """Whatever a test leaves, the advice of `status` leads out of it."""
+    yield made
+    write(made, made.values)
+    made.follow_advice()
+
+
+def shown(cluster: RealCluster, node: str, name: str) -> str:
+    words = ("psql", "-XAt", "-h", str(paths.SOCKETS), "-p", PORTS["PGPORT"], "-c", f"SHOW {name}")
+    return docker("exec", "-u", "postgres", cluster.container(node), *words).strip()
+
+
+def without_library(cluster: RealCluster, node: str, name: str) -> None:
+    """The image has it, so no check beforehand finds that this container has not."""
+    docker("exec", cluster.container(node), "rm", f"/usr/lib/postgresql/{VERSION}/lib/{name}.so")
+
+
+@first_line
+def test_a_reload_after_which_nobody_logs_in_is_taken_back(cluster) -> None:
+    primary = cluster.status()["primary"]
+    without_library(cluster, primary, "auto_explain")
+    cluster.set_server(session_preload_libraries="auto_explain")
+    said = cluster.inv("apply", check=1)
+    assert "were taken back" in said.stderr
+    cluster.follow_advice(said)
+    assert [shown(cluster, n, "session_preload_libraries") for n in ("node-0", "node-1")] == [
+        ""
+    ] * 2
+
+
+def test_a_primary_that_does_not_start_with_its_new_settings_serves_with_the_old(cluster) -> None:
+    primary = cluster.status()["primary"]
+    without_library(cluster, primary, "pg_stat_statements")
+    cluster.set_server(shared_preload_libraries="pg_stat_statements", max_connections="150")
+    with written(cluster):
+        said = cluster.inv("apply", check=1)
+        assert "were taken back" in said.stderr
+        cluster.follow_advice(said)
+    assert cluster.status()["primary"] == primary
+    assert shown(cluster, primary, "max_connections") == cluster.values["max_connections"]
+
+
+@pytest.mark.parametrize("every", [False, True], ids=["a standby", "every node"])
+def test_a_node_that_cannot_start_is_given_better_settings(cluster, every) -> None:
+    standby = next(n["name"] for n in cluster.status()["nodes"] if n["role"] == "standby")
+    for node in ("node-0", "node-1") if every else (standby,):
+        spoil = f"echo \"shared_preload_libraries = 'gone'\" >> {paths.SETTINGS_CONF}"
+        docker("exec", cluster.container(node), "sh", "-c", spoil)
+    if every:
+        cluster.inv("stop")
+    else:
+        docker("restart", cluster.container(standby))
+    with pytest.raises(NeedsAPerson, match="correct that in your file and type inv apply"):
+        cluster.follow_advice()
+    cluster.inv("apply")
+    cluster.follow_advice()
+
+
+def drawn(seed: int, now: dict[str, str]) -> dict[str, str]:
+    """Two to five variables, each with another value than it has."""
+    dice = random.Random(seed)
+    names = dice.sample(sorted(VALUES), dice.randint(2, 5))
+    return {name: dice.choice([v for v in VALUES[name] if v != now[name]]) for name in names}
+
+
+@pytest.mark.parametrize("seed", range(extent(20, 20, 60)))
+def test_an_edit_of_several_variables_is_made_or_refused_whole(cluster, seed) -> None:
+    edit = drawn(seed, cluster.values)
+    values, before = cluster.values | edit, cluster.fingerprint()
+    # The test reads the file too, for its client. What it cannot read, the command has to refuse.
+    with contextlib.suppress(Usage):
+        write(cluster, values)
+    with written(cluster):
+        said = cluster.inv("apply", check=None)
+    print(edit, said.code, said.stderr)
+    if said.code:
+        assert said.code in (2, 3), said
+        write(cluster, cluster.values)
+        assert cluster.fingerprint() == before
+        return
+    cluster.values = values
+    assert cluster.follow_advice() == []
+    assert "unapplied" not in codes(cluster)
+    assert cluster.inv("apply", "--dry-run", "--json").json["changes"] == []
+    for node in ("node-0", "node-1"):
+        for name in filter(str.islower, edit):
+            assert shown(cluster, node, name) == values[name]
+
+
+def test_another_authority_needs_one_command_though_tls_is_required(cluster, tmp_path) -> None:
+    cluster.values["TLS"] = "required"
+    write(cluster, cluster.values)
+    cluster.inv("apply")
+    script = """
+        openssl req -x509 -newkey rsa:2048 -nodes -keyout ../ca.key -out ca.crt -subj /CN=ca
+        openssl req -newkey rsa:2048 -nodes -keyout all.key -subj /CN=db \
+            -addext subjectAltName=DNS:db |
+            openssl x509 -req -copy_extensions copy -CA ca.crt -CAkey ../ca.key -out all.crt"""
+    (own := tmp_path / "tls").mkdir()
+    subprocess.run(("sh", "-ec", script), cwd=own, check=True, capture_output=True)
+    cluster.change(TLS_FILES=str(own))
+    with written(cluster):
+        assert "! For a moment" in cluster.inv("apply").stderr
+    assert cluster.inv("apply", "--dry-run", "--json").json["changes"] == []

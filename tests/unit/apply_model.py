@@ -1,0 +1,261 @@
+"""The model of a cluster with what `apply` changes: files, what was read of them, and containers.
+
+The commands are carried out as they are planned, so a file that nobody reads again is found.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from dataclasses import dataclass, field, replace
+
+from pgha.commands import scram
+from pgha.commands.base import Command
+from pgha.commands.limits_of_standbys import NOT_LESS
+from pgha.errors import CommandFailed, PghaError
+from pgha.operations.differences import PGPOOL, node_values, server_values, values_of
+from pgha.operations.execute import Listener, execute
+from pgha.operations.plan import Run
+from pgha.operations.rounds import MOST_ROUNDS, next_round
+from pgha.provision.actual import Actual, ActualPooler, pooler_to_make_with, to_make_with
+from pgha.provision.certified import CERTIFICATE
+from pgha.provision.container import Provision
+from pgha.provision.files import OURS, File
+from pgha.provision.pooler import CONFIG as POOLER
+from pgha.provision.shared import AUTHORITY
+from pgha.status.state import ContainerStatus
+from tests.unit.model import Broken, Cut, Model, ModelNode
+
+RULES = f"{OURS}/pg_hba.conf"
+AT_START = ("shared_buffers", "port", "archive_mode", *NOT_LESS)
+
+
+@dataclass
+class Machine:
+    """A node's disk and containers. read: by program, the files as it has read them."""
+
+    was: Actual
+    files: dict[str, str]
+    made: dict[str, str]
+    image: str
+    pooler: ActualPooler | None
+    before: bool = False
+    read: dict[str, dict[str, str]] = field(default_factory=dict)
+
+    def reads(self, *programs: str) -> None:
+        self.read |= {program: dict(self.files) for program in programs}
+
+
+class ApplyModel(Model):
+    """settings, certificates, image: what the operator's files say. fails: a word of the command
+    that is to fail once. left: so many more commands and verbs are done before the cut."""
+
+    fails = ""
+    left: int | None = None
+
+    def furnish(self, now: dict[str, Actual]) -> ApplyModel:
+        self.verifiers = dict(now[self.topology.home].verifiers)
+        self.machines = {
+            name: Machine(a, dict(a.files), dict(a.made), a.image, a.pooler)
+            for name, a in now.items()
+        }
+        for machine in self.machines.values():
+            machine.reads("start", "postgres", "pgpool", "agent", "pooler")
+        return self
+
+    def edit(self, settings: Provision, certificates: tuple[File, ...], image: str) -> None:
+        self.settings, self.certificates, self.image = settings, certificates, image
+
+    def actual(self) -> dict[str, Actual]:
+        return {name: self._actual(self.nodes[name], m) for name, m in self.machines.items()}
+
+    def _actual(self, node: ModelNode, machine: Machine) -> Actual:
+        started, read = (server_values(machine.read[p]) for p in ("start", "postgres"))
+        waiting = (name for name in AT_START if started.get(name) != read.get(name))
+        return replace(
+            machine.was,
+            runs=node.up,
+            made=dict(machine.made),
+            image=machine.image,
+            newest=self.image,
+            before=machine.before,
+            files=dict(machine.files),
+            contexts=dict.fromkeys(AT_START, "postmaster") if node.runs else {},
+            waiting=frozenset(waiting if node.runs else ()),
+            verifiers=dict(self.verifiers) if node.runs else {},
+            pooler=machine.pooler,
+        )
+
+    # `apply`, as `Applying` and `Changing` run it
+
+    def plan(self):
+        now = self.actual()
+        lacking = {
+            name: self.certificates
+            for name, node in now.items()
+            if any(node.files.get(f.path) != f.content.reveal() for f in self.certificates)
+        }
+        return next_round(self.whole(), self.settings, now, lacking)
+
+    def apply(self) -> None:
+        """Raises Cut, and what the command would."""
+        for _ in range(MOST_ROUNDS):
+            due = self.plan()
+            for turn in due.work.turns:
+                try:
+                    self._carry_out(turn.operation)
+                except PghaError:
+                    if turn.undo is not None:
+                        self._carry_out(turn.undo)
+                    raise
+            if due.last:
+                return
+        raise Broken("the rounds do not end")
+
+    def _carry_out(self, operation) -> None:
+        with self.held():
+            state = self.whole()
+            execute(operation(state), state, self, Listener())
+
+    def act(self, step, state):
+        if not isinstance(step.action, Run):
+            self._before(step.action.name)
+            self._secrets = step.action.secrets
+            return super().act(step, state)
+        self.tick()
+        for command in step.action.commands:
+            self._before(" ".join(command.words))
+            self._command(self.nodes[step.node], self.machines[step.node], command)
+        return None
+
+    def _before(self, what: str) -> None:
+        self.check()
+        self.check_tls()
+        if self.fails and self.fails in what:
+            self.fails = ""
+            raise CommandFailed("It failed.", status=1)
+        if self.left is not None:
+            self.left -= 1
+            if self.left < 0:
+                self.left = None
+                raise Cut
+
+    def _command(self, node: ModelNode, machine: Machine, command: Command) -> None:
+        words, text = command.words, " ".join(command.words)
+        if "prepare" in text:
+            files = json.loads(command.stdin.reveal())["files"]
+            machine.files |= {file["path"]: file["content"] for file in files}
+            if "SIGHUP" in text:
+                machine.reads("postgres", *["agent"] * ("agent" in words))
+            if "RELOAD" in text:
+                machine.reads("pooler")
+        elif "write" in words:
+            lines = command.stdin.reveal().splitlines(keepends=True)
+            machine.files |= zip(words[words.index("write") + 1 :], lines, strict=True)
+        elif "exec" in words[:3]:
+            if words[-3:-1] == ("rm", "-f"):
+                machine.files.pop(words[-1], None)
+        elif any(word.endswith("-pooler") for word in words):
+            self._of_pooler(node, machine, words)
+        else:
+            self._of_container(node, machine, words)
+
+    def _of_pooler(self, node: ModelNode, machine: Machine, words: tuple[str, ...]) -> None:
+        if "rm" in words:
+            machine.pooler = None
+        elif "wait" in words:
+            machine.pooler = replace(machine.pooler, runs=False)
+        elif "run" in words:
+            made = pooler_to_make_with(self.settings, self.settings.topology.node(node.name))
+            machine.pooler = ActualPooler(True, self.image, made)
+            machine.reads("pooler")
+
+    def _of_container(self, node: ModelNode, machine: Machine, words: tuple[str, ...]) -> None:
+        match words[2]:
+            case "stop":
+                self.stop_container(node.name)
+            case "rename":
+                assert not machine.before, "its name is taken"
+                machine.before, machine.made = True, {}
+                node.container = ContainerStatus.MISSING
+            case "create":
+                assert not machine.made, "its name is taken"
+                machine.made = to_make_with(self.settings, self.settings.topology.node(node.name))
+                machine.image, node.container = self.image, ContainerStatus.STOPPED
+            case "rm":
+                machine.before = False
+            case "start":
+                self.start_container(node.name)
+
+    def _docker(self, words: tuple[str, ...]) -> None:
+        raise AssertionError("`act` runs every command itself")
+
+    def start_container(self, name: str) -> None:
+        if self.nodes[name].container is ContainerStatus.STOPPED:
+            self.machines[name].reads("start", "postgres", "pgpool", "agent")
+        super().start_container(name)
+
+    def _launch(self, node: ModelNode) -> None:
+        if hasattr(self, "machines"):
+            self.machines[node.name].reads("start", "postgres")
+        super()._launch(node)
+
+    def _verb_steer(self, node: ModelNode, args: dict[str, str]) -> Iterator[None]:
+        if node.door is None:
+            self.machines[node.name].reads("pgpool")
+        yield from super()._verb_steer(node, args)
+
+    def _verb_sql_user_password(self, node: ModelNode, args: dict[str, str]) -> Iterator[None]:
+        self.verifiers[args["name"]] = scram.verifier(self._secrets["password"].reveal(), b"s", 1)
+        yield
+
+    def _verb_door_user_set(self, node: ModelNode, args: dict[str, str]) -> Iterator[None]:
+        yield
+
+    _verb_pause_clients = _verb_door_user_set
+
+    def _report(self, node: ModelNode):
+        pooler = self.machines[node.name].pooler if hasattr(self, "machines") else None
+        return replace(super()._report(node), pooler=pooler and pooler.runs)
+
+    # Rules
+
+    def check_tls(self) -> None:
+        """Every Pgpool-II and pooler that runs can reach the primary."""
+        for primary in (n for n in self.nodes.values() if n.is_primary):
+            server = self.machines[primary.name].read["postgres"]
+            insists = "hostssl" in server[RULES]
+            for name, machine in self.machines.items():
+                if self.nodes[name].door is not None:
+                    _check_pgpool(name, machine.read["pgpool"], server, insists)
+                if machine.pooler and machine.pooler.runs:
+                    uses = values_of(machine.read["pooler"][POOLER]).get("server_tls_sslmode")
+                    offers = server_values(server).get("ssl") == "on"
+                    if (insists and uses != "require") or (uses == "require" and not offers):
+                        raise Broken(f"{name}'s pooler does not reach {primary.name}")
+
+    def unread(self) -> list[str]:
+        """The programs that run with other settings than their files have."""
+        views = {
+            "start": lambda files: [server_values(files).get(name) for name in AT_START],
+            "postgres": lambda files: (server_values(files), files[RULES], files.get(CERTIFICATE)),
+            "pgpool": lambda files: files[PGPOOL],
+            "agent": lambda files: {**node_values(files), "settings": "", "inside": ""},
+            "pooler": lambda files: files.get(POOLER),
+        }
+        return [
+            f"{program} on {name}"
+            for name, machine in self.machines.items()
+            for program, view in views.items()
+            if (program != "pooler" or machine.pooler)
+            and (program not in ("start", "postgres") or self.nodes[name].runs)
+            and view(machine.read[program]) != view(machine.files)
+        ]
+
+
+def _check_pgpool(name: str, read: dict[str, str], server: dict[str, str], insists: bool) -> None:
+    values = values_of(read[PGPOOL])
+    if insists and values.get("ssl") != "on":
+        raise Broken(f"Pgpool-II on {name} uses no TLS, and the primary insists on it")
+    if "ssl_ca_cert" in values and read.get(AUTHORITY) != server.get(AUTHORITY):
+        raise Broken(f"Pgpool-II on {name} does not trust the primary")

@@ -1,0 +1,44 @@
+"""The follower of advice finds bad advice."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from tests.integration.follower import Follower, NeedsAPerson
+from tests.integration.forked import Done
+
+
+def follower(remedy: str, advises: str = "", *, heals: bool = False) -> Follower:
+    """Of a degraded cluster whose commands all fail with `advises`, or all heal it."""
+    problem = {"code": "down", "node": "node-1", "remedy": remedy}
+    status = {"verdict": "degraded", "primary": "node-0", "problems": [problem]}
+
+    def run(line: str) -> Done:
+        if line.endswith("--json"):
+            return Done(4, json.dumps(status), "")
+        status["verdict"] = "healthy" if heals else "degraded"
+        return Done(0, "", "") if heals else Done(3, "", f"No.\n→ {advises}\n")
+
+    return Follower(run, lambda: dict(status), "inv status")
+
+
+def test_it_ends_when_the_cluster_is_healthy() -> None:
+    assert follower("inv recovery", heals=True).follow() == ["inv recovery"]
+
+
+def test_it_fails_on_a_circle() -> None:
+    with pytest.raises(AssertionError, match="a circle"):
+        follower("inv recovery", "inv status").follow()
+
+
+@pytest.mark.parametrize("advice", ["inv stop", "inv init -f"])
+def test_it_fails_on_harm(advice: str) -> None:
+    with pytest.raises(AssertionError, match="would harm"):
+        follower("inv init", advice).follow()
+
+
+def test_it_answers_no_question() -> None:
+    with pytest.raises(NeedsAPerson):
+        follower("inv failover", "inv failover --force --yes").follow()
