@@ -10,6 +10,7 @@ from pgha.operations.apply import Pair, Work, apply, changes_of
 from pgha.operations.change import Cost
 from pgha.operations.differences import CERTIFIED, differences, node_values, server_values
 from pgha.operations.mending import mending
+from pgha.operations.pooler_changes import PoolerPair
 from pgha.operations.spoken import spoken
 from pgha.operations.wanted import wanted
 from pgha.provision.actual import Actual
@@ -71,7 +72,7 @@ def first_round(provision: Provision, pairs: Collection[Pair]) -> Provision | No
     They differ only in TLS, which is `on`, and in limits that are to fall, which stay.
     """
     settings, server = provision.settings, provision.server
-    if _passes_tls_on(settings.tls, pairs):
+    if _passes_tls_on(provision, pairs):
         settings = replace(settings, tls=Tls.ON)
     if kept := _kept_limits(pairs):
         lines = "".join(f"{name} = {value}\n" for name, value in kept.items())
@@ -90,17 +91,23 @@ def _trust_changes(pairs: Collection[Pair]) -> bool:
     return any(now and after and now != after for now, after in known)
 
 
-def _passes_tls_on(wanted: Tls, pairs: Collection[Pair]) -> bool:
-    """Tell whether a node that insists on TLS would meet one that does not use it.
+def _passes_tls_on(provision: Provision, pairs: Collection[Pair]) -> bool:
+    """Tell whether a node that insists on TLS would meet a node or a pooler that does not use it.
 
-    Nodes change one at a time, so `required` and `off` must never meet.
+    Nodes change one at a time, so `required` and `off` must never meet. From `on`, a reload has all
+    of them use TLS; what restarts does so only after its turn.
     """
-    now = _tls_now(pairs)
+    wanted, now = provision.settings.tls, _tls_now(pairs)
+    if wanted is not Tls.REQUIRED:
+        return wanted is Tls.OFF and Tls.REQUIRED in now
     costs = (change.cost for pair in pairs for change in differences(pair.now, pair.wanted))
-    restarts = Cost.RESTART in costs or not all(pair.now.runs for pair in pairs)
-    if wanted is Tls.REQUIRED:
-        return Tls.OFF in now or (Tls.ON in now and (restarts or _trust_changes(pairs)))
-    return wanted is Tls.OFF and Tls.REQUIRED in now
+    poolers = (PoolerPair(provision, pair.now, pair.wanted) for pair in pairs)
+    restarts = (
+        Cost.RESTART in costs
+        or not all(pair.now.runs for pair in pairs)
+        or any(pooler.runs and pooler.replaced for pooler in poolers)
+    )
+    return Tls.OFF in now or (Tls.ON in now and (restarts or _trust_changes(pairs)))
 
 
 def _kept_limits(pairs: Collection[Pair]) -> dict[str, int]:

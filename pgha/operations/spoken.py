@@ -12,7 +12,7 @@ _SIZES = ("PGPOOL_CLIENTS", "MEMORY_MB", "max_connections", "POOLER_PORT")
 # What pgha makes of variables → those that may be why it differs.
 _FOLLOWS_FROM = {
     **dict.fromkeys(("pg_hba.conf", "clients_hba.conf", "pool_hba.conf"), _RULES),
-    "pooler's pgbouncer_hba.conf": _RULES,
+    "pooler's hba.conf": _RULES,
     "pooler's pgbouncer.ini": ("POOLER_PORT", "TLS", "PGPORT", *_SIZES),
     "pooler's PUBLISH": ("PUBLISH", "POOLER_PORT"),
     "pooler's LOG_MAX_MB": ("LOG_MAX_MB",),

@@ -2,11 +2,21 @@
 
 from __future__ import annotations
 
+from functools import cache
 from pathlib import Path
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    import jinja2
 
 
 def render(template: str, **values: object) -> str:
     """The text of `templates/<template>` with these values; a missing value is an error."""
+    return _compiled(template).render(values)
+
+
+@cache
+def _compiled(template: str) -> jinja2.Template:
     import jinja2  # 30 ms that only build and init pay
 
     environment = jinja2.Environment(
@@ -16,7 +26,7 @@ def render(template: str, **values: object) -> str:
         keep_trailing_newline=True,
         autoescape=False,
     )
-    return environment.from_string(text_of(template)).render(values)
+    return environment.from_string(text_of(template))
 
 
 def text_of(name: str) -> str:

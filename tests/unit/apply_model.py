@@ -7,13 +7,16 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
+from functools import cache
 
 from pgha.commands import scram
 from pgha.commands.base import Command
 from pgha.commands.limits_of_standbys import NOT_LESS
 from pgha.errors import CommandFailed, PghaError
-from pgha.operations.differences import PGPOOL, node_values, server_values, values_of
+from pgha.operations import differences
+from pgha.operations.differences import PGPOOL, POSTGRESQL, SETTINGS, node_values
 from pgha.operations.execute import Listener, execute
 from pgha.operations.plan import Run
 from pgha.operations.rounds import MOST_ROUNDS, next_round
@@ -28,6 +31,13 @@ from tests.unit.model import Broken, Cut, Model, ModelNode
 
 RULES = f"{OURS}/pg_hba.conf"
 AT_START = ("shared_buffers", "port", "archive_mode", *NOT_LESS)
+
+# The same few texts are looked at before every command.
+values_of = cache(differences.values_of)
+
+
+def server_values(files: dict[str, str]) -> dict[str, str]:
+    return values_of(files[POSTGRESQL]) | values_of(files[SETTINGS])
 
 
 @dataclass
@@ -54,6 +64,8 @@ class ApplyModel(Model):
     left: int | None = None
 
     def furnish(self, now: dict[str, Actual]) -> ApplyModel:
+        # A fence that has to kill is the matter of test_simulation.py.
+        self.clean_fences = 1.0
         self.verifiers = dict(now[self.topology.home].verifiers)
         self.machines = {
             name: Machine(a, dict(a.files), dict(a.made), a.image, a.pooler)
@@ -76,7 +88,7 @@ class ApplyModel(Model):
             machine.was,
             runs=node.up,
             made=dict(machine.made),
-            image=machine.image,
+            image=machine.image if machine.made else "",
             newest=self.image,
             before=machine.before,
             files=dict(machine.files),
@@ -103,17 +115,17 @@ class ApplyModel(Model):
             due = self.plan()
             for turn in due.work.turns:
                 try:
-                    self._carry_out(turn.operation)
+                    self._carry_out(turn.operation, turn.hold)
                 except PghaError:
                     if turn.undo is not None:
-                        self._carry_out(turn.undo)
+                        self._carry_out(turn.undo, turn.hold)
                     raise
             if due.last:
                 return
         raise Broken("the rounds do not end")
 
-    def _carry_out(self, operation) -> None:
-        with self.held():
+    def _carry_out(self, operation, hold: bool) -> None:
+        with self.held() if hold else nullcontext():
             state = self.whole()
             execute(operation(state), state, self, Listener())
 
@@ -195,8 +207,18 @@ class ApplyModel(Model):
             self.machines[name].reads("start", "postgres", "pgpool", "agent")
         super().start_container(name)
 
+    def _tend(self, node: ModelNode) -> None:
+        """An agent also points its Pgpool-II to the primary."""
+        closed = node.door is None
+        super()._tend(node)
+        if hasattr(self, "machines") and node.door is not None and not node.held:
+            if closed:
+                self.machines[node.name].reads("pgpool")
+            for primary in (n.name for n in self.nodes.values() if n.is_primary):
+                node.door = (primary, (primary,))
+
     def _launch(self, node: ModelNode) -> None:
-        if hasattr(self, "machines"):
+        if hasattr(self, "machines") and not node.runs:
             self.machines[node.name].reads("start", "postgres")
         super()._launch(node)
 

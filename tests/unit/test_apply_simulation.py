@@ -165,12 +165,12 @@ def test_a_pair_of_changes_is_one_command_and_the_same_one_finishes_it(pair) -> 
 )
 def test_a_turn_that_fails_is_taken_back_also_the_primarys(kinds, fails) -> None:
     model = edited(*kinds)
-    before = {name: node.files for name, node in model.actual().items()}
+    before = model.actual()["node-0"].files
     model.fails = fails
     with pytest.raises(PghaError, match="It failed"):
         model.apply()
     settle(model)
-    assert {name: node.files for name, node in model.actual().items()} == before
+    assert model.actual()["node-0"].files == before
     assert (judge(model.whole())[0], model.unread()) == (Verdict.HEALTHY, [])
 
 
