@@ -11,7 +11,18 @@ from pgha.commands import postgres as commands
 from pgha.commands.lsn import show_lsn
 from pgha.node import paths, process
 from pgha.node.errors import Failed, Refused
-from pgha.node.postgres import archive, data, gate, needs, placeholders, replay, sql, wal, witness
+from pgha.node.postgres import (
+    archive,
+    data,
+    gate,
+    needs,
+    placeholders,
+    replay,
+    slots,
+    sql,
+    wal,
+    witness,
+)
 from pgha.node.postgres import server as postgres
 from pgha.node.postgres.past import require_newest
 from pgha.node.postgres.sql import SqlFailed
@@ -431,7 +442,7 @@ def fence(
     # stops waiting for a majority (src/backend/replication/syncrep.c, SyncRepCancelWait). Where it
     # is cut off, no majority will ever have that.
     at_once = checkpoint_s == 0 and postgres.quit_primary()
-    how = postgres.stop(kill_after_s)
+    how = postgres.stop(kill_after_s, frozenset() if at_once else slots.logical_senders(node))
     if at_once and how != "killed":
         how = "immediate"
     if not data.has_data():

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import time
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -31,6 +32,9 @@ FAST_STOP_S = 20.0
 IMMEDIATE_STOP_S = 10.0
 START_S = 120.0
 READY_S = 3.0
+# How long a logical consumer has to confirm the last WAL, and how often its walsender is told to
+# end after that.
+CONSUMER_S, AGAIN_S = 0.6, 0.05
 
 
 ENDED = "PostgreSQL ended while it started; its log says why."
@@ -132,12 +136,14 @@ def start(timeout_s: float = START_S) -> None:
         raise Failed("start", f"PostgreSQL takes no connections after {timeout_s:g} s.")
 
 
-def stop(fast_s: float = FAST_STOP_S) -> str:
+def stop(fast_s: float = FAST_STOP_S, logical: frozenset[int] = frozenset()) -> str:
     """End it: fast, and where that takes longer than fast_s, immediate. How it ended.
 
     A session that waits for the quorum gets no success from either: in a fast shutdown PostgreSQL
     warns, and closes the connection without a command tag (src/backend/replication/syncrep.c;
     tests/integration/test_verbs.py tries it).
+
+    logical: the walsenders of logical consumers, which are waited for CONSUMER_S at most.
     """
     number = pid()
     if number is None:
@@ -145,7 +151,7 @@ def stop(fast_s: float = FAST_STOP_S) -> str:
     # One that is held still must not answer anybody first.
     if not stillness.holds(number):
         process.send(number, signal.SIGINT)
-        if process.holds_within(lambda: pid() is None, fast_s):
+        if _ends_within(fast_s, logical):
             return "fast"
     _quit(number)
     if process.holds_within(lambda: pid() is None, IMMEDIATE_STOP_S):
@@ -159,6 +165,26 @@ def stop(fast_s: float = FAST_STOP_S) -> str:
         if process.holds_within(lambda: not titles(), IMMEDIATE_STOP_S):
             return "killed"
     raise Failed("stop", "PostgreSQL does not end.")
+
+
+def _ends_within(fast_s: float, logical: frozenset[int]) -> bool:
+    """Wait for a fast shutdown, and end the logical walsenders that hold it up.
+
+    PostgreSQL waits until each consumer has confirmed all that it was sent (PostgreSQL 17,
+    src/backend/replication/walsender.c, WalSndDone). A walsender that ends by SIGTERM leaves the
+    shutdown a clean one. If its socket is full, it hangs in its last message until the next SIGTERM
+    (src/backend/tcop/postgres.c, ProcessClientWriteInterrupt).
+    """
+    due = time.monotonic() + CONSUMER_S
+
+    def ended() -> bool:
+        nonlocal due
+        if logical and time.monotonic() >= due:
+            slots.end_senders(logical, titles())
+            due = time.monotonic() + AGAIN_S
+        return pid() is None
+
+    return process.holds_within(ended, fast_s)
 
 
 def quit_primary() -> bool:

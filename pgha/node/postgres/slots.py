@@ -8,11 +8,14 @@ from pathlib import Path
 
 from pgha.commands import logical
 from pgha.node import paths, process
-from pgha.node.postgres import sql
+from pgha.node.postgres import data, sql
 from pgha.node.state import Node
 
 # PostgreSQL's process on a standby that copies slots.
 _WORKER = re.compile(r"postgres: (\S+: )?slotsync worker\b")
+_WALSENDER = re.compile(r"postgres: (\S+: )?walsender\b")
+_SENDERS = "SELECT active_pid FROM pg_replication_slots WHERE slot_type = 'logical' AND active;\n"
+ASK_S = 2.0
 
 
 def are_wanted() -> bool:
@@ -43,6 +46,26 @@ def end_worker(titles: dict[int, str]) -> None:
     that is gone. titles: PostgreSQL's processes. With role.conf as it is now none comes again."""
     for pid, title in titles.items():
         if _WORKER.match(title):
+            process.send(pid, signal.SIGTERM)
+
+
+def logical_senders(node: Node) -> frozenset[int]:
+    """Return the processes that read a logical slot now; none if PostgreSQL does not answer.
+
+    Their titles do not tell them from a physical walsender that has sent nothing yet.
+    """
+    if not are_wanted() or not data.accepting():
+        return frozenset()
+    try:
+        return frozenset(map(int, sql.sql(node, _SENDERS, timeout_s=ASK_S)))
+    except sql.SqlFailed:
+        return frozenset()
+
+
+def end_senders(senders: frozenset[int], titles: dict[int, str]) -> None:
+    """End those of `senders` that are still walsenders, as pg_terminate_backend does."""
+    for pid in senders:
+        if _WALSENDER.match(titles.get(pid, "")):
             process.send(pid, signal.SIGTERM)
 
 
