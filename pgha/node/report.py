@@ -155,14 +155,33 @@ class Postgres:
     subscribed: tuple[LogicalSlot, ...] = ()
 
 
+# The error of a part of the probe that took too long.
+LATE = "it did not answer in time"
+
+
+class WalFault(StrEnum):
+    """Why a witness cannot read its WAL: the files are damaged, pg_waldump does not run, or it is
+    of another major version than the WAL."""
+
+    FILES = "files"
+    PROGRAM = "program"
+    VERSION = "version"
+
+
 @dataclass(frozen=True)
 class Wal:
-    """The witness's WAL: whether pg_receivewal runs, and where what it has on disk ends."""
+    """The witness's WAL: whether pg_receivewal runs, and where what it has on disk ends.
+
+    error: why that end is not known. unreadable: why it has records that it cannot read, so that
+    `lsn` is too low or None ("": it reads all). fault: a WalFault with that; "" in older images.
+    """
 
     running: bool
     timeline: int | None = None
     lsn: int | None = None
     error: str = ""
+    unreadable: str = ""
+    fault: str = ""
 
 
 @dataclass(frozen=True)

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from pgha.errors import Refused
-from pgha.limits import COPY_S, HALT_S
-from pgha.node.report import Role
+from pgha.limits import COPY_S, FOLLOW_S, HALT_S
+from pgha.node.report import Role, WalFault
 from pgha.operations.conditions import Condition, container_runs, has_role, is_primary
 from pgha.operations.keeping import TITLE, Limits, keeping
 from pgha.operations.last_primary import has_last_primary
@@ -107,7 +109,7 @@ def _returns(
         tuple(_rewind(n.name, primary.name, term) for n in rewound),
         *(keep_wal(state, n.name) for n in slots),
         tuple(copy(n, primary.name, term) for n in copied),
-        tuple(follow(n.name, primary.name, term, patient=True) for n in joining),
+        tuple(_follow(n, primary.name, term) for n in joining),
         opening(state, primary, (n.name for n in joining)),
         *(admit(state, n.name) for n in voices),
     )
@@ -146,9 +148,33 @@ def _needs_it(state: ClusterState, node: NodeState) -> bool:
     connected = follower is not None and follower.state in PATIENCE
     if not (connected and node.role in (Role.STANDBY, Role.WITNESS)):
         return True
-    if state.half_replaced(node.name):
+    if state.half_replaced(node.name) or _has_damaged_wal(node):
         return True
     return not (kept(state, node.name) and counted(state, node.name))
+
+
+def _has_damaged_wal(node: NodeState) -> bool:
+    wal = node.report.wal if node.report else None
+    return wal is not None and wal.fault == WalFault.FILES
+
+
+def _follow(node: NodeState, primary: str, term: int) -> Step:
+    """Let it follow; a witness whose WAL is damaged begins anew."""
+    name, step = node.name, follow(node.name, primary, term, patient=True)
+    if not _has_damaged_wal(node):
+        return step
+    reads = Condition(f"{name} can read its WAL", (name,), lambda s: _reads_wal(s.node(name)))
+    return replace(
+        step,
+        title=f"Let {name} follow {primary}, its unreadable WAL moved aside",
+        action=verb("follow", upstream=primary, term=term, anew="true", timeout_s=FOLLOW_S),
+        ensures=step.ensures & reads,
+    )
+
+
+def _reads_wal(node: NodeState) -> bool:
+    wal = node.report.wal if node.report else None
+    return wal is not None and wal.lsn is not None and not wal.unreadable
 
 
 def _asks_in_vain(state: ClusterState, node: NodeState) -> bool:

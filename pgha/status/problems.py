@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from pgha.node.report import Role
+from pgha.node.report import LATE, Role, WalFault
 from pgha.problem import Problem
 from pgha.settings.topology import Kind
 from pgha.status import links
@@ -27,6 +27,7 @@ def of_all_nodes(state: ClusterState) -> Iterator[Problem]:
             # What else is wrong with a node that is cut off comes from that.
             yield from _of_links(state, node)
             yield from _of_hanging_disk(node)
+            yield from _of_unreadable_wal(state, node)
             yield from _of_role(state, node)
             yield from _of_replication(state, node)
             yield from _of_pgpool(state, node)
@@ -85,6 +86,25 @@ def _of_role(state: ClusterState, node: NodeState) -> Iterator[Problem]:
             return  # told of the whole cluster
         remedy = LET_IN.format(role=role) if role else "inv status --watch"
         yield Problem("not-accepting", name, message, remedy)
+
+
+def _of_unreadable_wal(state: ClusterState, node: NodeState) -> Iterator[Problem]:
+    """A witness streams and acknowledges all the same, so nothing else shows this."""
+    wal, name = node.report.wal if node.report else None, node.name
+    if wal is None or not (wal.unreadable or wal.error not in ("", LATE)):
+        return
+    why = wal.unreadable or wal.error
+    # Also for an older image, which does not tell the fault and cannot move its WAL aside.
+    remedy = "inv build, then inv apply"
+    if wal.fault == WalFault.VERSION:
+        why = "its pg_waldump is of another major version of PostgreSQL than the cluster"
+    elif wal.fault == WalFault.PROGRAM:
+        remove = node.typed(f"docker rm --force {state.topology.node(name).container}")
+        remedy = f"{remove}, then inv start"
+    elif wal.fault == WalFault.FILES:
+        remedy = _bring_back(state, name) if state.primary else instead(state)
+    message = f"{name} cannot read its WAL, so a failover cannot count on it{because(why)}."
+    yield Problem("wal-unreadable", name, message, remedy)
 
 
 def because(error: str) -> str:

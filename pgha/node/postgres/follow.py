@@ -89,10 +89,17 @@ def stand_aside(node: Node, primary: str, term: int) -> str:
 
 
 def follow(
-    node: Node, source: str, term: int, timeout_s: float = STREAM_S, *, may_replay: bool = False
+    node: Node,
+    source: str,
+    term: int,
+    timeout_s: float = STREAM_S,
+    *,
+    may_replay: bool = False,
+    anew: bool = False,
 ) -> str:
     """Be a follower of `source` in `term`, and stream when this returns; may_replay: or it
-    runs, and streams once it has replayed what is here.
+    runs, and streams once it has replayed what is here. anew: a witness moves its WAL aside
+    first, if it is damaged.
 
     Raises Refused: "old-term", "primary" (it runs as one: fence it first), "diverged",
     "other-cluster"; Failed("upstream"), Failed("not-streaming").
@@ -125,13 +132,15 @@ def follow(
     if node.kind == "witness":
         theirs = upstream.look(node, source, term, wait_s=wait_s)
         change(follower)
-        return witness.follow(
+        moved = witness.set_aside_unreadable(node) if anew else ""
+        did = witness.follow(
             node,
             theirs,
-            _voted(node, before),
+            None if moved else _voted(node, before),
             timeout_s=min(timeout_s, witness.STREAM_S),
             again=follower(before) == before,
         )
+        return f"{did}; {moved}" if moved else did
     if streams_from(node, source) and follower(before) == before:
         gate.open_to_readers(node)
         _drop_own_slots(node)

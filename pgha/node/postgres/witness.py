@@ -12,8 +12,9 @@ from pgha.commands import postgres as commands
 from pgha.commands.lsn import is_beginning_of, segment_name, segment_start
 from pgha.node import paths, process
 from pgha.node.errors import Failed
-from pgha.node.postgres import aside, data, sql, upstream, wal
+from pgha.node.postgres import aside, data, sql, upstream, wal, wal_check
 from pgha.node.postgres.sql import SqlFailed
+from pgha.node.report import WalFault
 from pgha.node.state import Node, sync_directory
 
 PROGRAM = "pg_receivewal"
@@ -160,6 +161,22 @@ def make_way(node: Node, source: upstream.Upstream, end: wal.End | None) -> str:
     if not wrong:
         return ""
     return aside.move_files(Path(node.archive), wrong, note)
+
+
+def set_aside_unreadable(node: Node) -> str:
+    """Move all WAL aside if some of it is damaged, so that the receiver begins where its slot is.
+    Return what was moved; "": nothing.
+
+    All of it: with the readable part alone it would vote with less than it has acknowledged.
+    """
+    found = wal_check.look(node, running=True)
+    if found.fault != WalFault.FILES:
+        return ""
+    stop()
+    archive = Path(node.archive)
+    # The oldest first: if this is cut off, the log still ends where it did.
+    files = sorted(file for file in archive.iterdir() if commands.is_segment(file.name))
+    return aside.move_files(archive, files, f"It could not be read: {found.unreadable}")
 
 
 def enter(archive: Path, source: upstream.Upstream) -> None:

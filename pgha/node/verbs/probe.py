@@ -27,10 +27,12 @@ from pgha.node.postgres import (
     sql,
     tablespaces,
     wal,
+    wal_check,
     witness,
 )
 from pgha.node.postgres.sql import SqlFailed
 from pgha.node.report import (
+    LATE,
     Agent,
     Assignment,
     Certificate,
@@ -109,7 +111,7 @@ def probe(*, offline: bool = False, light: bool = False, limit_s: float = PART_S
     if "data" in parts and "data" not in found:
         found.setdefault("data error", "its data did not answer in time")
     # A part that hangs or fails tells at least what the process list tells.
-    late = str(found.get("postgres error") or found.get("wal error") or "it did not answer in time")
+    late = str(found.get("postgres error") or found.get("wal error") or LATE)
     if "postgres" in parts and "postgres" not in found:
         alive = data.pid() is not None
         found["postgres"] = Postgres(alive, in_recovery=_by_file() if alive else None, error=late)
@@ -358,9 +360,7 @@ def _by_file() -> bool | None:
 
 
 def _wal(node: Node, offline: bool) -> Wal:
-    running = not offline and witness.receiver() is not None
-    end = wal.end_of_witness(node)
-    return Wal(running, end.timeline if end else None, end.lsn if end else None)
+    return wal_check.look(node, running=not offline and witness.receiver() is not None)
 
 
 def _pgpool(more_s: float) -> Door:

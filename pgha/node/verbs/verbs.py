@@ -69,6 +69,7 @@ def _follow(args: Args) -> str:
         args.term(),
         args.number("timeout_s", 50.0),
         may_replay=args.flag("replays"),
+        anew=args.flag("anew"),
     )
 
 
@@ -341,7 +342,7 @@ VERBS: Mapping[str, Verb] = {
     "initdb": Verb(_initdb, "superuser replication"),
     "serve": Verb(_serve, "term voters", light=True),
     "revive": Verb(_revive, "term", light=True),
-    "follow": Verb(_follow, "upstream term timeout_s replays", light=True),
+    "follow": Verb(_follow, "upstream term timeout_s replays anew", light=True),
     "fence": Verb(_fence, "reason to checkpoint_s kill_after_s written", light=True),
     "vote": Verb(_vote, "term for", light=True),
     "stand_aside": Verb(_stand_aside, "primary term", light=True),

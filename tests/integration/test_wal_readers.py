@@ -1,0 +1,94 @@
+"""Who reads the primary's WAL and fails at it: the witness, and a logical consumer."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from pgha.node import paths
+from pgha.waiting import wait_until
+from tests.client.client import docker
+from tests.integration.real_cluster import RealCluster
+from tests.integration.test_past import leader, sql
+
+WITNESS = "node-2"
+
+
+@pytest.fixture(scope="module")
+def real(tmp_path_factory):
+    made = RealCluster("readers", tmp_path_factory.mktemp("readers"))
+    try:
+        made.set_server(wal_level="logical")
+        made.inv("init")
+        yield made
+    finally:
+        made.tear_down()
+
+
+def remedy(real):
+    (found,) = real.becomes("degraded", within_s=20)["problems"][:1]
+    assert (found["code"], found["node"]) == ("wal-unreadable", WITNESS)
+    return found["remedy"]
+
+
+@pytest.mark.parametrize("damaged", ["*", "*.partial"])
+def test_a_witness_with_damaged_wal_is_named_and_recovered(real, damaged):
+    """With the newest segment alone damaged, its log seems to end in the one before."""
+    primary = leader(real)
+    for _ in range(2):
+        sql(real, primary, "SELECT pg_switch_wal(); SELECT pg_logical_emit_message(true, 'a', 'b')")
+    archive = Path(real.client.topology.node(WITNESS).volumes.postgres_archive)
+    wait_until(lambda: list(archive.glob("*.partial")), timeout_s=20, what="a segment has begun")
+    for file in archive.glob(f"0000{damaged}"):
+        with file.open("r+b") as segment:
+            segment.write(b"\xff\xff")  # the magic number of its first page
+    before = set(archive.glob("aside/*/*.partial"))
+    assert remedy(real) == f"inv recovery --node {WITNESS}"
+    real.inv("recovery", "--node", WITNESS)
+    assert real.status()["verdict"] == "healthy"
+    assert set(archive.glob("aside/*/*.partial")) > before
+
+
+def test_a_witness_whose_pg_waldump_does_not_run_is_named_and_made_again(real):
+    leader(real)
+    container = real.container(WITNESS)
+    docker("exec", "-u", "root", container, "sh", "-c", "rm /usr/lib/postgresql/*/bin/pg_waldump")
+    assert remedy(real) == f"docker rm --force {container}, then inv start"
+    docker("rm", "--force", container)
+    real.inv("start")
+    real.becomes("healthy", within_s=30)
+
+
+@pytest.mark.parametrize("unread_mb", [0, 30])
+def test_a_consumer_that_confirms_nothing_leaves_the_shutdown_a_clean_one(real, unread_mb):
+    """It stands still; with 30 MB unread, its walsender's socket is full."""
+    old, slot = leader(real), f"stuck_{unread_mb}"
+    sql(real, old, f"SELECT pg_create_logical_replication_slot('{slot}', 'test_decoding')")
+    # The timeout would end the walsender as well, only later.
+    place = (
+        f"host=/var/run/postgresql port={real.settings.pgport} dbname=postgres"
+        " options=-cwal_sender_timeout=0"
+    )
+    inside = ("-u", "postgres", real.container(old))
+    read = f"echo $$ > /tmp/{slot}; exec pg_recvlogical -d '{place}' -S {slot} --start -n -f -"
+    docker("exec", "-d", *inside, "sh", "-c", f"{read} > /dev/null")
+    streams = (
+        "SELECT pid FROM pg_stat_replication JOIN pg_replication_slots ON pid = active_pid"
+        f" WHERE slot_name = '{slot}' AND state = 'streaming'"
+    )
+    sender = wait_until(lambda: sql(real, old, streams), timeout_s=20, what="the consumer reads")
+    docker("exec", *inside, "sh", "-c", f"kill -STOP $(cat /tmp/{slot})")
+    write = "SELECT count(pg_logical_emit_message(true, 'a', repeat('x', 1000000)))"
+    sql(real, old, f"{write} FROM generate_series(0, {unread_mb})")
+    real.inv("failover", "--yes")
+    docker("exec", *inside, "sh", "-c", f"kill -KILL $(cat /tmp/{slot})")
+
+    journal = map(json.loads, docker("exec", *inside, "cat", str(paths.JOURNAL)).splitlines())
+    fence = [line for line in journal if line.get("verb") == "fence"][-1]
+    print(fence)
+    assert fence["result"].startswith("fenced (fast)")
+    ended = [line for line in real.said().splitlines() if "due to administrator command" in line]
+    assert any(f"[{sender}]" in line for line in ended)
+    assert leader(real) != old
