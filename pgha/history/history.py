@@ -21,6 +21,7 @@ ONE_COMMAND_S = 180.0
 TOGETHER_S = 20.0
 # Commands in which a node follows the primary as a part of something that is told already.
 _MOVES = ("init", "start", "failover", "failback")
+_DISK_FULL = "the disk of its data was full"
 
 
 @dataclass(frozen=True)
@@ -107,15 +108,19 @@ def _events_of(
     stopped, data = False, list[Entry]()
     joined = set[int]()
     revived: Entry | None = None
+    # The agent tells of a full disk just before the `revive` that it leads to.
+    full = was_full = False
     for entry in (e for e in rest if e.node == node):
         if entry.event:
+            full = entry.event == "disk-full" or (full and entry.event != "opened")
             event = _of_agent(entry)
             if event is not None and revived is not None and event.kind is Kind.REOPENED:
-                event, revived = _recovered(event, revived, clocks), None
+                event, revived = _recovered(event, revived, clocks, was_full), None
             if event is not None and not _part_of_a_vote(event, moves):
                 yield event
         elif entry.verb == "revive":
             revived = entry if entry.ok else None
+            was_full, full = full, False
         elif entry.verb == "halt":
             stopped = True
             yield Event(Kind.STOP, entry, "", (node,), entry.by, entry.known_term)
@@ -139,9 +144,9 @@ def _events_of(
             data.clear()
 
 
-def _recovered(opened: Event, revived: Entry, clocks: Clocks) -> Event:
+def _recovered(opened: Event, revived: Entry, clocks: Clocks, disk_full: bool) -> Event:
     """The same primary in the same term, after a crash of PostgreSQL's."""
-    cause = "one of PostgreSQL's processes was killed"
+    cause = _DISK_FULL if disk_full else "one of PostgreSQL's processes was killed"
     out_s = clocks.between_s(clocks.began(revived), clocks.at(opened.entry))
     text = f"{revived.node} recovered in place: {cause}"
     return replace(opened, text=text, cause=cause, out_s=out_s)
@@ -217,6 +222,8 @@ def _of_agent(entry: Entry) -> Event | None:
         leader = entry.text("leader") or "the primary"
         text = f"{leader} was not heard any more{f': {why}' if why else ''}"
         return replace(event, text=told or text, nodes=(node, leader))
+    if entry.event == "disk-full":
+        return replace(event, text=f"PostgreSQL ended while {_DISK_FULL}", cause=_DISK_FULL)
     if entry.event == "applied":
         return replace(event, kind=Kind.APPLIED, text=entry.text("text"), by=entry.by, nodes=())
     if entry.event == "elected":

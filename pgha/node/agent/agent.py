@@ -30,7 +30,7 @@ from pgha.node.agent.learning import Learner
 from pgha.node.agent.link import Link
 from pgha.node.agent.pooling import Pooling
 from pgha.node.agent.pulse import Pulse
-from pgha.node.agent.sight import Sight, complaint
+from pgha.node.agent.sight import Sight, complaint, disk_is_full
 from pgha.node.agent.waking import Waking
 from pgha.node.agent.watchdog import give_sign
 from pgha.node.election.election import Election
@@ -267,12 +267,18 @@ class Agent:
         return postgres.quit_primary()
 
     def _revive(self, local: Local) -> None:
-        """A primary that ended since one of its processes was killed is started again at once, and
-        goes on in its term: for everybody it recovers in place."""
-        if self._sight.crashed and not self._reviving:
-            self._reviving = True
-            order = Do("revive", {"term": local.term}, "one of its processes was killed")
-            self._workers[order.door].do(order)
+        """Start a primary again at once that has crashed: one of its processes was killed, or found
+        no room for WAL. It goes on in its term: for everybody it recovers in place."""
+        if not self._sight.crashed or self._reviving:
+            return
+        self._reviving = True
+        why = "one of its processes was killed"
+        if disk_is_full():
+            # An event of its own, since the start may fail and another node take over.
+            why = "PostgreSQL ended while the disk of its data was full"
+            self._act([Say("disk-full", why, {"term": local.term})])
+        order = Do("revive", {"term": local.term}, why)
+        self._workers[order.door].do(order)
 
     def _still_wanted(self, primary: str) -> bool:
         """For a steer that is under way, in another thread."""

@@ -14,13 +14,11 @@ from pgha.node.agent.pulse import Pulse
 from pgha.node.election.types import Local, Rest, Server
 from pgha.node.errors import Failed, VerbError
 from pgha.node.pgpool import process as pgpool_process
-from pgha.node.postgres import data, gate, witness
+from pgha.node.postgres import data, gate, room, witness
 from pgha.node.postgres import server as postgres
 from pgha.node.report import Assignment, Role
 from pgha.node.state import Node, read_assignment
 
-# With less room than this a data directory is no primary's.
-ROOM_BYTES = 64 * 1024 * 1024
 DISK_S = 1.0
 # The loop waits for pg_control; more than the election timeout, and it would be taken for asleep.
 CONTROL_S = 0.8
@@ -213,12 +211,17 @@ class Sight:
             return True
         now = time.monotonic()
         if now - self._room[0] >= DISK_S:
-            try:
-                disk = os.statvfs(paths.DATA)
-                self._room = now, disk.f_bavail * disk.f_frsize >= ROOM_BYTES
-            except OSError:
-                self._room = now, True
+            self._room = now, not disk_is_full()
         return self._room[1] and not self._disk.hangs()
+
+
+def disk_is_full() -> bool:
+    """Whether the disk of the data is known to have too little room for a primary."""
+    try:
+        disk = os.statvfs(paths.DATA)
+    except OSError:
+        return False
+    return disk.f_bavail * disk.f_frsize < room.FULL_BYTES
 
 
 def _stamp(file: Path) -> int:

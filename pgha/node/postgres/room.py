@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 GIB = 1024**3
+# With less room than this a disk counts as full, and a data directory on it is no primary's.
+FULL_BYTES = 64 * 1024 * 1024
 # So much of a disk stays free.
 RESERVE_SHARE = 10
 # On a disk that is nearly full the WAL may take half of what is left, up to this much: who was away
