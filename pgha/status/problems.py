@@ -6,10 +6,11 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from pgha.node.report import LATE, Role, WalFault
+from pgha.node.report import LATE, Disk, Role, WalFault
 from pgha.problem import Problem
 from pgha.settings.topology import Kind
 from pgha.status import links
+from pgha.status.disks import MAKE_ROOM, full_disk, make_room, room_for, room_for_a_primary
 from pgha.status.lag import to_receive, to_replay
 from pgha.status.state import LET_IN, NOT_RUNNING, ClusterState, ContainerStatus, NodeState
 
@@ -31,7 +32,7 @@ def of_all_nodes(state: ClusterState) -> Iterator[Problem]:
             yield from _of_role(state, node)
             yield from _of_replication(state, node)
             yield from _of_pgpool(state, node)
-            yield from of_disks(node)
+            yield from of_disks(node, state)
             yield from _of_agent(state, node)
 
 
@@ -117,7 +118,8 @@ def _bring_back(state: ClusterState, name: str, *, whole: bool = False) -> str:
     whole: only a new copy will do."""
     if links.cut_off(state, name):
         return links.remedy(state, name)
-    return f"inv recovery --node {name}{' --force' if whole else ''}"
+    recover = f"inv recovery --node {name}{' --force' if whole else ''}"
+    return room_for(state, state.node(name)) or recover
 
 
 def instead(state: ClusterState) -> str:
@@ -131,7 +133,8 @@ def instead(state: ClusterState) -> str:
         # The network between them is cut. Another node may join two that do not hear one another.
         idle = any(n.container in NOT_RUNNING for n in state.nodes)
         return "inv start" if idle else "inv status --watch"
-    return "inv failover" if state.having(Role.STANDBY) else "inv start"
+    command = "inv failover" if state.having(Role.STANDBY) else "inv start"
+    return room_for_a_primary(state) or command
 
 
 def _of_replication(state: ClusterState, node: NodeState) -> Iterator[Problem]:
@@ -220,15 +223,30 @@ def _of_hanging_disk(node: NodeState) -> Iterator[Problem]:
         yield Problem("disk-hangs", node.name, message, node.typed("dmesg | tail"))
 
 
-def of_disks(node: NodeState, *, grave: bool = True) -> Iterator[Problem]:
+def of_full_disks(state: ClusterState) -> Iterator[Problem]:
+    """They come before all else: no command helps such a node until it has room."""
+    for node in state.nodes:
+        disk = full_disk(node)
+        if disk is not None:
+            message = f"{node.name}'s disk is full: {_free(disk)}."
+            yield Problem("disk-low", node.name, message, make_room(state, node, disk))
+
+
+def _free(disk: Disk) -> str:
+    return f"{_size(disk.free_bytes)} are free of {_size(disk.total_bytes)} at {disk.path}"
+
+
+def of_disks(
+    node: NodeState, state: ClusterState | None = None, *, grave: bool = True
+) -> Iterator[Problem]:
     """grave: the disks that are below both limits, which count for the verdict; else those that
-    are below one."""
+    are below one. A full one is left to `of_full_disks`. With `state` the advice names the path."""
     for disk in node.report.disks if node.report else ():
         limits = (disk.total_bytes * DISK_WARNING_SHARE, DISK_WARNING_BYTES)
-        if sum(disk.free_bytes < limit for limit in limits) == (2 if grave else 1):
-            free = f"{_size(disk.free_bytes)} are free of {_size(disk.total_bytes)}"
-            message = f"{node.name}: {free} at {disk.path}."
-            remedy = "remove what you no longer need of aside/ there, or enlarge that disk"
+        below = sum(disk.free_bytes < limit for limit in limits)
+        if below == (2 if grave else 1) and disk != full_disk(node):
+            message = f"{node.name}: {_free(disk)}."
+            remedy = make_room(state, node, disk) if state else MAKE_ROOM.format("aside/ there")
             yield Problem("disk-low", node.name, message, remedy)
 
 

@@ -8,10 +8,18 @@ from enum import Enum
 from pgha.node.report import Role
 from pgha.problem import Problem
 from pgha.status import links
+from pgha.status.disks import room_for_a_primary
 from pgha.status.mirroring import mirrored, of_mirrors
 from pgha.status.news import news
 from pgha.status.past import from_the_past
-from pgha.status.problems import _bring_back, instead, of_all_nodes, of_images, shortage
+from pgha.status.problems import (
+    _bring_back,
+    instead,
+    of_all_nodes,
+    of_full_disks,
+    of_images,
+    shortage,
+)
 from pgha.status.state import NOT_RUNNING, ClusterState, ContainerStatus, NodeState
 
 
@@ -47,7 +55,12 @@ def judge(state: ClusterState) -> tuple[Verdict, tuple[Problem, ...]]:
     primaries = state.having(Role.PRIMARY)
     if len(primaries) > 1:
         first = (_split_brain(state, primaries),)
-        return Verdict.SPLIT_BRAIN, (*first, *of_all_nodes(state), *of_images(state))
+        return Verdict.SPLIT_BRAIN, (
+            *first,
+            *of_full_disks(state),
+            *of_all_nodes(state),
+            *of_images(state),
+        )
     if not any(n.has_data or n.container is not ContainerStatus.MISSING for n in state.nodes):
         unknown = any(n.container is ContainerStatus.UNKNOWN for n in state.nodes)
         if not unknown:
@@ -58,6 +71,7 @@ def judge(state: ClusterState) -> tuple[Verdict, tuple[Problem, ...]]:
     down = (*_no_primary(state), *_no_quorum(state))
     coming = state.uncounted
     problems = (
+        *of_full_disks(state),
         *_unseen_primary(state),
         *_members(state),
         *_initialising(state),
@@ -102,7 +116,8 @@ def _no_primary(state: ClusterState) -> Iterator[Problem]:
         message = "There is no primary: nothing can be written."
         yield Problem("no-primary", None, message, instead(state))
     else:
-        yield Problem("no-primary", None, "No node serves as the primary.", "inv start")
+        remedy = room_for_a_primary(state) or "inv start"
+        yield Problem("no-primary", None, "No node serves as the primary.", remedy)
 
 
 def _members(state: ClusterState) -> Iterator[Problem]:

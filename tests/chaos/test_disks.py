@@ -52,6 +52,10 @@ FILLER = (
     "CREATE TABLE IF NOT EXISTS filler (t text STORAGE PLAIN);"
     "INSERT INTO filler SELECT repeat('x', 7000) FROM generate_series(1, 40000)"
 )
+ONLY_WAL = (
+    "SELECT count(pg_logical_emit_message(false, 'filler', repeat('x', 1000000)))"
+    " FROM generate_series(1, 1200)"
+)
 
 
 def write_too_much(cluster: ChaosCluster) -> None:
@@ -100,6 +104,26 @@ def test_both_data_volumes_are_full_and_it_goes_on_when_there_is_space(
         s.writes_go_on()
         assert cluster.heals().term <= s.before.term + 3
         assert_sound(cluster)
+
+
+def test_status_and_history_name_the_full_disks(world: tuple[ChaosCluster, Disks]) -> None:
+    cluster, disks = world
+    with cluster.scenario() as s:
+        both = [fill(n, disks[n, "postgres_data"], "data") for n in (s.standby, s.primary)]
+        with all_of(*both):
+            # No table grows, so it is the WAL that finds no room, and PostgreSQL ends.
+            with pytest.raises((AssertionError, subprocess.TimeoutExpired)):
+                cluster.client.psql(ONLY_WAL, door=False)
+            problems = cluster.becomes("down", within_s=GOES_ON_S)["problems"]
+            for problem in problems[:2]:
+                aside = volume(cluster, problem["node"], "postgres_data") / "aside"
+                assert (problem["code"], str(aside) in problem["remedy"]) == ("disk-low", True)
+            assert not [p for p in problems if "inv failover" in p["remedy"]]
+        s.writes_go_on()
+        cluster.heals()
+        told = cluster.inv("history", "--json").stdout
+        assert f"{s.primary}: PostgreSQL ended while the disk of its data was full" in told
+        assert "was killed" not in told
 
 
 def test_the_primarys_archive_volume_is_full_and_writes_go_on(

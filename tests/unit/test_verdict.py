@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from pgha.errors import Refused
+from pgha.node import paths
 from pgha.node.report import Agent, Disk, Door, Role
 from pgha.operations.membership import require_members
 from pgha.operations.recovery import primary_of
@@ -35,6 +36,7 @@ from tests.unit.builders import (
     stopped,
     three_and_a_witness,
     three_hosts,
+    two_and_a_witness,
     two_nodes,
     unknown,
     witness,
@@ -42,6 +44,7 @@ from tests.unit.builders import (
 
 MB = 1024 * 1024
 GB = 1024 * MB
+FULL = (Disk(str(paths.VOLUME), 100 * GB, 8 * MB),)
 
 
 def healthy_but(*drafts: Draft) -> ClusterState:
@@ -58,6 +61,12 @@ def problem(state: ClusterState, code: str) -> Problem:
     found = [p for p in judge(state)[1] if p.code == code]
     assert found, f"{code} is not among {[p.code for p in judge(state)[1]]}"
     return found[0]
+
+
+def make_room(name: str, volume: str = "postgres_data") -> str:
+    node = two_and_a_witness().node(name)
+    aside = f"{getattr(node.volumes, volume)}/aside/ on {node.host}"
+    return f"remove what you no longer need of {aside}, or enlarge that disk"
 
 
 def test_a_healthy_cluster_has_no_problem() -> None:
@@ -189,10 +198,10 @@ def test_nobody_is_sent_to_a_failover_that_no_majority_can_grant() -> None:
         (standby("node-1", door=door("node-1", "node-1")), "door-astray", "node-1", "inv recovery"),
         (standby("node-1", door=door("node-0", "node-0")), "door-view", "node-1", "inv recovery"),
         (
-            standby("node-1", disks=(Disk("/data", 100 * GB, 500 * MB),)),
+            standby("node-1", disks=(Disk(str(paths.VOLUME), 100 * GB, 500 * MB),)),
             "disk-low",
             "node-1",
-            "remove what you no longer need of aside/ there, or enlarge that disk",
+            make_room("node-1"),
         ),
     ],
     ids=lambda value: value if isinstance(value, str) else "",
@@ -215,6 +224,30 @@ def test_a_node_that_only_a_copy_helps_is_given_one() -> None:
     report = replace(node.report, agent=Agent(True, why="a tablespace is gone", needs_copy=True))
     found = problem(state.with_nodes(replace(node, report=report)), "down")
     assert found.remedy == "inv recovery --node node-1 --force"
+
+
+@pytest.mark.parametrize("other", [standby, down])
+def test_full_disks_come_first_and_no_command_is_advised(other) -> None:
+    nodes = crashed("node-0", disks=FULL), other("node-1", disks=FULL), idle_witness("node-2")
+    verdict, problems = judge(cluster(*nodes))
+    assert verdict is Verdict.DOWN
+    first = [(p.code, p.remedy) for p in problems if "disk" in p.code]
+    assert first == [("disk-low", make_room("node-0")), ("disk-low", make_room("node-1"))]
+    assert [p.code for p in problems[:3]] == ["disk-low", "disk-low", "no-primary"]
+    assert {p.remedy for p in problems} == {make_room("node-0"), make_room("node-1")}
+
+
+def test_a_standby_with_room_takes_over_from_a_full_primary() -> None:
+    state = cluster(crashed("node-0", disks=FULL), standby("node-1"), idle_witness("node-2"))
+    assert problem(state, "no-primary").remedy == "inv failover"
+
+
+def test_followers_with_full_disks_need_room_before_a_recovery() -> None:
+    archive = (Disk("/var/lib/postgresql/archive", 100 * GB, 0),)
+    state = healthy_but(down("node-1", disks=FULL), idle_witness("node-2", disks=archive))
+    assert problem(state, "no-quorum").remedy == make_room("node-1")
+    remedies = [p.remedy for p in judge(state)[1] if p.code == "down"]
+    assert remedies == [make_room("node-1"), make_room("node-2", "postgres_archive")]
 
 
 def test_a_disk_that_hangs_is_named_before_what_comes_of_it() -> None:
