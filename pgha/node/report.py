@@ -172,8 +172,8 @@ class WalFault(StrEnum):
 class Wal:
     """The witness's WAL: whether pg_receivewal runs, and where what it has on disk ends.
 
-    error: why that end is not known. unreadable: why it has records that it cannot read, so that
-    `lsn` is too low or None ("": it reads all). fault: a WalFault with that; "" in older images.
+    error: why that end is not known. unreadable: why it has records that it cannot read ("": none
+    was found, or nobody looked). fault: a WalFault with that; "" in older images.
     """
 
     running: bool

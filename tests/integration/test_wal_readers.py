@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -28,26 +29,34 @@ def real(tmp_path_factory):
 
 
 def remedy(real):
-    (found,) = real.becomes("degraded", within_s=20)["problems"][:1]
-    assert (found["code"], found["node"]) == ("wal-unreadable", WITNESS)
+    def named():
+        return [p for p in real.status()["problems"] if p["code"] == "wal-unreadable"]
+
+    (found,) = wait_until(named, timeout_s=20, what="status names the witness")
+    assert (found["node"], real.status()["verdict"]) == (WITNESS, "degraded")
     return found["remedy"]
 
 
 @pytest.mark.parametrize("damaged", ["*", "*.partial"])
 def test_a_witness_with_damaged_wal_is_named_and_recovered(real, damaged):
-    """With the newest segment alone damaged, its log seems to end in the one before."""
+    """With the newest segment alone damaged, its log would seem to end in the one before."""
     primary = leader(real)
     for _ in range(2):
         sql(real, primary, "SELECT pg_switch_wal(); SELECT pg_logical_emit_message(true, 'a', 'b')")
     archive = Path(real.client.topology.node(WITNESS).volumes.postgres_archive)
-    wait_until(lambda: list(archive.glob("*.partial")), timeout_s=20, what="a segment has begun")
+    # Commits wait for one follower only, and a segment that came later would be a sound one.
+    has_all = (
+        "SELECT 1 FROM pg_stat_replication"
+        f" WHERE application_name = '{WITNESS}' AND flush_lsn = pg_current_wal_flush_lsn()"
+    )
+    wait_until(lambda: sql(real, primary, has_all), timeout_s=60, what="the witness has all WAL")
     for file in archive.glob(f"0000{damaged}"):
         with file.open("r+b") as segment:
             segment.write(b"\xff\xff")  # the magic number of its first page
     before = set(archive.glob("aside/*/*.partial"))
     assert remedy(real) == f"inv recovery --node {WITNESS}"
     real.inv("recovery", "--node", WITNESS)
-    assert real.status()["verdict"] == "healthy"
+    real.becomes("healthy", within_s=20)
     assert set(archive.glob("aside/*/*.partial")) > before
 
 
@@ -87,8 +96,25 @@ def test_a_consumer_that_confirms_nothing_leaves_the_shutdown_a_clean_one(real, 
 
     journal = map(json.loads, docker("exec", *inside, "cat", str(paths.JOURNAL)).splitlines())
     fence = [line for line in journal if line.get("verb") == "fence"][-1]
-    print(fence)
     assert fence["result"].startswith("fenced (fast)")
     ended = [line for line in real.said().splitlines() if "due to administrator command" in line]
     assert any(f"[{sender}]" in line for line in ended)
     assert leader(real) != old
+
+
+def test_a_witness_that_receives_much_wal_is_never_named(real):
+    """Records of a few bytes, and of more than two segments; segments that are ended early."""
+    write = (
+        "SELECT pg_logical_emit_message(false, 'a', repeat('x', size), true), pg_sleep(0.05),"
+        " CASE size WHEN 9000 THEN pg_switch_wal() END FROM generate_series(1, 5),"
+        " unnest(ARRAY[10, 9000, 3000000, 40000000]) size"
+    )
+    probe = ("exec", "-u", "postgres", real.container(WITNESS), "pgha-node", "probe")
+    seen = []
+    with ThreadPoolExecutor() as pool:
+        writing = pool.submit(sql, real, leader(real), write)
+        while not writing.done():
+            seen.append(json.loads(docker(*probe))["report"]["wal"])
+        writing.result()
+    assert seen
+    assert [wal for wal in seen if wal["unreadable"]] == []

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from pgha.commands.postgres import PAGE_BYTES
+from pgha.node.errors import Failed
 from pgha.node.postgres import data, wal_check
 from pgha.node.postgres.wal import SEGMENT_BYTES
 from pgha.node.report import LATE, Wal, from_json
@@ -86,6 +87,27 @@ def test_records_that_are_not_found_are_a_fault(tmp_path, look, script, major, f
     found = look(script, major)
     assert (found.fault, bool(found.error), found.lsn) == (fault, fails, None)
     assert found.unreadable
+
+
+def test_a_long_unreadable_log_is_not_searched_for_its_end(tmp_path, look):
+    for start in range(FIVE, FIVE + 20 * SEGMENT_BYTES, SEGMENT_BYTES):
+        lay(tmp_path, 1, start, page(start, 50, 50))
+    assert look(f"echo $1 >> {tmp_path}/calls; {FINDS_NOTHING}").fault == "files"
+    assert (tmp_path / "calls").read_text().split() == ["--path", "--version"]
+
+
+def test_a_witness_votes_with_nothing_only_if_it_has_no_complete_record(tmp_path):
+    node = SimpleNamespace(archive=str(tmp_path))
+    lay(tmp_path, 1, FIVE, page(FIVE, 20_000))
+    wal_check.require_empty(node)
+    lay(tmp_path, 1, FIVE, page(FIVE, 50, 50))
+    with pytest.raises(Failed, match="cannot read"):
+        wal_check.require_empty(node)
+
+
+def test_a_failure_while_the_receiver_goes_on_to_other_files_is_no_fault(tmp_path, look):
+    lay(tmp_path, 1, FIVE, page(FIVE, 50, 50))
+    assert look(f"touch {tmp_path}/$$.partial; false") == Wal(True, error=LATE)
 
 
 def with_wal(**told):

@@ -19,6 +19,7 @@ from pgha.node.postgres import (
     sql,
     upstream,
     wal,
+    wal_check,
     witness,
 )
 from pgha.node.postgres import server as postgres
@@ -68,6 +69,9 @@ def vote(node: Node, term: int, candidate: str) -> str:
 
     change(granted)
     end = end or wal.end_on_disk(node)
+    if end is None and node.kind == "witness":
+        # With a vote "up to nothing" the winner would not ask for what it has acknowledged.
+        wal_check.require_empty(node)
     change(
         lambda a: replace(
             granted(a),

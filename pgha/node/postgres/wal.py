@@ -119,6 +119,11 @@ def end_of_segments(directory: Path, timeline: int) -> int | None:
     return None
 
 
+def reads_record(log: Log, lsn: int) -> bool:
+    """Whether pg_waldump can read the record that begins at `lsn`. Raises Failed("wal")."""
+    return _last_record(log, lsn, limit=1) is not None
+
+
 def _last_record_end(log: Log, start: int) -> int | None:
     """The end of the last record that begins at or after `start`; None where there is none."""
     last = _last_record(log, start)

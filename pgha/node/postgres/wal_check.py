@@ -19,7 +19,7 @@ from pgha.commands.postgres import LONG_HEADER_BYTES, PAGE_BYTES, SHORT_HEADER_B
 from pgha.node import process
 from pgha.node.errors import Failed
 from pgha.node.postgres import data, wal
-from pgha.node.report import Wal, WalFault
+from pgha.node.report import LATE, Wal, WalFault
 from pgha.node.state import Node
 
 # xlp_magic, xlp_pageaddr, xlp_rem_len.
@@ -28,6 +28,7 @@ _HEADER = struct.Struct("<H6xQI")
 _MAJORS = {0xD110: "15", 0xD113: "16", 0xD116: "17", 0xD118: "18"}
 # A record may fill many segments, and a probe must not read them all.
 SEGMENTS = 2
+TRIES = 3
 VERSION_S = 5.0
 
 
@@ -43,25 +44,43 @@ class RecordStart:
 def look(node: Node, running: bool) -> Wal:
     """Return where the witness's WAL ends, and what of it cannot be read.
 
-    A fault has to be seen twice: the receiver renames a segment that is full, also under a reader.
+    The receiver renames a segment that is full, also under a reader. So a fault counts only if
+    the files kept their names meanwhile.
     """
-    found = _look(node, running)
-    return _look(node, running) if found.unreadable else found
+    archive = Path(node.archive)
+    for _ in range(TRIES):
+        names = set(archive.glob("*.partial"))
+        found = _look(node, running)
+        if not found.unreadable or names == set(archive.glob("*.partial")):
+            return found
+    return Wal(running, error=LATE)
 
 
 def _look(node: Node, running: bool) -> Wal:
-    whole = None
+    archive, whole = Path(node.archive), None
     try:
-        # In this order, since the log grows meanwhile.
-        whole = complete_record(Path(node.archive))
-        end = wal.end_of_witness(node)
+        # First, since the search for the end would try every segment of an unreadable log.
+        whole = complete_record(archive)
+        if whole and not wal.reads_record(wal.log_of(archive, whole.timeline), whole.lsn):
+            # Without an end and an error, `failover` does not ask for its vote.
+            why = f"pg_waldump does not find the record at {show_lsn(whole.lsn)}"
+            return Wal(running, unreadable=why, fault=_fault(whole))
+        return unchecked(node, running)
     except (Failed, OSError) as error:
         return Wal(running, error=str(error), unreadable=str(error), fault=_fault(whole))
-    timeline, lsn = (end.timeline, end.lsn) if end else (None, None)
-    if whole is None or (timeline or 0, lsn or 0) > (whole.timeline, whole.lsn):
-        return Wal(running, timeline, lsn)
-    why = f"pg_waldump does not find the record at {show_lsn(whole.lsn)}"
-    return Wal(running, timeline, lsn, unreadable=why, fault=_fault(whole))
+
+
+def unchecked(node: Node, running: bool) -> Wal:
+    """Return where the witness's WAL ends, and no more. Raises Failed("wal"), OSError."""
+    end = wal.end_of_witness(node)
+    return Wal(running, end.timeline if end else None, end.lsn if end else None)
+
+
+def require_empty(node: Node) -> None:
+    """For a witness that has found no end of its log. Raises Failed("wal") if it has records."""
+    whole = complete_record(Path(node.archive))
+    if whole is not None:
+        raise Failed("wal", f"pg_waldump cannot read this node's WAL at {show_lsn(whole.lsn)}.")
 
 
 def _fault(whole: RecordStart | None) -> WalFault:

@@ -96,7 +96,7 @@ def probe(*, offline: bool = False, light: bool = False, limit_s: float = PART_S
         return Report(node="", assignment=_assignment(), busy=error.message)
     parts: dict[str, Callable[[], Any]] = {"disks": lambda: _disks(node)}
     if node.kind == "witness":
-        parts["wal"] = lambda: _wal(node, offline)
+        parts["wal"] = lambda: _wal(node, offline, light)
     else:
         parts["data"] = _data
         parts["log end"] = _log_end
@@ -359,8 +359,9 @@ def _by_file() -> bool | None:
     return True if data.in_recovery_by_file() else None
 
 
-def _wal(node: Node, offline: bool) -> Wal:
-    return wal_check.look(node, running=not offline and witness.receiver() is not None)
+def _wal(node: Node, offline: bool, light: bool) -> Wal:
+    running = not offline and witness.receiver() is not None
+    return wal_check.unchecked(node, running) if light else wal_check.look(node, running)
 
 
 def _pgpool(more_s: float) -> Door:
