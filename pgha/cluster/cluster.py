@@ -145,13 +145,14 @@ class Cluster:
         from pgha.provision.fingerprint import fingerprint
         from pgha.status.certificates import of_certificates
         from pgha.status.document import status_of
-        from pgha.status.news import unapplied
+        from pgha.status.news import of_passwords, unapplied
 
         seen = status_of(self._access.whole(patient=patient))
         # News: nobody is called at night because of them, so the verdict stays.
         news = (
             *exposures(self.settings, self._source),
             *unapplied(seen.state, fingerprint(self.settings, self._access.provision.server.text)),
+            *of_passwords(seen.state, self.settings),
             *of_certificates(seen.state, time.time()),
         )
         return replace(seen, problems=(*seen.problems, *news))

@@ -99,3 +99,17 @@ def fits(stored: str, password: str) -> bool:
         return hmac.compare_digest(verifier(password, salt, int(match[1])), stored)
     except ValueError:
         return False
+
+
+def hint(stored: str) -> str:
+    """Return what shows whether a password fits a verifier, and lets nobody log in: its salt and
+    the first 16 bits of a digest. "": it is no SCRAM verifier."""
+    salted, _, keys = stored.rpartition("$")
+    digest = hashlib.sha256(keys.encode()).hexdigest()[:4]
+    return f"{salted}${digest}" if salted.startswith("SCRAM-SHA-256$") else ""
+
+
+def fits_hint(given: str, password: str) -> bool:
+    """Tell whether a password may be that of a `hint`. One wrong one in 65,536 is taken for it."""
+    iterations, _, salt = given.split("$")[1].partition(":")
+    return hint(verifier(password, base64.b64decode(salt), int(iterations))) == given

@@ -127,7 +127,7 @@ class Postgres:
     where the segment begins that it replays. logical: a primary's logical slots that are to survive
     a failover, or those that a standby has copied and could serve.
     receives: its WAL receiver streams, be it from a server outside the cluster. subscribed: all of
-    a primary's logical slots.
+    a primary's logical slots. password_hints: a primary's own roles, each with its `scram.hint`.
     """
 
     running: bool
@@ -153,6 +153,7 @@ class Postgres:
     logical: tuple[str, ...] = ()
     receives: bool = False
     subscribed: tuple[LogicalSlot, ...] = ()
+    password_hints: tuple[tuple[str, str], ...] = ()
 
 
 # The error of a part of the probe that took too long.

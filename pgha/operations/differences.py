@@ -6,6 +6,7 @@ import json
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
+from functools import lru_cache
 
 from pgha.node import paths
 from pgha.operations.backup_changes import changed_variables
@@ -79,7 +80,8 @@ _OF_DATA = {
 }
 
 
-def values_of(text: str) -> dict[str, str]:
+@lru_cache(maxsize=64)
+def values_of(text: str) -> Mapping[str, str]:
     """The settings of a file in PostgreSQL's syntax, as we write them; the last one wins."""
     return {
         name.lower(): value[1:-1].replace("''", "'") if value.startswith("'") else value
@@ -228,8 +230,8 @@ def _names(node: Mapping[str, object]) -> list[object]:
 
 
 def _goes_without_saying(actual: Actual, wanted: Wanted, name: str) -> bool:
-    now, after = node_values(actual.files), node_values(wanted.files)
-    return now.get("tls") != after.get("tls") and _OF_TLS.fullmatch(name) is not None
+    tls = (node_values(each.files).get("tls") for each in (actual, wanted))
+    return _OF_TLS.fullmatch(name) is not None and len(set(tls)) > 1
 
 
 def agent_reads(actual: Actual, wanted: Wanted) -> bool:

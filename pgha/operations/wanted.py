@@ -6,6 +6,7 @@ import json
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
+from functools import cached_property
 from types import MappingProxyType
 
 from pgha.checks.drift import MOST_CLUSTERS
@@ -34,7 +35,7 @@ class Wanted:
     mounts: Mapping[str, str]
     written: tuple[File, ...]
 
-    @property
+    @cached_property
     def files(self) -> dict[str, str]:
         """Their texts, by their paths."""
         return {file.path: file.content.reveal() for file in self.written}

@@ -5,10 +5,12 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator
 
+from pgha.commands import scram
 from pgha.commands.pgpool import is_ours
 from pgha.node import paths
 from pgha.problem import Problem
 from pgha.settings.topology import Kind
+from pgha.settings.variables import Settings
 from pgha.status.backups import of_backups
 from pgha.status.poolers import of_poolers
 from pgha.status.problems import of_disks
@@ -25,7 +27,7 @@ def news(state: ClusterState) -> Iterator[Problem]:
     yield from _of_tablespaces(state)
     yield from _of_slots(state)
     yield from _of_subscribers(state)
-    yield from (p for node in state.nodes for p in of_disks(node, grave=False))
+    yield from (p for node in state.nodes for p in of_disks(node, state, grave=False))
     yield from of_kept_wal(state)
     yield from of_backups(state)
     yield from of_poolers(state)
@@ -38,6 +40,20 @@ def unapplied(state: ClusterState, fingerprint: str) -> Iterator[Problem]:
         who = "The nodes do" if len(told) == len(state.nodes) else f"{' and '.join(told)} may"
         message = f"{who} not have the present settings yet."
         yield Problem("unapplied", None, message, "inv apply --dry-run")
+
+
+def of_passwords(state: ClusterState, settings: Settings) -> Iterator[Problem]:
+    """Passwords of the settings that the cluster's own roles do not have."""
+    report = state.primary.report if state.primary else None
+    hints = dict(report.postgres.password_hints if report and report.postgres else ())
+    for variable, role, password in (
+        ("POSTGRES_PASSWORD", settings.postgres_user, settings.postgres_password),
+        ("REPLICATION_PASSWORD", settings.replication_user, settings.replication_password),
+    ):
+        if hints.get(role) and not scram.fits_hint(hints[role], password.reveal()):
+            message = f"{variable} is not the password that {role} has in the cluster."
+            remedy = "write the cluster's password into the file, or set the file's by inv apply"
+            yield Problem("other-password", None, message, remedy)
 
 
 def _of_pgpools(state: ClusterState) -> Iterator[Problem]:

@@ -111,8 +111,10 @@ def test_what_the_agents_read_stops_nobody(cluster) -> None:
 
 def test_the_clusters_own_passwords(cluster) -> None:
     cluster.change(REPLICATION_PASSWORD="another one", POSTGRES_PASSWORD="and another")
+    assert "other-password" in codes(cluster)
     said = cluster.inv("apply")
     assert "another" not in said.stdout + said.stderr
+    assert "other-password" not in codes(cluster)
     cluster.client.start()
     assert cluster.client.psql("SELECT 1") == "1"
     for node in ("node-1", "node-2"):

@@ -9,14 +9,12 @@ import json
 from collections.abc import Iterator
 from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
-from functools import cache
 
 from pgha.commands import scram
 from pgha.commands.base import Command
 from pgha.commands.limits_of_standbys import NOT_LESS
 from pgha.errors import CommandFailed, PghaError
-from pgha.operations import differences
-from pgha.operations.differences import PGPOOL, POSTGRESQL, SETTINGS, node_values
+from pgha.operations.differences import PGPOOL, node_values, server_values, values_of
 from pgha.operations.execute import Listener, execute
 from pgha.operations.plan import Run
 from pgha.operations.rounds import MOST_ROUNDS, next_round
@@ -31,13 +29,6 @@ from tests.unit.model import Broken, Cut, Model, ModelNode
 
 RULES = f"{OURS}/pg_hba.conf"
 AT_START = ("shared_buffers", "port", "archive_mode", *NOT_LESS)
-
-# The same few texts are looked at before every command.
-values_of = cache(differences.values_of)
-
-
-def server_values(files: dict[str, str]) -> dict[str, str]:
-    return values_of(files[POSTGRESQL]) | values_of(files[SETTINGS])
 
 
 @dataclass

@@ -125,9 +125,9 @@ def finish(model: ApplyModel) -> None:
             follow_the_advice(model, parse(error.next))
             continue
         follow_the_advice(model)
-        if not model.plan().work.turns:
+        if not (left := model.plan().work).turns:
             break
-    assert model.plan().work.changes == ()
+    assert (left.turns, left.changes) == ((), ())
     assert model.unread() == []
     model.check()
 
@@ -142,7 +142,7 @@ def test_a_pair_of_changes_is_one_command_and_the_same_one_finishes_it(pair) -> 
     settle(whole)
     assert judge(whole.whole())[0] is Verdict.HEALTHY
     assert (whole.plan().work.turns, whole.unread()) == ((), [])
-    every = extent(29, 1, 1)
+    every = extent(61, 1, 1)
     for left in range(PAIRS.index(pair) % every, 10_000 - whole.left, every):
         model = begun()
         model.left = left

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from pgha.commands import scram
 from pgha.errors import Refused
 from pgha.node.report import Disk, LogicalSlot
 from pgha.operations import risks
@@ -17,6 +18,7 @@ from pgha.operations.wanted import wanted
 from pgha.settings import server_settings
 from pgha.settings.remarks import remarks
 from pgha.settings.variables import Tls
+from pgha.status.news import of_passwords
 from pgha.status.verdict import Verdict, judge
 from tests.unit.builders import provision_of
 from tests.unit.test_apply import HEALTHY, applied, nodes, titles
@@ -132,3 +134,10 @@ def test_a_value_of_the_shell_that_contradicts_the_file_is_named_and_no_password
 def test_a_password_that_looks_like_a_command_is_not_taken_in_silence(value: str) -> None:
     (said,) = remarks(f"POSTGRES_PASSWORD={value}\n", source="prod.env", environ={})
     assert "is taken as it stands" in said
+
+
+@pytest.mark.parametrize(("has", "named"), [("ours", 0), ("theirs", 1)])
+def test_status_notices_that_the_files_password_is_not_the_clusters(has: str, named: int) -> None:
+    state = with_primary(password_hints=(("postgres", scram.hint(scram.verifier(has, b"salt"))),))
+    found = of_passwords(state, provision_of("POSTGRES_PASSWORD=ours").settings)
+    assert [problem.code for problem in found] == ["other-password"] * named

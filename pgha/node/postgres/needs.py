@@ -47,6 +47,8 @@ def look_sql(node: Node) -> str:
  'strangers', (SELECT coalesce(json_agg(rolname), '[]') FROM (SELECT rolname FROM pg_authid
    WHERE rolcanlogin AND rolpassword <> '' AND coalesce(rolvaliduntil, 'infinity') > now()
    AND rolname::text <> ALL (ARRAY[{known}]::text[]) ORDER BY rolname LIMIT {STRANGERS}) s),
+ 'own', (SELECT json_object_agg(rolname, rolpassword) FROM pg_authid WHERE rolpassword <> ''
+   AND rolname IN ({quote_literal(node.postgres_user)}, {quote_literal(node.replication_user)})),
  'home', (SELECT datallowconn AND datconnlimit = -1 FROM pg_database WHERE datname = '{HOME}'),
  'role', (SELECT json_build_object(
    'replicates', r.rolcanlogin AND r.rolreplication,
@@ -66,10 +68,11 @@ def look_sql(node: Node) -> str:
 @dataclass(frozen=True)
 class Found:
     """faults: what is not as it must be, a sentence each. strangers: the first roles with a
-    password that this node's Pgpool-II does not know."""
+    password that this node's Pgpool-II does not know. hints: as in the report."""
 
     faults: tuple[str, ...] = ()
     strangers: tuple[str, ...] = ()
+    hints: tuple[tuple[str, str], ...] = ()
 
 
 def read(node: Node, lines: Sequence[str]) -> Found:
@@ -79,7 +82,8 @@ def read(node: Node, lines: Sequence[str]) -> Found:
         return Found()
     seen: dict[str, Any] = json.loads(answer.removeprefix(_MARK))
     faults = (*_of_home(seen["home"]), *_of_role(node.replication_user, seen["role"]))
-    return Found(faults, tuple(seen["strangers"]))
+    hints = tuple((role, scram.hint(stored)) for role, stored in (seen.get("own") or {}).items())
+    return Found(faults, tuple(seen["strangers"]), hints)
 
 
 def _of_home(open_to_all: bool | None) -> tuple[str, ...]:

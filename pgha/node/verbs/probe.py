@@ -331,6 +331,7 @@ def _postgres(node: Node, limit_s: float) -> Postgres:
         opened=gate.is_open(),
         faults=seen.faults,
         strangers=seen.strangers,
+        password_hints=seen.hints,
         copies=tuple(
             Copy(node.name_of(address), done or 0, total)
             for address, done, total in found["copies"]
