@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Protocol
 
@@ -18,11 +18,12 @@ from pgha.hosts.host import Host
 from pgha.hosts.relay import relay
 from pgha.images import on_host as image
 from pgha.images.base import require_our_kind, run_watched
-from pgha.images.inputs import base_name, base_suite
+from pgha.images.inputs import base_name, base_suite, is_pulled
 from pgha.images.on_host import build_commands, build_inputs, image_name, node_files
 from pgha.images.plan import (
     Delivery,
     HostImages,
+    about_pulling,
     about_registry,
     build_plan,
     delivery,
@@ -77,7 +78,7 @@ def build(
 def _planned(
     reach: Hosts, seen: tuple[HostImages, ...], settings: Settings, fresh: bool
 ) -> tuple[Plan, Delivery | None]:
-    if settings.docker_hub_image:
+    if is_pulled(settings):
         return pull_plan(seen, settings), None
     given = delivery(seen, build_inputs(settings, node_files()).digest, fresh=fresh)
     if given.source.image is not None and not given.make:
@@ -88,7 +89,8 @@ def _planned(
         require_our_kind(given.source.host, kind, suite)
     base = None if fresh and not settings.base_image else given.source.base
     making = build_commands(settings, base, fresh=fresh) if given.make else ()
-    return build_plan(given, making, settings), given
+    plan = build_plan(given, making, settings)
+    return replace(plan, notes=(*about_pulling(settings), *plan.notes)), given
 
 
 def _having(reach: Hosts, hosts: tuple[HostImages, ...], image_id: str) -> set[str]:
@@ -102,7 +104,7 @@ def _look(reach: Hosts, settings: Settings, topology: Topology) -> tuple[HostIma
     """What every host has; all questions to all of them at once."""
     first = {n.host: n.name for n in reversed(topology.nodes)}
     names = {"image": image_name(settings)}
-    if not settings.docker_hub_image:
+    if not is_pulled(settings):
         names["base"] = base_name(settings)
     jobs: dict[tuple[str, str], Callable[[], EngineInfo | ImageInfo | None]] = {}
     for each in topology.hosts:
@@ -223,7 +225,7 @@ class _Work:
     def _explained(self, step: Step, command: Command, failure: Failed) -> Failed:
         """Docker's words, and what to look at."""
         host = self._host(step)
-        if self.settings.docker_hub_image:
+        if is_pulled(self.settings):
             return image.unpublished(host.host, image_name(self.settings), failure)
         push = "push" in command.words
         where = registry(self.settings)
@@ -276,7 +278,7 @@ class _Work:
             "Engines that keep images in different ways (`docker info`, Storage Driver) call the "
             "same image by different ids."
         )
-        if self.settings.docker_hub_image:
+        if is_pulled(self.settings):
             why = "Its tag was moved in between: set DOCKER_HUB_IMAGE_VERSION to a fixed tag."
         raise Failed(
             f"The hosts have different images {name}.", next="inv build", details=(*lines, why)

@@ -14,6 +14,7 @@ from pgha.errors import Refused
 from pgha.node.pooler.names import RESOLV_CONF
 from pgha.provision.templating import render, text_of
 from pgha.settings.locales import Locale, of_image
+from pgha.settings.variables import UNOWNED_IMAGE
 
 BASE_NAME = "pgha-base"
 BUILD_LABEL = "io.pgha.build"
@@ -104,10 +105,16 @@ class Build:
         return hashlib.sha256(self.context).hexdigest()
 
 
+def is_pulled(settings: ImageSettings) -> bool:
+    """Whether hosts pull the image. Never by the default name: anybody could publish under it."""
+    return settings.docker_hub_image and settings.docker_hub_image_name != UNOWNED_IMAGE
+
+
 def image_name(settings: ImageSettings) -> str:
     """The image that nodes are made of: the published one, or the one that `build` makes.
 
-    The latter has a tag of its own: what was published is never taken for it.
+    The latter has a tag of its own: what was published is never taken for it. An image that is
+    built instead of pulled (`is_pulled`) has the published name, by which hosts may have one.
     """
     if settings.docker_hub_image:
         return f"{settings.docker_hub_image_name}:{settings.docker_hub_image_version}"

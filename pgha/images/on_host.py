@@ -24,6 +24,7 @@ from pgha.images.inputs import (
     base_suite,
     build_inputs,
     image_name,
+    is_pulled,
     node_files,
 )
 from pgha.limits import IMAGE_S, STALLED_S
@@ -116,7 +117,7 @@ def build(
     """
     started = time.monotonic()
     engine_of(host)
-    if settings.docker_hub_image:
+    if is_pulled(settings):
         before, after = _pull_published(host, settings, report)
     else:
         before, after = _build_ours(host, settings, report, local or LocalHost(), fresh, moved)

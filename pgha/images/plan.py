@@ -153,6 +153,16 @@ def pull_plan(seen: tuple[HostImages, ...], settings: Settings) -> Plan:
     return Plan(f"Pull the image {name}", (tuple(pulls),))
 
 
+def about_pulling(settings: Settings) -> tuple[str, ...]:
+    """Return the note for an image that is built although DOCKER_HUB_IMAGE is true."""
+    if not settings.docker_hub_image:
+        return ()
+    return (
+        f"The image is built, not pulled: nobody owns the name {settings.docker_hub_image_name} "
+        "on Docker Hub. To pull one, set DOCKER_HUB_IMAGE_NAME.",
+    )
+
+
 def _step(title: str, host: HostImages, *commands: Command) -> Step:
     return Step(title, host.node, anything(), Run(commands), anything())
 

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from pgha.settings.envfile import Assignment, escaped, example, written
 from pgha.settings.load import judged
 from pgha.settings.mistakes import Mistake, near, usage
-from pgha.settings.variables import BY_NAME, VARIABLES, Mode, Settings, births
+from pgha.settings.variables import BY_NAME, UNOWNED_IMAGE, VARIABLES, Mode, Settings, births
 
 MASK = "***"
 
@@ -121,7 +121,12 @@ class Imported:
                 "There is no WITNESS_NODE: two nodes replicate asynchronously (SYNCHRONOUS_MODE),"
                 " and a silent host is not replaced without an operator."
             )
-        if self.settings.docker_hub_image:
+        if self.settings.docker_hub_image and self.settings.docker_hub_image_name == UNOWNED_IMAGE:
+            yield (
+                "DOCKER_HUB_IMAGE=true pulls nothing unless DOCKER_HUB_IMAGE_NAME is set: `inv"
+                " build` makes pgha's image, which is not db_ctl.sh's."
+            )
+        elif self.settings.docker_hub_image:
             yield (
                 f"DOCKER_HUB_IMAGE=true pulls {self.settings.docker_hub_image_name}, which is not"
                 " db_ctl.sh's image; with DOCKER_HUB_IMAGE=false `inv build` makes one."

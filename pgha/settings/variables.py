@@ -19,6 +19,9 @@ from pgha.settings.fields import MORE_STANDBYS, more_ip, more_node, more_volume,
 from pgha.settings.kinds import Kind
 from pgha.settings.locales import LOCALES, Locale
 
+# The default of DOCKER_HUB_IMAGE_NAME. Nobody owns it on Docker Hub.
+UNOWNED_IMAGE = "pgha/postgres-cluster"
+
 
 class Mode(Enum):
     """Where the nodes are: all on the local Docker engine, or each on a host of its own."""
@@ -340,13 +343,15 @@ class Settings:
     docker_hub_image: bool = variable(
         kinds.TRUE_FALSE,
         "true",
-        "true: pull the published image. false: build it here.",
+        "true: pull the image, if DOCKER_HUB_IMAGE_NAME names another one than its default. Else it"
+        " is built here.",
         opens="The image",
     )
     docker_hub_image_name: str = variable(
         kinds.IMAGE_NAME,
-        "pgha/postgres-cluster",
-        "The name of the published image, and of the one that is built.",
+        UNOWNED_IMAGE,
+        "The name of the published image, and of the one that is built. Nobody owns the default"
+        " name on Docker Hub, so it is never pulled.",
     )
     docker_hub_image_version: str = variable(
         kinds.IMAGE_TAG, "latest", "The published image's tag."

@@ -337,22 +337,33 @@ def test_a_base_that_is_named_may_be_for_any_kind_of_machine(
     assert site.build(dry_run=True).plan.titles
 
 
+@pytest.mark.parametrize("values", [{}, {"DOCKER_HUB_IMAGE_NAME": "pgha/postgres-cluster"}])
+def test_the_name_that_nobody_owns_is_built_and_not_pulled(values: dict[str, str]) -> None:
+    site, name = Site(DOCKER_HUB_IMAGE="true", **values), "pgha/postgres-cluster:latest"
+    site.registry.images[name] = Image("sha256:of-a-stranger")
+    (note,) = site.build().plan.notes
+    assert {e.images[name].id for e in site.engines.values()} == {"sha256:made-on-node-0"}
+    assert "built, not pulled" in note
+    assert "DOCKER_HUB_IMAGE_NAME" in note
+    assert Site().build().plan.notes == ()
+
+
 def published() -> Site:
-    site = Site(DOCKER_HUB_IMAGE="true")
-    site.registry.images["pgha/postgres-cluster:latest"] = Image("sha256:published")
+    site = Site(DOCKER_HUB_IMAGE="true", DOCKER_HUB_IMAGE_NAME="ours/cluster")
+    site.registry.images["ours/cluster:latest"] = Image("sha256:published")
     return site
 
 
 def test_a_published_image_is_pulled_on_every_host() -> None:
     site = published()
     site.build()
-    tags = {n: e.images["pgha/postgres-cluster:latest"].id for n, e in site.engines.items()}
+    tags = {n: e.images["ours/cluster:latest"].id for n, e in site.engines.items()}
     assert tags == dict.fromkeys(NAMES, "sha256:published")
 
 
 def test_a_tag_that_was_moved_between_two_pulls_is_said() -> None:
     site = published()
-    other = Registry({"pgha/postgres-cluster:latest": Image("sha256:newer")})
+    other = Registry({"ours/cluster:latest": Image("sha256:newer")})
     site.engines["node-2"].registry = other
     failure = site.failure()
     assert "different images" in failure.message
