@@ -6,10 +6,10 @@ from collections.abc import Iterator
 
 from pgha.provision.sizing import RESERVED, least_connections
 from pgha.settings.mistakes import Mistake
-from pgha.settings.server_guards import is_off
+from pgha.settings.server_guards import TLS_GUARDS, is_off, objection
 from pgha.settings.server_settings import ServerSettings
 from pgha.settings.topology import Topology
-from pgha.settings.variables import BIRTHS, Settings
+from pgha.settings.variables import BIRTHS, Settings, Tls
 
 # For as many nodes as there can be: else PostgreSQL would have to restart when one comes or goes.
 SENDERS = 4 + 3 * len(BIRTHS)
@@ -28,7 +28,7 @@ def reserved_connections(server: ServerSettings) -> int:
 
 
 def shortfalls(server: ServerSettings, settings: Settings, topology: Topology) -> Iterator[Mistake]:
-    """What is lower than the cluster needs."""
+    """What is lower than the cluster needs, or undoes the TLS that the env file asks for."""
     pools, clients = len(topology.nodes), settings.pgpool_clients
     connections = least_connections(pools, clients, reserved_connections(server))
     senders = least_senders(topology)
@@ -53,3 +53,7 @@ def shortfalls(server: ServerSettings, settings: Settings, topology: Topology) -
             " standbys keep by it what their copies of logical slots need"
         )
         yield Mistake(server.lines.get("hot_standby_feedback"), text)
+    if settings.tls is not Tls.OFF:
+        for name, value in server.values.items():
+            if why := objection(name, value, TLS_GUARDS):
+                yield Mistake(server.lines.get(name), f"{name}: {why}")

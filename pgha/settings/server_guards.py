@@ -1,14 +1,16 @@
 """The settings of PostgreSQL that the cluster's safety rests on: why users may not set each, and
 what to use instead. Pure.
 
-What is not in this table is the user's to set, and wins over what pgha would have.
+What is not in these tables is the user's to set, and wins over what pgha would have.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+
+from pgha.node.paths import CERTIFICATE
 
 
 def whole_number(text: str) -> int | None:
@@ -174,7 +176,49 @@ GUARDS: dict[str, Guard] = {
 }
 
 
-def objection(name: str, value: str) -> str:
+# Names of OpenSSL's for what does not encrypt, or does not prove the server (openssl-ciphers(1),
+# "CIPHER STRINGS"); the last two are TLS 1.3's. Level 0 allows such ciphers in HIGH and ALL.
+_NULL_CIPHER = re.compile(
+    r"NULL|\bADH\b|\bAECDH\b|COMPLEMENTOF|@SECLEVEL=0|TLS_SHA256_SHA256|TLS_SHA384_SHA384"
+)
+
+
+def _adds_no_null_cipher(value: str) -> bool:
+    """`HIGH:!aNULL` adds none, `HIGH:eNULL` does: a word with !, - or + removes or reorders."""
+    words = re.split(r"[:,; ]", value)
+    return not any(_NULL_CIPHER.search(word) for word in words if not word.startswith(tuple("!-+")))
+
+
+def _is_not(*words: str) -> Callable[[str], bool]:
+    return lambda value: value.strip().lower() not in words
+
+
+_CERTIFICATE = Guard(
+    "clients verify the certificate that pgha gives each node; TLS_FILES in the env file names"
+    " your own",
+    lambda value: value == str(CERTIFICATE),
+)
+_OLD_PROTOCOL = "TLSv1.2 or TLSv1.3 was expected: older versions would undo TLS"
+_CIPHERS = Guard(
+    "ciphers without encryption or authentication, and @SECLEVEL=0, would undo TLS",
+    _adds_no_null_cipher,
+)
+
+# These hold unless the env file says TLS=off.
+TLS_GUARDS: dict[str, Guard] = {
+    "ssl": Guard("TLS in the env file sets it; TLS=off ends encryption", is_on),
+    "ssl_cert_file": _CERTIFICATE,
+    "ssl_key_file": _CERTIFICATE,
+    "ssl_passphrase_command": Guard("with TLS the nodes' keys have no passphrase", _is("")),
+    # Empty is any version: as the least that allows the old ones, as the most it is the default.
+    "ssl_min_protocol_version": Guard(_OLD_PROTOCOL, _is_not("", "tlsv1", "tlsv1.1")),
+    "ssl_max_protocol_version": Guard(_OLD_PROTOCOL, _is_not("tlsv1", "tlsv1.1")),
+    "ssl_ciphers": _CIPHERS,
+    "ssl_tls13_ciphers": _CIPHERS,
+}
+
+
+def objection(name: str, value: str, guards: Mapping[str, Guard] = GUARDS) -> str:
     """Why users may not set this; "": they may."""
-    guard = GUARDS.get(name)
+    guard = guards.get(name)
     return "" if guard is None or guard.fits(value) else guard.reason

@@ -277,6 +277,40 @@ def test_what_the_cluster_needs_may_be_raised_and_not_lowered(
     assert server_of(tmp_path / "p.env").values == {line.split()[0]: f"{line.split()[2]}000"}
 
 
+@pytest.mark.parametrize(
+    "line",
+    [
+        *("ssl = off", "ssl = 0", "ssl_cert_file = 'a.crt'", "ssl_key_file = 'a.key'"),
+        *("ssl_passphrase_command = 'echo x'", "ssl_min_protocol_version = ''"),
+        *("ssl_min_protocol_version = tlsv1.1", "ssl_max_protocol_version = TLSv1"),
+        *("ssl_ciphers = 'HIGH:eNULL'", "ssl_ciphers = 'ECDHE-ECDSA-NULL-SHA'"),
+        *("ssl_ciphers = 'ADH-AES256-SHA'", "ssl_ciphers = 'ALL:@SECLEVEL=0'"),
+        "ssl_tls13_ciphers = 'TLS_SHA256_SHA256'",
+    ],
+)
+def test_what_undoes_tls_is_refused_unless_tls_is_off(tmp_path: Path, line: str) -> None:
+    env, file = tmp_path / "p.env", tmp_path / "p.postgresql.conf"
+    file.write_text(f"jit = off\n{line}\n")
+    for tls in ("", "TLS=required"):
+        env.write_text(tls)
+        with pytest.raises(Usage) as error:
+            server_of(env)
+        (told,) = error.value.details
+        assert told.startswith(f"{file}:2: {line.split()[0]}: ")
+    env.write_text("TLS=off")
+    assert len(server_of(env).values) == 2
+
+
+def test_what_keeps_tls_or_makes_it_stricter_is_the_users(tmp_path: Path) -> None:
+    (tmp_path / "p.env").write_text("TLS=required")
+    (tmp_path / "p.postgresql.conf").write_text(
+        "ssl = on\nssl_min_protocol_version = TLSv1.3\nssl_max_protocol_version = ''\n"
+        "ssl_ciphers = 'HIGH:MEDIUM:+3DES:!aNULL:-eNULL'\nssl_ca_file = 'ca.crt'\n"
+        "ssl_cert_file = '/etc/pgpool2/pgha/node.pem'\n"
+    )
+    assert len(server_of(tmp_path / "p.env").values) == 6
+
+
 # --- on the nodes --------------------------------------------------------------------------------
 
 
