@@ -1,42 +1,128 @@
-"""PostgreSQL itself checks the settings that users wrote, in the image, before anything changes."""
+"""PostgreSQL itself checks the settings that users wrote, before anything changes.
+
+On each host with data it starts as a node starts it: as postgres, with pgha's postgresql.conf and a
+certificate, in a container with a node's limits. Then a client logs in.
+"""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from pathlib import PurePosixPath
 
 from pgha.commands import docker
-from pgha.commands.base import Command
-from pgha.hosts.engine import image_of
+from pgha.commands.base import Command, Secret
+from pgha.commands.docker_answers import ContainerInfo, parse_inspect
+from pgha.commands.postgres import quote_setting
+from pgha.errors import CommandFailed
+from pgha.hosts.engine import engine_of, image_of
+from pgha.hosts.host import Host
 from pgha.hosts.reach import Reach
-from pgha.limits import INITDB_S
-from pgha.provision.container import HELPER_LABEL, Provision
-from pgha.provision.server_limits import reserved_connections
-from pgha.provision.sizing import RESERVED, least_connections
+from pgha.limits import DOCKER_S, INITDB_S
+from pgha.node import paths
+from pgha.node.certificates.making import make_authority
+from pgha.node.postgres.sql import OPTIONS
+from pgha.node.process import environment
+from pgha.provision.container import CLUSTER_LABEL, HELPER_LABEL, Provision
+from pgha.provision.files import certificate_files
+from pgha.provision.following import following
+from pgha.provision.keys import issued
+from pgha.provision.own_certificates import own_authority
 from pgha.settings.server_settings import ServerSettings
+from pgha.settings.topology import Node
+from pgha.settings.variables import Tls
 
-# First PostgreSQL reads the file, which takes a tenth of a second; only if it has nothing to say it
-# starts with it, in a new cluster: then libraries are loaded, and look at settings of their own.
+# First PostgreSQL reads the files, which takes a tenth of a second; only if it has nothing to say
+# it starts, in a new cluster: then libraries are loaded, and look at settings of their own.
 # %e: each message has its SQLSTATE. Command lines win over files, whatever these say of the log.
+# Standard input: the files, each behind a line `==> NAME`. Standard output: the libraries that are
+# missing, and `= NAME` for the setting that keeps it from starting or from taking a login.
 _CHECK = r"""
-bin=$1 lib=$2 connections=$3 reserved=$4; shift 4
-missing=
-for name do test -e "$lib/$name" || test -e "$lib/$name.so" || { missing=yes; echo "$name"; }; done
-cd "$(mktemp -d)" && cat > settings.conf || exit
-printf '%s\n' "max_connections = $connections" "superuser_reserved_connections = $reserved" \
-    "include 'settings.conf'" > main.conf
-here="-c config_file=$PWD/main.conf -c log_min_messages=warning -c log_error_verbosity=default"
-here="$here -c lc_messages=C -c log_destination=stderr -c logging_collector=off"
-"$bin/postgres" -C port -D "$PWD" $here -c 'log_line_prefix=%e ' > /dev/null || exit 0
+base=$1 dir=$2 nodes=$3 state=$4 fitted=$5 host=$6; shift 6
+bin=$base/bin missing=
+for name do
+    test -e "$base/lib/$name" || test -e "$base/lib/$name.so" || { missing=yes; echo "$name"; }
+done
+umask 077
+mkdir "$dir" && cd "$dir" && awk '/^==> /{ file = $2; printf "" > file; next } { print > file }' ||
+    exit
+# A node that exists stays fitted to the share of the memory that it has.
+has=$(grep -s '^shared_buffers = [0-9]*MB$' "$fitted") &&
+    sed -i "s/^shared_buffers = .*/$has/" postgresql.conf
+here="-c config_file=$dir/postgresql.conf -c log_min_messages=warning -c lc_messages=C"
+here="$here -c log_error_verbosity=default -c log_destination=stderr -c logging_collector=off"
+value() { "$bin/postgres" -C "$1" -D "$2" $here -c 'log_line_prefix=%e '; }
+huge=$(value huge_pages "$dir") || exit 0
 test -z "$missing" || exit 0
-"$bin/initdb" -D data --no-sync --no-instructions --auth=peer > initdb.log 2>&1 ||
+"$bin/initdb" -D data -U "$PGUSER" --no-sync --no-instructions --auth=peer > initdb.log 2>&1 ||
     { cat initdb.log >&2; exit 1; }
-here="$here -c listen_addresses= -c unix_socket_directories=$PWD -c huge_pages=try"
-"$bin/pg_ctl" -D data -l log -w -t 100 -o "$here -c 'log_line_prefix=%e '" start > /dev/null 2>&1
-"$bin/pg_ctl" -D data -m immediate stop > /dev/null 2>&1
-cat log >&2
+
+# Huge pages are counted: a node that runs holds those with which it will start again.
+if test "$huge" = on && each=$(value shared_memory_size_in_huge_pages data 2> /dev/null); then
+    size=$(value huge_page_size data 2> /dev/null)
+    test "$size" != 0 || size=$(awk '/^Hugepagesize:/{ print $2 }' /proc/meminfo)
+    counts=/sys/kernel/mm/hugepages/hugepages-${size}kB
+    pool() { cat "$counts/$1_hugepages" 2> /dev/null || echo 0; }
+    pages=$(($(pool free) - $(pool resv) + $(pool nr_overcommit)))
+    if test "$state" = running; then
+        pages=$(($(pool nr) + $(pool nr_overcommit))) here="$here -c huge_pages=try"
+    fi
+    if test "$pages" -lt $((each * nodes)); then
+        echo "53200 FATAL:  huge_pages = on needs $((each * nodes)) huge pages on $host, which" \
+            "has $pages; raise vm.nr_hugepages there, or write try" >&2
+        exit 0
+    fi
+fi
+# Beside a node that runs, a host that does not overcommit may lack the memory for a second one.
+grep -q '^shared_buffers = ' settings.conf ||
+    sed -i 's/^shared_buffers = .*/shared_buffers = 16MB/' postgresql.conf
+
+# What workers of extensions say is left out: they miss the databases of the real cluster.
+boot() {
+    rm -f log; : > login
+    if "$bin/pg_ctl" -D data -l log -w -t 100 -o "$here -c 'log_line_prefix=[%b] %e '" start \
+        > /dev/null 2>&1
+    then
+        "$bin/psql" -XAtq -w -h 127.0.0.1 -d postgres -c '' > said 2>&1 ||
+            sed -E '1!d; s/^.* failed: (FATAL: +)?//; s/^/FATAL:  nobody can log in: /' said > login
+    else
+        echo 'FATAL:  PostgreSQL does not start' > login
+    fi
+    "$bin/pg_ctl" -D data -m immediate stop > /dev/null 2>&1
+    sed -E 's/^\[(postmaster|startup)\] //; /^\[/d' log > told
+    grep -Eq 'FATAL:|PANIC:|^postgres:' told || cat login >> told
+}
+cause() { grep -E -m 1 'FATAL:|PANIC:|^postgres:' told; }
+boot
+cat told >&2
+first=$(cause) || exit 0
+
+# Many messages name no setting. Bisect for the line from which on the same one comes.
+mv settings.conf all.conf; mv role.conf paths.conf
+good=-1 bad=$(wc -l < all.conf)
+while test $((bad - good)) -gt 1; do
+    lines=$(((good + bad) / 2))
+    head -n "$lines" all.conf > settings.conf
+    cut -d ' ' -f 1 settings.conf | grep -wFf - paths.conf > role.conf
+    boot
+    if test "$(cause)" = "$first"; then bad=$lines; else good=$lines; fi
+done
+test "$bad" = 0 || sed -n "${bad}s/^\([^ ]*\) .*/= \1/p" all.conf
 """
+# In the helper container, the place of a node's directory paths.CONFIG.
+_DIRECTORY = "/tmp/check"
+_BLAMED = "= "
+# The helper container has no network but its own loopback.
+_HBA = "host all all 127.0.0.1/32 trust\n"
+# Settings that name a file or a directory which PostgreSQL reads when it starts.
+_PATHS = (
+    *("ssl_ca_file", "ssl_cert_file", "ssl_key_file"),
+    *("ssl_crl_file", "ssl_crl_dir", "ssl_dh_params_file"),
+)
+# `docker run` itself has failed (docker's manual, "Running containers", "Exit status").
+_NOT_RUN = 125
 _MESSAGE = re.compile(r"(?:(?P<state>[0-9A-Z]{5}) )?(?P<level>[A-Za-z]+): +(?P<text>.*)")
 _MORE = ("DETAIL", "HINT")
 _FATAL = ("FATAL", "PANIC", "postgres")
@@ -57,46 +143,147 @@ class Finding:
     text: str
 
 
+@dataclass(frozen=True)
+class Trial:
+    """A node as which PostgreSQL is started. memory_bytes: of each host. certificates: the texts of
+    its files for TLS, by their names. container: the node's; None where it has none."""
+
+    node: Node
+    memory_bytes: Mapping[str, int]
+    certificates: Mapping[str, Secret]
+    container: ContainerInfo | None = None
+
+
 def check_server_settings(reach: Reach, provision: Provision) -> tuple[str, ...]:
     """Every mistake that PostgreSQL finds, with the file and its line; nothing is changed.
 
-    The first host that has the image is asked; where none has it, nothing is found.
+    Each host that has a node with data and the image is asked; where none has, nothing is found.
     """
-    server, found = provision.server, list[Finding]()
-    if not server.values:
+    if not provision.server.values:
         return ()
-    host = next((h for h in reach.hosts() if image_of(h, provision.image)), None)
-    while host is not None:
-        answer = host.run(check(provision, server), timeout_s=INITDB_S)
-        new = findings(answer.stdout, answer.stderr, server)
-        found += new
+    first: dict[str, Node] = {}
+    for node in provision.topology.data_nodes:
+        first.setdefault(node.host, node)
+    nodes = [n for n in first.values() if image_of(reach.host(n.name), provision.image)]
+    memory = {n.host: engine_of(reach.host(n.name)).memory_bytes for n in nodes}
+    # Without the memory of every host, `following` has no postgresql.conf.
+    memory = {**dict.fromkeys(first, min(memory.values(), default=0)), **memory}
+    server, found = provision.server, list[Finding]()
+    for node in nodes:
+        host = reach.host(node.name)
+        container = _container(host, provision, node)
+        trial = Trial(node, memory, _certificates(provision, node), container)
         # It looks at values only if it knows all names, and at libraries only if all values are
         # right: what is wrong is left out, and it is asked about the rest.
-        rest = without(server, {each.setting for each in new})
-        if len(rest.values) in (0, len(server.values)):
-            break
-        server = rest
-    return tuple(told(provision.server, found))
+        while server.values:
+            new = _ask(host, replace(provision, server=server), trial)
+            found += new
+            before, server = server, without(server, {each.setting for each in new})
+            if server == before:
+                break
+    return tuple(dict.fromkeys(told(provision.server, found)))
 
 
-def check(provision: Provision, server: ServerSettings) -> Command:
-    """A helper container without network and volumes that says what is wrong with the settings."""
-    base = f"/usr/lib/postgresql/{provision.settings.postgres_version}"
-    pools = len(provision.topology.nodes)
-    connections = least_connections(
-        pools, provision.settings.pgpool_clients, reserved_connections(server)
+def _container(host: Host, provision: Provision, node: Node) -> ContainerInfo | None:
+    answer = host.run(docker.inspect(node.container), timeout_s=DOCKER_S, check=False)
+    found = parse_inspect(answer.stdout).get(node.container)
+    return (
+        found if found and found.labels.get(CLUSTER_LABEL) == provision.topology.cluster else None
     )
-    names = [name for setting in _LIBRARIES for name in libraries(server, setting)]
-    return docker.run_helper(
+
+
+def _certificates(provision: Provision, node: Node) -> dict[str, Secret]:
+    """The operator's own, or a new one of the kind that pgha makes: the key limits the ciphers."""
+    settings, topology = provision.settings, provision.topology
+    if settings.tls is Tls.OFF:
+        return {}
+    authority = own_authority(settings) or make_authority(topology.cluster, datetime.now(UTC))
+    own = issued(settings, authority, topology, (node.name,))
+    made = {
+        PurePosixPath(f.path).name: f.content for f in certificate_files(authority, own, node.name)
+    }
+    return {path.name: made[path.name] for path in (paths.AUTHORITY, paths.CERTIFICATE)}
+
+
+def _ask(host: Host, provision: Provision, trial: Trial) -> tuple[Finding, ...]:
+    answer = host.run(check(provision, trial), timeout_s=INITDB_S, check=False)
+    if answer.status == _NOT_RUN and trial.container is not None:
+        # The directories of a stopped container may be gone.
+        return _ask(host, provision, replace(trial, container=None))
+    if answer.status != 0:
+        raise CommandFailed(
+            f"PostgreSQL's settings could not be tried on {trial.node.host}.",
+            status=answer.status,
+            details=tuple(answer.stderr.splitlines()[-10:]),
+        )
+    return findings(answer.stdout, answer.stderr, provision.server)
+
+
+def check(provision: Provision, trial: Trial) -> Command:
+    """A helper container without network that says what is wrong with the settings. It may read the
+    node's directories, since settings may name files there."""
+    settings, node, container = provision.settings, trial.node, trial.container
+    names = [name for setting in _LIBRARIES for name in libraries(provision.server, setting)]
+    beside = sum(n.host == node.host for n in provision.topology.data_nodes)
+    login = {
+        "PGUSER": settings.postgres_user,
+        "PGPORT": str(settings.pgport),
+        "PGSSLMODE": "prefer" if settings.tls is Tls.OFF else "require",
+        "PGOPTIONS": " ".join(f"-c {option}" for option in OPTIONS),
+    }
+    mounts = container.mounts.items() if container else ()
+    command = docker.run_helper(
         provision.image,
         (
-            *("sh", "-c", _CHECK, "check", f"{base}/bin", f"{base}/lib"),
-            *(str(connections), str(RESERVED), *names),
+            *("env", "-i", *(f"{name}={value}" for name, value in environment(login).items())),
+            *("sh", "-c", _CHECK, "check", f"/usr/lib/postgresql/{settings.postgres_version}"),
+            *(_DIRECTORY, str(beside), container.state if container else "missing"),
+            *("" if settings.memory_mb else str(paths.POSTGRESQL_CONF), node.host, *names),
         ),
         labels={HELPER_LABEL: provision.topology.cluster},
+        mounts=[
+            docker.Mount(source, target, read_only=True)
+            for target, source in mounts
+            if target != str(paths.BACKUPS)
+        ],
         user="postgres",
-        stdin=server.text,
+        stdin=Secret("".join(f"==> {n}\n{text}\n" for n, text in _files(provision, trial).items())),
     )
+    limits = (
+        *("--shm-size", f"{settings.shm_size_mb}m"),
+        *("--security-opt", "no-new-privileges", "--cap-drop", "ALL"),
+        *(word for name in docker.CAPABILITIES for word in ("--cap-add", name)),
+    )
+    return replace(command, words=(*command.words[:2], *limits, *command.words[2:]))
+
+
+def _files(provision: Provision, trial: Trial) -> dict[str, str]:
+    """What the helper has in _DIRECTORY, by the files' names, without the last newline."""
+    made = {f.path: f.content for f in following(provision, trial.node, trial.memory_bytes)}
+    config = made[str(paths.POSTGRESQL_CONF)].reveal()
+    named = ((name, provision.server.values.get(name)) for name in _PATHS)
+    texts = {
+        paths.POSTGRESQL_CONF.name: config.replace(f"= '{paths.CONFIG}/", f"= '{_DIRECTORY}/"),
+        paths.SETTINGS_CONF.name: provision.server.text,
+        # PostgreSQL reads it last.
+        paths.ROLE_CONF.name: "".join(
+            f"{name} = {quote_setting(_in_helper(path, provision, trial))}\n"
+            for name, path in named
+            if path
+        ),
+        "pg_hba.conf": _HBA,
+        "pg_ident.conf": "",
+        **{name: text.reveal() for name, text in trial.certificates.items()},
+    }
+    return {name: text.removesuffix("\n") for name, text in texts.items()}
+
+
+def _in_helper(named: str, provision: Provision, trial: Trial) -> str:
+    """Return where the helper finds a file of a node: `dh.pem` is in the node's data directory."""
+    path, link = PurePosixPath(paths.DATA, named), provision.settings.pgdata
+    if path.parent == PurePosixPath(paths.CONFIG) and path.name in trial.certificates:
+        return f"{_DIRECTORY}/{path.name}"
+    return str(paths.DATA / path.relative_to(link) if path.is_relative_to(link) else path)
 
 
 def libraries(server: ServerSettings, setting: str) -> tuple[str, ...]:
@@ -111,8 +298,10 @@ def libraries(server: ServerSettings, setting: str) -> tuple[str, ...]:
 
 
 def findings(missing: str, log: str, server: ServerSettings) -> tuple[Finding, ...]:
-    """missing: the libraries that the image has not, one a line. log: what PostgreSQL said."""
+    """missing: the libraries that the image has not, one a line, and `= NAME` for the setting by
+    which the start or the login failed. log: what PostgreSQL said."""
     absent = {*missing.splitlines()}
+    blamed = next((n.removeprefix(_BLAMED) for n in absent if n.startswith(_BLAMED)), "")
     found = [
         Finding(
             setting,
@@ -123,12 +312,12 @@ def findings(missing: str, log: str, server: ServerSettings) -> tuple[Finding, .
         for name in libraries(server, setting)
         if name in absent
     ]
-    said = tuple(_said(log, server))
+    said = tuple(_said(log, server, blamed))
     # That the file has errors is news only if it does not say which.
     return (*found, *([each for each in said if each.setting] or said))
 
 
-def _said(log: str, server: ServerSettings) -> Iterator[Finding]:
+def _said(log: str, server: ServerSettings, blamed: str) -> Iterator[Finding]:
     """Its messages that have an error's SQLSTATE, each with its hints."""
     messages: list[tuple[str, str, str]] = []
     for match in filter(None, map(_MESSAGE.match, log.splitlines())):
@@ -141,6 +330,8 @@ def _said(log: str, server: ServerSettings) -> Iterator[Finding]:
     for state, level, text in messages:
         words = (word.lower().strip(".") for word in _WORDS.findall(text))
         setting = next((word for word in words if word in server.values), "")
+        if blamed and level in _FATAL and setting != blamed:
+            setting, text = blamed, f"{blamed}: {text}"
         if state != "00000" and (setting or level in _FATAL):
             yield Finding(setting, re.sub(r' in file "[^"]*" line \d+', "", text).rstrip("."))
 

@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
+from pgha.hosts.local import LocalHost
+from pgha.provision.container import Provision
+from pgha.provision.server_check import check_server_settings
+from pgha.settings.server_settings import parse
 from pgha.settings.topology import topology
 from tests.client.client import docker
+from tests.integration.image import IMAGE
 from tests.integration.real_cluster import RealCluster
 
 RIGHT = """\
@@ -73,6 +80,55 @@ def test_what_postgresql_would_not_take_is_told_before_anything_is_made(cluster)
     assert 'postgresql.conf:2: invalid value for parameter "pg_stat_statements.max"' in (
         cluster.inv("init", check=3).stderr
     )
+
+
+# What PostgreSQL reads without a word, and then does not start with, or lets nobody in.
+NO_BOOT = {
+    "ssl_ciphers = 'NOSUCH'": "could not set the cipher list",
+    "ssl_ecdh_curve = 'nosuch'": "nosuch",
+    "ssl_dh_params_file = '/etc/debian_version'": "could not load DH parameters",
+    "ssl_min_protocol_version = TLSv1.3": "could not set SSL protocol version range",
+    # The nodes' keys are not RSA's.
+    "ssl_ciphers = 'ECDHE-RSA-AES256-GCM-SHA384'": "nobody can log in",
+    "session_preload_libraries = 'pgxs'": "nobody can log in",
+    "huge_pages = on": "huge pages on localhost",
+}
+
+
+def checked(cluster: RealCluster, text: str) -> tuple[str, ...]:
+    server, nodes = parse(text, "p.conf"), topology(cluster.settings)
+    reach = SimpleNamespace(host=lambda node: LocalHost())
+    return check_server_settings(reach, Provision(cluster.settings, nodes, IMAGE, server))
+
+
+@pytest.mark.parametrize("line", NO_BOOT)
+def test_what_a_boot_or_a_login_would_fail_by_is_told_with_its_line(cluster, line: str) -> None:
+    if "huge" in line and re.search(r"HugePages_Total: +[1-9]", Path("/proc/meminfo").read_text()):
+        pytest.skip("this machine has huge pages")
+    (told,) = checked(cluster, f"ssl_max_protocol_version = TLSv1.2\n{line}\nwork_mem = 7MB\n")
+    assert told.startswith("p.conf:2: ")
+    assert NO_BOOT[line] in told
+
+
+@pytest.mark.parametrize("tls", ["on", "off"])
+def test_what_works_on_a_node_passes(cluster, tls: str) -> None:
+    cluster.change(TLS=tls, POSTGRES_USER="boss")
+    own = "ssl_ca_file = '/etc/pgpool2/pgha/ca.crt'\nssl_min_protocol_version = TLSv1.3\n"
+    own += "session_preload_libraries = auto_explain\nidle_session_timeout = 1\n"
+    assert checked(cluster, RIGHT + own) == ()
+
+
+def test_apply_sees_the_nodes_files_and_refuses_what_would_not_start(cluster) -> None:
+    cluster.inv("init")
+    for node in topology(cluster.settings).data_nodes:
+        copy = ("cp", "/etc/pgpool2/pgha/ca.crt", "/var/lib/pgha/volume/pgdata/clients.crt")
+        docker("exec", "--user", "postgres", node.container, *copy)
+    write(cluster, "ssl_ca_file = 'clients.crt'\n")
+    cluster.inv("apply", "--dry-run")
+    write(cluster, "work_mem = 7MB\nssl_ca_file = 'absent.crt'\n")
+    refused = cluster.inv("apply", "--yes", check=None)
+    assert refused.code in (2, 3)
+    assert "postgresql.conf:2: ssl_ca_file: could not load root certificate" in refused.stderr
 
 
 def test_the_files_values_are_in_force_on_every_node_after_init(cluster) -> None:

@@ -16,6 +16,7 @@ from pgha.hosts.host import Result
 from pgha.hosts.reach import Reach
 from pgha.provision.container import Provision
 from pgha.provision.server_check import (
+    Trial,
     check,
     check_server_settings,
     findings,
@@ -58,12 +59,21 @@ class Postgres:
     def run(self, command: Command, **_: object) -> Result:
         if command.words[:3] == ("docker", "image", "inspect"):
             return Result(0, '{"Id": "sha256:1"}', "", 0.0)
-        self.asked.append(command.stdin_bytes.decode())
+        if command.words[:2] == ("docker", "info"):
+            return Result(0, '{"ServerVersion": "28.0", "MemTotal": 4294967296}', "", 0.0)
+        if command.words[:2] != ("docker", "run"):
+            return Result(1, "", "No such container", 0.0)
+        self.asked.append(files_of(command)["settings.conf"])
         return Result(0, *self.said.pop(0), 0.0)
 
-    def hosts(self) -> tuple[Postgres, ...]:
+    def host(self, node: str) -> Postgres:
         """It is the only one."""
-        return (self,)
+        return self
+
+
+def files_of(command: Command) -> dict[str, str]:
+    _, *parts = re.split(r"^==> (.*)\n", command.stdin_bytes.decode(), flags=re.MULTILINE)
+    return dict(zip(parts[::2], parts[1::2], strict=True))
 
 
 def provision_with(text: str) -> Provision:
@@ -132,15 +142,24 @@ def test_the_files_of_libraries(setting: str, value: str, files: tuple[str, ...]
     assert libraries(parse(f"{setting} = '{value}'", "p"), setting) == files
 
 
-def test_the_check_has_no_network_and_no_volumes_and_reads_the_file_on_its_input() -> None:
-    made, server = provision_of(""), parse("session_preload_libraries = a", "p")
-    command = check(made, server)
-    assert command.words[-5:] == (
-        *("/usr/lib/postgresql/17/bin", "/usr/lib/postgresql/17/lib", "57", "5", "a"),
-    )
-    assert command.words[command.words.index("--network") + 1] == "none"
+def test_the_check_has_a_nodes_configuration_and_limits_and_no_network() -> None:
+    made = provision_with("session_preload_libraries = a\nssl_dh_params_file = dh.pem")
+    node = made.topology.nodes[0]
+    command = check(made, Trial(node, {node.host: 4 << 30}, {}))
+    options = dict(zip(command.words, command.words[1:], strict=False))
+    assert (options["--network"], options["--user"]) == ("none", "postgres")
+    assert (options["--shm-size"], options["--cap-drop"]) == ("2048m", "ALL")
     assert not {"--mount", "--volume"} & {*command.words}
-    assert command.stdin == server.text
+    files = files_of(command)
+    assert files["settings.conf"] == made.server.text
+    assert "\nssl = on\nssl_cert_file = '/tmp/check/node.pem'\n" in files["postgresql.conf"]
+    assert files["role.conf"] == "ssl_dh_params_file = '/var/lib/pgha/volume/pgdata/dh.pem'\n"
+
+
+def test_a_message_that_names_no_setting_gets_the_line_that_was_found_to_cause_it() -> None:
+    said = "F0000 FATAL:  could not set the cipher list\n"
+    told, _ = checked("jit = off\nssl_ciphers = x", ("= ssl_ciphers\n", said), ("", ""))
+    assert told == ("p.conf:2: ssl_ciphers: could not set the cipher list",)
 
 
 def test_a_setting_that_is_left_out_leaves_the_others_as_they_are() -> None:
