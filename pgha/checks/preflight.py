@@ -81,6 +81,41 @@ def may_have_served(state: ClusterState, site: Site, node: Node) -> bool:
     return has_database(site, node) and (report is None or report.assignment.term > 0)
 
 
+def foreign_directories(facts: HostFacts, node: Node, ours: str) -> Iterator[str]:
+    """Name the node's directories that hold another cluster's files, whether that runs or not."""
+    owners = {path: _other_owner(facts, node, path, ours) for path in node.volumes.all()}
+    for theirs in dict.fromkeys(filter(None, owners.values())):
+        where = in_words(tuple(path for path, owner in owners.items() if owner == theirs))
+        yield (
+            f"{node.name}: the cluster {theirs} has its files on {facts.name} in {where}. Give "
+            f"{ours} another VOLUME_ROOT; if you mean that cluster, write "
+            f"COMPOSE_PROJECT_NAME={theirs}."
+        )
+
+
+def _other_owner(facts: HostFacts, node: Node, path: str, ours: str) -> str:
+    """Return the other cluster whose files a directory holds; "" if there is none."""
+    volume, etc = facts.volume(path), facts.volume(node.volumes.etc_pgpool)
+    if volume is None or not volume.entries:
+        return ""
+    labels = dict(facts.containers)
+    mounting = {labels.get(name, "") for name, used in facts.mounted if used == path} - {""}
+    named = volume.cluster or (etc.cluster if etc else "")
+    if named == ours and (volume.cluster or ours in mounting):
+        return ""
+    if others := mounting - {ours}:
+        return min(others)
+    # Released versions started a cluster under a new name, and left the old one in node.json.
+    return "" if ours in (named, *mounting) else named
+
+
+def is_ours(site: Site, node: Node, ours: str) -> bool:
+    """Whether the node exists as one of this cluster: by its container, or by its node.json."""
+    facts = site.of(node)
+    etc = facts.volume(node.volumes.etc_pgpool)
+    return ours in (dict(facts.containers).get(node.container), etc.cluster if etc else "")
+
+
 def in_words(paths: tuple[str, ...]) -> str:
     """Directories as people read them: their common parent once."""
     if len(paths) == 1:
@@ -110,6 +145,7 @@ def _of_node(
 ) -> Iterator[str]:
     yield from _of_container(state, facts, provision, node, force)
     yield from _of_strangers(facts, node)
+    yield from foreign_directories(facts, node, provision.topology.cluster)
     yield from _of_volumes(facts, node, force)
     if node.container not in dict(facts.containers):
         for door, why in facts.not_offered:
@@ -133,7 +169,7 @@ def _of_container(
                 "init completes it): inv stop"
             )
     elif state.node(node.name).container not in NOT_RUNNING:
-        yield f"{node.name}'s container runs: inv stop"
+        yield f"{node.name}'s container runs{': inv stop' if force else '.'}"
     elif not force:
         yield f"{node.name}'s container exists, stopped, on {facts.name}."
 
@@ -145,7 +181,10 @@ def _of_strangers(facts: HostFacts, node: Node) -> Iterator[str]:
         for name in dict.fromkeys(
             name for name, used in facts.in_use if used == path or used.startswith(f"{path}/")
         ):
-            yield f"{node.name}: the container {name} runs on {facts.name} and uses {path}."
+            yield (
+                f"{node.name}: the container {name} runs on {facts.name} and uses {path}. A "
+                "cluster needs a VOLUME_ROOT of its own."
+            )
 
 
 def _of_volumes(facts: HostFacts, node: Node, force: bool) -> Iterator[str]:

@@ -12,7 +12,8 @@ from pgha.settings.topology import Node
 @dataclass(frozen=True)
 class VolumeFacts:
     """A directory of a host, as it is before `init`. initialising: an `init` was cut off there;
-    forced: it was told to move aside what was there."""
+    forced: it was told to move aside what was there. cluster: the one that its node.json names; "":
+    it has none."""
 
     path: str
     entries: tuple[str, ...]
@@ -21,6 +22,7 @@ class VolumeFacts:
     total_bytes: int
     free_bytes: int
     forced: bool = False
+    cluster: str = ""
 
 
 @dataclass(frozen=True)

@@ -24,10 +24,23 @@ from pgha.hosts.engine import ask_engine
 from pgha.hosts.host import Host
 from pgha.hosts.reach import Reach
 from pgha.limits import DOCKER_S, SURVEY_S
+from pgha.node.paths import CONFIG, NODE
 from pgha.provision.backups import backup_directory
 from pgha.provision.container import CLUSTER_LABEL, HELPER_LABEL, Provision
 from pgha.settings.topology import Node
 from pgha.waiting import at_once
+
+# Prints the cluster of each node.json as a JSON list. It is no verb, so every image can run it.
+_CLUSTERS = """
+import json, sys
+def cluster(path):
+    try:
+        with open(path, "rb") as file:
+            return str(json.load(file)["cluster"])
+    except (OSError, ValueError, LookupError, TypeError):
+        return ""
+print(json.dumps([cluster(path) for path in sys.argv[1:]]))
+"""
 
 
 def survey(
@@ -166,5 +179,24 @@ def _directories(
         raise CommandFailed(
             f"The survey of {node.host} told something else than was expected.", status=0
         ) from error
+    volumes = _with_clusters(host, provision, volumes)
     facts = replace(facts, volumes=volumes, routes=routes, addresses=addresses, esp=esp)
     return replace(facts, locale=locale, not_offered=not_offered)
+
+
+def _with_clusters(
+    host: Host, provision: Provision, volumes: tuple[VolumeFacts, ...]
+) -> tuple[VolumeFacts, ...]:
+    """Add to each directory that holds a node's configuration the cluster that this names."""
+    places = {v.path: f"/seen/{n}" for n, v in enumerate(volumes) if CONFIG.name in v.entries}
+    if not places:
+        return volumes
+    files = (f"{place}/{CONFIG.name}/{NODE.name}" for place in places.values())
+    command = docker.run_helper(
+        provision.image,
+        ("python3", "-IS", "-c", _CLUSTERS, *files),
+        labels={HELPER_LABEL: provision.topology.cluster},
+        mounts=tuple(docker.Mount(a, b, read_only=True) for a, b in places.items()),
+    )
+    named = dict(zip(places, json.loads(host.run(command, timeout_s=SURVEY_S).stdout), strict=True))
+    return tuple(replace(v, cluster=named.get(v.path, "")) for v in volumes)

@@ -10,9 +10,11 @@ from pgha.checks.networks import network_obstacles
 from pgha.checks.preflight import (
     begun_with_force,
     cut_off,
+    foreign_directories,
     has_database,
     held,
     in_words,
+    is_ours,
     may_have_served,
     obstacles,
 )
@@ -66,6 +68,7 @@ def init(
     have served, the rest is done: clients may have written to it.
     Raises Refused with everything that is in the way.
     """
+    _require_no_foreign_directories(site, provision.topology)
     begun = tuple(
         n
         for n in provision.topology.nodes
@@ -120,6 +123,8 @@ def empty_nodes(
     """Networks, files and running containers, without data. Raises Refused with everything that is
     in the way."""
     found = obstacles(state, site, provision, force=force)
+    if found and not force:
+        _require_no_cluster(state, site, found)
     if found:
         raise _refusal(found, bool(obstacles(state, site, provision, force=True)))
     topology = provision.topology
@@ -254,6 +259,34 @@ def _rest(state: ClusterState, primary: NodeState, site: Site, provision: Provis
 
 def _those(state: ClusterState, *statuses: ContainerStatus) -> tuple[Node, ...]:
     return tuple(n for n in state.topology.nodes if state.node(n.name).container in statuses)
+
+
+def _require_no_foreign_directories(site: Site, topology: Topology) -> None:
+    """Raise Refused if directories are another cluster's: even its `init` is not ours to finish."""
+    ours = topology.cluster
+    found = [line for n in topology.nodes for line in foreign_directories(site.of(n), n, ours)]
+    if found:
+        raise _refusal(tuple(found), True)
+
+
+def _require_no_cluster(state: ClusterState, site: Site, found: tuple[str, ...]) -> None:
+    """Raise Refused if this cluster exists. `init` may be a slip then, so the advice harms nothing.
+
+    found: all that is in the way.
+    """
+    topology = state.topology
+    made = [
+        n for n in topology.nodes if is_ours(site, n, topology.cluster) and not cut_off(site, n)
+    ]
+    runs = any(state.node(n.name).container not in NOT_RUNNING for n in made)
+    # After an `init -f` that was cut off, a part of the old cluster is aside already.
+    replaced = any(begun_with_force(site, n) for n in topology.nodes)
+    if runs or (any(has_database(site, n) for n in made) and not replaced):
+        raise Refused(
+            f"The cluster {topology.cluster} exists already; nothing was changed.",
+            next="inv status" if runs else "inv start",
+            details=(*found, "With -f, init begins anew and moves a stopped cluster's data aside."),
+        )
 
 
 def _refusal(found: tuple[str, ...], still_with_force: bool) -> Refused:

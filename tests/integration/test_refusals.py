@@ -26,7 +26,7 @@ def refused(what: str, line: str, says: str, code: int = 3) -> Case:
 
 
 RUNNING = (
-    refused("init where a cluster runs", "init", "node-0's container runs: inv stop"),
+    refused("init where a cluster runs", "init", "exists already"),
     refused("init -f where a cluster runs", "init -f", "node-2's container runs: inv stop"),
     refused("failover to the witness", "failover --to node-2", "it has no database"),
     refused("failover to nobody", "failover --to node-7", "There is no node 'node-7'", 2),

@@ -579,6 +579,9 @@ def test_a_complete_cluster_is_refused_and_left_as_it_is(stopped: bool) -> None:
     assert refused.ending == REFUSED
     assert refused.error is not None
     assert refused.error.exit_code == 3
+    assert "exists already" in refused.error.message
+    assert refused.error.next == ("inv start" if stopped else "inv status")
+    assert "inv stop" not in " ".join(refused.error.details)
     assert (hosts.everything(), hosts.points) == (before, points)
     assert all(n.log[: len(logs[n.name])] == logs[n.name] for n in hosts.nodes.values())
     if not stopped:
@@ -621,7 +624,10 @@ def test_with_force_and_cut_off_anywhere_nothing_is_gone(mode: str, again_with_f
             follow_the_advice(hosts, Line("start"))
         elif again.ending == REFUSED:
             # Some nodes have what they had: that is moved aside by -f alone.
-            assert (again_with_force, told_next(again)) == (False, "inv init -f")
+            advice = (
+                "inv start" if hosts.everything() == old and not hosts.marked else "inv init -f"
+            )
+            assert (again_with_force, told_next(again)) == (False, advice)
             assert run(hosts, force=True) == Result(DONE)
         else:
             assert again == Result(DONE)
