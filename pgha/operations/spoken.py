@@ -9,6 +9,10 @@ from pgha.operations.change import Change
 
 _RULES = ("TLS", "PUBLISH", "POSTGRES_BACKEND_SUBNET", "POSTGRES_FRONTEND_SUBNET")
 _SIZES = ("PGPOOL_CLIENTS", "MEMORY_MB", "max_connections", "POOLER_PORT")
+_OF_BALANCING = (
+    *("load_balance_mode", "sr_check_period", "delay_threshold", "disable_load_balance_on_write"),
+    *("enable_shared_relcache", "check_temp_table", "check_unlogged_table"),
+)
 # What pgha makes of variables → those that may be why it differs.
 _FOLLOWS_FROM = {
     **dict.fromkeys(("pg_hba.conf", "clients_hba.conf", "pool_hba.conf"), _RULES),
@@ -20,7 +24,7 @@ _FOLLOWS_FROM = {
     "pooler's port": ("POOLER_PORT",),
     "pooler's image": ("image",),
     "Pgpool-II's port": ("PGPOOL_PORT",),
-    "Pgpool-II's load_balance_mode": ("READ_BALANCE",),
+    **{f"Pgpool-II's {name}": ("READ_BALANCE",) for name in _OF_BALANCING},
     "backups": ("BACKUP_REPO",),
     "archive_command": ("BACKUP_REPO",),
     "archive_timeout": ("BACKUP_REPO",),

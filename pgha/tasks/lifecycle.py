@@ -29,7 +29,8 @@ def build(
 ) -> Work:
     """Build the image and bring it to every host.
 
-    With DOCKER_HUB_IMAGE=true it is pulled instead. An image that is up to date stays as it is,
+    With DOCKER_HUB_IMAGE=true and a DOCKER_HUB_IMAGE_NAME of your own it is pulled instead.
+    An image that is up to date stays as it is,
     unless you ask for a fresh one. `apply` brings it to the nodes.
     """
     return changes(lambda cluster, how: cluster.build(fresh=fresh, dry_run=how.dry_run))

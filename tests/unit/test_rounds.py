@@ -138,6 +138,7 @@ def test_a_password_that_looks_like_a_command_is_not_taken_in_silence(value: str
 
 @pytest.mark.parametrize(("has", "named"), [("ours", 0), ("theirs", 1)])
 def test_status_notices_that_the_files_password_is_not_the_clusters(has: str, named: int) -> None:
-    state = with_primary(password_hints=(("postgres", scram.hint(scram.verifier(has, b"salt"))),))
+    hints = (("postgres", scram.hint(scram.verifier(has, b"salt"))),)
+    state = with_primary(postgres=replace(HEALTHY.primary.report.postgres, password_hints=hints))
     found = of_passwords(state, provision_of("POSTGRES_PASSWORD=ours").settings)
     assert [problem.code for problem in found] == ["other-password"] * named
