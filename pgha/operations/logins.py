@@ -11,20 +11,25 @@ from pgha.limits import LOGIN_S
 from pgha.operations.conditions import container_runs
 from pgha.operations.plan import Run, Stage, Step
 from pgha.provision.container import Provision
+from pgha.provision.trusted import gateway
 from pgha.status.state import ClusterState, NodeState
 
-# A script, since nodes may run an older image. A pooler learns a new password a moment after
-# PostgreSQL, so a refusal counts only when it lasts.
+# A script, since nodes may run an older image. A way without a host is at the node's own address in
+# the applications' network: a standby rejects the nodes' addresses. A pooler learns a new password
+# a moment after PostgreSQL, so a refusal counts only when it lasts.
 _LOGIN = r"""
-import os, subprocess, sys, tempfile, time
-limit_s, user, *ways = sys.argv[1:]
+import os, socket, subprocess, sys, tempfile, time
+limit_s, user, gateway, *ways = sys.argv[1:]
+with socket.socket(type=socket.SOCK_DGRAM) as route:
+    route.connect((gateway, 9))  # Nothing is sent.
+    own = route.getsockname()[0]
 with tempfile.NamedTemporaryFile("w") as passwords:
     passwords.write(sys.stdin.read())
     passwords.flush()
     env = {**os.environ, "PGPASSFILE": passwords.name, "PGCONNECT_TIMEOUT": limit_s}
     for way in ways:
         host, port = way.split(":")
-        words = ["psql", "-Xw", "-h", host, "-p", port, "-U", user, "-d", "postgres", "-c", r"\q"]
+        words = ["psql", "-Xw", "-h", host or own, "-p", port, "-U", user, "-c", r"\q", "postgres"]
         end = time.monotonic() + int(limit_s)
         while (said := subprocess.run(words, env=env, capture_output=True, text=True)).returncode:
             if time.monotonic() > end:
@@ -52,12 +57,12 @@ def logins(
 
 
 def _own_ways(provision: Provision, node: NodeState) -> Iterator[str]:
-    report, address = node.report, provision.topology.node(node.name).address
+    report = node.report
     assert report is not None
     if report.postgres is not None and report.postgres.opened:
-        yield f"{address}:{provision.settings.pgport}"
+        yield f":{provision.settings.pgport}"
     if report.door is not None and report.door.primary and not report.door.full:
-        yield f"{address}:{provision.settings.pgpool_port}"
+        yield f":{provision.settings.pgpool_port}"
 
 
 def _pooler(provision: Provision, node: NodeState) -> Iterator[str]:
@@ -68,7 +73,8 @@ def _pooler(provision: Provision, node: NodeState) -> Iterator[str]:
 
 def _step(provision: Provision, name: str, ways: tuple[str, ...]) -> Step:
     user, password = provision.settings.postgres_user, provision.settings.postgres_password
-    words = ("python3", "-IS", "-c", _LOGIN, str(int(LOGIN_S)), user, *ways)
+    frontend = gateway(provision.topology.frontend_subnet)
+    words = ("python3", "-IS", "-c", _LOGIN, str(int(LOGIN_S)), user, frontend, *ways)
     line = Secret(pgpass_line("*", "*", "*", user, password.reveal()))
     command = docker.exec_in(
         provision.topology.node(name).container, Command(words, line, "postgres")

@@ -26,7 +26,8 @@ _FOLLOWS_FROM = {
     "Pgpool-II's port": ("PGPOOL_PORT",),
     **{f"Pgpool-II's {name}": ("READ_BALANCE",) for name in _OF_BALANCING},
     "backups": ("BACKUP_REPO",),
-    "archive_command": ("BACKUP_REPO",),
+    "archive_command": ("BACKUP_REPO", "WAL_KEEP_MAX_MB"),
+    **dict.fromkeys(("max_slot_wal_keep_size", "wal_keep_size"), ("WAL_KEEP_MAX_MB",)),
     "archive_timeout": ("BACKUP_REPO",),
 }
 _STRICTNESS = ("off", "on", "required")

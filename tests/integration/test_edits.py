@@ -99,7 +99,8 @@ def test_a_primary_that_does_not_start_with_its_new_settings_serves_with_the_old
     with written(cluster):
         said = cluster.inv("apply", check=1)
         assert "were taken back" in said.stderr
-        cluster.follow_advice(said)
+        assert "correct that in your file" in said.stderr
+        cluster.follow_advice()
     assert cluster.status()["primary"] == primary
     assert shown(cluster, primary, "max_connections") == cluster.values["max_connections"]
 
