@@ -1,4 +1,4 @@
-"""One cluster for all tests that leave it as they found it."""
+"""One cluster for all tests that leave it as they found it, and the follower of advice."""
 
 from __future__ import annotations
 
@@ -7,7 +7,16 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.integration.real_cluster import BY_HAND, RealCluster
+from tests.integration.real_cluster import BY_HAND, TROUBLED, RealCluster
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call() -> Iterator[None]:
+    """A test in which a command has failed ends with following the advice of `status`."""
+    TROUBLED.clear()
+    yield
+    for troubled in tuple(TROUBLED):
+        troubled.is_led_out()
 
 
 @pytest.fixture(scope="session")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shlex
 import shutil
@@ -21,7 +22,7 @@ from pgha.settings.topology import topology
 from pgha.waiting import Deadline, wait_until
 from tests.client.client import Client, Engine, docker
 from tests.integration import forked, networks
-from tests.integration.follower import Follower
+from tests.integration.follower import Follower, NeedsAPerson
 from tests.integration.forked import Done
 from tests.integration.image import PREFIX, SOURCE
 
@@ -39,6 +40,8 @@ PASSWORDS = {
     name: f"{name.lower()}-of-a-test"
     for name in ("POSTGRES_PASSWORD", "REPLICATION_PASSWORD", "PCP_PASSWORD")
 }
+# The clusters on which a command of the present test has failed, was refused or was cut off.
+TROUBLED: set[RealCluster] = set()
 INVOKE = (sys.executable, "-m", "invoke")
 
 
@@ -127,6 +130,8 @@ class RealCluster:
         # No variable of ours may win over the file.
         words = (*words, "-e", str(self.env))
         result = forked.inv(words, cwd=ROOT, stdin=stdin, limit_s=LIMIT_S, env=environment(environ))
+        if result.code in (1, 3):
+            TROUBLED.add(self)
         if check is not None:
             assert result.code == check, f"inv {words}: {result}\n{self.said()}"
         return result
@@ -161,6 +166,7 @@ class RealCluster:
             env=environment({"DEBUG": "1", "PYTHONUNBUFFERED": "1"}),
         )
         assert process.stdout is not None
+        TROUBLED.add(self)
         shown: list[str] = []
         for line in process.stdout:
             shown.append(line)
@@ -305,6 +311,12 @@ class RealCluster:
         """Type what `said` and `status` advise until it is healthy; return what was typed."""
         return Follower(self.typed, self.status, f"inv status -e {self.env}").follow(said)
 
+    def is_led_out(self) -> None:
+        """If it was ever made, the advice ends in `healthy`, or in what only a person can do."""
+        if self._containers():
+            with contextlib.suppress(NeedsAPerson):
+                self.follow_advice()
+
     def typed(self, line: str) -> Done:
         """Run a line that we have printed, as it stands."""
         program, *words = shlex.split(line)
@@ -322,6 +334,7 @@ class RealCluster:
 
     def tear_down(self) -> None:
         """Nothing of it is left: containers, networks, directories."""
+        TROUBLED.discard(self)
         self.close()
         self.client.remove()
         self.remove_containers(docker)
