@@ -6,31 +6,35 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 
-from pgha.checks.publishing import exposed, without_address
-from pgha.commands import logical, scram
+from pgha.commands import scram
 from pgha.commands.limits_of_standbys import NOT_LESS
 from pgha.errors import Refused
-from pgha.node import paths
 from pgha.operations import pooler_changes
+from pgha.operations.apply_refusals import (
+    require_all,
+    require_any,
+    require_changeable,
+    require_empty,
+    require_image,
+    require_level,
+    require_one_by_one,
+    require_unexposed,
+)
 from pgha.operations.change import Change, Cost, merged
 from pgha.operations.differences import (
     LOGIN_RULES,
-    PASSWORDS,
     PGPOOL,
-    SETTINGS,
-    agent_reads,
     differences,
     knows_others,
     node_values,
     of_all_nodes,
-    of_the_data,
     server_values,
 )
 from pgha.operations.keeping import TITLE, Limits, keeping, told
 from pgha.operations.logins import logins
+from pgha.operations.pair import Pair
 from pgha.operations.plan import Plan, stages
 from pgha.operations.pooler_changes import PoolerPair
-from pgha.operations.primary import require_primary
 from pgha.operations.renewing import (
     in_place,
     in_place_undone,
@@ -41,11 +45,10 @@ from pgha.operations.renewing import (
 )
 from pgha.operations.rolling import Renewal, Turn, forget, roll
 from pgha.operations.users import own_passwords
-from pgha.operations.wanted import Wanted
 from pgha.provision.actual import Actual
 from pgha.provision.container import Provision
 from pgha.settings.topology import Kind
-from pgha.status.state import NOT_RUNNING, ClusterState, ContainerStatus
+from pgha.status.state import NOT_RUNNING, ClusterState
 
 
 @dataclass(frozen=True)
@@ -59,57 +62,26 @@ class Work:
     loses: str = ""
 
 
-@dataclass(frozen=True)
-class Pair:
-    """A node as it is and as the settings want it."""
-
-    now: Actual
-    wanted: Wanted
-
-    @property
-    def stale(self) -> bool:
-        """It needs another container: for its options or its image."""
-        now, wanted = self.now, self.wanted
-        other = now.image != now.newest or any(now.made[k] != v for k, v in wanted.made.items())
-        return bool(now.made) and other
-
-    @property
-    def new_server_settings(self) -> bool:
-        """Whether the file that users write says something else now."""
-        return self.now.files.get(SETTINGS) != self.wanted.files[SETTINGS]
-
-    @property
-    def renewal(self) -> Renewal:
-        """What has to be done to it."""
-        old = self.now.files
-        files = tuple(
-            f
-            for f in self.wanted.written
-            if f.path not in PASSWORDS and old.get(f.path) != f.content.reveal()
-        )
-        return Renewal(files, self.stale, agent_reads(self.now, self.wanted))
-
-
 def apply(state: ClusterState, provision: Provision, pairs: Mapping[str, Pair]) -> Work:
     """Plan every change of a cluster that runs, or of one that is stopped as a whole.
 
     Raises Refused with what cannot be changed, or not now.
     """
-    _require_any(pairs)
+    require_any(pairs)
     require_changeable(pairs, provision.settings.postgres_version)
-    _require_unexposed(provision)
+    require_unexposed(provision)
     whole = tuple(c for p in pairs.values() for c in of_all_nodes(p.now, p.wanted))
-    _require_empty(state, [name for name, pair in pairs.items() if whole or pair.stale])
+    require_empty(state, [name for name, pair in pairs.items() if whole or pair.stale])
     found = {name: tuple(differences(p.now, p.wanted)) for name, p in pairs.items()}
     poolers = {name: PoolerPair(provision, p.now, p.wanted) for name, p in pairs.items()}
     if all(n.container in NOT_RUNNING for n in state.nodes):
         files = (c for pooler in poolers.values() for c in pooler.file_changes)
         every = merged((*whole, *(c for each in found.values() for c in each), *files))
         return _at_rest(provision, pairs, whole, every)
-    _require_one_by_one(whole)
-    _require_all(state)
-    _require_level(state, provision)
-    _require_image(provision, pairs)
+    require_one_by_one(whole)
+    require_all(state)
+    require_level(state, provision)
+    require_image(provision, pairs)
     limits = Limits(provision.settings.wal_keep_max_mb, provision.settings.archive_max_mb)
     changes = changes_of(state, provision, pairs)
     costs = {name: max((c.cost for c in each), default=None) for name, each in found.items()}
@@ -182,24 +154,15 @@ def beside(pairs: Mapping[str, Pair], version: int) -> tuple[Change, ...]:
     """What differs on these nodes, while others are to come or go. version: of PostgreSQL. Raises
     Refused as `apply`."""
     require_changeable(pairs, version)
-    _require_one_by_one(tuple(c for p in pairs.values() for c in of_all_nodes(p.now, p.wanted)))
+    require_one_by_one(tuple(c for p in pairs.values() for c in of_all_nodes(p.now, p.wanted)))
     return merged(c for p in pairs.values() for c in differences(p.now, p.wanted))
-
-
-def _require_one_by_one(whole: tuple[Change, ...]) -> None:
-    if whole:
-        names = ", ".join(change.name for change in merged(whole))
-        raise Refused(
-            f"All nodes must change at once for this: {names}. Nothing was changed.",
-            next="inv stop, then inv apply, then inv start",
-        )
 
 
 def restart(
     state: ClusterState, provision: Provision, now: Mapping[str, Actual], node: str | None
 ) -> Work:
     """Restart `node`, or every node in turn, as it is."""
-    _require_all(state)
+    require_all(state)
     names = (node,) if node else state.topology.names
     turns = roll(state, provision, now, {name: Renewal() for name in names})
     return Work((), turns, _moved(state, turns))
@@ -302,97 +265,6 @@ def _lowered(pair: Pair) -> bool:
     No other limit rises in the same round (`pgha.operations.rounds`)."""
     now, after = server_values(pair.now.files), server_values(pair.wanted.files)
     return any(int(after.get(n, least)) < int(now.get(n, least)) for n, least in NOT_LESS.items())
-
-
-def _require_any(pairs: Mapping[str, Pair]) -> None:
-    """Raise Refused if no node that the settings name was ever made."""
-    if not any(pair.now.made or pair.now.files for pair in pairs.values()):
-        raise Refused(
-            f"None of {', '.join(pairs)} has a container or directories. Nothing was changed.",
-            details=("Only `inv init` makes a new cluster.",),
-            next="if the cluster exists, name its nodes in the file again; replace one at a time",
-        )
-
-
-def require_changeable(pairs: Mapping[str, Pair], version: int) -> None:
-    """Raises Refused for what is in the data."""
-    lines = dict.fromkeys(
-        line for p in pairs.values() for line in of_the_data(p.now, p.wanted, version)
-    )
-    if lines:
-        raise Refused(
-            "Only a new cluster has these from its file; nothing was changed.",
-            next="write into the file what the cluster has",
-            details=tuple(lines),
-        )
-
-
-def _require_empty(state: ClusterState, names: Iterable[str]) -> None:
-    """Raises Refused where a container that would be replaced has data of its own, or may have."""
-    for name in names:
-        node, report = state.node(name), state.node(name).report
-        if report is None and node.container is ContainerStatus.STOPPED:
-            raise Refused(
-                f"{name} does not tell what it has: {node.silence}. Nothing was changed.",
-                next="inv status",
-            )
-        if report is not None and report.tablespaces_outside:
-            raise Refused(
-                f"{name} needs another container, and the tablespace in "
-                f"{report.tablespaces_outside[0]} would go with this one. Nothing was changed.",
-                next=f"ALTER TABLE ALL IN TABLESPACE … SET TABLESPACE …, to one in {paths.VOLUME}",
-            )
-
-
-def _require_image(provision: Provision, pairs: Mapping[str, Pair]) -> None:
-    """Raises Refused where a host has no image of the name that the settings give."""
-    without = [name for name, pair in pairs.items() if not pair.now.newest]
-    if without:
-        raise Refused(
-            f"{', '.join(without)}: the image {provision.image} is not there. Nothing was changed.",
-            next="inv build",
-        )
-
-
-def _require_all(state: ClusterState) -> None:
-    """Raises Refused unless there is a primary, and every other node follows it or is stopped: an
-    earlier run may have left one so, and its turn starts it."""
-    silent = [n for n in state.nodes if not n.answers and n.container not in NOT_RUNNING]
-    if silent:
-        raise Refused(
-            f"{silent[0].name} does not answer: {silent[0].silence}. Nothing was changed.",
-            next="inv status",
-        )
-    primary = require_primary(state, "Nothing was changed.")
-    if state.overtaken:
-        raise Refused(
-            f"A failover from {primary.name} was begun. Nothing was changed.", next="inv failover"
-        )
-    others = [n.name for n in state.answering if n is not primary]
-    astray = [name for name in others if not state.streams(name)]
-    if astray:
-        raise Refused(
-            f"{astray[0]} does not follow {primary.name}: no other node can be spared now. "
-            "Nothing was changed.",
-            next="inv recovery",
-        )
-
-
-def _require_level(state: ClusterState, provision: Provision) -> None:
-    """Raises Refused where standbys would not start: PostgreSQL does not with a logical slot and a
-    lower `wal_level` (PostgreSQL 17, src/backend/replication/slot.c, RestoreSlotFromDisk)."""
-    report = state.primary.report if state.primary else None
-    slots = report.postgres.logical if report and report.postgres else ()
-    if slots and not logical.is_logical(provision.server.text):
-        raise Refused(
-            f"Logical slots need wal_level = logical: {', '.join(slots)}. Nothing was changed.",
-            next="DROP SUBSCRIPTION …, or SELECT pg_drop_replication_slot('…')",
-        )
-
-
-def _require_unexposed(provision: Provision) -> None:
-    if found := (*exposed(provision.settings), *without_address(provision.topology.nodes)):
-        raise Refused(" ".join((*found, "Nothing was changed.")))
 
 
 def of_passwords(

@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from pgha.node.report import Role
-from pgha.operations.apply import Pair, Work, require_changeable
+from pgha.operations.apply import Work
+from pgha.operations.apply_refusals import require_changeable
 from pgha.operations.change import merged
 from pgha.operations.conditions import container_runs
-from pgha.operations.differences import LOGIN_RULES, POSTGRESQL, SETTINGS, differences
-from pgha.operations.differences import of_all_nodes as of_all
+from pgha.operations.differences import LOGIN_RULES, POSTGRESQL, SETTINGS, differences, of_all_nodes
+from pgha.operations.pair import Pair
 from pgha.operations.plan import Plan, Run, Step, stages
 from pgha.operations.recovery import recovery
 from pgha.operations.renewing import write
@@ -30,10 +31,9 @@ def mending(state: ClusterState, provision: Provision, pairs: Mapping[str, Pair]
     `recovery` and `start` would try the same settings again, and `apply` needs every node. With a
     primary they follow it afterwards. Without one, `start` decides who may be the primary.
     """
-    idle = (n.name for n in state.having(Role.DOWN, Role.FENCED) if n.answers)
-    due = {n: files for n in idle if (files := _lacking(pairs[n]))}
-    due = {n: files for n, files in due.items() if state.node(n).kind is Kind.DATA}
-    if not due or any(change for p in pairs.values() for change in of_all(p.now, p.wanted)):
+    idle = (n for n in state.having(Role.DOWN, Role.FENCED) if n.answers and n.kind is Kind.DATA)
+    due = {n.name: files for n in idle if (files := _lacking(pairs[n.name]))}
+    if not due or any(change for p in pairs.values() for change in of_all_nodes(p.now, p.wanted)):
         return None
     require_changeable(pairs, provision.settings.postgres_version)
     steps = tuple(_written(provision, name, files) for name, files in due.items())

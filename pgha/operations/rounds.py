@@ -6,10 +6,11 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 
 from pgha.commands.limits_of_standbys import NOT_LESS
-from pgha.operations.apply import Pair, Work, apply, changes_of
+from pgha.operations.apply import Work, apply, changes_of
 from pgha.operations.change import Cost
 from pgha.operations.differences import CERTIFIED, differences, node_values, server_values
 from pgha.operations.mending import mending
+from pgha.operations.pair import Pair
 from pgha.operations.pooler_changes import PoolerPair
 from pgha.operations.spoken import spoken
 from pgha.operations.wanted import wanted

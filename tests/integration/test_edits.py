@@ -12,7 +12,7 @@ import pytest
 from pgha.errors import Usage
 from pgha.node import paths
 from tests.client.client import docker
-from tests.extent import extent, first_line
+from tests.extent import NIGHTLY, first_line
 from tests.integration.changes import own_user
 from tests.integration.follower import NeedsAPerson
 from tests.integration.image import VERSION
@@ -128,7 +128,7 @@ def drawn(seed: int, now: dict[str, str]) -> dict[str, str]:
     return {name: dice.choice([v for v in VALUES[name] if v != now[name]]) for name in names}
 
 
-@pytest.mark.parametrize("seed", range(extent(20, 20, 60)))
+@pytest.mark.parametrize("seed", range(60 if NIGHTLY else 20))
 def test_an_edit_of_several_variables_is_made_or_refused_whole(cluster, seed) -> None:
     edit = drawn(seed, cluster.values)
     values, before = cluster.values | edit, cluster.fingerprint()

@@ -190,9 +190,6 @@ class ApplyModel(Model):
             case "start":
                 self.start_container(node.name)
 
-    def _docker(self, words: tuple[str, ...]) -> None:
-        raise AssertionError("`act` runs every command itself")
-
     def start_container(self, name: str) -> None:
         if self.nodes[name].container is ContainerStatus.STOPPED:
             self.machines[name].reads("start", "postgres", "pgpool", "agent")

@@ -10,9 +10,10 @@ from pgha.commands import scram
 from pgha.errors import Refused
 from pgha.node.report import Disk, LogicalSlot
 from pgha.operations import risks
-from pgha.operations.apply import Pair, apply
+from pgha.operations.apply import apply
 from pgha.operations.differences import SETTINGS
 from pgha.operations.failover import failover
+from pgha.operations.pair import Pair
 from pgha.operations.rounds import first_round
 from pgha.operations.wanted import wanted
 from pgha.settings import server_settings

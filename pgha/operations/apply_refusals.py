@@ -1,0 +1,118 @@
+"""What `apply` cannot change, or not now: each function raises Refused. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from pgha.checks.publishing import exposed, without_address
+from pgha.commands import logical
+from pgha.errors import Refused
+from pgha.node import paths
+from pgha.operations.change import Change, merged
+from pgha.operations.differences import (
+    of_the_data,
+)
+from pgha.operations.pair import Pair
+from pgha.operations.primary import require_primary
+from pgha.provision.container import Provision
+from pgha.status.state import NOT_RUNNING, ClusterState, ContainerStatus
+
+
+def require_one_by_one(whole: tuple[Change, ...]) -> None:
+    if whole:
+        names = ", ".join(change.name for change in merged(whole))
+        raise Refused(
+            f"All nodes must change at once for this: {names}. Nothing was changed.",
+            next="inv stop, then inv apply, then inv start",
+        )
+
+
+def require_any(pairs: Mapping[str, Pair]) -> None:
+    """Raise Refused if no node that the settings name was ever made."""
+    if not any(pair.now.made or pair.now.files for pair in pairs.values()):
+        raise Refused(
+            f"None of {', '.join(pairs)} has a container or directories. Nothing was changed.",
+            details=("Only `inv init` makes a new cluster.",),
+            next="if the cluster exists, name its nodes in the file again; replace one at a time",
+        )
+
+
+def require_changeable(pairs: Mapping[str, Pair], version: int) -> None:
+    """Raises Refused for what is in the data."""
+    lines = dict.fromkeys(
+        line for p in pairs.values() for line in of_the_data(p.now, p.wanted, version)
+    )
+    if lines:
+        raise Refused(
+            "Only a new cluster has these from its file; nothing was changed.",
+            next="write into the file what the cluster has",
+            details=tuple(lines),
+        )
+
+
+def require_empty(state: ClusterState, names: Iterable[str]) -> None:
+    """Raises Refused where a container that would be replaced has data of its own, or may have."""
+    for name in names:
+        node, report = state.node(name), state.node(name).report
+        if report is None and node.container is ContainerStatus.STOPPED:
+            raise Refused(
+                f"{name} does not tell what it has: {node.silence}. Nothing was changed.",
+                next="inv status",
+            )
+        if report is not None and report.tablespaces_outside:
+            raise Refused(
+                f"{name} needs another container, and the tablespace in "
+                f"{report.tablespaces_outside[0]} would go with this one. Nothing was changed.",
+                next=f"ALTER TABLE ALL IN TABLESPACE … SET TABLESPACE …, to one in {paths.VOLUME}",
+            )
+
+
+def require_image(provision: Provision, pairs: Mapping[str, Pair]) -> None:
+    """Raises Refused where a host has no image of the name that the settings give."""
+    without = [name for name, pair in pairs.items() if not pair.now.newest]
+    if without:
+        raise Refused(
+            f"{', '.join(without)}: the image {provision.image} is not there. Nothing was changed.",
+            next="inv build",
+        )
+
+
+def require_all(state: ClusterState) -> None:
+    """Raises Refused unless there is a primary, and every other node follows it or is stopped: an
+    earlier run may have left one so, and its turn starts it."""
+    silent = [n for n in state.nodes if not n.answers and n.container not in NOT_RUNNING]
+    if silent:
+        raise Refused(
+            f"{silent[0].name} does not answer: {silent[0].silence}. Nothing was changed.",
+            next="inv status",
+        )
+    primary = require_primary(state, "Nothing was changed.")
+    if state.overtaken:
+        raise Refused(
+            f"A failover from {primary.name} was begun. Nothing was changed.", next="inv failover"
+        )
+    others = [n.name for n in state.answering if n is not primary]
+    astray = [name for name in others if not state.streams(name)]
+    if astray:
+        raise Refused(
+            f"{astray[0]} does not follow {primary.name}: no other node can be spared now. "
+            "Nothing was changed.",
+            next="inv recovery",
+        )
+
+
+def require_level(state: ClusterState, provision: Provision) -> None:
+    """Raises Refused where standbys would not start: PostgreSQL does not with a logical slot and a
+    lower `wal_level` (PostgreSQL 17, src/backend/replication/slot.c, RestoreSlotFromDisk)."""
+    report = state.primary.report if state.primary else None
+    slots = report.postgres.logical if report and report.postgres else ()
+    if slots and not logical.is_logical(provision.server.text):
+        raise Refused(
+            f"Logical slots need wal_level = logical: {', '.join(slots)}. Nothing was changed.",
+            next="DROP SUBSCRIPTION …, or SELECT pg_drop_replication_slot('…')",
+        )
+
+
+def require_unexposed(provision: Provision) -> None:
+    if found := (*exposed(provision.settings), *without_address(provision.topology.nodes)):
+        raise Refused(" ".join((*found, "Nothing was changed.")))
