@@ -122,9 +122,9 @@ def test_a_node_that_cannot_start_is_given_better_settings(cluster, every) -> No
 
 
 def drawn(seed: int, now: dict[str, str]) -> dict[str, str]:
-    """Two to five variables, each with another value than it has."""
-    dice = random.Random(seed)
-    names = dice.sample(sorted(VALUES), dice.randint(2, 5))
+    """Two to five variables, each with another value than it has. Each is in some seed's edit."""
+    dice, own = random.Random(seed), list(VALUES)[seed % len(VALUES)]
+    names = (own, *dice.sample(sorted(VALUES.keys() - {own}), dice.randint(1, 4)))
     return {name: dice.choice([v for v in VALUES[name] if v != now[name]]) for name in names}
 
 

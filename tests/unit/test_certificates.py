@@ -167,7 +167,7 @@ def test_files_that_do_not_fit_are_named_with_the_reason(brought):
 def test_another_name_of_the_cluster_is_a_reload():
     work = change("TLS=on", "TLS_NAMES=db.example.com")
     assert [(c.name, c.cost) for c in work.changes] == [("names in the certificate", Cost.RELOAD)]
-    assert work.changes[0].will_be.startswith("node-")
+    assert work.changes[0].will_be == "db.example.com"
 
 
 @pytest.mark.parametrize("state", [HEALTHY, AT_REST], ids=["at work", "stopped"])
