@@ -54,11 +54,15 @@ def next_round(
     pairs = pairs_of(provision, now, certificates)
     # A Pgpool-II that insists on one authority finds no primary that has another's certificate.
     withheld = _trust_changes(pairs.values()) and Tls.REQUIRED in _tls_now(pairs.values())
-    first = first_round(provision, pairs.values()) if state.primary else None
-    if withheld and state.primary:
+    first = first_round(provision, pairs.values()) if state.answering else None
+    if withheld and state.answering:
         first = replace(first or provision, settings=replace(provision.settings, tls=Tls.ON))
-    due = pairs_of(first, now, {} if withheld else certificates) if first else pairs
-    mended = mending(state, first or provision, due)
+    given = {} if withheld else certificates
+    due = pairs_of(first, now, given) if first else pairs
+    # A limit that is kept for a round may be why a node does not start.
+    lowered = replace(first, server=provision.server) if first else provision
+    same = lowered == (first or provision)
+    mended = mending(state, lowered, due if same else pairs_of(lowered, now, given))
     work = mended or apply(state, first or provision, due)
     last = state.primary is None or not (first or mended)
     changes = work.changes if last else changes_of(state, provision, pairs)
