@@ -14,6 +14,7 @@ from pgha.tasks.backup import backup, backups, restore
 from pgha.tasks.certificates import certificates
 from pgha.tasks.doctor import doctor
 from pgha.tasks.dsn import dsn
+from pgha.tasks.grammar import declare
 from pgha.tasks.history import history
 from pgha.tasks.import_env import import_env
 from pgha.tasks.lifecycle import build, init, start, stop
@@ -48,5 +49,6 @@ namespace = Collection(
     import_env,
     Collection("user", user.create, user.delete, user.password, user.passwords),
 )
+declare(namespace)
 
 __all__ = ["namespace"]
