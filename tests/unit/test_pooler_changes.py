@@ -42,7 +42,8 @@ def test_a_new_image_replaces_one_pooler_after_the_other_once_its_clients_have_f
         *("Let the clients of node-0's pooler finish", "Start node-0's pooler"),
         *("Let the clients of node-1's pooler finish", "Start node-1's pooler"),
     ]
-    assert all(len(stage) == 1 for turn in work.turns for stage in turn.operation(HEALTHY).stages)
+    *turns, _logins = work.turns
+    assert all(len(stage) == 1 for turn in turns for stage in turn.operation(HEALTHY).stages)
 
 
 def test_a_pooler_that_does_not_run_is_started_before_another_one_ends():
