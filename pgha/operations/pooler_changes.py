@@ -108,6 +108,11 @@ class PoolerPair:
         return self.now.pooler is not None and self.now.pooler.runs
 
     @property
+    def insists(self) -> bool:
+        """It connects to PostgreSQL over TLS only."""
+        return self.setting(_TLS)[0] == "require"
+
+    @property
     def replaced(self) -> bool:
         """It gets another container, its first, or none."""
         stopped = bool(self.files) and not self.runs

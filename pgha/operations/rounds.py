@@ -103,14 +103,15 @@ def _passes_tls_on(provision: Provision, pairs: Collection[Pair]) -> bool:
     of them use TLS; what restarts does so only after its turn.
     """
     wanted, now = provision.settings.tls, _tls_now(pairs)
+    each = (PoolerPair(provision, pair.now, pair.wanted) for pair in pairs)
+    poolers = [pooler for pooler in each if pooler.runs]
     if wanted is not Tls.REQUIRED:
-        return wanted is Tls.OFF and Tls.REQUIRED in now
+        return wanted is Tls.OFF and (Tls.REQUIRED in now or any(p.insists for p in poolers))
     costs = (change.cost for pair in pairs for change in differences(pair.now, pair.wanted))
-    poolers = (PoolerPair(provision, pair.now, pair.wanted) for pair in pairs)
     restarts = (
         Cost.RESTART in costs
         or not all(pair.now.runs for pair in pairs)
-        or any(pooler.runs and pooler.replaced for pooler in poolers)
+        or any(pooler.replaced for pooler in poolers)
     )
     return Tls.OFF in now or (Tls.ON in now and (restarts or _trust_changes(pairs)))
 
