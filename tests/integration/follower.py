@@ -8,7 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
-from pgha.waiting import wait_until
+from pgha.waiting import Deadline, wait_until
 from tests.integration.forked import Done
 
 WATCH_S = 300.0
@@ -31,6 +31,7 @@ class Follower:
     look: Callable[[], dict[str, Any]]
     status: str
     typed: list[str] = field(default_factory=list)
+    patience: Deadline = field(default_factory=lambda: Deadline(3 * WATCH_S))
 
     def follow(self, said: Done | None = None) -> list[str]:
         """Begin with the advice of `said`. Raises AssertionError on a circle and on harm."""
@@ -41,6 +42,11 @@ class Follower:
                 advice = self._of_status()
                 if not advice:
                     return self.typed
+            if advice.startswith("inv status --watch"):
+                seen, advice = self._watch(seen), ""
+                if seen["verdict"] == "healthy":
+                    return self.typed
+                continue
             been[where := (situation(seen), advice)] += 1
             assert been[where] < CIRCLE, f"a circle at {where}: {self.typed}"
             advice = self._type(advice, seen)
@@ -61,21 +67,21 @@ class Follower:
             harms = HARMS.match(line) and seen["primary"] and "inv start" not in advice
             assert not harms, f"{line} would harm a cluster that serves: {self.typed}"
             self.typed.append(line)
-            if line.startswith("inv status --watch"):
-                self._watch(seen)
-                return ""
             said = self.run(line)
             assert said.code != 2, f"{line} is wrong usage: {said}"
             if said.code:
                 break
         return advice_of(said)
 
-    def _watch(self, seen: dict[str, Any]) -> None:
-        def changed() -> bool:
-            now = self.look()
-            return now["verdict"] == "healthy" or situation(now) != situation(seen)
+    def _watch(self, seen: dict[str, Any]) -> dict[str, Any]:
+        """Return the first status that is healthy, or has other problems than `seen`."""
 
-        wait_until(changed, timeout_s=WATCH_S, what=f"something changes of {seen['problems']}")
+        def changed() -> dict[str, Any] | None:
+            assert not self.patience.passed, f"watching leads nowhere: {seen['problems']}"
+            now = self.look()
+            return now if now["verdict"] == "healthy" or situation(now) != situation(seen) else None
+
+        return wait_until(changed, timeout_s=WATCH_S, what=f"{seen['problems']} change")
 
 
 def advice_of(said: Done) -> str:
