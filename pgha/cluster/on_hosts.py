@@ -30,8 +30,12 @@ _NO_NETWORK = re.compile(r"network \S+ not found")
 
 def run(host: Host, action: Run) -> None:
     """Every command, in order. Raises what the first one that fails raises."""
-    for command in action.commands:
-        _run_again(host, command, action)
+    try:
+        for command in action.commands:
+            _run_again(host, command, action)
+    except CommandFailed as error:
+        error.message = action.fails or error.message
+        raise
 
 
 def run_verb(host: Host, node: str, action: Run) -> None:

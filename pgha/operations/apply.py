@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 
 from pgha.commands import scram
+from pgha.commands.base import Secret
 from pgha.commands.limits_of_standbys import NOT_LESS
 from pgha.errors import Refused
+from pgha.node import paths
 from pgha.operations import pooler_changes
 from pgha.operations.apply_refusals import (
     require_all,
@@ -47,6 +50,7 @@ from pgha.operations.rolling import Renewal, Turn, forget, roll
 from pgha.operations.users import own_passwords
 from pgha.provision.actual import Actual
 from pgha.provision.container import Provision
+from pgha.provision.files import File
 from pgha.settings.topology import Kind
 from pgha.status.state import NOT_RUNNING, ClusterState
 
@@ -90,6 +94,7 @@ def apply(state: ClusterState, provision: Provision, pairs: Mapping[str, Pair]) 
     turns = (
         *_cheap_turns(state, provision, changes, limits),
         *pooler_changes.first_turns(poolers),
+        *_balancing(state, provision, taken),
         *_reload_turns(provision, taken, costs, pooled),
         *_restart_turns(state, provision, taken, costs),
         *pooler_changes.last_turns(poolers),
@@ -176,6 +181,25 @@ def _cheap_turns(
         yield Turn(own_passwords(provision.settings), hold=True)
     if keeping(state, limits):
         yield Turn(lambda s: Plan(TITLE, stages(keeping(s, limits))))
+
+
+def _balancing(
+    state: ClusterState, provision: Provision, pairs: Mapping[str, Pair]
+) -> Iterator[Turn]:
+    """Tell the agents of READ_BALANCE before any node has its turn.
+
+    A standby lets no Pgpool-II in without it, and the primary's agent has standbys attached with
+    it. So the primary learns last that it is on, and first that it is off.
+    """
+    wanted, due = provision.settings.read_balance, {}
+    for node in sorted(state.nodes, key=lambda n: (n is state.primary) == wanted):
+        now = pairs[node.name].now
+        values = node_values(now.files)
+        if now.runs and node.kind is Kind.DATA and values.get("read_balance", wanted) != wanted:
+            text = json.dumps({**values, "read_balance": wanted}, indent=2) + "\n"
+            due[node.name] = Renewal((File(str(paths.NODE), Secret(text)),), agent=True)
+    if due:
+        yield Turn(lambda _: reloaded(provision, due))
 
 
 def _reload_turns(

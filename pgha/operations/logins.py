@@ -81,5 +81,6 @@ def _step(provision: Provision, name: str, ways: tuple[str, ...]) -> Step:
     )
     there = container_runs(name)
     # The last try at each way in may begin just before the limit.
-    action = Run((command,), each_s=2 * LOGIN_S * len(ways) + LOGIN_S)
+    limit_s = 2 * LOGIN_S * len(ways) + LOGIN_S
+    action = Run((command,), each_s=limit_s, fails=f"{user} cannot log in at {name}.")
     return Step(f"Log in at each way in of {name}", name, there, action, there)

@@ -97,7 +97,8 @@ class Run:
     again_s: so long one that fails is tried again; it can be run twice.
     hidden: what they print is secret, and nobody is shown it. restarts: the node's container starts
     in it, so that what was connected to the earlier one is of no use any more. answers: the last
-    command is a verb in a helper container, whose answer says why it failed.
+    command is a verb in a helper container, whose answer says why it failed. fails: the sentence
+    for a command that fails, if the command itself would tell people nothing.
     """
 
     commands: tuple[Command, ...]
@@ -106,6 +107,7 @@ class Run:
     hidden: bool = False
     restarts: bool = False
     answers: bool = False
+    fails: str = ""
 
     @property
     def command_s(self) -> float:

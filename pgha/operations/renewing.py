@@ -101,11 +101,12 @@ def _reload(provision: Provision, name: str, renewal: Renewal) -> Step:
     container = provision.topology.node(name).container
     agent = "agent" if renewal.agent else ""
     places = (str(paths.POSTMASTER_PID), str(paths.AGENT), str(paths.NODE))
+    command = write_then(container, renewal.files, _RELOAD, agent, *places)
     return Step(
         f"Give {name} its new settings",
         name,
         container_runs(name),
-        Run((write_then(container, renewal.files, _RELOAD, agent, *places),)),
+        Run((command,), fails=f"{name} cannot use these settings."),
         container_runs(name),
     )
 

@@ -38,7 +38,7 @@ VALUES = {
     "max_worker_processes": ("8", "12"),
 }
 FIRST = {name: values[0] for name, values in VALUES.items()} | {"TLS": "on"}
-PORTS = {"PGPOOL_PORT": "24432", "PGPORT": "25532"}
+PORTS = {"PGPOOL_PORT": "24432", "PGPORT": "27532"}
 
 
 def write(cluster: RealCluster, values: dict[str, str]) -> None:

@@ -428,3 +428,9 @@ def test_a_container_tells_with_what_it_was_made() -> None:
     }
     found = made_with(json.loads(json.dumps(inspected)), made.topology.frontend_network)
     assert found == to_make_with(made, node)
+
+
+@pytest.mark.parametrize(("now", "will_be", "order"), [("off", "on", "10"), ("on", "off", "01")])
+def test_no_pgpool_is_sent_to_a_standby_that_rejects_it(now, will_be, order) -> None:
+    work = applied(f"READ_BALANCE={will_be}\nSHM_SIZE_MB=4096", nodes(f"READ_BALANCE={now}"))
+    assert titles(work)[:2] == [f"Give node-{i} its new settings" for i in order]
