@@ -75,7 +75,7 @@ class Applying:
         pairs = pairs_of(provision, now, certificates)
         if any(pair.new_server_settings for pair in pairs.values()):
             _require_right(check_server_settings(reach, provision))
-        due = next_round(state, provision, now, certificates)
+        due = next_round(state, provision, pairs, certificates)
         work, self._goes_on = due.work, not due.last
         if state.primary and any(p.now.image != p.now.newest for p in pairs.values()):
             require_sorting(reach, provision, state.primary.name)

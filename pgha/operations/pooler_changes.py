@@ -123,7 +123,7 @@ class PoolerPair:
         """Its new files must hold before PostgreSQL insists on TLS, or has fewer connections."""
         (size, new_size), (tls, new_tls) = self.setting(_SIZE), self.setting(_TLS)
         fewer = int(new_size or 0) < int(size or 0) and tls == new_tls
-        needed = fewer or tls != "require" == new_tls
+        needed = fewer or (new_tls == "require" and not self.insists)
         able = self.stays and self.runs and self.now.runs
         return needed and able and not self._needs_start
 

@@ -47,11 +47,11 @@ def pairs_of(
 
 
 def next_round(
-    state: ClusterState, provision: Provision, now: Mapping[str, Actual], certificates: Certificates
+    state: ClusterState, provision: Provision, pairs: Mapping[str, Pair], certificates: Certificates
 ) -> Round:
     """Plan what can be done now. It follows from what the nodes have, so a command that was cut off
-    in any round goes on there. Raises Refused."""
-    pairs = pairs_of(provision, now, certificates)
+    in any round goes on there. pairs: by `pairs_of`, with these certificates. Raises Refused."""
+    now = {name: pair.now for name, pair in pairs.items()}
     # A Pgpool-II that insists on one authority finds no primary that has another's certificate.
     withheld = _trust_changes(pairs.values()) and Tls.REQUIRED in _tls_now(pairs.values())
     first = first_round(provision, pairs.values()) if state.answering else None

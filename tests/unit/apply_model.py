@@ -17,7 +17,7 @@ from pgha.errors import CommandFailed, PghaError
 from pgha.operations.differences import PGPOOL, node_values, server_values, values_of
 from pgha.operations.execute import Listener, execute
 from pgha.operations.plan import Run
-from pgha.operations.rounds import MOST_ROUNDS, next_round
+from pgha.operations.rounds import MOST_ROUNDS, next_round, pairs_of
 from pgha.provision.actual import Actual, ActualPooler, pooler_to_make_with, to_make_with
 from pgha.provision.certified import CERTIFICATE
 from pgha.provision.container import Provision
@@ -98,7 +98,8 @@ class ApplyModel(Model):
             for name, node in now.items()
             if any(node.files.get(f.path) != f.content.reveal() for f in self.certificates)
         }
-        return next_round(self.whole(), self.settings, now, lacking)
+        pairs = pairs_of(self.settings, now, lacking)
+        return next_round(self.whole(), self.settings, pairs, lacking)
 
     def apply(self) -> None:
         """Raises Cut, and what the command would."""
