@@ -235,7 +235,7 @@ class Cluster:
         self, making: Making, dry_run: bool, confirm: Confirm | None, *, nodes_run: bool = False
     ) -> Outcome:
         """`_make` with data from a backup. nodes_run: those of the cluster that has made it."""
-        from pgha.cluster import restoring
+        from pgha.cluster.procedures import restore as restoring
 
         with restoring.advising(nodes_run=nodes_run):
             made = self._make(making, dry_run, confirm)
@@ -266,7 +266,7 @@ class Cluster:
 
         made = self._changing.change("init", operation, dry_run=dry_run, confirm=confirm)
         if not dry_run and self._source is not None:
-            from pgha.cluster.certificates import renew_authority_file
+            from pgha.cluster.procedures.certificates import renew_authority_file
 
             renew_authority_file(self._access, self._source)
         return made
@@ -286,20 +286,20 @@ class Cluster:
         uri: postgresql://USER@HOST:PORT/. Raises Usage, Refused with what is in the way, and Failed
         with what the copy lacks.
         """
-        from pgha.cluster import elsewhere
+        from pgha.cluster.procedures import migrate
         from pgha.operations.elsewhere import taking
         from pgha.operations.execute import joined
 
-        server = elsewhere.server_of(uri, _secret(password) if password else None)
+        server = migrate.server_of(uri, _secret(password) if password else None)
         self._access.admit()
-        found = elsewhere.look_at(self._access, server)
+        found = migrate.look_at(self._access, server)
         begun = None
         if force or not self._access.whole(patient=True).is_made:
             begun = self.init(force=force, dry_run=dry_run, confirm=confirm)
         plan = taking(found, server)
         taken = self._changing.change("init", plan, dry_run=dry_run, hold=False)
         taken = joined(begun, taken) if begun else taken
-        return taken if dry_run else elsewhere.verified(self._access, server, taken, found)
+        return taken if dry_run else migrate.verified(self._access, server, taken, found)
 
     def follow_server(
         self,
@@ -311,13 +311,13 @@ class Cluster:
     ) -> Outcome:
         """Make the nodes standbys of another server of the same major version. They serve nobody
         until `take_over`. Raises like `init_from`."""
-        from pgha.cluster import elsewhere
+        from pgha.cluster.procedures import migrate
         from pgha.operations.mirroring import begin, go_on
         from pgha.status.mirroring import mirrored
 
-        server = elsewhere.server_of(uri, _secret(password) if password else None)
+        server = migrate.server_of(uri, _secret(password) if password else None)
         self._access.admit()
-        _, theirs = elsewhere.look_at_original(self._access, server)
+        _, theirs = migrate.look_at_original(self._access, server)
         if force or not mirrored(self._access.whole(rest=True, patient=True)):
             return self._make(partial(begin, theirs=theirs, force=force), dry_run, None)
         plan = partial(go_on, provision=self._located(), theirs=theirs)
@@ -333,14 +333,14 @@ class Cluster:
     ) -> Outcome:
         """After `follow_server`: the nodes get that server's last WAL, and become the cluster.
         `confirm` is asked while clients are still connected to it. Raises like `init_from`."""
-        from pgha.cluster import elsewhere
+        from pgha.cluster.procedures import migrate
         from pgha.operations.mirroring import take_over
 
-        server = elsewhere.server_of(uri, _secret(password) if password else None)
+        server = migrate.server_of(uri, _secret(password) if password else None)
         self._access.admit()
-        found, theirs = elsewhere.look_at_original(self._access, server)
+        found, theirs = migrate.look_at_original(self._access, server)
         made = self._make(partial(take_over, theirs=theirs), dry_run, confirm)
-        return made if dry_run else elsewhere.taken_over(self._access, server, made, found)
+        return made if dry_run else migrate.taken_over(self._access, server, made, found)
 
     def init_from_backup(
         self,
@@ -353,7 +353,7 @@ class Cluster:
     ) -> Outcome:
         """Make the cluster from all that BACKUP_REPO has of the cluster `name`, which need not
         exist any more. life, accept_loss: as in `restore`. Raises Refused."""
-        from pgha.cluster import restoring
+        from pgha.cluster.procedures import restore as restoring
         from pgha.operations.init import init
 
         self._access.admit()
@@ -491,7 +491,7 @@ class Cluster:
         from the environment and contradicts the file.
         Raises Refused where something cannot be changed so, or not now.
         """
-        from pgha.cluster.applying import Applying
+        from pgha.cluster.procedures.apply import Applying
 
         self._located()
         applying = Applying(self._access, self._changing, self._doubts())
@@ -527,7 +527,7 @@ class Cluster:
     def backup(self, kind: str = "due", *, dry_run: bool = False) -> Outcome:
         """Make a backup: `full`, `incr` (incremental), or what is `due`. It returns when that is
         complete; the cluster is not locked meanwhile."""
-        from pgha.cluster.backups import make_backup
+        from pgha.cluster.procedures.backups import make_backup
         from pgha.operations.execute import Listener
 
         listener = self._listener or Listener()
@@ -535,7 +535,7 @@ class Cluster:
 
     def rehearse(self, *, dry_run: bool = False) -> Outcome:
         """Have the witness restore the newest backup, read every table, and throw it away."""
-        from pgha.cluster.backups import try_backup
+        from pgha.cluster.procedures.backups import try_backup
         from pgha.operations.execute import Listener
 
         listener = self._listener or Listener()
@@ -566,7 +566,7 @@ class Cluster:
     def certificates(self) -> Certificates:
         """The nodes' certificates. The authority's own is written beside the env file, for clients.
         Raises Refused where there are none, or no node tells."""
-        from pgha.cluster.certificates import keep_authority, read_certificates
+        from pgha.cluster.procedures.certificates import keep_authority, read_certificates
 
         self._access.admit()
         found = read_certificates(self._access)
@@ -577,7 +577,7 @@ class Cluster:
     def authority_file(self) -> Path:
         """The file with the authority's certificate, for clients. The nodes are asked for it only
         where it is not there yet. Raises Refused like `certificates`."""
-        from pgha.cluster.certificates import authority_file
+        from pgha.cluster.procedures.certificates import authority_file
 
         if self._source is None:
             raise Refused("The settings come from no env file, beside which certificates are kept.")
@@ -608,15 +608,18 @@ class Cluster:
         accept_loss: if WAL is missing or damaged, the last moment before that is restored.
         Raises Usage for a time without a zone, Refused for one that cannot be restored.
         """
-        from pgha.cluster import beside, restoring
+        from pgha.cluster.procedures import restore as restoring
+        from pgha.cluster.procedures import restore_into
         from pgha.operations.execute import Listener
 
         said = (self._listener or Listener()).said
         target = restoring.target_of(to, life, accept_loss, said)
         find = partial(restoring.find, self._access, target, said, dry_run=dry_run)
         make = partial(self._make_beside, dry_run=dry_run, confirm=confirm)
-        original = beside.Original(self._access, self._source, find, make)
-        return beside.restore(original, to, into, life=life, replaces=replace, dry_run=dry_run)
+        original = restore_into.Original(self._access, self._source, find, make)
+        return restore_into.restore(
+            original, to, into, life=life, replaces=replace, dry_run=dry_run
+        )
 
     def _make_beside(
         self,
@@ -649,7 +652,7 @@ class Cluster:
 
         delete_old_data: nodes that have no room for both delete their present data.
         """
-        from pgha.cluster import restoring
+        from pgha.cluster.procedures import restore as restoring
         from pgha.operations.execute import Listener
         from pgha.operations.init import init
 

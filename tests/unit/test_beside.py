@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from pgha.cluster.beside import for_copy
 from pgha.cluster.cluster import Cluster
 from pgha.cluster.connections import Access
 from pgha.cluster.env_source import Source
+from pgha.cluster.procedures.restore_into import for_copy
 from pgha.commands.base import Command
 from pgha.errors import Refused, Usage
 from pgha.node import paths

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pgha.cluster.elsewhere import server_of
+from pgha.cluster.procedures.migrate import server_of
 from pgha.commands.base import Secret
 from pgha.commands.source import WalPosition, source_of
 from pgha.errors import Failed, Refused, Usage

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from pgha.cluster import repository
-from pgha.cluster.restoring import is_lost
+from pgha.cluster.procedures.restore import is_lost
 from pgha.cluster.verbs import Answer
 from pgha.errors import Refused
 from pgha.node.backup.finding import Summary

@@ -6,7 +6,7 @@ import contextlib
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from pgha.cluster.members import other_members
+from pgha.cluster.procedures.members import other_members
 from pgha.cluster.repository_guard import guarded
 from pgha.errors import Failed, Refused
 from pgha.operations import risks

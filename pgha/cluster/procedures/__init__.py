@@ -1,0 +1,1 @@
+"""What a method of `Cluster` does: it observes, plans and carries out. One module a command."""
