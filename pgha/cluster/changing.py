@@ -17,10 +17,10 @@ from pgha.limits import DOCKER_S, SETTLES_PAUSE_S
 if TYPE_CHECKING:
     from pgha.cluster.verbs import VerbError
     from pgha.hosts.host import Host
-    from pgha.operations.apply import Work
+    from pgha.operations.apply.changes import Work
+    from pgha.operations.apply.rolling import Back, Turn
     from pgha.operations.execute import Counting, Listener, Outcome
     from pgha.operations.plan import Plan
-    from pgha.operations.rolling import Back, Turn
     from pgha.status.state import ClusterState
 
 Confirm = Callable[["Plan"], bool]
@@ -155,8 +155,8 @@ class Changing:
 
     def _taken(self, command: str, turn: Turn) -> Outcome:
         """Raises what went wrong, once the node has back what it had."""
+        from pgha.operations.apply.rolling import require_led
         from pgha.operations.execute import Outcome
-        from pgha.operations.rolling import require_led
 
         with self._held(command, turn.hold):
             state, plan = self._planned(command, turn.operation, False)
@@ -184,7 +184,7 @@ class Changing:
 
     def _put_back(self, command: str, back: Back, error: PghaError) -> None:
         """Tell in the error what became of the node."""
-        from pgha.operations.rolling import put_back
+        from pgha.operations.apply.rolling import put_back
         from pgha.provision.actual import last_words, read_node
 
         reach, provision = self._access.reach, self._access.provision

@@ -29,10 +29,10 @@ if TYPE_CHECKING:
     from pgha.checks.site import Site
     from pgha.history.history import History
     from pgha.hosts.host import Observer
+    from pgha.operations.apply.risks import Doubts
+    from pgha.operations.create.restore import Origin
     from pgha.operations.execute import Listener, Outcome
     from pgha.operations.plan import Plan
-    from pgha.operations.restore import Origin
-    from pgha.operations.risks import Doubts
     from pgha.provision.container import Provision
     from pgha.provision.keys import Birth
     from pgha.settings.topology import Topology
@@ -227,7 +227,7 @@ class Cluster:
 
         Raises Refused with everything that is in the way.
         """
-        from pgha.operations.init import init
+        from pgha.operations.create.init import init
 
         return self._make(partial(init, force=force, source=source), dry_run, confirm)
 
@@ -287,7 +287,7 @@ class Cluster:
         with what the copy lacks.
         """
         from pgha.cluster.procedures import migrate
-        from pgha.operations.elsewhere import taking
+        from pgha.operations.create.dump import taking
         from pgha.operations.execute import joined
 
         server = migrate.server_of(uri, _secret(password) if password else None)
@@ -312,7 +312,7 @@ class Cluster:
         """Make the nodes standbys of another server of the same major version. They serve nobody
         until `take_over`. Raises like `init_from`."""
         from pgha.cluster.procedures import migrate
-        from pgha.operations.mirroring import begin, go_on
+        from pgha.operations.create.follow_server import begin, go_on
         from pgha.status.mirroring import mirrored
 
         server = migrate.server_of(uri, _secret(password) if password else None)
@@ -334,7 +334,7 @@ class Cluster:
         """After `follow_server`: the nodes get that server's last WAL, and become the cluster.
         `confirm` is asked while clients are still connected to it. Raises like `init_from`."""
         from pgha.cluster.procedures import migrate
-        from pgha.operations.mirroring import take_over
+        from pgha.operations.create.follow_server import take_over
 
         server = migrate.server_of(uri, _secret(password) if password else None)
         self._access.admit()
@@ -354,7 +354,7 @@ class Cluster:
         """Make the cluster from all that BACKUP_REPO has of the cluster `name`, which need not
         exist any more. life, accept_loss: as in `restore`. Raises Refused."""
         from pgha.cluster.procedures import restore as restoring
-        from pgha.operations.init import init
+        from pgha.operations.create.init import init
 
         self._access.admit()
         target = restoring.Target(life=life or "", accepts_loss=accept_loss)
@@ -367,7 +367,7 @@ class Cluster:
         """Start what does not run, the last primary first."""
         from pgha.checks.survey import survey_networks
         from pgha.operations.networks import cut_loose, lost_networks
-        from pgha.operations.replacing import lost_nodes
+        from pgha.operations.recovery.replace import lost_nodes
         from pgha.operations.startstop import start
         from pgha.status.state import NOT_RUNNING
 
@@ -401,7 +401,7 @@ class Cluster:
 
         force: also where acknowledged writes may be lost; `confirm` is asked then.
         """
-        from pgha.operations.failover import failover
+        from pgha.operations.failover.switchover import failover
 
         if to is not None:
             self.topology.node(to)
@@ -417,7 +417,7 @@ class Cluster:
         self, *, force: bool = False, dry_run: bool = False, confirm: Confirm | None = None
     ) -> Outcome:
         """Move the primary home, to MASTER_NODE."""
-        from pgha.operations.failover import failback
+        from pgha.operations.failover.switchover import failback
 
         return self._changing.change(
             "failback",
@@ -439,8 +439,8 @@ class Cluster:
         directories are gone it is made anew. `confirm` is asked where others have more than the
         primary."""
         from pgha.operations.keeping import Limits
-        from pgha.operations.recovery import recovery
-        from pgha.operations.replacing import is_to_be_made, lost_nodes
+        from pgha.operations.recovery.rejoin import recovery
+        from pgha.operations.recovery.replace import is_to_be_made, lost_nodes
 
         if node is not None:
             self.topology.node(node)
@@ -461,8 +461,8 @@ class Cluster:
     def _replacement(self, state: ClusterState, site: Site, name: str) -> Plan:
         from pgha.checks.knock import look_at_ports
         from pgha.cluster.repository_guard import before_replacement
-        from pgha.operations.recovery import primary_of
-        from pgha.operations.replacing import replacement
+        from pgha.operations.recovery.rejoin import primary_of
+        from pgha.operations.recovery.replace import replacement
         from pgha.provision.keys import with_new_keys
         from pgha.provision.shared import read_heritage
 
@@ -477,7 +477,7 @@ class Cluster:
         """What the hosts have, if a stopped node's volumes could not be read; else nothing."""
         from pgha.checks.site import Site
         from pgha.checks.survey import survey
-        from pgha.operations.replacing import unread
+        from pgha.operations.recovery.replace import unread
 
         if not unread(state):
             return Site(())
@@ -498,7 +498,7 @@ class Cluster:
         return applying.run(dry_run=dry_run, confirm=confirm)
 
     def _doubts(self) -> Doubts:
-        from pgha.operations.risks import Doubts
+        from pgha.operations.apply.risks import Doubts
 
         source = self._source
         return Doubts(source.shown, source.overridden, source.unset) if source else Doubts()
@@ -508,8 +508,8 @@ class Cluster:
     ) -> Outcome:
         """Restart every node in turn, the primary last; or `node` alone. `confirm` is asked if the
         switchover ends a logical slot."""
-        from pgha.operations.apply import Work, restart
-        from pgha.operations.risks import of_a_switchover
+        from pgha.operations.apply.changes import Work, restart
+        from pgha.operations.apply.risks import of_a_switchover
         from pgha.provision.actual import read_actual
 
         if node is not None:
@@ -653,8 +653,8 @@ class Cluster:
         delete_old_data: nodes that have no room for both delete their present data.
         """
         from pgha.cluster.procedures import restore as restoring
+        from pgha.operations.create.init import init
         from pgha.operations.execute import Listener
-        from pgha.operations.init import init
 
         access, said = self._access, (self._listener or Listener()).said
         target = restoring.target_of(to, life, accept_loss, said)

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from pgha.checks.site import Site
     from pgha.cluster.changing import Prepare
     from pgha.cluster.connections import Access
-    from pgha.operations.apply import Work
+    from pgha.operations.apply.changes import Work
     from pgha.problem import Problem
     from pgha.status.state import ClusterState
 

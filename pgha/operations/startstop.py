@@ -20,7 +20,7 @@ from pgha.operations.conditions import (
 from pgha.operations.last_primary import FailoverDecides, last_primary
 from pgha.operations.plan import Plan, Run, Stage, Step, stages, verb
 from pgha.operations.poolers import end_pooler, poolers, without_pooler
-from pgha.operations.recovery import copy, gone_note
+from pgha.operations.recovery.rejoin import copy, gone_note
 from pgha.operations.steps import (
     create_container,
     follow,

@@ -13,7 +13,7 @@ import pytest
 
 from pgha.commands.pgbouncer import CLIENTS_S
 from pgha.node.pooler.pooler import DATABASES
-from pgha.operations.differences import values_of
+from pgha.operations.apply.differences import values_of
 from pgha.provision.pooler import CONFIG
 from pgha.waiting import wait_until
 from tests.client.client import docker

@@ -14,10 +14,10 @@ from pgha.commands import scram
 from pgha.commands.base import Command
 from pgha.commands.limits_of_standbys import NOT_LESS
 from pgha.errors import CommandFailed, PghaError
-from pgha.operations.differences import PGPOOL, node_values, server_values, values_of
+from pgha.operations.apply.differences import PGPOOL, node_values, server_values, values_of
+from pgha.operations.apply.rounds import MOST_ROUNDS, next_round, pairs_of
 from pgha.operations.execute import Listener, execute
 from pgha.operations.plan import Run
-from pgha.operations.rounds import MOST_ROUNDS, next_round, pairs_of
 from pgha.provision.actual import Actual, ActualPooler, pooler_to_make_with, to_make_with
 from pgha.provision.certified import CERTIFICATE
 from pgha.provision.container import Provision

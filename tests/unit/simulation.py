@@ -8,9 +8,9 @@ from dataclasses import dataclass
 
 from pgha.errors import PghaError, Refused, Usage
 from pgha.operations.execute import Listener, StepDone, execute
-from pgha.operations.failover import failback, failover
+from pgha.operations.failover.switchover import failback, failover
 from pgha.operations.plan import Plan, Verb
-from pgha.operations.recovery import recovery
+from pgha.operations.recovery.rejoin import recovery
 from pgha.operations.startstop import MAKE_ONLY, start, stop
 from pgha.status.state import ClusterState, ContainerStatus
 from pgha.status.verdict import Verdict, judge

@@ -11,7 +11,7 @@ import pytest
 from pgha.commands import scram
 from pgha.commands.base import Secret
 from pgha.errors import PghaError
-from pgha.operations.differences import EARLIER
+from pgha.operations.apply.differences import EARLIER
 from pgha.provision.actual import ActualPooler, pooler_to_make_with
 from pgha.provision.certified import CERTIFICATE
 from pgha.provision.files import File

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from pgha.node import paths
+from pgha.operations.apply.wanted import wanted
 from pgha.operations.change import Cost
-from pgha.operations.wanted import wanted
 from tests.unit.builders import provision_of
 from tests.unit.test_apply import applied, nodes, titles
 

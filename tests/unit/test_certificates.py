@@ -13,10 +13,10 @@ from pgha.errors import Refused, Usage
 from pgha.node.certificates import renewal
 from pgha.node.certificates.making import AUTHORITY_LASTS, LASTS, issue, make_authority, read
 from pgha.node.report import Certificate
-from pgha.operations.apply import apply
+from pgha.operations.apply.changes import apply
+from pgha.operations.apply.pair import Pair
+from pgha.operations.apply.wanted import wanted
 from pgha.operations.change import Cost
-from pgha.operations.pair import Pair
-from pgha.operations.wanted import wanted
 from pgha.provision.certified import FILES, new_certificates
 from pgha.status.certificates import of_certificates
 from tests.unit.builders import cluster, primary, provision_of, standby, witness

@@ -8,7 +8,7 @@ from pgha.cluster.procedures.migrate import server_of
 from pgha.commands.base import Secret
 from pgha.commands.source import WalPosition, source_of
 from pgha.errors import Failed, Refused, Usage
-from pgha.operations.elsewhere import (
+from pgha.operations.create.dump import (
     after_dump,
     after_take_over,
     require_same_rows,

@@ -12,7 +12,7 @@ from pgha.limits import FRESH_S, UNTOLD_S
 from pgha.node.report import Role
 from pgha.operations.conditions import Condition, anything, has_role
 from pgha.operations.execute import Listener, StepDone, after, execute
-from pgha.operations.failover import failover
+from pgha.operations.failover.switchover import failover
 from pgha.operations.plan import Plan, Step, stages, verb
 from pgha.status.state import ClusterState, NodeState
 from tests.unit.builders import cluster, hung, primary, standby, two_and_a_witness, witness

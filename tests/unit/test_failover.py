@@ -8,8 +8,8 @@ import pytest
 
 from pgha.errors import Refused, Usage
 from pgha.node.report import Role
-from pgha.operations import promotion
-from pgha.operations.failover import failback, failover
+from pgha.operations.failover import promotion
+from pgha.operations.failover.switchover import failback, failover
 from pgha.operations.plan import Plan, PositionOf, Step, Verb
 from pgha.settings.variables import BIRTHS
 from pgha.status.state import ClusterState, ContainerStatus

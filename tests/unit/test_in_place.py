@@ -10,9 +10,9 @@ from pgha.errors import Refused
 from pgha.node import paths
 from pgha.node.postgres.room import SPARE_BYTES
 from pgha.node.report import Backups, Disk
-from pgha.operations.in_place import Layout, layout, preparation, swap
-from pgha.operations.moment import moment_of
-from pgha.operations.restore import Origin
+from pgha.operations.create.in_place import Layout, layout, preparation, swap
+from pgha.operations.create.recovery_target import moment_of
+from pgha.operations.create.restore import Origin
 from pgha.status.state import ClusterState
 from tests.unit.builders import cluster, primary, provision, silent, standby, three_hosts, witness
 

@@ -22,8 +22,8 @@ from pgha.errors import PghaError, Refused, Unreachable
 from pgha.node.paths import INITIALISING
 from pgha.node.report import Agent, Assignment, Postgres, Role
 from pgha.node.verbs.survey import FORCED
+from pgha.operations.create.init import FIRST_TERM, init
 from pgha.operations.execute import Listener, execute
-from pgha.operations.init import FIRST_TERM, init
 from pgha.operations.plan import Plan, Relay, Run, Step
 from pgha.provision.keys import Birth, make_birth
 from pgha.settings.topology import Kind, Topology

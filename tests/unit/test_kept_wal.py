@@ -11,7 +11,7 @@ from pgha.node.postgres.wal_limits import with_limits, with_wal_kept
 from pgha.node.report import Copy, Keeper
 from pgha.node.state import node_from_json
 from pgha.operations.keeping import Limits
-from pgha.operations.recovery import recovery
+from pgha.operations.recovery.rejoin import recovery
 from pgha.provision.files import files, node_sizing
 from pgha.provision.keys import make_birth
 from pgha.status.wal_news import of_kept_wal

@@ -7,7 +7,7 @@ import pytest
 from pgha.errors import Refused
 from pgha.operations.last_primary import last_primary
 from pgha.operations.primary import require_primary
-from pgha.operations.recovery import primary_of
+from pgha.operations.recovery.rejoin import primary_of
 from pgha.status.state import ClusterState
 from tests.unit.builders import cluster, hearing, idle_witness, primary, silent, standby, witness
 

@@ -11,8 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pgha.errors import Usage
-from pgha.operations import times
-from pgha.operations.moment import exact, moment_of, read_as
+from pgha.operations.create import times
+from pgha.operations.create.recovery_target import exact, moment_of, read_as
 
 NOW = datetime(2026, 12, 21, 12, 0, 0, 500000, tzinfo=UTC)
 

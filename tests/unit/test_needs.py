@@ -15,8 +15,8 @@ from pgha.node import paths
 from pgha.node.postgres import needs
 from pgha.node.report import Postgres
 from pgha.node.state import Node
-from pgha.operations.failover import failover
-from pgha.operations.recovery import recovery
+from pgha.operations.failover.switchover import failover
+from pgha.operations.recovery.rejoin import recovery
 from pgha.status.state import ClusterState
 from pgha.status.verdict import Verdict, judge
 from tests.unit.builders import cluster, hung, primary, silent, standby, witness

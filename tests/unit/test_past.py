@@ -8,8 +8,8 @@ import pytest
 
 from pgha.errors import Refused
 from pgha.node.report import Data, Role
-from pgha.operations.failover import failover
-from pgha.operations.recovery import recovery
+from pgha.operations.failover.switchover import failover
+from pgha.operations.recovery.rejoin import recovery
 from pgha.operations.startstop import start
 from pgha.status.state import ClusterState
 from pgha.status.verdict import Verdict, judge

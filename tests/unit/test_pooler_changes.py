@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from ipaddress import ip_network
 
-from pgha.operations.apply import Work
+from pgha.operations.apply.changes import Work
 from pgha.operations.change import Cost
 from pgha.provision.actual import ActualPooler, pooler_to_make_with
 from pgha.provision.pooler import CONFIG, RULES

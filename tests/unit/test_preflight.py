@@ -10,7 +10,7 @@ from pgha.checks.preflight import obstacles, obstacles_of
 from pgha.checks.site import Site
 from pgha.commands.base import Secret
 from pgha.errors import Refused
-from pgha.operations.init import init
+from pgha.operations.create.init import init
 from pgha.provision.keys import make_birth
 from pgha.settings.topology import topology
 from pgha.settings.variables import Tls

@@ -7,7 +7,7 @@ import pytest
 from pgha.errors import Refused
 from pgha.node.report import Role
 from pgha.operations.plan import Verb
-from pgha.operations.recovery import recovery
+from pgha.operations.recovery.rejoin import recovery
 from tests.unit.builders import (
     LSN,
     cluster,

@@ -15,8 +15,8 @@ from pgha.commands.base import Secret
 from pgha.commands.docker_answers import EngineInfo
 from pgha.errors import Refused
 from pgha.operations.plan import Plan, Run
-from pgha.operations.recovery import recovery
-from pgha.operations.replacing import is_to_be_made, lost_nodes, replacement
+from pgha.operations.recovery.rejoin import recovery
+from pgha.operations.recovery.replace import is_to_be_made, lost_nodes, replacement
 from pgha.operations.startstop import start
 from pgha.provision.files import AUTHORIZED, KNOWN_HOSTS, POOL_PASSWD, files, node_sizing
 from pgha.provision.keys import make_birth, with_new_keys

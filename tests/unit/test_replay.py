@@ -15,7 +15,7 @@ from pgha.node.errors import VerbError
 from pgha.node.postgres import data, lead, replay, wal
 from pgha.node.postgres import server as postgres
 from pgha.node.postgres.wal import SEGMENT_BYTES, End
-from pgha.operations.failover import failover
+from pgha.operations.failover.switchover import failover
 from pgha.status.state import ClusterState
 from tests.unit.builders import LSN, cluster, idle_witness, missing, standby
 

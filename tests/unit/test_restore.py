@@ -14,8 +14,8 @@ from pgha.cluster.verbs import Answer
 from pgha.errors import Refused
 from pgha.node.backup.finding import Summary
 from pgha.node.report import Backups, Postgres, to_json
-from pgha.operations.moment import LATEST, Moment, at_time
-from pgha.operations.restore import Origin, origin, refusal, require_whole, staged
+from pgha.operations.create.recovery_target import LATEST, Moment, at_time
+from pgha.operations.create.restore import Origin, origin, refusal, require_whole, staged
 from pgha.status.listing import Listing
 from tests.unit.builders import (
     LSN,

@@ -9,13 +9,13 @@ import pytest
 from pgha.commands import scram
 from pgha.errors import Refused
 from pgha.node.report import Disk, LogicalSlot
-from pgha.operations import risks
-from pgha.operations.apply import apply
-from pgha.operations.differences import SETTINGS
-from pgha.operations.failover import failover
-from pgha.operations.pair import Pair
-from pgha.operations.rounds import first_round
-from pgha.operations.wanted import wanted
+from pgha.operations.apply import risks
+from pgha.operations.apply.changes import apply
+from pgha.operations.apply.differences import SETTINGS
+from pgha.operations.apply.pair import Pair
+from pgha.operations.apply.rounds import first_round
+from pgha.operations.apply.wanted import wanted
+from pgha.operations.failover.switchover import failover
 from pgha.settings import server_settings
 from pgha.settings.remarks import remarks
 from pgha.settings.variables import Tls

@@ -13,7 +13,7 @@ from pgha.node.errors import Failed
 from pgha.node.postgres import data, wal_check
 from pgha.node.postgres.wal import SEGMENT_BYTES
 from pgha.node.report import LATE, Wal, from_json
-from pgha.operations.recovery import recovery
+from pgha.operations.recovery.rejoin import recovery
 from pgha.status.verdict import Verdict, judge
 from tests.unit.test_verdict import healthy_but, problem
 from tests.unit.test_wal import FIVE, history, lay

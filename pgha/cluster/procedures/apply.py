@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING
 from pgha.cluster.procedures.members import other_members
 from pgha.cluster.repository_guard import guarded
 from pgha.errors import Failed, Refused
-from pgha.operations import risks
-from pgha.operations.apply import Work
+from pgha.operations.apply import risks
+from pgha.operations.apply.changes import Work
+from pgha.operations.apply.rounds import MOST_ROUNDS, next_round, pairs_of
+from pgha.operations.apply.wanted import READ
 from pgha.operations.execute import Outcome, after, joined
-from pgha.operations.rounds import MOST_ROUNDS, next_round, pairs_of
-from pgha.operations.wanted import READ
 from pgha.provision.actual import read_actual
 from pgha.provision.certified import new_certificates
 from pgha.provision.server_check import check_server_settings

@@ -17,12 +17,12 @@ from pgha.errors import Failed, Refused
 from pgha.limits import DOCKER_S
 from pgha.node import paths
 from pgha.node.report import Report
-from pgha.operations.apply import Work, beside
+from pgha.operations.apply.changes import Work, beside
+from pgha.operations.apply.electorate import Electorate, Move, course
+from pgha.operations.apply.members import Ground, changes, counted_by_agent, require_ready, turns
+from pgha.operations.apply.pair import Pair
+from pgha.operations.apply.wanted import READ, wanted
 from pgha.operations.change import Change, merged
-from pgha.operations.electorate import Electorate, Move, course
-from pgha.operations.members import Ground, changes, counted_by_agent, require_ready, turns
-from pgha.operations.pair import Pair
-from pgha.operations.wanted import READ, wanted
 from pgha.provision.actual import Actual, read_actual
 from pgha.provision.keys import with_new_keys
 from pgha.provision.own_certificates import require_own_certificates

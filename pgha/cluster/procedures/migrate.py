@@ -12,9 +12,9 @@ from pgha.commands.base import Command, Secret
 from pgha.commands.source import source_of
 from pgha.errors import Failed, Refused, Usage
 from pgha.limits import BACKUPS_S, COPY_S
-from pgha.operations import elsewhere
-from pgha.operations.elsewhere import Elsewhere
-from pgha.operations.mirroring import Original, original, sorted_by
+from pgha.operations.create import dump
+from pgha.operations.create.dump import Elsewhere
+from pgha.operations.create.follow_server import Original, original, sorted_by
 from pgha.provision.container import HELPER_LABEL
 from pgha.provision.sorting import offered_on
 
@@ -38,13 +38,13 @@ def server_of(uri: str, password: Secret | None) -> Secret:
 def look_at(access: Access, server: Secret) -> Elsewhere:
     """From a container on the first node's host, since there may be no node yet. Raises Refused,
     Failed."""
-    return elsewhere.understood(_seen(access, server), access.settings.postgres_version)
+    return dump.understood(_seen(access, server), access.settings.postgres_version)
 
 
 def look_at_original(access: Access, server: Secret) -> tuple[Elsewhere, Original]:
     """The same of a server that the nodes are to follow."""
     document = _seen(access, server, "follows=true")
-    found = elsewhere.understood(document, access.settings.postgres_version, follows=True)
+    found = dump.understood(document, access.settings.postgres_version, follows=True)
     offered = offered_on(access.reach, access.provision, access.topology.home, sorted_by(document))
     return found, original(document, server, access.settings, offered)
 
@@ -75,17 +75,17 @@ def verified(access: Access, server: Secret, outcome: Outcome, found: Elsewhere)
     """Compare a dump's copy with the other server. Raises Failed with all that it lacks."""
     facts = _asked(access, server, outcome, "compare", found)
     user = access.settings.replication_user
-    return _with_notes(outcome, elsewhere.after_dump(found, facts, outcome.plan.notes, user))
+    return _with_notes(outcome, dump.after_dump(found, facts, outcome.plan.notes, user))
 
 
 def taken_over(access: Access, server: Secret, outcome: Outcome, found: Elsewhere) -> Outcome:
     """Count the rows on both sides after `--take-over`. Raises Failed with all that the cluster
     lacks; Refused if it took over in an earlier run, and the rows differ."""
     if not outcome.done:
-        elsewhere.require_same_rows(_asked(access, server, outcome, "compare", found))
+        dump.require_same_rows(_asked(access, server, outcome, "compare", found))
         return outcome
     rows, plan = _asked(access, server, outcome, "rows", found), outcome.plan
-    notes = elsewhere.after_take_over(found, rows, plan.notes, at_risk=bool(plan.loses))
+    notes = dump.after_take_over(found, rows, plan.notes, at_risk=bool(plan.loses))
     return _with_notes(outcome, notes)
 
 

@@ -18,11 +18,11 @@ from pgha.errors import Failed, PghaError, Refused, Unreachable
 from pgha.limits import DOCKER_S
 from pgha.node import paths
 from pgha.node.backup import lineage
-from pgha.operations import in_place as plans
-from pgha.operations import restore
+from pgha.operations.create import in_place as plans
+from pgha.operations.create import restore
+from pgha.operations.create.recovery_target import LATEST, Moment, exact, moment_of, read_as
+from pgha.operations.create.restore import Origin
 from pgha.operations.execute import Outcome, after, joined
-from pgha.operations.moment import LATEST, Moment, exact, moment_of, read_as
-from pgha.operations.restore import Origin
 from pgha.status.listing import listing_of
 from pgha.status.state import ContainerStatus
 

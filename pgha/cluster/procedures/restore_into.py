@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from pgha.advice import meant_for
 from pgha.checks.survey import survey_networks
 from pgha.errors import Failed, PghaError, Refused, Usage
-from pgha.operations.beside import (
+from pgha.operations.create.restore_into import (
     CopyExists,
     CopyRequest,
     require_apart,
@@ -30,9 +30,9 @@ if TYPE_CHECKING:
     from pgha.checks.site import Site
     from pgha.cluster.connections import Access
     from pgha.cluster.env_source import Source
+    from pgha.operations.create.restore import Origin
     from pgha.operations.execute import Outcome
     from pgha.operations.plan import Plan
-    from pgha.operations.restore import Origin
     from pgha.provision.container import Provision
     from pgha.provision.keys import Birth
     from pgha.status.state import ClusterState

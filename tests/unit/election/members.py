@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Generator, Iterable
 
 from pgha.node.election.types import Config, Server, Voter
-from pgha.operations.electorate import Electorate, Joining, Move, course, in_order
+from pgha.operations.apply.electorate import Electorate, Joining, Move, course, in_order
 from pgha.settings.topology import Kind, Volumes
 from pgha.settings.topology import Node as Place
 from tests.unit.election import leading, server

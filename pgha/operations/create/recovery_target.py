@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 
 from pgha.commands.lsn import parse_lsn, show_lsn
 from pgha.errors import Usage
-from pgha.operations.times import EXAMPLES, is_relative, time_of
+from pgha.operations.create.times import EXAMPLES, is_relative, time_of
 
 _LSN = re.compile(r"[0-9A-Fa-f]{1,8}/[0-9A-Fa-f]{1,8}")
 

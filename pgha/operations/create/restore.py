@@ -15,7 +15,7 @@ from pgha.limits import RESTORE_S
 from pgha.node import paths
 from pgha.node.backup.route import loss
 from pgha.operations.conditions import Condition, container_runs
-from pgha.operations.moment import Moment
+from pgha.operations.create.recovery_target import Moment
 from pgha.operations.plan import Run, Step
 from pgha.provision.backups import backup_directory
 from pgha.provision.container import HELPER_LABEL, Provision

@@ -5,16 +5,22 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from pgha.node.report import Role
-from pgha.operations.apply import Work
-from pgha.operations.apply_refusals import require_changeable
+from pgha.operations.apply.changes import Work
+from pgha.operations.apply.differences import (
+    LOGIN_RULES,
+    POSTGRESQL,
+    SETTINGS,
+    differences,
+    of_all_nodes,
+)
+from pgha.operations.apply.pair import Pair
+from pgha.operations.apply.refusals import require_changeable
+from pgha.operations.apply.reload import write
+from pgha.operations.apply.rolling import Turn
 from pgha.operations.change import merged
 from pgha.operations.conditions import container_runs
-from pgha.operations.differences import LOGIN_RULES, POSTGRESQL, SETTINGS, differences, of_all_nodes
-from pgha.operations.pair import Pair
 from pgha.operations.plan import Plan, Run, Step, stages
-from pgha.operations.recovery import recovery
-from pgha.operations.renewing import write
-from pgha.operations.rolling import Turn
+from pgha.operations.recovery.rejoin import recovery
 from pgha.provision.certified import FILES as CERTIFICATES
 from pgha.provision.container import Provision
 from pgha.provision.files import File

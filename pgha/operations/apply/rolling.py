@@ -15,7 +15,7 @@ from pgha.commands.base import Command, Secret
 from pgha.errors import Failed, Refused
 from pgha.limits import HALT_S, RETURN_S, START_AGAIN_S
 from pgha.operations.conditions import Condition, comes_back, in_sync
-from pgha.operations.failover import failover
+from pgha.operations.failover.switchover import failover
 from pgha.operations.plan import Plan, Run, Step, stages
 from pgha.operations.primary import require_primary
 from pgha.provision.actual import Actual, before

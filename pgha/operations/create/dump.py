@@ -9,8 +9,8 @@ from typing import Any
 from pgha.commands.base import Secret
 from pgha.errors import Failed, Refused
 from pgha.limits import COPY_S, SQL_S
-from pgha.operations import left_out
 from pgha.operations.conditions import serves
+from pgha.operations.create import left_out
 from pgha.operations.plan import Plan, Step, Verb, stages, verb
 from pgha.shown import size_shown
 from pgha.status.state import ClusterState

@@ -20,7 +20,7 @@ from pgha.operations.conditions import anything, container_runs
 from pgha.operations.networks import network_stages
 from pgha.operations.plan import Plan, Run, Step, stages
 from pgha.operations.poolers import pooler_as_others
-from pgha.operations.recovery import admit, counted, keep_wal, kept, pgpools_to, primary_of
+from pgha.operations.recovery.rejoin import admit, counted, keep_wal, kept, pgpools_to, primary_of
 from pgha.operations.steps import begin_container, complete, first_copy, follow, opening
 from pgha.provision.certificates import names_of
 from pgha.provision.container import Provision

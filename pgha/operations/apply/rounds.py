@@ -6,14 +6,14 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 
 from pgha.commands.limits_of_standbys import NOT_LESS
-from pgha.operations.apply import Work, apply, changes_of
+from pgha.operations.apply.changes import Work, apply, changes_of
+from pgha.operations.apply.differences import CERTIFIED, differences, node_values, server_values
+from pgha.operations.apply.pair import Pair
+from pgha.operations.apply.pooler_changes import PoolerPair
+from pgha.operations.apply.repair import mending
+from pgha.operations.apply.variables import spoken
+from pgha.operations.apply.wanted import wanted
 from pgha.operations.change import Cost
-from pgha.operations.differences import CERTIFIED, differences, node_values, server_values
-from pgha.operations.mending import mending
-from pgha.operations.pair import Pair
-from pgha.operations.pooler_changes import PoolerPair
-from pgha.operations.spoken import spoken
-from pgha.operations.wanted import wanted
 from pgha.provision.actual import Actual
 from pgha.provision.container import Provision
 from pgha.provision.files import File

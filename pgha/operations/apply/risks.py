@@ -6,10 +6,10 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 
 from pgha.errors import Refused
-from pgha.operations.apply import Work, of_passwords
-from pgha.operations.differences import PCP_LOGIN, node_values
-from pgha.operations.failover import slots_ending
-from pgha.operations.pair import Pair
+from pgha.operations.apply.changes import Work, of_passwords
+from pgha.operations.apply.differences import PCP_LOGIN, node_values
+from pgha.operations.apply.pair import Pair
+from pgha.operations.failover.switchover import slots_ending
 from pgha.provision.container import Provision
 from pgha.settings.remarks import public_passwords
 from pgha.status.state import ClusterState

@@ -13,7 +13,7 @@ from pgha.errors import Refused
 from pgha.limits import FETCH_S, START_S
 from pgha.node.report import Role
 from pgha.operations.conditions import Condition, caught_up, has_role, is_primary, pledged
-from pgha.operations.election import (
+from pgha.operations.failover.election import (
     Election,
     mute,
     spare,

@@ -12,8 +12,20 @@ from pgha.commands.base import Secret
 from pgha.commands.limits_of_standbys import NOT_LESS
 from pgha.errors import Refused
 from pgha.node import paths
-from pgha.operations import pooler_changes
-from pgha.operations.apply_refusals import (
+from pgha.operations.apply import pooler_changes
+from pgha.operations.apply.differences import (
+    LOGIN_RULES,
+    PGPOOL,
+    differences,
+    knows_others,
+    node_values,
+    of_all_nodes,
+    server_values,
+)
+from pgha.operations.apply.logins import logins
+from pgha.operations.apply.pair import Pair
+from pgha.operations.apply.pooler_changes import PoolerPair
+from pgha.operations.apply.refusals import (
     require_all,
     require_any,
     require_changeable,
@@ -23,22 +35,7 @@ from pgha.operations.apply_refusals import (
     require_one_by_one,
     require_unexposed,
 )
-from pgha.operations.change import Change, Cost, merged
-from pgha.operations.differences import (
-    LOGIN_RULES,
-    PGPOOL,
-    differences,
-    knows_others,
-    node_values,
-    of_all_nodes,
-    server_values,
-)
-from pgha.operations.keeping import TITLE, Limits, keeping, told
-from pgha.operations.logins import logins
-from pgha.operations.pair import Pair
-from pgha.operations.plan import Plan, stages
-from pgha.operations.pooler_changes import PoolerPair
-from pgha.operations.renewing import (
+from pgha.operations.apply.reload import (
     in_place,
     in_place_undone,
     pgpool_anew,
@@ -46,7 +43,10 @@ from pgha.operations.renewing import (
     rewritten,
     without_networks,
 )
-from pgha.operations.rolling import Renewal, Turn, forget, roll
+from pgha.operations.apply.rolling import Renewal, Turn, forget, roll
+from pgha.operations.change import Change, Cost, merged
+from pgha.operations.keeping import TITLE, Limits, keeping, told
+from pgha.operations.plan import Plan, stages
 from pgha.operations.users import own_passwords
 from pgha.provision.actual import Actual
 from pgha.provision.container import Provision
@@ -286,7 +286,7 @@ def _forgotten(state: ClusterState, names: Iterable[str]) -> Plan:
 
 def _lowered(pair: Pair) -> bool:
     """Whether the primary has to have its new settings first: its standbys must not have less.
-    No other limit rises in the same round (`pgha.operations.rounds`)."""
+    No other limit rises in the same round (`pgha.operations.apply.rounds`)."""
     now, after = server_values(pair.now.files), server_values(pair.wanted.files)
     return any(int(after.get(n, least)) < int(now.get(n, least)) for n, least in NOT_LESS.items())
 

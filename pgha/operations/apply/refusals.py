@@ -8,11 +8,11 @@ from pgha.checks.publishing import exposed, without_address
 from pgha.commands import logical
 from pgha.errors import Refused
 from pgha.node import paths
-from pgha.operations.change import Change, merged
-from pgha.operations.differences import (
+from pgha.operations.apply.differences import (
     of_the_data,
 )
-from pgha.operations.pair import Pair
+from pgha.operations.apply.pair import Pair
+from pgha.operations.change import Change, merged
 from pgha.operations.primary import require_primary
 from pgha.provision.container import Provision
 from pgha.status.state import NOT_RUNNING, ClusterState, ContainerStatus

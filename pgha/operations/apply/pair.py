@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from pgha.operations.differences import (
+from pgha.operations.apply.differences import (
     PASSWORDS,
     SETTINGS,
     agent_reads,
 )
-from pgha.operations.rolling import Renewal
-from pgha.operations.wanted import Wanted
+from pgha.operations.apply.rolling import Renewal
+from pgha.operations.apply.wanted import Wanted
 from pgha.provision.actual import Actual
 
 

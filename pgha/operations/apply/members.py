@@ -12,21 +12,21 @@ from pgha.checks.site import Site
 from pgha.errors import Refused
 from pgha.limits import COUNT_S
 from pgha.node.report import Report, Role
+from pgha.operations.apply.electorate import Electorate, Joining, Move, in_order
+from pgha.operations.apply.remove_node import gone, hand_over, left
+from pgha.operations.apply.rolling import Turn
 from pgha.operations.change import Change, Cost
 from pgha.operations.conditions import (
     Condition,
     container_runs,
     has_role,
 )
-from pgha.operations.electorate import Electorate, Joining, Move, in_order
-from pgha.operations.leaving import gone, hand_over, left
 from pgha.operations.networks import network_stages
 from pgha.operations.peers import admit_peers
 from pgha.operations.plan import Plan, Stage, Step, stages, verb
 from pgha.operations.poolers import pooler_as_others
-from pgha.operations.recovery import copy, kept, primary_of
-from pgha.operations.replacing import introduce, prepare
-from pgha.operations.rolling import Turn
+from pgha.operations.recovery.rejoin import copy, kept, primary_of
+from pgha.operations.recovery.replace import introduce, prepare
 from pgha.operations.steps import (
     begin_container,
     can_follow,

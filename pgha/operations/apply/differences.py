@@ -9,9 +9,9 @@ from dataclasses import replace
 from functools import lru_cache
 
 from pgha.node import paths
-from pgha.operations.backup_changes import changed_variables
+from pgha.operations.apply.backups import changed_variables
+from pgha.operations.apply.wanted import BEGUN, VERSION, Wanted
 from pgha.operations.change import Change, Cost, about_ports
-from pgha.operations.wanted import BEGUN, VERSION, Wanted
 from pgha.provision.actual import Actual
 from pgha.provision.certified import CERTIFICATE
 from pgha.provision.files import ETC, OURS, SSH

@@ -9,10 +9,10 @@ from pgha.errors import Refused
 from pgha.limits import FENCE_S, PROMOTE_S
 from pgha.node.report import Role
 from pgha.operations.conditions import fenced_at_known_lsn, has_role, in_sync, is_primary
+from pgha.operations.failover.promotion import promotion
 from pgha.operations.plan import Plan, PositionOf, Stage, Step, stages, verb
 from pgha.operations.poolers import pauses
 from pgha.operations.primary import in_no_time
-from pgha.operations.promotion import promotion
 from pgha.operations.steps import (
     can_follow,
     checkpoint,

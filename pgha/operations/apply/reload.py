@@ -10,6 +10,8 @@ from pgha.commands.base import Command, Secret
 from pgha.limits import HALT_S, PROMOTE_S
 from pgha.node import paths
 from pgha.node.report import Role
+from pgha.operations.apply.logins import logins
+from pgha.operations.apply.rolling import Renewal
 from pgha.operations.conditions import (
     Condition,
     anything,
@@ -19,11 +21,9 @@ from pgha.operations.conditions import (
     is_primary,
     services_stopped,
 )
-from pgha.operations.logins import logins
 from pgha.operations.plan import Plan, Run, Stage, Step, stages, verb
 from pgha.operations.poolers import pauses
 from pgha.operations.primary import require_primary
-from pgha.operations.rolling import Renewal
 from pgha.operations.steps import confirm, steer
 from pgha.provision.actual import Actual, before
 from pgha.provision.container import Provision

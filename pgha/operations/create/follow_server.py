@@ -15,8 +15,8 @@ from pgha.commands.postgres import PAGE_BYTES
 from pgha.errors import Refused
 from pgha.limits import COPY_S
 from pgha.node.report import Mirror, Role
-from pgha.operations import init, left_out
 from pgha.operations.conditions import Condition, container_runs, has_role
+from pgha.operations.create import init, left_out
 from pgha.operations.plan import Plan, Stage, Step, stages, verb
 from pgha.operations.steps import create_container, start_container
 from pgha.provision.container import Provision

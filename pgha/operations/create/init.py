@@ -24,12 +24,12 @@ from pgha.commands.base import Command, Secret
 from pgha.errors import Refused
 from pgha.limits import INITDB_S, PROMOTE_S
 from pgha.operations.conditions import Condition, anything, container_runs, is_primary
+from pgha.operations.create.restore import Origin, staged, swapped
 from pgha.operations.last_primary import last_primary
 from pgha.operations.membership import require_no_mirror
 from pgha.operations.networks import network_notes, network_stages
 from pgha.operations.plan import Plan, Run, Stage, Step, stages, verb
 from pgha.operations.poolers import poolers
-from pgha.operations.restore import Origin, staged, swapped
 from pgha.operations.steps import (
     begin_container,
     complete,

@@ -8,17 +8,17 @@ from pgha.commands import docker
 from pgha.commands.base import Command
 from pgha.errors import Refused
 from pgha.limits import HALT_S
+from pgha.operations.apply.electorate import Electorate
 from pgha.operations.conditions import (
     anything,
     container_runs,
     container_stopped,
     services_stopped,
 )
-from pgha.operations.electorate import Electorate
-from pgha.operations.failover import failover
+from pgha.operations.failover.switchover import failover
 from pgha.operations.plan import Plan, Run, Stage, Step, stages, verb
 from pgha.operations.poolers import without_pooler
-from pgha.operations.recovery import primary_of
+from pgha.operations.recovery.rejoin import primary_of
 from pgha.provision.files import AUTHORIZED, KNOWN_HOSTS
 from pgha.settings.topology import Kind, Node
 from pgha.status.state import ClusterState, ContainerStatus

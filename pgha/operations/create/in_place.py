@@ -14,8 +14,8 @@ from pgha.node import paths
 from pgha.node.postgres.room import SPARE_BYTES
 from pgha.node.report import Role
 from pgha.operations.conditions import container_runs, is_primary, services_stopped
+from pgha.operations.create.restore import Origin, in_a_helper, staged, swapped
 from pgha.operations.plan import Plan, Step, stages, verb
-from pgha.operations.restore import Origin, in_a_helper, staged, swapped
 from pgha.operations.startstop import halt
 from pgha.operations.steps import confirm, follow, steer
 from pgha.provision.container import Provision

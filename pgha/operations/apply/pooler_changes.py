@@ -8,15 +8,15 @@ from functools import partial
 
 from pgha.commands import pgbouncer
 from pgha.node import paths
+from pgha.operations.apply.differences import EARLIER, PRESENT, values_of
+from pgha.operations.apply.logins import logins
+from pgha.operations.apply.reload import write, write_then
+from pgha.operations.apply.rolling import Renewal, Turn
+from pgha.operations.apply.wanted import Wanted
 from pgha.operations.change import Change, Cost, about_ports
 from pgha.operations.conditions import anything, container_runs
-from pgha.operations.differences import EARLIER, PRESENT, values_of
-from pgha.operations.logins import logins
 from pgha.operations.plan import Plan, Run, Step, stages
 from pgha.operations.poolers import end_pooler, run_pooler
-from pgha.operations.renewing import write, write_then
-from pgha.operations.rolling import Renewal, Turn
-from pgha.operations.wanted import Wanted
 from pgha.provision.actual import Actual, pooler_to_make_with
 from pgha.provision.container import Provision
 from pgha.provision.files import File

@@ -1,0 +1,1 @@
+"""The plans of `apply` and `restart`. Pure."""

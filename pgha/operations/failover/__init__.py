@@ -1,0 +1,1 @@
+"""The plans that move the primary: a switchover, or a promotion. Pure."""

@@ -1,0 +1,1 @@
+"""The plans that bring a node back. Pure."""
