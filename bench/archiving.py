@@ -25,7 +25,7 @@ from typing import Any
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
-from pgha.node.postgres.archiver import SEGMENT_BYTES, Archiver
+from pgha.node.postgres.disk.archiver import SEGMENT_BYTES, Archiver
 
 TEMPLATE = "templates/postgresql.conf.j2"
 RELEASED = "721147317fbf"

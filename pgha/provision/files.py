@@ -11,7 +11,7 @@ from pgha.commands.base import Secret
 from pgha.commands.postgres import pgpass_line
 from pgha.node import paths
 from pgha.node.certificates.making import Issued
-from pgha.node.postgres import wal_limits
+from pgha.node.postgres.server import wal_limits
 from pgha.node.verbs.survey import FORCED
 from pgha.provision.backups import (
     backup_config,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pgha.node import paths
-from pgha.node.postgres.room import FULL_BYTES
+from pgha.node.postgres.disk.room import FULL_BYTES
 from pgha.node.report import Disk, Role
 from pgha.settings.topology import Kind
 from pgha.status.state import ClusterState, NodeState

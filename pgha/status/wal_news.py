@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pgha.node.postgres.room import GIB, LEAST_BYTES
+from pgha.node.postgres.disk.room import GIB, LEAST_BYTES
 from pgha.node.report import Keeper
 from pgha.problem import Problem
 from pgha.status.state import ClusterState

@@ -9,7 +9,7 @@ from urllib.parse import unquote, urlsplit
 
 import pytest
 
-from pgha.node.postgres.dumping import MARK
+from pgha.node.postgres.migrate.programs import MARK
 from pgha.waiting import wait_until
 from tests.client.engine import docker
 from tests.integration.image import IMAGE, PREFIX

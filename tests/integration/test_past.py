@@ -76,7 +76,7 @@ import sys, threading
 sys.path.append("/usr/lib/pgha")
 from pgha.node import state
 from pgha.node.agent.wal_server import Server
-from pgha.node.postgres.wal_client import key
+from pgha.node.postgres.transfer.wal_client import key
 Server(state.read_node(), key()).start()
 threading.Event().wait()
 """

@@ -40,7 +40,7 @@ def clock(monkeypatch):
     fake = types.SimpleNamespace(clock_gettime=made, monotonic=made, CLOCK_BOOTTIME=7)
     monkeypatch.setattr(module, "time", fake)
     monkeypatch.setattr("pgha.node.agent.waking.time", fake)
-    monkeypatch.setattr("pgha.node.postgres.data.pid", lambda: None)
+    monkeypatch.setattr("pgha.node.postgres.disk.data.pid", lambda: None)
     return made
 
 

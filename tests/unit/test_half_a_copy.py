@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from pgha.node import paths
-from pgha.node.postgres import rebuild
+from pgha.node.postgres.roles import rebuild
 
 
 def test_it_goes_as_soon_as_no_verb_is_at_work(

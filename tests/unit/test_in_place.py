@@ -8,7 +8,7 @@ import pytest
 
 from pgha.errors import Refused
 from pgha.node import paths
-from pgha.node.postgres.room import SPARE_BYTES
+from pgha.node.postgres.disk.room import SPARE_BYTES
 from pgha.node.report import Backups, Disk
 from pgha.operations.create.in_place import Layout, layout, preparation, swap
 from pgha.operations.create.recovery_target import moment_of

@@ -6,8 +6,8 @@ import pytest
 
 from pgha.cluster.copying import tellers
 from pgha.errors import Refused
-from pgha.node.postgres.room import GIB, LEAST_BYTES, Disk, Slot, keeps, needs_more, shortage
-from pgha.node.postgres.wal_limits import with_limits, with_wal_kept
+from pgha.node.postgres.disk.room import GIB, LEAST_BYTES, Disk, Slot, keeps, needs_more, shortage
+from pgha.node.postgres.server.wal_limits import with_limits, with_wal_kept
 from pgha.node.report import Copy, Keeper
 from pgha.node.state import node_from_json
 from pgha.operations.keeping import Limits

@@ -12,7 +12,7 @@ from pgha.commands import scram
 from pgha.commands.postgres import pgpass_line
 from pgha.errors import Refused
 from pgha.node import paths
-from pgha.node.postgres import needs
+from pgha.node.postgres.server import needs
 from pgha.node.report import Postgres
 from pgha.node.state import Node
 from pgha.operations.failover.switchover import failover

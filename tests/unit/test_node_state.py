@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from pgha.node import lock, paths, process, state
 from pgha.node.errors import Failed
-from pgha.node.postgres import archive
+from pgha.node.postgres.disk import archive
 from pgha.node.report import Assignment, Role, from_json, to_json
 from pgha.node.verbs.verbs import Args
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from pgha.commands.postgres import history_name, is_placeholder, parse_history
-from pgha.node.postgres import placeholders
+from pgha.node.postgres.disk import placeholders
 
 
 @pytest.fixture

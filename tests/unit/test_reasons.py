@@ -11,7 +11,8 @@ import pytest
 from pgha.hosts.host import last_lines
 from pgha.node import paths
 from pgha.node.errors import Failed
-from pgha.node.postgres import rebuild, upstream
+from pgha.node.postgres.roles import rebuild
+from pgha.node.postgres.transfer import upstream
 from pgha.node.process import LATE, Done, run
 
 BACKUP = """pg_basebackup: initiating base backup, waiting for checkpoint to complete

@@ -12,9 +12,11 @@ import pytest
 
 from pgha.commands.postgres import ControlData, segment_of_title
 from pgha.node.errors import VerbError
-from pgha.node.postgres import data, lead, replay, wal
-from pgha.node.postgres import server as postgres
-from pgha.node.postgres.wal import SEGMENT_BYTES, End
+from pgha.node.postgres.disk import data, wal
+from pgha.node.postgres.disk.wal import SEGMENT_BYTES, End
+from pgha.node.postgres.roles import lead
+from pgha.node.postgres.server import replay
+from pgha.node.postgres.server import server as postgres
 from pgha.operations.failover.switchover import failover
 from pgha.status.state import ClusterState
 from tests.unit.builders import LSN, cluster, idle_witness, missing, standby

@@ -23,9 +23,10 @@ from pgha.node.agent import wal_server
 from pgha.node.certificates.making import issue, make_authority
 from pgha.node.election.messages import Deny, to_document
 from pgha.node.errors import Failed, Refused
-from pgha.node.postgres import fetch, gaps, wal
-from pgha.node.postgres import wal_client as courier
-from pgha.node.postgres.wal import End
+from pgha.node.postgres.disk import wal
+from pgha.node.postgres.disk.wal import End
+from pgha.node.postgres.transfer import fetch, gaps
+from pgha.node.postgres.transfer import wal_client as courier
 
 KEY = b"k" * 32
 # Real ones have 16 MiB. What is tested here is counted in segments.

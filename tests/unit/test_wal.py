@@ -15,8 +15,9 @@ from pgha.commands.postgres import (
     parse_history,
     placeholder_history,
 )
-from pgha.node.postgres import wal, witness
-from pgha.node.postgres.wal import SEGMENT_BYTES
+from pgha.node.postgres.disk import wal
+from pgha.node.postgres.disk.wal import SEGMENT_BYTES
+from pgha.node.postgres.roles import witness
 
 FOUR, FIVE, SIX = (n * SEGMENT_BYTES for n in (4, 5, 6))
 FORK = FIVE + 0x4000

@@ -10,8 +10,8 @@ import pytest
 
 from pgha.commands.postgres import PAGE_BYTES
 from pgha.node.errors import Failed
-from pgha.node.postgres import data, wal_check
-from pgha.node.postgres.wal import SEGMENT_BYTES
+from pgha.node.postgres.disk import data, wal_check
+from pgha.node.postgres.disk.wal import SEGMENT_BYTES
 from pgha.node.report import LATE, Wal, from_json
 from pgha.operations.recovery.rejoin import recovery
 from pgha.status.verdict import Verdict, judge

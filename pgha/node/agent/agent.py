@@ -50,9 +50,9 @@ from pgha.node.election.types import (
 from pgha.node.errors import VerbError
 from pgha.node.pgpool import pgpool
 from pgha.node.pgpool.lobby import Lobby
-from pgha.node.postgres import gate
-from pgha.node.postgres import server as postgres
-from pgha.node.postgres import wal_client as courier
+from pgha.node.postgres.server import gate
+from pgha.node.postgres.server import server as postgres
+from pgha.node.postgres.transfer import wal_client as courier
 from pgha.node.state import Node
 from pgha.node.verbs import tend, verbs
 

@@ -6,8 +6,10 @@ from collections.abc import Callable
 
 from pgha.commands import logical
 from pgha.node import paths, state
-from pgha.node.postgres import data, slots, sql
-from pgha.node.postgres import server as postgres
+from pgha.node.postgres import sql
+from pgha.node.postgres.disk import data
+from pgha.node.postgres.server import server as postgres
+from pgha.node.postgres.server import slots
 
 # How long subscribers wait for a standby that is gone, at most, and how often PostgreSQL is asked.
 LOOK_S = 1.0

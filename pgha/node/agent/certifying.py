@@ -19,7 +19,7 @@ from pgha.commands import pgpool as commands
 from pgha.node import paths, process
 from pgha.node.errors import Failed, VerbError
 from pgha.node.pgpool import process as pgpool_process
-from pgha.node.postgres import server as postgres
+from pgha.node.postgres.server import server as postgres
 from pgha.node.report import Certificate, from_json, to_json
 from pgha.node.state import Node, write_durably
 from pgha.node.verbs import verbs

@@ -12,7 +12,7 @@ import threading
 import time
 
 from pgha.node import paths, process
-from pgha.node.postgres import data
+from pgha.node.postgres.disk import data
 
 EVERY_S = 2.0
 # A busy disk may take seconds for one write, and all commits wait as long. Others wait for a

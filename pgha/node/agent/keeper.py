@@ -20,9 +20,11 @@ from pgha.node import paths, process, state
 from pgha.node.agent.awaiting import Awaiting
 from pgha.node.backup import keeping
 from pgha.node.errors import VerbError
-from pgha.node.postgres import archive, data, room, sql, upstream
-from pgha.node.postgres import server as postgres
-from pgha.node.postgres.archiver import SEGMENT_BYTES, Archiver
+from pgha.node.postgres import sql
+from pgha.node.postgres.disk import archive, data, room
+from pgha.node.postgres.disk.archiver import SEGMENT_BYTES, Archiver
+from pgha.node.postgres.server import server as postgres
+from pgha.node.postgres.transfer import upstream
 from pgha.node.report import Keeper, Role, to_json
 from pgha.node.state import Node
 

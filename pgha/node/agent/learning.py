@@ -13,7 +13,7 @@ from pgha.node import paths, process
 from pgha.node.agent import own_passwords
 from pgha.node.errors import VerbError
 from pgha.node.pgpool import passwords as door_roles
-from pgha.node.postgres import wal_client as courier
+from pgha.node.postgres.transfer import wal_client as courier
 from pgha.node.state import Node
 
 # One other node is asked every so many seconds.

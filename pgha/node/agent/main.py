@@ -27,8 +27,9 @@ from pgha.node.agent.watchdog import LOOK_S, Vigil, last_sign
 from pgha.node.backup import keeping, worker
 from pgha.node.errors import VerbError
 from pgha.node.lock import claim
-from pgha.node.postgres import archive, rebuild
-from pgha.node.postgres import server as postgres
+from pgha.node.postgres.disk import archive
+from pgha.node.postgres.roles import rebuild
+from pgha.node.postgres.server import server as postgres
 from pgha.node.report import Assignment, Role
 from pgha.node.state import Node, read_assignment, read_node
 

@@ -14,7 +14,7 @@ from pgha.node import process
 from pgha.node.errors import Failed, VerbError
 from pgha.node.pooler import login_service, logins, pooler
 from pgha.node.pooler.rationing import Rationing
-from pgha.node.postgres import wal_client
+from pgha.node.postgres.transfer import wal_client
 from pgha.node.state import Node
 
 SOON_S, LOOK_S = 0.02, 0.1

@@ -14,8 +14,10 @@ from pgha.node.agent.pulse import Pulse
 from pgha.node.election.types import Local, Rest, Server
 from pgha.node.errors import Failed, VerbError
 from pgha.node.pgpool import process as pgpool_process
-from pgha.node.postgres import data, gate, room, witness
-from pgha.node.postgres import server as postgres
+from pgha.node.postgres.disk import data, room
+from pgha.node.postgres.roles import witness
+from pgha.node.postgres.server import gate
+from pgha.node.postgres.server import server as postgres
 from pgha.node.report import Assignment, Role
 from pgha.node.state import Node, read_assignment
 

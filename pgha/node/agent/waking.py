@@ -12,8 +12,9 @@ from collections.abc import Callable
 
 from pgha.node.election.election import Election
 from pgha.node.election.types import WAKES, Local, Say
-from pgha.node.postgres import data, stillness
-from pgha.node.postgres import server as postgres
+from pgha.node.postgres.disk import data
+from pgha.node.postgres.server import server as postgres
+from pgha.node.postgres.server import stillness
 
 # In units of the election timeout. After less than this nobody has voted for another primary.
 ASLEEP = 0.5

@@ -13,8 +13,8 @@ from typing import IO, Any, cast
 
 from pgha.node import paths, process
 from pgha.node.errors import VerbError
-from pgha.node.postgres import fetch
-from pgha.node.postgres.wal_client import (
+from pgha.node.postgres.transfer import fetch
+from pgha.node.postgres.transfer.wal_client import (
     ANSWER_S,
     ENCRYPTS,
     HEARD_S,

@@ -10,7 +10,7 @@ from pgha.commands import postgres as commands
 from pgha.commands.lsn import SEGMENT_BYTES
 from pgha.node import paths
 from pgha.node.backup.lineage import start_of
-from pgha.node.postgres import archive, room
+from pgha.node.postgres.disk import archive, room
 from pgha.node.report import Backups, from_json
 from pgha.node.state import Node
 

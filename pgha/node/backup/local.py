@@ -13,7 +13,7 @@ from pgha.node import paths
 from pgha.node.backup import lineage
 from pgha.node.backup.lineage import Legs
 from pgha.node.backup.store import Store
-from pgha.node.postgres import data, wal
+from pgha.node.postgres.disk import data, wal
 from pgha.node.state import Node, write_durably
 
 WHOLE = 24

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pgha.node import paths, process
 from pgha.node.backup import catalog, commands, repository
 from pgha.node.errors import Failed, Refused, VerbError
-from pgha.node.postgres import data
+from pgha.node.postgres.disk import data
 from pgha.node.report import BackupRun
 from pgha.node.state import Node, write_durably
 

@@ -13,7 +13,8 @@ from pgha.commands import postgres as commands
 from pgha.commands.limits_of_standbys import of_the_primary
 from pgha.node import paths, process
 from pgha.node.errors import Failed
-from pgha.node.postgres import data, sql
+from pgha.node.postgres import sql
+from pgha.node.postgres.disk import data
 
 DATA = paths.INCOMING_DATA
 PORT = 5434

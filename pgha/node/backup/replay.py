@@ -25,7 +25,7 @@ from pgha.node.backup.private_server import DATA, PrivateServer
 from pgha.node.backup.route import Route
 from pgha.node.backup.store import Log, Store
 from pgha.node.errors import Failed, Refused
-from pgha.node.postgres import data, placeholders, tablespaces, wal
+from pgha.node.postgres.disk import data, placeholders, tablespaces, wal
 
 SILENT_S = 600.0
 # pgBackRest's exit codes that an older backup would meet too: PathCreateError, FileWriteError.

@@ -19,9 +19,10 @@ from pgha.node.backup.lineage import Mark
 from pgha.node.backup.private_server import DATA
 from pgha.node.backup.replay import Replay, Wanted
 from pgha.node.errors import Failed, Refused
-from pgha.node.postgres import aside, lead, rebuild, tablespaces
-from pgha.node.postgres import server as postgres
-from pgha.node.postgres import users as roles
+from pgha.node.postgres.disk import aside, tablespaces
+from pgha.node.postgres.roles import lead, rebuild
+from pgha.node.postgres.server import server as postgres
+from pgha.node.postgres.server import users as roles
 from pgha.node.report import Role, from_json, to_json
 from pgha.node.state import Node, change, stamp, write_durably
 

@@ -14,7 +14,8 @@ from pgha.node.backup import lineage, repository, store
 from pgha.node.backup.lineage import Segment
 from pgha.node.backup.shipping import Shipping
 from pgha.node.errors import Failed, Refused
-from pgha.node.postgres import sql, wal
+from pgha.node.postgres import sql
+from pgha.node.postgres.disk import wal
 from pgha.node.state import Node
 
 

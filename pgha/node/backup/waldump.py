@@ -13,7 +13,7 @@ from pgha.commands.lsn import SEGMENT_BYTES, parse_lsn, segment_name, show_lsn
 from pgha.node import process
 from pgha.node.backup.route import Record
 from pgha.node.errors import Failed
-from pgha.node.postgres import data
+from pgha.node.postgres.disk import data
 
 READ_S = 120.0
 

@@ -21,7 +21,7 @@ from typing import Any
 from pgha.node import process
 from pgha.node.errors import Failed
 from pgha.node.pooler.logins import Access, Pair
-from pgha.node.postgres.wal_client import MAC_BYTES, NONCE_BYTES, hang_up, mac
+from pgha.node.postgres.transfer.wal_client import MAC_BYTES, NONCE_BYTES, hang_up, mac
 from pgha.node.state import Node
 
 _PORTS = (5440, 5441, 5442)

@@ -6,7 +6,7 @@ from pgha.commands import postgres as commands
 from pgha.node import paths, process, talk
 from pgha.node.errors import Failed
 from pgha.node.postgres import knock
-from pgha.node.postgres.data import bindir, in_recovery_by_file, pid
+from pgha.node.postgres.disk.data import bindir, in_recovery_by_file, pid
 from pgha.node.process import Done
 from pgha.node.state import Node
 

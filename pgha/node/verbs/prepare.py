@@ -10,7 +10,7 @@ from typing import Any
 
 from pgha.node import paths
 from pgha.node.errors import Failed
-from pgha.node.postgres import aside
+from pgha.node.postgres.disk import aside
 from pgha.node.state import write_durably
 
 

@@ -16,20 +16,11 @@ from pgha.node import lock, paths, process
 from pgha.node.backup import keeping
 from pgha.node.errors import VerbError
 from pgha.node.pooler import pooler
-from pgha.node.postgres import (
-    data,
-    gate,
-    knock,
-    mirroring,
-    needs,
-    replay,
-    server,
-    sql,
-    tablespaces,
-    wal,
-    wal_check,
-    witness,
-)
+from pgha.node.postgres import knock, sql
+from pgha.node.postgres.disk import data, tablespaces, wal, wal_check
+from pgha.node.postgres.migrate import follow_server
+from pgha.node.postgres.roles import witness
+from pgha.node.postgres.server import gate, needs, replay, server
 from pgha.node.postgres.sql import SqlFailed
 from pgha.node.report import (
     LATE,
@@ -145,7 +136,7 @@ def probe(*, offline: bool = False, light: bool = False, limit_s: float = PART_S
         tls=node.tls,
         certificate=None if offline or node.tls == "off" else _certificate(),
         pooler=None if light or offline or not node.pooler_port else pooler.runs(node),
-        mirror=mirroring.told(node),
+        mirror=follow_server.told(node),
         checkpoints=True,
         cluster=node.cluster,
     )

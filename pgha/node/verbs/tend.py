@@ -7,8 +7,9 @@ import re
 
 from pgha.node import paths
 from pgha.node.errors import VerbError
-from pgha.node.postgres import data, witness
-from pgha.node.postgres import server as postgres
+from pgha.node.postgres.disk import data
+from pgha.node.postgres.roles import witness
+from pgha.node.postgres.server import server as postgres
 from pgha.node.report import Assignment, Role
 from pgha.node.state import Node, read_assignment
 

@@ -20,16 +20,19 @@ from pgha.node import hold, paths, records, state
 from pgha.node.errors import Failed, Refused, VerbError
 from pgha.node.lock import LOCK_S, locked
 from pgha.node.pooler import pooler
-from pgha.node.postgres import fetch as wal_transfer
-from pgha.node.postgres import follow as following
-from pgha.node.postgres import lead, members, mirroring, needs, rebuild, rewind, sql, wal_limits
-from pgha.node.postgres import users as roles
+from pgha.node.postgres import sql
+from pgha.node.postgres.migrate import follow_server
+from pgha.node.postgres.roles import follow as following
+from pgha.node.postgres.roles import lead, members, rebuild, rewind
+from pgha.node.postgres.server import needs, wal_limits
+from pgha.node.postgres.server import users as roles
+from pgha.node.postgres.transfer import fetch as wal_transfer
 from pgha.node.report import to_json
 from pgha.node.verbs import prepare, probe, tend
 from pgha.node.verbs.arguments import Args
 
 if TYPE_CHECKING:
-    from pgha.node.postgres.taking import Taking
+    from pgha.node.postgres.migrate.dump import Taking
 
 SOON_S = 0.5
 
@@ -248,44 +251,44 @@ def _backup(args: Args) -> str:
 
 
 def _taking(args: Args) -> Taking:
-    from pgha.node.postgres.taking import Taking
+    from pgha.node.postgres.migrate.dump import Taking
 
     return Taking(state.read_node(), source_of(args.text("server")))
 
 
 def _rows(args: Args) -> str:
-    from pgha.node.postgres.comparing import rows
+    from pgha.node.postgres.migrate.compare import rows
 
     node, source = state.read_node(), source_of(args.text("server"))
     return json.dumps({n: rows(node, source, n) for n in json.loads(args.text("names"))}) + "\n"
 
 
 def _compare(args: Args) -> str:
-    from pgha.node.postgres.comparing import compare
+    from pgha.node.postgres.migrate.compare import compare
 
     source, names = source_of(args.text("server")), json.loads(args.text("names"))
     return json.dumps(compare(state.read_node(), source, names)) + "\n"
 
 
 def _look_at(args: Args) -> str:
-    from pgha.node.postgres.other_server import look
+    from pgha.node.postgres.migrate.other_server import look
 
     return json.dumps(look(source_of(args.text("server")), follows=args.flag("follows"))) + "\n"
 
 
 def _mirror(args: Args) -> str:
-    return mirroring.mirror(state.read_node(), source_of(args.text("server")))
+    return follow_server.mirror(state.read_node(), source_of(args.text("server")))
 
 
 def _leave_mirror(args: Args) -> str:
-    return mirroring.leave(state.read_node(), source_of(args.text("server")))
+    return follow_server.leave(state.read_node(), source_of(args.text("server")))
 
 
 def _take_over(args: Args) -> str:
     from pgha.node.backup import lineage, local
 
     term = args.term()
-    did = mirroring.take_over(state.read_node(), term, args.text("superuser"))
+    did = follow_server.take_over(state.read_node(), term, args.text("superuser"))
     # The other server has the same system identifier, and may ship to the same repository.
     local.begin_life(paths.DATA / "pg_wal", term, lineage.Mark())
     return did

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pgha.errors import Refused
 from pgha.limits import COPY_S, PROMOTE_S
 from pgha.node import paths
-from pgha.node.postgres.room import SPARE_BYTES
+from pgha.node.postgres.disk.room import SPARE_BYTES
 from pgha.node.report import Role
 from pgha.operations.conditions import container_runs, is_primary, services_stopped
 from pgha.operations.create.restore import Origin, in_a_helper, staged, swapped

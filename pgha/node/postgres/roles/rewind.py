@@ -11,9 +11,12 @@ from pgha.commands import postgres as commands
 from pgha.commands.lsn import is_beginning_of, segment_start, show_lsn
 from pgha.node import paths, process
 from pgha.node.errors import Failed, Refused
-from pgha.node.postgres import aside, data, fetch, gaps, lead, sql, tablespaces, upstream, wal
-from pgha.node.postgres import server as postgres
-from pgha.node.postgres.wal import SEGMENT_BYTES, End
+from pgha.node.postgres import sql
+from pgha.node.postgres.disk import aside, data, tablespaces, wal
+from pgha.node.postgres.disk.wal import SEGMENT_BYTES, End
+from pgha.node.postgres.roles import lead
+from pgha.node.postgres.server import server as postgres
+from pgha.node.postgres.transfer import fetch, gaps, upstream
 from pgha.node.report import Role
 from pgha.node.state import Node, change, sync_directory, write_durably
 

@@ -9,9 +9,15 @@ from typing import Any
 
 from pgha.commands import dump
 from pgha.commands.source import Source
-from pgha.node.postgres import copy_record
-from pgha.node.postgres.dumping import SILENT_S, Here, OtherDatabase, fingerprint, other_roles
-from pgha.node.postgres.other_server import OWN_RELATIONS, ask, ask_json
+from pgha.node.postgres.migrate import copy_record
+from pgha.node.postgres.migrate.other_server import OWN_RELATIONS, ask, ask_json
+from pgha.node.postgres.migrate.programs import (
+    SILENT_S,
+    Here,
+    OtherDatabase,
+    fingerprint,
+    other_roles,
+)
 from pgha.node.state import Node
 
 # So that every version writes a value as the same text. Versions differ in a float's last digits.

@@ -11,9 +11,13 @@ from pathlib import Path
 from pgha.commands import postgres as commands
 from pgha.node import paths, process
 from pgha.node.errors import Failed, Refused
-from pgha.node.postgres import aside, data, lead, needs, room, sql, tablespaces, upstream, wal
-from pgha.node.postgres import server as postgres
-from pgha.node.postgres import users as roles
+from pgha.node.postgres import sql
+from pgha.node.postgres.disk import aside, data, room, tablespaces, wal
+from pgha.node.postgres.roles import lead
+from pgha.node.postgres.server import needs
+from pgha.node.postgres.server import server as postgres
+from pgha.node.postgres.server import users as roles
+from pgha.node.postgres.transfer import upstream
 from pgha.node.report import Role
 from pgha.node.state import Node, change, read_assignment, sync_directory
 

@@ -11,9 +11,10 @@ from collections.abc import Callable
 
 from pgha.commands.lsn import parse_lsn, show_lsn
 from pgha.node.errors import Failed
-from pgha.node.postgres import data, sql
-from pgha.node.postgres import server as postgres
-from pgha.node.postgres.wal import SEGMENT_BYTES, End
+from pgha.node.postgres import sql
+from pgha.node.postgres.disk import data
+from pgha.node.postgres.disk.wal import SEGMENT_BYTES, End
+from pgha.node.postgres.server import server as postgres
 from pgha.node.state import Node
 
 # So long it may stand still: one record can drop a large table, or wait for a query on the standby.

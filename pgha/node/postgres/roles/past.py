@@ -14,8 +14,8 @@ import time
 from pgha.commands.lsn import show_lsn
 from pgha.node import paths
 from pgha.node.errors import Failed, Refused
-from pgha.node.postgres import data, wal
-from pgha.node.postgres import wal_client as courier
+from pgha.node.postgres.disk import data, wal
+from pgha.node.postgres.transfer import wal_client as courier
 from pgha.node.state import Node
 
 # Who is not reached is not waited for: our agent has heard a majority, or an operator has.

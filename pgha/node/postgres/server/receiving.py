@@ -8,9 +8,11 @@ import signal
 from pgha.commands.lsn import parse_lsn
 from pgha.node import paths, process
 from pgha.node.errors import Failed
-from pgha.node.postgres import data, gate, slots, sql, wal
-from pgha.node.postgres import server as postgres
-from pgha.node.postgres.wal import End
+from pgha.node.postgres import sql
+from pgha.node.postgres.disk import data, wal
+from pgha.node.postgres.disk.wal import End
+from pgha.node.postgres.server import gate, slots
+from pgha.node.postgres.server import server as postgres
 from pgha.node.state import Node, read_assignment
 
 # A title begins with the cluster's name, where it has one (PostgreSQL 17, "cluster_name").

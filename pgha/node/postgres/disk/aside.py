@@ -8,7 +8,7 @@ from pathlib import Path
 
 from pgha.commands import postgres as commands
 from pgha.commands.lsn import segment_start
-from pgha.node.postgres.wal import SEGMENT_BYTES
+from pgha.node.postgres.disk.wal import SEGMENT_BYTES
 from pgha.node.state import stamp, sync_directory
 
 NAME = "aside"

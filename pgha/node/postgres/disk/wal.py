@@ -16,7 +16,8 @@ from pgha.commands import postgres as commands
 from pgha.commands.lsn import parse_lsn, segment_name, segment_start
 from pgha.node import paths, process
 from pgha.node.errors import Failed
-from pgha.node.postgres import data, sql
+from pgha.node.postgres import sql
+from pgha.node.postgres.disk import data
 from pgha.node.state import Node, read_assignment, read_node, sync_directory
 
 SEGMENT_BYTES = data.SEGMENT_BYTES

@@ -17,10 +17,12 @@ from pgha.commands.postgres import quote_identifier, quote_literal
 from pgha.commands.source import Source
 from pgha.node import paths
 from pgha.node.lock import locked
-from pgha.node.postgres import copy_record, needs, sql
-from pgha.node.postgres.copy_record import CopiedDatabase
-from pgha.node.postgres.dumping import MARK, Here, OtherDatabase, fingerprint, other_roles
-from pgha.node.postgres.other_server import USED
+from pgha.node.postgres import sql
+from pgha.node.postgres.migrate import copy_record
+from pgha.node.postgres.migrate.copy_record import CopiedDatabase
+from pgha.node.postgres.migrate.other_server import USED
+from pgha.node.postgres.migrate.programs import MARK, Here, OtherDatabase, fingerprint, other_roles
+from pgha.node.postgres.server import needs
 from pgha.node.state import Node
 
 # A database has this name until it is made and marked.

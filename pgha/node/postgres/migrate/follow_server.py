@@ -20,10 +20,12 @@ from pgha.commands.lsn import parse_lsn
 from pgha.commands.source import Source, WalPosition
 from pgha.node import paths, process
 from pgha.node.errors import Failed, Refused
-from pgha.node.postgres import aside, data, lead, rebuild, room, sql
-from pgha.node.postgres import server as postgres
-from pgha.node.postgres import users as roles
-from pgha.node.postgres.other_server import ask, ask_json, is_pgha, login
+from pgha.node.postgres import sql
+from pgha.node.postgres.disk import aside, data, room
+from pgha.node.postgres.migrate.other_server import ask, ask_json, is_pgha, login
+from pgha.node.postgres.roles import lead, rebuild
+from pgha.node.postgres.server import server as postgres
+from pgha.node.postgres.server import users as roles
 from pgha.node.report import Copy, Mirror, Role, from_json, to_json
 from pgha.node.state import Node, change, write_durably
 

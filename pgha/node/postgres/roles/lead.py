@@ -11,20 +11,12 @@ from pgha.commands import postgres as commands
 from pgha.commands.lsn import show_lsn
 from pgha.node import paths, process
 from pgha.node.errors import Failed, Refused
-from pgha.node.postgres import (
-    archive,
-    data,
-    gate,
-    needs,
-    placeholders,
-    replay,
-    slots,
-    sql,
-    wal,
-    witness,
-)
-from pgha.node.postgres import server as postgres
-from pgha.node.postgres.past import require_newest
+from pgha.node.postgres import sql
+from pgha.node.postgres.disk import archive, data, placeholders, wal
+from pgha.node.postgres.roles import witness
+from pgha.node.postgres.roles.past import require_newest
+from pgha.node.postgres.server import gate, needs, replay, slots
+from pgha.node.postgres.server import server as postgres
 from pgha.node.postgres.sql import SqlFailed
 from pgha.node.report import Assignment, Role
 from pgha.node.state import Node, change, read_assignment, sync_directory, try_change

@@ -18,7 +18,7 @@ from pgha.commands.lsn import show_lsn
 from pgha.commands.postgres import LONG_HEADER_BYTES, PAGE_BYTES, SHORT_HEADER_BYTES
 from pgha.node import process
 from pgha.node.errors import Failed
-from pgha.node.postgres import data, wal
+from pgha.node.postgres.disk import data, wal
 from pgha.node.report import LATE, Wal, WalFault
 from pgha.node.state import Node
 

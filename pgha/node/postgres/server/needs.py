@@ -20,7 +20,7 @@ from pgha.commands.postgres import quote_identifier, quote_literal
 from pgha.node.passfile import password_of
 from pgha.node.pgpool import passwords as door_roles
 from pgha.node.postgres import sql
-from pgha.node.postgres import users as roles
+from pgha.node.postgres.server import users as roles
 from pgha.node.state import Node
 
 HOME = sql.HOME

@@ -8,7 +8,8 @@ from pathlib import Path
 
 from pgha.commands import logical
 from pgha.node import paths, process
-from pgha.node.postgres import data, sql
+from pgha.node.postgres import sql
+from pgha.node.postgres.disk import data
 from pgha.node.state import Node
 
 # PostgreSQL's process on a standby that copies slots.

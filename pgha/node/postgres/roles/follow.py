@@ -9,22 +9,14 @@ from pathlib import Path
 from pgha.commands.lsn import show_lsn
 from pgha.node import paths, process
 from pgha.node.errors import Failed, Refused
-from pgha.node.postgres import (
-    archive,
-    data,
-    fetch,
-    gate,
-    placeholders,
-    slots,
-    sql,
-    upstream,
-    wal,
-    wal_check,
-    witness,
-)
-from pgha.node.postgres import server as postgres
-from pgha.node.postgres.receiving import disconnect, drain, receiver_runs
+from pgha.node.postgres import sql
+from pgha.node.postgres.disk import archive, data, placeholders, wal, wal_check
+from pgha.node.postgres.roles import witness
+from pgha.node.postgres.server import gate, slots
+from pgha.node.postgres.server import server as postgres
+from pgha.node.postgres.server.receiving import disconnect, drain, receiver_runs
 from pgha.node.postgres.sql import SqlFailed
+from pgha.node.postgres.transfer import fetch, upstream
 from pgha.node.report import Assignment, Role
 from pgha.node.state import Node, change, read_assignment
 

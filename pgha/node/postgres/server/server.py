@@ -13,8 +13,8 @@ from pgha.commands.limits_of_standbys import too_low
 from pgha.commands.lsn import segment_start
 from pgha.node import paths, process
 from pgha.node.errors import Failed
-from pgha.node.postgres import archive, slots, stillness, tablespaces
-from pgha.node.postgres.data import (
+from pgha.node.postgres.disk import archive, tablespaces
+from pgha.node.postgres.disk.data import (
     SEGMENT_BYTES,
     accepting,
     bindir,
@@ -23,8 +23,9 @@ from pgha.node.postgres.data import (
     pid,
     require_whole,
 )
+from pgha.node.postgres.disk.wal import drop_unused_numbers
+from pgha.node.postgres.server import slots, stillness
 from pgha.node.postgres.sql import connection_to
-from pgha.node.postgres.wal import drop_unused_numbers
 from pgha.node.process import Done
 from pgha.node.state import Node, read_node, write_durably
 

@@ -21,10 +21,12 @@ from pgha.commands import postgres as commands
 from pgha.commands.lsn import is_beginning_of, segment_start, show_lsn
 from pgha.node import paths, process
 from pgha.node.errors import Failed, Refused, VerbError
-from pgha.node.postgres import archive, data, placeholders, replay, sql, wal
-from pgha.node.postgres import server as postgres
-from pgha.node.postgres.receiving import disconnect
-from pgha.node.postgres.wal import SEGMENT_BYTES, End
+from pgha.node.postgres import sql
+from pgha.node.postgres.disk import archive, data, placeholders, wal
+from pgha.node.postgres.disk.wal import SEGMENT_BYTES, End
+from pgha.node.postgres.server import replay
+from pgha.node.postgres.server import server as postgres
+from pgha.node.postgres.server.receiving import disconnect
 from pgha.node.state import Node, change, sync_directory, write_durably
 
 CHUNK_BYTES = 1024 * 1024
@@ -230,7 +232,7 @@ def cut(timeline: int, lsn: int) -> None:
 
 def ask_for(node: Node, mine: End, source: str, incoming: Path) -> Part | None:
     """By the other node's agent, else by SSH; None where its log does not go beyond ours."""
-    from pgha.node.postgres import wal_client as courier
+    from pgha.node.postgres.transfer import wal_client as courier
 
     try:
         with courier.ask(node, source, mine.timeline, mine.lsn, PART) as coming:

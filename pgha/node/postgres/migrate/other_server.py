@@ -13,7 +13,7 @@ from pgha.commands import postgres as commands
 from pgha.commands.source import Source
 from pgha.node import paths, process
 from pgha.node.errors import Failed
-from pgha.node.postgres.data import bindir
+from pgha.node.postgres.disk.data import bindir
 
 ASK_S = 60.0
 APPLICATION = "pgha copy"

@@ -6,7 +6,7 @@ import json
 import re
 
 from pgha.node import paths
-from pgha.node.postgres import server as postgres
+from pgha.node.postgres.server import server as postgres
 from pgha.node.state import write_durably
 
 MIB = 1024 * 1024

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from pgha.node import paths
 from pgha.node.errors import Refused
-from pgha.node.postgres import server as postgres
+from pgha.node.postgres.server import server as postgres
 from pgha.node.report import Role
 from pgha.node.state import Node, only_writer, read_assignment
 

@@ -16,8 +16,10 @@ from dataclasses import replace
 from pgha.commands import postgres as commands
 from pgha.node import paths, process
 from pgha.node.errors import Failed, Refused
-from pgha.node.postgres import data, gate, sql
-from pgha.node.postgres import server as postgres
+from pgha.node.postgres import sql
+from pgha.node.postgres.disk import data
+from pgha.node.postgres.server import gate
+from pgha.node.postgres.server import server as postgres
 from pgha.node.report import Role
 from pgha.node.state import Member, Node, read_assignment, write_durably
 

@@ -17,9 +17,10 @@ from pgha.commands import postgres as commands
 from pgha.commands.source import Source
 from pgha.node import paths, process, talk
 from pgha.node.errors import Failed
-from pgha.node.postgres import other_server, sql
-from pgha.node.postgres.data import bindir
-from pgha.node.postgres.users import SILENT
+from pgha.node.postgres import sql
+from pgha.node.postgres.disk.data import bindir
+from pgha.node.postgres.migrate import other_server
+from pgha.node.postgres.server.users import SILENT
 from pgha.node.state import Node
 
 # While a database is copied it has this setting.

@@ -12,9 +12,10 @@ from pgha.commands import postgres as commands
 from pgha.commands.lsn import is_beginning_of, parse_lsn, segment_start, show_lsn
 from pgha.node import process
 from pgha.node.errors import Failed, Refused
-from pgha.node.postgres import data, sql, tablespaces
+from pgha.node.postgres import sql
+from pgha.node.postgres.disk import data, tablespaces
+from pgha.node.postgres.disk.wal import SEGMENT_BYTES, End
 from pgha.node.postgres.sql import SqlFailed
-from pgha.node.postgres.wal import SEGMENT_BYTES, End
 from pgha.node.state import Node
 
 # As whom a node is known to its source while it is copied.

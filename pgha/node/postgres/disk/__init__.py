@@ -1,0 +1,1 @@
+"""The node's data directory, WAL and archive, as files."""

@@ -1,0 +1,1 @@
+"""`init --from` on a node: copy another server's databases, or follow that server."""

@@ -1,0 +1,1 @@
+"""A node becomes the primary, a standby or the witness."""

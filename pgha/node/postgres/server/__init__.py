@@ -1,0 +1,1 @@
+"""The running PostgreSQL server: its processes, settings, roles and slots."""
