@@ -10,7 +10,7 @@ from tests.client.engine import docker
 from tests.integration.image import IMAGE, PREFIX
 from tests.integration.real_cluster import LIMIT_S, RealCluster
 from tests.unit.builders import provision_of
-from tests.unit.test_apply import nodes
+from tests.unit.operations.apply.test_changes import nodes
 
 AUTHORITY, _, CERTIFICATE = FILES
 SERVERS = ("PostgreSQL", "Pgpool-II", "PgBouncer")

@@ -12,7 +12,7 @@ from pgha.node import paths
 from tests.client.engine import docker
 from tests.integration.real_cluster import RealCluster
 from tests.integration.rented import storage
-from tests.unit.test_backup_lending import ASKED
+from tests.unit.node.backup.test_lending import ASKED
 
 KEY, OTHER = "the-first-key-of-a-test", "another-key-of-a-test"
 NODES = ("node-0", "node-1", "node-2")

@@ -1,0 +1,117 @@
+"""What is in the way of `init`, for one fact of a host at a time."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from pgha.checks.preflight import obstacles, obstacles_of
+from pgha.checks.site import Site
+from pgha.commands.base import Secret
+from pgha.errors import Refused
+from pgha.operations.create.init import init
+from pgha.provision.keys import make_birth
+from pgha.settings.topology import topology
+from pgha.settings.variables import Tls
+from tests.unit.builders import two_and_a_witness
+from tests.unit.operations.create.test_init_simulation import Hosts
+
+DATA = "/data/docker/postgres-cluster/master/postgresql/data"
+
+
+@pytest.mark.parametrize(
+    ("used", "in_the_way"),
+    [
+        (DATA, True),
+        (f"{DATA}/deep/inside", True),  # its files would be moved away from under it
+        ("/data/docker", False),  # a backup that looks at all of them
+        (f"{DATA}-of-another", False),
+    ],
+)
+def test_a_strangers_container_that_uses_a_nodes_directory(used: str, in_the_way: bool) -> None:
+    hosts = Hosts(two_and_a_witness())
+    (facts,) = hosts.site().hosts
+    site = Site((replace(facts, in_use=(("wiki", used),)),))
+    found = obstacles(hosts.whole(rest=True), site, hosts.provision, force=True)
+    assert [each for each in found if "the container wiki runs on" in each] == list(found)
+    assert bool(found) is in_the_way
+    assert all("VOLUME_ROOT" in each for each in found)
+
+
+def test_what_publish_opens_to_strangers_is_no_default_password_and_no_plain_text() -> None:
+    hosts = Hosts(two_and_a_witness())
+    settings = replace(hosts.provision.settings, publish=("127.0.0.1",), tls=Tls.OFF)
+    provision = replace(hosts.provision, settings=settings, topology=topology(settings))
+    found = obstacles(hosts.whole(rest=True), hosts.site(), provision, force=False)
+    assert "POSTGRES_PASSWORD" in found[0]
+    assert "inv passwords" in found[0]
+    assert "needs encrypted connections" in found[1]
+    own = {f"{name}_password": Secret("its own") for name in ("postgres", "replication", "pcp")}
+    settings = replace(settings, tls=Tls.ON, **own)
+    (facts,) = hosts.site().hosts
+    taken = replace(facts, not_offered=(("127.0.0.1:5532", "address already in use"),))
+    provision = replace(provision, settings=settings, topology=topology(settings))
+    (found,) = obstacles(hosts.whole(rest=True), Site((taken,)), provision, force=False)
+    assert found.startswith("node-1 cannot offer 127.0.0.1:5532 on ")
+
+
+ETC = two_and_a_witness().node("node-0").volumes.etc_pgpool
+OURS = two_and_a_witness().cluster
+
+
+def left_by(cluster: str, *mounting: str, initialising: bool = False) -> tuple[Hosts, Site]:
+    """node-0 has the files of `cluster`. mounting: whose stopped containers use them."""
+    hosts = Hosts(two_and_a_witness())
+    (facts,) = hosts.site().hosts
+    changes = {
+        ETC: {"entries": ("pgha",), "cluster": cluster, "initialising": initialising},
+        DATA: {"entries": ("pgdata",)},
+    }
+    facts = replace(
+        facts,
+        volumes=tuple(replace(v, **changes.get(v.path, {})) for v in facts.volumes),
+        containers=tuple((f"{name}-node-0", name) for name in mounting),
+        mounted=tuple((f"{name}-node-0", path) for name in mounting for path in changes),
+    )
+    return hosts, Site((facts,))
+
+
+def refusal(hosts: Hosts, site: Site, *, force: bool) -> Refused:
+    birth = make_birth(hosts.provision.settings, hosts.topology)
+    with pytest.raises(Refused) as caught:
+        init(hosts.whole(rest=True), site, hosts.provision, birth, force=force)
+    return caught.value
+
+
+@pytest.mark.parametrize("force", [False, True])
+@pytest.mark.parametrize("initialising", [False, True])
+@pytest.mark.parametrize(
+    "left", [("prod",), ("prod", "prod"), ("", "prod"), ("prod", "prod", OURS)], ids=str
+)
+def test_another_clusters_directories_are_refused_though_it_does_not_run(
+    left: tuple[str, ...], initialising: bool, force: bool
+) -> None:
+    hosts, site = left_by(*left, initialising=initialising)
+    refused = refusal(hosts, site, force=force)
+    (told,) = refused.details
+    assert "the cluster prod" in told
+    assert "VOLUME_ROOT" in told
+    assert refused.next == ""
+    node = hosts.topology.node("node-0")
+    assert told in obstacles_of(hosts.whole(rest=True), site, hosts.provision, node)
+
+
+@pytest.mark.parametrize(
+    "left",
+    [(OURS,), ("",), ("old-name", OURS), (OURS, OURS, "earlier")],
+    ids=("ours", "of no cluster", "renamed", "beside an earlier cluster's containers"),
+)
+def test_with_force_the_clusters_own_directories_are_no_obstacle(left: tuple[str, ...]) -> None:
+    hosts, site = left_by(*left)
+    assert obstacles(hosts.whole(rest=True), site, hosts.provision, force=True) == ()
+
+
+def test_a_cluster_without_containers_is_to_be_started_and_other_files_to_be_moved() -> None:
+    assert refusal(*left_by(OURS), force=False).next == "inv start"
+    assert refusal(*left_by(""), force=False).next == "inv init -f"

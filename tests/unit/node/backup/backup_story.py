@@ -1,0 +1,312 @@
+"""A seeded story of a cluster and its repository, and the promises that must hold after it.
+
+What is right is told by the ledger of the stories on real containers, which knows no WAL.
+"""
+
+from __future__ import annotations
+
+import math
+import random
+from collections import Counter
+from dataclasses import replace
+from datetime import UTC, datetime
+
+from pgha.node.backup import finding, lives
+from pgha.node.backup.catalog import Backup
+from pgha.node.backup.finding import Answer, Question
+from pgha.node.backup.lineage import Mark
+from pgha.node.backup.lives import Life
+from pgha.node.backup.route import Route
+from pgha.node.errors import Refused
+from tests.stories import ledger
+from tests.stories.ledger import Ledger, Numbers
+from tests.unit.node.backup import backup_model as model
+from tests.unit.node.backup.backup_model import Repository, Server, Stanza, Wal, require, rows_of
+
+BEGIN, STEPS = 1_000_000.0, 8
+# How often each step is drawn.
+WEIGHTS = {
+    **{"write": 5, "point": 1, "switch": 3, "failover": 2, "back_up": 3, "expire": 1},
+    **{"in_place": 5, "lose_all": 2, "drill": 2, "init": 1, "copy": 1, "damage": 2},
+}
+DECK = tuple(step for step, weight in WEIGHTS.items() for _ in range(weight))
+
+
+def question(at: float | None, present: str = "", chosen: str = "") -> Question:
+    """at: None for `latest`."""
+    moment = ("", "") if at is None else ("time", datetime.fromtimestamp(at, UTC).isoformat())
+    return Question(*moment, present, False, chosen)
+
+
+class Story:
+    """steps: what has happened. seen: how often each kind of result came. stanzas: of the ledger's
+    lives. given_up: from when to when a loss was accepted, with the rows that were left."""
+
+    def __init__(self, seed: int) -> None:
+        self.random, self.now, self.count = random.Random(seed), BEGIN, 0
+        self.there, self.ledger, self.cluster = Repository(), Ledger(), "db"
+        self.stanzas: list[str] = []
+        self.given_up: list[tuple[float, float, ledger.Life]] = []
+        self.steps: list[str] = []
+        self.seen = Counter[str]()
+
+    def tell(self) -> None:
+        """Raises Broken."""
+        self._anew()
+        for step in self.random.choices(DECK, k=STEPS):
+            self.steps.append(step)
+            getattr(self, step)()
+        self._ship(self.server)
+        found = self.there.lives_of(self.cluster)
+        life = next(life for life in found if life.stanza == self.server.stanza)
+        self._check_range(life, found)
+        self._check_names(life, found)
+        self._restore(found, question(None, self.server.stanza))
+        self._restore(found, question(None))
+        self._restore(found, question(self._moment()))
+
+    # --- what happens -----------------------------------------------------------------------------
+
+    def write(self) -> None:
+        for _ in range(self.random.randrange(1, 4)):
+            self._commit(self.server)
+
+    def point(self) -> None:
+        """A name may be used again, and then means the newest point."""
+        for _ in range(self.random.randrange(1, 3)):
+            self.server.write("point", name=self.random.choice(("release", "migration")))
+            self._maybe_commit(self.server)
+            self.server.switch(self._tick())
+
+    def switch(self) -> None:
+        self.server.switch(self._tick())
+        if self._chance(0.7):
+            self.there.ship(self.server, self.now)
+
+    def failover(self) -> None:
+        """The old primary may go on for a while, and ship what it has not acknowledged."""
+        if self._chance(0.5):
+            self.there.ship(self.server, self.now)
+            old = replace(self.server)
+            self._commit(old)
+            if self._chance(0.4):
+                self._back_up(old)
+            self._ship(old)
+        self.server.promote(self.server.timeline + self.random.randrange(1, 4))
+        self._maybe_commit(self.server)
+        self._ship(self.server)
+
+    def back_up(self) -> None:
+        self._back_up(self.server)
+
+    def expire(self) -> None:
+        self.there.expire(self.server.stanza)
+
+    def damage(self) -> None:
+        file = self.random.choice(list(self.there.files))
+        self.there.broken.add(file)
+        if self._chance(0.5) and len(self.there.files) > 1:
+            del self.there.files[file]
+        if self._chance(0.8):
+            self.there.known.add(file)
+
+    def init(self) -> None:
+        self._ship(self.server)
+        self._anew()
+
+    def in_place(self) -> None:
+        self._ship(self.server)
+        chosen = self.random.choice(self.stanzas) if self._chance(0.2) else ""
+        asked = question(self._target(), self.server.stanza, chosen)
+        if made := self._made(replace(asked, current=True)):
+            self._maybe_commit(self.server)  # it serves while the data are made
+            self._ship(self.server)
+            self._go_on(*made, ended=True)
+
+    def lose_all(self) -> None:
+        """What was not shipped is lost. If nothing can be restored, they begin anew."""
+        self.server.waiting = ()
+        self.there.ship(self.server, self._tick())
+        end = self.there.stanzas[self.server.stanza].end
+        self.ledger = self.ledger.cut(rows_of(tuple(r for r in self.server.data if r.lsn < end)))
+        at, chosen = self._target(), self.random.choice(self.stanzas) if self._chance(0.2) else ""
+        made = self._made(question(at, chosen=chosen))
+        if made := made or self._made(question(at, chosen=self.server.stanza)):
+            self._go_on(*made, ended=False)
+        else:
+            self._anew()
+
+    def drill(self) -> None:
+        """On spare hosts, under the cluster's name; the cluster goes on, and says that it runs."""
+        self._ship(self.server)
+        at = self._target()
+        if made := self._made(question(at)) or self._made(question(at, chosen=self.server.stanza)):
+            drill = self._life(self.cluster, *made, ended=False)
+            self._commit(drill)
+            self._ship(drill)
+            self.there.ship(self.server, self._tick())
+
+    def copy(self) -> None:
+        """The story goes on with the copy, whose past is that of its rows."""
+        self._ship(self.server)
+        if made := self._made(replace(question(self._target(), self.server.stanza), current=True)):
+            answer, found, server = made
+            self.cluster = f"copy{self._number()}"
+            self.server = self._life(self.cluster, replace(answer, before=""), found, server, False)
+            commits = (record for record in server.data if record.kind == "commit")
+            rows = tuple(ledger.Row(int(record.name), record.at, record.at) for record in commits)
+            self.ledger = Ledger((ledger.Life(BEGIN, BEGIN, rows),))
+            self.stanzas, self.given_up = [server.stanza], []
+            self._ship(server)
+
+    # --- the parts of steps -----------------------------------------------------------------------
+
+    def _anew(self) -> None:
+        began, self.server = self._tick(), Server(self._stanza(self.cluster))
+        self._begun(began, self.server)
+        if self._chance(0.8) or len(self.stanzas) == 1:
+            self.back_up()
+            self.write()
+
+    def _tick(self) -> float:
+        """Quarters of a second, so that commits come at whole seconds too."""
+        self.now += 0.25
+        return self.now
+
+    def _chance(self, share: float) -> bool:
+        return self.random.random() < share
+
+    def _number(self) -> int:
+        self.count += 1
+        return self.count
+
+    def _moment(self) -> float:
+        """Most are later than the first backup."""
+        begin = min(BEGIN + 3, self.now) if self._chance(0.9) else BEGIN
+        return begin + self.random.randint(0, round((self.now - begin) * 8)) / 8
+
+    def _target(self) -> float | None:
+        return None if self._chance(0.3) else self._moment()
+
+    def _commit(self, server: Server) -> None:
+        number = self._number()
+        server.write("commit", self._tick(), str(number))
+        if server is self.server:
+            self.ledger = self.ledger.written(ledger.Row(number, self.now, self.now))
+
+    def _maybe_commit(self, server: Server) -> None:
+        if self._chance(0.5):
+            self._commit(server)
+
+    def _ship(self, server: Server) -> None:
+        server.switch(self._tick())
+        self.there.ship(server, self.now)
+
+    def _back_up(self, server: Server) -> None:
+        server.switch(self.now)
+        label, began = f"backup-{self._number()}", math.floor(self.now)
+        self.there.contents[label], start = server.data, server.write("checkpoint").lsn
+        self._maybe_commit(server)
+        if self._chance(0.3):
+            server.switch(self.now)
+        server.write("end", name=label)
+        stop = server.lsn
+        self._maybe_commit(server)  # it begins exactly at `stop`
+        self._ship(server)
+        times, place = (began, math.floor(self.now)), (server.timeline, start, stop)
+        backup = Backup(label, "full", *times, *place, 0, 0, stanza=server.stanza)
+        self.there.stanzas[server.stanza].backups += (backup,)
+
+    def _stanza(self, cluster: str) -> str:
+        """A life begins at least a second after the last sign of the one before."""
+        self.now += 1
+        name = f"{cluster}.{self._number():08x}"
+        self.there.stanzas[name] = Stanza(math.floor(self.now))
+        return name
+
+    def _life(
+        self, cluster: str, answer: Answer, found: Route, server: Server, ended: bool
+    ) -> Server:
+        name, known = self._stanza(cluster), self.server.timeline if ended else 0
+        life, at = name.partition(".")[2], math.floor(self.now)
+        mark = Mark(life, at, server.stanza, answer.before, ended, not found.lost)
+        server.begin_life(name, max(known, answer.life.legs[-1].timeline) + 1, mark)
+        return server
+
+    def _go_on(self, answer: Answer, found: Route, server: Server, *, ended: bool) -> None:
+        began, last = self._tick(), self.ledger.present
+        if found.lost and server.stanza == self.server.stanza:
+            left = self.ledger.cut(rows_of(server.data)).present
+            self.given_up.append((last.before, began + 1, left))
+        self.server = self._life(self.cluster, answer, found, server, ended)
+        self._begun(began, server)
+
+    def _begun(self, began: float, server: Server) -> None:
+        self.ledger = self.ledger.begun(began, self.now, rows_of(server.data))
+        self.stanzas.append(server.stanza)
+        self._maybe_commit(server)
+        self._ship(server)
+
+    # --- what is promised -------------------------------------------------------------------------
+
+    def _made(self, asked: Question) -> tuple[Answer, Route, Server] | None:
+        return self._restore(self.there.lives_of(self.cluster), asked)
+
+    def _restore(self, found: list[Life], asked: Question) -> tuple[Answer, Route, Server] | None:
+        """Restore and compare with the ledger; None if it is refused."""
+        try:
+            answer = finding.find(found, asked, lambda life: Wal(self.there, life))
+            way, server = model.restore(self.there, answer.life, answer.route)
+        except Refused as refusal:
+            self.seen[refusal.code] += 1
+            return None
+        rows, right = rows_of(server.data), self._right(asked)
+        self.seen["loss" if way.lost else asked.kind or "latest"] += 1
+        if way.lost:
+            require(way.lost in {file.name for file in self.there.broken}, "a loss has a cause")
+            require(any(rows == each[: len(rows)] for each in right), "a loss leaves older rows")
+        else:
+            what = "a time gives its rows" if asked.kind else "latest gives the cluster's rows"
+            require(rows in right, what)
+        return answer, way, server
+
+    def _right(self, asked: Question) -> set[Numbers]:
+        """A life that is named means its own history."""
+        at = asked.at
+        if asked.chosen:
+            life = self.ledger.lives[self.stanzas.index(asked.chosen)]
+            return {life.numbers} if at is None else life.at(at)
+        if at is None:
+            return self.ledger.at(None)
+        cuts = (left.at(at) for begin, end, left in self.given_up if begin <= at <= end)
+        return self.ledger.at(at).union(*cuts)
+
+    def _check_range(self, life: Life, found: list[Life]) -> None:
+        span, broken = lives.span(life, found), self.there.broken
+        if not broken and not {"init", "lose_all", "expire"}.intersection(self.steps):
+            first = min(backup.complete for backup in life.backups)
+            whole = (first, life.complete) if first <= life.complete else None
+            require(span == whole, "without a fault the range begins with the oldest backup")
+        for second in range(int(span[0]), int(span[1]) + 1) if span else ():
+            made = self._restore(found, question(second, life.stanza))
+            if broken == self.there.known:
+                self.seen["promised"] += 1
+                require(made and not made[1].lost, "every second of the range can be restored")
+
+    def _check_names(self, life: Life, found: list[Life]) -> None:
+        """A restore point or a transaction of the present log."""
+        data = self.server.data
+        if not data or not life.backups:
+            return
+        points = [record for record in data if record.kind == "point"]
+        name = self.random.choice(points or data).name
+        count, record = max((n, each) for n, each in enumerate(data, start=1) if each.name == name)
+        asked = Question("name" if record.kind == "point" else "xid", record.name, life.stanza)
+        try:
+            answer = finding.find(found, asked, lambda life: Wal(self.there, life))
+            way, server = model.restore(self.there, life, answer.route)
+        except Refused:
+            require(self.there.broken or record.lsn < life.backups[0].stop, "a name is found")
+            return
+        self.seen[asked.kind] += 1
+        require(way.lost or server.data == data[:count], "a name gives the rows up to it")

@@ -1,0 +1,123 @@
+"""What a node ships to the repository of backups, and what it tells of it."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import replace
+
+import pytest
+
+from pgha.node.backup import pushing, repository, store
+from pgha.node.backup.catalog import Catalog
+from pgha.node.backup.shipping import Shipping
+from pgha.node.backup.store import Shipped, Store
+from pgha.node.errors import Failed
+from pgha.node.process import Done
+from pgha.node.report import Assignment
+from tests.unit.node.backup.backup_storage import (
+    FULL,
+    STANZA,
+    SYSTEM,
+    Storage,
+    path_of,
+    segment,
+    wal,
+)
+
+
+@pytest.fixture
+def there(monkeypatch, tmp_path) -> Storage:
+    return Storage(monkeypatch, tmp_path)
+
+
+def shipped(there: Storage) -> Shipping:
+    shipping = Shipping(there.node)
+    shipping.ship_all()
+    return shipping
+
+
+@pytest.mark.parametrize(("backups", "newest"), [((), None), ((FULL,), float(FULL.ended))])
+def test_a_node_without_finished_wal_knows_the_backups(there, backups, newest) -> None:
+    """A new standby makes the first backup of a schedule."""
+    there.catalogs[STANZA] = replace(there.catalogs[STANZA], backups=backups)
+    (there.archive / f"{segment(1).name}.partial").write_bytes(wal(1))
+    node = Shipping(there.node)
+    node.turn(ships=False)
+    assert node.told.checked_at is not None
+    assert node.told.newest == newest
+
+
+def test_the_range_ends_when_the_last_shipped_segment_was_finished(there) -> None:
+    there.node_has(1, 2)
+    os.utime(there.archive / segment(2).name, (3000.5, 3000.5))
+    told = shipped(there).told
+    assert (told.life, told.restores_from, told.shipped_to) == (STANZA, 2001, 3000)
+    assert (store.shipped(STANZA).segment, told.waiting) == (segment(2).name, 0)
+
+
+def test_a_node_whose_duty_it_is_not_fills_only_gaps(there) -> None:
+    there.has(1, 3)
+    there.node_has(1, 2, 3, 4)
+    Shipping(there.node).turn(ships=False)
+    assert [Store().has(segment(number)) for number in (2, 4)] == [True, False]
+
+
+def test_a_gap_that_the_node_cannot_fill_ends_the_range(there) -> None:
+    there.node_has(1, 3)
+    told = shipped(there).told
+    assert (told.gaps, told.restores_from) == (1, None)
+
+
+@pytest.mark.parametrize(("system", "stanza"), [(SYSTEM, "db"), (SYSTEM + 1, None)])
+def test_a_stanza_of_format_version_2_gets_only_the_wal_of_its_own_data(
+    there, monkeypatch, system, stanza
+) -> None:
+    monkeypatch.setattr("pgha.node.backup.shipping.read_assignment", Assignment)
+    there.catalogs = {"db": Catalog(True, (), str(system), archive="17-1")}
+    there.node_has(1)
+    shipped(there)
+    assert {where for where, _ in there.files} == ({stanza} if stanza else set())
+
+
+@pytest.mark.parametrize("directories", [2, 40])
+def test_shipping_lists_only_the_directories_of_the_wal_that_the_node_has(
+    there, directories: int
+) -> None:
+    end = directories * 256
+    there.has(*range(1, end))
+    store.note_shipped(STANZA, Shipped(segment(end - 1).name, 3000.0, 3000.0))
+    there.node_has(end - 1, end)
+    shipping = shipped(there)
+    there.node_has(end + 1)
+    shipping.turn(ships=True, serves=True)
+    assert there.did == ["push", "push"]
+    assert there.listed == [f"17-1/{segment(number).name[:16]}" for number in (end - 1, end)]
+
+
+@pytest.mark.parametrize("others", [1, 5])
+def test_a_segment_that_others_wrote_at_once_is_replaced(there, others: int) -> None:
+    """Three nodes have six processes that ship."""
+    there.collides = others
+    there.node_has(1)
+    shipped(there)
+    assert there.did == ["push", *["remove", "push"] * others]
+    assert Store().read(segment(1)) == wal(1)
+
+
+def test_other_wal_of_the_same_name_is_never_removed(there) -> None:
+    there.files[STANZA, path_of(segment(1).name, b"other")] = b"other"
+    there.node_has(1)
+    with pytest.raises(Failed, match="different checksum"):
+        pushing.push(there.node, Store(), STANZA, [there.archive / segment(1).name])
+    assert set(there.did) == {"push"}
+
+
+def test_a_history_file_whose_shipping_was_cut_off_is_not_there(there) -> None:
+    for name in ("00000002.history", "00000003.history.pgbackrest.tmp"):
+        there.put(STANZA, f"17-1/{name}", "")
+    assert Store().histories(STANZA) == [2]
+
+
+def test_the_reason_of_a_failed_push_is_in_its_second_line() -> None:
+    said = "P00  ERROR: [104]: archive-push command encountered error(s):\n   repo1: disk full\n"
+    assert repository.reason(Done(104, said, "")).endswith("error(s): repo1: disk full")

@@ -1,0 +1,243 @@
+"""`apply` in the model: nodes come and go in the product's own order; it may die at any step."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Iterable
+
+from pgha.node.election.types import Config, Server, Voter
+from pgha.operations.apply.electorate import Electorate, Joining, Move, course, in_order
+from pgha.settings.topology import Kind, Volumes
+from pgha.settings.topology import Node as Place
+from tests.unit.node.election.model import leading, server
+from tests.unit.node.election.model.cluster import Cluster
+from tests.unit.node.election.model.node import Node
+from tests.unit.node.election.model.verbs import Refused, Verb
+
+Steps = Generator[float, None, None]
+Order = Callable[[Electorate, Electorate, str], tuple[str, ...]]
+
+
+def electorate(voters: Iterable[Voter], waits: bool) -> Electorate:
+    """What a node of the model counts, as the product has it."""
+    nodes = tuple(
+        Place(
+            name=v.name,
+            kind=Kind.DATA if v.data else Kind.WITNESS,
+            host=v.name,
+            address=v.name,
+            container=v.name,
+            volumes=Volumes("", "", "", "", "", None),
+            slot=v.name,
+        )
+        for v in voters
+    )
+    return Electorate(nodes, waits)
+
+
+class Operator:
+    """Whoever types `inv apply`. mutations: what it does wrong."""
+
+    def __init__(
+        self, cluster: Cluster, wanted: Electorate, *, mutations: frozenset[str] = frozenset()
+    ) -> None:
+        self.cluster, self.wanted, self.mutations = cluster, wanted, mutations
+        self.done = False
+
+    # --- what is true --------------------------------------------------------------------------
+
+    def _lists(self) -> dict[str, Electorate]:
+        return {
+            node.name: electorate(node.counts, node.waits)
+            for node in self.cluster.nodes.values()
+            if node.works and not node.idle
+        }
+
+    def _primary(self) -> Node:
+        found = self.cluster.primary()
+        if found is None or not found.works:
+            raise Refused("no-primary")
+        return found
+
+    def _ready(self, now: Electorate) -> None:
+        """As `require_ready`: every node that stays follows."""
+        leader = self._primary()
+        for name in set(now.names) & set(self.wanted.names) - {leader.name}:
+            node = self.cluster.nodes[name]
+            follows = node.connection is not None and node.connection.alive
+            knows = leader.name in {v.name for v in node.counts if v in node.config.voters}
+            if not node.works or (knows and not (follows and node.source == leader.name)):
+                raise Refused("astray")
+
+    # --- what is done ----------------------------------------------------------------------------
+
+    def apply(self) -> Steps:
+        """One run of the command. Raises Refused where it ends before its time."""
+        lists = self._lists()
+        # Whom a node knows that left: it is looked at as well, and nobody counts it.
+        known = [each for name, each in lists.items() if self._is_counted(name, lists)]
+        if not known:
+            raise Refused("silent")
+        behind = any(
+            self.cluster.nodes[n].config.voters != self.cluster.nodes[n].counts for n in lists
+        )
+        found = course(known, self.wanted, waits=True, behind=behind)
+        if found is None:
+            raise self.cluster.broken(f"nobody knows the way from {known}")
+        now, moves = found
+        if not moves:
+            # As `apply` does: a node that does not answer may still have the list of before.
+            if any(name not in lists for name in self.wanted.names):
+                raise Refused("silent")
+            self.done = True
+            return
+        self._ready(now)
+        for move in self._moves(now, moves):
+            if isinstance(move, Joining):
+                yield from self._join(self.cluster.nodes[move.node.name])
+            else:
+                yield from self._count(now, move)
+                now = move
+        self.done = True
+
+    def _is_counted(self, name: str, lists: dict[str, Electorate]) -> bool:
+        return name in self.wanted.names or any(
+            name in each.names for other, each in lists.items() if other in self.wanted.names
+        )
+
+    def _moves(self, now: Electorate, moves: tuple[Move, ...]) -> tuple[Move, ...]:
+        joins = tuple(m for m in moves if isinstance(m, Joining))
+        if "all at once" in self.mutations:
+            return (*joins, self.wanted)
+        if "no commit waits before the witness counts" in self.mutations:
+            return tuple(
+                m for m in moves if isinstance(m, Joining) or set(m.names) != set(now.names)
+            )
+        return moves
+
+    def _join(self, node: Node) -> Steps:
+        """It is made, copied, and follows; it takes no part."""
+        leader = self._primary()
+        if not node.up:
+            node.idle = True
+            node.boot()
+        elif not node.idle:
+            return
+        if "it counts without a copy" in self.mutations:
+            return
+        if node.data and node.server is Server.NONE:
+            node.signal = True
+        told = {"upstream": leader.name, "term": leader.word.term, "timeout_s": 5.0}
+        try:
+            yield from self._verb(node, "follow", told)
+        except Refused as refusal:
+            if refusal.code != "diverged":
+                raise
+            # It is copied anew.
+            server.stop(node)
+            node.log, node.synced = [], 0
+            yield from self._verb(node, "follow", told)
+
+    def _count(self, before: Electorate, after: Electorate) -> Steps:
+        leader = self._primary()
+        if leader.name not in after.names:
+            # A switchover comes first, which has its own tests.
+            leader.crash()
+            self.cluster.world.after(6.0, leader.boot)
+            raise Refused("it leaves")
+        yield from self._verb(leader, "confirm", {"term": leader.word.term})
+        order = in_order(before, after, leader.name)
+        if "the wrong order" in self.mutations:
+            coming = [n for n in order if n not in before.names]
+            order = (*coming, *reversed([n for n in order if n in before.names]))
+        due = [n for n in order if not self._counts(self.cluster.nodes[n], after)]
+        for index, name in enumerate(due):
+            if index == len(due) - 1:
+                for left in set(before.names) - set(after.names):
+                    self.cluster.nodes[left].crash()
+            node = self.cluster.nodes[name]
+            yield from self._verb(node, "", {}, _take(node, after))
+            node.idle = False
+            yield node.takes(0.05, 0.5)
+
+    def _counts(self, node: Node, after: Electorate) -> bool:
+        same = electorate(node.counts, node.waits).is_as(after) and not node.idle
+        return same and node.config.voters == node.counts
+
+    def _verb(
+        self, node: Node, name: str, args: dict[str, object], made: Verb | None = None
+    ) -> Steps:
+        """Over SSH, to a node that answers. Raises Refused."""
+        if not node.works:
+            raise Refused("silent")
+        run = node.host_run
+        for pause_s in made or leading.begin(node, name, args):
+            yield pause_s
+            if node.host_run != run or not node.works:
+                raise Refused("silent")
+
+
+def _take(node: Node, after: Electorate) -> Verb:
+    """The verb `members`: the file, PostgreSQL's quorum, another agent."""
+    yield node.takes(0.001, 0.01)
+    voters = tuple(Voter(n.name, n.carries_data) for n in after.nodes)
+    apart = {v.name for v in voters} ^ {v.name for v in node.config.voters}
+    if len(apart) > 1 and not node.idle and not node.cluster.mutations:
+        raise Refused("two-changes")
+    node.counts, node.waits = voters, after.quorum_commit
+    yield node.takes(0.001, 0.05)
+    if node.config.voters != voters:
+        node.stop_agent()
+        node.later(node.takes(0.01, 0.2), node.start_agent)  # main's work, whatever becomes of us
+        while node.election is None:
+            yield 0.05
+    server.acknowledge(node)
+    return "counts"
+
+
+def with_spares(cluster: Cluster, *spares: Voter) -> None:
+    """Hosts on which nothing is yet."""
+    for voter in spares:
+        there = tuple(next(iter(cluster.nodes.values())).counts)
+        config = Config(voter.name, (*there, voter), election_timeout_s=cluster.timeout_s)
+        node = Node(cluster, voter.name, voter.data, config)
+        node.idle = True
+        cluster.nodes[voter.name] = node
+
+
+def wanted_of(cluster: Cluster, names: Iterable[str], waits: bool = True) -> Electorate:
+    voters = [Voter(n, cluster.nodes[n].data) for n in names]
+    return electorate(voters, waits)
+
+
+def types_it(operator: Operator, steps: int | None = None) -> int:
+    """Run the command once, to its end or to the step at which it dies; how many steps it took."""
+    done = 0
+    for pause_s in operator.apply():
+        done += 1
+        operator.cluster.run(pause_s)
+        if done == steps:
+            break
+    return done
+
+
+def finishes(operator: Operator, within_s: float) -> None:
+    """Type the command again and again, as long as it is refused. Raises Broken."""
+    cluster, why = operator.cluster, ""
+    end = cluster.world.now + within_s
+    while not operator.done:
+        if cluster.world.now > end:
+            raise cluster.broken(f"`apply` does not come to its end: {why}")
+        try:
+            types_it(operator)
+        except Refused as refusal:
+            why = str(refusal)
+        cluster.run(1.0)
+
+
+def unsettled(cluster: Cluster, wanted: Electorate) -> str:
+    """Why the cluster is not that of the file; empty: it is."""
+    for name in wanted.names:
+        node = cluster.nodes[name]
+        if not electorate(node.counts, node.waits).is_as(wanted) or node.idle:
+            return f"{name} counts {node.counts}"
+    return cluster.unsettled(wanted.names)

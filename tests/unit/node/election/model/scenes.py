@@ -1,0 +1,403 @@
+"""Scenes in which one thing happens: what must come of a bad link, a flapping node, isolation."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from random import Random
+
+from pgha.node.election.election import Election
+from pgha.node.election.types import Server
+from pgha.node.report import Role
+from tests.unit.node.election.model import leading
+from tests.unit.node.election.model.cluster import Cluster, Maker, Shape
+from tests.unit.node.election.model.node import Node
+
+Scene = Callable[[Cluster, Random], None]
+BUSY_STEP_S = 1.0
+
+
+def healthy(shape: Shape, seed: int, election: Maker = Election) -> Cluster:
+    cluster = Cluster(shape, seed, election=election)
+    cluster.run(3.0)
+    require(cluster, not cluster.unsettled(), cluster.unsettled())
+    return cluster
+
+
+def require(cluster: Cluster, holds: bool, text: str) -> None:
+    if not holds:
+        raise cluster.broken(text)
+
+
+def _cut(cluster: Cluster, pairs: list[tuple[str, str]], seconds: float) -> None:
+    cluster.network.cuts |= set(pairs)
+    cluster.note(f"cut: {pairs}")
+    cluster.run(seconds)
+    cluster.network.cuts -= set(pairs)
+    cluster.note(f"healed: {pairs}")
+
+
+def _both(one: str, other: str) -> list[tuple[str, str]]:
+    return [(one, other), (other, one)]
+
+
+def place_apart(cluster: Cluster, one_way_s: float) -> None:
+    """Packets between any two nodes take that long, as between cities."""
+    pairs = ((a, b) for a in cluster.nodes for b in cluster.nodes if a != b)
+    cluster.network.lags = dict.fromkeys(pairs, one_way_s)
+
+
+def far_apart(cluster: Cluster, random: Random) -> None:
+    """Two minutes with 40 ms there and back."""
+    place_apart(cluster, 0.02)
+    cluster.run(120.0)
+
+
+def one_way_link(cluster: Cluster, random: Random) -> None:
+    """A follower that the primary hears and that does not hear it, or the other way round."""
+    follower = random.choice([n for n in cluster.nodes if n != "n0"])
+    _cut(cluster, [random.choice((("n0", follower), (follower, "n0")))], 15.0)
+
+
+def flapping_link(cluster: Cluster, random: Random) -> None:
+    """The link between the primary and one follower comes and goes every few seconds."""
+    follower = random.choice([n for n in cluster.nodes if n != "n0"])
+    for _ in range(5):
+        _cut(cluster, _both("n0", follower), random.uniform(1.0, 4.0))
+        cluster.run(random.uniform(0.1, 3.0))
+
+
+def flapping_node(cluster: Cluster, random: Random) -> None:
+    """A follower is cut off from everybody, again and again."""
+    follower = random.choice([n for n in cluster.nodes if n != "n0"])
+    pairs = [p for n in cluster.nodes if n != follower for p in _both(n, follower)]
+    for _ in range(5):
+        _cut(cluster, pairs, random.uniform(1.0, 4.0))
+        cluster.run(random.uniform(0.1, 3.0))
+
+
+def restarting_follower(cluster: Cluster, random: Random) -> None:
+    """A follower, or its agent alone, starts again every few seconds."""
+    follower = cluster.nodes[random.choice([n for n in cluster.nodes if n != "n0"])]
+    for _ in range(5):
+        if random.random() < 0.5:
+            follower.crash()
+            cluster.run(random.uniform(0.2, 3.0))
+            follower.boot()
+        else:
+            follower.stop_agent()
+            cluster.run(random.uniform(0.2, 3.0))
+            follower.start_agent()
+        cluster.run(random.uniform(0.2, 3.0))
+
+
+def bad_link_and_restarts(cluster: Cluster, random: Random) -> None:
+    """One follower does not hear the primary, while another's agent starts again: whoever has just
+    started has not heard the primary yet, but that is no reason to vote."""
+    some = [n for n in cluster.nodes if n != "n0"]
+    deaf = random.choice([n for n in some if cluster.nodes[n].data])
+    other = cluster.nodes[random.choice([n for n in some if n != deaf])]
+    cluster.network.cuts |= {("n0", deaf)}
+    for _ in range(6):
+        other.stop_agent()
+        cluster.run(random.uniform(0.05, 0.5))
+        other.start_agent()
+        cluster.run(random.uniform(0.5, 3.0))
+    cluster.network.cuts.clear()
+
+
+def all_asleep(cluster: Cluster, random: Random) -> None:
+    """A machine with all nodes on it is suspended, and they wake up one after the other. No session
+    ends, by whatever door it came."""
+    began = cluster.world.now
+    for _ in range(3):
+        seconds = random.choice((1.0, 3.0, 20.0))
+        for node in cluster.nodes.values():
+            node.paused_until = cluster.world.now + seconds + random.uniform(0.0, 0.5)
+        cluster.run(seconds + random.uniform(0.5, 5.0))
+    closed = [t for t in cluster.world.trace if " does close " in t and float(t[:8]) > began]
+    require(cluster, not closed, f"a door was closed: {closed}")
+
+
+def primary_naps(cluster: Cluster, random: Random) -> None:
+    """It alone, for less than the others are patient."""
+    leader = cluster.nodes["n0"]
+    for _ in range(5):
+        leader.paused_until = cluster.world.now + 0.7 * cluster.timeout_s
+        cluster.run(random.uniform(2.0, 4.0))
+
+
+UNDISTURBED: tuple[Scene, ...] = (
+    far_apart,
+    one_way_link,
+    flapping_link,
+    flapping_node,
+    restarting_follower,
+    bad_link_and_restarts,
+    all_asleep,
+    primary_naps,
+)
+
+
+def play(scene: Scene, shape: Shape, seed: int, election: Maker = Election) -> None:
+    """The primary stays the primary, in its term, and serves all the time; then all follow it."""
+    cluster, random = healthy(shape, seed, election), Random(seed)
+    leader = cluster.nodes["n0"]
+    run, term = leader.pg_run, leader.word.term
+    scene(cluster, random)
+    cluster.run(10.0)
+    same = leader.pg_run == run and leader.word.term == term and leader.server is Server.PRIMARY
+    require(cluster, same, f"{scene.__name__} disturbed the primary")
+    require(cluster, not cluster.unsettled(), f"after {scene.__name__}: {cluster.unsettled()}")
+
+
+def isolate_primary(shape: Shape, seed: int, election: Maker = Election) -> float:
+    """It is cut off from everybody: another one leads, it ends, and it follows once it is back.
+    When another one was open, in seconds after the cut."""
+    cluster = healthy(shape, seed, election)
+    pairs = [p for n in cluster.nodes if n != "n0" for p in _both(n, "n0")]
+    cluster.network.cuts |= set(pairs)
+    began, opened = cluster.world.now, float("inf")
+    for _ in range(150):
+        cluster.run(0.1)
+        leader = cluster.primary()
+        if leader is not None and leader.name != "n0":
+            opened = min(opened, cluster.world.now - began)
+    require(cluster, opened < 8.0, f"another one was open after {opened:.1f} s")
+    require(cluster, cluster.nodes["n0"].server is Server.NONE, "n0 goes on in its isolation")
+    cluster.network.cuts.clear()
+    cluster.run(20.0)
+    require(cluster, not cluster.unsettled(), f"after the isolation: {cluster.unsettled()}")
+    return opened
+
+
+def kill_primary(shape: Shape, seed: int, how: str, one_way_s: float = 0.0) -> float:
+    """Its PostgreSQL, or its host, dies, while packets take that long. When one is open again, in
+    seconds; in the end all follow it."""
+    cluster = healthy(shape, seed)
+    place_apart(cluster, one_way_s)
+    began = cluster.world.now
+    if how == "host":
+        cluster.nodes["n0"].crash()
+    else:
+        cluster.nodes["n0"].kill_postgres()
+    while cluster.world.now - began < 15.0:
+        cluster.run(0.05)
+        if cluster.primary() is not None:
+            took = cluster.world.now - began
+            cluster.run(20.0)
+            require(cluster, not cluster.unsettled(), f"after the death: {cluster.unsettled()}")
+            return took
+    raise cluster.broken(f"nobody is open 15 s after the {how} of n0 died")
+
+
+def cut_off_promotion(shape: Shape, seed: int, signal_gone: bool, what: str) -> None:
+    """The old primary is gone for good, and the new one's PostgreSQL dies after it has begun its
+    timeline's history file (and taken standby.signal away), before the first record. The only one
+    that can lead must not wait for a promotion that PostgreSQL will not do twice."""
+    cluster = healthy(shape, seed)
+    cluster.nodes["n0"].crash()
+    end = cluster.world.now + 20.0
+    cut: Node | None = None
+    while cut is None:
+        require(cluster, cluster.world.now < end, "nobody was promoted")
+        cluster.run(0.001)
+        for node in cluster.nodes.values():
+            begun = node.server is Server.STANDBY and node.word.term in node.histories
+            if begun and node.word.role is Role.PRIMARY and node.signal is not signal_gone:
+                cut = node
+    cluster.note(f"{cut.name}: its promotion is cut off, {what}")
+    if what == "host":
+        cut.crash()
+        cluster.world.after(0.5, cut.boot)
+    else:
+        cut.kill_postgres()
+    cluster.run(45.0)
+    require(cluster, not cluster.unsettled(), f"after a cut promotion: {cluster.unsettled()}")
+
+
+def _run_until_cut(cluster: Cluster, seconds: float, cut: Callable[[Node, str], bool]) -> None:
+    """Cut a verb off at the first step for which `cut` says so (it does it, and says yes)."""
+    done = False
+
+    def at_step(node: Node, verb: str) -> None:
+        nonlocal done
+        done = done or cut(node, verb)
+
+    cluster.step_hook = at_step
+    end = cluster.world.now + seconds
+    while not done:
+        require(cluster, cluster.world.now < end, "what was to be cut off never came")
+        cluster.run(0.05)
+    cluster.step_hook = None
+
+
+def witness_astray(seed: int) -> None:
+    """A witness has WAL that the new primary has not, and dies when it was told to follow, before
+    that WAL was moved aside: to start its receiver again does not help."""
+    cluster = healthy(Shape(3, 2), seed)
+    apart = {"n0", "n3"}
+    pairs = {(a, b) for a in cluster.nodes for b in cluster.nodes if (a in apart) != (b in apart)}
+    cluster.network.cuts |= pairs
+    cluster.run(1.0)
+    cluster.nodes["n0"].crash()
+    cluster.nodes["n3"].crash()
+    cluster.network.cuts.clear()
+    cluster.run(10.0)
+    cluster.nodes["n3"].boot()
+
+    def cut(node: Node, verb: str) -> bool:
+        if verb != "follow" or node.word.upstream in (None, "n0"):
+            return False
+        node.crash()
+        cluster.world.after(0.5, node.boot)
+        return True
+
+    _run_until_cut(cluster, 10.0, cut)
+    cluster.run(30.0)
+    require(cluster, not cluster.unsettled(), f"a witness astray: {cluster.unsettled()}")
+
+
+def standby_astray(seed: int) -> None:
+    """A fence is cut off before standby.signal is laid, and the `follow` after it behind its word:
+    the data is still a primary's, and nobody but `follow` makes it a standby's."""
+    cluster = healthy(Shape(2, 1), seed)
+    cluster.write_every_s = 1e6  # nothing that it alone has
+    cluster.run(2.0)
+    pairs = [p for n in cluster.nodes if n != "n0" for p in _both(n, "n0")]
+    cluster.network.cuts |= set(pairs)
+
+    def cut_fence(node: Node, verb: str) -> bool:
+        if verb != "fence" or node.server is not Server.NONE:
+            return False
+        node.crash()
+        return True
+
+    def cut_follow(node: Node, verb: str) -> bool:
+        if verb != "follow" or node.name != "n0" or node.word.role is not Role.STANDBY:
+            return False
+        node.crash()
+        cluster.world.after(0.5, node.boot)
+        return True
+
+    _run_until_cut(cluster, 10.0, cut_fence)
+    cluster.run(8.0)
+    cluster.network.cuts.clear()
+    cluster.nodes["n0"].boot()
+    _run_until_cut(cluster, 20.0, cut_follow)
+    cluster.run(30.0)
+    require(cluster, not cluster.unsettled(), f"a standby astray: {cluster.unsettled()}")
+
+
+def slow_rival(seed: int) -> None:
+    """PostgreSQL of the primary dies, and the witness is the first to answer afterwards. The
+    standby is up all the same, and quicker than a recovery from a crash."""
+    cluster = healthy(Shape(2, 1), seed)
+    cluster.network.cuts |= {("n1", "n0")}
+    cluster.nodes["n0"].kill_postgres()
+    cluster.run(0.5)
+    cluster.network.cuts.clear()
+    cluster.run(5.0)
+    require(cluster, cluster.primary() is cluster.nodes["n1"], "the standby did not take over")
+    cluster.run(20.0)
+    require(cluster, not cluster.unsettled(), f"after a slow answer: {cluster.unsettled()}")
+
+
+def slow_winner(seed: int) -> None:
+    """The old primary is back while the elected one is still about to be promoted, on a machine
+    that has much else to do. Its return must not cost another election."""
+    cluster = healthy(Shape(2, 1), seed)
+    n0, n1, _ = cluster.nodes.values()
+    term = n0.word.term
+    n0.crash()
+    end = cluster.world.now + 5.0
+    while n1.word.term == term:
+        require(cluster, cluster.world.now < end, "n1 does not stand")
+        cluster.run(0.01)
+    n1.step_s = 0.5
+    n0.boot()
+    cluster.run(15.0)
+    require(cluster, cluster.primary() is n1, "n1 does not lead")
+    require(cluster, n1.word.term == term + 1, f"it took until term {n1.word.term}")
+
+
+def winner_on_a_busy_machine(seed: int) -> None:
+    """The primary's PostgreSQL is killed, and the standby has WAL to fetch. That takes most of the
+    voters' patience, and so does its promotion. It gets on, so it keeps its term."""
+    cluster = healthy(Shape(2, 1), seed)
+    n0, n1, _ = cluster.nodes.values()
+    term = n0.word.term
+    cluster.network.cuts |= {("n0", "n1")}
+    cluster.run(0.5)
+    n0.kill_postgres()
+    cluster.network.cuts.clear()
+    n1.step_s = BUSY_STEP_S
+    cluster.run(30.0)
+    require(cluster, cluster.primary() is n1, "n1 does not lead")
+    require(cluster, n1.word.term == term + 1, f"it took until term {n1.word.term}")
+
+
+def all_lose_power(shape: Shape, seed: int, *, step_s: float = 0.0, replay_s: float = 0.0) -> int:
+    """Every host loses its power, and the primary's does not come back. The others have a disk on
+    which each step of a verb takes so long, or so much WAL to replay before anybody can lead. How
+    many terms it takes until one of them is open."""
+    cluster, random = healthy(shape, seed), Random(seed)
+    term = cluster.nodes["n0"].word.term
+    for node in cluster.nodes.values():
+        node.crash()
+        node.step_s = step_s * random.uniform(0.7, 1.3)
+        node.replays_until = cluster.world.now + replay_s * random.uniform(0.7, 1.3)
+        if node.name != "n0":
+            cluster.world.after(random.uniform(0.2, 2.0), node.boot)
+    end = cluster.world.now + 60.0 + 2 * replay_s
+    while cluster.primary() is None:
+        require(cluster, cluster.world.now < end, "nobody is open")
+        cluster.run(1.0)
+    return max(node.word.term for node in cluster.nodes.values()) - term
+
+
+FORCED_TERM = 100
+
+
+def forced(seed: int, what: str, mutations: frozenset[str] = frozenset()) -> None:
+    """n1 was promoted by force while the others were gone. These come back, are told, and n1 is
+    gone for a while: they must not go on without what it acknowledged alone, whether all of them
+    start again first (`reboot`) or not. Once it counts them all is as before."""
+    cluster = Cluster(Shape(2, 1), seed, mutations=mutations)
+    cluster.run(3.0)
+    n0, n1, n2 = cluster.nodes.values()
+    cluster.write_every_s = 1e6  # nothing that n1 has not
+    cluster.run(2.0)
+    for node in (n0, n2):
+        node.crash()
+    n1.held = True
+    _by_an_operator(cluster, n1, "vote", {"term": FORCED_TERM, "for": "n1"})
+    _by_an_operator(cluster, n1, "promote", {"term": FORCED_TERM, "voters": ("n1",)})
+    n1.held = False
+    cluster.write_every_s = 0.15
+    cluster.run(5.0)
+    require(cluster, cluster.primary() is n1, "n1 is not open")
+    for node in (n0, n2):
+        node.boot()
+    cluster.run(5.0)
+    for node in (n1, n0, n2) if what == "reboot" else (n1,):
+        node.crash()
+    cluster.run(1.0)
+    for node in (n0, n2):
+        node.boot()
+    cluster.run(30.0)
+    require(cluster, cluster.primary() is None, "somebody leads without n1")
+    n1.boot()
+    cluster.run(10.0)
+    require(cluster, cluster.primary() is n1, "n1 does not lead again")
+    n1.write_word(replace(n1.word, voters=()))  # an operator's `recovery`
+    cluster.run(20.0)
+    require(cluster, not cluster.unsettled(), f"after a promotion by force: {cluster.unsettled()}")
+    n1.crash()
+    cluster.run(20.0)
+    require(cluster, cluster.primary() is n0, "who counts again is not elected")
+
+
+def _by_an_operator(cluster: Cluster, node: Node, name: str, args: Mapping[str, object]) -> None:
+    for pause_s in leading.begin(node, name, args):
+        cluster.run(pause_s)

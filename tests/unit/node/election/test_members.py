@@ -1,0 +1,210 @@
+"""Nodes come and go while a cluster works: cut off at each step, under faults, nothing is lost."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from random import Random
+
+import pytest
+
+from pgha.node.election.types import Server, Voter
+from tests.extent import extent
+from tests.unit.node.election.model.cluster import Cluster, Shape
+from tests.unit.node.election.model.members import (
+    Operator,
+    finishes,
+    types_it,
+    unsettled,
+    wanted_of,
+    with_spares,
+)
+from tests.unit.node.election.model.schedules import Faults
+from tests.unit.node.election.model.verbs import Refused
+from tests.unit.node.election.model.world import Broken
+
+DATA, WITNESS = True, False
+# From which nodes, who comes, and who there is in the end.
+CHANGES = {
+    "a witness comes": (Shape(2, asynchronous=True), (Voter("n2", WITNESS),), "n0 n1 n2"),
+    "a witness goes": (Shape(2, 1), (), "n0 n1"),
+    "a third standby comes": (Shape(2, 1), (Voter("n3", DATA),), "n0 n1 n2 n3"),
+    "a standby goes": (Shape(3, 1), (), "n0 n1 n3"),
+    "a host gets another name": (Shape(3), (Voter("n3", DATA),), "n0 n1 n3"),
+    "two come at once": (Shape(3), (Voter("n3", DATA), Voter("n4", WITNESS)), "n0 n1 n2 n3 n4"),
+    "two nodes, one replaced": (Shape(2, asynchronous=True), (Voter("n2", DATA),), "n0 n2"),
+}
+
+
+def begun(change: str, seed: int, mutations: frozenset[str] = frozenset()) -> Operator:
+    """A healthy cluster, and who is about to type `inv apply`."""
+    shape, spares, names = CHANGES[change]
+    cluster = Cluster(shape, seed, mutations=mutations)
+    cluster.run(2.0)
+    with_spares(cluster, *spares)
+    wanted = wanted_of(cluster, names.split(), waits=len(names.split()) > 2)
+    return Operator(cluster, wanted, mutations=mutations)
+
+
+def isolate(cluster: Cluster, name: str, seconds: float) -> None:
+    pairs = {p for n in cluster.nodes if n != name for p in ((n, name), (name, n))}
+    cluster.network.cuts |= pairs
+    cluster.note(f"{name} is isolated")
+    cluster.run(seconds)
+
+
+def heal(cluster: Cluster) -> None:
+    cluster.network.cuts.clear()
+    for node in cluster.nodes.values():
+        if not node.idle and node.name in {v.name for v in node.counts}:
+            node.boot()
+
+
+def settle(operator: Operator) -> None:
+    finishes(operator, 120.0)
+    cluster = operator.cluster
+    cluster.run(15.0)
+    why = unsettled(cluster, operator.wanted)
+    if why:
+        raise cluster.broken(why)
+
+
+@pytest.mark.parametrize("change", CHANGES)
+def test_a_change_comes_to_its_end(change) -> None:
+    operator = begun(change, 1)
+    settle(operator)
+    assert operator.cluster.nodes["n0"].pg_run == 1
+    assert operator.cluster.rules.acknowledged > 50
+
+
+def cut_off(change: str, seed: int, step: int, what: str, mutations=frozenset()) -> bool:
+    """The command dies at this step, then the primary does, or is isolated; later all is well and
+    the same command is typed again. Whether it came as far as that step."""
+    operator = begun(change, seed, mutations)
+    cluster = operator.cluster
+    if types_it(operator, step) < step:
+        return False
+    leader = cluster.nodes["n0"]
+    if what == "dies":
+        leader.crash()
+        cluster.run(12.0)
+    else:
+        isolate(cluster, "n0", 12.0)
+        other = cluster.primary()
+        if other is not None and other is not leader and leader.server is Server.PRIMARY:
+            raise cluster.broken(f"n0 answers readers, though {other.name} leads")
+    heal(cluster)
+    cluster.run(10.0)
+    settle(operator)
+    return True
+
+
+@pytest.mark.parametrize("what", ["dies", "is isolated"])
+@pytest.mark.parametrize("change", CHANGES)
+def test_cut_off_at_any_step_it_is_finished_by_the_same_command(change, what) -> None:
+    first, stride = extent((3, 29), (1, 2), (1, 1))
+    step = first
+    while cut_off(change, step, step, what):
+        step += stride
+    assert step > first
+
+
+def under_faults(change: str, seed: int, mutations: frozenset[str] = frozenset()) -> None:
+    """Faults all the time, and somebody who types the command until it has done its work."""
+    random = Random(seed)
+    operator = begun(change, seed, mutations)
+    cluster = operator.cluster
+    there = [n for n in cluster.nodes.values() if n.up]
+    faults = Faults(cluster, random)
+    faults.nodes = there
+    kinds = (faults.power_cut, faults.cut, faults.cut, faults.postgres_dies, faults.agent_dies)
+    for _ in range(random.randint(2, 6)):
+        try:
+            for pause_s in operator.apply():
+                cluster.run(pause_s)
+                if random.random() < 0.15:
+                    random.choice(kinds)()
+                if random.random() < 0.08:
+                    break
+        except Refused:
+            pass
+        cluster.run(random.uniform(0.1, 4.0))
+    cluster.run(7.0)
+    heal(cluster)
+    cluster.run(20.0)
+    settle(operator)
+
+
+@pytest.mark.parametrize("change", CHANGES)
+def test_nothing_is_lost_under_faults(change) -> None:
+    for seed in range(extent(1, 100, 1000)):
+        under_faults(change, seed)
+
+
+def parted(
+    change: str, when: Callable[[Cluster], bool], side: str, mutations: frozenset[str] = frozenset()
+) -> None:
+    """As soon as `when` holds, these nodes do not hear the others any more. The command goes on;
+    one that makes all steps at once dies then."""
+    operator = begun(change, 1, mutations)
+    cluster, some = operator.cluster, side.split()
+    rest = [name for name in cluster.nodes if name not in some]
+    pairs = {p for one in some for other in rest for p in ((one, other), (other, one))}
+    with suppress(Refused):
+        for pause_s in operator.apply():
+            cluster.run(pause_s)
+            if when(cluster):
+                cluster.network.cuts |= pairs
+                if "all at once" in mutations:
+                    break
+    assert cluster.network.cuts
+    cluster.run(15.0)
+    heal(cluster)
+    cluster.run(15.0)
+    settle(operator)
+
+
+def counts(name: str, other: str) -> Callable[[Cluster], bool]:
+    return lambda cluster: other in {v.name for v in cluster.nodes[name].counts}
+
+
+@pytest.mark.parametrize(
+    ("change", "when", "side", "mutation"),
+    [
+        (
+            "a witness comes",
+            lambda cluster: cluster.nodes["n2"].synced > 3,
+            "n0",
+            "no commit waits before the witness counts",
+        ),
+        ("two come at once", counts("n0", "n4"), "n0 n3 n4", "all at once"),
+    ],
+)
+def test_without_a_step_between_acknowledged_writes_are_lost(change, when, side, mutation) -> None:
+    parted(change, when, side)
+    with pytest.raises(Broken, match=r"without .* which was acknowledged"):
+        parted(change, when, side, frozenset({mutation}))
+
+
+def in_the_wrong_order() -> None:
+    for seed in range(60):
+        step = 1 + 3 * seed % 60
+        cut_off("a witness goes", seed, step, "is isolated", frozenset({"the wrong order"}))
+
+
+def test_in_the_wrong_order_an_isolated_primary_answers_readers() -> None:
+    with pytest.raises(Broken, match="n0 answers readers, though n1 leads"):
+        in_the_wrong_order()
+
+
+def test_a_node_that_counts_before_it_has_its_copy_helps_nobody() -> None:
+    """It has nothing to vote with: the next loss stops the cluster."""
+    for mutations, leads in ((frozenset(), True), (frozenset({"it counts without a copy"}), False)):
+        operator = begun("a third standby comes", 1, mutations)
+        cluster = operator.cluster
+        cluster.network.cuts |= {("n0", "n3"), ("n3", "n0")}
+        with suppress(Refused):
+            types_it(operator)
+        cluster.nodes["n0"].crash()
+        cluster.run(12.0)
+        assert (cluster.primary() is not None) is leads

@@ -1,0 +1,30 @@
+"""For whom a node votes. The verb that writes the vote refuses by the same rules."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from pgha.node.election.hearing import Hearing
+from pgha.node.election.votes import Votes
+from tests.unit.node.election.test_hearing import CONFIG, FOLLOWER
+
+
+@pytest.mark.parametrize(
+    ("term", "known", "why"),
+    [
+        (4, {}, ""),
+        (2, {}, "it is of term 3"),
+        (3, {"voted_for": "c"}, "it voted for c in term 3"),
+        (3, {"voted_for": None}, "it voted for nobody in term 3"),
+        (3, {"voted_for": "a"}, ""),  # a may ask again: the answer was lost
+        (3, {"voted_for": "a", "upstream": "a"}, "it followed a in term 3"),
+        (4, {"left_out_by": "c"}, "c was made the primary without it"),
+        (4, {"held": True}, "an operator's command is at work"),
+    ],
+)
+def test_a_node_votes_once_a_term(term, known, why):
+    votes = Votes(CONFIG, 0.0, Hearing(CONFIG, 0.0))
+    local = replace(FOLLOWER, **{"upstream": None, **known})
+    assert votes.refusal(9.0, local, "a", term) == why

@@ -1,0 +1,300 @@
+"""The new cluster of `restore --into`: its settings, and what may be replaced."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from ipaddress import IPv4Network
+from pathlib import Path
+
+import pytest
+
+from pgha.cluster.cluster import Cluster
+from pgha.cluster.connections import Access
+from pgha.cluster.env_source import Source
+from pgha.cluster.procedures.restore_into import for_copy
+from pgha.commands.base import Command
+from pgha.errors import Refused, Usage
+from pgha.node import paths
+from pgha.operations.create.recovery_target import LATEST
+from pgha.operations.create.restore import Origin
+from pgha.operations.create.restore_into import CopyExists, CopyRequest, require_apart, restore_copy
+from pgha.settings.beside import beside
+from pgha.settings.load import parse
+from pgha.settings.topology import topology
+from pgha.status.state import ContainerStatus
+from pgha.tasks.invocation import Invocation
+from tests.extent import extent
+from tests.unit.builders import two_and_a_witness
+from tests.unit.model import ModelNode
+from tests.unit.operations.create import test_init_simulation as simulation
+from tests.unit.simulation import CUT, DONE
+
+ORIGIN = Origin("prod", "a-backup", 1, simulation.FIRST_TERM, LATEST)
+FIRST = CopyRequest("prod", "latest")
+ANOTHER = CopyRequest("prod", "1 hour ago", replace=True)
+
+
+def settings_of(**values: str):  # type: ignore[no-untyped-def]
+    return parse("", source="-", environ={"WITNESS_NODE": "node-2", **values})
+
+
+def test_the_new_cluster_shares_neither_names_nor_directories_nor_addresses() -> None:
+    old = settings_of()
+    values = beside(old, "copy", [IPv4Network("10.16.0.0/16")])
+    new = settings_of(**values)
+    assert new.compose_project_name == "copy"
+    assert new.master_volume_postgres_data == "/data/docker/copy/master/postgresql/data"
+    assert str(new.postgres_backend_subnet) == "10.17.0.0/24"
+    assert str(new.postgres_frontend_subnet) == "10.17.1.0/24"
+    assert [str(ip) for ip in (new.master_ip, new.standby_ip, new.witness_ip)] == [
+        "10.17.0.11",
+        "10.17.0.12",
+        "10.17.0.13",
+    ]
+
+
+def test_a_directory_that_was_set_by_itself_is_another_one_too() -> None:
+    old = settings_of(MASTER_VOLUME_POSTGRES_DATA="/fast/data")
+    assert beside(old, "copy", [])["MASTER_VOLUME_POSTGRES_DATA"].startswith("/data/docker/copy/")
+
+
+def test_a_copy_does_not_ask_for_the_ports_that_the_cluster_has() -> None:
+    old = parse("PUBLISH=127.0.0.1", source="t", environ={})
+    assert beside(old, "copy", [])["PUBLISH"] == ""
+
+
+# --- before a host is contacted -------------------------------------------------------------------
+
+
+@pytest.fixture
+def prod(tmp_path: Path, monkeypatch) -> Cluster:
+    """The cluster of env/prod.env, whose hosts must not be contacted."""
+    monkeypatch.setattr(Access, "_open", lambda _: pytest.fail("a host was contacted"))
+    (tmp_path / "env").mkdir()
+    (tmp_path / "env/prod.env").write_text("COMPOSE_PROJECT_NAME=shop\n")
+    return Cluster.load("prod", environ={}, cwd=tmp_path)
+
+
+@pytest.mark.parametrize("name", ["bad name", "", "../x", "prod", "shop"])
+def test_a_name_that_no_copy_can_have_is_refused_at_once(prod: Cluster, name: str) -> None:
+    with pytest.raises(Usage, match="--into"):
+        prod.restore("latest", name, replace=True)
+
+
+@pytest.mark.parametrize(
+    ("kept", "why"),
+    [
+        ("COMPOSE_PROJECT_NAME", "Both have COMPOSE_PROJECT_NAME=shop"),
+        ("VOLUME_ROOT", "would use directories of shop"),
+        ("POSTGRES_FRONTEND_SUBNET", "overlaps with a subnet of shop"),
+    ],
+)
+def test_an_env_file_that_has_something_of_the_original_is_refused_at_once(
+    prod: Cluster, tmp_path: Path, kept: str, why: str
+) -> None:
+    values = beside(prod.settings, "copy", [])
+    values[kept] = str(getattr(prod.settings, kept.lower()))
+    (tmp_path / "env/copy.env").write_text("".join(f"{k}={v}\n" for k, v in values.items()))
+    with pytest.raises(Refused, match=r"env/copy\.env does not describe") as refusal:
+        prod.restore("latest", "copy", replace=True)
+    assert why in refusal.value.details[0]
+    assert refusal.value.next == ""
+
+
+def test_on_other_hosts_a_copy_may_have_the_originals_directories() -> None:
+    here = topology(settings_of(MODE="ha"))
+    there = replace(here, nodes=tuple(replace(n, host=f"spare-{n.host}") for n in here.nodes))
+    require_apart(here, there, "drill.env")
+    with pytest.raises(Refused):
+        require_apart(here, here, "drill.env")
+
+
+# --- advice ---------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("called", "flag"),
+    [("prod", "b"), ("env/prod.env", "b"), ("a.env", "./b.env"), ("my dir/a.env", "my dir/b.env")],
+)
+def test_the_copys_flag_finds_the_copys_file(tmp_path: Path, called: str, flag: str) -> None:
+    for name in ("env/prod.env", "a.env", "my dir/a.env"):
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).touch()
+    file = Source.of(called, environ={}, cwd=tmp_path).beside("b")
+    file.path.touch()
+    assert file.flag == flag
+    assert Source.of(flag, environ={}, cwd=tmp_path).path == file.path
+
+
+@pytest.mark.parametrize(("env", "shown"), [("b", "b"), ("my dir/b.env", "'my dir/b.env'")])
+def test_advice_about_the_copy_does_not_get_the_callers_env(env: str, shown: str) -> None:
+    text = for_copy("inv stop, then inv recovery --node node-1 --force. See inv backups.", env)
+    assert Invocation("restore", {"env": "prod"}, "pgha").typed(text) == (
+        f"pgha stop -e {shown}, then pgha recovery --node node-1 --force -e {shown}. "
+        "See pgha backups -e prod."
+    )
+
+
+def test_the_command_that_confirms_stays_as_the_operator_typed_it() -> None:
+    caller = Invocation("restore", {"to": "latest", "into": "b", "replace": True, "env": "prod"})
+    advice = caller.typed(for_copy(caller.again("--yes"), "b"))
+    assert advice == "inv restore --to latest --into b --replace -e prod --yes"
+
+
+# --- against a model of the hosts -----------------------------------------------------------------
+
+
+class Hosts(simulation.Hosts):
+    """staged: the nodes on which restored data lie ready."""
+
+    staged: frozenset[str] = frozenset()
+
+    def _on_host(self, node: ModelNode, command: Command) -> None:
+        words = command.words
+        verb = words[words.index("pgha-node") + 1] if "pgha-node" in words else ""
+        if verb == "stage":
+            self.staged |= {node.name}
+        elif verb == "swap":
+            assert node.name in self.staged
+            self.staged -= {node.name}
+            self._run_verb(node, "initdb", {})
+        elif words[-1] == str(paths.RESTORING):
+            assert node.up
+            self.staged -= {node.name}
+        elif not words[-1].endswith("-restore"):
+            super()._on_host(node, command)
+
+
+def planned(hosts: Hosts, request: CopyRequest, site=None):
+    state = hosts.whole(rest=bool(hosts.marked))
+    known = (state, site or hosts.site(), hosts.provision, simulation.birth(hosts.topology))
+    return state, restore_copy(*known, request=request, origin=ORIGIN)
+
+
+def restore(hosts: Hosts, request: CopyRequest) -> str:
+    return simulation.carried_out(hosts, *planned(hosts, request)).ending
+
+
+def a_copy() -> Hosts:
+    hosts = Hosts(two_and_a_witness())
+    assert restore(hosts, FIRST) == DONE
+    return hosts
+
+
+def cuts(start: Hosts, request: CopyRequest) -> Iterator[Hosts]:
+    """The hosts after the same restore was cut off, at one place after the other."""
+    whole = simulation.clone(start)
+    whole.points = 0
+    assert restore(whole, request) == DONE
+    for at in range(0, whole.points, extent(5, 1, 1)):
+        hosts = simulation.clone(start)
+        state, plan = planned(hosts, request)
+        hosts.mode, hosts.cut_at = "operator", at
+        assert simulation.carried_out(hosts, state, plan).ending == CUT
+        assert hosts.cut()
+        yield hosts
+
+
+def test_a_second_restore_under_one_name_is_refused_without_the_flag() -> None:
+    with pytest.raises(CopyExists):
+        planned(a_copy(), FIRST)
+
+
+def test_replace_asks_only_if_there_is_an_earlier_copy_and_keeps_its_data() -> None:
+    assert not planned(Hosts(two_and_a_witness()), ANOTHER)[1].loses
+    hosts = a_copy()
+    before = hosts.everything()
+    assert "moved aside" in planned(hosts, ANOTHER)[1].loses
+    assert restore(given_up(hosts), ANOTHER) == DONE
+    assert simulation.is_whole(hosts) == ""
+    assert all(before[path] <= hosts.aside[path] for path in before)
+
+
+def given_up(hosts: Hosts) -> Hosts:
+    """The operator has agreed to lose what clients write to the copy."""
+    hosts.write = lambda: None
+    hosts.acknowledged.clear()
+    return hosts
+
+
+def test_a_cluster_that_init_made_is_never_replaced_running_or_stopped() -> None:
+    hosts = Hosts(two_and_a_witness())
+    assert simulation.run(hosts).ending == DONE
+    for change in (lambda name: None, hosts.stop_container, hosts.remove):
+        for name in hosts.topology.names:
+            change(name)
+        with pytest.raises(Refused, match="never replaced") as refusal:
+            planned(hosts, ANOTHER)
+        assert "inv " not in " ".join((refusal.value.next, *refusal.value.details))
+
+
+def test_a_copy_of_another_cluster_is_never_replaced() -> None:
+    with pytest.raises(Refused, match="never replaced"):
+        planned(a_copy(), replace(ANOTHER, original="staging"))
+
+
+def test_a_copys_mark_does_not_cover_a_directory_that_was_written_into_its_file_later() -> None:
+    hosts = a_copy()
+    state, site = hosts.whole(rest=False), hosts.site()
+    first, *others = hosts.topology.nodes
+    edited = replace(first, volumes=replace(first.volumes, postgres_data="/data/of/another"))
+    provision = replace(hosts.provision, topology=replace(hosts.topology, nodes=(edited, *others)))
+    birth = simulation.birth(hosts.topology)
+    with pytest.raises(Refused, match="never replaced"):
+        restore_copy(state, site, provision, birth, request=ANOTHER, origin=ORIGIN)
+
+
+def test_containers_that_took_an_earlier_copys_name_are_never_replaced() -> None:
+    hosts = a_copy()
+    (facts,) = hosts.site().hosts
+    mounted = ((hosts.topology.nodes[0].container, "/data/of/another"),)
+    site = replace(hosts.site(), hosts=(replace(facts, mounted=mounted),))
+    with pytest.raises(Refused, match="never replaced"):
+        planned(hosts, ANOTHER, site)
+
+
+@pytest.mark.parametrize("lack", [{"error": "no answer"}, {"image": False}])
+def test_nothing_is_replaced_on_a_host_that_cannot_be_seen(lack: dict[str, object]) -> None:
+    hosts = a_copy()
+    site = replace(hosts.site(), hosts=(replace(hosts.site().hosts[0], volumes=(), **lack),))
+    with pytest.raises(Refused) as refusal:
+        planned(hosts, ANOTHER, site)
+    assert refusal.value.next in ("inv doctor", "inv build")
+
+
+def test_a_copy_with_a_paused_node_is_not_stopped_halfway() -> None:
+    hosts = a_copy()
+    hosts.nodes["node-1"].container = ContainerStatus.PAUSED
+    with pytest.raises(Refused, match=r"node-1 of .* cannot be stopped"):
+        planned(hosts, ANOTHER)
+
+
+def test_a_restore_that_is_cut_off_anywhere_is_finished_by_the_same_command() -> None:
+    finished = 0
+    for hosts in cuts(Hosts(two_and_a_witness()), FIRST):
+        # Without a mark of `init` it has either not begun, or done its last step.
+        if hosts.marked or not hosts.nodes["node-0"].has_data:
+            assert restore(hosts, FIRST) == DONE
+            finished += 1
+        assert simulation.is_whole(hosts) == ""
+    assert finished > 5
+
+
+def test_a_replacement_that_is_cut_off_anywhere_is_finished_by_the_same_command() -> None:
+    start = given_up(a_copy())
+    before = start.everything()
+    for hosts in cuts(start, ANOTHER):
+        assert restore(hosts, ANOTHER) == DONE
+        assert simulation.is_whole(hosts) == ""
+        assert all(before[path] <= hosts.aside[path] for path in before)
+
+
+def test_a_cut_off_restore_that_has_served_is_not_passed_off_as_another_moment() -> None:
+    all_cuts = cuts(Hosts(two_and_a_witness()), FIRST)
+    served = next(hosts for hosts in all_cuts if hosts.nodes["node-0"].is_primary)
+    with pytest.raises(CopyExists):
+        planned(served, replace(ANOTHER, replace=False))
+    assert planned(served, ANOTHER)[1].loses
+    assert restore(given_up(served), ANOTHER) == DONE
+    assert simulation.is_whole(served) == ""

@@ -1,0 +1,88 @@
+"""The operator's own certificates: each kind reaches the nodes so that it works, or is refused."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from pgha.errors import Usage
+from pgha.provision.certified import FILES, new_certificates
+from pgha.provision.keys import make_birth, with_new_keys
+from tests.certificate_kinds import REFUSED, REPAIRED, WELL_FORMED, Workshop, put
+from tests.unit.builders import provision_of
+from tests.unit.operations.apply.test_changes import nodes
+
+AUTHORITY, _, CERTIFICATE = FILES
+
+
+@pytest.fixture(scope="module")
+def workshop(tmp_path_factory):
+    return Workshop(tmp_path_factory.mktemp("workshop"))
+
+
+def given(place, more=""):
+    """The files that `apply` gives node-0, by their paths."""
+    made = new_certificates(provision_of(f"TLS_FILES={place}\n{more}"), nodes())
+    return {file.path: file.content.reveal() for file in made["node-0"]}
+
+
+@pytest.mark.parametrize("kind", WELL_FORMED)
+def test_well_formed_files_reach_the_nodes_as_they_are(kind, workshop, tmp_path):
+    files = WELL_FORMED[kind](workshop)
+    got = given(put(files, tmp_path))
+    assert got[CERTIFICATE] == files["all.crt"] + files["all.key"]
+    assert got[AUTHORITY] == files["ca.crt"]
+
+
+@pytest.mark.parametrize("kind", REPAIRED)
+def test_other_files_become_a_chain_in_order_and_one_key(kind, workshop, tmp_path):
+    got, w = given(put(REPAIRED[kind](workshop), tmp_path)), workshop
+    chain = w.deep.crt + w.lower.crt + w.upper.crt
+    right = (w.leaf.crt + w.leaf.key, chain + w.deep.key, chain + w.root.crt + w.deep.key)
+    assert got[CERTIFICATE].replace("Z\ufffdrich\n", "") in right
+    assert got[AUTHORITY].replace("Z\ufffdrich\n", "") == w.root.crt
+
+
+@pytest.mark.parametrize("kind", REFUSED)
+def test_files_that_would_not_work_are_refused_with_the_cause(kind, workshop, tmp_path):
+    make, cause = REFUSED[kind]
+    with pytest.raises(Usage, match=cause) as refusal:
+        given(put(make(workshop), tmp_path))
+    assert re.match(rf"{tmp_path}/(ca.crt|all.crt|all.key): ", refusal.value.message)
+    assert refusal.value.next
+
+
+def test_init_and_a_node_that_is_made_anew_try_them_too(workshop, tmp_path):
+    provision = provision_of(f"TLS_FILES={put(workshop.files(), tmp_path)}")
+    birth = make_birth(provision.settings, provision.topology)
+    put(workshop.files(workshop.deep), tmp_path)
+    with pytest.raises(Usage, match="CN=lower"):
+        make_birth(provision.settings, provision.topology)
+    with pytest.raises(Usage, match="CN=lower"):
+        with_new_keys(birth, provision.settings, provision.topology, "node-1")
+
+
+@pytest.mark.parametrize(
+    ("names", "told", "taken"),
+    [
+        ("DNS:pg.example.com", "", True),
+        ("DNS:PG.example.com", "pg.example.com", True),
+        ("DNS:*.example.com", "pg.example.com", True),
+        ("DNS:other,IP:192.0.2.7", "192.0.2.7", True),
+        ("DNS:node-0,DNS:node-1,DNS:node-2", "pg.example.com", True),
+        # No host is among them, so the common name counts: db.
+        ("IP:192.0.2.7", "pg.example.com", True),
+        ("DNS:*.com", "pg.example.com", False),
+        ("DNS:pg.example.org", "pg.example.com", False),
+    ],
+)
+def test_with_tls_names_it_has_a_name_by_which_clients_know_the_node(
+    names, told, taken, workshop, tmp_path
+):
+    put(workshop.files(workshop.server(extensions=f"subjectAltName={names}")), tmp_path)
+    if taken:
+        assert given(tmp_path, f"TLS_NAMES={told}")
+    else:
+        with pytest.raises(Usage, match=rf"{told}.*verify-full fails"):
+            given(tmp_path, f"TLS_NAMES={told}")
