@@ -1,4 +1,4 @@
-"""Modules that programs for version 0.1 import, and what has their names now.
+"""Modules that programs for earlier versions import, and what has their names now.
 
 Only what `Cluster` takes and returns was promised to them.
 """
@@ -39,6 +39,30 @@ MOVED = {
     "pgha.topology": ("pgha.settings.topology",),
     "pgha.variables": ("pgha.settings.variables",),
     "pgha.verdict": ("pgha.status.verdict", "pgha.status.problems"),
+    "pgha.cluster.backups": ("pgha.cluster.procedures.backups",),
+    "pgha.cluster.certificates": ("pgha.cluster.procedures.certificates",),
+    "pgha.cluster.elsewhere": ("pgha.cluster.procedures.migrate",),
+    "pgha.cluster.members": ("pgha.cluster.procedures.members",),
+    "pgha.cluster.restoring": ("pgha.cluster.procedures.restore",),
+    "pgha.operations.apply": ("pgha.operations.apply.changes", "pgha.operations.apply.pair"),
+    "pgha.operations.differences": ("pgha.operations.apply.differences",),
+    "pgha.operations.election": ("pgha.operations.failover.election",),
+    "pgha.operations.electorate": ("pgha.operations.apply.electorate",),
+    "pgha.operations.elsewhere": ("pgha.operations.create.dump",),
+    "pgha.operations.failover": ("pgha.operations.failover.switchover",),
+    "pgha.operations.in_place": ("pgha.operations.create.in_place",),
+    "pgha.operations.init": ("pgha.operations.create.init",),
+    "pgha.operations.leaving": ("pgha.operations.apply.remove_node",),
+    "pgha.operations.members": ("pgha.operations.apply.members",),
+    "pgha.operations.mirroring": ("pgha.operations.create.follow_server",),
+    "pgha.operations.moment": ("pgha.operations.create.recovery_target",),
+    "pgha.operations.promotion": ("pgha.operations.failover.promotion",),
+    "pgha.operations.recovery": ("pgha.operations.recovery.rejoin",),
+    "pgha.operations.renewing": ("pgha.operations.apply.reload",),
+    "pgha.operations.replacing": ("pgha.operations.recovery.replace",),
+    "pgha.operations.restore": ("pgha.operations.create.restore",),
+    "pgha.operations.rolling": ("pgha.operations.apply.rolling",),
+    "pgha.operations.wanted": ("pgha.operations.apply.wanted",),
 }
 
 

@@ -45,12 +45,37 @@ NAMES = {
         "BIRTHS ImageDistribution LocaleProvider Mode Settings SynchronousMode VOLUMES Variable"
     ),
     "pgha.verdict": "DISK_WARNING_BYTES DISK_WARNING_SHARE Problem Verdict",
+    # Of the second release.
+    "pgha.cluster.backups": "make_backup",
+    "pgha.cluster.certificates": "read_certificates",
+    "pgha.cluster.elsewhere": "server_of",
+    "pgha.cluster.members": "Others",
+    "pgha.cluster.restoring": "is_lost",
+    "pgha.operations.apply": "Work Pair",
+    "pgha.operations.differences": "values_of",
+    "pgha.operations.election": "Election",
+    "pgha.operations.electorate": "Electorate Joining",
+    "pgha.operations.elsewhere": "Elsewhere",
+    "pgha.operations.failover": "failover",
+    "pgha.operations.in_place": "",
+    "pgha.operations.init": "init",
+    "pgha.operations.leaving": "hand_over",
+    "pgha.operations.members": "Ground",
+    "pgha.operations.mirroring": "Original",
+    "pgha.operations.moment": "Moment",
+    "pgha.operations.promotion": "promotion",
+    "pgha.operations.recovery": "recovery",
+    "pgha.operations.renewing": "write",
+    "pgha.operations.replacing": "lost_nodes",
+    "pgha.operations.restore": "Origin",
+    "pgha.operations.rolling": "Renewal Back Turn",
+    "pgha.operations.wanted": "Wanted",
 }
 
 
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
 @pytest.mark.parametrize("module", NAMES)
-def test_a_module_of_version_0_1_has_its_names(module: str) -> None:
+def test_a_module_of_a_release_has_its_names(module: str) -> None:
     found = importlib.import_module(module)
     assert [name for name in NAMES[module].split() if not hasattr(found, name)] == []
 
