@@ -21,6 +21,8 @@ if TYPE_CHECKING:
     from pgha.settings import Settings
     from pgha.status.document import Status
 
+__version__ = "0.2.0"
+
 __all__ = [
     "Checkup",
     "Cluster",

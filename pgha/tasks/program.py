@@ -12,6 +12,7 @@ from invoke.parser.argument import Argument
 from invoke.parser.context import ParserContext
 from invoke.program import Program
 
+from pgha import __version__
 from pgha.tasks import namespace
 from pgha.tasks.leaving import leave
 from pgha.tasks.parsing import WrongUsage
@@ -90,24 +91,8 @@ def _wrong_usage() -> Iterator[None]:
         raise
 
 
-def _version() -> str:
-    from importlib.metadata import PackageNotFoundError, version
-
-    try:
-        return version("pgha")
-    except PackageNotFoundError:  # a checkout that was not installed
-        return "unknown"
-
-
-class _Version(str):
-    """Asked for when it is printed: looking it up costs what `--list` should not."""
-
-    def __format__(self, spec: str) -> str:
-        return _version()
-
-
 program = PghaProgram(
-    version=_Version("pgha"),
+    version=__version__,
     namespace=namespace,
     name="pgha",
     binary="pgha",

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import configparser
 import shutil
 import subprocess
 import sys
@@ -22,16 +21,6 @@ def run(*words: str, cwd: Path) -> str:
     done = subprocess.run(words, cwd=cwd, capture_output=True, text=True, timeout=300, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
-
-
-@first_line
-def test_every_package_is_named_in_the_setup() -> None:
-    """What is not named there is in no wheel."""
-    named = configparser.ConfigParser()
-    named.read(ROOT / "setup.cfg")
-    there = {p.parent.relative_to(ROOT) for p in (ROOT / "pgha").rglob("__init__.py")}
-    packages = {".".join(path.parts) for path in there} | {"pgha.templates", "pgha.env"}
-    assert set(named["options"]["packages"].split()) == packages
 
 
 @pytest.fixture(scope="module")
@@ -61,13 +50,15 @@ def test_the_wheel_has_every_template_every_environment_and_the_types_marker(
     wheel: Path, source: Path
 ) -> None:
     names = set(zipfile.ZipFile(wheel).namelist())
-    wanted = {f"pgha/templates/{path.name}" for path in (source / "templates").iterdir()}
+    wanted = {f"pgha/templates/{path.name}" for path in (source / "templates").glob("*.j2")}
+    wanted |= {f"pgha/templates/pgpool/{p.name}" for p in (source / "templates/pgpool").iterdir()}
     wanted |= {"pgha/env/default.env", "pgha/env/ha.env"}
     assert "pgha/templates/Dockerfile.j2" in wanted
     assert wanted | {"pgha/py.typed"} <= names
     assert "pgha/env/mine.env" not in names
 
 
+@first_line
 def test_the_wheel_has_every_module(wheel: Path, source: Path) -> None:
     names = set(zipfile.ZipFile(wheel).namelist())
     modules = {path.relative_to(source).as_posix() for path in (source / "pgha").rglob("*.py")}
