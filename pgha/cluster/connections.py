@@ -8,6 +8,7 @@ from dataclasses import replace
 from functools import cached_property
 from typing import TYPE_CHECKING
 
+from pgha.commands.base import secret
 from pgha.hosts.credentials import Ask, Credentials
 from pgha.settings.load import Mode, Settings
 from pgha.settings.server_settings import NOTHING, ServerSettings
@@ -130,7 +131,8 @@ class Access:
         if self._ask is None or not refused or not self._may_ask:
             return False
         self.credentials.sudo_asked = True
-        self.credentials.sudo = self._ask(f"sudo's password on {', '.join(sorted(refused))}: ")
+        question = f"sudo's password on {', '.join(sorted(refused))}: "
+        self.credentials.sudo = secret(self._ask(question))
         return bool(self.credentials.sudo)
 
 

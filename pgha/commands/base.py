@@ -33,6 +33,11 @@ class Secret:
         return bool(self._text)
 
 
+def secret(text: Secret | str) -> Secret:
+    """Wrap a password that a caller may have given as plain text."""
+    return text if isinstance(text, Secret) else Secret(text)
+
+
 Stdin = str | bytes | Secret | None
 
 

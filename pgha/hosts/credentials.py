@@ -9,7 +9,7 @@ from pathlib import Path
 from pgha.commands.base import Secret
 
 # Asks somebody at a terminal for a secret; the text says for which one.
-Ask = Callable[[str], Secret]
+Ask = Callable[[str], Secret | str]
 
 
 @dataclass

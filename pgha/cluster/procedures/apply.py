@@ -22,9 +22,18 @@ from pgha.provision.sorting import require_sorting
 if TYPE_CHECKING:
     from pgha.cluster.changing import Changing, Confirm
     from pgha.cluster.connections import Access
+    from pgha.cluster.context import Context
     from pgha.status.state import ClusterState
 
 ROUNDS = "These changes take several rounds over the nodes; the steps are those of the first."
+
+
+def apply(context: Context, *, dry_run: bool, confirm: Confirm | None) -> Outcome:
+    """Make the cluster what its files say. Raises Refused, Failed."""
+    context.located()
+    file = context.source
+    doubts = risks.Doubts(file.shown, file.overridden, file.unset) if file else risks.Doubts()
+    return Applying(context.access, context.changing, doubts).run(dry_run=dry_run, confirm=confirm)
 
 
 class Applying:

@@ -8,30 +8,37 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from pgha.cluster.connections import Access
-from pgha.cluster.repository import LOOK_S, ship_newest
-from pgha.errors import Failed
+from pgha.cluster.repository import LOOK_S, listing, ship_newest
+from pgha.errors import Failed, Usage
 from pgha.limits import BACKUP_S, BACKUPS_S
 from pgha.node.report import BackupRun
 from pgha.operations.backup import backup, rehearsal, run_of
 from pgha.operations.conditions import anything
 from pgha.operations.plan import Step, verb
+from pgha.provision.backups import login
 from pgha.shown import size_shown
 from pgha.status.backups import repository
 from pgha.waiting import Deadline
 
 if TYPE_CHECKING:
-    from pgha.cluster.changing import Changing
+    from pgha.cluster.context import Context
     from pgha.operations.execute import Listener, Outcome
+    from pgha.status.listing import Listing
 
 
-def make_backup(
-    access: Access, changing: Changing, listener: Listener, kind: str, *, dry_run: bool
-) -> Outcome:
-    """Have a node make a backup. Raises Failed where that fails."""
+# What callers say, and what pgBackRest is told.
+_KINDS = {"due": "due", "full": "full", "incremental": "incr", "incr": "incr"}
+
+
+def make_backup(context: Context, kind: str, *, dry_run: bool) -> Outcome:
+    """Have a node make a backup. Raises Usage for an unknown kind, Failed if the backup fails."""
+    if kind not in _KINDS:
+        raise Usage(f"A backup is 'full', 'incremental' or 'due'; {kind!r} is none of them.")
+    access, changing, listener = context.access, context.changing, context.listener
     request, configured = secrets.token_hex(8), bool(access.settings.backup_repo)
     begun = changing.change(
         "backup",
-        lambda state: backup(state, request, kind, configured=configured),
+        lambda state: backup(state, request, _KINDS[kind], configured=configured),
         dry_run=dry_run,
         hold=False,
     )
@@ -53,8 +60,9 @@ def _open_range(access: Access) -> None:
         ship_newest(access, state, state.primary.name)
 
 
-def try_backup(access: Access, changing: Changing, listener: Listener, *, dry_run: bool) -> Outcome:
+def try_backup(context: Context, *, dry_run: bool) -> Outcome:
     """Have the witness restore the newest backup and read it. Raises Failed where that fails."""
+    access, changing, listener = context.access, context.changing, context.listener
     request = secrets.token_hex(8)
     begun = changing.change(
         "rehearse", lambda state: rehearsal(state, request), dry_run=dry_run, hold=False
@@ -63,6 +71,20 @@ def try_backup(access: Access, changing: Changing, listener: Listener, *, dry_ru
         return begun
     outcome, run = _done(access, listener, begun, request, "Restore the newest backup on {}")
     return _noted(outcome, f"The backup {run.label} can be restored, and every table be read.")
+
+
+def list_backups(context: Context, life: str | None, *, verify: bool) -> Listing:
+    """Read the repository. Raises Refused if there is none, Failed if it cannot be read."""
+    context.access.admit()
+    return listing(context.access, life=life or "", verify=verify)
+
+
+def public_key(context: Context) -> str:
+    """Return the key that an SFTP server has to let in. Raises Usage."""
+    key = login(context.settings)
+    if key is None:
+        raise Usage("Only a BACKUP_REPO that begins with sftp:// has a key.")
+    return key.public
 
 
 def _noted(outcome: Outcome, note: str) -> Outcome:

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from pgha.cluster.connections import Access
+from pgha.cluster.context import Context
 from pgha.cluster.env_source import Source
 from pgha.commands import docker
 from pgha.commands.base import Command
@@ -18,6 +19,25 @@ from pgha.settings.placing import rewrite
 from pgha.settings.variables import Tls
 from pgha.status.certificates import Certificates, told
 from pgha.waiting import Deadline
+
+
+def certificates(context: Context) -> Certificates:
+    """Read the nodes' certificates, and write the authority's beside the env file."""
+    context.access.admit()
+    found = read_certificates(context.access)
+    if context.source is not None:
+        keep_authority(context.source, found.authority)
+    return found
+
+
+def local_authority(context: Context) -> Path:
+    """Return the file with the authority's certificate; fetch it if it is missing."""
+    if context.source is None:
+        raise Refused("The settings come from no env file, beside which certificates are kept.")
+    file = authority_file(context.source)
+    if not file.exists():
+        certificates(context)
+    return file
 
 
 def read_certificates(access: Access) -> Certificates:

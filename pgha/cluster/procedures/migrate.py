@@ -1,28 +1,83 @@
-"""`init --from`: asks another server what it has, through a host of the cluster."""
+"""`init --from`: copy or follow another server. It is asked through a host of the cluster."""
 
 from __future__ import annotations
 
 import json
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from functools import partial
+from typing import Any
 
+from pgha.cluster.changing import Confirm
 from pgha.cluster.connections import Access
+from pgha.cluster.context import Context
+from pgha.cluster.procedures.create import create, make
 from pgha.commands import docker
-from pgha.commands.base import Command, Secret
+from pgha.commands.base import Command, Secret, secret
 from pgha.commands.source import source_of
 from pgha.errors import Failed, Refused, Usage
 from pgha.limits import BACKUPS_S, COPY_S
-from pgha.operations.create import dump
+from pgha.operations.create import dump, follow_server
 from pgha.operations.create.dump import Elsewhere
 from pgha.operations.create.follow_server import Original, original, sorted_by
+from pgha.operations.execute import Outcome, joined
 from pgha.provision.container import HELPER_LABEL
 from pgha.provision.sorting import offered_on
-
-if TYPE_CHECKING:
-    from pgha.operations.execute import Outcome
+from pgha.status.mirroring import mirrored
 
 
-def server_of(uri: str, password: Secret | None) -> Secret:
+def init_from(
+    context: Context,
+    uri: str,
+    password: Secret | str | None,
+    *,
+    force: bool,
+    dry_run: bool,
+    confirm: Confirm | None,
+) -> Outcome:
+    """Make the cluster unless an earlier run has, copy what is lacking, and compare."""
+    access, server = context.access, server_of(uri, password)
+    access.admit()
+    found = look_at(access, server)
+    begun = None
+    if force or not access.whole(patient=True).is_made:
+        begun = create(context, force=force, dry_run=dry_run, confirm=confirm)
+    taken = context.changing.change("init", dump.taking(found, server), dry_run=dry_run, hold=False)
+    taken = joined(begun, taken) if begun else taken
+    return taken if dry_run else verified(access, server, taken, found)
+
+
+def follow(
+    context: Context, uri: str, password: Secret | str | None, *, force: bool, dry_run: bool
+) -> Outcome:
+    """Make the nodes standbys of the other server, or go on with that."""
+    access, server = context.access, server_of(uri, password)
+    access.admit()
+    _, theirs = look_at_original(access, server)
+    if force or not mirrored(access.whole(rest=True, patient=True)):
+        return make(
+            context, partial(follow_server.begin, theirs=theirs, force=force), dry_run, None
+        )
+    plan = partial(follow_server.go_on, provision=context.located(), theirs=theirs)
+    return context.changing.change("init", plan, rest=True, dry_run=dry_run)
+
+
+def take_over(
+    context: Context,
+    uri: str,
+    password: Secret | str | None,
+    *,
+    dry_run: bool,
+    confirm: Confirm | None,
+) -> Outcome:
+    """Make the following nodes the cluster, and count the rows on both sides."""
+    access, server = context.access, server_of(uri, password)
+    access.admit()
+    found, theirs = look_at_original(access, server)
+    made = make(context, partial(follow_server.take_over, theirs=theirs), dry_run, confirm)
+    return made if dry_run else taken_over(access, server, made, found)
+
+
+def server_of(uri: str, password: Secret | str | None) -> Secret:
     """The other server, as the nodes are told. password: it wins over the URI's own. Raises
     Usage."""
     try:
@@ -31,7 +86,7 @@ def server_of(uri: str, password: Secret | None) -> Secret:
         raise Usage(
             f"--from takes postgresql://USER@HOST:PORT/ or backup:CLUSTER, and {error}."
         ) from error
-    given = password.reveal() if password else found.password
+    given = secret(password).reveal() if password else found.password
     return Secret(replace(found, password=given).whole)
 
 

@@ -11,6 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from pgha.cluster import repository
+from pgha.cluster.procedures.create import Making, make
 from pgha.cluster.verbs import VerbError
 from pgha.commands.base import Command
 from pgha.commands.lsn import show_lsn
@@ -20,7 +21,15 @@ from pgha.node import paths
 from pgha.node.backup import lineage
 from pgha.operations.create import in_place as plans
 from pgha.operations.create import restore
-from pgha.operations.create.recovery_target import LATEST, Moment, exact, moment_of, read_as
+from pgha.operations.create.init import init
+from pgha.operations.create.recovery_target import (
+    LATEST,
+    Moment,
+    as_text,
+    exact,
+    moment_of,
+    read_as,
+)
 from pgha.operations.create.restore import Origin
 from pgha.operations.execute import Outcome, after, joined
 from pgha.status.listing import listing_of
@@ -29,6 +38,7 @@ from pgha.status.state import ContainerStatus
 if TYPE_CHECKING:
     from pgha.cluster.changing import Changing, Confirm
     from pgha.cluster.connections import Access
+    from pgha.cluster.context import Context
     from pgha.node.report import Backups
     from pgha.status.state import ClusterState, NodeState
 
@@ -46,6 +56,53 @@ class Target:
     until: Moment = LATEST
     life: str = ""
     accepts_loss: bool = False
+
+
+def restore_in_place(
+    context: Context,
+    to: str | datetime,
+    *,
+    life: str | None,
+    accept_loss: bool,
+    deletes: bool,
+    dry_run: bool,
+    confirm: Confirm | None,
+) -> Outcome:
+    """Bring the cluster back to a moment; make it anew if nothing is left of it."""
+    access, said = context.access, context.listener.said
+    found = find(access, target_of(as_text(to), life, accept_loss, said), said, dry_run=dry_run)
+    if is_lost(access.whole(patient=True)):
+        return make_anew(context, partial(init, source=found), dry_run, confirm)
+    made = in_place(
+        access, context.changing, found, deletes=deletes, dry_run=dry_run, confirm=confirm
+    )
+    return finished(access, made, dry_run=dry_run)
+
+
+def init_from_backup(
+    context: Context, name: str, *, life: str | None, accept_loss: bool, force: bool, dry_run: bool
+) -> Outcome:
+    """Make the cluster from all that the repository has of the cluster `name`."""
+    context.access.admit()
+    target = Target(life=life or "", accepts_loss=accept_loss)
+    found = replace(find_of(context.access, name, target), before="")
+    made = make_anew(context, partial(init, force=force, source=found), dry_run, None)
+    note = "For clients that connect to Pgpool-II without TLS: inv user.passwords"
+    return replace(made, plan=replace(made.plan, notes=(*made.plan.notes, note)))
+
+
+def make_anew(
+    context: Context,
+    making: Making,
+    dry_run: bool,
+    confirm: Confirm | None,
+    *,
+    nodes_run: bool = False,
+) -> Outcome:
+    """Make nodes with the data of a backup. nodes_run: those of the cluster that has made it."""
+    with advising(nodes_run=nodes_run):
+        made = make(context, making, dry_run, confirm)
+    return finished(context.access, made, dry_run=dry_run)
 
 
 def target_of(to: str, life: str | None, accepts_loss: bool, tell: Tell) -> Target:

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import contextlib
 import shlex
-from collections.abc import Callable, Iterator
-from dataclasses import dataclass, replace
+from collections.abc import Iterator
+from dataclasses import replace
+from datetime import datetime
 from ipaddress import IPv4Network
 from typing import TYPE_CHECKING
 
 from pgha.advice import meant_for
 from pgha.checks.survey import survey_networks
+from pgha.cluster.procedures.restore import find, make_anew, target_of
 from pgha.errors import Failed, PghaError, Refused, Usage
+from pgha.operations.create.recovery_target import as_text
 from pgha.operations.create.restore_into import (
     CopyExists,
     CopyRequest,
@@ -28,43 +31,34 @@ from pgha.settings.topology import topology
 
 if TYPE_CHECKING:
     from pgha.checks.site import Site
+    from pgha.cluster.changing import Confirm
     from pgha.cluster.connections import Access
+    from pgha.cluster.context import Context
     from pgha.cluster.env_source import Source
-    from pgha.operations.create.restore import Origin
     from pgha.operations.execute import Outcome
     from pgha.operations.plan import Plan
     from pgha.provision.container import Provision
     from pgha.provision.keys import Birth
     from pgha.status.state import ClusterState
 
-    Making = Callable[[ClusterState, Site, Provision, Birth], Plan]
 
-
-@dataclass(frozen=True)
-class Original:
-    """The cluster whose backups are restored.
-
-    source: its env file. find: returns what the copy is made of; it is the first to contact a host.
-    make: opens the cluster of these settings and this file, and carries out a plan that makes it.
-    """
-
-    access: Access
-    source: Source | None
-    find: Callable[[], Origin]
-    make: Callable[[Settings, Source, Making], Outcome]
-
-
-def restore(
-    original: Original, to: str, into: str, *, life: str | None, replaces: bool, dry_run: bool
+def restore_into(
+    context: Context,
+    when: str | datetime,
+    into: str,
+    *,
+    life: str | None,
+    accept_loss: bool,
+    replaces: bool,
+    dry_run: bool,
+    confirm: Confirm | None,
 ) -> Outcome:
-    """Make the copy `into`, finish it, or with `replaces` make it anew. Raises Usage, Refused.
-
-    to, life: as they were typed. They only tell the same command from another one.
-    """
-    access = original.access
-    own, file = _env_files(access, original.source, into)
+    """Make the copy `into`, finish it, or with `replaces` make it anew. Raises Usage, Refused."""
+    access, said, to = context.access, context.listener.said, as_text(when)
+    target = target_of(to, life, accept_loss, said)
+    own, file = _env_files(access, context.source, into)
     written = _settings_in(access, file) if exists(file.path) else None
-    origin = replace(original.find(), before="")
+    origin = replace(find(access, target, said, dry_run=dry_run), before="")
     content = file.path.read_bytes() if written else _new_env_file(access, own, into)
     settings = written or _apart(access, file, decoded(content))
     request = CopyRequest(access.topology.cluster, f"{to} {life}" if life else to, replaces)
@@ -78,8 +72,9 @@ def restore(
 
     flags = (*(("--life", life) if life else ()), *["--replace"] * replaces)
     command = shlex.join(("inv", "restore", "--to", to, "--into", into, *flags))
-    with _advising(file.flag, command):
-        made = original.make(settings, file, making)
+    copy = context.beside(settings, file)
+    with _advising(file.flag, command), contextlib.closing(copy.access):
+        made = make_anew(copy, making, dry_run, confirm, nodes_run=True)
     told = (*made.plan.notes, f"Its env file is {file.path}.")
     notes = tuple(for_copy(note, file.flag) for note in told)
     return replace(made, plan=replace(made.plan, notes=notes))

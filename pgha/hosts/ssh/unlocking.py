@@ -8,6 +8,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from pgha.commands.base import secret
 from pgha.errors import Unreachable
 from pgha.hosts.credentials import Ask, Credentials
 from pgha.hosts.docker_rights import MAY_USE_DOCKER
@@ -26,7 +27,7 @@ def unlock(settings: Settings, topology: Topology, credentials: Credentials, ask
         return
     for file in dict.fromkeys(_locked(settings, topology)):
         if file not in credentials.by_file:
-            credentials.by_file[file] = ask(f"Passphrase of {file}: ")
+            credentials.by_file[file] = secret(ask(f"Passphrase of {file}: "))
 
 
 def _locked(settings: Settings, topology: Topology) -> Iterator[Path]:

@@ -48,6 +48,15 @@ def exact(moment: datetime) -> str:
     return f"{text}Z"
 
 
+def as_text(to: str | datetime) -> str:
+    """Return what `--to` would be given. Raises Usage for a datetime without a zone."""
+    if isinstance(to, str):
+        return to
+    if to.utcoffset() is None:
+        raise Usage(f"The datetime {to} has no time zone: give it one, such as tzinfo=UTC.")
+    return exact(to)
+
+
 def at_time(when: datetime) -> Moment:
     return Moment("time", when.astimezone(UTC).isoformat(sep=" "), when)
 

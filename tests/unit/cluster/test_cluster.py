@@ -58,7 +58,7 @@ class ModelHost(Host):
         return Result(FORBIDDEN if self._forbidden() else 0, "", "", 0.0)
 
     def _forbidden(self) -> bool:
-        credentials = self._site.cluster._access.credentials
+        credentials = self._site.cluster._context.access.credentials
         if self.wants and not credentials.sudo:
             credentials.refused.add(self.name)
             return True
@@ -99,7 +99,7 @@ class Site:
         self.log: list[str] = []
         self.state = HEALTHY
         self.cluster = Cluster(parse(text, source="t", environ={}), ask=ask)
-        self.cluster._access._opened = cast(Reach, self), cast(RealWorld, self)
+        self.cluster._context.access._opened = cast(Reach, self), cast(RealWorld, self)
         self.machines = {name: ModelHost(name, self) for name in NAMES}
         self.nodes = self
 
@@ -176,11 +176,11 @@ def test_who_answered_with_nothing_is_not_asked_again() -> None:
 
 
 @pytest.mark.parametrize(
-    ("command", "function"),
-    [("build", "pgha.images.build.build"), ("units", "pgha.operations.units.units")],
+    "command",
+    ["build", "units"],
 )
 def test_no_step_begins_after_a_lock_was_lost(
-    monkeypatch: pytest.MonkeyPatch, command: str, function: str
+    monkeypatch: pytest.MonkeyPatch, command: str
 ) -> None:
     site, begun = Site(), list[str]()
 
@@ -191,7 +191,7 @@ def test_no_step_begins_after_a_lock_was_lost(
             begun.append(name)
             site.machines["node-1"].lost = True
 
-    monkeypatch.setattr(function, work)
+    monkeypatch.setattr(f"pgha.cluster.procedures.hosts.{command}", work)
     with pytest.raises(Failed, match="lost its lock on node-1"):
         getattr(site.cluster, command)()
     assert begun == ["node-0"]
@@ -242,7 +242,7 @@ def test_what_else_may_be_lost_by_the_time_of_the_answer_is_asked_anew() -> None
 
 def with_env_file(site: Site, file: Path) -> None:
     file.write_text("MODE=ha\nWITNESS_NODE=node-2\n")
-    site.cluster._source = Source.of(str(file), environ={}, cwd=file.parent)
+    site.cluster._context.source = Source.of(str(file), environ={}, cwd=file.parent)
 
 
 def test_the_env_file_has_new_passwords_before_any_node_has(tmp_path: Path) -> None:

@@ -214,13 +214,15 @@ def test_what_is_not_in_the_table_has_no_objection() -> None:
 
 def server_of(env: Path, **environ: str) -> ServerSettings:
     cluster = Cluster.load(str(env), environ=environ, cwd=env.parent)
-    return cluster._access.provision.server
+    return cluster._context.access.provision.server
 
 
 def test_it_is_beside_the_env_file_by_its_name(tmp_path: Path) -> None:
     (tmp_path / "env").mkdir()
     (tmp_path / "env/prod.env").touch()
-    assert Cluster.load("prod", environ={}, cwd=tmp_path)._access.provision.server is NOTHING
+    assert (
+        Cluster.load("prod", environ={}, cwd=tmp_path)._context.access.provision.server is NOTHING
+    )
     (tmp_path / "env/prod.postgresql.conf").write_text("port = 1\n")
     with pytest.raises(Usage) as error:
         Cluster.load("prod", environ={}, cwd=tmp_path)
@@ -231,8 +233,8 @@ def test_the_packages_own_env_file_has_it_in_the_project(tmp_path: Path) -> None
     (tmp_path / "env").mkdir()
     (tmp_path / "env/default.postgresql.conf").write_text(FILE)
     cluster = Cluster.load(environ={}, cwd=tmp_path)
-    assert cluster._access.provision.server.text == WRITTEN
-    assert cluster._access.provision.server.name == "env/default.postgresql.conf"
+    assert cluster._context.access.provision.server.text == WRITTEN
+    assert cluster._context.access.provision.server.name == "env/default.postgresql.conf"
 
 
 def test_another_file_counts_from_the_env_files_directory(tmp_path: Path) -> None:
@@ -242,7 +244,9 @@ def test_another_file_counts_from_the_env_files_directory(tmp_path: Path) -> Non
     with pytest.raises(Usage, match=r"There is no shared\.conf, which POSTGRESQL_CONF names\."):
         Cluster.load("p", environ={}, cwd=tmp_path)
     (tmp_path / "shared.conf").write_text(FILE)
-    assert Cluster.load("p", environ={}, cwd=tmp_path)._access.provision.server.text == WRITTEN
+    assert (
+        Cluster.load("p", environ={}, cwd=tmp_path)._context.access.provision.server.text == WRITTEN
+    )
 
 
 def test_a_directory_in_its_place_is_told(tmp_path: Path) -> None:

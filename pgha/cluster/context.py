@@ -1,0 +1,70 @@
+"""What a procedure works with: the way to the hosts, the env file, and whom to tell."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from pgha.cluster.changing import Changing
+from pgha.cluster.connections import Access
+from pgha.cluster.env_source import Source
+from pgha.hosts.account import user_name
+from pgha.hosts.credentials import Ask
+from pgha.settings.load import Settings, load
+from pgha.settings.server_settings import ServerSettings
+
+if TYPE_CHECKING:
+    from pgha.hosts.host import Observer
+    from pgha.operations.execute import Listener
+    from pgha.provision.container import Provision
+
+
+class Context:
+    """One cluster, as the procedures get it. `Cluster` explains the arguments."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        source: Source | None,
+        server: ServerSettings,
+        listener: Listener | None,
+        observer: Observer | None,
+        ask: Ask | None,
+        by: str,
+    ) -> None:
+        self.settings, self.source = settings, source
+        self.access = Access(settings, observer=observer, ask=ask, server=server)
+        # Nodes write it into their journals.
+        self._by = by or f"{user_name()}@{socket.gethostname()}"
+        self.changing = Changing(self.access, listener, self._by)
+        self._listener, self._observer, self._ask = listener, observer, ask
+
+    @property
+    def listener(self) -> Listener:
+        from pgha.operations.execute import Listener
+
+        return self._listener or Listener()
+
+    def located(self) -> Provision:
+        """Return the provision with addresses for the interfaces that PUBLISH names. Whatever
+        makes containers or certificates needs those."""
+        self.access.locate()
+        return self.access.provision
+
+    def beside(self, settings: Settings, source: Source) -> Context:
+        """Return another cluster with this one's PostgreSQL settings and listeners."""
+        server = self.access.provision.server
+        return Context(
+            settings, source, server, self._listener, self._observer, self._ask, self._by
+        )
+
+
+def read_files(
+    env: str | None, environ: Mapping[str, str], cwd: Path, tell: Callable[[str], None] | None
+) -> tuple[Settings, Source, ServerSettings]:
+    """Read an env file, and PostgreSQL's own settings beside it. Raises Usage."""
+    settings = load(env, environ=environ, cwd=cwd, tell=tell)
+    source = Source.of(env, environ=environ, cwd=cwd)
+    return settings, source, source.server(settings)

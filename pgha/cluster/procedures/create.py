@@ -1,0 +1,62 @@
+"""`init`: survey the hosts, and carry out a plan that makes the nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+
+from pgha.checks.preflight import cut_off
+from pgha.checks.site import Site
+from pgha.checks.survey import survey
+from pgha.cluster.changing import Confirm
+from pgha.cluster.context import Context
+from pgha.cluster.env_source import exposures
+from pgha.cluster.procedures.certificates import renew_authority_file
+from pgha.cluster.repository_guard import before_init
+from pgha.operations.create.init import init
+from pgha.operations.create.restore import Origin
+from pgha.operations.execute import Outcome
+from pgha.operations.plan import Plan
+from pgha.provision.container import Provision
+from pgha.provision.keys import Birth, make_birth
+from pgha.provision.server_check import check_server_settings
+from pgha.status.state import ClusterState
+
+Making = Callable[[ClusterState, Site, Provision, Birth], Plan]
+
+
+def create(
+    context: Context,
+    origin: Origin | None = None,
+    *,
+    force: bool,
+    dry_run: bool,
+    confirm: Confirm | None,
+) -> Outcome:
+    """Make the cluster: empty, or with the data of a backup."""
+    return make(context, partial(init, force=force, source=origin), dry_run, confirm)
+
+
+def make(context: Context, making: Making, dry_run: bool, confirm: Confirm | None) -> Outcome:
+    """Carry out what `making` plans from a survey of the hosts and new keys."""
+    access, settings = context.access, context.settings
+    reach, provision = access.reach, context.located()
+
+    def operation(state: ClusterState) -> Plan:
+        birth = make_birth(settings, access.topology)
+        site, doubts = survey(reach, provision, repository=True), tuple[str, ...]()
+        if all(host.image for host in site.hosts):
+            doubts = before_init(access, state, site)
+            site = replace(site, mistakes=check_server_settings(reach, provision))
+        if any(cut_off(site, node) for node in access.topology.nodes):
+            # What it left may have been in use: nodes that do not run tell at rest.
+            state = access.whole(rest=True, patient=True)
+        plan = making(state, site, provision, birth)
+        told = (f"{p.message} → {p.remedy}" for p in exposures(settings, context.source))
+        return replace(plan, notes=(*plan.notes, *doubts, *told))
+
+    made = context.changing.change("init", operation, dry_run=dry_run, confirm=confirm)
+    if not dry_run and context.source is not None:
+        renew_authority_file(access, context.source)
+    return made

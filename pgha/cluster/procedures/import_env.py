@@ -1,0 +1,44 @@
+"""`import-env`: read db_ctl.sh's file, and write an env file. No host is contacted."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+
+from pgha.errors import Usage
+from pgha.settings.import_env import Imported, imported
+from pgha.settings.load import file_text
+from pgha.settings.placing import Placed, place
+
+NAMELESS = "imported"
+
+
+@dataclass(frozen=True)
+class ImportedFile:
+    """path: the env file. found: what the old file came to. placed: what was written or moved."""
+
+    path: Path
+    found: Imported
+    placed: Placed
+
+
+def import_env(
+    file: Path | str, into: str | None, root: Path, *, single: bool, force: bool, dry_run: bool
+) -> ImportedFile:
+    """Write env/INTO.env below `root`. Raises Usage; Occupied if another file is there."""
+    if into is not None and not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,99}", into):
+        raise Usage(
+            "--into takes the NAME of an env/NAME.env: letters, digits, and inner '-', '_', '.'."
+        )
+    # A file's name need not be text.
+    shown = str(file).encode(errors="backslashreplace").decode()
+    found = imported(file_text(Path(file), shown), source=shown, single=single)
+    name = into or found.values.get("COMPOSE_PROJECT_NAME") or NAMELESS
+    target = Path("env") / f"{name.removesuffix('.env')}.env"
+    if root != Path.cwd():
+        target = root / target
+    stamp = datetime.now(UTC).strftime("%Y%m%dT%H%M%S.%fZ")
+    placed = place(target, found.text(), stamp=stamp, force=force, dry_run=dry_run)
+    return ImportedFile(target, found, placed)

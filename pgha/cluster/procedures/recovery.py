@@ -1,0 +1,57 @@
+"""`recovery`: bring nodes back, or make one anew whose directories are gone."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from pgha.checks.knock import look_at_ports
+from pgha.checks.site import Site
+from pgha.checks.survey import survey
+from pgha.cluster.changing import Confirm
+from pgha.cluster.connections import Access
+from pgha.cluster.context import Context
+from pgha.cluster.repository_guard import before_replacement
+from pgha.operations.execute import Outcome
+from pgha.operations.keeping import Limits
+from pgha.operations.plan import Plan
+from pgha.operations.recovery.rejoin import primary_of, recovery
+from pgha.operations.recovery.replace import is_to_be_made, lost_nodes, replacement, unread
+from pgha.provision.keys import with_new_keys
+from pgha.provision.shared import read_heritage
+from pgha.status.state import ClusterState
+
+
+def recover(
+    context: Context, node: str | None, *, force: bool, dry_run: bool, confirm: Confirm | None
+) -> Outcome:
+    """Bring `node` back, or every node that needs it."""
+    access, settings = context.access, context.settings
+    if node is not None:
+        access.topology.node(node)
+    if force:
+        context.located()
+
+    def operation(state: ClusterState) -> Plan:
+        site = site_of_unread(access, state)
+        if node is not None and force and is_to_be_made(state, site, node):
+            return _replacement(access, state, site, node)
+        kept = Limits(settings.wal_keep_max_mb, settings.archive_max_mb)
+        return recovery(state, node, force=force, lost=lost_nodes(state, site), limits=kept)
+
+    return context.changing.change(
+        "recovery", operation, rest=True, dry_run=dry_run, confirm=confirm
+    )
+
+
+def site_of_unread(access: Access, state: ClusterState) -> Site:
+    """Survey the hosts if a stopped node's volumes could not be read; else return nothing."""
+    return survey(access.reach, access.provision, ports=False) if unread(state) else Site(())
+
+
+def _replacement(access: Access, state: ClusterState, site: Site, name: str) -> Plan:
+    reach, provision = access.reach, access.provision
+    heritage = read_heritage(reach, access.topology, primary_of(state).name)
+    birth = with_new_keys(heritage.birth, access.settings, access.topology, name)
+    heir = replace(heritage, birth=birth)
+    plan = replacement(state, look_at_ports(reach, provision, site), provision, heir, name)
+    return replace(plan, notes=(*plan.notes, *before_replacement(access, state)))

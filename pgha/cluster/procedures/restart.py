@@ -1,0 +1,29 @@
+"""`restart`: one node after the other, the primary last."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from pgha.cluster.changing import Confirm
+from pgha.cluster.context import Context
+from pgha.operations.apply import changes
+from pgha.operations.apply.risks import of_a_switchover
+from pgha.operations.execute import Outcome
+from pgha.provision.actual import read_actual
+from pgha.status.state import ClusterState
+
+
+def restart(
+    context: Context, node: str | None, *, dry_run: bool, confirm: Confirm | None
+) -> Outcome:
+    """Restart `node`, or every node in turn."""
+    if node is not None:
+        context.access.topology.node(node)
+    reach, provision = context.access.reach, context.located()
+
+    def prepare(state: ClusterState) -> tuple[str, changes.Work]:
+        work = changes.restart(state, provision, read_actual(reach, provision, ()), node)
+        title = f"Restart {node or 'every node in turn'}"
+        return title, replace(work, loses=of_a_switchover(state, work))
+
+    return context.changing.in_turn("restart", prepare, dry_run=dry_run, confirm=confirm)

@@ -1,0 +1,27 @@
+"""`status`: the verdict, and news that do not change it."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import replace
+
+from pgha.cluster.context import Context
+from pgha.cluster.env_source import exposures
+from pgha.provision.fingerprint import fingerprint
+from pgha.status.certificates import of_certificates
+from pgha.status.document import Status, status_of
+from pgha.status.news import of_passwords, unapplied
+
+
+def status(context: Context, *, patient: bool) -> Status:
+    """Observe every node once, and judge."""
+    access, settings = context.access, context.settings
+    seen = status_of(access.whole(patient=patient))
+    # Nobody is called at night because of these, so the verdict stays.
+    news = (
+        *exposures(settings, context.source),
+        *unapplied(seen.state, fingerprint(settings, access.provision.server.text)),
+        *of_passwords(seen.state, settings),
+        *of_certificates(seen.state, time.time()),
+    )
+    return replace(seen, problems=(*seen.problems, *news))

@@ -1,0 +1,65 @@
+"""`user.…` and `passwords`: the roles of applications, and the cluster's own."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from pgha.cluster.context import Context
+from pgha.commands.base import Secret, secret
+from pgha.errors import Refused, Usage
+from pgha.operations import users
+from pgha.operations.execute import Outcome
+from pgha.operations.plan import Plan
+from pgha.status.state import ClusterState
+
+_OWN = ("POSTGRES_PASSWORD", "REPLICATION_PASSWORD", "PCP_PASSWORD")
+
+
+def create_role(context: Context, name: str, password: Secret | str, *, dry_run: bool) -> Outcome:
+    """Make a role that may log in."""
+    plan = users.user_create(context.settings, name, secret(password))
+    return context.changing.change("user.create", plan, dry_run=dry_run, hold=False)
+
+
+def set_password(context: Context, name: str, password: Secret | str, *, dry_run: bool) -> Outcome:
+    """Give a role another password."""
+    plan = users.user_password(context.settings, name, secret(password))
+    return context.changing.change("user.password", plan, dry_run=dry_run, hold=False)
+
+
+def set_passwords(
+    context: Context, passwords: Mapping[str, Secret | str], *, dry_run: bool
+) -> Outcome:
+    """Give many roles their passwords."""
+    plan = users.user_passwords(context.settings, {n: secret(p) for n, p in passwords.items()})
+    return context.changing.change("user.passwords", plan, dry_run=dry_run, hold=False)
+
+
+def delete_role(context: Context, name: str, *, dry_run: bool) -> Outcome:
+    """Drop a role."""
+    plan = users.user_delete(context.settings, name)
+    return context.changing.change("user.delete", plan, dry_run=dry_run, hold=False)
+
+
+def renew_own_passwords(context: Context, *, dry_run: bool) -> Outcome:
+    """Replace default passwords in the env file, then give the nodes the file's."""
+    source = context.source
+    if source is None:
+        raise Usage("These settings came from no file: there is none to write new passwords into.")
+    if shell := " ".join(name for name in _OWN if name in source.overridden):
+        raise Refused(
+            f"Your shell has another {shell} than {source.shown}, and would win over it. "
+            "Nothing was changed.",
+            next=f"unset {shell}",
+        )
+    settings, values = source.renewed(context.settings)
+
+    def operation(state: ClusterState) -> Plan:
+        plan = users.own_passwords(settings)(state)
+        if not dry_run:
+            # First: a password that the nodes alone knew would be lost where this is cut off.
+            source.write(values)
+        return replace(plan, notes=(*plan.notes, source.told(values, dry_run=dry_run)))
+
+    return context.changing.change("passwords", operation, dry_run=dry_run)
