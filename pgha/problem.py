@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from enum import Enum
+from enum import StrEnum
 
 
-class Level(Enum):
+class Level(StrEnum):
     """WARNING: it works, and will not for ever or not at its best. WRONG: it does not."""
 
     FINE = "fine"

@@ -7,7 +7,7 @@ import itertools
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
-from enum import Enum
+from enum import StrEnum
 from typing import Any
 
 from pgha.commands.lsn import show_lsn
@@ -17,7 +17,7 @@ from pgha.history.journal import By, Entry, Who
 CLOCK_S = 2.0
 
 
-class Kind(Enum):
+class Kind(StrEnum):
     """What an event is."""
 
     INIT = "init"

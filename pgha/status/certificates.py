@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Any
-
-from rich.console import Console
-from rich.table import Table
+from typing import TYPE_CHECKING, Any
 
 from pgha.node.report import Certificate
 from pgha.problem import Problem
 from pgha.status.backups import shown
 from pgha.status.state import ClusterState
+
+if TYPE_CHECKING:
+    from rich.console import Console
 
 DAY_S = 86_400.0
 # Renewal is due a month before that.
@@ -61,6 +61,8 @@ def of_certificates(state: ClusterState, now_s: float) -> Iterator[Problem]:
 
 def print_certificates(found: Certificates, console: Console) -> None:
     """A table."""
+    from rich.table import Table
+
     table = Table(box=None, pad_edge=False, header_style="bold")
     for head in ("node", "valid until", "for"):
         table.add_column(head)

@@ -25,9 +25,17 @@ class Status:
         """0 healthy, 4 degraded, 5 down or split brain."""
         return self.verdict.exit_code
 
+    @property
+    def primary(self) -> str | None:
+        """The primary's name; None if there is not exactly one."""
+        return self.state.primary.name if self.state.primary else None
+
+    @property
+    def nodes(self) -> tuple[NodeState, ...]:
+        return self.state.nodes
+
     def as_dict(self) -> dict[str, Any]:
         """The document of `status --json` (docs/scripts.md)."""
-        primary = self.state.primary
         return {
             "cluster": self.state.topology.cluster,
             "verdict": self.verdict.value,
@@ -35,7 +43,7 @@ class Status:
                 {"code": p.code, "node": p.node, "message": p.message, "remedy": p.remedy}
                 for p in self.problems
             ],
-            "primary": primary.name if primary else None,
+            "primary": self.primary,
             "backups": backups.as_dict(backups.repository(self.state)),
             "nodes": [_node(self.state, node) for node in self.state.nodes],
         }

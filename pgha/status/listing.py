@@ -4,17 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from functools import partial
 from typing import Any
-
-from rich.console import Console
-from rich.table import Table
 
 from pgha.node.backup.catalog import Backup
 from pgha.node.backup.finding import Summary
 from pgha.node.report import Backups, from_json
-from pgha.shown import seconds_shown, size_shown
-from pgha.status.backups import as_dict, in_a_line, iso, promised, shown
+from pgha.status.backups import as_dict, iso, promised, shown
 
 
 @dataclass(frozen=True)
@@ -81,49 +76,3 @@ def life_in_a_line(life: Summary) -> str:
     commit = f"last commit {shown(life.last_commit)}" if life.last_commit else "no commit was found"
     unusable = "; nothing of it can be restored" if life.first is None else ""
     return f"{life.life}: began {shown(life.began)}, {origin}; {commit}{unusable}"
-
-
-def print_listing(listing: Listing, console: Console) -> None:
-    """Print the lives if there are several, the backups, and last the range of time."""
-    say = partial(console.print, highlight=False, soft_wrap=not console.is_terminal)
-    if len(listing.lives) > 1:
-        say(_lives(listing.lives))
-        say()
-    if listing.backups:
-        say(_backups(listing.backups))
-        say()
-    if damaged := [b.label for b in listing.backups if b.failed]:
-        say(f"Pages with a wrong checksum were met by {', '.join(damaged)}.")
-    if listing.row.gaps:
-        last = f", the last one {listing.faults[-1]}" if listing.faults else ""
-        say(f"Segments of WAL that are missing or damaged: {listing.row.gaps}{last}.")
-    if listing.row.error:
-        say(f"The repository takes no WAL: {listing.row.error}", markup=False)
-    say(in_a_line(listing.row) or "There is no backup yet.")
-    if len(listing.lives) > 1 and not any(life.present for life in listing.lives):
-        say("Several lives may be the cluster: --life shows one, and chooses it for a restore.")
-
-
-def _lives(lives: tuple[Summary, ...]) -> Table:
-    table = Table(box=None, pad_edge=False, header_style="bold")
-    for head in ("life", "began", "from", "last commit", ""):
-        table.add_column(head, overflow="fold")
-    for life in lives:
-        commit = shown(life.last_commit) if life.last_commit else ""
-        present = "present" if life.present else ""
-        table.add_row(life.life, shown(life.began), life.parent or "init", commit, present)
-    return table
-
-
-def _backups(backups: tuple[Backup, ...]) -> Table:
-    table = Table(box=None, pad_edge=False, header_style="bold")
-    for head in ("backup", "kind", "complete", "took", "database", "stored"):
-        number = head in ("took", "database", "stored")
-        # A label that is cut short names no backup.
-        table.add_column(head, justify="right" if number else "left", overflow="fold")
-    for b in backups:
-        kind = "incremental" if b.kind == "incr" else b.kind
-        took = seconds_shown(b.ended - b.began)
-        sizes = (size_shown(b.size_bytes), size_shown(b.stored_bytes))
-        table.add_row(b.label, kind, shown(b.ended), took, *sizes)
-    return table

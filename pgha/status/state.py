@@ -5,13 +5,13 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
-from enum import Enum
+from enum import StrEnum
 
 from pgha.node.report import Door, Follower, Report, Role
 from pgha.settings.topology import LOCAL_HOST, Kind, Topology
 
 
-class ContainerStatus(Enum):
+class ContainerStatus(StrEnum):
     """A node's container, as its Docker host tells it; UNKNOWN where the host does not answer."""
 
     RUNNING = "running"

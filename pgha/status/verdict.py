@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from enum import Enum
+from enum import StrEnum
 
 from pgha.node.report import Role
 from pgha.problem import Problem
@@ -23,7 +23,7 @@ from pgha.status.problems import (
 from pgha.status.state import NOT_RUNNING, ClusterState, ContainerStatus, NodeState
 
 
-class Verdict(Enum):
+class Verdict(StrEnum):
     """The state of the whole; the exit code of `status` follows from it."""
 
     HEALTHY = "healthy"

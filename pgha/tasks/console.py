@@ -108,7 +108,7 @@ class Printer:
         if self.caller.as_json:
             self.document(listing.as_dict())
             return
-        from pgha.status.listing import print_listing
+        from pgha.status.listing_view import print_listing
 
         print_listing(listing, rich_console(self.out))
 

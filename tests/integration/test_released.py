@@ -1,4 +1,4 @@
-"""A cluster and a program of the released version 0.1, under today's commands."""
+"""A cluster and a program of each released version, under today's commands."""
 
 from __future__ import annotations
 
@@ -15,9 +15,7 @@ from tests.integration.image import PREFIX
 from tests.integration.real_cluster import LIMIT_S, ROOT, RealCluster, environment
 from tests.integration.releases import check_out, inv_of
 
-# Its data are format version 1.
-RELEASED = "721147317fbf"
-PROGRAM = """
+FIRST = """
 from pgha import Cluster
 from pgha.errors import Refused
 from pgha.state import ClusterState
@@ -34,10 +32,42 @@ with Cluster.load("prod") as cluster:
 """
 
 
+SECOND = """
+from pgha import Cluster, Listener, Outcome, Refused, Secret, Status
+from pgha.cluster.changing import Confirm
+from pgha.operations.restore import Origin
+from pgha.status.listing import Listing
+from pgha.status.verdict import Verdict
+from pgha.tasks import namespace
+from pgha.tasks.roles import failover
+
+assert namespace["failover"] is failover
+with Cluster.load("prod", listener=Listener()) as cluster:
+    seen: Status = cluster.status(patient=True)
+    if seen.verdict is Verdict.HEALTHY and seen.verdict.value == "healthy":
+        cluster.user_create("reports", Secret("a password of reports"))
+        cluster.user_passwords({"reports": Secret("another password")})
+        assert cluster.certificates().authority and cluster.published().cluster
+        outcome: Outcome = cluster.failover(to="node-1")
+        print(outcome.state.primary.name, outcome.seconds > 0)
+    try:
+        cluster.backup("incr")
+    except Refused as refusal:
+        print(refusal.exit_code)
+"""
+# By release: its data are format version 1 and 2.
+PROGRAMS = {"721147317fbf": FIRST, "d96b176f1f16": SECOND}
+
+
+@pytest.fixture(scope="module", params=PROGRAMS)
+def release(request: pytest.FixtureRequest) -> str:
+    return request.param
+
+
 @pytest.fixture(scope="module")
-def checkout(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def checkout(release: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """That version's files."""
-    return check_out(RELEASED, tmp_path_factory.mktemp("released"))
+    return check_out(release, tmp_path_factory.mktemp("released"))
 
 
 @pytest.fixture(scope="module")
@@ -55,6 +85,26 @@ def cluster(checkout: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterato
         docker("rmi", "-f", image_name(made.settings), check=False)
 
 
+def test_a_program_that_was_written_for_it_runs_unchanged_on_its_nodes(
+    release: str, checkout: Path, cluster: RealCluster, tmp_path: Path
+) -> None:
+    (tmp_path / "env").mkdir()
+    (tmp_path / "env" / "prod.env").write_text(cluster.env.read_text())
+    for package in (checkout, ROOT):
+        cluster.becomes("healthy")
+        done = subprocess.run(
+            (sys.executable, "-c", PROGRAMS[release]),
+            cwd=tmp_path,
+            env=environment({"PYTHONPATH": str(package)}),
+            capture_output=True,
+            text=True,
+            timeout=LIMIT_S,
+        )
+        assert (done.returncode, done.stdout) == (0, "node-1 True\n3\n"), done
+        inv_of(checkout, cluster, "failback")
+        cluster.inv("user.delete", "reports", "--yes", check=None)
+
+
 def test_todays_commands_work_on_its_nodes_and_apply_makes_them_new(cluster: RealCluster) -> None:
     cluster.becomes("healthy", "degraded")
     with cluster.client.writing() as writing:
@@ -68,20 +118,3 @@ def test_todays_commands_work_on_its_nodes_and_apply_makes_them_new(cluster: Rea
     assert cluster.inv("apply", "--dry-run", "--json").json["changes"] == []
     assert cluster.client.psql("SELECT 1", user="app", password="an application's") == "1"
     cluster.becomes("healthy")
-
-
-def test_a_program_that_was_written_for_it_runs_unchanged(
-    cluster: RealCluster, tmp_path: Path
-) -> None:
-    cluster.at_home()
-    (tmp_path / "env").mkdir()
-    (tmp_path / "env" / "prod.env").write_text(cluster.env.read_text())
-    done = subprocess.run(
-        (sys.executable, "-c", PROGRAM),
-        cwd=tmp_path,
-        env=environment({"PYTHONPATH": str(ROOT)}),
-        capture_output=True,
-        text=True,
-        timeout=LIMIT_S,
-    )
-    assert (done.returncode, done.stdout) == (0, "node-1 True\n3\n"), done

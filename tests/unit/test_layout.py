@@ -12,7 +12,17 @@ import pytest
 ROOT = Path(__file__).parents[2]
 # From the top. What is in none of them (errors, limits, waiting, …) is below all.
 PACKAGES = (
-    *("tasks", "cluster", "images", "operations", "history", "checks", "provision", "status"),
+    *(
+        "api",
+        "tasks",
+        "cluster",
+        "images",
+        "operations",
+        "history",
+        "checks",
+        "provision",
+        "status",
+    ),
     *("hosts.ssh", "hosts", "settings"),
     *("node.agent", "node.verbs", "node.backup", "node.election", "node.pooler"),
     *("node.postgres", "node.pgpool", "node"),

@@ -10,7 +10,8 @@ from rich.console import Console
 from pgha.node.backup.catalog import Backup
 from pgha.node.backup.finding import Summary
 from pgha.node.report import Backups, to_json
-from pgha.status.listing import Listing, listing_of, print_listing
+from pgha.status.listing import Listing, listing_of
+from pgha.status.listing_view import print_listing
 
 FULL = Backup("19700101-001640F", "full", 1000, 1010, 1, 5, 9, 31_000_000, 4_000_000)
 LIVES = (

@@ -1,0 +1,80 @@
+"""The programs of examples/ and the manual's own, on a real cluster with a repository."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import sys
+from datetime import UTC, datetime
+
+import pytest
+
+from pgha import Cluster
+from tests.extent import first_line
+from tests.integration.copies import copy_of
+from tests.integration.real_cluster import LIMIT_S, ROOT, RealCluster, environment
+
+
+def example(name, *words):
+    return subprocess.run(
+        (sys.executable, ROOT / "examples" / name, *map(str, words)),
+        env=environment(),
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        timeout=LIMIT_S,
+    )
+
+
+@pytest.fixture(scope="module")
+def backed_up(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("examples")
+    repository = {"BACKUP_REPO": str(directory / "repository"), "BACKUP_KEY": "a-key-of-a-test"}
+    made = RealCluster("examples", directory, **repository)
+    try:
+        made.inv("init")
+        made.client.start()
+        made.inv("backup")
+        yield made
+    finally:
+        made.tear_down()
+
+
+def test_every_example_is_run_here():
+    run_here = re.findall(r'"(\w+\.py)"', (ROOT / "tests/integration/test_examples.py").read_text())
+    assert {path.name for path in (ROOT / "examples").glob("*.py")} <= {*run_here}
+
+
+@first_line
+def test_switchover_moves_the_primary_once(cluster):
+    for _ in range(2):
+        cluster.becomes("healthy")
+        done = example("switchover.py", cluster.env, "node-0")
+        assert (done.returncode, done.stdout) == (0, "The primary is node-1.\n"), done
+    assert example("switchover.py", "no-such-environment", "node-0").returncode == 2
+
+
+def test_a_str_is_a_password_of_many_roles(cluster):
+    with Cluster.load(str(cluster.env), environ={}) as opened:
+        opened.user_create("plain", "the first one")
+        opened.user_passwords({"plain": "the second one"})
+        assert cluster.client.psql("SELECT 1", user="plain", password="the second one") == "1"
+        opened.user_delete("plain")
+
+
+def test_nightly_backup_makes_an_incremental_one(backed_up):
+    done = example("nightly_backup.py", backed_up.env)
+    newest = backed_up.inv("backups", "--json").json["backups"][-1]
+    assert (done.returncode, done.stdout) == (0, f"The newest backup is {newest['label']}.\n"), done
+    assert newest["kind"] == "incremental"
+
+
+def test_restore_copy_has_the_table_that_was_dropped_since(backed_up, tmp_path):
+    backed_up.client.psql("CREATE TABLE kept AS SELECT 7 AS n")
+    before = datetime.now(UTC).isoformat()
+    backed_up.client.psql("DROP TABLE kept")
+    with copy_of(backed_up, tmp_path) as copy:
+        done = example("restore_copy.py", backed_up.env, "copy", before)
+        assert done.returncode == 0, done
+        copy.client.start()
+        assert copy.client.psql("SELECT n FROM kept") == "7"
