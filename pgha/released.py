@@ -65,6 +65,36 @@ MOVED = {
     "pgha.operations.wanted": ("pgha.operations.apply.wanted",),
 }
 
+# The modules that were in `pgha.tasks` and are in `pgha.tasks.commands` now, each with its tasks
+# that `pgha.tasks` itself had. New commands need no entry.
+TASK_MODULES = {
+    "apply": ("apply", "restart"),
+    "backup": ("backup", "backups", "restore"),
+    "certificates": ("certificates",),
+    "doctor": ("doctor",),
+    "dsn": ("dsn",),
+    "history": ("history",),
+    "import_env": ("import_env",),
+    "lifecycle": ("build", "init", "start", "stop"),
+    "own_passwords": (),
+    "roles": ("failback", "failover", "recovery"),
+    "status": ("status",),
+    "units": ("units",),
+    "user": ("create", "delete", "password"),
+}
+
+
+def keep_tasks(package: dict[str, Any]) -> None:
+    """Give `pgha.tasks` (package: its globals) the modules and tasks that it had in the releases.
+
+    `pgha.tasks.status` is both a module and a task. If Python had to load that module, it would
+    then put it in the task's place; so it is in `sys.modules` from the start.
+    """
+    for name, tasks in TASK_MODULES.items():
+        module = importlib.import_module(f"pgha.tasks.commands.{name}")
+        sys.modules[f"pgha.tasks.{name}"] = package[name] = module
+        package.update({task: getattr(module, task) for task in tasks})
+
 
 def names_of(module: str) -> Callable[[str], Any]:
     """A module's `__getattr__`, which finds the names that it once had."""

@@ -31,7 +31,7 @@ class Cluster:
 @pytest.mark.parametrize("module", TASKS)
 def test_a_command_calls_its_own_operation_with_the_flags_that_were_given(module):
     for name in TASKS[module]:
-        task = getattr(importlib.import_module(f"pgha.tasks.{module}"), name)
+        task = getattr(importlib.import_module(f"pgha.tasks.commands.{module}"), name)
         declared = inspect.signature(task.body).parameters.values()
         flags = {p.name: p.default is False or "node-1" for p in declared if p.name not in COMMON}
         cluster, how = Cluster(), SimpleNamespace(dry_run=False, confirm=None)
@@ -48,7 +48,7 @@ def test_a_command_calls_its_own_operation_with_the_flags_that_were_given(module
 
 
 def test_init_copies_another_server_where_one_is_named(tmp_path):
-    from pgha.tasks.lifecycle import init
+    from pgha.tasks.commands.lifecycle import init
 
     (tmp_path / "password").write_text("theirs\n")
     for flags, called in (

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import importlib
 import io
 from contextlib import nullcontext
 from types import SimpleNamespace
@@ -10,11 +9,10 @@ from types import SimpleNamespace
 import pytest
 
 from pgha.status.document import status_of
+from pgha.tasks.commands import status
 from pgha.tasks.console import Printer
 from tests.unit.builders import cluster, primary, silent, standby, witness
 
-# The package has the task itself under this name.
-status = importlib.import_module("pgha.tasks.status")
 BLIND = status_of(cluster(silent("node-0"), silent("node-1"), silent("node-2")))
 SEEN = status_of(cluster(primary("node-0"), standby("node-1"), witness("node-2")))
 

@@ -22,34 +22,14 @@ from pgha.tasks.passwords import MAX_BYTES, named, secret_from
 from pgha.tasks.session import root_of
 from pgha.tasks.task import ClusterTask
 
-NAMES = (
-    "apply",
-    "backup",
-    "backups",
-    "build",
-    "certificates",
-    "doctor",
-    "dsn",
-    "failback",
-    "failover",
-    "history",
-    "import-env",
-    "init",
-    "passwords",
-    "recovery",
-    "restart",
-    "restore",
-    "start",
-    "status",
-    "stop",
-    "units",
-    "user.create",
-    "user.delete",
-    "user.password",
-    "user.passwords",
+NAMES = tuple(sorted(namespace.task_names))
+# A command that has one of the two flags changes something. import-env changes no cluster.
+CHANGING = tuple(
+    name
+    for name in NAMES
+    if {"dry_run", "yes"} & {each.name for each in namespace[name].get_arguments()}
+    and name != "import-env"
 )
-LOOKING = ("status", "doctor", "history", "backups", "certificates", "dsn", "import-env")
-CHANGING = tuple(name for name in NAMES if name not in LOOKING)
 
 
 def flags_of(name: str) -> set[str]:
@@ -90,8 +70,14 @@ def value(context: ParserContext, flag: str) -> object:
     return found
 
 
-def test_the_collection_has_every_command_and_no_other() -> None:
-    assert tuple(sorted(namespace.task_names)) == NAMES
+def test_the_commands_of_the_releases_are_there_and_those_that_change_have_a_dry_run() -> None:
+    looking = "status doctor history backups certificates dsn import-env"
+    changing = (
+        "apply backup build failback failover init passwords recovery restart restore start stop "
+        "units user.create user.delete user.password user.passwords"
+    )
+    assert set(looking.split()) <= set(NAMES)
+    assert set(changing.split()) <= set(CHANGING)
 
 
 @pytest.mark.parametrize("name", CHANGING)
@@ -286,7 +272,7 @@ def test_where_others_tasks_call_ours_the_next_command_is_named_as_it_is_mounted
 def test_every_command_is_shown_as_this_operator_types_it() -> None:
     invocation = Invocation("status", {"env": "prod"})
     for name in namespace.task_names:
-        env = "" if name == "import-env" else " -e prod"  # it takes none
+        env = " -e prod" if "--env" in flags_of(name) else ""
         assert invocation.typed(f"inv {name}") == f"inv {name}{env}"
 
 

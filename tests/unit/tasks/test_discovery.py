@@ -1,0 +1,78 @@
+"""A new command costs one file, and what the releases had in `pgha.tasks` is still there."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+import pytest
+
+from pgha.tasks import namespace
+from pgha.tasks.discovery import collection_of
+
+NEW = '''
+from pgha.tasks.commands.status import status
+from pgha.tasks.task import cluster_task
+
+@cluster_task("zoo.feed")
+def feed(c, animal, env=None):
+    """Feed an animal."""
+    return lambda session: print(session.printer.caller.typed("inv zoo.feed"), animal) or 0
+'''
+# As if the file lay in pgha/tasks/commands/.
+WITH_ONE_MORE_FILE = """
+import pkgutil, sys
+walk, folder = pkgutil.walk_packages, sys.argv.pop(1)
+def walk_more(path, prefix):
+    path.append(folder)
+    return walk(path, prefix)
+pkgutil.walk_packages = walk_more
+from pgha.tasks.program import main
+main()
+"""
+RELEASED = """
+import importlib, types
+from invoke import Task
+from pgha.tasks import namespace, failover, status, lifecycle
+from pgha.tasks.roles import failover as the_same
+from pgha.tasks.status import REFRESH_S, status as also_the_same
+import pgha.tasks.user
+
+assert failover is the_same is namespace["failover"]
+assert status is also_the_same is namespace["status"]
+assert pgha.tasks.user.passwords is namespace["user.passwords"]
+assert pgha.tasks.own_passwords.passwords is namespace["passwords"]
+
+tasks = '''apply backup backups build certificates create delete doctor dsn failback failover
+history import_env init password recovery restart restore start status stop units'''.split()
+modules = '''apply backup certificates changes console doctor dsn history import_env interrupts
+invocation leaving lifecycle own_passwords parsing passwords program progress roles session status
+task terminal units user'''.split()
+for name in modules:
+    module = importlib.import_module(f"pgha.tasks.{name}")
+    assert isinstance(module, types.ModuleType), name
+    assert getattr(pgha.tasks, name) is (getattr(module, name) if name in tasks else module), name
+for name in tasks:
+    assert isinstance(getattr(pgha.tasks, name), Task), name
+"""
+
+
+def test_a_file_among_the_commands_is_listed_explained_and_run(tmp_path):
+    (tmp_path / "zoo.py").write_text(NEW)
+
+    def pgha(*words):
+        program = (sys.executable, "-c", WITH_ONE_MORE_FILE, str(tmp_path), *words)
+        return subprocess.run(program, capture_output=True, text=True, check=True).stdout
+
+    assert "zoo.feed" in pgha("--list")
+    assert "Feed an animal." in pgha("--help", "zoo.feed")
+    assert pgha("zoo.feed", "elephant", "-e", "prod") == "pgha zoo.feed -e prod elephant\n"
+
+
+def test_two_tasks_cannot_have_one_name():
+    with pytest.raises(ValueError, match=r"Two tasks are called user\.create"):
+        collection_of([namespace["user.create"]] * 2)
+
+
+def test_a_released_program_gets_the_same_tasks_and_modules():
+    subprocess.run((sys.executable, "-c", RELEASED), check=True)
