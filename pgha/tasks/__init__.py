@@ -12,9 +12,11 @@ from pgha import released
 from pgha.tasks import commands
 from pgha.tasks.discovery import collection_of, tasks_in
 from pgha.tasks.grammar import declare
+from pgha.tasks.help import mind_our_help
 from pgha.tasks.parsing import mind_our_contexts
 
 mind_our_contexts()
+mind_our_help()
 
 namespace: Collection = collection_of(tasks_in(commands))
 declare(namespace)

@@ -9,70 +9,32 @@ are wrapped. The wrappers look for arguments of our own class and leave every ot
 
 from __future__ import annotations
 
-import json
+import copy
 import os
-import shlex
 import sys
 from typing import TYPE_CHECKING
 
-from invoke.exceptions import Exit, ParseError
+from invoke.exceptions import ParseError
 from invoke.parser import parser as invoke_parser
-from invoke.parser.argument import Argument
 
-from pgha.tasks.grammar import grammar
-from pgha.tasks.invocation import called_as, program_name, remember_name
+from pgha.tasks import typos
+from pgha.tasks.arguments import ClusterArgument, task_of
+from pgha.tasks.invocation import program_name, remember_name
+from pgha.tasks.usage import (
+    UnknownWord,
+    as_usage,
+    is_meant_for_us,
+    unknown_word,
+    wrong_usage,
+)
+from pgha.tasks.usage import WrongUsage as WrongUsage
 
 if TYPE_CHECKING:
     from invoke.parser.context import ParserContext
 
 # Invoke's flags that mean nothing of ours and change a run when given behind our task's name.
 FOREIGN = ("config", "collection", "search-root")
-_ENV = ("-e", "--env")
-
-
-class ClusterArgument(Argument):
-    """An argument of one of our tasks; `task` is that task's own name."""
-
-    task: str = ""
-    trailing: bool = False
-
-    @classmethod
-    def of(cls, argument: Argument, task: str, *, trailing: bool = False) -> ClusterArgument:
-        """trailing: it may also stand without its flag, behind the positional arguments."""
-        made = cls(
-            names=argument.names,
-            kind=argument.kind,
-            default=argument.default,
-            help=argument.help,
-            positional=argument.positional,
-            attr_name=argument.attr_name,
-        )
-        made.task, made.trailing = task, trailing
-        return made
-
-    def __repr__(self) -> str:
-        """As Invoke's sentences show it: «Flag --env needed value»."""
-        return f"--{self.names[0]}"
-
-
-class WrongUsage(ParseError, Exit):
-    """A parse error that ends Invoke's program with 2: `Program.run` takes an Exit's code first."""
-
-    def __init__(self, sentence: str, next: str, context: ParserContext | None = None) -> None:
-        ParseError.__init__(self, sentence, context)
-        self.sentence, self.next = sentence, next
-        self.message, self._code = None, 2
-
-    def __str__(self) -> str:
-        return f"{self.sentence}\n→ {self.next}" if self.next else self.sentence
-
-
-def task_of(context: ParserContext | None) -> str:
-    """Our task's own name; "" where the context is none of ours."""
-    if context is None or not context.name:
-        return ""
-    found = (a.task for a in context.args.values() if isinstance(a, ClusterArgument))
-    return next(found, "")
+_HELP = ("-h", "--help")
 
 
 _others_in_call = True
@@ -100,23 +62,56 @@ def mind_our_contexts() -> None:
                 # Somebody else's task may call it by no name at all.
                 remember_name(task_of(context), context.name or "")
         try:
-            result = parse_argv(self, argv)
+            result = _help(self, argv) or parse_argv(self, argv)
         except ParseError as error:
-            raise _as_usage(error) from None
+            raise as_usage(error) from None
         _check(result)
         return result
 
     def handling(self: invoke_parser.ParseMachine, token: str) -> None:
         _refuse_a_second(self, token)
-        argument = _trailing(self, token)
-        if argument is None:
-            handle(self, token)
-        else:
+        if (argument := _trailing(self, token)) is not None:
             argument.value = token
+            return
+        _make_way_for_help(self, token)
+        try:
+            handle(self, token)
+        except ParseError as error:
+            # Invoke's errors have no kinds.
+            if str(error).startswith("No idea what") and is_meant_for_us(self):
+                raise UnknownWord(unknown_word(self, token), self.context) from None
+            raise
 
     minding.minds_pgha = True  # type: ignore[attr-defined]
     invoke_parser.Parser.parse_argv = minding  # type: ignore[method-assign]
     invoke_parser.ParseMachine.handle = handling  # type: ignore[method-assign]
+
+
+def _help(parser: invoke_parser.Parser, argv: list[str]) -> invoke_parser.ParseResult | None:
+    """Read `help` as `--list` and `help COMMAND` as `--help COMMAND`, unless it is somebody's task.
+
+    It is no task of ours, since `stop help` and `help stop` would then both stop the cluster.
+    """
+    if argv[:1] != ["help"] or "help" in parser.contexts or parser.initial is None:
+        return None
+    core = copy.deepcopy(parser.initial)
+    command = next((word for word in argv[1:2] if word not in ("help", *_HELP)), None)
+    if command is None:
+        core.args["help" if program_name() == "pgha" else "list"].set_value(True, cast=False)
+    elif command in parser.contexts:
+        core.args["help"].value = command
+    else:
+        raise UnknownWord(typos.unknown_command(command, parser.contexts))
+    result = invoke_parser.ParseResult()
+    result.append(core)
+    return result
+
+
+def _make_way_for_help(machine: invoke_parser.ParseMachine, token: str) -> None:
+    """Keep Invoke from taking the `--help` of `user.create --help` for the role's name."""
+    if token in _HELP and task_of(machine.context) and not machine.waiting_for_flag_value:
+        for argument in machine.context.missing_positional_args:
+            argument.value = ""
 
 
 def _refuse_a_second(machine: invoke_parser.ParseMachine, token: str) -> None:
@@ -128,7 +123,7 @@ def _refuse_a_second(machine: invoke_parser.ParseMachine, token: str) -> None:
     flag = context.flags[token]
     if flag.takes_value and flag.raw_value is not None:
         sentence = f"{context.name} takes {token} once."
-        raise _usage(sentence, f"{program_name()} --help {context.name}", context)
+        raise wrong_usage(sentence, f"{program_name()} --help {context.name}", context)
 
 
 def _trailing(machine: invoke_parser.ParseMachine, token: str) -> ClusterArgument | None:
@@ -144,58 +139,6 @@ def _trailing(machine: invoke_parser.ParseMachine, token: str) -> ClusterArgumen
         if isinstance(a, ClusterArgument) and a.trailing and a.raw_value is None
     )
     return next(free, None)
-
-
-def _as_usage(error: ParseError) -> ParseError:
-    """The parse error with our exit code, where one of our tasks (or no task at all) was meant."""
-    if isinstance(error, WrongUsage):
-        return error
-    context, program = error.context, program_name()
-    if context is not None and context.name and not task_of(context):
-        return error  # somebody else's task, in whose file ours are mounted
-    sentence = str(error)
-    if context is not None and context.name:
-        if task_of(context).startswith("user."):
-            sentence = _without_words(context)
-        elif context.missing_positional_args:
-            missing = ", ".join(str(each.name).upper() for each in context.missing_positional_args)
-            sentence = f"{context.name} needs {missing}."
-        return _usage(sentence, f"{program} --help {context.name}", context)
-    first = sys.argv[1].split("=")[0] if len(sys.argv) > 1 else ""
-    if any(first in flags for flags in grammar().values()):
-        sentence = f"{sentence} {first} goes after the command's name."
-        return _usage(sentence, f"{program} {_command_first(sys.argv[1:])}", context)
-    return _usage(sentence, f"{program} --list", context)
-
-
-def _command_first(words: list[str]) -> str:
-    """Return the words in the order that was meant: `-e prod status` gives `status -e prod`."""
-    names = {called_as(command): command for command in grammar()}
-    # An environment may have a command's name.
-    free = (i for i, word in enumerate(words) if word in names and words[i - 1] not in _ENV)
-    at = next(free, None)
-    if at is None:
-        return "--list"
-    if names[words[at]].startswith("user.") or any("://" in word for word in words):
-        return f"--help {words[at]}"  # A word may be a password, or hold one.
-    return shlex.join((words[at], *words[:at], *words[at + 1 :]))
-
-
-def _without_words(context: ParserContext) -> str:
-    """What is wrong, without the words that were typed: any of them may be a password."""
-    if context.missing_positional_args:
-        return f"{context.name} needs the name of a role."
-    return (
-        f"{context.name} was given an unknown flag, a flag without its value, or a word too many."
-    )
-
-
-def _usage(sentence: str, next: str, context: ParserContext | None) -> WrongUsage:
-    asked = sys.argv[1:]
-    if "--json" in asked and "--complete" not in asked:
-        document = {"ok": False, "error": sentence, "next": next, "exit_code": 2, "details": []}
-        print(json.dumps(document))
-    return WrongUsage(sentence, next, context)
 
 
 def _check(result: invoke_parser.ParseResult) -> None:
@@ -214,7 +157,7 @@ def _check(result: invoke_parser.ParseResult) -> None:
             sentence = (
                 f"{ours[-1].name} takes no --{name}: that is Invoke's own, and goes before it."
             )
-            raise _usage(sentence, f"{program_name()} --help {ours[-1].name}", ours[-1])
+            raise wrong_usage(sentence, f"{program_name()} --help {ours[-1].name}", ours[-1])
     _check_environments(ours)
     _do_each(ours, result[0])
 
@@ -231,7 +174,7 @@ def _do_each(ours: list[ParserContext], core: ParserContext) -> None:
         return
     known = "no-dedupe" in core.args
     if _others_in_call or not known:
-        raise _usage(
+        raise wrong_usage(
             f"{again.name} was typed twice, and Invoke would run it only once.",
             f"{program_name()} --no-dedupe …" if known else "",
             again,
@@ -249,7 +192,7 @@ def _check_environments(ours: list[ParserContext]) -> None:
     said = ", ".join(f"{name} on {env or f'{default} (no -e)'}" for name, env in chosen)
     env = next(env for _, env in chosen if env is not None)
     command = " ".join(f"{name} -e {env}" for name, _ in chosen)
-    raise _usage(
+    raise wrong_usage(
         f"Each command needs its own -e; nothing was run: {said}.",
         f"{program_name()} {command}",
         ours[0],

@@ -9,17 +9,24 @@ from contextlib import contextmanager
 from invoke.config import Config
 from invoke.exceptions import Exit, ParseError
 from invoke.parser.argument import Argument
-from invoke.parser.context import ParserContext
 from invoke.program import Program
 
 from pgha import __version__
 from pgha.tasks import namespace
+from pgha.tasks.help import columns
 from pgha.tasks.leaving import leave
-from pgha.tasks.parsing import WrongUsage
+from pgha.tasks.typos import unknown_command
+from pgha.tasks.usage import WrongUsage
 
 # Invoke's own flags that mean something here. The others stay, since Program reads them, but lose
 # their short names: `-e` and `-f` are ours, behind the command.
 SHOWN = ("complete", "dry", "help", "list", "print-completion-script", "version")
+FLAGS = (
+    ("-h, --help [COMMAND]", "Show this help, or a command's."),
+    ("-l, --list", "List the commands."),
+    ("-V, --version", "Show pgha's version."),
+    ("--print-completion-script SHELL", "Print tab completion for bash, zsh or fish."),
+)
 
 
 class PghaConfig(Config):
@@ -40,18 +47,13 @@ class PghaProgram(Program):
         for argument in arguments:
             if argument.names[0] not in SHOWN:
                 argument.names = argument.names[:1]
-            if argument.names[0] == "dry":
-                argument.help = "The same as --dry-run after the command."
-            if argument.names[0] == "list":
-                argument.help = "List the commands."
         # Program reads it where it is there: a command that is named twice is done twice.
         return [*arguments, Argument(names=("no-dedupe",), kind=bool, default=False)]
 
     def print_help(self) -> None:
-        print("Usage: pgha COMMAND [--flags]\n       pgha --help COMMAND\n")
-        print("Options:\n")
-        shown = [a for a in self.core_args() if a.names[0] in SHOWN and a.names[0] != "complete"]
-        self.print_columns(ParserContext(args=shown).help_tuples())
+        print("Usage: pgha COMMAND [FLAGS]\n")
+        print("Run highly available PostgreSQL clusters on your own Docker hosts.\n")
+        print("Flags without a command:", *columns(FLAGS), "", sep="\n")
         self.list_tasks()
 
     def task_list_opener(self, extra: str = "") -> str:
@@ -66,6 +68,9 @@ class PghaProgram(Program):
             super().parse_tasks()
 
     def parse_cleanup(self) -> None:
+        asked = self.args.help.value
+        if isinstance(asked, str) and asked and asked not in self.parser.contexts:
+            raise WrongUsage(unknown_command(asked, self.parser.contexts), "pgha --list")
         try:
             with _wrong_usage():
                 super().parse_cleanup()

@@ -9,44 +9,72 @@ import tempfile
 import termios
 import traceback
 from collections.abc import Callable
+from enum import Enum
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
 from invoke.context import Context
 from invoke.exceptions import Exit
+from invoke.parser.argument import Argument
 from invoke.tasks import Task
 
 from pgha.errors import PghaError, Usage
+from pgha.tasks.arguments import ClusterArgument
 from pgha.tasks.interrupts import Interrupted, as_interruption, catching
 from pgha.tasks.invocation import SHORT, Invocation
 from pgha.tasks.leaving import will_end_with
-from pgha.tasks.parsing import ClusterArgument, decides
+from pgha.tasks.parsing import decides
 
 if TYPE_CHECKING:
     from pgha.tasks.console import Printer
     from pgha.tasks.session import Session, Work
 
 HELP = {
-    "env": "Environment: env/NAME.env, or a path (else PGHA_ENV, else env/default.env).",
+    "env NAME": "The cluster: env/NAME.env, or a path. Default: PGHA_ENV, else env/default.env.",
     "dry-run": "Print the plan with its commands, and change nothing.",
     "yes": "Do not ask for confirmation, even if data may be lost.",
     "json": "Print one JSON document on standard output, and nothing else.",
 }
 
 
+class Group(Enum):
+    """The headings under which help and the reference list the commands, in this order."""
+
+    SETUP = "Set up"
+    INSPECT = "Monitor and diagnose"
+    CONNECT = "Connect"
+    DATABASES = "Databases and roles"
+    OPERATE = "Run and change"
+    FAILOVER = "Failover and recovery"
+    BACKUPS = "Backup and restore"
+    CLEAN_UP = "Clean up"
+    OTHER = "Other"
+
+
 class ClusterTask(Task[Callable[..., Any]]):
     """One of our tasks: its flags are the same everywhere, and how it ends is the contract's.
 
-    path: its name in our collection (`user.create`). trailing: the argument that may follow the
-    positional ones without its flag.
+    `cluster_task` explains the arguments.
     """
 
     def __init__(
-        self, body: Callable[..., Any], *, path: str, trailing: str, help: dict[str, Any]
+        self,
+        body: Callable[..., Any],
+        *,
+        path: str,
+        trailing: str,
+        help: dict[str, Any],
+        group: Group = Group.OTHER,
+        examples: dict[str, str] | None = None,
     ) -> None:
-        name = path.rpartition(".")[2]
-        super().__init__(body, name=name, auto_shortflags=False, help=help)
-        self.path, self.trailing = path, trailing
+        texts = {key.partition(" ")[0]: text for key, text in help.items()}
+        super().__init__(body, name=path.rpartition(".")[2], auto_shortflags=False, help=texts)
+        self.path, self.trailing, self.group, self.examples = path, trailing, group, examples or {}
+        self._value_names = dict(key.split(" ", 1) for key in help if " " in key)
+
+    def value_name(self, argument: Argument) -> str:
+        """Return what help calls the argument's value: the NODE of `--to NODE`."""
+        return self._value_names.get(argument.names[0], argument.names[0].upper())
 
     def arg_opts(self, name: str, default: str, taken_names: set[str]) -> dict[str, Any]:
         opts = super().arg_opts(name, default, taken_names)
@@ -120,15 +148,28 @@ class ClusterTask(Task[Callable[..., Any]]):
 
 
 def cluster_task(
-    path: str, *, trailing: str = "", help: dict[str, str] | None = None
+    path: str,
+    *,
+    group: Group = Group.OTHER,
+    examples: dict[str, str] | None = None,
+    trailing: str = "",
+    help: dict[str, str] | None = None,
 ) -> Callable[[Callable[..., Any]], ClusterTask]:
-    """Make a function a task. help: the texts of the flags that it alone has."""
+    """Make a function a task; in `pgha/tasks/commands/` that makes it a command.
+
+    path: its name (`user.create`). group: where help lists it. examples: command lines without the
+    program, each with what it does. trailing: the argument that may follow the positional ones
+    without its flag. help: the texts of its own flags; the key "to NODE" also names the value.
+    """
 
     def made(body: Callable[..., Any]) -> ClusterTask:
         code = body.__code__
         names = code.co_varnames[1 : code.co_argcount]
-        shared = {k: v for k, v in HELP.items() if k.replace("-", "_") in names}
-        return ClusterTask(body, path=path, trailing=trailing, help={**shared, **(help or {})})
+        shared = {k: v for k, v in HELP.items() if k.split()[0].replace("-", "_") in names}
+        texts = {**shared, **(help or {})}
+        return ClusterTask(
+            body, path=path, trailing=trailing, help=texts, group=group, examples=examples
+        )
 
     return made
 

@@ -195,7 +195,7 @@ def test_f_that_a_command_lacks_is_not_a_configuration_of_invoke(desk: Desk) -> 
 # Positionals
 
 
-@pytest.mark.parametrize("name", ["--help", "-h", "--bogus", "-f"])
+@pytest.mark.parametrize("name", ["--bogus", "-f"])
 def test_a_flag_is_not_taken_for_the_name_of_a_user(desk: Desk, name: str) -> None:
     for program in ("inv", "pgha", "fab"):
         done = desk.run(program, "user.delete", name)
@@ -458,6 +458,7 @@ def loaded(desk: Desk, *words: str) -> set[str]:
     "words",
     [
         ("--list",),
+        ("help",),
         ("--help", "failover"),
         ("status", "-e", "nowhere"),
         ("failover", "--bogus"),
@@ -490,7 +491,6 @@ def test_in_a_subdirectory_the_environments_beside_the_tasks_file_count(desk: De
 def test_list_is_one_line_for_each_command(desk: Desk, program: str) -> None:
     done = desk.run(program, "--list")
     lines = [line for line in done.stdout.splitlines() if line.startswith("  ")]
-    # user is a collection of its own, with three commands.
     assert done.returncode == 0
     assert len(lines) == len(namespace.task_names)
     assert all(line.rstrip().endswith(".") for line in lines)
@@ -501,8 +501,60 @@ def test_help_explains_every_flag(desk: Desk, words: tuple[str, ...]) -> None:
     for program in ("inv", "pgha"):
         done = desk.run(program, *words)
         assert done.returncode == 0
-        for flag in ("-e STRING", "--to=STRING", "-f, --force", "--dry-run", "--yes", "--json"):
+        for flag in ("-e, --env NAME", "--to NODE", "-f, --force", "--dry-run", "-y, --yes"):
             assert flag in done.stdout
+
+
+@pytest.mark.parametrize("program", ["inv", "pgha", "fab"])
+def test_help_is_the_same_however_one_asks_for_it(desk: Desk, program: str) -> None:
+    assert "Failover and recovery:\n  failback " in desk.run(program, "help").stdout
+    for name in ("stop", "user.create"):
+        asked = (("help", name), ("--help", name), (name, "--help"), ("help", name, "-e", "prod"))
+        (answer,) = {
+            (d.returncode, d.stdout, d.stderr) for d in (desk.run(program, *w) for w in asked)
+        }
+        assert (answer[0], answer[2]) == (0, "")
+        assert answer[1].startswith(f"Usage: {program} {name} ")
+
+
+def test_help_after_a_command_does_not_run_it(desk: Desk) -> None:
+    refused_as_usage(desk.run("pgha", "stop", "help"), "Did you mean --help?")
+
+
+def test_help_for_a_mistyped_command_names_the_right_one(desk: Desk) -> None:
+    for words in (("pgha", "help"), ("pgha", "--help"), ("inv", "help")):
+        refused_as_usage(desk.run(*words, "restor"), "Did you mean restore?")
+
+
+@pytest.mark.parametrize("program", ["inv", "fab"])
+def test_other_peoples_tasks_keep_invokes_help_and_their_own(desk: Desk, program: str) -> None:
+    desk.mount()
+    listed = desk.run(program, "--list").stdout
+    assert listed.startswith("Available tasks:\n\n  mine\n\nSet up:\n  db.build ")
+    assert "Docstring:" in desk.run(program, "help", "mine").stdout
+    assert f"\n  {program} db.stop -e prod\n" in desk.run(program, "help", "db.stop").stdout
+    assert desk.run(program, "mine", "--bogus").stderr == "No idea what '--bogus' is!\n"
+    assert "db.user.create" in desk.run(program, "--complete").stdout
+    assert ".create" in desk.run(program, "--list", "db.user").stdout
+    assert json.loads(desk.run(program, "--list", "--list-format", "json").stdout)["tasks"]
+    desk.mount(MOUNTED.replace("mine", "help"))
+    assert desk.run(program, "help").stdout == "help ran\n"
+
+
+@first_line
+def test_the_manuals_line_makes_the_tab_key_work_in_bash(desk: Desk) -> None:
+    manual = (CHECKOUT / "docs/reference/completion.md").read_text()
+    rc = desk.root / "bashrc"
+    rc.write_text("PS1='ready> '\n" + manual.split("```bash\n")[1].split("```")[0])
+    with at_a_terminal(desk, "/bin/bash", "--rcfile", str(rc), "-i") as (screen, process):
+        read_until(screen, b"ready> ")
+        os.write(screen, b"pgha resto\t")
+        read_until(screen, b"pgha restore ")
+        os.write(screen, b"--in-p\t")
+        read_until(screen, b"--in-place ")
+        os.write(screen, b"\x15exit\n")
+        read_until(screen, b"")
+        assert process.wait(LIMIT_S) == 0
 
 
 def test_bash_completes_commands_and_flags(desk: Desk) -> None:

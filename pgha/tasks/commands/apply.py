@@ -5,10 +5,17 @@ from __future__ import annotations
 from invoke.context import Context
 
 from pgha.tasks.session import Work, changes
-from pgha.tasks.task import cluster_task
+from pgha.tasks.task import Group, cluster_task
 
 
-@cluster_task("apply")
+@cluster_task(
+    "apply",
+    group=Group.OPERATE,
+    examples={
+        "apply --dry-run -e prod": "Show what differs, and what changing it costs clients.",
+        "apply -e prod": "Make the changes.",
+    },
+)
 def apply(
     c: Context,
     env: str | None = None,
@@ -16,15 +23,23 @@ def apply(
     yes: bool = False,
     json: bool = False,
 ) -> Work:
-    """Make the cluster what its env file says.
+    """Apply the env file's changes to the running cluster.
 
-    Settings, passwords, a new image: what differs is changed, node by node, the primary last.
+    Changes settings, passwords, nodes and the image, one node at a time, the primary last.
     --dry-run shows each change and what it costs.
     """
     return changes(lambda cluster, how: cluster.apply(dry_run=how.dry_run, confirm=how.confirm))
 
 
-@cluster_task("restart", help={"node": "The node to restart (else every node in turn)."})
+@cluster_task(
+    "restart",
+    group=Group.OPERATE,
+    examples={
+        "restart -e prod": "Restart every node.",
+        "restart --node db2 -e prod": "Restart one node.",
+    },
+    help={"node": "The node to restart. Default: every node in turn."},
+)
 def restart(
     c: Context,
     env: str | None = None,
@@ -33,9 +48,9 @@ def restart(
     yes: bool = False,
     json: bool = False,
 ) -> Work:
-    """Restart the nodes in turn, the primary last.
+    """Restart the nodes one by one, the primary last.
 
-    Before the primary is restarted, a standby takes over from it.
+    A standby takes over before the primary restarts.
     """
     return changes(
         lambda cluster, how: cluster.restart(node, dry_run=how.dry_run, confirm=how.confirm)

@@ -9,21 +9,26 @@ from invoke.context import Context
 
 from pgha.errors import Failed, Usage
 from pgha.tasks.session import How, Session, Work, changes
-from pgha.tasks.task import cluster_task
+from pgha.tasks.task import Group, cluster_task
 
 if TYPE_CHECKING:
     from pgha.cluster.cluster import Cluster
     from pgha.operations.execute import Outcome
 
-LIFE = "Which of the lives that `backups` lists, if not the present one."
-ACCEPT_LOSS = "If WAL is missing or damaged, restore the last moment before it."
+LIFE = "Restore from another life of the cluster; `backups` lists them."
+ACCEPT_LOSS = "If WAL is missing or damaged, restore up to the gap."
 
 
 @cluster_task(
     "backup",
+    group=Group.BACKUPS,
+    examples={
+        "backup -e prod": "Make the backup that is due.",
+        "backup --full -e prod": "Make a full backup.",
+    },
     help={
-        "full": "Copy everything, also where an incremental backup would do.",
-        "incremental": "Copy what changed, also where a full backup is due.",
+        "full": "Make a full backup, even if an incremental one would do.",
+        "incremental": "Copy only what changed, even if a full backup is due.",
     },
 )
 def backup(
@@ -35,10 +40,10 @@ def backup(
     yes: bool = False,
     json: bool = False,
 ) -> Work:
-    """Make a backup now, of a standby if there is one.
+    """Make a backup now, from a standby if there is one.
 
-    It is a full one if the last full backup is older than a week, else an incremental one. Ctrl-C
-    ends this command; the node goes on with the backup.
+    The backup is full if the last full one is older than a week, else incremental. Ctrl-C ends only
+    this command: the node finishes the backup.
     """
     if full and incremental:
         raise Usage("A backup is full or incremental: use one of the two flags.")
@@ -48,15 +53,23 @@ def backup(
 
 @cluster_task(
     "restore",
+    group=Group.BACKUPS,
+    examples={
+        "restore --to '10 minutes ago' --into before -e prod": "Look at earlier data in a second "
+        "cluster, called before.",
+        "restore --to '2026-12-21 10:30:00Z' --in-place -e prod": "Take this cluster back to that "
+        "time.",
+        "restore --rehearse -e prod": "Test the newest backup.",
+    },
     help={
-        "to": "A time with its zone, such as '2026-12-21 10:30:00Z', or '10 minutes ago'; or"
-        " latest, an LSN, xid:NUMBER or point:NAME.",
-        "into": "The new cluster's name; its commands then take -e NAME.",
-        "replace": "With --into: stop the earlier copy of that name, move its data aside, and"
-        " restore anew.",
-        "rehearse": "Try whether the newest backup can be restored; nothing changes.",
-        "in-place": "Restore this cluster itself, with its present data moved aside.",
-        "life": LIFE,
+        "to TARGET": "A time with its zone, such as '2026-12-21 10:30:00Z', or '10 minutes ago'; "
+        "or latest, an LSN, xid:NUMBER or point:NAME.",
+        "into NAME": "The new cluster's name; its commands then take -e NAME.",
+        "replace": "With --into: stop the earlier copy of that name, move its data aside, and "
+        "restore again.",
+        "rehearse": "Test that the newest backup can be restored; nothing changes.",
+        "in-place": "Restore this cluster itself, and move its present data aside.",
+        "life ID": LIFE,
         "accept-loss": ACCEPT_LOSS,
         "delete-old-data": "With --in-place: delete the present data if there is no room for both.",
     },
@@ -76,10 +89,11 @@ def restore(
     yes: bool = False,
     json: bool = False,
 ) -> Work:
-    """Make a new cluster from the backups, as this one was.
+    """Restore the data of an earlier point in time.
 
-    It runs beside this one, with containers, networks and directories of its own, and its backups
-    go on under its own name. Nothing of this cluster changes, unless you say --in-place.
+    Point-in-time recovery from the backups. --into makes a new cluster beside this one, with its
+    own containers, networks, directories and backups; this cluster does not change. --in-place
+    replaces this cluster's data.
     """
     if rehearse and not (
         to or into or in_place or replace or life or accept_loss or delete_old_data
@@ -109,10 +123,16 @@ def restore(
 
 @cluster_task(
     "backups",
+    group=Group.BACKUPS,
+    examples={
+        "backups -e prod": "List the backups.",
+        "backups --verify -e prod": "Check the archived WAL.",
+    },
     help={
-        "key": "Print the key that an SFTP server has to let in; no host is contacted.",
-        "life": "Show the backups of that life, and not of the present one.",
-        "verify": "Read all WAL back, and repair it from the nodes; exit 1 if some stays damaged.",
+        "key": "Print the public key to authorize on the SFTP server; contacts no host.",
+        "life ID": "List the backups of that life instead of the present one.",
+        "verify": "Read all archived WAL, and repair it from the nodes; exit code 1 if damage "
+        "remains.",
     },
 )
 def backups(
@@ -123,9 +143,12 @@ def backups(
     life: str | None = None,
     verify: bool = False,
 ) -> Work:
-    """List the backups, and what time can be restored.
+    """List the backups and the time span that they cover.
 
-    Any second between the two times in the last line can be. It also works when no node is left.
+    You can restore any second between the two times in the last line. The command works even if no
+    node is left.
+
+    A life is the cluster's history from an `init` or a restore until the next one.
     """
     if sum((key, bool(life), verify)) > 1:
         raise Usage("Use one of --key, --life and --verify.")

@@ -5,15 +5,20 @@ from __future__ import annotations
 from invoke.context import Context
 
 from pgha.tasks.session import Session, Work
-from pgha.tasks.task import cluster_task
+from pgha.tasks.task import Group, cluster_task
 
 
-@cluster_task("doctor")
+@cluster_task(
+    "doctor",
+    group=Group.INSPECT,
+    examples={"doctor -e prod": "Check everything; works before init too."},
+)
 def doctor(c: Context, env: str | None = None, json: bool = False) -> Work:
-    """Check what a healthy cluster needs, also before init.
+    """Check hosts and configuration, and suggest fixes.
 
-    Hosts, Docker, clocks, disks, kernel, images, networks, configuration, keys: each a line, fine,
-    a warning or wrong, with the remedy. Nothing is changed. Ends with 3 where something is wrong.
+    Checks hosts, Docker, clocks, disks, kernel, images, networks, configuration and keys, and
+    changes nothing. Each warning or error comes with its remedy. The exit code is 3 if a check
+    finds an error.
     """
     return _work
 

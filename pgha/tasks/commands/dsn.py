@@ -6,19 +6,24 @@ from invoke.context import Context
 
 from pgha.errors import Usage
 from pgha.tasks.session import Session, Work
-from pgha.tasks.task import cluster_task
+from pgha.tasks.task import Group, cluster_task
 
 
 @cluster_task(
     "dsn",
+    group=Group.CONNECT,
+    examples={
+        "dsn --user shop --database shop -e prod": "Print a URI for libpq.",
+        "dsn --for django --pooler -e prod": "Print Django's settings for PgBouncer.",
+    },
     help={
-        "for": "uri (for libpq), service (for pg_service.conf), jdbc, sqlalchemy, django, rails "
-        "or env.",
-        "user": "The role; POSTGRES_USER if you name none.",
-        "database": "The database; postgres if you name none.",
+        "for FORMAT": "uri (for libpq; the default), service (for pg_service.conf), jdbc, "
+        "sqlalchemy, django, rails or env.",
+        "user ROLE": "The role. Default: POSTGRES_USER.",
+        "database NAME": "The database. Default: postgres.",
         "direct": "Connect to the primary itself, not through Pgpool-II.",
         "pooler": "Connect through PgBouncer, at POOLER_PORT.",
-        "inside": "For a container on the cluster's network, though PUBLISH names addresses.",
+        "inside": "Print it for a container on the cluster's network, even if PUBLISH is set.",
     },
 )
 def dsn(
@@ -32,9 +37,9 @@ def dsn(
     env: str | None = None,
     json: bool = False,
 ) -> Work:
-    """Print how applications connect to the cluster.
+    """Print a connection string for applications.
 
-    It has the limits that a failover needs, and no password. --json has every form.
+    It has the timeouts that a failover needs, and no password. --json prints every format.
     """
 
     def work(session: Session) -> int:

@@ -5,15 +5,18 @@ from __future__ import annotations
 from invoke.context import Context
 
 from pgha.tasks.session import Session, Work
-from pgha.tasks.task import cluster_task
+from pgha.tasks.task import Group, cluster_task
 
 
-@cluster_task("history")
+@cluster_task(
+    "history", group=Group.INSPECT, examples={"history -e prod": "Find out why the primary moved."}
+)
 def history(c: Context, env: str | None = None, json: bool = False) -> Work:
-    """Show what happened, from the nodes' own records.
+    """Show past failovers and other events.
 
-    Failovers with cause, timeline and LSN, how long writes were out, and who asked for it: the
-    nodes' vote, or an operator. Stopped nodes are read too; whose record is missing is said.
+    For each failover it shows the cause, timeline and LSN, how long writes stopped, and whether the
+    nodes' vote or an operator began it. It reads the journals of all nodes, also of stopped ones,
+    and names any that is missing.
     """
     return _work
 

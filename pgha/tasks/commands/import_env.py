@@ -12,7 +12,7 @@ from invoke.context import Context
 from pgha.errors import Usage
 from pgha.plain_text import visible
 from pgha.tasks.session import Session, Work
-from pgha.tasks.task import cluster_task
+from pgha.tasks.task import Group, cluster_task
 
 if TYPE_CHECKING:
     from pgha.settings.import_env import Imported
@@ -23,12 +23,14 @@ NAMELESS = "imported"
 
 @cluster_task(
     "import-env",
+    group=Group.SETUP,
+    examples={"import-env etc/env.sh --into prod": "Write env/prod.env."},
     help={
         "file": "db_ctl.sh's file, such as etc/env.sh.",
-        "into": "NAME of the env/NAME.env that is written (else the file's COMPOSE_PROJECT_NAME, "
-        f"else {NAMELESS}).",
-        "single": "Write MODE=single, for one machine; else it is MODE=ha, as db_ctl.sh's hosts.",
-        "force": "Move another env/NAME.env aside, with a time stamp; nothing is deleted.",
+        "into NAME": "Write env/NAME.env. Default: the file's COMPOSE_PROJECT_NAME, else "
+        f"{NAMELESS}.",
+        "single": "Write MODE=single, for one machine. Default: MODE=ha, a host for each node.",
+        "force": "Move an existing env/NAME.env aside, with a time stamp; nothing is deleted.",
         "dry-run": "Print the file with its passwords masked, and write nothing.",
     },
 )
@@ -42,11 +44,11 @@ def import_env(
     yes: bool = False,
     json: bool = False,
 ) -> Work:
-    """Make db_ctl.sh's env.sh an env file of ours.
+    """Convert db_ctl.sh's env.sh into an env file.
 
-    import-env FILE: nothing in FILE is run, and no cluster is asked. Each value is what db_ctl.sh
-    took; where a shell would read it otherwise, its line is named. What is not a variable of pgha
-    is named too, and left out.
+    Runs nothing in FILE and contacts no host. It reads each value as db_ctl.sh did, and names the
+    lines that a shell would read differently. It names and leaves out variables that pgha does not
+    have.
     """
     if file.startswith("-"):
         raise Usage(f"A file does not begin with «-»: {file} would be a flag.")

@@ -9,7 +9,7 @@ from invoke.context import Context
 from pgha.errors import Usage
 from pgha.tasks.passwords import secret_from
 from pgha.tasks.session import How, Work, changes
-from pgha.tasks.task import cluster_task
+from pgha.tasks.task import Group, cluster_task
 
 if TYPE_CHECKING:
     from pgha.cluster.cluster import Cluster
@@ -18,7 +18,15 @@ if TYPE_CHECKING:
 BACKUP = "backup:"
 
 
-@cluster_task("build", help={"fresh": "Build it anew, with the newest packages."})
+@cluster_task(
+    "build",
+    group=Group.SETUP,
+    examples={
+        "build -e prod": "Build the image if it is out of date.",
+        "build --fresh -e prod": "Get the newest packages; apply then installs them.",
+    },
+    help={"fresh": "Build it again, with the newest packages."},
+)
 def build(
     c: Context,
     env: str | None = None,
@@ -27,26 +35,35 @@ def build(
     json: bool = False,
     fresh: bool = False,
 ) -> Work:
-    """Build the image and bring it to every host.
+    """Build the Docker image and copy it to every host.
 
-    With DOCKER_HUB_IMAGE=true and a DOCKER_HUB_IMAGE_NAME of your own it is pulled instead.
-    An image that is up to date stays as it is,
-    unless you ask for a fresh one. `apply` brings it to the nodes.
+    An image that is up to date stays as it is, unless you give --fresh. With DOCKER_HUB_IMAGE=true
+    and a DOCKER_HUB_IMAGE_NAME of your own, the image is pulled instead. Running nodes keep their
+    image until `apply`.
     """
     return changes(lambda cluster, how: cluster.build(fresh=fresh, dry_run=how.dry_run))
 
 
 @cluster_task(
     "init",
+    group=Group.SETUP,
+    examples={
+        "init -e prod": "Create an empty cluster.",
+        "init --from postgresql://admin@old:5432/ --password-file pw -e prod": "Create it with a "
+        "copy of another "
+        "server.",
+    },
     help={
-        "force": "Move what is there aside, with a time stamp; nothing is deleted.",
-        "from": "Copy the roles and databases of this server: postgresql://USER@HOST:PORT/. "
-        "backup:CLUSTER takes what BACKUP_REPO has of another cluster.",
-        "follow": "Make the nodes standbys of that server, while its applications go on.",
-        "take-over": "After --follow: get that server's last writes, and become the cluster.",
-        "password-file": "Read that server's password from this file (-: standard input).",
-        "life": "With backup:CLUSTER: which of its lives, if several ran side by side.",
-        "accept-loss": "With backup:CLUSTER: if WAL is damaged, take the last moment before it.",
+        "force": "Move an earlier cluster's data and configuration aside, with a time stamp; "
+        "nothing is deleted. Refused while a node runs.",
+        "from SOURCE": "Copy the roles and databases of the server postgresql://USER@HOST:PORT/. "
+        "With backup:CLUSTER, restore that cluster's backups from BACKUP_REPO.",
+        "follow": "Make the nodes standbys of that server, while its applications keep running.",
+        "take-over": "After --follow: get that server's last writes, and promote this cluster.",
+        "password-file FILE": "Read that server's password from this file (-: standard input).",
+        "life ID": "With backup:CLUSTER: the life to restore, if several ran side by side (see "
+        "`backups`).",
+        "accept-loss": "With backup:CLUSTER: if WAL is damaged, restore up to the damage.",
     },
 )
 def init(
@@ -63,10 +80,10 @@ def init(
     life: str | None = None,
     accept_loss: bool = False,
 ) -> Work:
-    """Create the cluster: networks, data, replication, Pgpool-II.
+    """Create the cluster and start it.
 
-    First it looks for everything that is in the way. If it finds any, nothing is changed.
-    -f moves data and configuration of an earlier cluster aside; it refuses while any node runs.
+    Creates networks, data directories, replication and Pgpool-II. It checks every host first, and
+    changes nothing if something is in the way.
     """
     no_server = from_ is None or from_.startswith(BACKUP)
     if no_server and password_file is not None:
@@ -100,7 +117,7 @@ def init(
     return changes(work)
 
 
-@cluster_task("start")
+@cluster_task("start", group=Group.OPERATE, examples={"start -e prod": "Start every node."})
 def start(
     c: Context,
     env: str | None = None,
@@ -108,14 +125,17 @@ def start(
     yes: bool = False,
     json: bool = False,
 ) -> Work:
-    """Start the cluster, the last primary first.
+    """Start a stopped cluster.
 
-    The nodes themselves know which one that was; if it is not certain, this command refuses.
+    The node that was the primary last starts first. The command refuses if the nodes cannot tell
+    for certain which one that was.
     """
     return changes(lambda cluster, how: cluster.start(dry_run=how.dry_run))
 
 
-@cluster_task("stop")
+@cluster_task(
+    "stop", group=Group.OPERATE, examples={"stop -e prod": "Stop every node; the data stay."}
+)
 def stop(
     c: Context,
     env: str | None = None,
@@ -123,8 +143,8 @@ def stop(
     yes: bool = False,
     json: bool = False,
 ) -> Work:
-    """Stop the cluster: the primary first, then its followers.
+    """Stop the cluster cleanly.
 
-    The primary is stopped with a checkpoint, and when it is down the others have all of its WAL.
+    The primary stops first, with a checkpoint, so that the other nodes have all of its WAL.
     """
     return changes(lambda cluster, how: cluster.stop(dry_run=how.dry_run))

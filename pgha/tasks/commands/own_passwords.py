@@ -5,10 +5,14 @@ from __future__ import annotations
 from invoke.context import Context
 
 from pgha.tasks.session import Work, changes
-from pgha.tasks.task import cluster_task
+from pgha.tasks.task import Group, cluster_task
 
 
-@cluster_task("passwords")
+@cluster_task(
+    "passwords",
+    group=Group.DATABASES,
+    examples={"passwords -e prod": "Replace the defaults by random passwords."},
+)
 def passwords(
     c: Context,
     env: str | None = None,
@@ -16,10 +20,10 @@ def passwords(
     yes: bool = False,
     json: bool = False,
 ) -> Work:
-    """Replace the cluster's passwords that are still the default.
+    """Replace the cluster's default passwords.
 
-    POSTGRES_PASSWORD, REPLICATION_PASSWORD and PCP_PASSWORD get random values in the env file if
-    they are still the default. If the cluster exists, it gets the passwords of the file, also those
-    that you have changed there yourself.
+    Writes random values for POSTGRES_PASSWORD, REPLICATION_PASSWORD and PCP_PASSWORD into the env
+    file if they are still the default. An existing cluster then gets the file's passwords,
+    including those that you changed there yourself.
     """
     return changes(lambda cluster, how: cluster.passwords(dry_run=how.dry_run))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from invoke.context import Context
 
 from pgha.tasks.session import Work, changes
-from pgha.tasks.task import cluster_task
+from pgha.tasks.task import Group, cluster_task
 
 ACCEPT_LOSS = (
     "Go on even if acknowledged writes may be lost; it first says how much, if known, and asks."
@@ -14,8 +14,13 @@ ACCEPT_LOSS = (
 
 @cluster_task(
     "failover",
+    group=Group.FAILOVER,
+    examples={
+        "failover -e prod": "Promote the standby with the most WAL.",
+        "failover --to db2 --dry-run -e prod": "Show the steps of a switchover to db2.",
+    },
     help={
-        "to": "The standby that takes over (else the one with the most WAL).",
+        "to NODE": "The standby to promote. Default: the one with the most WAL.",
         "force": ACCEPT_LOSS,
     },
 )
@@ -28,10 +33,10 @@ def failover(
     yes: bool = False,
     json: bool = False,
 ) -> Work:
-    """Move the primary to the standby.
+    """Make a standby the primary (switchover or failover).
 
-    If the primary is running, this is a switchover: nothing is lost, and the old primary streams
-    as a standby when the command returns. If it is gone, the standby is promoted once it has every
+    If the primary is running, this is a switchover: nothing is lost, and the old primary streams as
+    a standby when the command returns. If it is gone, the standby is promoted once it has every
     acknowledged write that the other nodes know of.
     """
     return changes(
@@ -41,7 +46,12 @@ def failover(
     )
 
 
-@cluster_task("failback", help={"force": ACCEPT_LOSS})
+@cluster_task(
+    "failback",
+    group=Group.FAILOVER,
+    examples={"failback -e prod": "Switch back after a failover."},
+    help={"force": ACCEPT_LOSS},
+)
 def failback(
     c: Context,
     env: str | None = None,
@@ -52,7 +62,7 @@ def failback(
 ) -> Work:
     """Move the primary back to MASTER_NODE.
 
-    Like failover; if the primary is there already, nothing happens.
+    Works like `failover`. It does nothing if that node is the primary already.
     """
     return changes(
         lambda cluster, how: cluster.failback(force=force, dry_run=how.dry_run, confirm=how.confirm)
@@ -61,8 +71,13 @@ def failback(
 
 @cluster_task(
     "recovery",
+    group=Group.FAILOVER,
+    examples={
+        "recovery -e prod": "Bring back every node that needs it.",
+        "recovery --node db1 -f -e prod": "Give db1 a new copy of the data.",
+    },
     help={
-        "node": "The node to bring back (else every node that needs it).",
+        "node": "The node to bring back. Default: every node that needs it.",
         "force": "Copy all data from the primary (pg_basebackup) and move the old data aside; "
         "rebuild the node if its directories are gone.",
     },
@@ -78,7 +93,8 @@ def recovery(
 ) -> Work:
     """Bring a failed node back as a standby.
 
-    It is rewound to the primary's history (pg_rewind), and streams when the command returns.
+    Rewinds the node to the primary's history (pg_rewind). It streams when the command returns. To
+    restore a backup, see `restore`.
     """
     return changes(
         lambda cluster, how: cluster.recovery(

@@ -11,7 +11,7 @@ from pgha.limits import PATIENT_S
 from pgha.status.verdict import nothing_known
 from pgha.tasks.interrupts import Interrupted
 from pgha.tasks.session import Session, Work
-from pgha.tasks.task import cluster_task
+from pgha.tasks.task import Group, cluster_task
 from pgha.waiting import Deadline
 
 REFRESH_S = 1.0
@@ -20,12 +20,19 @@ BLIND_S = 12.0
 
 
 @cluster_task(
-    "status", help={"watch": f"Show it again every {REFRESH_S:.0f} s, in place, until Ctrl-C."}
+    "status",
+    group=Group.INSPECT,
+    examples={
+        "status -e prod": "Show the cluster of env/prod.env.",
+        "status --json -e prod": "Print it for a monitoring script.",
+    },
+    help={"watch": f"Refresh every {REFRESH_S:.0f} s, until Ctrl-C."},
 )
 def status(c: Context, env: str | None = None, watch: bool = False, json: bool = False) -> Work:
-    """Show what is true now, and what to do about it.
+    """Show the cluster's health, and what to do next.
 
-    Ends with 0: healthy, 4: degraded, 5: down or split brain.
+    The exit code is 0 if the cluster is healthy, 4 if it is degraded, and 5 if it is down or has a
+    split brain.
     """
     if watch and json:
         raise Usage("--json prints one document, --watch goes on for ever: use one of them.")

@@ -5,10 +5,15 @@ from __future__ import annotations
 from invoke.context import Context
 
 from pgha.tasks.session import Work, changes
-from pgha.tasks.task import cluster_task
+from pgha.tasks.task import Group, cluster_task
 
 
-@cluster_task("units", help={"remove": "Remove the units; running containers keep running."})
+@cluster_task(
+    "units",
+    group=Group.SETUP,
+    examples={"units -e prod": "Install the units on every host."},
+    help={"remove": "Remove the units; running containers keep running."},
+)
 def units(
     c: Context,
     env: str | None = None,
@@ -19,7 +24,8 @@ def units(
 ) -> Work:
     """Install systemd units that start the nodes at boot.
 
-    One unit a node, on its host (root's). It starts the node's container when the host starts, and
-    again when it dies; what `stop` stopped stays stopped. No running container is touched.
+    Each node gets a system unit on its host; installing it needs root or sudo. The unit starts the
+    node's container at boot, and again if it dies. A cluster that `stop` stopped stays stopped.
+    Running containers are not touched.
     """
     return changes(lambda cluster, how: cluster.units(remove=remove, dry_run=how.dry_run))

@@ -7,19 +7,28 @@ from invoke.context import Context
 from pgha.errors import Usage
 from pgha.tasks.passwords import named, roles_from, secret_from
 from pgha.tasks.session import Work, changes
-from pgha.tasks.task import cluster_task
+from pgha.tasks.task import Group, cluster_task
 
 NAME = "The role's name."
 PASSWORD_HELP = {
     "name": NAME,
-    "password": "The password; other users of this machine can see it in its process list. "
-    "Without it there is a prompt.",
-    "password-file": "Read the password from this file (-: standard input). A newline at its "
-    "end is not a part of it.",
+    "password": "The password. Other users of this machine can see it in the process list: "
+    "prefer the prompt or a file.",
+    "password-file FILE": "Read the password from this file (-: standard input), without the "
+    "newline at its end.",
 }
 
 
-@cluster_task("user.create", trailing="password", help=PASSWORD_HELP)
+@cluster_task(
+    "user.create",
+    group=Group.DATABASES,
+    examples={
+        "user.create shop -e prod": "Ask for the password, and create the role.",
+        "user.create shop --password-file shop.pw -e prod": "Read the password from a file.",
+    },
+    trailing="password",
+    help=PASSWORD_HELP,
+)
 def create(
     c: Context,
     name: str,
@@ -30,9 +39,9 @@ def create(
     yes: bool = False,
     json: bool = False,
 ) -> Work:
-    """Create a role that may log in, also through Pgpool-II.
+    """Create a login role, in PostgreSQL and Pgpool-II.
 
-    user.create NAME [PASSWORD]: without a password, it is asked for.
+    Asks for the password if you give none.
     """
     name = _named(name, password)
 
@@ -45,7 +54,13 @@ def create(
     )
 
 
-@cluster_task("user.password", trailing="password", help=PASSWORD_HELP)
+@cluster_task(
+    "user.password",
+    group=Group.DATABASES,
+    examples={"user.password shop -e prod": "Ask for the new password, and set it."},
+    trailing="password",
+    help=PASSWORD_HELP,
+)
 def password(
     c: Context,
     name: str,
@@ -58,7 +73,7 @@ def password(
 ) -> Work:
     """Change a role's password, also in Pgpool-II.
 
-    user.password NAME [PASSWORD]: without a password, it is asked for.
+    Asks for the password if you give none.
     """
     name = _named(name, password)
 
@@ -73,9 +88,11 @@ def password(
 
 @cluster_task(
     "user.passwords",
+    group=Group.DATABASES,
+    examples={"user.passwords --file roles.txt -e prod": "Set every password in the file."},
     help={
-        "file": "A file with «name password» lines (-: standard input). Without it there is a "
-        "prompt for each role."
+        "file": "A file with «name password» lines (-: standard input). Without it, the command "
+        "asks for each role's password."
     },
 )
 def passwords(
@@ -88,8 +105,8 @@ def passwords(
 ) -> Work:
     """Set the passwords of many roles, also in Pgpool-II.
 
-    For roles that a restored dump has brought: Pgpool-II lets no role in whose password it does
-    not know. A role that has the password already keeps it, so the same file can be given twice.
+    Use it after you restored a dump with roles: Pgpool-II accepts a role only if it knows its
+    password. A role that has the password already keeps it, so you can give the same file twice.
     """
     return changes(
         lambda cluster, how: cluster.user_passwords(
@@ -98,7 +115,12 @@ def passwords(
     )
 
 
-@cluster_task("user.delete", help={"name": NAME})
+@cluster_task(
+    "user.delete",
+    group=Group.DATABASES,
+    examples={"user.delete shop -e prod": "Delete the role shop."},
+    help={"name": NAME},
+)
 def delete(
     c: Context,
     name: str,
@@ -109,7 +131,7 @@ def delete(
 ) -> Work:
     """Delete a role, unless it owns something.
 
-    user.delete NAME: where it owns objects it refuses, and names them.
+    If the role owns objects, the command refuses and names them.
     """
     name = named(name)
     return changes(lambda cluster, how: cluster.user_delete(name, dry_run=how.dry_run))

@@ -12,9 +12,9 @@ from pgha.tasks.discovery import collection_of
 
 NEW = '''
 from pgha.tasks.commands.status import status
-from pgha.tasks.task import cluster_task
+from pgha.tasks.task import Group, cluster_task
 
-@cluster_task("zoo.feed")
+@cluster_task("zoo.feed", group=Group.CLEAN_UP, examples={"zoo.feed cat": "Feed the cat."})
 def feed(c, animal, env=None):
     """Feed an animal."""
     return lambda session: print(session.printer.caller.typed("inv zoo.feed"), animal) or 0
@@ -64,8 +64,8 @@ def test_a_file_among_the_commands_is_listed_explained_and_run(tmp_path):
         program = (sys.executable, "-c", WITH_ONE_MORE_FILE, str(tmp_path), *words)
         return subprocess.run(program, capture_output=True, text=True, check=True).stdout
 
-    assert "zoo.feed" in pgha("--list")
-    assert "Feed an animal." in pgha("--help", "zoo.feed")
+    assert "Clean up:" in pgha("--list").partition("zoo.feed")[0]
+    assert "# Feed the cat.\n  pgha zoo.feed cat" in pgha("help", "zoo.feed")
     assert pgha("zoo.feed", "elephant", "-e", "prod") == "pgha zoo.feed -e prod elephant\n"
 
 

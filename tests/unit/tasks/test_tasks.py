@@ -16,11 +16,12 @@ from invoke.tasks import task
 
 from pgha.errors import Usage
 from pgha.tasks import namespace
+from pgha.tasks.arguments import task_of
 from pgha.tasks.invocation import Invocation
-from pgha.tasks.parsing import WrongUsage, task_of
 from pgha.tasks.passwords import MAX_BYTES, named, secret_from
 from pgha.tasks.session import root_of
 from pgha.tasks.task import ClusterTask
+from pgha.tasks.usage import WrongUsage
 
 NAMES = tuple(sorted(namespace.task_names))
 # A command that has one of the two flags changes something. import-env changes no cluster.
@@ -82,7 +83,7 @@ def test_the_commands_of_the_releases_are_there_and_those_that_change_have_a_dry
 
 @pytest.mark.parametrize("name", CHANGING)
 def test_every_changing_command_has_the_flags_that_mean_the_same_everywhere(name: str) -> None:
-    assert {"-e", "--env", "--dry-run", "--yes", "--json"} <= flags_of(name)
+    assert {"-e", "--env", "--dry-run", "-y", "--yes", "--json"} <= flags_of(name)
 
 
 def test_status_has_neither_a_dry_run_nor_yes() -> None:
@@ -96,12 +97,12 @@ def test_history_has_neither_a_dry_run_nor_yes() -> None:
 
 def test_import_env_asks_no_cluster() -> None:
     ours = {"--file", "--into", "--single", "-f", "--force", "--dry-run", "--yes", "--json"}
-    assert flags_of("import-env") == ours
+    assert flags_of("import-env") == {*ours, "-y"}
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_no_short_flags_but_e_and_f(name: str) -> None:
-    assert {f for f in flags_of(name) if not f.startswith("--")} <= {"-e", "-f"}
+def test_no_short_flags_but_e_f_and_y(name: str) -> None:
+    assert {f for f in flags_of(name) if not f.startswith("--")} <= {"-e", "-f", "-y"}
 
 
 @pytest.mark.parametrize("name", ["init", "failover", "failback", "recovery"])

@@ -1,0 +1,144 @@
+"""The help: the commands in groups, and a page for each command.
+
+Invoke has no hook for its help, wraps at hyphens, and prints docstrings as wide as they were
+written. So two methods of its `Program` are wrapped; other people's tasks are left to Invoke.
+"""
+
+from __future__ import annotations
+
+import inspect
+import re
+import shutil
+import textwrap
+from collections.abc import Iterator, Mapping, Sequence
+
+from invoke.parser.argument import Argument
+from invoke.parser.context import to_flag
+from invoke.program import Program
+
+from pgha.tasks.invocation import program_name
+from pgha.tasks.task import HELP, ClusterTask, Group
+
+WIDTH, NARROWEST = 80, 50
+Row = tuple[str, str]
+_SHELL_WORD = re.compile(r"(?:'[^']*'|\S)+")
+_COMMON = {key.split()[0] for key in HELP}
+
+
+def grouped(tasks: Mapping[str, ClusterTask]) -> dict[Group, dict[str, ClusterTask]]:
+    """Sort tasks by group and name; a group without tasks is left out."""
+    groups = {
+        group: {name: tasks[name] for name in sorted(tasks) if tasks[name].group is group}
+        for group in Group
+    }
+    return {group: found for group, found in groups.items() if found}
+
+
+def paragraphs(task: ClusterTask) -> list[str]:
+    """Return the docstring's paragraphs, each on one line; the first is the summary."""
+    return [" ".join(each.split()) for each in (inspect.getdoc(task) or "").split("\n\n")]
+
+
+def usage(task: ClusterTask) -> str:
+    """Return what follows the command's name: `NAME [PASSWORD] [FLAGS]`."""
+    words = [task.value_name(each) for each in task.get_arguments() if each.positional]
+    trailing = [f"[{task.trailing.upper()}]"] if task.trailing else []
+    return " ".join((*words, *trailing, "[FLAGS]"))
+
+
+def flag_rows(task: ClusterTask) -> list[Row]:
+    """Return each argument with its text, the command's own first: `-e, --env NAME`."""
+
+    def spelt(argument: Argument) -> str:
+        flags = ", ".join(sorted(map(to_flag, argument.names), key=len))
+        value = task.value_name(argument) if argument.takes_value else ""
+        return f"{value}, {flags} {value}" if argument.positional else f"{flags} {value}".strip()
+
+    arguments = sorted(task.get_arguments(), key=lambda each: each.names[0] in _COMMON)
+    return [(spelt(each), each.help or "") for each in arguments]
+
+
+def columns(rows: Sequence[Row], name_width: int = 0) -> Iterator[str]:
+    """Yield the lines of a table of names and texts."""
+    name_width = name_width or max(len(name) for name, _ in rows)
+    for name, text in rows:
+        yield from _wrapped(text, f"  {name:{name_width}}  ") or [f"  {name}"]
+
+
+def listing(tasks: Mapping[str, ClusterTask], program: str) -> Iterator[str]:
+    """Yield the lines of `--list`. tasks: by the names under which they are mounted."""
+    for group, found in grouped(tasks).items():
+        yield f"{group.value}:"
+        rows = [(name, paragraphs(task)[0]) for name, task in found.items()]
+        yield from columns(rows, max(map(len, tasks)))
+        yield ""
+    yield f"For a command's flags and examples: {program} help COMMAND"
+
+
+def page(task: ClusterTask, program: str, name: str) -> Iterator[str]:
+    """Yield the lines of a command's help. name: the one under which it is mounted."""
+    yield f"Usage: {program} {name} {usage(task)}"
+    for paragraph in paragraphs(task):
+        yield from ("", *_wrapped(paragraph))
+    if rows := flag_rows(task):
+        yield from ("", "Flags:", *columns(rows))
+    if task.examples:
+        yield from ("", "Examples:")
+    for example, text in task.examples.items():
+        yield from _wrapped(text, "  # ", "  # ")
+        yield from _continued(f"{program} {name}{example.removeprefix(task.path)}")
+
+
+def _width() -> int:
+    return max(NARROWEST, min(WIDTH, shutil.get_terminal_size().columns))
+
+
+def _wrapped(text: str, first: str = "", further: str = "") -> list[str]:
+    return textwrap.wrap(
+        text,
+        _width(),
+        initial_indent=first,
+        subsequent_indent=further or " " * len(first),
+        break_long_words=False,
+        break_on_hyphens=False,
+    )
+
+
+def _continued(command: str) -> Iterator[str]:
+    """Yield a command in lines that a shell reads as one."""
+    line = " "
+    for word in _SHELL_WORD.findall(command):
+        if len(f"{line} {word} \\") > _width():
+            yield f"{line} \\"
+            line = "   "
+        line += f" {word}"
+    yield line
+
+
+def mind_our_help() -> None:
+    """Wrap Invoke's help, once in a process."""
+    if getattr(Program.print_task_help, "minds_pgha", False):
+        return
+    print_task_help, display = Program.print_task_help, Program.display_with_columns
+
+    def explaining(self: Program, name: str) -> None:
+        task = self.collection[name]
+        if isinstance(task, ClusterTask):
+            print(*page(task, program_name(), name), sep="\n")
+        else:
+            print_task_help(self, name)
+
+    def displaying(self: Program, pairs: Sequence[tuple[str, str | None]], extra: str = "") -> None:
+        whole = self.list_format == "flat" and not self.list_root and not self.list_depth
+        tasks = {name: self.collection[name] for name in self.collection.task_names if whole}
+        ours = {name: task for name, task in tasks.items() if isinstance(task, ClusterTask)}
+        # One of ours that somebody gave an alias is listed as `status (st)`, and so stays here.
+        others = [pair for pair in pairs if pair[0] not in ours]
+        if others or not ours:
+            display(self, others, extra)
+        if ours:
+            print(*listing(ours, program_name()), sep="\n")
+
+    explaining.minds_pgha = True  # type: ignore[attr-defined]
+    Program.print_task_help = explaining  # type: ignore[method-assign]
+    Program.display_with_columns = displaying  # type: ignore[method-assign]

@@ -1,0 +1,113 @@
+"""Mistakes in the command line: a sentence, the next command, and exit code 2."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import sys
+from typing import TYPE_CHECKING
+
+from invoke.exceptions import Exit, ParseError
+from invoke.parser import parser as invoke_parser
+
+from pgha.tasks import typos
+from pgha.tasks.arguments import task_of
+from pgha.tasks.grammar import grammar
+from pgha.tasks.invocation import called_as, program_name
+
+if TYPE_CHECKING:
+    from invoke.parser.context import ParserContext
+
+_ENV = ("-e", "--env")
+
+
+class WrongUsage(ParseError, Exit):
+    """A parse error that ends Invoke's program with 2: `Program.run` takes an Exit's code first."""
+
+    def __init__(self, sentence: str, next: str, context: ParserContext | None = None) -> None:
+        ParseError.__init__(self, sentence, context)
+        self.sentence, self.next = sentence, next
+        self.message, self._code = None, 2
+
+    def __str__(self) -> str:
+        return f"{self.sentence}\n→ {self.next}" if self.next else self.sentence
+
+
+class UnknownWord(ParseError):
+    """A word that is no command, flag or value; the sentence repeats no password."""
+
+
+def is_meant_for_us(machine: invoke_parser.ParseMachine) -> bool:
+    if machine.context is not None and machine.context.name:
+        return bool(task_of(machine.context))
+    return any(map(task_of, machine.contexts.values()))
+
+
+def unknown_word(machine: invoke_parser.ParseMachine, word: str) -> str:
+    """Say that a word is unknown where it stands, and what may have been meant."""
+    context, commands = machine.context, [*machine.contexts, "help"]
+    flags = [] if context is None else list(context.flags)
+    if context is None or not context.name:
+        if word.startswith("-"):
+            return typos.unknown_flag(word, program_name(), flags)
+        return typos.unknown_command(word, commands)
+    # Invoke takes a mistyped flag for a missing positional argument, and stumbles later.
+    given = (str(each.value) for each in context.positional_args)
+    word = next((each for each in given if each.startswith("--")), word)
+    if word.startswith("-"):
+        return typos.unknown_flag(word, context.name, flags, repeat=not _takes_password(context))
+    return typos.extra_word(word, context.name, [*machine.contexts, *flags, "--help"])
+
+
+def _takes_password(context: ParserContext) -> bool:
+    return "password" in context.args or task_of(context).startswith("user.")
+
+
+def as_usage(error: ParseError) -> ParseError:
+    """The parse error with our exit code, where one of our tasks (or no task at all) was meant."""
+    if isinstance(error, WrongUsage):
+        return error
+    context, program = error.context, program_name()
+    if context is not None and context.name and not task_of(context):
+        return error  # somebody else's task, in whose file ours are mounted
+    sentence = str(error)
+    if context is not None and context.name:
+        if task_of(context).startswith("user.") and not isinstance(error, UnknownWord):
+            sentence = _without_words(context)
+        elif context.missing_positional_args:
+            missing = ", ".join(str(each.name).upper() for each in context.missing_positional_args)
+            sentence = f"{context.name} needs {missing}."
+        return wrong_usage(sentence, f"{program} --help {context.name}", context)
+    first = sys.argv[1].split("=")[0] if len(sys.argv) > 1 else ""
+    if any(first in flags for flags in grammar().values()):
+        sentence = f"{first} goes after the command's name."
+        return wrong_usage(sentence, f"{program} {_command_first(sys.argv[1:])}", context)
+    return wrong_usage(sentence, f"{program} --list", context)
+
+
+def _command_first(words: list[str]) -> str:
+    """Return the words in the order that was meant: `-e prod status` gives `status -e prod`."""
+    names = {called_as(command): command for command in grammar()}
+    # An environment may have a command's name.
+    free = (i for i, word in enumerate(words) if word in names and words[i - 1] not in _ENV)
+    at = next(free, None)
+    if at is None:
+        return "--list"
+    if names[words[at]].startswith("user.") or any("://" in word for word in words):
+        return f"--help {words[at]}"  # A word may be a password, or hold one.
+    return shlex.join((words[at], *words[:at], *words[at + 1 :]))
+
+
+def _without_words(context: ParserContext) -> str:
+    """What is wrong, without the words that were typed: any of them may be a password."""
+    if context.missing_positional_args:
+        return f"{context.name} needs the name of a role."
+    return f"{context.name} got a flag without its value."
+
+
+def wrong_usage(sentence: str, next: str, context: ParserContext | None) -> WrongUsage:
+    asked = sys.argv[1:]
+    if "--json" in asked and "--complete" not in asked:
+        document = {"ok": False, "error": sentence, "next": next, "exit_code": 2, "details": []}
+        print(json.dumps(document))
+    return WrongUsage(sentence, next, context)

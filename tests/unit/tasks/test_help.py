@@ -1,0 +1,111 @@
+"""Help fits 80 columns, breaks no word, and its examples work."""
+
+from __future__ import annotations
+
+import inspect
+import shlex
+
+import pytest
+
+from pgha.tasks import namespace
+from pgha.tasks.help import flag_rows, page
+from pgha.tasks.program import program
+from pgha.tasks.task import Group
+from pgha.tasks.usage import WrongUsage
+from tests.unit.tasks.test_tasks import NAMES, parse
+
+
+@pytest.fixture(autouse=True)
+def _called_as_pgha(monkeypatch):
+    monkeypatch.setenv("COLUMNS", "80")
+    monkeypatch.setattr("sys.argv", ["pgha"])
+    monkeypatch.setattr("sys.dont_write_bytecode", False)
+
+
+def printed(capsys, *words):
+    program.run(["pgha", *words], exit=False)
+    text = capsys.readouterr().out
+    assert [line for line in text.splitlines() if len(line) > 80] == []
+    return text
+
+
+def test_the_overview_has_each_command_on_one_line_under_its_group(capsys):
+    sections = {part.split(":\n")[0]: part for part in printed(capsys, "help").split("\n\n")}
+    for name in NAMES:
+        task = namespace[name]
+        lines = [line.split(maxsplit=1) for line in sections[task.group.value].splitlines()]
+        assert [name, task.__doc__.splitlines()[0]] in lines
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_a_commands_help_has_every_word_whole(name, capsys):
+    task = namespace[name]
+    texts = (inspect.getdoc(task), *(" ".join(row) for row in flag_rows(task)))
+    assert set(" ".join(texts).split()) <= set(printed(capsys, "help", name).split())
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_a_command_has_a_group_and_examples_that_it_accepts(name):
+    task = namespace[name]
+    assert task.group is not Group.OTHER
+    assert task.examples
+    for example in task.examples:
+        (context,) = parse(*shlex.split(example))
+        assert context.name == name
+        # It checks how the flags go together, and only returns the work.
+        assert callable(task.body(None, **context.as_kwargs))
+
+
+def test_an_example_that_is_too_long_goes_on_as_a_shell_reads_it(monkeypatch):
+    monkeypatch.setenv("COLUMNS", "50")
+    lines = list(page(namespace["restore"], "fab", "database.restore"))
+    assert max(map(len, lines)) <= 50
+    joined = " ".join("\n".join(lines).replace("\\\n", "").split())
+    assert "fab database.restore --to '10 minutes ago' --into before -e prod" in joined
+
+
+def test_y_is_yes():
+    assert parse("failover", "-fy")[0].as_kwargs == parse("failover", "-f", "--yes")[0].as_kwargs
+
+
+@pytest.mark.parametrize(
+    ("typed", "said"),
+    [
+        ("failver", "There is no command failver. Did you mean failover?"),
+        ("create bob", "There is no command create. Did you mean user.create?"),
+        ("xyzzy", "There is no command xyzzy."),
+        ("stop --dryrun", "stop has no flag --dryrun. Did you mean --dry-run?"),
+        ("restore --inplace", "restore has no flag --inplace. Did you mean --in-place?"),
+        ("stop statsu", "stop got a word that is no flag, value or command. Did you mean status?"),
+        ("user.create bob --pasword x", "user.create has no such flag. Did you mean --password?"),
+        ("user.delete --dry-rn bob", "user.delete has no such flag. Did you mean --dry-run?"),
+    ],
+)
+def test_a_mistyped_word_gets_a_suggestion(typed, said):
+    with pytest.raises(WrongUsage) as wrong:
+        parse(*typed.split())
+    assert (wrong.value.sentence, wrong.value.code) == (said, 2)
+
+
+@pytest.mark.parametrize(
+    "typed",
+    [
+        "init postgresql://me:hunter@old/",
+        "init --from postgresql://me@old/ hunter",
+        "init --password=hunter",
+        "postgresql://me:hunter@old/",
+        "user.create bob --hunter",
+        "user.creat bob hunter",
+        "user.create bob status hunter",
+        "help postgresql://me:hunter@old/",
+    ],
+)
+def test_no_mistake_repeats_a_password(typed):
+    with pytest.raises(WrongUsage) as wrong:
+        parse(*typed.split())
+    assert "hunter" not in str(wrong.value)
+
+
+def test_the_first_part_of_a_name_finds_the_commands_that_have_it():
+    with pytest.raises(WrongUsage, match=r"\nDid you mean user\.create, user\.delete, .* or user"):
+        parse("user")
