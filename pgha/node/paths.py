@@ -67,6 +67,9 @@ BACKUPS = Path("/var/lib/pgha/backups")
 RUN = Path("/run/pgha")
 LOCK = RUN / "verb.lock"
 LOG = RUN / "log"
+# The log's last FATAL and PANIC lines, and the postmaster that was started last. In memory: a full
+# or stalled disk must neither lose them nor hold up the log.
+FATAL_LINES, LAST_POSTMASTER = Path("/dev/shm/pgha-fatal"), Path("/dev/shm/pgha-postmaster")
 MAIN_PID = RUN / "main.pid"
 STATE_LOCK = RUN / "state.lock"
 HOLD = RUN / "hold.lock"

@@ -20,7 +20,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from pgha.node import paths, process
+from pgha.node import log, paths, process
 from pgha.node.agent import agent, keeper
 from pgha.node.agent.fork import Offspring
 from pgha.node.agent.watchdog import LOOK_S, Vigil, last_sign
@@ -123,9 +123,9 @@ class Main:
         self.ending = False
         self.log = _make_log()
         self.kept = [
-            # A program of its own carries the messages: this process may be slow, PostgreSQL's
+            # A process of its own carries the messages: this process may be slow, PostgreSQL's
             # log must not wait for it.
-            Kept("the log", lambda: _start_calmly(["/bin/cat"], stdin=self.log, stdout=2)),
+            Kept("the log", _start_carrier),
             Kept("sshd", lambda: _start_calmly(SSHD, stdin=subprocess.DEVNULL)),
         ]
         self.watch = os.pipe()
@@ -280,6 +280,12 @@ def _now() -> float:
 
 def _start_calmly(words: Sequence[str], **how: Any) -> subprocess.Popen[bytes]:
     return subprocess.Popen((*process.as_urgent_as_others(), *words), **how)
+
+
+def _start_carrier() -> Offspring:
+    return Offspring(
+        "pgha-log", log.carry, user="postgres", keeps=2, environment=process.environment()
+    )
 
 
 def _stamp(file: Path) -> int:

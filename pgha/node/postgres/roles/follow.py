@@ -247,7 +247,7 @@ def stand_by(node: Node) -> str:
 def _wait_streaming(node: Node, source: str, timeout_s: float) -> None:
     def look() -> tuple[bool | None, str]:
         if data.pid() is None:
-            raise Failed("not-streaming", "PostgreSQL ended; the container's log says why.")
+            raise postgres.exited("before it began to stream", "not-streaming")
         if not data.accepting():
             return None, f"it replays WAL, and follows {source} by itself after that"
         if streams_from(node, source):

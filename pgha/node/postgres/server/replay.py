@@ -52,8 +52,8 @@ def up_to(node: Node, lsn: int, passed: Callable[[int], None] = lambda lsn: None
         if patience.is_over(replayed):
             raise Failed(
                 "replay",
-                f"PostgreSQL replays nothing beyond {show_lsn(replayed)} since {SILENT_S:g} s, and"
-                f" {show_lsn(lsn)} is needed: its log says why.",
+                f"WAL replay has stood at {show_lsn(replayed)} for {SILENT_S:g} s, and must reach"
+                f" {show_lsn(lsn)}. See the container's log.",
             )
 
 
@@ -91,11 +91,11 @@ def to_last_segment(end: End) -> None:
         if reads is not None and reads >= last:
             return
         if data.pid() is None:
-            raise Failed("start", postgres.ENDED)
+            raise postgres.exited()
         if patience.is_over(reads):
             raise Failed(
                 "replay",
-                f"PostgreSQL recovers, and has not got on since {SILENT_S:g} s: its log says why.",
+                f"Recovery has made no progress for {SILENT_S:g} s. See the container's log.",
             )
         time.sleep(PAUSE_S)
 
@@ -106,11 +106,11 @@ def to_the_end_of_recovery() -> None:
     patience = Patience()
     while data.in_recovery_by_file() or not data.accepting():
         if data.pid() is None:
-            raise Failed("start", postgres.ENDED)
+            raise postgres.exited()
         if patience.is_over((postgres.reads_segment(), data.in_recovery_by_file())):
             raise Failed(
                 "promote",
-                f"PostgreSQL is still in recovery, and has not got on since {SILENT_S:g} s: its log"
-                " says why.",
+                f"PostgreSQL is still in recovery, and has made no progress for {SILENT_S:g} s."
+                " See the container's log.",
             )
         time.sleep(PAUSE_S)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import signal
 import time
@@ -11,7 +12,7 @@ from pathlib import Path
 from pgha.commands import postgres as commands
 from pgha.commands.limits_of_standbys import too_low
 from pgha.commands.lsn import segment_start
-from pgha.node import paths, process
+from pgha.node import log, paths, process
 from pgha.node.errors import Failed
 from pgha.node.postgres.disk import archive, tablespaces
 from pgha.node.postgres.disk.data import (
@@ -38,7 +39,11 @@ READY_S = 3.0
 CONSUMER_S, AGAIN_S = 0.6, 0.05
 
 
-ENDED = "PostgreSQL ended while it started; its log says why."
+def exited(when: str = "during startup", code: str = "start") -> Failed:
+    """Return the error for a server that is gone, with the lines of its log that say why."""
+    if why := log.why_it_exited():
+        return Failed(code, f"PostgreSQL exited {when}: {why}")
+    return Failed(code, f"PostgreSQL exited {when}. See the container's log (docker logs).")
 
 
 # --- start and stop ------------------------------------------------------------------------------
@@ -73,6 +78,8 @@ def launch(settings: Mapping[str, str] | None = None) -> None:
     words = commands.postmaster(bindir(), str(paths.DATA), str(paths.POSTGRESQL_CONF), own)
     for _ in range(3):
         server = process.spawn(words)
+        with contextlib.suppress(OSError):  # Only an error's text depends on it.
+            paths.LAST_POSTMASTER.write_text(str(server.pid))
         process.holds_within(lambda s=server: s.poll() is not None or pid() == s.pid, 10.0)  # type: ignore[misc]
         if pid() == server.pid:
             return
@@ -80,7 +87,7 @@ def launch(settings: Mapping[str, str] | None = None) -> None:
         # one ends at once.
         if not titles() or not process.holds_within(lambda: not titles(), 5.0):
             break
-    raise Failed("start", ENDED)
+    raise exited()
 
 
 def _configuration() -> list[str]:
@@ -115,7 +122,7 @@ def start_standby() -> None:
     launch()
     process.holds_within(lambda: accepting() or pid() is None, READY_S)
     if pid() is None:
-        raise Failed("start", ENDED)
+        raise exited()
 
 
 def promote() -> None:
@@ -132,7 +139,7 @@ def start(timeout_s: float = START_S) -> None:
     launch()
     ended = process.holds_within(lambda: accepting() or pid() is None, timeout_s)
     if pid() is None:
-        raise Failed("start", ENDED)
+        raise exited()
     if not ended:
         raise Failed("start", f"PostgreSQL takes no connections after {timeout_s:g} s.")
 

@@ -83,13 +83,13 @@ def test_a_replay_that_gets_on_is_waited_for_and_one_that_stands_still_is_not(
     monkeypatch.setattr(postgres, "reads_segment", lambda: next(at, 5) * SEGMENT_BYTES)
     replay.to_last_segment(END)  # 50 s each: minutes
     recovering(reads_segment=SEGMENT_BYTES)
-    with pytest.raises(VerbError, match="has not got on since 60 s"):
+    with pytest.raises(VerbError, match="no progress for 60 s"):
         replay.to_last_segment(END)
 
 
 def test_a_server_that_ended_is_not_waited_for(recovering: Callable[..., None]) -> None:
     recovering(reads_segment=None, pid=None)
-    with pytest.raises(VerbError, match="ended while it started"):
+    with pytest.raises(VerbError, match="exited during startup"):
         replay.to_last_segment(END)
 
 

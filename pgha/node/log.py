@@ -1,0 +1,80 @@
+"""Carry the servers' messages to the container's log, and remember why PostgreSQL exited.
+
+Only Docker has that log, and a node cannot read it. So the carrier keeps the few lines that an
+error has to quote.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import sys
+from collections import deque
+from collections.abc import Iterable
+
+from pgha.node import paths, process
+
+KEPT_LINES, LINE_BYTES, QUOTED_LINES = 200, 600, 3
+# How long the carrier may take to see the last words of a server that has exited.
+CARRIED_S = 0.5
+
+# By our log_line_prefix a session's line has `user@database` after the process: it is not kept.
+_FATAL = re.compile(rb"\[\d+\] (?:FATAL:|PANIC:|LOG:  startup process \(PID \d+\))[^\n]*")
+# In a connection string, quoted or not, and in a URI, of whose slashes a path keeps only one.
+_PASSWORD = re.compile(r"(?i)(password\s*=\s*).*|(://?[^:/\s]*:).*(?=@)")
+
+
+def carry() -> int:
+    """Copy the pipe to standard error for ever."""
+    process.be_calm()
+    pipe = os.open(paths.LOG, os.O_RDWR)
+    kept: deque[bytes] = deque(maxlen=KEPT_LINES)
+    unfinished = b""
+    while part := os.read(pipe, 1024 * 1024):
+        sys.stderr.buffer.write(part)
+        sys.stderr.buffer.flush()
+        whole, _, rest = (unfinished + part).rpartition(b"\n")
+        unfinished = rest[:LINE_BYTES]
+        if found := _FATAL.findall(whole):
+            kept.extend(line[:LINE_BYTES] for line in found)
+            with contextlib.suppress(OSError):  # Parallel queries may have filled it.
+                _store(kept)
+    return 0
+
+
+def _store(lines: Iterable[bytes]) -> None:
+    beside = paths.FATAL_LINES.with_suffix(".new")
+    beside.touch(mode=0o600)
+    beside.write_bytes(b"\n".join(lines))
+    beside.replace(paths.FATAL_LINES)
+
+
+def fatal_lines(text: str, postmaster: int) -> list[str]:
+    """Return what a postmaster and its startup process died of, without times and passwords.
+
+    `[7] FATAL:  could not load pg_hba.conf` gives `FATAL: could not load pg_hba.conf` for 7.
+    """
+    startups = re.findall(rf"^\[{postmaster}\] LOG:  startup process \(PID (\d+)\)", text, re.M)
+    processes = "|".join((str(postmaster), *startups))
+    fatal = re.findall(rf"^\[(?:{processes})\] ((?:FATAL|PANIC):.*)", text, re.M)
+    # A startup process that was killed has said nothing itself.
+    lines = fatal or re.findall(rf"^\[{postmaster}\] LOG:(.*)", text, re.M)
+    masked = (_PASSWORD.sub(r"\1\2***", " ".join(line.split())) for line in lines)
+    return list(masked)[:QUOTED_LINES]
+
+
+def why_it_exited() -> str:
+    """Return the fatal lines of the postmaster that was started last; "" if none is known."""
+    postmaster = process.read_pid(paths.LAST_POSTMASTER)
+    if postmaster is None:
+        return ""
+
+    def quoted() -> str:
+        try:
+            return "; ".join(fatal_lines(paths.FATAL_LINES.read_text(errors="replace"), postmaster))
+        except OSError:
+            return ""
+
+    process.holds_within(lambda: bool(quoted()), CARRIED_S)
+    return quoted()
