@@ -81,8 +81,8 @@ class Settings:
     master_node: str = variable(
         kinds.HOST_NAME,
         "node-0",
-        "The node on which `init` makes the primary; `failback` moves the primary back to it. In ha"
-        " mode the host's name.",
+        "The node on which `init` creates the primary; `failback` moves the primary back to it. "
+        "In ha mode, the host's name.",
     )
     standby_node: str = variable(
         kinds.HOST_NAME,
@@ -93,7 +93,8 @@ class Settings:
     witness_node: str = variable(
         kinds.MAYBE_HOST_NAME,
         "",
-        "The node that keeps the newest WAL and has a vote, but no database. Empty: no witness.",
+        "The witness: a node that votes and keeps the newest WAL, but has no database. Empty: no "
+        "witness.",
     )
 
     postgres_user: str = variable(
@@ -138,9 +139,8 @@ class Settings:
     postgres_backend_subnet: IPv4Network = variable(
         kinds.SUBNET,
         "10.0.0.0/24",
-        "The network between the nodes. A Docker Swarm that was not made by `init` has taken"
-        " 10.0.0.0/24 for itself, unless its --default-addr-pool said otherwise: choose another"
-        " subnet then.",
+        "The network between the nodes. A Docker Swarm that `init` did not create uses "
+        "10.0.0.0/24 itself, unless its --default-addr-pool differs: choose another subnet then.",
     )
     postgres_frontend_subnet: IPv4Network = variable(
         kinds.SUBNET, "10.0.1.0/24", "The network that applications join."
@@ -158,13 +158,14 @@ class Settings:
     tls: Tls = variable(
         kinds.choice(Tls),
         "on",
-        "on: who wants it connects to PostgreSQL and Pgpool-II encrypted. required: nobody connects"
-        " without encryption, and the nodes replicate with it. off: there is none.",
+        "on: PostgreSQL and Pgpool-II offer TLS, and clients choose. required: every client must "
+        "use TLS, and replication does too. off: no TLS.",
     )
     tls_names: tuple[str, ...] = variable(
         kinds.KNOWN_AS,
         "",
-        "Further names and addresses by which clients know the nodes, for their certificates.",
+        "More host names and IP addresses for the nodes' certificates: those to which clients "
+        "connect.",
     )
     tls_files: str = variable(
         kinds.MAYBE_FILE,
@@ -175,15 +176,15 @@ class Settings:
     publish: tuple[str, ...] = variable(
         kinds.OWN_ADDRESSES,
         "",
-        "At which addresses of the hosts clients outside Docker reach PGPOOL_PORT and PGPORT: one"
-        " for each node, in the order of the nodes here, or one for all (0.0.0.0: every address)."
-        " Empty: only containers on the cluster's networks connect.",
+        "The hosts' addresses at which clients outside Docker reach PGPOOL_PORT and PGPORT: one "
+        "for each node, in the order of the nodes here, or one for all (0.0.0.0: every address). "
+        "Empty: only containers on the cluster's networks connect.",
     )
     backend_encryption: bool = variable(
         kinds.ON_OFF,
         "off",
-        "on: what goes over the backend network between hosts is encrypted (IPsec: IP protocol 50"
-        " must pass). Not used in single mode.",
+        "on: IPsec encrypts the backend network between the hosts; firewalls must let IP protocol"
+        " 50 pass. Not used in single mode.",
     )
     swarm_interface: str = variable(
         kinds.INTERFACE,
@@ -196,9 +197,8 @@ class Settings:
     synchronous_mode: SynchronousMode = variable(
         kinds.choice(SynchronousMode),
         "auto",
-        "on: a commit is done when a majority of the nodes has it on disk. off: when the primary"
-        " has it; a lost primary can then lose commits. auto: on with three nodes or"
-        " more, else off.",
+        "on: a commit returns when a majority of the nodes has it on disk. off: when the primary "
+        "has it; a failover can then lose commits. auto: on with three nodes or more, else off.",
         opens="Replication and failover",
     )
     auto_failover: bool = variable(
@@ -209,8 +209,8 @@ class Settings:
     auto_recovery: bool = variable(
         kinds.ON_OFF,
         "on",
-        "Whether a replaced primary becomes a standby again without an operator, unless it needs a"
-        " new copy of the data. off: it stays fenced until `recovery`.",
+        "Whether a former primary rejoins as a standby by itself, unless it needs a new copy of "
+        "the data. off: it stays fenced until `recovery`.",
     )
     election_timeout: float = variable(
         kinds.seconds(1.0, 60),
@@ -249,21 +249,21 @@ class Settings:
     archive_max_mb: int = variable(
         kinds.whole(32, 99_999_999, "a number of megabytes"),
         "1024",
-        "How much WAL CLUSTER_ARCHIVE keeps at most, in MB: older WAL is removed, but never the"
-        " newest 64 MB. The witness keeps more where a node that is away may still lack it.",
+        "The most WAL that CLUSTER_ARCHIVE keeps, in MB. Older WAL is removed, but never the "
+        "newest 64 MB. The witness keeps more if an absent node may still need it.",
     )
     wal_keep_max_mb: int = variable(
         kinds.whole(32, 99_999_999, "a number of megabytes", or_zero=True),
         "0",
-        "How much WAL a primary keeps at most for nodes that are away, in MB; 0: what its disk has"
-        " room for, less a tenth that stays free. A node that lacks more needs `recovery -f`. WAL"
-        " that a copy under way needs is kept beyond this limit.",
+        "The most WAL that a primary keeps for absent nodes, in MB; 0: as much as fits while a "
+        "tenth of the disk stays free. A node that falls further behind needs `recovery -f`. WAL "
+        "for a copy in progress is kept beyond this limit.",
     )
     postgres_locale_provider: LocaleProvider = variable(
         kinds.choice(LocaleProvider),
         "builtin",
-        "Who sorts texts. builtin: PostgreSQL itself, so that no change of the image's libraries"
-        " can break an index.",
+        "The locale provider, which decides how text sorts. builtin: PostgreSQL's own, so that no"
+        " update of the image's libraries can break an index.",
     )
     postgres_locale: str = variable(
         kinds.LOCALE, "C.UTF-8", "The locale of new databases, as its provider calls it."
@@ -277,14 +277,14 @@ class Settings:
     shm_size_mb: int = variable(
         kinds.whole(64, 99_999_999, "a number of megabytes"),
         "2048",
-        "What a container's shared memory may take, in MB: parallel queries need it.",
+        "The size of each container's shared memory (/dev/shm), in MB; parallel queries use it.",
     )
     postgresql_conf: str = variable(
         kinds.MAYBE_FILE,
         "",
-        "PostgreSQL's own settings (work_mem, shared_preload_libraries and so on), in a file with"
-        " the syntax of postgresql.conf. Its path counts from the directory of this file. Empty:"
-        " NAME.postgresql.conf beside this NAME.env, if there is one.",
+        "A file with PostgreSQL's own settings (work_mem, shared_preload_libraries and so on), in"
+        " the syntax of postgresql.conf. The path is relative to the env file. Empty: "
+        "NAME.postgresql.conf beside NAME.env, if there is one.",
     )
 
     backup_repo: str = variable(
@@ -298,18 +298,19 @@ class Settings:
     backup_keep: int = variable(
         kinds.whole(1, 9999, "a number of days"),
         "14",
-        "For how many days back any second can be restored. Older backups are removed.",
+        "The retention in days: point-in-time recovery reaches any second that far back. Older "
+        "backups are removed.",
     )
     backup_schedule: str = variable(
         backups.SCHEDULE,
         "",
-        "When a backup is made each day, in UTC. Empty: only `inv backup` makes one.",
+        "The time of the daily backup, in UTC. Empty: only `inv backup` makes one.",
     )
     backup_rehearse: int = variable(
         kinds.whole(1, 999, "a number of days", or_zero=True),
         "0",
-        "After how many days the newest backup is tried again: the witness restores it and reads"
-        " every table. 0: only `inv restore --rehearse` tries it.",
+        "The days between restore tests, in which the witness restores the newest backup and "
+        "reads every table. 0: only `inv restore --rehearse` tests it.",
     )
     backup_key: Secret = variable(
         kinds.MAYBE_PASSWORD,
@@ -324,15 +325,15 @@ class Settings:
     backup_s3_region: str = variable(
         backups.REGION, "us-east-1", "With s3://: the storage's region."
     )
-    backup_s3_key: Secret = variable(kinds.MAYBE_PASSWORD, "", "With s3://: the access key's name.")
+    backup_s3_key: Secret = variable(kinds.MAYBE_PASSWORD, "", "With s3://: the access key ID.")
     backup_s3_secret: Secret = variable(
-        kinds.MAYBE_PASSWORD, "", "With s3://: the access key's secret."
+        kinds.MAYBE_PASSWORD, "", "With s3://: the secret access key."
     )
     backup_s3_verify: bool = variable(
         kinds.ON_OFF,
         "on",
-        "With s3://: whether the storage's certificate must come from an authority that Debian"
-        " knows. off: for storage with a certificate of its own.",
+        "With s3://: whether the storage's certificate must come from a certificate authority "
+        "that Debian trusts. off: for a self-signed certificate.",
     )
     backup_sftp_fingerprint: str = variable(
         backups.MAYBE_FINGERPRINT,
@@ -343,8 +344,8 @@ class Settings:
     docker_hub_image: bool = variable(
         kinds.TRUE_FALSE,
         "true",
-        "true: pull the image, if DOCKER_HUB_IMAGE_NAME names another one than its default. Else it"
-        " is built here.",
+        "true: pull the image, unless DOCKER_HUB_IMAGE_NAME has its default. Otherwise pgha "
+        "builds it.",
         opens="The image",
     )
     docker_hub_image_name: str = variable(
@@ -381,9 +382,9 @@ class Settings:
     pgpool_suite: str = variable(
         kinds.pattern(r"[a-z]*", "auto, a Debian suite such as forky, or an empty value"),
         "auto",
-        "Where Pgpool-II comes from. auto: pgha builds it from Debian 13's source, with patches."
-        " A Debian suite: that suite's package, by the base's own mirror. Empty: the package of the"
-        " base or of APT_SOURCE. The packages have faults that applications meet.",
+        "Where Pgpool-II comes from. auto: pgha builds it from Debian 13's source, with patches. "
+        "A Debian suite: that suite's package, from the base image's mirror. Empty: the package "
+        "of the base image or of APT_SOURCE. The packages have bugs that affect applications.",
     )
     locales: tuple[Locale, ...] = variable(
         LOCALES,
@@ -401,22 +402,22 @@ class Settings:
     compose_http_timeout: int = variable(
         kinds.whole(1, 86_400, "a number of seconds"),
         "300",
-        "How long a Docker command that makes something may take, in seconds; one that builds or"
-        " moves an image, how long it may say nothing.",
+        "The time limit of a Docker command that creates something, in seconds. For one that "
+        "builds or transfers an image, the limit is on the time without output.",
         opens="Docker and SSH",
     )
     stop_timeout: int = variable(
         kinds.whole(1, 86_400, "a number of seconds"),
         "120",
-        "How long Docker waits for a container that ends (`docker stop`, a host that goes down) "
-        "before it kills it, in seconds. PostgreSQL is shut down fast within the first 100 of "
-        "them, immediately after that; less than 120 may cut it off.",
+        "How long Docker waits for a stopping container (`docker stop`, a host's shutdown) before"
+        " it kills it, in seconds. PostgreSQL gets 100 s for a fast shutdown, then an immediate "
+        "one; less than 120 may cut that short.",
     )
     log_max_mb: int = variable(
         kinds.whole(1, 99_999_999, "a number of megabytes"),
         "50",
-        "How much of a container's log the engine keeps, in MB, in four files together; the oldest "
-        "goes first.",
+        "The most that Docker keeps of a container's log, in MB, in four files together; the "
+        "oldest goes first.",
     )
     machine_storage_path: str = variable(
         kinds.MAYBE_FILE,
@@ -446,8 +447,8 @@ class Settings:
     sudo_password: Secret = variable(
         kinds.MAYBE_PASSWORD,
         "",
-        "sudo's password on the hosts, for a user who is not in Docker's group and whom sudo asks."
-        " Empty: you are asked for it, if there is a terminal.",
+        "The password for sudo on the hosts, if the user is not in Docker's group and sudo asks "
+        "for one. Empty: you are asked for it, if there is a terminal.",
     )
     debug: bool = variable(
         kinds.ONE_ZERO, "0", "1: show every command that is run, with secrets masked."
