@@ -308,7 +308,7 @@ def _verified(step: Step, state: ClusterState, world: World) -> ClusterState:
         if over or spent_s > limit_s:
             after_s = spent_s if over else limit_s
             raise Failed(
-                f"«{step.title}» was done, but after {after_s:.0f} s{since} it is not so that "
+                f"«{step.title}» ran, but after {after_s:.0f} s{since} pgha could not confirm that "
                 f"{step.ensures.words}.",
                 next="inv status",
                 details=_seen(step.ensures, state),

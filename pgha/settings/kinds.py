@@ -214,8 +214,10 @@ def _host_name(text: str) -> str:
     # By the name pgha nodes connect to one another for what is to count for no quorum.
     if text.casefold() == "pgha":
         raise Unfit("a name other than pgha")
-    if text.casefold() == "localhost" or re.fullmatch(r"([0-9]+|.*\.[0-9]+)", text):
-        raise Unfit("a name that is neither localhost nor looks like an address")
+    if text.casefold() == "localhost":
+        raise Unfit("a name other than localhost")
+    if re.fullmatch(r"([0-9]+|.*\.[0-9]+)", text):
+        raise Unfit("a host name such as db1 (not an IP address or a number)")
     return text
 
 

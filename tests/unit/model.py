@@ -613,7 +613,7 @@ class Model:
         if (timeline_of(source.log), len(source.log)) <= (timeline_of(node.log), len(node.log)):
             return
         if source.log[: len(node.log)] != node.log:
-            raise VerbFailed(f"WAL on {node.name} is no beginning of that of {source.name}.")
+            raise VerbFailed(f"{node.name}'s WAL has diverged from {source.name}'s.")
         if "fetch brings nothing" not in self.mutations:
             node.append(source.log[len(node.log) :])
 

@@ -204,5 +204,5 @@ def loss(lost: str, moment: str) -> str:
     """Return the sentences about a route that ends too early."""
     return (
         f"The segment {lost} of WAL is missing or damaged in the repository. The last moment that "
-        f"can be had is {moment}."
+        f"can be restored is {moment}."
     )

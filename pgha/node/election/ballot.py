@@ -323,7 +323,7 @@ class Ballot:
                 self._pauses.clear()
                 self._trouble.over()
             return
-        text = f"{self.config.me} won the vote but cannot lead: {result.said}"
+        text = f"{self.config.me} won the election but cannot become the primary: {result.said}"
         out.append(Say("lost-out", text, {"term": self._term, "code": result.code}))
         self._trouble.why = text
         self.give_up()

@@ -24,7 +24,7 @@ from pgha.node.report import Role
 REWIND_S, REWIND_MAX_S = 2.0, 60.0
 # After so many people are told what helps for certain.
 REWINDS = 3
-ENDS = "what is started here ends at once; the container's log says why"
+ENDS = "its server exits right after each start; see the container's log"
 
 
 class Rejoining:

@@ -92,11 +92,16 @@ def _know_no_lives(state: ClusterState) -> bool:
     return any(each is None or each.life is None for each in told)
 
 
+def _loss(source: Origin) -> str:
+    """Say which writes the restore discards."""
+    since = source.until if source.until.at and not source.lost else source.moment
+    return f"The restore discards everything that was written after {since}."
+
+
 def preparation(state: ClusterState, provision: Provision, source: Origin, where: Layout) -> Plan:
     """Plan the replay beside the data. Raises Refused."""
     _require_all(state, source)
-    name, since = where.node, source.until if source.until.at and not source.lost else source.moment
-    loses = f"The cluster loses everything that was written since {since}."
+    name, loses = where.node, _loss(source)
     if where.cramped:
         loses += f" The present data of {' and '.join(where.cramped)} are deleted, not moved aside."
     make_room: tuple[Step, ...] = ()

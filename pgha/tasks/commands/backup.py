@@ -55,10 +55,12 @@ def backup(
     "restore",
     group=Group.BACKUPS,
     examples={
-        "restore --to '10 minutes ago' --into before -e prod": "Look at earlier data in a second "
-        "cluster, called before.",
-        "restore --to '2026-12-21 10:30:00Z' --in-place -e prod": "Take this cluster back to that "
-        "time.",
+        "restore --to '10 minutes ago' --into before -e prod": (
+            "Look at earlier data in a second cluster; its commands take -e before."
+        ),
+        "restore --to '2026-12-21 10:30:00Z' --in-place -e prod": (
+            "Take this cluster back to that time."
+        ),
         "restore --rehearse -e prod": "Test the newest backup.",
     },
     help={

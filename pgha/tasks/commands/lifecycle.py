@@ -49,9 +49,9 @@ def build(
     group=Group.SETUP,
     examples={
         "init -e prod": "Create an empty cluster.",
-        "init --from postgresql://admin@old:5432/ --password-file pw -e prod": "Create it with a "
-        "copy of another "
-        "server.",
+        "init --from postgresql://admin@old:5432/ --password-file pw -e prod": (
+            "Create it with a copy of another server."
+        ),
     },
     help={
         "force": "Move an earlier cluster's data and configuration aside, with a time stamp; "

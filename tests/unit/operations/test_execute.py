@@ -200,7 +200,9 @@ def test_what_was_true_before_an_action_is_looked_at_again_after_it() -> None:
 
 def test_a_result_that_does_not_come_fails_with_what_was_last_seen() -> None:
     world = Told(HEALTHY)
-    with pytest.raises(Failed, match="after 5 s it is not so that the moon is full") as failure:
+    with pytest.raises(
+        Failed, match="after 5 s pgha could not confirm that the moon is full"
+    ) as failure:
         run(world, step("a", ensures=always(False)))
     assert failure.value.next == "inv status"
     assert failure.value.details == ("node-1 was last seen as standby.", "Nothing was done before.")
@@ -209,7 +211,7 @@ def test_a_result_that_does_not_come_fails_with_what_was_last_seen() -> None:
 def test_nobody_waits_for_what_will_not_come() -> None:
     """A container that has ended again."""
     over = Condition("it runs", ("node-1",), lambda _: False, lambda _: True)
-    with pytest.raises(Failed, match="after 0 s it is not so that it runs"):
+    with pytest.raises(Failed, match="after 0 s pgha could not confirm that it runs"):
         run(Told(HEALTHY), step("a", ensures=over))
 
 
@@ -286,7 +288,7 @@ def test_what_was_done_beside_a_step_that_failed_is_told() -> None:
 def test_what_was_verified_counts_where_a_later_step_of_its_stage_is_not_so() -> None:
     world, recorder = Told(HEALTHY), Recorder()
     plan = Plan("all", stages((step("a"), step("b", ensures=always(False)), step("c"))))
-    with pytest.raises(Failed, match="«b» was done, but after 5 s") as failure:
+    with pytest.raises(Failed, match="«b» ran, but after 5 s") as failure:
         execute(plan, HEALTHY, world, recorder)
     assert failure.value.details[-2:] == ("Done before: a.", "Done before: c.")
     assert recorder.finished_ones == ["a", "c"]
@@ -388,7 +390,7 @@ def test_a_node_that_is_too_busy_to_tell_what_came_of_a_step_is_waited_for():
     world = Mute(HEALTHY, becomes_true_after=10_000)
     begun = step("a", ensures=has_role("node-0", Role.PRIMARY))
     seen = HEALTHY.with_nodes(*world.observe())
-    with pytest.raises(Failed, match=f"after {UNTOLD_S:.0f} s it is not so"):
+    with pytest.raises(Failed, match=f"after {UNTOLD_S:.0f} s pgha could not confirm"):
         execute(Plan("all", ((begun,),)), seen, world, Listener())
     assert UNTOLD_S < world.clock < UNTOLD_S + 5
 
@@ -426,6 +428,8 @@ def test_a_node_that_replays_is_waited_for_as_long_as_it_gets_on() -> None:
 def test_one_that_gets_on_no_more_is_given_up() -> None:
     world = Replaying(stops_at=100, ends_at=1000)
     plan = Plan("x", stages(step("bring it back", ensures=world.condition())))
-    with pytest.raises(Failed, match="after 5 s without progress it is not so that it streams"):
+    with pytest.raises(
+        Failed, match="after 5 s without progress pgha could not confirm that it streams"
+    ):
         execute(plan, HEALTHY, world, Listener())
     assert 100.0 < world.clock < 110.0

@@ -395,10 +395,14 @@ BAD = [
     *(
         (
             f"STANDBY_NODE={name}",
-            f"STANDBY_NODE={name}: a name that is neither localhost nor looks like an address "
+            f"STANDBY_NODE={name}: a host name such as db1 (not an IP address or a number) "
             "was expected",
         )
-        for name in ("localhost", "LocalHost", "10.0.0.3", "7", "a.7")
+        for name in ("10.0.0.3", "7", "a.7")
+    ),
+    *(
+        (f"STANDBY_NODE={name}", f"STANDBY_NODE={name}: a name other than localhost was expected")
+        for name in ("localhost", "LocalHost")
     ),
     (
         "STANDBY_NODE=Node-0",

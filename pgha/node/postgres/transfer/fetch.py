@@ -286,7 +286,7 @@ def _receive(
         verify()
         return None
     if not is_beginning_of(mine.timeline, mine.lsn, theirs.history, theirs.timeline):
-        raise Refused("diverged", f"WAL here is no beginning of that of {source}.")
+        raise Refused("diverged", f"This node's WAL has diverged from {source}'s.")
     if not files:
         raise Failed("wal-gone", f"{source} no longer has the WAL that this node lacks.")
     if up_to < theirs.lsn and up_to <= mine.lsn:
@@ -330,7 +330,7 @@ def _require_same_bytes(mine: End, source: str, segments: list[Path]) -> None:
         if common <= 0:
             continue
         if start not in own or own[start][:common] != file.read_bytes()[:common]:
-            raise Refused("diverged", f"WAL of {source} differs from ours before our own end.")
+            raise Refused("diverged", f"This node's WAL differs from {source}'s at the same LSN.")
 
 
 def _own_segments(mine: End) -> list[tuple[int, bytes]]:

@@ -133,8 +133,8 @@ def require_beginning(end: End, upstream: Upstream) -> None:
     if not is_beginning_of(end.timeline, end.lsn, upstream.history, upstream.timeline):
         raise Refused(
             "diverged",
-            f"WAL here ends at {show_lsn(end.lsn)} of timeline {end.timeline}, which is no part of"
-            f" the history of {upstream.name} (timeline {upstream.timeline}).",
+            f"This node's WAL has diverged from {upstream.name}'s (timeline {upstream.timeline}):"
+            f" it ends at {show_lsn(end.lsn)} of timeline {end.timeline}.",
         )
 
 
@@ -143,8 +143,8 @@ def require_the_rest(end: End, upstream: Upstream) -> None:
     if end.lsn // SEGMENT_BYTES * SEGMENT_BYTES < upstream.oldest:
         raise Refused(
             "wal-gone",
-            f"WAL here ends at {show_lsn(end.lsn)}, and {upstream.name} has none before"
-            f" {show_lsn(upstream.oldest)} any more.",
+            f"This node's WAL ends at {show_lsn(end.lsn)}, but {upstream.name} has already removed"
+            f" the WAL before {show_lsn(upstream.oldest)}.",
         )
 
 

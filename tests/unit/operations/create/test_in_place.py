@@ -79,8 +79,14 @@ def test_nothing_stops_while_the_data_are_made_and_the_operator_is_asked_before(
     plan = preparation(running(), provision(), SOURCE, Layout("node-0"))
     assert plan.titles == ("Restore db as it was at 1970-01-01 00:50:00Z, on node-0",)
     assert plan.loses == (
-        "The cluster loses everything that was written since 1970-01-01 00:50:00Z."
+        "The restore discards everything that was written after 1970-01-01 00:50:00Z."
     )
+
+
+def test_a_restore_to_latest_names_the_time_after_which_writes_are_lost() -> None:
+    latest = replace(SOURCE, until=moment_of("latest"), moment="1970-01-01 00:59:00Z")
+    plan = preparation(running(), provision(), latest, Layout("node-0"))
+    assert plan.loses.endswith("written after 1970-01-01 00:59:00Z.")
 
 
 def test_every_node_stops_and_the_last_wal_is_shipped_before_one_has_older_data() -> None:
