@@ -205,7 +205,7 @@ def _run_stage(
     for step in stage:
         state = _waited_for(step.needs, state, world)
         if not step.needs.holds(state):
-            words = f"«{step.title}» needs that {step.needs.words}, and {_why_not(step, state)}."
+            words = f"«{step.title}» requires that {step.needs.words}, but {_why_not(step, state)}."
             course.fail(step, Failed(words))
     stage = course.spare(stage)
     begun = world.now()
@@ -254,7 +254,7 @@ def _waited_for(needs: Condition, state: ClusterState, world: World) -> ClusterS
 
 def _why_not(step: Step, state: ClusterState) -> str:
     untold = [name for name in step.needs.nodes if state.node(name).is_untold]
-    return f"{' and '.join(untold)} did not tell in time" if untold else "that is not so"
+    return f"{' and '.join(untold)} did not answer in time" if untold else "that is not the case"
 
 
 def _verify(

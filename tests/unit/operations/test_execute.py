@@ -125,7 +125,7 @@ def test_stages_run_one_after_the_other() -> None:
 
 def test_a_step_whose_needs_do_not_hold_is_not_done() -> None:
     world = Told(HEALTHY)
-    with pytest.raises(Failed, match="«b» needs that the moon is full") as failure:
+    with pytest.raises(Failed, match="«b» requires that the moon is full") as failure:
         run(world, step("a"), step("b", needs=always(False)))
     assert failure.value.details == ("Done before: a.",)
     assert failure.value.next == "inv status"
@@ -380,7 +380,7 @@ def test_a_node_that_never_tells_what_it_is_is_named():
     world = Mute(HEALTHY, becomes_true_after=10_000)
     needed = step("a", needs=has_role("node-0", Role.PRIMARY))
     seen = HEALTHY.with_nodes(*world.observe())
-    with pytest.raises(Failed, match="and node-0 did not tell in time") as failure:
+    with pytest.raises(Failed, match="but node-0 did not answer in time") as failure:
         execute(Plan("all", ((needed,),)), seen, world, Listener())
     assert failure.value.exit_code == 1
     assert UNTOLD_S < world.clock < UNTOLD_S + 5
