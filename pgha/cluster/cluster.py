@@ -56,7 +56,7 @@ class Cluster:
         server: ServerSettings = NOTHING,
     ) -> None:
         self._context = Context(settings, source, server, listener, observer, ask, by)
-        self.settings = settings
+        self.settings, self.source = settings, source
 
     @property
     def topology(self) -> Topology:

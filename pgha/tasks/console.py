@@ -341,6 +341,7 @@ def plan_document(plan: Plan, state: ClusterState, caller: Caller) -> dict[str, 
     return {
         "ok": True,
         "dry_run": True,
+        "cluster": state.topology.cluster,
         "title": plan.title,
         "loses": plan.loses,
         "notes": [caller.typed(note) for note in plan.notes],
@@ -363,6 +364,7 @@ def plan_document(plan: Plan, state: ClusterState, caller: Caller) -> dict[str, 
 def outcome_document(outcome: Outcome, caller: Caller) -> dict[str, object]:
     return {
         "ok": True,
+        "cluster": outcome.state.topology.cluster,
         "title": outcome.plan.title,
         "notes": [caller.typed(note) for note in outcome.plan.notes],
         "steps": [

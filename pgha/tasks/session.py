@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import glob
+import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -27,13 +29,14 @@ class How:
 
 @dataclass(frozen=True)
 class Session:
-    """root: the directory below which env/ lies."""
+    """root: the directory below which env/ lies. changes: the command changes something."""
 
     printer: Printer
     env: str | None
     dry_run: bool
     yes: bool
     root: Path
+    changes: bool = False
 
     @contextmanager
     def cluster(self) -> Iterator[Cluster]:
@@ -50,6 +53,8 @@ class Session:
             tell=None if self.printer.caller.as_json else self.printer.say,
         ) as cluster:
             progress.debug = cluster.settings.debug
+            if self.changes and cluster.source and not self.printer.caller.as_json:
+                self.printer.say(f"Cluster {cluster.topology.cluster} ({cluster.source.shown})")
             yield cluster
 
     @property
@@ -57,34 +62,55 @@ class Session:
         return How(self.dry_run, (lambda plan: True) if self.yes else self.printer.confirm)
 
 
-# What a task's function returns: the work, to be done with a session, which tells the exit code. So
-# the function itself is no more than its flags.
-Work = Callable[[Session], int]
+@dataclass(frozen=True)
+class Ended:
+    """A result that has an exit code of its own."""
+
+    result: object
+    exit_code: int
+
+
+# What a task's function returns: the work, to be done with a session. So the function itself is no
+# more than its flags. The work returns the task's result, or Ended.
+Work = Callable[[Session], object]
 
 
 def changes(operation: Callable[[Cluster, How], Outcome]) -> Work:
     """The work of a command that changes something: its plan with --dry-run, else what was done."""
 
-    def work(session: Session) -> int:
+    def work(session: Session) -> Outcome:
         with session.cluster() as cluster:
             outcome = operation(cluster, session.how)
             if session.dry_run:
                 session.printer.plan(outcome)
             else:
                 session.printer.outcome(outcome)
-        return 0
+        return outcome
 
     return work
 
 
 def root_of(env: str | None, cwd: Path, project: str | None) -> Path:
-    """Where env/ is looked for: here, else where the tasks file is that Invoke found further up.
+    """Where env/ is looked for: here, else where the tasks file is that Invoke found further up,
+    else in the nearest directory above that has env files.
 
     Without this, a command in a subdirectory would silently work on the package's default
     environment and not on the project's.
     """
-    if project is None or (cwd / "env").is_dir() or "/" in (env or ""):
+    if "/" in (env or "") or _has_env_files(cwd):
         return cwd
-    if env is not None and env.endswith(".env") and (cwd / env).is_file():
+    if env is not None and env.endswith(".env") and os.path.isfile(cwd / env):
         return cwd
-    return Path(project) if (Path(project) / "env").is_dir() else cwd
+    if project is not None and os.path.isdir(Path(project, "env")):
+        return Path(project)
+    return next((up for up in cwd.parents if _has_env_files(up) and _is_ours(up / "env")), cwd)
+
+
+def _has_env_files(directory: Path) -> bool:
+    """A virtual environment is often called env/ too."""
+    return bool(glob.glob("env/*.env", root_dir=directory))
+
+
+def _is_ours(directory: Path) -> bool:
+    """Anybody can make /tmp/env, and an env file names hosts and a command to run."""
+    return directory.lstat().st_uid in (0, os.geteuid())

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import inspect
 import os
 import sys
 import tempfile
@@ -10,27 +11,28 @@ import termios
 import traceback
 from collections.abc import Callable
 from enum import Enum
-from pathlib import Path
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any
 
 from invoke.context import Context
 from invoke.exceptions import Exit
 from invoke.parser.argument import Argument
 from invoke.tasks import Task
 
-from pgha.errors import PghaError, Usage
+from pgha.errors import PghaError
 from pgha.tasks.arguments import ClusterArgument
+from pgha.tasks.calling import session_of
 from pgha.tasks.interrupts import Interrupted, as_interruption, catching
 from pgha.tasks.invocation import SHORT, Invocation
 from pgha.tasks.leaving import will_end_with
 from pgha.tasks.parsing import decides
+from pgha.tasks.session import Ended, Work
 
 if TYPE_CHECKING:
     from pgha.tasks.console import Printer
-    from pgha.tasks.session import Session, Work
 
 HELP = {
-    "env NAME": "The cluster: env/NAME.env, or a path. Default: PGHA_ENV, else env/default.env.",
+    "env NAME": "The cluster: env/NAME.env, or a path. Default: PGHA_ENV, else that of"
+    " invoke.yaml, else env/default.env.",
     "dry-run": "Print the plan with its commands, and change nothing.",
     "yes": "Do not ask for confirmation, even if data may be lost.",
     "json": "Print one JSON document on standard output, and nothing else.",
@@ -49,6 +51,14 @@ class Group(Enum):
     BACKUPS = "Backup and restore"
     CLEAN_UP = "Clean up"
     OTHER = "Other"
+
+
+class TaskExit(Exit):
+    """A task ended with another code than 0. result: its result, such as a Status, or its error."""
+
+    def __init__(self, ended: Ended) -> None:
+        super().__init__(code=ended.exit_code)
+        self.result = ended.result
 
 
 class ClusterTask(Task[Callable[..., Any]]):
@@ -95,52 +105,65 @@ class ClusterTask(Task[Callable[..., Any]]):
         ]
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
-        """Run it. Raises invoke.exceptions.Exit with the code, unless that is 0."""
+        """Run it, and return its result.
+
+        Raises TaskExit unless the exit code is 0; TypeError for arguments that it does not take.
+        """
         from pgha.tasks.console import Printer
 
-        given = dict(zip(self.argspec(self.body).parameters, args[1:], strict=False))
-        flags = {**self._defaults(), **given, **kwargs}
-        invocation = Invocation.of(self.path, flags, self._defaults())
+        if not args or not isinstance(args[0], Context):
+            raise TypeError(f"{self.path} takes a Context or a Connection as its first argument.")
+        try:
+            _, *given = inspect.signature(self.body).bind(*args, **kwargs).arguments.items()
+        except TypeError as error:
+            raise TypeError(f"{self.path}: {error}") from None
+        invocation = Invocation.of(self.path, {**self._defaults(), **dict(given)}, self._defaults())
         will_end_with(None)
         with catching():
-            code = self._ended(Printer(invocation), invocation, *args, **kwargs)
+            ended = self._ended(Printer(invocation), invocation, *args, **kwargs)
+        code = ended.exit_code
         # Where other tasks follow a success, the code is theirs to say.
         will_end_with(code if decides(code) else None)
         if code:
-            raise Exit(code=code)
+            raise TaskExit(ended)
+        return ended.result
 
-    def _ended(self, printer: Printer, invocation: Invocation, *args: Any, **kwargs: Any) -> int:
-        """Do the work, say how it ended, and with which exit code."""
+    def _ended(
+        self, printer: Printer, invocation: Invocation, /, *args: Any, **kwargs: Any
+    ) -> Ended:
+        """Do the work, and say how it ended."""
         try:
             return self._said(printer, invocation, *args, **kwargs)
-        except OSError:
+        except OSError as error:
             if not _terminal_is_gone():
                 raise
             _reader_went_away()
-            return 1
+            return Ended(error, 1)
 
-    def _said(self, printer: Printer, invocation: Invocation, *args: Any, **kwargs: Any) -> int:
+    def _said(
+        self, printer: Printer, invocation: Invocation, /, *args: Any, **kwargs: Any
+    ) -> Ended:
         try:
-            _mind_the_caller(args[0], invocation)
+            session = session_of(args[0], invocation, printer, self)
             with as_interruption():
                 work: Work = super().__call__(*args, **kwargs)
-                code = work(_session(args[0], invocation, printer))
+                result = work(session)
             printer.flush()
-            return code
+            return result if isinstance(result, Ended) else Ended(result, 0)
         except PghaError as error:
             printer.error(error)
-            return error.exit_code
-        except Interrupted:
+            return Ended(error, error.exit_code)
+        except Interrupted as error:
             printer.interrupted()
-            return 1
-        except BrokenPipeError:
+            return Ended(error, 1)
+        except BrokenPipeError as error:
             _reader_went_away()
-            return 1
+            return Ended(error, 1)
         except Exception as error:
             if isinstance(error, OSError) and _terminal_is_gone():
                 raise
             printer.unexpected(_kept(error), error)
-            return 1
+            return Ended(error, 1)
 
     def _defaults(self) -> dict[str, Any]:
         parameters = self.argspec(self.body).parameters.values()
@@ -172,44 +195,6 @@ def cluster_task(
         )
 
     return made
-
-
-def _mind_the_caller(context: object, invocation: Invocation) -> None:
-    """Raise Usage where Invoke or Fabric would run something else than what was meant."""
-    fabric = sys.modules.get("fabric")
-    if fabric is not None and isinstance(context, fabric.Connection):
-        raise Usage(
-            f"{invocation.called_as} is about a whole cluster, whose hosts it finds by itself: "
-            "it does not run once for each host of -H.",
-            next=invocation.again(),
-        )
-    takes_env = "env" in invocation.flags
-    if takes_env and invocation.env is None and _run_config(context).get("echo"):
-        raise Usage(
-            "Before the command's name `-e` switches on Invoke's echo, and names no environment: "
-            "put it after the command's name.",
-            next=f"{invocation.again()} -e NAME",
-        )
-
-
-def _session(context: object, invocation: Invocation, printer: Printer) -> Session:
-    """`inv --dry failover` and `-R` mean --dry-run: Invoke's own would run our tasks for real."""
-    from pgha.tasks.session import Session, root_of
-
-    flags = invocation.flags
-    project = getattr(cast(Context, context).config, "_project_prefix", None)
-    return Session(
-        printer,
-        env=invocation.env,
-        dry_run=bool(flags.get("dry_run") or _run_config(context).get("dry")),
-        yes=bool(flags.get("yes")),
-        root=root_of(invocation.env, Path.cwd(), project if isinstance(project, str) else None),
-    )
-
-
-def _run_config(context: object) -> dict[str, object]:
-    config = cast(Context, context).config
-    return dict(config.get("run", {}))
 
 
 def _terminal_is_gone() -> bool:

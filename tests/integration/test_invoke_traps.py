@@ -166,8 +166,9 @@ def test_e_before_and_behind_is_what_stands_behind(desk: Desk) -> None:
     refused_as_usage(done, "There is no file env/nowhere.env")
 
 
-def test_echo_by_invokes_configuration_is_seen_as_well(desk: Desk) -> None:
-    refused_as_usage(desk.run("inv", "stop", INVOKE_RUN_ECHO="1"), "→ inv stop -e NAME")
+def test_echo_that_no_e_has_switched_on_is_no_mistake(desk: Desk) -> None:
+    assert desk.run("inv", "status", INVOKE_RUN_ECHO="1").returncode == 5
+    assert desk.run("fab", "--echo", "status").returncode == 5
 
 
 @pytest.mark.parametrize("dry", ["--dry", "-R"])

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from invoke.context import Context
 
 from pgha.errors import Failed, Usage
-from pgha.tasks.session import How, Session, Work, changes
+from pgha.tasks.session import Ended, How, Session, Work, changes
 from pgha.tasks.task import Group, cluster_task
 
 if TYPE_CHECKING:
@@ -157,17 +157,18 @@ def backups(
     return _key if key else partial(_backups, life=life, verify=verify)
 
 
-def _key(session: Session) -> int:
+def _key(session: Session) -> str:
     with session.cluster() as cluster:
-        session.printer.text("key", cluster.backup_login())
-    return 0
+        key = cluster.backup_login()
+    session.printer.text("key", key)
+    return key
 
 
-def _backups(session: Session, *, life: str | None, verify: bool) -> int:
+def _backups(session: Session, *, life: str | None, verify: bool) -> Ended:
     with session.cluster() as cluster:
         found = cluster.backups(life=life, verify=verify)
     session.printer.backups(found)
     if verify and not session.printer.caller.as_json:
         read = "Some WAL stays damaged: no node has it." if found.faults else "All WAL can be read."
         session.printer.say(read)
-    return Failed.exit_code if verify and found.faults else 0
+    return Ended(found, Failed.exit_code if verify and found.faults else 0)

@@ -29,13 +29,13 @@ def certificates(
     the env file, for clients that use sslmode=verify-full.
     """
 
-    def work(session: Session) -> int:
+    def work(session: Session) -> object:
         with session.cluster() as cluster:
             found = cluster.certificates()
             if authority:
                 session.printer.text("authority", found.authority.rstrip("\n"))
             else:
                 session.printer.certificates(found)
-        return 0
+        return found
 
     return work

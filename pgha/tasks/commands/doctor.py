@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from invoke.context import Context
 
-from pgha.tasks.session import Session, Work
+from pgha.tasks.session import Ended, Session, Work
 from pgha.tasks.task import Group, cluster_task
 
 
@@ -23,8 +23,8 @@ def doctor(c: Context, env: str | None = None, json: bool = False) -> Work:
     return _work
 
 
-def _work(session: Session) -> int:
+def _work(session: Session) -> Ended:
     with session.cluster() as cluster:
         checkup = cluster.doctor()
         session.printer.checkup(checkup)
-        return checkup.exit_code
+        return Ended(checkup, checkup.exit_code)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from invoke.context import Context
 
-from pgha.errors import Usage
 from pgha.tasks.session import Session, Work
 from pgha.tasks.task import Group, cluster_task
 
@@ -42,28 +41,21 @@ def dsn(
     It has the timeouts that a failover needs, and no password. --json prints every format.
     """
 
-    def work(session: Session) -> int:
-        from pgha.settings.dsn import Door, forms
+    def work(session: Session) -> str:
+        from pgha.cluster.procedures.dsn import one_form
 
         with session.cluster() as cluster:
-            role = user or cluster.settings.postgres_user
-            outside = bool(cluster.settings.publish) and not inside
-            authority = str(cluster.authority_file()) if outside else ""
-            if pooler and (direct or not cluster.settings.pooler_port):
-                why = "--direct is another way" if direct else "POOLER_PORT=0: there is no pooler"
-                raise Usage(f"--pooler: {why}.")
-            topology = cluster.published() if outside else cluster.topology
-            door = Door(topology, cluster.settings, role, database, direct, authority, pooler)
-            found = forms(door)
-            if for_ not in found:
-                raise Usage(f"--for takes one of {', '.join(found)}; {for_!r} is none of them.")
-            if session.printer.caller.as_json:
-                session.printer.document(found)
-                return 0
-            session.printer.text(for_, found[for_])
-            if not outside:
-                network = cluster.topology.frontend_network
-                session.printer.say(f"This works for containers on the network {network}.")
-        return 0
+            found = cluster.dsn_forms(
+                user=user, database=database, direct=direct, pooler=pooler, inside=inside
+            )
+        chosen = one_form(found, for_)
+        if json:
+            session.printer.document(found)
+            return chosen
+        session.printer.text(for_, chosen)
+        if inside or not cluster.settings.publish:
+            network = cluster.topology.frontend_network
+            session.printer.say(f"This works for containers on the network {network}.")
+        return chosen
 
     return work

@@ -21,7 +21,8 @@ def history(c: Context, env: str | None = None, json: bool = False) -> Work:
     return _work
 
 
-def _work(session: Session) -> int:
+def _work(session: Session) -> object:
     with session.cluster() as cluster:
-        session.printer.history(cluster.history())
-    return 0
+        found = cluster.history()
+    session.printer.history(found)
+    return found

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import re
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -15,10 +13,9 @@ from pgha.tasks.session import Session, Work
 from pgha.tasks.task import Group, cluster_task
 
 if TYPE_CHECKING:
+    from pgha.cluster.procedures.import_env import ImportedFile
     from pgha.settings.import_env import Imported
     from pgha.settings.placing import Placed
-
-NAMELESS = "imported"
 
 
 @cluster_task(
@@ -27,8 +24,7 @@ NAMELESS = "imported"
     examples={"import-env etc/env.sh --into prod": "Write env/prod.env."},
     help={
         "file": "db_ctl.sh's file, such as etc/env.sh.",
-        "into NAME": "Write env/NAME.env. Default: the file's COMPOSE_PROJECT_NAME, else "
-        f"{NAMELESS}.",
+        "into NAME": "Write env/NAME.env. Default: the file's COMPOSE_PROJECT_NAME, else imported.",
         "single": "Write MODE=single, for one machine. Default: MODE=ha, a host for each node.",
         "force": "Move an existing env/NAME.env aside, with a time stamp; nothing is deleted.",
         "dry-run": "Print the file with its passwords masked, and write nothing.",
@@ -52,35 +48,26 @@ def import_env(
     """
     if file.startswith("-"):
         raise Usage(f"A file does not begin with «-»: {file} would be a flag.")
-    if into is not None and not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,99}", into):
-        raise Usage(
-            "--into takes the NAME of an env/NAME.env: letters, digits, and inner '-', '_', '.'."
-        )
 
-    def work(session: Session) -> int:
-        from pgha.settings.import_env import imported
-        from pgha.settings.load import file_text
-        from pgha.settings.placing import Occupied, place
+    def work(session: Session) -> ImportedFile:
+        from pgha.cluster.cluster import Cluster
+        from pgha.settings.placing import Occupied
 
-        found = imported(file_text(Path(file), _shown(file)), source=_shown(file), single=single)
-        name = into or found.values.get("COMPOSE_PROJECT_NAME") or NAMELESS
-        target = Path("env") / f"{name.removesuffix('.env')}.env"
-        if session.root != Path.cwd():
-            target = session.root / target
         try:
-            placed = place(
-                target,
-                found.text(),
-                stamp=datetime.now(UTC).strftime("%Y%m%dT%H%M%S.%fZ"),
+            made = Cluster.import_env(
+                file,
+                into=into,
+                single=single,
                 force=force,
                 dry_run=session.dry_run,
+                cwd=session.root,
             )
         except Occupied as occupied:
             occupied.details = ("-f moves it aside; --into NAME writes another one.",)
             occupied.next = session.printer.caller.again("-f")
             raise
-        _show(session, found, placed, target)
-        return 0
+        _show(session, made.found, made.placed, made.path)
+        return made
 
     return work
 
@@ -122,8 +109,3 @@ def _title(placed: Placed, target: Path, *, dry_run: bool) -> str:
         return f"{target} would be written{aside}. Nothing was changed."
     aside = f", and what was there moved to {placed.aside}" if placed.aside else ""
     return f"{target} is written{aside}."
-
-
-def _shown(file: str) -> str:
-    """A file's name, which need not be text."""
-    return file.encode(errors="backslashreplace").decode()

@@ -10,7 +10,7 @@ from pgha.errors import Usage
 from pgha.limits import PATIENT_S
 from pgha.status.verdict import nothing_known
 from pgha.tasks.interrupts import Interrupted
-from pgha.tasks.session import Session, Work
+from pgha.tasks.session import Ended, Session, Work
 from pgha.tasks.task import Group, cluster_task
 from pgha.waiting import Deadline
 
@@ -40,7 +40,7 @@ def status(c: Context, env: str | None = None, watch: bool = False, json: bool =
     return _watch if watch else _once
 
 
-def _once(session: Session) -> int:
+def _once(session: Session) -> Ended:
     with session.cluster() as cluster:
         seen, limit = cluster.status(), Deadline(BLIND_S)
         if nothing_known(seen.state):
@@ -48,21 +48,21 @@ def _once(session: Session) -> int:
         while nothing_known(seen.state) and limit.left_s >= PATIENT_S:
             seen = cluster.status()
         session.printer.status(seen)
-        return seen.exit_code
+        return Ended(seen, seen.exit_code)
 
 
-def _watch(session: Session) -> int:
+def _watch(session: Session) -> Ended:
     """Until Ctrl-C, which ends it quietly with the exit code of what was last seen.
 
     On a machine where no node answers in time the next look has more of it."""
-    code, blind, pause = 0, False, threading.Event()
+    last, blind, pause = Ended(None, 0), False, threading.Event()
     with session.cluster() as cluster:
         try:
             with session.printer.watching() as show:
                 while True:
                     seen = cluster.status(patient=blind)
-                    code, blind = seen.exit_code, not seen.state.answering
+                    last, blind = Ended(seen, seen.exit_code), not seen.state.answering
                     show(seen)
                     pause.wait(REFRESH_S)
         except Interrupted:
-            return code
+            return last

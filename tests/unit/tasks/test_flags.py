@@ -41,7 +41,7 @@ def test_a_command_calls_its_own_operation_with_the_flags_that_were_given(module
             dry_run=False,
             printer=SimpleNamespace(outcome=lambda _: None),
         )
-        assert task.body(None, **flags)(session) == 0
+        task.body(None, **flags)(session)
         ((called, given),) = cluster.calls
         assert called == name
         assert {**given, **flags} == given
@@ -65,7 +65,7 @@ def test_init_copies_another_server_where_one_is_named(tmp_path):
             dry_run=False,
             printer=SimpleNamespace(outcome=lambda _: None),
         )
-        assert init.body(None, **flags)(session) == 0
+        init.body(None, **flags)(session)
         ((name, given),) = cluster.calls
         assert name == called
         assert given["force"] is ("force" in flags)

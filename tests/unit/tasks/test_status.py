@@ -30,7 +30,7 @@ def look(looks, err):
         cluster=lambda: nullcontext(SimpleNamespace(status=lambda: next(seen))),
         printer=Printer(caller, out=out, err=err),
     )
-    return status._once(session), out.getvalue()
+    return status._once(session).exit_code, out.getvalue()
 
 
 @pytest.mark.parametrize("err", [Terminal(), io.StringIO()], ids=["a terminal", "a file"])

@@ -367,7 +367,9 @@ def test_env_is_looked_for_here_then_beside_the_tasks_file(tmp_path: Path) -> No
     assert root_of("./prod.env", below, str(tmp_path)) == below
     (below / "prod.env").touch()
     assert root_of("prod.env", below, str(tmp_path)) == below
-    (below / "env").mkdir()
+    (below / "env").mkdir()  # A virtual environment, so far.
+    assert root_of(None, below, str(tmp_path)) == tmp_path
+    (below / "env" / "own.env").touch()
     assert root_of(None, below, str(tmp_path)) == below
 
 

@@ -1,0 +1,139 @@
+"""Which cluster a task works on, also as a pre-task or when another task calls it."""
+
+from __future__ import annotations
+
+import inspect
+import os
+import re
+import sys
+from contextlib import AbstractContextManager
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from invoke.context import Context
+from invoke.executor import Executor
+from invoke.parser.context import ParserContext
+
+from pgha.errors import Usage
+from pgha.tasks.arguments import task_of
+from pgha.tasks.invocation import Invocation
+from pgha.tasks.project import project_of
+from pgha.tasks.session import Session, root_of
+
+if TYPE_CHECKING:
+    from pgha.cluster.cluster import Cluster
+    from pgha.tasks.console import Printer
+
+# What other people's tasks call their `-e`.
+_NAMES = ("env", "environment")
+
+
+@dataclass(frozen=True)
+class _Run:
+    """What Invoke is doing. typed: the tasks of the command line. task: the one that it has called,
+    with `env` as its argument."""
+
+    typed: tuple[ParserContext, ...] = ()
+    task: object = None
+    env: object = None
+
+
+def cluster_of(context: Context, env: str | None = None) -> AbstractContextManager[Cluster]:
+    """Open the cluster that pgha's tasks would work on here, with their progress on the screen."""
+    from pgha.tasks.console import Printer
+
+    invocation = Invocation.of("", {"env": env})
+    return session_of(context, invocation, Printer(invocation), None).cluster()
+
+
+def session_of(context: Context, invocation: Invocation, printer: Printer, task: object) -> Session:
+    """Return a task's session. Raises Usage if it is not clear which cluster is meant."""
+    run, flags, cwd = _run(), invocation.flags, Path.cwd()
+    is_typed = run.task is task and any(task_of(each) == invocation.task for each in run.typed)
+    if is_typed:
+        _mind_the_command_line(context, invocation)
+    prefix = getattr(context.config, "_project_prefix", None)
+    project = prefix if isinstance(prefix, str) else None
+    env = invocation.env
+    if env is None and "env" in flags:
+        env = _meant(context, run, root_of(None, cwd, project), invocation, is_typed=is_typed)
+        printer.caller = replace(invocation, flags={**flags, "env": env})
+    return Session(
+        printer,
+        env=env,
+        # `inv --dry failover` and `-R`: Invoke's own would run our tasks for real.
+        dry_run=bool(flags.get("dry_run") or context.config.get("run", {}).get("dry")),
+        yes=bool(flags.get("yes")),
+        root=root_of(env, cwd, project),
+        changes="dry_run" in flags,
+    )
+
+
+def _meant(
+    context: Context, run: _Run, root: Path, invocation: Invocation, *, is_typed: bool
+) -> str | None:
+    """Return the environment of a task that was given none; None: PGHA_ENV's, or the default."""
+    named = _named(run.typed, root)
+    if isinstance(run.env, str) and (run.env in named or _is_env_file(run.env, root)):
+        return run.env
+    if len(named) == 1 and not is_typed:
+        return named[0]
+    project = project_of(context.config, root)
+    fallback = os.environ.get("PGHA_ENV") or project.env
+    if named and (named != [fallback or "default"]):
+        raise Usage(
+            f"The command line names {' and '.join(named)}, and {invocation.called_as or 'a task'} "
+            "has no -e of its own; it was not run.",
+            next=f"{invocation.again()} -e {named[0]}" if is_typed else "",
+        )
+    if not fallback and not named and project.require_env:
+        raise Usage(
+            f"{project.file} requires that every command names its cluster.",
+            next=f"{invocation.again()} -e NAME" if is_typed else "",
+        )
+    return None if os.environ.get("PGHA_ENV") else project.env
+
+
+def _named(typed: tuple[ParserContext, ...], root: Path) -> list[str]:
+    """Return the environments of the command line's tasks: what was typed, even if it is misspelt,
+    and defaults of other people's tasks that name an env file."""
+    arguments = (each.args[name] for each in typed for name in _NAMES if name in each.args)
+    texts = (each for each in arguments if isinstance(each.value, str) and each.value)
+    return list(dict.fromkeys(a.value for a in texts if a.got_value or _is_env_file(a.value, root)))
+
+
+def _is_env_file(name: str, root: Path) -> bool:
+    return os.path.isfile(name if "/" in name else root / "env" / f"{name}.env")
+
+
+def _run() -> _Run:
+    """Look up the stack for Invoke's executor: it tells a task nothing of the command line, and a
+    fabfile may import us only after that was parsed."""
+    frame = inspect.currentframe()
+    while frame is not None:
+        if frame.f_code is Executor.execute.__code__:
+            tasks, call = frame.f_locals["tasks"], frame.f_locals["call"]
+            env = next((call.kwargs[name] for name in _NAMES if name in call.kwargs), None)
+            return _Run(tuple(t for t in tasks if isinstance(t, ParserContext)), call.task, env)
+        frame = frame.f_back
+    return _Run()
+
+
+def _mind_the_command_line(context: Context, invocation: Invocation) -> None:
+    """Raise Usage where Invoke or Fabric would run something else than what was typed."""
+    fabric = sys.modules.get("fabric")
+    if fabric is not None and isinstance(context, fabric.Connection):
+        raise Usage(
+            f"{invocation.called_as} is about a whole cluster, whose hosts it finds by itself: "
+            "it does not run once for each host of -H.",
+            next=invocation.again(),
+        )
+    lacks_env = "env" in invocation.flags and invocation.env is None
+    typed_e = any(re.fullmatch(r"-[A-Za-z]*e[A-Za-z]*", word) for word in sys.argv[1:])
+    if lacks_env and typed_e and context.config.get("run", {}).get("echo"):
+        raise Usage(
+            "Before the command's name `-e` switches on Invoke's echo, and names no environment: "
+            "put it after the command's name.",
+            next=f"{invocation.again()} -e NAME",
+        )

@@ -1,0 +1,48 @@
+"""What invoke.yaml or fabric.yaml says under `pgha:`. It counts for `inv`, `fab` and `pgha`."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from invoke.config import Config
+from invoke.util import yaml  # type: ignore[attr-defined]
+
+from pgha.errors import Usage
+
+_FILES = tuple(f"{name}.{end}" for name in ("invoke", "fabric") for end in ("yaml", "yml", "json"))
+_KEYS = {"env": str, "require_env": bool}
+
+
+@dataclass(frozen=True)
+class Project:
+    """env: the environment of commands without `-e`. require_env: there is no default one."""
+
+    file: str = ""
+    env: str | None = None
+    require_env: bool = False
+
+
+def project_of(config: Config, root: Path) -> Project:
+    """Read the running program's configuration, else the project's files. Raises Usage."""
+    if "pgha" in config:
+        return _checked("The configuration", config["pgha"])
+    for name in _FILES:
+        if os.path.isfile(root / name):
+            try:
+                whole = yaml.safe_load((root / name).read_bytes())  # type: ignore[no-untyped-call]
+            except (OSError, yaml.YAMLError) as error:
+                why = error.strerror if isinstance(error, OSError) else "it is no YAML"
+                raise Usage(f"{root / name} cannot be read: {why}.") from None
+            if isinstance(whole, dict) and "pgha" in whole:
+                return _checked(name, whole["pgha"])
+    return Project()
+
+
+def _checked(file: str, section: Any) -> Project:
+    given = dict(section) if hasattr(section, "keys") else {"": section}
+    if section is not None and not all(isinstance(v, _KEYS.get(k, ())) for k, v in given.items()):
+        raise Usage(f"{file}: under `pgha:` only `env: NAME` and `require_env: true` may stand.")
+    return Project(file, given.get("env"), given.get("require_env", False))
