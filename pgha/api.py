@@ -4,6 +4,7 @@ from pgha.checks.findings import Checkup as Checkup
 from pgha.cluster.changing import Confirm as Confirm
 from pgha.cluster.cluster import Cluster as Cluster
 from pgha.cluster.env_source import Source as Source
+from pgha.cluster.procedures.config import Setting as Setting
 from pgha.cluster.procedures.import_env import ImportedFile as ImportedFile
 from pgha.commands.base import Command as Command
 from pgha.commands.base import Secret as Secret

@@ -23,6 +23,7 @@ from pgha.settings.server_settings import NOTHING, ServerSettings
 
 if TYPE_CHECKING:
     from pgha.checks.findings import Checkup
+    from pgha.cluster.procedures.config import Setting
     from pgha.cluster.procedures.import_env import ImportedFile
     from pgha.history.history import History
     from pgha.hosts.host import Observer
@@ -162,6 +163,12 @@ class Cluster:
         from pgha.cluster.procedures.dsn import all_forms
 
         return all_forms(self._context, user, database, direct=direct, pooler=pooler, inside=inside)
+
+    def config(self) -> tuple[Setting, ...]:
+        """Return each setting in effect, and where it came from; secrets as `***`."""
+        from pgha.cluster.procedures.config import config
+
+        return config(self._context)
 
     def status(self, *, patient: bool = False) -> Status:
         """What is true right now, within 3 s, whatever hangs.
