@@ -6,12 +6,14 @@ from pgha.cluster.cluster import Cluster as Cluster
 from pgha.cluster.env_source import Source as Source
 from pgha.cluster.procedures.config import Setting as Setting
 from pgha.cluster.procedures.import_env import ImportedFile as ImportedFile
+from pgha.cluster.procedures.tunnel import Tunnel as Tunnel
 from pgha.commands.base import Command as Command
 from pgha.commands.base import Secret as Secret
 from pgha.errors import Failed as Failed
 from pgha.errors import Locked as Locked
 from pgha.errors import PghaError as PghaError
 from pgha.errors import Refused as Refused
+from pgha.errors import SqlError as SqlError
 from pgha.errors import Unreachable as Unreachable
 from pgha.errors import Usage as Usage
 from pgha.history.events import Event as Event

@@ -66,6 +66,14 @@ class Late(Unreachable):
     """It has not answered in time, and may yet: nobody refused anything."""
 
 
+class SqlError(Failed):
+    """PostgreSQL refused a statement of `Cluster.sql`. sqlstate: its code, such as 42P01."""
+
+    def __init__(self, message: str, *, sqlstate: str, details: tuple[str, ...] = ()) -> None:
+        super().__init__(message, details=details)
+        self.sqlstate = sqlstate
+
+
 class CommandFailed(Failed):
     """A command ended with a status that it should not have."""
 

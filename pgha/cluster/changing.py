@@ -10,6 +10,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from pgha.cluster.connections import Access
+from pgha.cluster.held import Held, held_here, holding, in_a_task
 from pgha.cluster.locks import lock_all
 from pgha.errors import Failed, PghaError, Refused
 from pgha.limits import DOCKER_S, SETTLES_PAUSE_S
@@ -43,10 +44,15 @@ class Changing:
         self._access = access
         self._listener = listener
         self._by = by
+        # Who may share a lock of `locked_for_all`, and the hosts of one that is shared now.
+        self._owner: object = self
+        self._hosts_of_lock: tuple[Host, ...] = ()
 
     def among(self, access: Access) -> Changing:
         """The same with all nodes that there are, to make them those that the settings name."""
-        return Changing(access, self._listener, self._by, moves_members=True)
+        other = Changing(access, self._listener, self._by, moves_members=True)
+        other._owner = self._owner
+        return other
 
     def change(
         self,
@@ -222,9 +228,22 @@ class Changing:
 
         if dry_run:
             return contextlib.nullcontext(())
+        held = held_here(self._access.topology)
+        if held is not None and (held.by is self._owner or in_a_task()):
+            self._hosts_of_lock = held.hosts
+            return contextlib.nullcontext(self._access.reach.hosts())
+        self._hosts_of_lock = ()
         cluster = self._access.topology.cluster
         by, image = f"{self._by}: {command}", self._access.provision.image
         return lock_all(self._access.reach.hosts(), cluster, by, image)
+
+    @contextlib.contextmanager
+    def locked_for_all(self, reason: str) -> Iterator[None]:
+        """Hold the lock for a caller's block, within which our commands need no other."""
+        with self.locked(reason):
+            hosts = self._hosts_of_lock or self._access.reach.hosts()
+            with holding(self._access.topology, Held(self._owner, hosts)):
+                yield
 
     def guarded(self) -> Counting:
         """The listener; no step begins where a lock was lost."""
@@ -235,7 +254,7 @@ class Changing:
     def _require_locks(self) -> None:
         """Raises Failed where this command stood still (Ctrl-Z, a laptop that slept), or a host was
         not heard, for so long that somebody else may be at work."""
-        for host in self._access.reach.hosts():
+        for host in self._hosts_of_lock or self._access.reach.hosts():
             if host.lock_lost:
                 raise Failed(
                     f"This command lost its lock on {host.name}: another command may be at work.",

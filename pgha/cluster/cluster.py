@@ -8,10 +8,11 @@ raise the errors of `pgha.errors`.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager
 from datetime import datetime
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from pgha.cluster.changing import Confirm
 from pgha.cluster.context import Context, read_files
@@ -22,9 +23,12 @@ from pgha.settings.load import Settings
 from pgha.settings.server_settings import NOTHING, ServerSettings
 
 if TYPE_CHECKING:
+    from fabric import Connection  # type: ignore[import-untyped]
+
     from pgha.checks.findings import Checkup
     from pgha.cluster.procedures.config import Setting
     from pgha.cluster.procedures.import_env import ImportedFile
+    from pgha.cluster.procedures.tunnel import Tunnel
     from pgha.history.history import History
     from pgha.hosts.host import Observer
     from pgha.operations.create.restore import Origin
@@ -510,3 +514,67 @@ class Cluster:
         from pgha.cluster.procedures.users import renew_own_passwords
 
         return renew_own_passwords(self._context, dry_run=dry_run)
+
+    def sql(
+        self,
+        text: str,
+        params: Sequence[object] | Mapping[str, object] = (),
+        *,
+        database: str = "postgres",
+    ) -> list[tuple[Any, ...]]:
+        """Run SQL on the primary as the superuser, in a transaction of its own; return the rows.
+
+        params: for `%s` or `$1` in the text; a mapping for `%(name)s`. They never become SQL.
+        Without any, the text may have several statements.
+        Raises SqlError, Refused without a primary, Unreachable if the session is lost.
+        """
+        from pgha.cluster.procedures.sql import run_sql
+
+        return run_sql(self._context, text, params, database)
+
+    def restore_point(self, name: str) -> str:
+        """Mark this moment for `restore` to `point:NAME`; return its LSN. Use each name once."""
+        from pgha.cluster.procedures.sql import restore_point
+
+        return restore_point(self._context, name)
+
+    def psql(
+        self, database: str = "postgres", *, command: str | None = None, node: str | None = None
+    ) -> int:
+        """Run psql as the superuser with this process's input and output; return its exit code.
+
+        command: as psql's `-c`. node: None: the primary.
+        """
+        from pgha.cluster.procedures.psql import psql
+
+        return psql(self._context, database, command, node)
+
+    def shell(self, node: str, *, command: str | None = None) -> int:
+        """Run bash in a node's container, like `psql`."""
+        from pgha.cluster.procedures.psql import shell
+
+        return shell(self._context, node, command)
+
+    def tunnel(self, port: int = 0, *, node: str | None = None) -> AbstractContextManager[Tunnel]:
+        """Lead a port of 127.0.0.1 to PostgreSQL for a `with` block.
+
+        port: 0: a free one. node: None: the one that is the primary when a client connects.
+        """
+        from pgha.cluster.procedures.tunnel import open_tunnel
+
+        return open_tunnel(self._context, port, node)
+
+    def connection(self, node: str | None = None) -> Connection:
+        """Return a Fabric connection to a node's host; None: the primary's. With MODE=single it
+        runs commands on this machine."""
+        from pgha.cluster.procedures.fabfiles import connection
+
+        return connection(self._context, node)
+
+    def locked(self, reason: str) -> AbstractContextManager[None]:
+        """Keep other operators out for a `with` block: their commands end with Locked, and name
+        the reason. This object and tasks that the block calls go on, and so does automatic
+        failover."""
+        from pgha.cluster.procedures.fabfiles import locked
+
+        return locked(self._context, reason)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import threading
 from collections.abc import Sequence
 from dataclasses import replace
@@ -44,6 +45,8 @@ class Access:
         self._observer = observer
         self._ask = ask
         self._opened: tuple[Reach, RealWorld] | None = None
+        # What was handed out to a caller, and ends with us.
+        self.closing = contextlib.ExitStack()
 
     def with_nodes(self, more: tuple[Node, ...]) -> Access:
         """The same with nodes that the settings do not name any more; it is closed by itself."""
@@ -98,6 +101,7 @@ class Access:
 
     def close(self) -> None:
         """Close every connection."""
+        self.closing.close()
         if self._opened is not None:
             reach, world = self._opened
             world.nodes.close()

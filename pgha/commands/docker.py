@@ -358,6 +358,15 @@ def exec_in(container: str, command: Command) -> Command:
     return Command(words, stdin=command.stdin)
 
 
+def exec_attached(
+    container: str, words: Sequence[str], environment: Mapping[str, str], *, terminal: bool
+) -> Command:
+    """Run a program as `postgres` in its home, for a person. terminal: it gets one."""
+    variables = _each("--env", [f"{name}={value}" for name, value in environment.items()])
+    how = ("--interactive", *(("--tty",) if terminal else ()), "--user", "postgres")
+    return _docker("exec", *how, "--workdir", "/var/lib/postgresql", *variables, container, *words)
+
+
 def exec_detached(container: str, command: Command) -> Command:
     """Begin a command inside a running container. It gets no input, and nobody waits for it."""
     return _docker("exec", "--detach", "--user", command.user or "root", container, *command.words)

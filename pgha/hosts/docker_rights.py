@@ -77,6 +77,12 @@ class Permitted(Command):
 MAY_USE_DOCKER = Permitted(("true",))
 
 
+def at_a_terminal(command: Command) -> Command:
+    """Return a Docker command for a terminal on the host, where sudo can ask for itself."""
+    script = f'{_AS_HIMSELF} exec "$@"; fi; exec sudo "$@"'
+    return Command(("sh", "-c", script, "docker", *command.words))
+
+
 def permitted(command: Command, password: Secret) -> Command:
     """`command`, by sudo if the host's user may not use Docker; others are as they were.
 

@@ -22,7 +22,7 @@ _PARAMETER = re.compile(r"(?<=[?&])password=[^&#]*&?")
 # They say how a command goes about it, not what it is to do. A password is never shown.
 _NOT_AGAIN = ("env", "dry_run", "yes", "json", "password")
 # Short flags are ours to give: Invoke would deal them out by the order of the arguments.
-SHORT = {"env": "e", "force": "f", "yes": "y"}
+SHORT = {"command": "c", "env": "e", "force": "f", "yes": "y"}
 
 # Where our collection is mounted in somebody else's (`db.` of `inv db.failover`), by our task's own
 # name; the parser tells (`pgha.tasks.parsing`), since Invoke hands a task no name.

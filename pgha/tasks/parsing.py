@@ -129,7 +129,7 @@ def _refuse_a_second(machine: invoke_parser.ParseMachine, token: str) -> None:
 def _trailing(machine: invoke_parser.ParseMachine, token: str) -> ClusterArgument | None:
     """The argument that `token` fills though no flag names it (`user.create NAME PASSWORD`)."""
     context = machine.context
-    if token.startswith("-") or token in machine.contexts or machine.waiting_for_flag_value:
+    if token.startswith("-") or machine.waiting_for_flag_value:
         return None
     if not task_of(context) or context.missing_positional_args:
         return None
@@ -138,7 +138,8 @@ def _trailing(machine: invoke_parser.ParseMachine, token: str) -> ClusterArgumen
         for a in context.args.values()
         if isinstance(a, ClusterArgument) and a.trailing and a.raw_value is None
     )
-    return next(free, None)
+    # A database may have a command's name. `user.create bob status` has always been two commands.
+    return next((a for a in free if a.name != "password" or token not in machine.contexts), None)
 
 
 def _check(result: invoke_parser.ParseResult) -> None:

@@ -18,6 +18,7 @@ from invoke.exceptions import Exit
 from invoke.parser.argument import Argument
 from invoke.tasks import Task
 
+from pgha.cluster.held import as_a_task
 from pgha.errors import PghaError
 from pgha.tasks.arguments import ClusterArgument
 from pgha.tasks.calling import session_of
@@ -145,7 +146,7 @@ class ClusterTask(Task[Callable[..., Any]]):
     ) -> Ended:
         try:
             session = session_of(args[0], invocation, printer, self)
-            with as_interruption():
+            with as_interruption(), as_a_task():
                 work: Work = super().__call__(*args, **kwargs)
                 result = work(session)
             printer.flush()

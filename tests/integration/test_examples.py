@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import re
+import shlex
+import socket
 import subprocess
 import sys
 from datetime import UTC, datetime
+from pathlib import Path
 
 import pytest
 
@@ -60,6 +63,31 @@ def test_a_str_is_a_password_of_many_roles(cluster):
         opened.user_passwords({"plain": "the second one"})
         assert cluster.client.psql("SELECT 1", user="plain", password="the second one") == "1"
         opened.user_delete("plain")
+
+
+def test_the_fabfile_deploys_and_its_way_back_leads_back(backed_up):
+    def fab(*words):
+        done = subprocess.run(
+            (Path(sys.executable).with_name("fab"), "--search-root", ROOT / "examples", *words),
+            env=environment(),
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=LIMIT_S,
+        )
+        assert done.returncode == 0, done
+        return done.stdout
+
+    assert (ROOT / "examples" / "fabfile.py").exists()
+    before = len(backed_up.inv("backups", "--json").json["backups"])
+    for release in ("v1", "v2's"):
+        said = fab("deploy", "--env", backed_up.env, "--database", "postgres", "-r", release)
+    assert f"the primary is on {socket.gethostname()}" in said
+    assert len(backed_up.inv("backups", "--json").json["backups"]) == before + 2
+    assert backed_up.client.psql("SELECT name FROM releases ORDER BY at").split() == ["v1", "v2's"]
+    fab(*shlex.split(said.partition("The way back: fab ")[2]), "--yes")
+    assert backed_up.client.psql("SELECT name FROM releases") == "v1"
+    backed_up.inv("backup")
 
 
 def test_nightly_backup_makes_an_incremental_one(backed_up):

@@ -12,6 +12,7 @@ from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
 import pytest
+from fabric import Connection
 
 import pgha
 from pgha import Cluster, Secret, Usage
@@ -55,7 +56,9 @@ def ours_in(hint) -> set[type]:
 @pytest.mark.parametrize("method", ["__init__", *METHODS])
 def test_every_type_that_a_method_takes_or_returns_comes_from_pgha(method):
     exported = {name: getattr(pgha, name) for name in pgha.__all__}
-    hints = typing.get_type_hints(getattr(Cluster, method), localns=exported)
+    hints = typing.get_type_hints(
+        getattr(Cluster, method), localns=exported | {"Connection": Connection}
+    )
     assert ours_in([*hints.values()]) <= {*exported.values()}
 
 

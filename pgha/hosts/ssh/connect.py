@@ -160,7 +160,12 @@ def _start(name: str, channel: paramiko.Channel, line: str, deadline: Deadline) 
 
 
 def _dial_host(machine: Machine, credentials: Credentials, deadline: Deadline) -> _Wire:
-    """Connect to a host. Raises Unreachable, with what to look at."""
+    opened = open_host(machine, credentials, deadline)
+    return _Wire(machine.name, opened, lambda at: _dial_host(machine, credentials, at))
+
+
+def open_host(machine: Machine, credentials: Credentials, deadline: Deadline) -> Any:
+    """Return an open Fabric connection to a host. Raises Unreachable, with what to look at."""
     load()
     import fabric  # type: ignore[import-untyped]
     import paramiko
@@ -186,8 +191,7 @@ def _dial_host(machine: Machine, credentials: Credentials, deadline: Deadline) -
             connection.connect_kwargs["sock"] = proxied(hop.proxy)
         dials.insert(0, dial)
         gateway = connection
-    opened = _open(machine.name, gateway, dials, limit, way.look.quoted)
-    return _Wire(machine.name, opened, lambda at: _dial_host(machine, credentials, at))
+    return _open(machine.name, gateway, dials, limit, way.look.quoted)
 
 
 def _dial_container(host: Host, access: SshAccess, deadline: Deadline) -> _Wire:

@@ -108,6 +108,11 @@ def shell_of(machine: Machine) -> str:
         return Command(_shell(machine, None)).quoted
 
 
+def ssh_words(machine: Machine) -> tuple[str, ...]:
+    """Return `ssh` with its options and the destination. Raises Unreachable."""
+    return _shell(machine, _stored(machine))
+
+
 def _shell(machine: Machine, stored: docker_machine.Stored | None) -> tuple[str, ...]:
     known = _known_words(machine)
     if stored is not None:

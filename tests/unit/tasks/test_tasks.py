@@ -101,8 +101,8 @@ def test_import_env_asks_no_cluster() -> None:
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_no_short_flags_but_e_f_and_y(name: str) -> None:
-    assert {f for f in flags_of(name) if not f.startswith("--")} <= {"-e", "-f", "-y"}
+def test_no_short_flags_but_c_e_f_and_y(name: str) -> None:
+    assert {f for f in flags_of(name) if not f.startswith("--")} <= {"-c", "-e", "-f", "-y"}
 
 
 @pytest.mark.parametrize("name", ["init", "failover", "failback", "recovery"])

@@ -1,0 +1,32 @@
+"""Which node a session goes to: the one that was named, else the primary."""
+
+from __future__ import annotations
+
+from pgha.cluster.connections import Access
+from pgha.errors import Refused
+from pgha.operations.primary import require_primary
+from pgha.settings.topology import Node
+from pgha.status.state import NOT_RUNNING
+
+
+def named_or_primary(access: Access, name: str | None) -> Node:
+    """Return that node, whatever it does; without a name the primary. Raises Usage, Refused."""
+    if name is None:
+        name = require_primary(access.whole(patient=True), "Nothing was run.").name
+    return access.topology.node(name)
+
+
+def running(access: Access, name: str | None) -> Node:
+    """The same, of a node whose container runs."""
+    node = named_or_primary(access, name)
+    if name is not None and access.whole().node(name).container in NOT_RUNNING:
+        raise Refused(f"The container of {name} does not run.", next="inv status")
+    return node
+
+
+def with_database(access: Access, name: str | None) -> Node:
+    """The same, of a node that has PostgreSQL."""
+    if name is not None and not access.topology.node(name).carries_data:
+        others = ", ".join(each.name for each in access.topology.data_nodes)
+        raise Refused(f"{name} is the witness, and has no database. These have one: {others}.")
+    return running(access, name)

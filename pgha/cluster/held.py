@@ -1,0 +1,61 @@
+"""The locks that this thread holds by `Cluster.locked`.
+
+Within the block the same `Cluster` may change the cluster, and so may a task that the block calls,
+although it has a `Cluster` of its own. Every other `Cluster` is another operator.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from contextvars import ContextVar
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from pgha.hosts.host import Host
+    from pgha.settings.topology import Topology
+
+
+@dataclass(frozen=True)
+class Held:
+    """by: who took it. hosts: the connections with which it ends."""
+
+    by: object
+    hosts: tuple[Host, ...]
+
+
+_HELD: ContextVar[tuple[tuple[Topology, Held], ...]] = ContextVar("held", default=())
+_IN_A_TASK = ContextVar("in_a_task", default=False)
+
+
+def held_here(topology: Topology) -> Held | None:
+    """Return this thread's lock of the cluster. Clusters on other hosts may have the same name."""
+    for locked, held in _HELD.get():
+        if locked.cluster == topology.cluster and {*locked.hosts} & {*topology.hosts}:
+            return held
+    return None
+
+
+@contextlib.contextmanager
+def holding(topology: Topology, held: Held) -> Iterator[None]:
+    """Remember a lock for the block."""
+    token = _HELD.set((*_HELD.get(), (topology, held)))
+    try:
+        yield
+    finally:
+        _HELD.reset(token)
+
+
+def in_a_task() -> bool:
+    return _IN_A_TASK.get()
+
+
+@contextlib.contextmanager
+def as_a_task() -> Iterator[None]:
+    """Let the commands of the block share this thread's locks."""
+    token = _IN_A_TASK.set(True)
+    try:
+        yield
+    finally:
+        _IN_A_TASK.reset(token)

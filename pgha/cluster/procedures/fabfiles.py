@@ -1,0 +1,29 @@
+"""`connection` and `locked`: what a deploy of somebody's own needs."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from typing import Any
+
+from pgha.cluster.choosing import named_or_primary
+from pgha.cluster.context import Context
+from pgha.hosts.ssh.machines import machine_of
+
+
+def connection(context: Context, node: str | None) -> Any:
+    """Return a Fabric connection to a node's host; it is closed with the cluster."""
+    from pgha.hosts.ssh.for_fabfiles import connection_to
+
+    access = context.access
+    machine = machine_of(context.settings, named_or_primary(access, node).host)
+    made = connection_to(machine, access.credentials)
+    access.closing.callback(made.close)
+    return made
+
+
+@contextlib.contextmanager
+def locked(context: Context, reason: str) -> Iterator[None]:
+    """Hold the cluster's lock for the block. Raises Locked; Refused if no host answers."""
+    with context.changing.locked_for_all(reason):
+        yield

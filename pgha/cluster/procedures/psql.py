@@ -1,0 +1,47 @@
+"""`psql` and `shell`: a program in a node's container, at the operator's own terminal."""
+
+from __future__ import annotations
+
+import os
+
+from pgha.cluster.choosing import running, with_database
+from pgha.cluster.context import Context
+from pgha.commands import docker
+from pgha.hosts.ssh.attached import run_attached
+from pgha.hosts.ssh.machines import machine_of
+from pgha.node import paths
+from pgha.settings.topology import Node
+
+
+def psql(context: Context, database: str, command: str | None, node: str | None) -> int:
+    """Run psql as the superuser; return its exit code."""
+    terminal = _at_a_terminal()
+    words = ["psql"] if command is None else ["psql", f"--command={command}"]
+    if not terminal:
+        # Else a script goes on after an error, and ends with 0.
+        words.append("--set=ON_ERROR_STOP=1")
+    return _run(context, with_database(context.access, node), words, database, terminal)
+
+
+def shell(context: Context, node: str, command: str | None) -> int:
+    """Run bash as the user postgres; return its exit code."""
+    words = ["bash"] if command is None else ["bash", "-c", "--", command]
+    return _run(context, running(context.access, node), words, "postgres", _at_a_terminal())
+
+
+def _at_a_terminal() -> bool:
+    return os.isatty(0) and os.isatty(1)
+
+
+def _run(context: Context, node: Node, words: list[str], database: str, terminal: bool) -> int:
+    settings = context.settings
+    # As an argument, a database's name with `=` in it would be read as a connection string.
+    environment = {
+        "PGHOST": str(paths.SOCKETS),
+        "PGPORT": str(settings.pgport),
+        "PGUSER": settings.postgres_user,
+        "PGDATABASE": database,
+    }
+    command = docker.exec_attached(node.container, words, environment, terminal=terminal)
+    machine = machine_of(settings, node.host)
+    return run_attached(machine, command, context.access.credentials, terminal=terminal)

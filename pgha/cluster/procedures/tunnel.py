@@ -1,0 +1,91 @@
+"""`tunnel`: a port of this machine that leads to PostgreSQL, over the connection to its host."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import socket
+import threading
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from pgha.cluster.choosing import with_database
+from pgha.cluster.context import Context
+from pgha.commands import docker
+from pgha.commands.base import Command
+from pgha.errors import PghaError, Refused, Usage
+from pgha.hosts.host import Stream
+from pgha.hosts.splice import hang_up, splice
+from pgha.limits import DOCKER_S
+
+LOOPBACK = "127.0.0.1"
+
+
+@dataclass(frozen=True)
+class Tunnel:
+    """Where clients of this machine connect. node: where that led when it was opened."""
+
+    host: str
+    port: int
+    node: str
+
+
+@contextlib.contextmanager
+def open_tunnel(context: Context, port: int, node: str | None) -> Iterator[Tunnel]:
+    """Listen until the block ends. Raises Refused if the port is taken, or the node away."""
+    if not 0 <= port < 65536:
+        raise Usage(f"A port is a number from 1 to 65535; {port} is none.")
+    first = with_database(context.access, node)
+    try:
+        listener = socket.create_server((LOOPBACK, port))
+    except OSError as error:
+        why = os.strerror(error.errno or 0)
+        raise Refused(f"Port {port} of this machine cannot be used: {why}.") from None
+    sessions = _Sessions(context, node)
+    with listener:
+        threading.Thread(target=sessions.accept, args=(listener,), daemon=True).start()
+        try:
+            yield Tunnel(LOOPBACK, listener.getsockname()[1], first.name)
+        finally:
+            sessions.end(listener)
+
+
+class _Sessions:
+    """The clients of one tunnel. Each goes to the node that is the primary when it connects."""
+
+    def __init__(self, context: Context, node: str | None) -> None:
+        self._context, self._node = context, node
+        self._clients: set[socket.socket] = set()
+        # One look at the cluster at a time.
+        self._looking = threading.Lock()
+
+    def accept(self, listener: socket.socket) -> None:
+        with contextlib.suppress(OSError):  # `end` has closed it.
+            while True:
+                client, _ = listener.accept()
+                client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                self._clients.add(client)
+                threading.Thread(target=self._serve, args=(client,), daemon=True).start()
+
+    def end(self, listener: socket.socket) -> None:
+        for each in (listener, *self._clients.copy()):
+            hang_up(each)
+
+    def _serve(self, client: socket.socket) -> None:
+        with client:
+            try:
+                failure = splice(client, self._opened())
+            except PghaError as error:
+                failure = error.message
+        self._clients.discard(client)
+        if failure:
+            self._context.listener.said(f"A client of the tunnel was not served: {failure}")
+
+    def _opened(self) -> Stream:
+        """By TCP, where every role needs its password: any user of this machine may connect."""
+        access = self._context.access
+        with self._looking:
+            node = with_database(access, self._node)
+        words = ("socat", "-", f"TCP:{node.address}:{access.settings.pgport},nodelay")
+        command = docker.exec_in(node.container, Command(words, b"", "nobody"))
+        return access.reach.host(node.name).open(command, timeout_s=DOCKER_S)

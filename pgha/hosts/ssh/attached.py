@@ -1,0 +1,76 @@
+"""Runs a command on a host with this process's own input and output: by the `ssh` program."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+import subprocess
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+
+from pgha.commands.base import Command, Secret
+from pgha.errors import Refused
+from pgha.hosts.credentials import Credentials
+from pgha.hosts.docker_rights import at_a_terminal, permitted
+from pgha.hosts.ssh.machines import Machine, ssh_words
+from pgha.hosts.ssh.raw_channel import for_any_shell
+
+# ssh(1), SSH_ASKPASS. Only its own user can read a process's environment.
+_ASKPASS = '#!/bin/sh\nprintf "%s\\n" "$PGHA_ASKED"\n'
+
+
+def run_attached(
+    machine: Machine, command: Command, credentials: Credentials, *, terminal: bool
+) -> int:
+    """Run a Docker command to its end, and return its exit code.
+
+    terminal: it gets one on the host. sudo then asks for its password itself.
+    """
+    if machine.local:
+        return _status(subprocess.call(command.words))
+    if shutil.which("ssh") is None:
+        raise Refused("This needs the program ssh.", next="apt-get install openssh-client")
+    ours = at_a_terminal(command) if terminal else permitted(command, credentials.sudo)
+    ssh, *way = ssh_words(machine)
+    options = ("-t" if terminal else "-T", "-o", "LogLevel=ERROR")
+    words = (ssh, *options, *way, for_any_shell(f"exec {ours.quoted}"))
+    with _knowing(credentials.passphrase) as environ, _input(ours.stdin_bytes) as stdin:
+        return _status(subprocess.call(words, stdin=stdin, env=environ))
+
+
+def _status(code: int) -> int:
+    """Return it as a shell does, also after a signal."""
+    return code if code >= 0 else 128 - code
+
+
+@contextlib.contextmanager
+def _knowing(passphrase: Secret) -> Iterator[dict[str, str] | None]:
+    """Yield an environment in which ssh asks nobody for a passphrase that the settings have."""
+    if not passphrase:
+        yield None
+        return
+    with tempfile.TemporaryDirectory(prefix="pgha-") as directory:
+        program = Path(directory, "askpass")
+        program.write_text(_ASKPASS)
+        program.chmod(0o700)
+        asking = {"SSH_ASKPASS": str(program), "SSH_ASKPASS_REQUIRE": "force"}
+        yield {**os.environ, **asking, "PGHA_ASKED": passphrase.reveal()}
+
+
+@contextlib.contextmanager
+def _input(first: bytes) -> Iterator[int | None]:
+    """Yield our standard input with `first` before it: sudo's password."""
+    if not first:
+        yield None
+        return
+    reading, writing = os.pipe()
+    os.write(writing, first)
+    with subprocess.Popen(("cat",), stdout=writing) as rest:
+        os.close(writing)
+        try:
+            yield reading
+        finally:
+            os.close(reading)
+            rest.terminate()

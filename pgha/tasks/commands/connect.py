@@ -1,0 +1,116 @@
+"""`psql`, `shell`, `tunnel`: an operator's own sessions."""
+
+from __future__ import annotations
+
+import threading
+from urllib.parse import quote
+
+from invoke.context import Context
+
+from pgha.errors import Usage
+from pgha.tasks.interrupts import Interrupted
+from pgha.tasks.session import Ended, Session, Work
+from pgha.tasks.task import Group, cluster_task
+
+NODE = "That node, and not the primary."
+
+
+@cluster_task(
+    "psql",
+    group=Group.CONNECT,
+    trailing="database",
+    examples={
+        "psql shop -e prod": "Open psql in the database shop.",
+        "psql -c 'SELECT now()' --node db2 -e prod": "Run one statement on a standby.",
+    },
+    help={
+        "database NAME": "The database; postgres if you name none.",
+        "command SQL": "Run this and end, as psql's -c does.",
+        "node NODE": NODE,
+    },
+)
+def psql(
+    c: Context,
+    database: str | None = None,
+    command: str | None = None,
+    node: str | None = None,
+    env: str | None = None,
+) -> Work:
+    """Open psql on the primary, as the superuser.
+
+    Without a terminal it reads SQL from standard input, and stops at the first error. Once psql
+    runs, the exit code is its own.
+    """
+
+    def work(session: Session) -> Ended:
+        _refuse_dry_run(session)
+        with session.cluster() as cluster:
+            code = cluster.psql(database or "postgres", command=command, node=node)
+        return Ended(code, code)
+
+    return work
+
+
+@cluster_task(
+    "shell",
+    group=Group.CONNECT,
+    examples={"shell db1 -e prod": "Look around in db1's container."},
+    help={"node": "The node.", "command LINE": "Run this and end, as bash's -c does."},
+)
+def shell(c: Context, node: str, command: str | None = None, env: str | None = None) -> Work:
+    """Open bash in a node's container, as the user postgres.
+
+    Once bash runs, the exit code is its own.
+    """
+
+    def work(session: Session) -> Ended:
+        _refuse_dry_run(session)
+        with session.cluster() as cluster:
+            code = cluster.shell(node, command=command)
+        return Ended(code, code)
+
+    return work
+
+
+@cluster_task(
+    "tunnel",
+    group=Group.CONNECT,
+    examples={"tunnel --port 15432 -e prod": "Let a program of this machine reach the primary."},
+    help={"port PORT": "The port of 127.0.0.1; a free one if you name none.", "node NODE": NODE},
+)
+def tunnel(
+    c: Context,
+    port: str = "0",
+    node: str | None = None,
+    env: str | None = None,
+    json: bool = False,
+) -> Work:
+    """Lead a local port to PostgreSQL over SSH, until Ctrl-C.
+
+    No port has to be published. Clients log in with their passwords. Each new connection goes to
+    the node that is the primary then.
+    """
+    if not (str(port).isascii() and str(port).isdecimal()):
+        raise Usage("--port takes a number, such as 15432.")
+
+    def work(session: Session) -> object:
+        with session.cluster() as cluster, cluster.tunnel(int(port), node=node) as opened:
+            user = quote(cluster.settings.postgres_user, safe="")
+            url = f"postgresql://{user}@{opened.host}:{opened.port}/postgres"
+            try:
+                if json:
+                    session.printer.document({"ok": True, "url": url, **vars(opened)})
+                else:
+                    session.printer.text("url", url)
+                    session.printer.say(f"This leads to {opened.node} now. Ctrl-C ends it.")
+                threading.Event().wait()
+            except Interrupted:
+                session.printer.quieten()
+        return opened
+
+    return work
+
+
+def _refuse_dry_run(session: Session) -> None:
+    if session.dry_run:
+        raise Usage("A session has no dry run; nothing was run.")

@@ -1,0 +1,192 @@
+"""`psql`, `shell`, `tunnel`, and what `Cluster` gives a deploy, on a real cluster.
+
+tests/lab/test_sessions.py runs them again over SSH.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import signal
+import socket
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime
+from decimal import Decimal
+
+import pg8000.native
+import pytest
+
+from pgha import Cluster, Locked, Refused, Secret, SqlError, Unreachable
+from pgha.waiting import wait_until
+from tests.extent import first_line
+from tests.integration import terminal
+from tests.integration.real_cluster import INVOKE, LIMIT_S, PASSWORDS, ROOT, environment
+
+ODD = """it's "odd": $(x) `y` \\ %s ü;\n--"""
+ON_A_STANDBY = "SELECT pg_is_in_recovery()"
+KILL_THE_RELAY = r"""for p in /proc/[0-9]*; do
+    tr '\0' ' ' < $p/cmdline | grep -q '^socat - UNIX-CONNECT:.*PGSQL' && kill ${p#/proc/}
+done; true"""
+
+
+@pytest.fixture
+def opened(cluster):
+    with Cluster.load(str(cluster.env), environ={}) as made:
+        yield made
+
+
+def inv(cluster, *words, stdin=""):
+    """A process of its own: psql gets its very descriptors."""
+    return subprocess.run(
+        (*INVOKE, *words, "-e", str(cluster.env)),
+        cwd=ROOT,
+        env=environment(),
+        input=stdin,
+        capture_output=True,
+        text=True,
+        timeout=LIMIT_S,
+    )
+
+
+def through(port, password=PASSWORDS["POSTGRES_PASSWORD"]):
+    return pg8000.native.Connection("postgres", "127.0.0.1", port=port, password=password)
+
+
+@first_line
+def test_psql_takes_a_command_or_standard_input_and_ends_with_its_own_code(cluster):
+    done = inv(cluster, "psql", "-c", f"SELECT $odd${ODD}$odd$ = $1", stdin="")
+    assert (done.returncode, "there is no parameter $1" in done.stderr) == (1, True)
+    script = "\\pset tuples_only\nSELECT current_database();\nSELECT 1/0;\nSELECT 'never';\n"
+    done = inv(cluster, "psql", "template1", stdin=script)
+    assert (done.returncode, done.stdout.split()[-1]) == (3, "template1")
+    assert "division by zero" in done.stderr
+
+
+def test_psql_goes_to_the_primary_or_to_the_node_that_is_named(cluster):
+    def answer(*flags):
+        return inv(cluster, "psql", "-c", f"COPY ({ON_A_STANDBY}) TO STDOUT", *flags).stdout
+
+    assert (answer(), answer("--node", "node-1")) == ("f\n", "t\n")
+    refused = inv(cluster, "psql", "--node", "node-2")
+    assert (refused.returncode, "is the witness" in refused.stderr) == (3, True)
+    assert 'database "stop" does not exist' in inv(cluster, "psql", "stop").stderr
+    assert inv(cluster, "psql", "--node", "nobody").returncode == 2
+
+
+def test_a_databases_name_and_a_command_stay_text(cluster, opened):
+    name = "host=elsewhere 'x' $y"
+    opened.sql(f'CREATE DATABASE "{name}"')
+    try:
+        text = f"COPY (SELECT current_database(), md5($odd${ODD}$odd$)) TO STDOUT"
+        ((digest,),) = opened.sql("SELECT md5(%s)", (ODD,))
+        assert inv(cluster, "psql", name, "-c", text).stdout == f"{name}\t{digest}\n"
+    finally:
+        opened.sql(f'DROP DATABASE "{name}"')
+
+
+def test_psql_has_a_prompt_at_a_terminal(cluster):
+    words = (*INVOKE, "psql", "-e", str(cluster.env))
+    with terminal.at_a_terminal(words, ROOT, environment({"TERM": "xterm"})) as (screen, process):
+        terminal.read_until(screen, b"postgres=#")
+        os.write(screen, b"SELECT 6 * 7, pg_sleep(0);\n")
+        terminal.read_until(screen, b" 42 ")
+        os.write(screen, b"\\q\n")
+        assert process.wait(LIMIT_S) == 0
+
+
+def test_shell_runs_in_the_nodes_container_and_ends_with_its_code(cluster):
+    done = inv(cluster, "shell", "node-2", "-c", "id -un; cat; exit 7", stdin="fed")
+    assert (done.returncode, done.stdout) == (7, "postgres\nfed")
+
+
+@first_line
+def test_sql_returns_rows_and_its_parameters_never_become_sql(opened):
+    now = datetime.now(UTC)
+    text = "SELECT %s::text, %s::timestamptz, 1.50, NULL, ARRAY[1, 2], 7 %% 4"
+    assert opened.sql(text, (ODD, now)) == [(ODD, now, Decimal("1.50"), None, [1, 2], 3)]
+    assert opened.sql("SELECT $1::int + 1", [1]) == [(2,)]
+    assert opened.sql("SELECT %(word)s::text", {"word": Secret("x")}) == [("x",)]
+    assert opened.sql("SELECT 7 % 4, current_database()", database="template1") == [
+        (3, "template1")
+    ]
+
+
+def test_sql_is_one_transaction_and_an_error_has_its_sqlstate(opened):
+    with pytest.raises(SqlError, match="division by zero") as error:
+        opened.sql("CREATE TABLE half (n int); SELECT 1/0")
+    assert (error.value.sqlstate, opened.sql("SELECT to_regclass('half')")) == ("22012", [(None,)])
+    with pytest.raises(SqlError, match='"nowhere" does not exist'):
+        opened.sql("SELECT 1", database="nowhere")
+    assert len(opened.sql("SELECT repeat('x', 100) FROM generate_series(1, 50000)")) == 50_000
+
+
+def test_a_session_that_is_lost_says_that_its_end_is_not_known(cluster, opened):
+    with ThreadPoolExecutor() as threads:
+        asleep = threads.submit(opened.sql, "SELECT pg_sleep(600)")
+        sleeping = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
+        wait_until(
+            lambda: cluster.client.psql(sleeping) == "1", timeout_s=LIMIT_S, what="it sleeps"
+        )
+        cluster.engine("node-0")("exec", cluster.container("node-0"), "sh", "-c", KILL_THE_RELAY)
+        with pytest.raises(Unreachable, match="whether it committed is not known"):
+            asleep.result(LIMIT_S)
+    opened.sql(
+        "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
+    )
+
+
+def test_a_tunnel_wants_a_password_and_follows_the_primary(cluster, opened):
+    with opened.tunnel() as tunnel:
+        with pytest.raises(pg8000.native.DatabaseError, match="28P01"):
+            through(tunnel.port, "a wrong one")
+        with pytest.raises(Refused, match="cannot be used"), opened.tunnel(tunnel.port):
+            pass
+        cluster.inv("failover")
+        with through(tunnel.port) as session:
+            assert session.run(ON_A_STANDBY) == [[False]]
+            assert len(session.run("SELECT repeat('x', 9999999)")[0][0]) == 9_999_999
+    with pytest.raises(ConnectionRefusedError):
+        socket.create_connection(("127.0.0.1", tunnel.port))
+
+
+def test_the_command_prints_the_tunnels_port_and_ends_quietly(cluster):
+    words = (*INVOKE, "tunnel", "--node", "node-1", "--json", "-e", str(cluster.env))
+    with subprocess.Popen(words, cwd=ROOT, env=environment(), stdout=subprocess.PIPE) as process:
+        try:
+            session = through(json.loads(process.stdout.readline())["port"])
+            assert session.run(ON_A_STANDBY) == [[True]]
+        finally:
+            process.send_signal(signal.SIGINT)
+        assert (process.wait(LIMIT_S), process.stdout.read()) == (0, b"")
+
+
+def test_a_connection_runs_commands_on_the_primarys_host(cluster, opened, tmp_path):
+    import fabric
+
+    connection = opened.connection()
+    assert isinstance(connection, fabric.Connection)
+    quietly = {"hide": True, "in_stream": False}
+    names = connection.run("docker ps --format '{{.Names}}'", **quietly).stdout.split()
+    assert cluster.container("node-0") in names
+    (tmp_path / "sent").write_text(ODD)
+    there = connection.run("mktemp", **quietly).stdout.strip()
+    connection.put(str(tmp_path / "sent"), there)
+    connection.close()  # It opens again.
+    connection.get(there, str(tmp_path / "back"))
+    connection.run(f"rm {shlex.quote(there)}", **quietly)
+    assert (tmp_path / "back").read_text() == ODD
+
+
+@first_line
+def test_a_lock_keeps_other_operators_out_but_not_its_holder(cluster, opened):
+    with opened.locked("deploy of v42"):
+        assert "deploy of v42" in cluster.inv("stop", check=6).stderr
+        with Cluster.load(str(cluster.env), environ={}) as other, pytest.raises(Locked):
+            other.stop()
+        with opened.locked("an inner block"):
+            opened.user_create("within", "a password")
+        opened.user_delete("within")
+        cluster.inv("start", check=6)
+    cluster.inv("start")
