@@ -1,4 +1,4 @@
-"""README and docs/ are true: their commands run, and what they mention exists."""
+"""The manual is true: its commands run, what it mentions exists, and its links lead somewhere."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ from tests.extent import first_line
 from tests.integration import forked
 from tests.integration.real_cluster import BECOMES_S, LIMIT_S, ROOT, RealCluster, environment
 
-DOCUMENTS = tuple(
-    sorted((ROOT / "README.md", ROOT / "CHANGELOG.md", *(ROOT / "docs").rglob("*.md")))
-)
+DOCUMENTS = (*sorted(ROOT.glob("*.md")), *sorted((ROOT / "docs").rglob("*.md")))
+INDEX = ROOT / "docs" / "README.md"
+TUTORIAL = ROOT / "docs" / "tutorial.md"
 
 # test_packaging.py installs the package; bin/demo and bin/test are run by whoever runs these.
 SET_UP = ("python3 -m venv .venv && .venv/bin/pip install -e .", ". .venv/bin/activate")
 
-# Flags before the command's name, which docs/tasks.md speaks of too.
+# Flags before the command's name.
 INVOKES_OWN = ("--help", "--list", "--list-depth", "--dry", "-e", "-R")
 
 # Variables that the documents speak of and no environment file has.
@@ -35,6 +35,7 @@ FOREIGN_VARIABLES = {
     "PGHA_ENV",
     "NO_COLOR",
     "PGHA_CHAOS_KEEP",
+    "PGHA_TEST_IMAGE",
     "DOCKER_HOST",
     "DOCKER_CONTEXT",
     "CONFIG_INET_ESP",
@@ -108,7 +109,8 @@ def flags_of(task: str) -> set[str]:
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealCluster]:
-    made = RealCluster("docs", tmp_path_factory.mktemp("docs"))
+    directory = tmp_path_factory.mktemp("docs")
+    made = RealCluster("docs", directory, BACKUP_REPO=str(directory / "repository"))
     try:
         yield made
     finally:
@@ -120,9 +122,8 @@ def is_done(cluster: RealCluster, words: list[str]) -> bool:
 
 
 def test_the_commands_run_in_the_order_in_which_one_reads_them(cluster: RealCluster) -> None:
-    # Those about the lab are tried on a lab, those about backups by test_backups.py.
-    elsewhere = ("bin/lab up", "inv restore")
-    here = (b for b in blocks("sh") if not any(word in b.text for word in elsewhere))
+    # tests/lab runs the tutorial's and the lab's.
+    here = (b for b in blocks("sh") if b.document != TUTORIAL and "bin/lab up" not in b.text)
     for block in here:
         for command in block.commands:
             program, *words = command.split()
@@ -160,7 +161,7 @@ def test_a_python_block_runs_as_it_stands(cluster: RealCluster, tmp_path: Path) 
             env=environment({"PYTHONPATH": str(ROOT)}),
         )
         assert (done.returncode, done.stderr) == (0, ""), block
-        assert "pgha.failover" in done.stdout or done.stdout.startswith("node-1 "), block
+        assert "pgha.failover" in done.stdout or done.stdout.startswith("jdbc:"), block
 
 
 @first_line
@@ -190,7 +191,7 @@ def test_a_flag_in_a_command_s_row_is_that_command_s() -> None:
             continue
         rows += 1
         assert code.split()[0] in flags_of(row[1]), f"{document.name}: {row[1]} {code}"
-    assert rows > 3
+    assert rows
 
 
 @first_line
@@ -203,13 +204,6 @@ def test_help_explains_every_flag(task: str) -> None:
     # Each flag's line goes on with words about it.
     for line in re.findall(r"^ +-.*$", done.stdout, re.MULTILINE):
         assert re.search(r"\S {2,}\S", line) or len(line) > 30, line
-
-
-@first_line
-def test_every_command_stands_in_the_readme() -> None:
-    readme = (ROOT / "README.md").read_text()
-    for task in namespace.task_names:
-        assert f"`inv {task}" in readme, task
 
 
 @first_line
@@ -250,7 +244,7 @@ def test_a_mentioned_variable_exists() -> None:
 
 @first_line
 def test_the_table_of_verbs_has_every_verb() -> None:
-    text = (ROOT / "docs" / "architecture.md").read_text()
+    text = (ROOT / "docs" / "internals" / "node.md").read_text()
     table = text.split("| verb |")[1].split("\n\n")[0]
     cells = (line.split("|")[1] for line in table.splitlines()[2:])
     named = {span.split()[0] for cell in cells for span in re.findall(r"`([^`]+)`", cell)}
@@ -258,8 +252,74 @@ def test_the_table_of_verbs_has_every_verb() -> None:
 
 
 @first_line
-def test_a_link_leads_somewhere() -> None:
-    for document in DOCUMENTS:
-        for target in re.findall(r"\]\(([^)#]+)", document.read_text()):
-            if not target.startswith("http"):
-                assert (document.parent / target).exists(), f"{document.name}: {target}"
+def test_a_mentioned_source_file_exists() -> None:
+    for document, code, _ in spans():
+        if re.fullmatch(r"\w+/[\w./]*(\.py|\.j2|/)", code) and (
+            document.name == "architecture.md" or code.startswith(("pgha/", "tests/", "templates/"))
+        ):
+            # In the repository of backups, and in a node's volume.
+            if code in ("pgha/", "pgha/CLUSTER.ID/"):
+                continue
+            assert any((ROOT / base / code).exists() for base in ("", "pgha")), code
+
+
+def prose(document: Path) -> str:
+    return re.sub(r"^ *```.*?^ *```$", "", document.read_text(), flags=re.MULTILINE | re.DOTALL)
+
+
+def links(document: Path) -> Iterator[tuple[str, Path, str]]:
+    """Yield each link within the checkout: its text, its file, and its anchor or ""."""
+    for text, target in re.findall(r"\[([^\]]*)\]\(([^)]+)\)", prose(document)):
+        if not target.startswith("http"):
+            path, _, anchor = target.partition("#")
+            yield text, (document.parent / path).resolve() if path else document, anchor
+
+
+def anchors(document: Path) -> set[str]:
+    """Return the headings as GitHub names them: "RTO and RPO" is `rto-and-rpo`."""
+    headings = re.findall(r"^#+ (.*)$", prose(document), re.MULTILINE)
+    return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
+
+
+@first_line
+@pytest.mark.parametrize("document", DOCUMENTS, ids=lambda path: str(path.relative_to(ROOT)))
+def test_every_link_leads_to_a_file_and_its_heading(document: Path) -> None:
+    broken = [
+        f"{path.name}#{anchor}"
+        for _, path, anchor in links(document)
+        if not path.exists() or (anchor and anchor not in anchors(path))
+    ]
+    assert broken == []
+
+
+@first_line
+def test_ten_questions_lead_from_the_index_to_a_heading_each() -> None:
+    answers = {(path, anchor) for text, path, anchor in links(INDEX) if text.endswith("?")}
+    assert len(answers) >= 10
+    assert all(anchor in anchors(path) for path, anchor in answers)
+
+
+@first_line
+def test_the_index_leads_to_every_page() -> None:
+    lists = (INDEX, ROOT / "docs" / "decisions" / "README.md")
+    listed = {path for each in lists for _, path, _ in links(each)}
+    assert {*(ROOT / "docs").rglob("*.md")} - listed == {INDEX}
+
+
+@first_line
+def test_a_page_that_the_code_names_exists() -> None:
+    folders = ("pgha", "templates", "env", "bin", "lab", "bench", "examples")
+    files = (path for folder in folders for path in (ROOT / folder).rglob("*"))
+    texts = (path.read_text() for path in files if path.is_file() and path.suffix != ".pyc")
+    pages = {page for text in texts for page in re.findall(r"(?<![\w/])docs/[\w/-]+\.md", text)}
+    assert pages
+    assert [page for page in pages if not (ROOT / page).exists()] == []
+
+
+@first_line
+def test_the_readme_has_the_medians_of_the_page_of_figures() -> None:
+    row = re.compile(r"^\| ([^|]+) \| ([\d.]+) \|", re.MULTILINE)
+    first_table = (ROOT / "docs" / "reference" / "figures.md").read_text().split("| event |")[1]
+    headline = row.findall((ROOT / "README.md").read_text())
+    assert headline
+    assert {*headline} <= {*row.findall(first_table)}

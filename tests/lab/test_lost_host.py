@@ -1,5 +1,5 @@
-"""What README says about the lab, to the letter; and the nights that several hosts are bought for,
-as an operator lives through them: status, and what it says to type."""
+"""The first block of the lab's guide, to the letter; and the nights that several hosts are bought
+for, as an operator lives through them: status, and what it says to type."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from tests.lab.cluster import OfTheLab
 from tests.lab.hosts import Hosts
 
 ELECTED_S = 60.0
-# Docker may need a minute for its networks after a lost link (docs/networks.md), and then the node
-# comes back by itself.
+# Docker may need a minute for its networks after a lost link (docs/reference/networks.md), and
+# then the node comes back by itself.
 MENDED_S = 90.0
 
 
@@ -33,7 +33,7 @@ def cluster(fresh: Hosts) -> Iterator[OfTheLab]:
 
 
 def typed(cluster: OfTheLab, line: str) -> int:
-    """Type a line of README, for this lab; its exit code."""
+    """Type a line of the guide, for this lab; its exit code."""
     words = line.replace("-e lab", f"-e {cluster.lab.name}").split()
     if words[0] == "inv":
         words[:1] = INVOKE
@@ -46,10 +46,8 @@ def typed(cluster: OfTheLab, line: str) -> int:
 
 
 @first_line
-def test_readmes_block_on_the_lab_runs_as_it_stands(cluster: OfTheLab) -> None:
-    (block,) = (
-        b for b in blocks("sh") if "bin/lab up" in b.text and b.document.name == "README.md"
-    )
+def test_the_block_of_the_guide_runs_as_it_stands(cluster: OfTheLab) -> None:
+    (block,) = (b for b in blocks("sh") if "bin/lab up" in b.text)
     *commands, last = (one for line in block.commands for one in line.split(" && "))
     # The lab is up already, and others want it after this.
     assert last == "bin/lab down"

@@ -1,0 +1,91 @@
+"""The tutorial works: one shell runs its blocks, as they stand, against the hosts of a lab."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from lab import Lab
+from lab.layout import USER
+from pgha.settings.load import load
+from tests.extent import first_line
+from tests.integration.image import IMAGE, SOURCE
+from tests.integration.real_cluster import LIMIT_S, ROOT, environment
+from tests.integration.test_documents import SET_UP, TUTORIAL, blocks
+from tests.lab.cluster import OnLab
+from tests.lab.hosts import Hosts
+
+# The reader's machine knows the hosts by name, and has psql. This one takes it from the image.
+READERS_MACHINE = f"""
+set -eu -o pipefail
+ssh() {{ command ssh -F "$SSH_CONFIG" "$@"; }}
+psql() {{
+    docker run --rm --network host --env PGPASSWORD --volume "$PWD:$PWD:ro" --workdir "$PWD" \\
+        --entrypoint psql {IMAGE} "$@"
+}}
+trap 'echo "failed: $BASH_COMMAND" >&2' ERR
+"""
+
+
+class OfTheTutorial(OnLab):
+    """The cluster of the env file that the reader wrote; enough of it to remove it."""
+
+    def __init__(self, lab: Lab, env: Path) -> None:
+        self.lab, self.env = lab, env
+        self.settings = load(str(env), environ={}, cwd=env.parent)
+
+
+def ssh_config(lab: Lab) -> str:
+    hosts = "".join(f"Host {each.host}\n  HostName {each.address}\n" for each in lab.status())
+    return (
+        f"{hosts}Host *\n  User {USER}\n  IdentityFile {lab.files.key}\n  IdentitiesOnly yes\n"
+        f"  UserKnownHostsFile {lab.files.known_hosts}\n  BatchMode yes\n"
+    )
+
+
+@pytest.fixture
+def checkout(fresh: Hosts, tmp_path: Path) -> Iterator[Path]:
+    """The reader's directory. The lab's hosts have only the image, before and afterwards."""
+    fresh.wipe()
+    (tmp_path / "env").mkdir()
+    (tmp_path / "tasks.py").write_text((ROOT / "tasks.py").read_text())
+    (tmp_path / "ssh_config").write_text(ssh_config(fresh.lab))
+    try:
+        yield tmp_path
+    finally:
+        for env in (tmp_path / "env").glob("*.env"):
+            Hosts(OfTheTutorial(fresh.lab, env)).wipe()
+        fresh.lab.on("node-0", "rm", "-rf", "/shared/backups")
+
+
+@first_line
+def test_the_blocks_lead_from_three_hosts_to_an_application(checkout: Path) -> None:
+    typed = [b.text for b in blocks("sh") if b.document == TUTORIAL and b.commands != SET_UP]
+    script = READERS_MACHINE + "".join(typed) + "inv status -e prod\n"
+    machine = {
+        **SOURCE,
+        "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
+        "SSH_CONFIG": str(checkout / "ssh_config"),
+        "MACHINE_STORAGE_PATH": str(checkout / "no-machines"),
+        # Three hosts share this machine's memory.
+        "MEMORY_MB": "512",
+    }
+    done = subprocess.run(
+        ("bash", "-c", script),
+        cwd=checkout,
+        env=environment(machine),
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        timeout=LIMIT_S,
+    )
+    print(done.stdout)
+    assert done.returncode == 0
+    assert re.search(r"orders\s+-+\s+3\b", done.stdout)
