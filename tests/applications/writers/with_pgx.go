@@ -1,4 +1,4 @@
-// pgx 5 with its pool. The blocks of docs/applications.md are in here.
+// pgx 5 with its pool. The blocks of docs/guides/applications.md are in here.
 package main
 
 import (
@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	db     = "host=db port=5432 dbname=app user=app connect_timeout=2 sslmode=disable"
+	db     = "host=db port=5432 dbname=app user=app connect_timeout=2 sslmode=require"
 	direct = "host=node-0,node-1 port=5433 target_session_attrs=read-write" +
-		" dbname=app user=app connect_timeout=2 sslmode=disable"
+		" dbname=app user=app connect_timeout=2 sslmode=require"
 	pool = " pool_max_conns=10 pool_max_conn_lifetime=30m pool_health_check_period=5s"
 )
 
