@@ -3,7 +3,7 @@
 `status`, `build` of what is there, `failover`, `failback` and, where nobody takes over by himself
 (AUTO_FAILOVER=off, AUTO_RECOVERY=off), `failover` after the primary's container was killed, and
 `recovery`. With `--init` also `stop` and `init -f`: a new cluster, the old data moved aside. With
-`--silence NODE`, on a lab (docs/lab.md), also `status` while that host hears and says nothing.
+`--silence NODE`, on a lab (docs/guides/lab.md), also `status` while that host is silent.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """What each fault costs a client that writes: `python -m bench.faults [--runs 5] [--only WORD]`.
 
-With `--hosts` whole hosts break: those of a lab of its own (docs/lab.md), its client on a fourth.
+With `--hosts` whole hosts break: those of a lab (docs/guides/lab.md), its client on a fourth.
 
-The figures of docs/guarantees.md: a cluster of its own on this machine, a client that writes
+The figures of docs/reference/figures.md: a cluster of its own on this machine, a client that writes
 without pause through the alias, one fault a run, and the longest time between two acknowledged
 writes. Needs root, `nft` and `nsenter`, like the tests of chaos.
 """

@@ -30,7 +30,7 @@ _FAULTS = {
 
 
 def main(words: Sequence[str]) -> int:
-    """Run one command; its exit code, as in README."""
+    """Run one command; its exit code, as in docs/reference/json.md."""
     parsed = _parser().parse_args(words)
     try:
         with catching(), as_interruption():
@@ -122,7 +122,7 @@ def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="bin/lab",
         description="Docker hosts on this machine, to learn the tool on, and to break."
-        " docs/lab.md has more.",
+        " docs/guides/lab.md has more.",
     )
     parser.add_argument("--name", default="lab", help=_NAME_HELP)
     commands = parser.add_subparsers(metavar="COMMAND", required=True)

@@ -184,7 +184,7 @@ def _networks(facts: Facts) -> Iterator[Problem]:
         yield _unseen("networks", None, facts.networks)
         return
     for sentence in facts.networks:
-        yield wrong("networks", None, sentence, "See docs/networks.md.")
+        yield wrong("networks", None, sentence, "See docs/reference/networks.md.")
     # Without the image the hosts' routes are not seen.
     if not facts.networks and all(host.image_id for host in facts.hosts):
         message = "Swarm is in order, or can be made, and the hosts reach one another at its ports."
@@ -241,7 +241,7 @@ def _keys(facts: Facts, name: str, held: Held) -> Iterator[Problem]:
     days = int((facts.now_s - min(written)) // DAY_S)
     if days > KEY_WARNING_DAYS:
         message = f"Its oldest key is {days} days old."
-        yield warning("keys", name, message, "Plan to renew it (docs/doctor.md).")
+        yield warning("keys", name, message, "Plan to renew it (docs/reference/doctor.md).")
     else:
         yield fine("keys", name, f"Its oldest key is {days} days old.")
 
@@ -262,7 +262,8 @@ def _letters(facts: Facts) -> Iterator[Problem]:
             "Full-text search and pg_trgm know letters of ASCII alone in "
             f"{', '.join(facts.ascii_only)}: words with others are not found."
         )
-        yield warning("letters", None, message, "Copy them into new databases (docs/doctor.md).")
+        remedy = "Copy them into new databases (docs/guides/upgrading.md)."
+        yield warning("letters", None, message, remedy)
 
 
 def _sorting(facts: Facts) -> Iterator[Problem]:
@@ -271,7 +272,7 @@ def _sorting(facts: Facts) -> Iterator[Problem]:
             "These databases were made with another C library or ICU, and their indexes may miss "
             f"rows: {', '.join(facts.mis_sorted)}."
         )
-        yield wrong("sorting", None, message, "Make their indexes anew (docs/doctor.md).")
+        yield wrong("sorting", None, message, "Make their indexes anew (docs/reference/images.md).")
 
 
 def _cluster(facts: Facts) -> Iterator[Problem]:

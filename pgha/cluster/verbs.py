@@ -333,7 +333,7 @@ NEXT = {
     "usage": "inv build",
     "start": "if its log names a setting, correct that in your file and type inv apply",
 }
-OLDER = "If {node} was made from an older image, replace its container (docs/images.md)."
+OLDER = "If {node} was made from an older image, replace its container (docs/guides/changes.md)."
 
 
 class VerbError(Failed):

@@ -1,6 +1,6 @@
 """Pgpool-II: its configuration as a value, its commands, and the lines of its password files.
 
-Pure: nothing here runs, reads or writes anything. What was tried and measured is in docs/pgpool.md.
+Pure: nothing here runs, reads or writes anything. The reasons are in docs/reference/pgpool.md.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Where things are in a node's container (docs/architecture.md has the table)."""
+"""Where things are in a node's container (docs/internals/node.md has the table)."""
 
 from __future__ import annotations
 

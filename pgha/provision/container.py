@@ -50,7 +50,7 @@ class Provision:
         return self.settings.postgres_locale if libc else ""
 
     def mounts(self, node: Node, *, must_exist: bool = True) -> tuple[docker.Mount, ...]:
-        """The node's volumes, where docs/architecture.md says that they are mounted."""
+        """The node's volumes, where docs/internals/node.md says that they are mounted."""
         volumes = node.volumes
         places = [
             (volumes.etc_pgpool, "/etc/pgpool2"),

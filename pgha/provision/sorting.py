@@ -137,6 +137,6 @@ def require_sorting(reach: Reach, provision: Provision, primary: str) -> None:
         raise Refused(
             "With the new image some databases would sort texts in another order than their "
             "indexes have: queries would miss rows. Nothing was changed.",
-            next="see docs/images.md, «Libraries that sort»",
+            next="see docs/reference/images.md, «Libraries that sort»",
             details=lines,
         )

@@ -1,7 +1,7 @@
 """How applications connect to a cluster, in the words of their drivers. Pure.
 
-The limits are those of docs/applications.md: nobody tells a client that a host has vanished. No
-password is in any of it.
+The limits are those of docs/guides/applications.md: nobody tells a client that a host has vanished.
+No password is in any of it.
 """
 
 from __future__ import annotations

@@ -293,7 +293,7 @@ def _host_directory(text: str) -> str:
     return path
 
 
-# What `init` mounts into every container beside PGDATA and CLUSTER_ARCHIVE (docs/architecture.md).
+# What `init` mounts into a container beside PGDATA and CLUSTER_ARCHIVE (docs/internals/node.md).
 RESERVED_DIRECTORIES = (
     "/etc/pgpool2",
     "/etc/ssh",

@@ -30,7 +30,7 @@ class Kind(Enum):
 
 @dataclass(frozen=True)
 class Volumes:
-    """A node's directories on its host; docs/architecture.md says where each is mounted."""
+    """A node's directories on its host; docs/internals/node.md says where each is mounted."""
 
     etc_pgpool: str
     etc_ssh: str

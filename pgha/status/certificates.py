@@ -28,7 +28,7 @@ class Certificates:
     authority: str
 
     def as_dict(self) -> dict[str, Any]:
-        """The document of `certificates --json` (docs/scripts.md)."""
+        """The document of `certificates --json` (docs/reference/json.md)."""
         return {
             "authority": self.authority,
             "nodes": [

@@ -35,7 +35,7 @@ class Status:
         return self.state.nodes
 
     def as_dict(self) -> dict[str, Any]:
-        """The document of `status --json` (docs/scripts.md)."""
+        """The document of `status --json` (docs/reference/json.md)."""
         return {
             "cluster": self.state.topology.cluster,
             "verdict": self.verdict.value,

@@ -171,8 +171,8 @@ def mended(state: ClusterState) -> str:
 
 def remedy(state: ClusterState, name: str) -> str:
     """What helps a node that does not hear others. Docker joins hosts again by itself, unless it
-    has left one out for good (docs/networks.md); there a node that hears nobody loses nothing by
-    a restart of its engine."""
+    has left one out for good (docs/reference/networks.md); there a node that hears nobody loses
+    nothing by a restart of its engine."""
     if left_out(state, name):
         return state.node(name).typed("systemctl restart docker")
     return "inv status --watch"

@@ -27,7 +27,7 @@ class Listing:
     faults: tuple[str, ...] = ()
 
     def as_dict(self) -> dict[str, Any]:
-        """The document of `backups --json` (docs/scripts.md)."""
+        """The document of `backups --json` (docs/reference/json.md)."""
         return {
             "backups": [
                 {

@@ -62,7 +62,7 @@ def _of_pgpools(state: ClusterState) -> Iterator[Problem]:
             message = (
                 f"Pgpool-II on {node.name} serves as many clients as it can: new ones have to wait."
             )
-            remedy = "raise PGPOOL_CLIENTS, or have clients share sessions (docs/pgpool.md)"
+            remedy = "raise PGPOOL_CLIENTS, or use a connection pool (docs/reference/pgpool.md)"
             yield Problem("door-full", node.name, message, remedy)
 
 
@@ -95,7 +95,7 @@ def _of_slots(state: ClusterState) -> Iterator[Problem]:
             message = (
                 f"{node.name} has no usable copy of these logical slots yet: {', '.join(slots)}."
             )
-            remedy = "wait until their subscribers have read on (docs/settings.md)"
+            remedy = "wait until their subscribers have read on (docs/reference/postgresql.md)"
             yield Problem("slots-lacking", node.name, message, remedy)
 
 

@@ -345,7 +345,7 @@ class ClusterState:
         """The nodes to attach where `primary` and `standbys` serve, in the topology's order.
 
         Without READ_BALANCE the primary alone: a session is opened on every attached node, and
-        hangs when one of them dies (docs/pgpool.md).
+        hangs when one of them dies (docs/reference/pgpool.md).
         """
         wanted = {primary, *standbys} if self.topology.read_balance else {primary}
         return tuple(n.name for n in self.topology.data_nodes if n.name in wanted)

@@ -1,5 +1,5 @@
 # Builds Pgpool-II from Debian 13's source with pgha's patches, into /pgpool.
-# docs/images.md says why. The checksum fixes the source, whichever place gives it.
+# docs/reference/images.md says why. The checksum fixes the source, whichever place gives it.
 set -eu
 
 version=4.6.1
@@ -19,7 +19,7 @@ for place in $(printf "%s$file " $mirrors http://deb.debian.org/debian/) \
     "https://www.pgpool.net/source/pgpool-II-$version.tar.gz" ""; do
     if [ -z "$place" ]; then
         echo "No mirror of the base has $file." >&2
-        echo "PGPOOL_SUITE=forky takes Debian testing's Pgpool-II instead; docs/images.md." >&2
+        echo "PGPOOL_SUITE=forky takes Debian testing's Pgpool-II instead; docs/reference/images.md." >&2
         exit 1
     fi
     /usr/lib/apt/apt-helper download-file "$place" /tmp/source.tar.gz "SHA256:$sha256" && break

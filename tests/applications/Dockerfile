@@ -1,4 +1,4 @@
-# One image with every driver of docs/applications.md that Debian has, and for each a writer and a
+# One image with every driver of docs/guides/applications.md that Debian has, and for each a writer and a
 # program that fails a COMMIT.
 ARG BASE
 FROM ${BASE} AS compiled

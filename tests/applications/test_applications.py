@@ -1,4 +1,4 @@
-"""docs/applications.md is true: with its settings each driver goes on after a failover."""
+"""docs/guides/applications.md is true: with its settings each driver goes on after a failover."""
 
 from __future__ import annotations
 

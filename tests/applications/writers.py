@@ -1,4 +1,4 @@
-"""Runs the writers: a program for each driver, with the settings of docs/applications.md."""
+"""Runs the writers: a program for each driver, with the settings of docs/guides/applications.md."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from pgha.settings.load import Settings
 from tests.client.client import docker
 
 HERE = Path(__file__).parent
-DOCUMENT = HERE.parents[1] / "docs" / "applications.md"
+DOCUMENT = HERE.parents[1] / "docs" / "guides" / "applications.md"
 IMAGE = "pgha-test-applications"
 BUILD_S = 900.0
 

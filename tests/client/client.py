@@ -70,7 +70,7 @@ class Client:
         self.knows(self.settings.postgres_user, self.settings.postgres_password.reveal())
 
     def _network(self) -> tuple[str, ...]:
-        # docs/applications.md: a dead node's name is asked of this machine's name servers.
+        # docs/guides/applications.md: a dead node's name is asked of this machine's name servers.
         return ("--network", self.topology.frontend_network, "--dns-opt", "timeout:1")
 
     def knows(self, user: str, password: str) -> None:
@@ -92,7 +92,7 @@ class Client:
             else f"host={hosts} port={self.settings.pgport} target_session_attrs=read-write"
         )
         user = user or self.user or self.settings.postgres_user
-        # As README recommends: how long a host that is lost keeps its own clients.
+        # As the manual recommends: how long a host that is lost keeps its own clients.
         limits = "connect_timeout=2 keepalives_idle=1 keepalives_interval=1 tcp_user_timeout=2000"
         return f"{self.where or where} user={user} dbname=postgres {limits}"
 

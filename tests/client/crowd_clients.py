@@ -14,7 +14,7 @@ import time
 
 import psycopg
 
-# The pause after an error is drawn by chance, from a span that doubles (docs/applications.md).
+# The pause after an error is random, from a span that doubles (docs/guides/applications.md).
 RETRY_S, LONGEST_RETRY_S = 0.5, 10.0
 TRANSACTION = "BEGIN; INSERT INTO crowd DEFAULT VALUES; SELECT pg_sleep(0.005); COMMIT"
 # Of each transaction: the seconds from its first try to its commit, and whether it met an error.

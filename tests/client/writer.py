@@ -69,7 +69,7 @@ class Writer:
                 self.unknown.append(number)
                 raise
             except ValueError as error:
-                # docs/applications.md: psycopg says so of an error right after it has prepared.
+                # docs/guides/applications.md: psycopg's error right after it has prepared.
                 self.unknown.append(number)
                 raise psycopg.OperationalError(f"two answers to one statement: {error}") from error
             self._acknowledge(number, connection.info.hostaddr)

@@ -95,7 +95,7 @@ def listening(container: str) -> list[int]:
 
 
 def test_no_port_is_open_but_those_that_the_manual_names(cluster, elsewhere):
-    """docs/security.md has them."""
+    """docs/reference/security.md has them."""
     names = cluster.client.topology.names
     ports = json.dumps({name: listening(cluster.container(name)) for name in names})
     data, witness = [22, 5432, 5433], [22, 5432]

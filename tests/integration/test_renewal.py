@@ -94,7 +94,7 @@ def test_certificates_that_end_tomorrow_are_renewed_under_load(cluster: RealClus
     cluster.inv("start")
     all_show(cluster, days=1)
     wait_until(lambda: warned_of(cluster) == set(nodes), timeout_s=SOON_S, what="status warns")
-    # docs/figures.md: two cores do not open so many sessions within the limit of `inv dsn`.
+    # docs/reference/figures.md: two cores do not open so many sessions within `inv dsn`'s limit.
     uri = cluster.inv("dsn", "--pooler").stdout.strip() + "&connect_timeout=60"
     with (
         crowd(client, uri, CLIENTS, a_second=100) as pooled,

@@ -1,1 +1,1 @@
-"""Tests on several Docker hosts: the lab's (docs/lab.md)."""
+"""Tests on several Docker hosts: the lab's (docs/guides/lab.md)."""

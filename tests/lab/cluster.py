@@ -144,7 +144,7 @@ class OfTheLab(OnLab):
 
     def start_client(self) -> None:
         """As soon as its host's Swarm lets a container join a network: for a while after its leader
-        was lost, it does not (docs/networks.md)."""
+        was lost, it does not (docs/reference/networks.md)."""
 
         def signed_on() -> bool:
             columns = "{{.ManagerStatus}} {{.Self}} {{.Status}}"

@@ -13,7 +13,7 @@ from tests.chaos.faults import Fault
 from tests.client.client import Client, Written
 from tests.lab.cluster import CLIENTS_HOST, LabChaosCluster, engine_of, running
 
-# docs/guarantees.md has what a failover takes; a busy machine needs longer.
+# docs/reference/figures.md has what a failover takes; a busy machine needs longer.
 AGAIN_S = 120.0
 # The flags of `inv dsn` for each way to the primary.
 WAYS = {"Pgpool-II": (), "pooler": ("--pooler",), "direct": ("--direct",)}

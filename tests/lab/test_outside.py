@@ -91,7 +91,7 @@ def test_no_client_of_the_pooler_sees_a_change_and_the_network_shows_no_plain_te
     cluster: LabChaosCluster,
 ) -> None:
     client = cluster.at_home().client
-    # docs/figures.md: two cores do not open so many sessions within the limit of `inv dsn`.
+    # docs/reference/figures.md: two cores do not open so many sessions within `inv dsn`'s limit.
     uri = cluster.inv("dsn", "--pooler").stdout.strip() + "&connect_timeout=60"
     trusts(client, cluster)
     settings = cluster.settings

@@ -1,6 +1,6 @@
 """This node's Pgpool-II: start it, stop it, steer it.
 
-Runs in the node's container as postgres. docs/pgpool.md says what was tried, and why another
+Runs in the node's container as postgres. Decision 2 in docs/decisions/ says why another
 primary means a restart of Pgpool-II: it takes 0.1 s and believes what it is told, where attaching
 and detaching puts running sessions to sleep for a second, asks nodes that may be dead, and leaves
 sessions that touched a dead standby hanging for ever.

@@ -1,4 +1,4 @@
-"""psycopg2, a session for as long as it lives. The blocks of docs/applications.md are in here."""
+"""psycopg2, with one lasting session. The blocks of docs/guides/applications.md are in here."""
 
 import json
 import sys

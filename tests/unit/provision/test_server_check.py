@@ -177,7 +177,7 @@ def test_init_is_refused_with_what_postgresql_says() -> None:
 
 
 def test_the_page_names_every_setting_that_is_refused() -> None:
-    page = (Path(__file__).parents[3] / "docs/settings.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/reference/postgresql.md").read_text()
     rows = re.findall(r"^\| (`.*?) \|", page, flags=re.MULTILINE)
     named = {name for row in rows for name in re.findall(r"`([a-z_]{4,})`", row)}
     words = {"replica", "logical", "stderr", "latest"}

@@ -471,7 +471,7 @@ def test_the_document_names_every_code() -> None:
     root = Path(__file__).parents[3]
     sources = (path.read_text() for path in (root / "pgha" / "status").glob("*.py"))
     codes = {code for text in sources for code in re.findall(r'Problem\(\s*"([a-z-]+)"', text)}
-    document = (root / "docs" / "scripts.md").read_text()
+    document = (root / "docs" / "reference" / "json.md").read_text()
     assert len(codes) > 25
     assert {code for code in codes if f"`{code}`" not in document} == set()
 
