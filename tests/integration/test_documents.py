@@ -173,6 +173,9 @@ def test_a_mentioned_command_exists_with_its_flags(command: str) -> None:
         # Invoke's own: `inv --help failover`, `inv --list`.
         assert words[0] in INVOKES_OWN, command
         return
+    if words[0] == "help":
+        assert {*words[1:]} <= {"COMMAND", *namespace.task_names}, command
+        return
     if words[0] not in namespace.task_names:
         # A task of somebody else's, in a sentence about mounting.
         assert words[0].rpartition(".")[2] in ("…", *namespace.task_names), command
