@@ -86,6 +86,8 @@ class _Sessions:
         access = self._context.access
         with self._looking:
             node = with_database(access, self._node)
-        words = ("socat", "-", f"TCP:{node.address}:{access.settings.pgport},nodelay")
+        # As an application comes: from a backend address a standby would take us for Pgpool-II.
+        address = f"{node.name}.{access.topology.frontend_network}"
+        words = ("socat", "-", f"TCP4:{address}:{access.settings.pgport},nodelay")
         command = docker.exec_in(node.container, Command(words, b"", "nobody"))
         return access.reach.host(node.name).open(command, timeout_s=DOCKER_S)
