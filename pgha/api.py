@@ -6,6 +6,8 @@ from pgha.cluster.cluster import Cluster as Cluster
 from pgha.cluster.env_source import Source as Source
 from pgha.cluster.procedures.config import Setting as Setting
 from pgha.cluster.procedures.import_env import ImportedFile as ImportedFile
+from pgha.cluster.procedures.new import NewFiles as NewFiles
+from pgha.cluster.procedures.prune import Pruned as Pruned
 from pgha.cluster.procedures.tunnel import Tunnel as Tunnel
 from pgha.commands.base import Command as Command
 from pgha.commands.base import Secret as Secret

@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
-from datetime import datetime
+from datetime import datetime, timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -28,6 +28,8 @@ if TYPE_CHECKING:
     from pgha.checks.findings import Checkup
     from pgha.cluster.procedures.config import Setting
     from pgha.cluster.procedures.import_env import ImportedFile
+    from pgha.cluster.procedures.new import NewFiles
+    from pgha.cluster.procedures.prune import Pruned
     from pgha.cluster.procedures.tunnel import Tunnel
     from pgha.history.history import History
     from pgha.hosts.host import Observer
@@ -91,6 +93,19 @@ class Cluster:
         return cls(
             settings, listener=listener, observer=observer, ask=ask, source=source, server=server
         )
+
+    @staticmethod
+    def new(
+        name: str, hosts: Sequence[str] = (), *, dry_run: bool = False, cwd: Path | None = None
+    ) -> NewFiles:
+        """Write env/NAME.env for a new cluster, with random passwords. Nothing is overwritten.
+
+        hosts: names, addresses or `user@host:port`; none: all nodes are on this machine.
+        Raises Usage, and Refused if another file of that name is there.
+        """
+        from pgha.cluster.procedures.new import new
+
+        return new(name, hosts, cwd, dry_run=dry_run)
 
     @staticmethod
     def import_env(
@@ -198,6 +213,39 @@ class Cluster:
         from pgha.cluster.procedures.doctor import doctor
 
         return doctor(self._context)
+
+    def setup(self, *, dry_run: bool = False, confirm: Confirm | None = None) -> Outcome:
+        """Take bare hosts to a healthy cluster that starts at boot: Docker, `build`, `init` and
+        `units`, as far as they are lacking. `confirm` is asked before packages are installed."""
+        from pgha.cluster.procedures.setup import setup
+
+        return setup(self._context, dry_run=dry_run, confirm=confirm)
+
+    def destroy(
+        self, *, data: bool = False, dry_run: bool = False, confirm: Confirm | None = None
+    ) -> Outcome:
+        """Remove the cluster's containers, units and networks; never the repository of backups.
+
+        data: delete the nodes' directories too, if `confirm` says yes.
+        """
+        from pgha.cluster.procedures.destroy import destroy
+
+        return destroy(self._context, data=data, dry_run=dry_run, confirm=confirm)
+
+    def prune(
+        self,
+        older_than: str | timedelta | None = None,
+        *,
+        dry_run: bool = False,
+        confirm: Confirm | None = None,
+    ) -> Pruned:
+        """List what was moved aside on the hosts, and old images, with their sizes.
+
+        older_than: such as `30d`: delete what is older, if `confirm` says yes. None: only list.
+        """
+        from pgha.cluster.procedures.prune import prune
+
+        return prune(self._context, older_than, dry_run=dry_run, confirm=confirm)
 
     def units(self, *, remove: bool = False, dry_run: bool = False) -> Outcome:
         """Systemd units that start the nodes with their hosts. remove: take them away.

@@ -17,6 +17,7 @@ _LATER: Mapping[str, object] = {
     "tls_files": "",
     "publish": (),
     "pooler_port": 0,
+    "allow": (),
 }
 # What concerns the operator's side alone, or reaches the nodes by another command too.
 _ELSEWHERE = frozenset(

@@ -15,6 +15,7 @@ from ipaddress import IPv4Address, IPv4Network
 
 from pgha.commands.base import Secret
 from pgha.settings import backups, kinds
+from pgha.settings.allow import ALLOW, Allowed
 from pgha.settings.fields import MORE_STANDBYS, more_ip, more_node, more_volume, variable, volume
 from pgha.settings.kinds import Kind
 from pgha.settings.locales import LOCALES, Locale
@@ -179,6 +180,12 @@ class Settings:
         "The hosts' addresses at which clients outside Docker reach PGPOOL_PORT and PGPORT: one "
         "for each node, in the order of the nodes here, or one for all (0.0.0.0: every address). "
         "Empty: only containers on the cluster's networks connect.",
+    )
+    allow: tuple[Allowed, ...] = variable(
+        ALLOW,
+        "",
+        "Who may connect to the ports of PUBLISH. NETWORK lets every role but POSTGRES_USER in from"
+        " there, ROLE@NETWORK that role alone. Empty: every role from every address.",
     )
     backend_encryption: bool = variable(
         kinds.ON_OFF,

@@ -1,0 +1,11 @@
+"""`setup`: from bare hosts to a healthy cluster."""
+
+from __future__ import annotations
+
+from pgha.cluster.changing import Confirm
+from pgha.cluster.context import Context
+from pgha.operations.execute import Outcome
+
+
+def setup(context: Context, *, dry_run: bool, confirm: Confirm | None) -> Outcome:
+    raise NotImplementedError
