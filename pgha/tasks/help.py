@@ -11,12 +11,15 @@ import re
 import shutil
 import textwrap
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 
+from invoke.exceptions import Exit
 from invoke.parser.argument import Argument
 from invoke.parser.context import to_flag
 from invoke.program import Program
 
 from pgha.tasks.invocation import program_name
+from pgha.tasks.leaving import reader_went_away
 from pgha.tasks.task import HELP, ClusterTask, Group
 
 WIDTH, NARROWEST = 80, 50
@@ -42,7 +45,8 @@ def paragraphs(task: ClusterTask) -> list[str]:
 def usage(task: ClusterTask) -> str:
     """Return what follows the command's name: `NAME [PASSWORD] [FLAGS]`."""
     words = [task.value_name(each) for each in task.get_arguments() if each.positional]
-    trailing = [f"[{task.trailing.upper()}]"] if task.trailing else []
+    more = " …" if task.trailing in task.iterable else ""
+    trailing = [f"[{task.trailing.upper()}{more}]"] if task.trailing else []
     return " ".join((*words, *trailing, "[FLAGS]"))
 
 
@@ -115,12 +119,24 @@ def _continued(command: str) -> Iterator[str]:
     yield line
 
 
+@contextmanager
+def _to_whoever_reads() -> Iterator[None]:
+    """End the program quietly if the reader has enough: `inv --list | head`."""
+    try:
+        yield
+        print(end="", flush=True)
+    except BrokenPipeError:
+        reader_went_away()
+        raise Exit from None
+
+
 def mind_our_help() -> None:
     """Wrap Invoke's help, once in a process."""
     if getattr(Program.print_task_help, "minds_pgha", False):
         return
     print_task_help, display = Program.print_task_help, Program.display_with_columns
 
+    @_to_whoever_reads()
     def explaining(self: Program, name: str) -> None:
         task = self.collection[name]
         if isinstance(task, ClusterTask):
@@ -128,6 +144,7 @@ def mind_our_help() -> None:
         else:
             print_task_help(self, name)
 
+    @_to_whoever_reads()
     def displaying(self: Program, pairs: Sequence[tuple[str, str | None]], extra: str = "") -> None:
         whole = self.list_format == "flat" and not self.list_root and not self.list_depth
         tasks = {name: self.collection[name] for name in self.collection.task_names if whole}

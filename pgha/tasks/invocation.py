@@ -107,6 +107,10 @@ class Invocation:
         for name, value in given.items():
             if name in defaults and value not in (defaults[name], None, False):
                 flag = f"-{SHORT[name]}" if name in SHORT else f"--{name.strip('_')}"
-                words += [flag.replace("_", "-"), *([] if value is True else [_shown(str(value))])]
+                for each in value if isinstance(value, list) else [value]:
+                    words += [
+                        flag.replace("_", "-"),
+                        *([] if each is True else [_shown(str(each))]),
+                    ]
         advice = Advice(self.called_as or self.task, tuple(map(shlex.quote, words)), self.env)
         return Typed(" ".join((advice.shown(self.program), *more)))

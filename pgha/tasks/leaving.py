@@ -37,6 +37,16 @@ def leave(code: int) -> None:
         os._exit(code)
 
 
+def reader_went_away() -> None:
+    """Whoever reads our output has enough (`| head`): Python's last flush must not fail again."""
+    nowhere = os.open(os.devnull, os.O_WRONLY)
+    for stream in filter(None, (sys.stdout, sys.stderr)):
+        try:
+            stream.flush()
+        except OSError:
+            os.dup2(nowhere, stream.fileno())
+
+
 def _flushed(stream: TextIO) -> bool:
     """Whether what was said has gone out. Whoever read it may be gone: there is nobody to tell."""
     try:

@@ -121,7 +121,7 @@ def _refuse_a_second(machine: invoke_parser.ParseMachine, token: str) -> None:
     if not task_of(context) or machine.waiting_for_flag_value or token not in context.flags:
         return
     flag = context.flags[token]
-    if flag.takes_value and flag.raw_value is not None:
+    if flag.takes_value and flag.kind is not list and flag.raw_value is not None:
         sentence = f"{context.name} takes {token} once."
         raise wrong_usage(sentence, f"{program_name()} --help {context.name}", context)
 
@@ -136,7 +136,7 @@ def _trailing(machine: invoke_parser.ParseMachine, token: str) -> ClusterArgumen
     free = (
         a
         for a in context.args.values()
-        if isinstance(a, ClusterArgument) and a.trailing and a.raw_value is None
+        if isinstance(a, ClusterArgument) and a.trailing and (a.kind is list or a.raw_value is None)
     )
     # A database may have a command's name. `user.create bob status` has always been two commands.
     return next((a for a in free if a.name != "password" or token not in machine.contexts), None)

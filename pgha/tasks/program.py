@@ -14,7 +14,7 @@ from invoke.program import Program
 from pgha import __version__
 from pgha.tasks import namespace
 from pgha.tasks.help import columns
-from pgha.tasks.leaving import leave
+from pgha.tasks.leaving import leave, reader_went_away
 from pgha.tasks.typos import unknown_command
 from pgha.tasks.usage import WrongUsage
 
@@ -111,6 +111,9 @@ def main() -> None:
         sys.argv[0] = "pgha"
     try:
         program.run()
+    except BrokenPipeError:
+        # `pgha help | head`. A task minds its own output.
+        reader_went_away()
     except SystemExit as end:
         leave(end.code if isinstance(end.code, int) else 0)
         raise

@@ -5,7 +5,6 @@ from __future__ import annotations
 import errno
 import inspect
 import os
-import sys
 import tempfile
 import termios
 import traceback
@@ -24,7 +23,7 @@ from pgha.tasks.arguments import ClusterArgument
 from pgha.tasks.calling import session_of
 from pgha.tasks.interrupts import Interrupted, as_interruption, catching
 from pgha.tasks.invocation import SHORT, Invocation
-from pgha.tasks.leaving import will_end_with
+from pgha.tasks.leaving import reader_went_away, will_end_with
 from pgha.tasks.parsing import decides
 from pgha.tasks.session import Ended, Work
 
@@ -77,9 +76,11 @@ class ClusterTask(Task[Callable[..., Any]]):
         help: dict[str, Any],
         group: Group = Group.OTHER,
         examples: dict[str, str] | None = None,
+        several: bool = False,
     ) -> None:
         texts = {key.partition(" ")[0]: text for key, text in help.items()}
-        super().__init__(body, name=path.rpartition(".")[2], auto_shortflags=False, help=texts)
+        name, lists = path.rpartition(".")[2], [trailing] if several else []
+        super().__init__(body, name=name, auto_shortflags=False, help=texts, iterable=lists)
         self.path, self.trailing, self.group, self.examples = path, trailing, group, examples or {}
         self._value_names = dict(key.split(" ", 1) for key in help if " " in key)
 
@@ -138,7 +139,7 @@ class ClusterTask(Task[Callable[..., Any]]):
         except OSError as error:
             if not _terminal_is_gone():
                 raise
-            _reader_went_away()
+            reader_went_away()
             return Ended(error, 1)
 
     def _said(
@@ -158,7 +159,7 @@ class ClusterTask(Task[Callable[..., Any]]):
             printer.interrupted()
             return Ended(error, 1)
         except BrokenPipeError as error:
-            _reader_went_away()
+            reader_went_away()
             return Ended(error, 1)
         except Exception as error:
             if isinstance(error, OSError) and _terminal_is_gone():
@@ -177,13 +178,15 @@ def cluster_task(
     group: Group = Group.OTHER,
     examples: dict[str, str] | None = None,
     trailing: str = "",
+    several: bool = False,
     help: dict[str, str] | None = None,
 ) -> Callable[[Callable[..., Any]], ClusterTask]:
     """Make a function a task; in `pgha/tasks/commands/` that makes it a command.
 
     path: its name (`user.create`). group: where help lists it. examples: command lines without the
     program, each with what it does. trailing: the argument that may follow the positional ones
-    without its flag. help: the texts of its own flags; the key "to NODE" also names the value.
+    without its flag. several: that one is a list, and takes all further words, so no command can
+    follow. help: the texts of its own flags; the key "to NODE" also names the value.
     """
 
     def made(body: Callable[..., Any]) -> ClusterTask:
@@ -192,7 +195,13 @@ def cluster_task(
         shared = {k: v for k, v in HELP.items() if k.split()[0].replace("-", "_") in names}
         texts = {**shared, **(help or {})}
         return ClusterTask(
-            body, path=path, trailing=trailing, help=texts, group=group, examples=examples
+            body,
+            path=path,
+            trailing=trailing,
+            help=texts,
+            group=group,
+            examples=examples,
+            several=several,
         )
 
     return made
@@ -208,16 +217,6 @@ def _terminal_is_gone() -> bool:
             if error.args[0] == errno.EIO:
                 return True
     return False
-
-
-def _reader_went_away() -> None:
-    """Whoever reads our output has enough (`| head`): Python's last flush must not fail again."""
-    nowhere = os.open(os.devnull, os.O_WRONLY)
-    for stream in filter(None, (sys.stdout, sys.stderr)):
-        try:
-            stream.flush()
-        except OSError:
-            os.dup2(nowhere, stream.fileno())
 
 
 def _kept(error: Exception) -> str:

@@ -100,6 +100,7 @@ def test_typing_a_command_again_keeps_every_flag(name: str) -> None:
     task = namespace[name]
     arguments = {each.name: each for each in task.get_arguments()}
     flags = {key: True if each.kind is bool else f"a {key}" for key, each in arguments.items()}
+    flags |= {key: ["one", "two"] for key, each in arguments.items() if each.kind is list}
     again = Invocation(name, flags, "inv", name, task._defaults()).again()
     kept = {key: value for key, value in parsed(again)[1].items() if key not in HOW}
     assert kept == {key: value for key, value in flags.items() if key not in HOW}

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import inspect
+import os
 import shlex
+import subprocess
+import sys
 
 import pytest
 
@@ -109,3 +112,14 @@ def test_no_mistake_repeats_a_password(typed):
 def test_the_first_part_of_a_name_finds_the_commands_that_have_it():
     with pytest.raises(WrongUsage, match=r"\nDid you mean user\.create, user\.delete, .* or user"):
         parse("user")
+
+
+@pytest.mark.parametrize("program", ["pgha.tasks.program", "invoke"])
+@pytest.mark.parametrize("words", ["help", "help new", "--list"])
+def test_help_for_a_reader_that_has_gone_ends_quietly(program, words):
+    reading, writing = os.pipe()
+    os.close(reading)
+    command = (sys.executable, "-m", program, *words.split())
+    done = subprocess.run(command, stdout=writing, stderr=subprocess.PIPE, timeout=60)
+    os.close(writing)
+    assert (done.returncode, done.stderr) == (0, b"")
