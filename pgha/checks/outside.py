@@ -16,7 +16,7 @@ KNOCK_S = 3.0
 def doors(provision: Provision, node: Node) -> tuple[tuple[str, int], ...]:
     """Where clients reach a node, as `inv dsn` tells them."""
     found = provision.published(node)
-    return tuple((node.host if ip == ANYWHERE else ip, port) for ip, port, _ in found)
+    return tuple((node.public_host if ip == ANYWHERE else ip, port) for ip, port, _ in found)
 
 
 def knock(provision: Provision, nodes: Sequence[Node]) -> dict[str, tuple[str, ...]]:

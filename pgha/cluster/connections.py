@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from pgha.commands.base import secret
 from pgha.hosts.credentials import Ask, Credentials
+from pgha.settings.leaving import with_leaving
 from pgha.settings.load import Mode, Settings
 from pgha.settings.server_settings import NOTHING, ServerSettings
 from pgha.settings.topology import Node, Topology, topology
@@ -50,7 +51,8 @@ class Access:
 
     def with_nodes(self, more: tuple[Node, ...]) -> Access:
         """The same with nodes that the settings do not name any more; it is closed by itself."""
-        other = Access(self.settings, observer=self._observer, ask=self._ask, server=self._server)
+        settings = with_leaving(self.settings, more)
+        other = Access(settings, observer=self._observer, ask=self._ask, server=self._server)
         other.credentials = self.credentials
         other.topology = replace(self.topology, nodes=(*self.topology.nodes, *more))
         return other

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -12,7 +13,7 @@ from pgha.cluster.connections import Access
 from pgha.cluster.env_source import Source
 from pgha.hosts.account import user_name
 from pgha.hosts.credentials import Ask
-from pgha.settings.load import Settings, load
+from pgha.settings.load import Settings, loaded
 from pgha.settings.server_settings import ServerSettings
 
 if TYPE_CHECKING:
@@ -65,6 +66,6 @@ def read_files(
     env: str | None, environ: Mapping[str, str], cwd: Path, tell: Callable[[str], None] | None
 ) -> tuple[Settings, Source, ServerSettings]:
     """Read an env file, and PostgreSQL's own settings beside it. Raises Usage."""
-    settings = load(env, environ=environ, cwd=cwd, tell=tell)
-    source = Source.of(env, environ=environ, cwd=cwd)
+    settings, overrides = loaded(env, environ, cwd, tell)
+    source = replace(Source.of(env, environ=environ, cwd=cwd), environ=overrides)
     return settings, source, source.server(settings)

@@ -5,11 +5,12 @@ beside it."""
 from __future__ import annotations
 
 import os
+import re
 import secrets
 import shlex
 import stat
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from pgha.errors import Refused, Usage
@@ -18,11 +19,12 @@ from pgha.plain_text import decoded
 from pgha.problem import Problem
 from pgha.settings.env_edit import edited
 from pgha.settings.envfile import Assignment, read
-from pgha.settings.giving import overridden
-from pgha.settings.load import exists, file_text, find, parse
+from pgha.settings.giving import Overrides, overridden, shell_of
+from pgha.settings.load import exists, file_text, find, parse, project_of
 from pgha.settings.mistakes import usage
 from pgha.settings.placing import rewrite
 from pgha.settings.remarks import default_passwords, public_passwords
+from pgha.settings.secrets_command import with_secrets
 from pgha.settings.server_settings import NOTHING, ServerSettings
 from pgha.settings.topology import topology
 from pgha.settings.variables import BY_NAME, Settings
@@ -32,7 +34,8 @@ OTHERS = stat.S_IRGRP | stat.S_IROTH
 
 @dataclass(frozen=True)
 class Source:
-    """path: the file. shown: as messages name it. environ: what wins over it.
+    """path: the file. shown: as messages name it. environ: what wins over it, with the output of
+    SECRETS_COMMAND. cwd: where it was looked for.
 
     own: where changes go: the file itself, or the project's env/default.env where it is the
     package's.
@@ -41,19 +44,27 @@ class Source:
     path: Path
     shown: str
     own: Path
-    environ: Mapping[str, str]
+    environ: Mapping[str, str] = field(repr=False)
+    cwd: Path = Path()
 
     @classmethod
     def of(cls, env: str | None, *, environ: Mapping[str, str], cwd: Path) -> Source:
         """The file that `settings.load` takes. Raises Usage where there is none."""
         path, shown = find(env, environ=environ, cwd=cwd)
         own = path if path == cwd / shown else cwd / "env" / "default.env"
-        return cls(path, shown, own, environ)
+        return cls(path, shown, own, environ, cwd)
 
     def beside(self, name: str) -> Source:
         """Return NAME.env in the same folder; it need not exist."""
         path = self.own.parent / f"{name}.env"
-        return Source(path, str(self._own_shown.parent / path.name), path, self.environ)
+        return replace(self, path=path, shown=str(self._own_shown.parent / path.name), own=path)
+
+    def parsed(self, text: str) -> Settings:
+        """Return the settings that this text would make here. Its SECRETS_COMMAND runs only if it
+        is another one than has run already. Raises Usage."""
+        project = project_of(self.path, self.cwd)
+        environ = with_secrets(text, source=self.shown, environ=self.environ, cwd=project)
+        return parse(text, source=self.shown, environ=environ)
 
     @property
     def flag(self) -> str:
@@ -128,10 +139,16 @@ class Source:
     ) -> tuple[Settings, dict[str, str]]:
         """The settings with new passwords for those that everybody knows, and these by variable.
 
-        Raises Refused where the environment sets one: it would win over the file.
+        Raises Refused where the environment or SECRETS_COMMAND sets one: it wins over the file.
         """
         names = public_passwords(settings)
         for name in names:
+            if name in self.environ and name not in shell_of(self.environ):
+                raise Refused(
+                    f"SECRETS_COMMAND prints the default as {name}, and pgha cannot write to where "
+                    "that comes from; nothing was changed.",
+                    next="store another password there, then inv passwords",
+                )
             if name in self.environ:
                 raise Refused(
                     f"{name} is set to the default in the environment, which would win over a new "
@@ -156,7 +173,9 @@ class Source:
 
         Raises Refused where it cannot be written.
         """
-        rewrite(self.own, edited(self.path.read_bytes(), values))
+        # With SECRETS_COMMAND the file may be in git, and for everybody to read.
+        if values or not isinstance(self.environ, Overrides):
+            rewrite(self.own, edited(self.path.read_bytes(), values))
 
 
 def exposures(settings: Settings, source: Source | None) -> Iterator[Problem]:
@@ -177,4 +196,7 @@ def _from_here(path: Path) -> str:
 
 def _is_secret(name: str, value: str | None) -> bool:
     known = BY_NAME.get(name)
-    return known is not None and known.kind.hidden and bool(value) and value != known.default
+    if known is None or not known.kind.hidden or not value:
+        return False
+    # `PCP_PASSWORD=${POSTGRES_PASSWORD}` holds none: that may come from SECRETS_COMMAND.
+    return value != known.default and not re.fullmatch(r"\$\{\w+\}", value)

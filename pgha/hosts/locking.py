@@ -112,7 +112,9 @@ def holder_words(cluster: str, *, silence_s: int = SILENCE_S, wary: bool = True)
     return ("sh", "-c", _HOLDER, "pgha-lock", path_of(cluster), str(silence_s), care)
 
 
-def locked_error(cluster: str, host: str, note: str, ours: Note) -> Locked | Refused:
+def locked_error(
+    cluster: str, host: str, note: str, ours: Note, ssh_name: str = ""
+) -> Locked | Refused:
     """Who is at work, as far as his note can be read: another version may have written it.
 
     Refused where it is this very command, which has locked the same machine by another name.
@@ -122,7 +124,7 @@ def locked_error(cluster: str, host: str, note: str, ours: Note) -> Locked | Ref
         if document.get("taking") == ours.taking:
             return Refused(
                 f"{host} is the same machine as another host of the cluster; nothing was changed.",
-                next=f"ssh -G {host} | grep -i ^hostname",
+                next=f"ssh -G {ssh_name or host} | grep -i ^hostname",
             )
         who, since = str(document["owner"]), f" since {document['since']}"
     except (ValueError, KeyError, TypeError, AttributeError):

@@ -29,9 +29,10 @@ class SshHost(Host):
         dial: Callable[[Deadline], Wire],
         observer: Observer = unobserved,
         credentials: Credentials | None = None,
+        ssh_name: str = "",
     ) -> None:
-        """dial: opens a connection, or raises Unreachable."""
-        self.name = name
+        """dial: opens a connection, or raises Unreachable. ssh_name: what ssh calls it."""
+        self.name, self._ssh_name = name, ssh_name
         self.observer = observer
         self.kept = Kept(name, dial)
         self._credentials = credentials or Credentials()
@@ -71,7 +72,7 @@ class SshHost(Host):
             answer = holder.ask(note.to_json(), timeout_s=_TAKE_S)
             if answer.startswith("held"):
                 told = answer.removeprefix("held").strip()
-                raise locked_error(cluster, self.name, told, note)
+                raise locked_error(cluster, self.name, told, note, self._ssh_name)
             if answer.startswith("barred"):
                 raise barred_error(cluster, answer.removeprefix("barred").strip(), self.name)
             if answer != "locked":

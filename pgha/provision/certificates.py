@@ -13,7 +13,7 @@ def names_of(topology: Topology, node: Node) -> tuple[str, ...]:
     """By which clients may know a node: names of hosts, and addresses."""
     aliases = (topology.alias, *((topology.pooler_alias,) if node.pooler else ()))
     own = (node.name, *aliases, node.container, "localhost", node.address, "127.0.0.1")
-    outside = node.outside.address if node.outside else ANYWHERE
+    outside = (node.outside.name or node.outside.address) if node.outside else ANYWHERE
     return tuple(
         dict.fromkeys((*own, *topology.known_as, *((outside,) if outside != ANYWHERE else ())))
     )

@@ -8,7 +8,8 @@ from collections.abc import Mapping
 from dataclasses import fields
 
 from pgha.commands.base import Secret
-from pgha.settings.variables import Settings, Tls
+from pgha.settings.topology import outsides
+from pgha.settings.variables import BIRTHS, Settings, Tls
 
 # Variables that version 0.1 did not know, with their defaults.
 _LATER: Mapping[str, object] = {
@@ -35,6 +36,8 @@ _ELSEWHERE = frozenset(
         ),
         *("compose_http_timeout", "machine_storage_path", "swarm_interface"),
         *("ssh_config", "ssh_known_hosts", "ssh_connect_timeout"),
+        *(f"{birth.lower()}_ssh" for birth in BIRTHS),
+        *("leaving_ssh", "secrets_command"),
         *("postgres_locale", "postgres_locale_provider"),
         # What stands in that file counts.
         "postgresql_conf",
@@ -52,4 +55,6 @@ def fingerprint(settings: Settings, server: str) -> str:
     used = (n for n in used if n not in _LATER or getattr(settings, n) != _LATER[n])
     values = ((name, getattr(settings, name)) for name in used)
     counted = (f"{n}={v}" for n, v in values if n not in _ELSEWHERE and not isinstance(v, Secret))
-    return hashlib.sha256("\n".join((*counted, server)).encode()).hexdigest()[:16]
+    # Of the way to a host only this reaches a node: a name in its certificate.
+    known_as = (f"host {i}={each.name}" for i, each in enumerate(outsides(settings)) if each.name)
+    return hashlib.sha256("\n".join((*counted, *known_as, server)).encode()).hexdigest()[:16]

@@ -11,7 +11,14 @@ from pgha.commands.pgpool import MAX_PASSWORD_BYTES, password_problem
 from pgha.settings import backups
 from pgha.settings.kinds import nested
 from pgha.settings.topology import ANYWHERE, PORTS_APART, Outside, outsides
-from pgha.settings.variables import LocaleProvider, Mode, Settings, births, used_volumes
+from pgha.settings.variables import (
+    LocaleProvider,
+    Mode,
+    Settings,
+    births,
+    destinations,
+    used_volumes,
+)
 
 # A label of the DNS has 63 characters at most; `-frontend` comes behind the project's name.
 MOST_PORT = 65535
@@ -32,6 +39,7 @@ def clashes(settings: Settings) -> Iterator[Clash]:
     yield from _ports(settings)
     yield from _networks(settings)
     yield from _names(settings)
+    yield from _hosts(settings)
     yield from _network_names(settings)
     yield from _users(settings)
     yield from _passwords(settings)
@@ -114,6 +122,19 @@ def _names(settings: Settings) -> Iterator[Clash]:
     for one, other in combinations(found, 2):
         if found[one].casefold() == found[other].casefold():
             yield Clash((one, other), "two different names were expected")
+
+
+def _hosts(settings: Settings) -> Iterator[Clash]:
+    if settings.mode is Mode.SINGLE:
+        return
+    ways, found = destinations(settings), {}
+    for birth in births(settings):
+        end = "SSH" if getattr(settings, f"{birth.lower()}_ssh") else "NODE"
+        found[f"{birth}_{end}"] = getattr(settings, f"{birth.lower()}_node")
+    for (one, node), (other, second) in combinations(found.items(), 2):
+        # `_names` tells of equal names.
+        if node.casefold() != second.casefold() and ways[node].server == ways[second].server:
+            yield Clash((one, other), "two different hosts were expected")
 
 
 def _network_names(settings: Settings) -> Iterator[Clash]:

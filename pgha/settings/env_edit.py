@@ -3,6 +3,7 @@ its line ends. Pure."""
 
 from __future__ import annotations
 
+import io
 import re
 from collections.abc import Mapping
 
@@ -10,8 +11,8 @@ from pgha.plain_text import decoded, encoded_like
 from pgha.settings.envfile import read, written
 
 _LINE_END = re.compile(r"\r\n|\n|\r")
-_BEFORE = re.compile(r"[^\S\r\n]*(?:export[^\S\r\n]+)?")
-_COMMENT = re.compile(r"[^\S\r\n]+#[^\r\n]*")
+_BEFORE = re.compile(r"\s*(?:export[^\S\r\n]+)?")
+_BEHIND = re.compile(r"(?:[^\S\r\n]+#[^\r\n]*)?(?:\r\n|\n|\r)?\Z")
 
 
 def edited(data: bytes, values: Mapping[str, str]) -> bytes:
@@ -26,24 +27,30 @@ def edited(data: bytes, values: Mapping[str, str]) -> bytes:
 
 
 def _with(text: str, name: str, setting: str) -> str:
-    """The line that counts is replaced. Where there is none, the new one follows the comment that
-    shows the default, as env/default.env has it, or comes last."""
+    """The statement that counts is replaced. Where there is none, the new one follows the comment
+    that shows the default, as env/default.env has it, or comes last."""
+    # Not dotenv's `set_key`: it drops `export` and the comment, and changes every line's end.
+    from dotenv.parser import parse_stream
+
     found = _LINE_END.search(text)
     end = found[0] if found else "\n"
-    # With their ends. `str.splitlines` would end a line at signs that are a part of it for us.
-    lines = re.findall(r"[^\r\n]*(?:\r\n|\n|\r)|[^\r\n]+\Z", text)
-    set_in = [each.line for each in read(text)[0] if each.name == name]
+    # Each with the blank lines above it, and with its end.
+    parts = [each.original.string for each in parse_stream(io.StringIO(text, newline=""))]
+    set_in = [n for n, part in enumerate(parts) if any(a.name == name for a in read(part)[0])]
     if set_in:
-        lines[set_in[-1] - 1] = _replaced(lines[set_in[-1] - 1], setting)
-        return "".join(lines)
-    shown_in = [n for n, each in enumerate(lines, 1) if re.match(rf"#\s*{name}\s*=", each)]
-    at = shown_in[-1] if shown_in else len(lines)
-    if at and not _LINE_END.search(lines[at - 1]):
-        lines[at - 1] += end
-    return "".join((*lines[:at], setting + end, *lines[at:]))
+        parts[set_in[-1]] = _replaced(parts[set_in[-1]], setting)
+        return "".join(parts)
+    shown_in = [n for n, part in enumerate(parts, 1) if re.match(rf"\s*#\s*{name}\s*=", part)]
+    at = shown_in[-1] if shown_in else len(parts)
+    if at and not parts[at - 1].endswith(("\r", "\n")):
+        parts[at - 1] += end
+    return "".join((*parts[:at], setting + end, *parts[at:]))
 
 
-def _replaced(line: str, setting: str) -> str:
+def _replaced(statement: str, setting: str) -> str:
     """What stands before the name, the comment and the line's end stay."""
-    before, comment, end = _BEFORE.match(line), _COMMENT.search(line), _LINE_END.search(line)
-    return "".join((before[0] if before else "", setting, *(m[0] for m in (comment, end) if m)))
+    before, behind = _BEFORE.match(statement), _BEHIND.search(statement)
+    # Both match the empty text too.
+    assert before is not None
+    assert behind is not None
+    return before[0] + setting + behind[0]

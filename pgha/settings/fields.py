@@ -7,6 +7,7 @@ from ipaddress import IPv4Address
 from typing import TypeVar, cast
 
 from pgha.settings import kinds
+from pgha.settings.destination import MAYBE_DESTINATION, Destination
 from pgha.settings.kinds import Kind
 
 T = TypeVar("T")
@@ -29,6 +30,11 @@ def variable(kind: Kind[T], default: str, text: str, *, opens: str = "") -> T:
 def volume(path: str, text: str, *, opens: str = "") -> str:
     """A directory on a host, mounted into a node's container."""
     return variable(kinds.HOST_DIRECTORY, f"${{VOLUME_ROOT}}/{path}", text, opens=opens)
+
+
+def ssh(text: str) -> Destination:
+    """Declare how a node's host is reached."""
+    return variable(MAYBE_DESTINATION, "", text)
 
 
 # --- standbys beyond the first -------------------------------------------------------------------

@@ -1,26 +1,62 @@
-"""What gives each variable its value: the process environment, the env file, or a default. Pure."""
+"""What gives each variable its value: the process environment, SECRETS_COMMAND, the env file, or a
+default. Pure."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
 from pgha.settings.envfile import Assignment, Doubt, TooMuch, Undefined, interpolate, shown
 from pgha.settings.kinds import Unfit
-from pgha.settings.mistakes import Given
+from pgha.settings.mistakes import PRINTED, Given
 from pgha.settings.variables import BY_NAME, VARIABLES, Variable
+
+
+class Overrides(Mapping[str, str]):
+    """The process environment, and under it what SECRETS_COMMAND printed: all that wins over an env
+    file. It goes wherever an environment does, so a file is read again without the command."""
+
+    def __init__(self, shell: Mapping[str, str], command: str, printed: Mapping[str, str]) -> None:
+        self.shell, self.command, self.printed = shell, command, printed
+        self._all = {**printed, **shell}
+
+    def __getitem__(self, name: str) -> str:
+        return self._all[name]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._all)
+
+    def __len__(self) -> int:
+        return len(self._all)
+
+
+def shell_of(environ: Mapping[str, str]) -> Mapping[str, str]:
+    """Return the process environment alone."""
+    return environ.shell if isinstance(environ, Overrides) else environ
+
+
+def without(environ: Mapping[str, str], *names: str) -> Mapping[str, str]:
+    """Return it as if the process environment did not have these."""
+    shell = {name: value for name, value in shell_of(environ).items() if name not in names}
+    if isinstance(environ, Overrides):
+        return Overrides(shell, environ.command, environ.printed)
+    return shell
 
 
 def given_by(
     assignments: tuple[Assignment, ...], environ: Mapping[str, str]
 ) -> tuple[dict[str, Given], list[tuple[Assignment, Undefined | Doubt]]]:
-    """What gives each variable: the process environment, else the file's last line, else a default.
+    """What gives each variable: `environ`, else the file's last line, else a default.
 
     With the lines whose value cannot be told, and why. A `${NAME}` may be in the environment, a
     variable that is set above, or one that is left at its default.
     """
     unclear: list[tuple[Assignment, Undefined | Doubt]] = []
-    given = {name: Given(environ[name], environ[name], 0) for name in BY_NAME if name in environ}
+    given = {
+        name: Given(environ[name], environ[name], 0 if name in shell_of(environ) else PRINTED)
+        for name in BY_NAME
+        if name in environ
+    }
     last = {each.name: each for each in assignments}
     plain = (each for each in VARIABLES if "${" not in each.default)
     defaults = {each.name: each.default for each in plain if each.name not in last}
@@ -48,12 +84,13 @@ def given_by(
 
 
 def overridden(assignments: tuple[Assignment, ...], environ: Mapping[str, str]) -> tuple[str, ...]:
-    """Return the variables to which the environment gives another value than a line of the file.
-    A line that refers to its own variable, as `A=${A:-1}` does, means the environment's."""
+    """Return the variables to which the environment gives another value than a line of the file, or
+    of SECRETS_COMMAND. A line such as `A=${A:-1}` means the environment's."""
     last = {each.name: each.value or "" for each in assignments}
+    last |= dict.fromkeys(environ.printed if isinstance(environ, Overrides) else (), "")
     found = list[str]()
-    for name in (name for name in last if name in environ and name in BY_NAME):
-        theirs, _ = given_by(assignments, {k: v for k, v in environ.items() if k != name})
+    for name in (name for name in last if name in shell_of(environ) and name in BY_NAME):
+        theirs, _ = given_by(assignments, without(environ, name))
         if theirs[name].value != environ[name] and not re.search(rf"\$\{{{name}\b", last[name]):
             found.append(name)
     return tuple(found)

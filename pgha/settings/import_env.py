@@ -115,6 +115,8 @@ class Imported:
             yield f"Line {final}: {name} is set in line {line} too; the last line counts."
         for line in self.passed:
             yield f"Line {line}: db_ctl.sh took nothing from it, and nor do we; a shell might."
+        if self.settings.secrets_command:
+            yield "SECRETS_COMMAND was not run. Read it first: every command on this file runs it."
         yield from self._about_mode()
         if len(births(self.settings)) == 2:
             yield (

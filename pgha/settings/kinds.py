@@ -333,6 +333,7 @@ def _maybe_file(text: str) -> str:
 
 
 MAYBE_FILE = Kind("a file's path, or an empty value", _maybe_file)
+MAYBE_COMMAND = pattern(r"[^\x00]*", "a shell command, or an empty value")
 
 
 def _user(text: str) -> str:

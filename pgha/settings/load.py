@@ -1,6 +1,7 @@
 """An env file and the process environment → Settings, or all mistakes at once.
 
-`parse` is pure; `load` finds and reads the file. The process environment wins over the file.
+`parse` is pure; `load` finds and reads the file, and runs its SECRETS_COMMAND. The process
+environment wins over that command's output, and both over the file.
 """
 
 from __future__ import annotations
@@ -13,9 +14,10 @@ from pgha.errors import Usage
 from pgha.plain_text import NoText, decoded
 from pgha.settings.consistency import clashes
 from pgha.settings.envfile import Assignment, BadLine, Doubt, Undefined, read
-from pgha.settings.giving import default_of, given_by, value_of
-from pgha.settings.mistakes import Mask, Mistake, blamed, looks_ours, near, usage
-from pgha.settings.remarks import remarks
+from pgha.settings.giving import Overrides, default_of, given_by, value_of
+from pgha.settings.mistakes import COMMAND, Mask, Mistake, blamed, looks_ours, near, usage
+from pgha.settings.remarks import public_passwords, remarks
+from pgha.settings.secrets_command import with_secrets
 from pgha.settings.variables import (
     BY_NAME,
     VARIABLES,
@@ -89,6 +91,11 @@ def judged(
         if not wrong.intersection(clash.names):
             sentence = f"{' and '.join(map(mask.shown, clash.names))}: {clash.expected}"
             mistakes.append(Mistake(blamed(given[each].line for each in clash.names), sentence))
+    if isinstance(environ, Overrides):
+        # A name that is misspelt in the vault must not make a cluster with a public password.
+        missing = (name for name in public_passwords(settings) if name not in {*environ, *wrong})
+        lacks = f"{COMMAND} prints no {{}}, and the default is not taken in its place"
+        mistakes += (Mistake(given[COMMAND].line, lacks.format(name)) for name in missing)
     return settings, mistakes
 
 
@@ -135,13 +142,26 @@ def load(
 
     tell: told what is right in it, and perhaps not meant.
     """
+    return loaded(env, environ, cwd, tell)[0]
+
+
+def loaded(
+    env: str | None, environ: Mapping[str, str], cwd: Path, tell: Callable[[str], None] | None
+) -> tuple[Settings, Mapping[str, str]]:
+    """Return what `load` does, and the environment with the output of SECRETS_COMMAND."""
     path, shown = find(env, environ=environ, cwd=cwd)
     text = file_text(path, shown, details=_choices(cwd))
+    environ = with_secrets(text, source=shown, environ=environ, cwd=project_of(path, cwd))
     # First: they may explain a mistake, such as a port of the operator's own shell.
     if tell is not None:
         for remark in remarks(text, source=shown, environ=environ):
             tell(remark)
-    return parse(text, source=shown, environ=environ)
+    return parse(text, source=shown, environ=environ), environ
+
+
+def project_of(file: Path, cwd: Path) -> Path:
+    """Return the directory above an env file's env/; `cwd` if the file lies elsewhere."""
+    return file.parent.parent if file.parent.name == "env" and file != _built_in() else cwd
 
 
 def find(env: str | None, *, environ: Mapping[str, str], cwd: Path) -> tuple[Path, str]:

@@ -12,9 +12,12 @@ from pgha.settings.variables import BY_NAME, VARIABLES
 
 # A place in messages, beside the file's name.
 ENVIRONMENT = "environment"
+COMMAND = "SECRETS_COMMAND"
+# In place of a line's number: the output of that command.
+PRINTED = -1
 
 # A variable of a standby beyond the first, whatever its number.
-_NUMBERED = re.compile(r"STANDBY_([0-9]{1,9})_(NODE|IP|VOLUME_\w+)")
+_NUMBERED = re.compile(r"STANDBY_([0-9]{1,9})_(NODE|SSH|IP|VOLUME_\w+)")
 
 
 @dataclass(frozen=True)
@@ -22,7 +25,7 @@ class Given:
     """What a variable is given by.
 
     text: as it is written. value: with `${…}` replaced; None where that failed.
-    line: in the file; 0 for the process environment, None for a default.
+    line: in the file; 0 for the process environment, PRINTED, or None for a default.
     """
 
     text: str
@@ -54,9 +57,9 @@ class Mask:
 
     def shown(self, name: str) -> str:
         """`NAME=value`; `NAME` alone where it holds a secret; "(default)" where it is one."""
-        if BY_NAME[name].kind.hidden:
-            return name
         given = self._given[name]
+        if BY_NAME[name].kind.hidden or name == COMMAND or given.line == PRINTED:
+            return name
         # What comes after a line's end belongs to a quote that was not closed.
         shown = re.split(r"[\x00-\x1f\x7f]", given.text, maxsplit=1)[0][:80]
         if "PASSWORD" in given.text.upper() or any(each in given.text for each in self._secrets):
@@ -71,7 +74,7 @@ class Mask:
 def blamed(lines: Iterable[int | None]) -> int | None:
     """Of several places the one to show: the environment, else the last in the file."""
     places = [line for line in lines if line is not None]
-    return 0 if 0 in places else max(places, default=None)
+    return next((each for each in (0, PRINTED) if each in places), max(places, default=None))
 
 
 def near(name: str) -> str:
@@ -97,7 +100,9 @@ def looks_ours(name: str) -> bool:
         return False
     if re.match(r"(MASTER|STANDBY|WITNESS)_VOLUME_", name) or _NUMBERED.fullmatch(name):
         return True
-    return any(one_slip(name, known) for known in BY_NAME)
+    # These came later, and MASTER_SSL or SECRET_COMMAND of somebody's shell must go on working.
+    later = (COMMAND, "MASTER_SSH", "STANDBY_SSH", "WITNESS_SSH", "LEAVING_SSH")
+    return any(one_slip(name, known) for known in BY_NAME if known not in later)
 
 
 def one_slip(one: str, other: str) -> bool:
@@ -112,19 +117,18 @@ def one_slip(one: str, other: str) -> bool:
     return swapped or a[1:] == b[1:] or a[1:] == b or a == b[1:]
 
 
+def place(line: int | None, source: str) -> str:
+    """Name a Given's line in a message. source: the file's name."""
+    return {None: source, 0: ENVIRONMENT, PRINTED: COMMAND}.get(line, f"{source}:{line}")
+
+
 def usage(mistakes: Iterable[Mistake], source: str) -> Usage:
-    """All mistakes as one error: the file's from its top, then the environment's."""
-
-    def place(line: int | None) -> str:
-        if line is None:
-            return source
-        return f"{source}:{line}" if line else ENVIRONMENT
-
-    ordered = sorted(mistakes, key=lambda each: (each.line == 0, each.line or 0))
-    where = [source] if any(each.line != 0 for each in ordered) else []
-    where += ["the environment"] if any(each.line == 0 for each in ordered) else []
+    """All mistakes as one error: the file's from its top, the command's, the environment's."""
+    beside: dict[int | None, str] = {0: "the environment", PRINTED: f"the output of {COMMAND}"}
+    ordered = sorted(mistakes, key=lambda each: (each.line in beside, each.line or 0))
+    where = dict.fromkeys(beside.get(each.line, source) for each in ordered)
     count = "One mistake" if len(ordered) == 1 else f"{len(ordered)} mistakes"
     return Usage(
         f"{count} in {' and in '.join(where)}; nothing was contacted.",
-        details=tuple(f"{place(each.line)}: {each.text}" for each in ordered),
+        details=tuple(f"{place(each.line, source)}: {each.text}" for each in ordered),
     )

@@ -7,8 +7,8 @@ from collections.abc import Iterator, Mapping
 
 from pgha.plain_text import slip
 from pgha.settings.envfile import read
-from pgha.settings.giving import given_by, overridden
-from pgha.settings.mistakes import ENVIRONMENT, Mask
+from pgha.settings.giving import given_by, overridden, shell_of, without
+from pgha.settings.mistakes import COMMAND, PRINTED, Mask, place
 from pgha.settings.variables import BY_NAME, VARIABLES, Settings
 
 # Variables of ours that an operator's shell may have for PostgreSQL's own programs.
@@ -38,17 +38,20 @@ def remarks(text: str, *, source: str, environ: Mapping[str, str]) -> Iterator[s
     given, _ = given_by(assignments, environ)
     for name, by in given.items():
         if by.line is not None and by.value and (found := slip(by.value)):
-            place = f"{source}:{by.line}" if by.line else ENVIRONMENT
-            yield f"{place}: {name} {found}."
+            yield f"{place(by.line, source)}: {name} {found}."
         if by.line and by.value and BY_NAME[name].kind.hidden and _FETCHES.fullmatch(by.value):
-            yield f"{source}:{by.line}: {name} is taken as it stands: no command or vault is asked."
+            where = place(by.line, source)
+            yield f"{where}: {name} is taken as it stands: no command or vault is asked."
+        if by.line == PRINTED and name in last:
+            yield f"{source}:{last[name].line}: {name} comes from {COMMAND}; this line is not used."
     names = (*POSTGRESQLS_OWN, *overridden(assignments, environ))
-    here = {name: environ[name] for name in names if name in environ}
-    theirs, _ = given_by(assignments, {k: v for k, v in environ.items() if k not in here})
+    here = {name: environ[name] for name in names if name in shell_of(environ)}
+    theirs, _ = given_by(assignments, without(environ, *here))
     for name, value in here.items():
         if value != theirs[name].value:
             won, lost = Mask(given).shown(name), Mask(theirs).shown(name)
-            yield f"{won} comes from the environment, and wins over {source}: {lost}."
+            over = COMMAND if theirs[name].line == PRINTED else source
+            yield f"{won} comes from the environment, and wins over {over}: {lost}."
 
 
 def public_passwords(settings: Settings) -> tuple[str, ...]:

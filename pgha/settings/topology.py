@@ -12,7 +12,14 @@ from dataclasses import dataclass
 from enum import Enum
 
 from pgha.errors import Usage
-from pgha.settings.variables import Mode, Settings, SynchronousMode, births, used_volumes
+from pgha.settings.variables import (
+    Mode,
+    Settings,
+    SynchronousMode,
+    births,
+    destinations,
+    used_volumes,
+)
 
 # The host of all nodes in single mode; no node can have this name.
 LOCAL_HOST = "localhost"
@@ -54,11 +61,13 @@ PORTS_APART = 100
 class Outside:
     """Where clients outside Docker reach a node. address: of its host; ANYWHERE: each of them.
     shift: how much higher the ports are there than in the container. unknown: why `address` is
-    still the name of an interface, though the host was asked."""
+    still the name of an interface, though the host was asked. name: with ANYWHERE, the host's name
+    or address as MASTER_SSH and its like have it; "": the host has its node's name."""
 
     address: str
     shift: int = 0
     unknown: str = ""
+    name: str = ""
 
     @property
     def is_interface(self) -> bool:
@@ -92,6 +101,12 @@ class Node:
     def carries_data(self) -> bool:
         """Whether it can be a primary or a standby."""
         return self.kind is Kind.DATA
+
+    @property
+    def public_host(self) -> str:
+        """The name or address to which clients outside Docker connect."""
+        at = self.outside or Outside(ANYWHERE)
+        return (at.name or self.host) if at.address == ANYWHERE else at.address
 
 
 @dataclass(frozen=True)
@@ -228,9 +243,17 @@ def outsides(settings: Settings) -> Iterator[Outside]:
     found = (
         settings.publish if len(settings.publish) > 1 else settings.publish * len(births(settings))
     )
-    for index, address in enumerate(found):
+    for index, (address, birth) in enumerate(zip(found, births(settings), strict=False)):
         earlier = found[:index].count(address) if settings.mode is Mode.SINGLE else 0
-        yield Outside(address, PORTS_APART * earlier)
+        name = _host_name(settings, birth) if address == ANYWHERE else ""
+        yield Outside(address, PORTS_APART * earlier, name=name)
+
+
+def _host_name(settings: Settings, birth: str) -> str:
+    """Return `Outside.name`. Ports are published for IPv4 alone."""
+    node = str(getattr(settings, f"{birth.lower()}_node"))
+    host = destinations(settings)[node].host
+    return "" if settings.mode is Mode.SINGLE or host == node or ":" in host else host
 
 
 def _volumes(settings: Settings, birth: str) -> Volumes:

@@ -16,7 +16,16 @@ from ipaddress import IPv4Address, IPv4Network
 from pgha.commands.base import Secret
 from pgha.settings import backups, kinds
 from pgha.settings.allow import ALLOW, Allowed
-from pgha.settings.fields import MORE_STANDBYS, more_ip, more_node, more_volume, variable, volume
+from pgha.settings.destination import DESTINATIONS, Destination
+from pgha.settings.fields import (
+    MORE_STANDBYS,
+    more_ip,
+    more_node,
+    more_volume,
+    ssh,
+    variable,
+    volume,
+)
 from pgha.settings.kinds import Kind
 from pgha.settings.locales import LOCALES, Locale
 
@@ -97,6 +106,17 @@ class Settings:
         "The witness: a node that votes and keeps the newest WAL, but has no database. Empty: no "
         "witness.",
     )
+    master_ssh: Destination = ssh(
+        "How SSH reaches MASTER_NODE's host; the SSH configuration says the rest. Empty: by the"
+        " node's name. Not used in single mode."
+    )
+    standby_ssh: Destination = ssh("How SSH reaches STANDBY_NODE's host, as MASTER_SSH.")
+    witness_ssh: Destination = ssh("How SSH reaches WITNESS_NODE's host, as MASTER_SSH.")
+    leaving_ssh: tuple[tuple[str, Destination], ...] = variable(
+        DESTINATIONS,
+        "",
+        "How `apply` reaches the hosts of nodes that it removes, if not by their names.",
+    )
 
     postgres_user: str = variable(
         kinds.ROLE, "postgres", "PostgreSQL's superuser.", opens="Users and passwords"
@@ -114,6 +134,12 @@ class Settings:
         kinds.USER, "postgres", "The user of Pgpool-II's control commands (pcp_*)."
     )
     pcp_password: Secret = variable(kinds.PASSWORD, "secret", "PCP_USER's password.")
+    secrets_command: str = variable(
+        kinds.MAYBE_COMMAND,
+        "",
+        "A shell command that prints lines of NAME=value, such as `sops -d secrets.env`. They win"
+        " over the env file, which then needs no password. If it fails, pgha's command fails.",
+    )
 
     pgport: int = variable(
         kinds.SERVICE_PORT,
@@ -509,6 +535,7 @@ class Settings:
         " number may be left out.",
         opens="More standbys",
     )
+    standby_2_ssh: Destination = ssh("How SSH reaches STANDBY_2_NODE's host, as MASTER_SSH.")
     standby_2_ip: IPv4Address = more_ip(2, "STANDBY_2_NODE's address on the backend network.")
     standby_2_volume_etc_pgpool: str = more_volume(
         2, "etc/pgpool2", "STANDBY_2_NODE: its directories, as for STANDBY_NODE."
@@ -520,6 +547,7 @@ class Settings:
     standby_2_volume_postgres_data: str = more_volume(2, "postgresql/data")
 
     standby_3_node: str = more_node()
+    standby_3_ssh: Destination = ssh("How SSH reaches STANDBY_3_NODE's host, as MASTER_SSH.")
     standby_3_ip: IPv4Address = more_ip(3)
     standby_3_volume_etc_pgpool: str = more_volume(3, "etc/pgpool2")
     standby_3_volume_etc_ssh: str = more_volume(3, "etc/ssh")
@@ -529,6 +557,7 @@ class Settings:
     standby_3_volume_postgres_data: str = more_volume(3, "postgresql/data")
 
     standby_4_node: str = more_node()
+    standby_4_ssh: Destination = ssh("How SSH reaches STANDBY_4_NODE's host, as MASTER_SSH.")
     standby_4_ip: IPv4Address = more_ip(4)
     standby_4_volume_etc_pgpool: str = more_volume(4, "etc/pgpool2")
     standby_4_volume_etc_ssh: str = more_volume(4, "etc/ssh")
@@ -538,6 +567,7 @@ class Settings:
     standby_4_volume_postgres_data: str = more_volume(4, "postgresql/data")
 
     standby_5_node: str = more_node()
+    standby_5_ssh: Destination = ssh("How SSH reaches STANDBY_5_NODE's host, as MASTER_SSH.")
     standby_5_ip: IPv4Address = more_ip(5)
     standby_5_volume_etc_pgpool: str = more_volume(5, "etc/pgpool2")
     standby_5_volume_etc_ssh: str = more_volume(5, "etc/ssh")
@@ -572,6 +602,15 @@ BIRTHS = ("MASTER", "STANDBY", *(f"STANDBY_{number}" for number in MORE_STANDBYS
 def births(settings: Settings) -> tuple[str, ...]:
     """Those of BIRTHS of which there is a node."""
     return tuple(each for each in BIRTHS if getattr(settings, f"{each.lower()}_node"))
+
+
+def destinations(settings: Settings) -> dict[str, Destination]:
+    """Return how SSH reaches each host that the settings know of, by its node's name."""
+    found = dict(settings.leaving_ssh)
+    for birth in map(str.lower, births(settings)):
+        name = getattr(settings, f"{birth}_node")
+        found[name] = getattr(settings, f"{birth}_ssh") or Destination(name)
+    return found
 
 
 def used_volumes(settings: Settings) -> dict[str, dict[str, str]]:

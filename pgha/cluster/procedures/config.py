@@ -10,15 +10,16 @@ from pgha.errors import Usage
 from pgha.settings.envfile import read
 from pgha.settings.giving import given_by
 from pgha.settings.load import file_text
-from pgha.settings.mistakes import Given
+from pgha.settings.mistakes import Given, place
 from pgha.settings.variables import BY_NAME, births
 
-_OF_A_NODE = re.compile(r"(WITNESS|STANDBY_[0-9]+)_(?:IP|VOLUME_\w+)")
+_OF_A_NODE = re.compile(r"(WITNESS|STANDBY_[0-9]+)_(?:SSH|IP|VOLUME_\w+)")
 
 
 @dataclass(frozen=True)
 class Setting:
-    """value: `***` for a secret. origin: `default`, `environment`, or `env/prod.env:12`."""
+    """value: `***` for a secret. origin: `default`, `environment`, `SECRETS_COMMAND`, or
+    `env/prod.env:12`."""
 
     name: str
     value: str
@@ -47,4 +48,4 @@ def _shown(name: str, given: Given) -> str:
 
 
 def _origin(given: Given, file: str) -> str:
-    return {None: "default", 0: "environment"}.get(given.line, f"{file}:{given.line}")
+    return "default" if given.line is None else place(given.line, file)

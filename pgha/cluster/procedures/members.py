@@ -27,8 +27,10 @@ from pgha.provision.actual import Actual, read_actual
 from pgha.provision.keys import with_new_keys
 from pgha.provision.own_certificates import require_own_certificates
 from pgha.provision.shared import read_heritage
+from pgha.settings.leaving import not_by_name
 from pgha.settings.topology import LOCAL_HOST, Kind, Node, Topology, Volumes
-from pgha.settings.variables import Mode, SynchronousMode
+from pgha.settings.variables import Mode, Settings, SynchronousMode
+from pgha.status.links import is_heard
 from pgha.waiting import Deadline
 
 if TYPE_CHECKING:
@@ -101,7 +103,13 @@ def other_members(access: Access) -> Others | None:
     left = {n.name: n for _, each in told.values() for n in each if n.name not in (*names, *gone)}
     gone |= left
     wide = access.with_nodes(tuple(gone.values()))
-    first = _leave_first(wide, will_be, tuple(gone.values()))
+    seen = wide.whole(patient=True)
+    try:
+        require_a_way(wide.settings, seen, tuple(gone))
+    except Refused:
+        wide.close()
+        raise
+    first = _leave_first(wide, seen, will_be, tuple(gone.values()))
     waits = access.settings.synchronous_mode is SynchronousMode.AUTO
     behind = any(
         set(n.report.members) != set(counted_by_agent(n.report)) for n in members if n.report
@@ -164,9 +172,26 @@ def _unnamed(access: Access, member: Mapping[str, str]) -> Node:
     )
 
 
-def _leave_first(wide: Access, will_be: Electorate, gone: tuple[Node, ...]) -> frozenset[str]:
+def require_a_way(settings: Settings, state: ClusterState, gone: tuple[str, ...]) -> None:
+    """Raise Refused if a node that leaves still runs, and the way to its host left the file with
+    it. It would be taken for lost, and go on running."""
+    if settings.mode is Mode.SINGLE or not not_by_name(settings):
+        return
+    for name in gone:
+        silent = not state.node(name).answers and name not in dict(settings.leaving_ssh)
+        if silent and is_heard(state, name):
+            raise Refused(
+                f"{name} is to leave and still runs, but its host does not answer by that name. "
+                "Nothing was changed.",
+                details=(f"Say how SSH reaches it: LEAVING_SSH={name}=[USER@]HOST[:PORT].",),
+                next="add that line to the env file, then inv apply",
+            )
+
+
+def _leave_first(
+    wide: Access, state: ClusterState, will_be: Electorate, gone: tuple[Node, ...]
+) -> frozenset[str]:
     """Those that do not answer, and those whose address or directories another node gets."""
-    state = wide.whole(patient=True)
     known = {n.name for n in gone}
     coming = [n for n in will_be.nodes if not state.node(n.name).answers]
     addresses = {n.address for n in coming}

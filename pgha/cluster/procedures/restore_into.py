@@ -24,8 +24,9 @@ from pgha.operations.create.restore_into import (
 )
 from pgha.plain_text import decoded
 from pgha.settings.beside import beside
+from pgha.settings.giving import shell_of
 from pgha.settings.kinds import PREFIX, Unfit
-from pgha.settings.load import Settings, exists, file_text, parse
+from pgha.settings.load import Settings, exists, file_text
 from pgha.settings.placing import rewrite
 from pgha.settings.topology import topology
 
@@ -100,7 +101,7 @@ def _settings_in(access: Access, file: Source) -> Settings:
 
 def _apart(access: Access, file: Source, text: str) -> Settings:
     """Parse the copy's env file. Raises Usage; Refused if it asks for what the original has."""
-    settings = parse(text, source=file.shown, environ=file.environ)
+    settings = file.parsed(text)
     require_apart(access.topology, topology(settings), file.shown)
     return settings
 
@@ -111,6 +112,11 @@ def _new_env_file(access: Access, source: Source, name: str) -> bytes:
     named = source.server_file(access.settings)
     if named is not None:
         values["POSTGRESQL_CONF"] = str(named)
+    if clash := sorted(values.keys() & source.environ.keys() - shell_of(source.environ).keys()):
+        raise Refused(
+            f"SECRETS_COMMAND prints {', '.join(clash)}, which would win over the copy's file.",
+            details=(f"Move that to {source.shown}, and restore again.",),
+        )
     if clash := sorted(values.keys() & source.environ.keys()):
         raise Refused(
             f"{', '.join(clash)} in the environment would win over the new cluster's file.",

@@ -63,7 +63,8 @@ def host_of(
     if machine.local:
         return LocalHost(observer)
     given = credentials or Credentials()
-    return SshHost(machine.name, lambda at: _dial_host(machine, given, at), observer, given)
+    dial = functools.partial(_dial_host, machine, given)
+    return SshHost(machine.name, dial, observer, given, machine.target.name)
 
 
 def container_on(host: Host, name: str, observer: Observer = unobserved) -> Container:

@@ -23,7 +23,7 @@ def connection_to(machine: Machine, credentials: Credentials) -> fabric.Connecti
     if machine.local:
         return _ThisMachine(machine.name, config=config)
     hop = way_to(machine, Deadline(machine.connect_timeout_s)).hops[0]
-    made = _Host(machine.name, user=hop.user, port=hop.port, config=config)
+    made = _Host(machine.target.name, user=hop.user, port=hop.port, config=config)
     # Fabric takes an unknown attribute for a setting.
     made._set(_machine=machine, _credentials=credentials)
     return made

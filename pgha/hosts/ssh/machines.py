@@ -7,7 +7,7 @@ import pwd
 import shutil
 import socket
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from pgha.commands.base import Command
@@ -16,8 +16,10 @@ from pgha.hosts.account import expanded, home, user_name
 from pgha.hosts.processes import Overdue, run_here
 from pgha.hosts.ssh import docker_machine, openssh
 from pgha.hosts.ssh.openssh import Answer, Here, Hop, Jump
+from pgha.settings.destination import Destination
 from pgha.settings.load import Mode, Settings
 from pgha.settings.topology import LOCAL_HOST
+from pgha.settings.variables import destinations
 from pgha.waiting import Deadline
 
 # More than anybody has: where jump hosts lead to one another for ever.
@@ -30,12 +32,13 @@ Ask = Callable[[Jump, tuple[Jump, ...]], Answer]
 class Machine:
     """Which host is meant, and where it is looked for.
 
-    name: as the settings have it; a machine of the store, or what OpenSSH is asked about.
+    name: as the settings have it.
     local: no SSH, programs run here.
     ssh_config: the only configuration that counts; None: the user's and the whole system's.
     known_hosts: instead of the user's own files of known keys; None: as the configuration says.
     connect_timeout_s: connecting, signing on included, takes no longer.
     store: docker-machine's; None: there is none.
+    destination: a machine of the store, or what OpenSSH is asked about; None: `name`.
     """
 
     name: str
@@ -44,6 +47,13 @@ class Machine:
     known_hosts: Path | None
     connect_timeout_s: float
     store: Path | None = None
+    destination: Destination | None = None
+
+    @property
+    def target(self) -> Jump:
+        """The name that is looked up, with the user and the port that win over what is found."""
+        way = self.destination or Destination(self.name)
+        return Jump(way.host, way.user, way.port)
 
 
 @dataclass(frozen=True)
@@ -68,6 +78,7 @@ def machine_of(settings: Settings, host: str) -> Machine:
         known_hosts=_file(settings.ssh_known_hosts),
         connect_timeout_s=settings.ssh_connect_timeout,
         store=expanded(store),
+        destination=None if single else destinations(settings).get(host),
     )
 
 
@@ -91,7 +102,7 @@ def way_to(machine: Machine, deadline: Deadline) -> Way:
     # Where there is no ssh, Paramiko reads the configuration: without Match's finer points.
     ask = ask_ssh if shutil.which("ssh") else _paramikos(machine)
     try:
-        return Way(hops(machine.name, ask, here(), machine.known_hosts), look)
+        return Way(hops(machine.target, ask, here(), machine.known_hosts), look)
     except ValueError as error:
         raise Unreachable(
             f"The SSH configuration of {machine.name} cannot be read: {error}.", next=look.quoted
@@ -118,17 +129,19 @@ def _shell(machine: Machine, stored: docker_machine.Stored | None) -> tuple[str,
     if stored is not None:
         return docker_machine.ssh(stored, known)
     configuration = ("-F", str(machine.ssh_config)) if machine.ssh_config else ()
-    return ("ssh", *configuration, *known, machine.name)
+    to = machine.target
+    port = ("-p", str(to.port)) if to.port else ()
+    return ("ssh", *configuration, *known, *port, f"{to.user}@{to.name}" if to.user else to.name)
 
 
-def hops(name: str, ask: Ask, here: Here, known_hosts: Path | None) -> tuple[Hop, ...]:
+def hops(name: str | Jump, ask: Ask, here: Here, known_hosts: Path | None) -> tuple[Hop, ...]:
     """The hops to what `ask` says is meant by a name; see `Way`.
 
     As OpenSSH does it: the last of ProxyJump's hosts leads to the name, and the ones before it
     lead to that one, instead of what its own configuration says. Raises ValueError.
     """
     found: list[Hop] = []
-    jump, through = Jump(name), tuple[Jump, ...]()
+    jump, through = Jump(name) if isinstance(name, str) else name, tuple[Jump, ...]()
     while len(found) < _MOST_HOPS:
         hop = openssh.hop_of(jump.name, ask(jump, through), here, known_hosts)
         found.append(hop)
@@ -153,10 +166,12 @@ def here() -> Here:
 def _stored(machine: Machine) -> docker_machine.Stored | None:
     if machine.store is None:
         return None
-    file = docker_machine.config_of(machine.store, machine.name)
-    look = f"docker-machine inspect {machine.name}"
+    to = machine.target
+    file = docker_machine.config_of(machine.store, to.name)
+    look = f"docker-machine inspect {to.name}"
     try:
-        return docker_machine.read(machine.store, machine.name)
+        found = docker_machine.read(machine.store, to.name)
+        return found and replace(found, user=to.user or found.user, port=to.port or found.port)
     except OSError as error:
         raise Unreachable(f"{file} cannot be read: {error.strerror}.", next=look) from None
     except ValueError as error:

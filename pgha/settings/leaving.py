@@ -1,0 +1,23 @@
+"""How the hosts of nodes are reached that the env file does not name any more. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import replace
+
+from pgha.settings.topology import Node
+from pgha.settings.variables import BIRTHS, Settings, births
+
+
+def with_leaving(settings: Settings, nodes: Iterable[Node]) -> Settings:
+    """Add to LEAVING_SSH what these nodes left behind in the file: if only STANDBY_2_NODE's line
+    was removed, STANDBY_2_SSH still leads to the node that has STANDBY_2_IP."""
+    unused = (birth.lower() for birth in BIRTHS if birth not in births(settings))
+    ways = {str(getattr(settings, f"{b}_ip")): getattr(settings, f"{b}_ssh") for b in unused}
+    found = ((node.name, ways[node.address]) for node in nodes if ways.get(node.address))
+    return replace(settings, leaving_ssh=(*found, *settings.leaving_ssh))
+
+
+def not_by_name(settings: Settings) -> bool:
+    """Tell whether the file reaches any host otherwise than by its node's name."""
+    return any(getattr(settings, f"{birth.lower()}_ssh") for birth in BIRTHS)
