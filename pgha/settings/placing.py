@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import secrets
 import stat
 import tempfile
 from collections.abc import Iterator
@@ -43,6 +44,35 @@ def place(target: Path, text: str, *, stamp: str, force: bool, dry_run: bool) ->
         if not dry_run:
             _write(target, text.encode(), aside)
         return Placed(changed=True, aside=aside)
+
+
+def add(target: Path, text: str, *, private: bool) -> None:
+    """Write a file that is not there. private: with mode 0600, else as the umask says.
+
+    Raises Refused if it cannot be written, or somebody else was first.
+    """
+    with _refusing(target):
+        target.parent.mkdir(exist_ok=True)
+        draft = target.with_name(f".{target.name}.{secrets.token_hex(4)}")
+        handle = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600 if private else 0o666)
+        try:
+            with os.fdopen(handle, "wb") as file:
+                file.write(text.encode())
+                file.flush()
+                os.fsync(file.fileno())
+            _name(draft, target)
+        finally:
+            draft.unlink(missing_ok=True)
+
+
+def _name(draft: Path, target: Path) -> None:
+    """A link, unlike a rename, never replaces a file. Some shared folders have no links."""
+    try:
+        os.link(draft, target)
+    except OSError:
+        if os.path.lexists(target):
+            raise
+        os.rename(draft, target)
 
 
 def rewrite(target: Path, data: bytes) -> None:

@@ -1,18 +1,146 @@
-"""`new`: write an env file."""
+"""`new`: write an env file, and what a project needs beside it. No host is contacted."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import os
+import re
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from ipaddress import IPv4Network
 from pathlib import Path
+from random import SystemRandom
+
+from pgha.commands import docker
+from pgha.commands.docker_answers import parse_network_list, parse_networks
+from pgha.errors import PghaError, Refused, Usage
+from pgha.hosts.local import LocalHost
+from pgha.limits import GLANCE_S
+from pgha.settings import new_file
+from pgha.settings.destination import Destination
+from pgha.settings.envfile import read
+from pgha.settings.gitignore import GITIGNORE, ignores
+from pgha.settings.load import Mode, Settings, file_text, judged
+from pgha.settings.placing import add
+from pgha.settings.topology import topology
+from pgha.settings.variables import destinations, used_volumes
+
+TASKS = '''"""The commands of pgha for `inv`; `inv --list` shows them."""
+
+from pgha.tasks import namespace
+
+__all__ = ["namespace"]
+'''
 
 
 @dataclass(frozen=True)
 class NewFiles:
-    """path: the env file."""
+    """What `new` did, or would do.
+
+    path: the env file. cluster: its COMPOSE_PROJECT_NAME. written: the files that were missing.
+    text: the env file with its passwords masked; "": it was there already.
+    """
 
     path: Path
+    cluster: str
+    written: tuple[Path, ...]
+    text: str
+    notes: tuple[str, ...]
 
 
 def new(name: str, hosts: Sequence[str], root: Path | None, *, dry_run: bool) -> NewFiles:
-    raise NotImplementedError
+    """Write env/NAME.env below `root`. Raises Usage; Refused if it is there with other hosts."""
+    if isinstance(hosts, str):
+        raise TypeError("hosts is a list of hosts, not one text.")
+    name, root = name.removesuffix(".env"), (root or Path.cwd()).absolute()
+    if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,99}", name):
+        raise Usage(
+            "The first word is the NAME of env/NAME.env, such as prod: letters, digits, and inner "
+            "'-', '_', '.'. The hosts follow it."
+        )
+    wanted, path = new_file.read_hosts(hosts), root / "env" / f"{name}.env"
+    # .gitignore first: at no time could git take the passwords.
+    files = {root / ".gitignore": GITIGNORE}
+    if not (root / "tasks" / "__init__.py").exists():
+        files[root / "tasks.py"] = TASKS
+    if os.path.lexists(path):
+        there = _same_hosts(path, wanted)
+        cluster, masked, notes = there.compose_project_name, "", list[str]()
+        secret = not there.secrets_command
+    else:
+        taken, unasked = _taken(root, here=not wanted)
+        values = new_file.values(f"{root.name}-{name}", wanted, taken, SystemRandom())
+        files[path], masked = new_file.text(values), new_file.text(values, masked=True)
+        cluster, secret = values["COMPOSE_PROJECT_NAME"], True
+        notes = [*new_file.remarks(len(wanted)), *unasked]
+    notes += _about_the_project(root, path, secret=secret)
+    missing = tuple(file for file in files if not os.path.lexists(file))
+    for file in () if dry_run else missing:
+        add(file, files[file], private=file == path)
+    return NewFiles(path, cluster, missing, masked, tuple(notes))
+
+
+def _settings_in(path: Path) -> Settings:
+    """Read a file alone, without its SECRETS_COMMAND; a wrong value counts as its default."""
+    return judged(*read(file_text(path, f"env/{path.name}")), {})[0]
+
+
+def _same_hosts(path: Path, wanted: tuple[Destination, ...]) -> Settings:
+    """Return the settings of the file that is there. Raises Refused if it has other hosts."""
+    settings = _settings_in(path)
+    ways = destinations(settings)
+    found = () if settings.mode is Mode.SINGLE else tuple(ways[n] for n in topology(settings).names)
+    if found != wanted:
+        hosts = " ".join(map(str, found)) or "this machine alone"
+        raise Refused(
+            f"env/{path.name} is there already, for {hosts}; nothing was changed.",
+            details=("Choose another name for another cluster, or edit that file.",),
+        )
+    return settings
+
+
+def _taken(root: Path, *, here: bool) -> tuple[new_file.Taken, list[str]]:
+    """Return what the other env files have, and with `here` this machine's Docker; and a sentence
+    about each that could not be asked."""
+    names, directories, subnets, unasked = [], list[str](), list[IPv4Network](), []
+    for path in sorted(each for each in root.glob("env/*.env") if each.is_file()):
+        try:
+            other = _settings_in(path)
+        except Usage:
+            unasked.append(f"env/{path.name} cannot be read, so its subnets were not compared.")
+            continue
+        names.append(other.compose_project_name)
+        directories += (each for node in used_volumes(other).values() for each in node.values())
+        subnets += (other.postgres_backend_subnet, other.postgres_frontend_subnet)
+    try:
+        subnets += _dockers_subnets() if here else ()
+    except PghaError:
+        unasked.append("Docker does not answer here, so its networks were not compared yet.")
+    return new_file.Taken(names, directories, subnets), unasked
+
+
+def _dockers_subnets() -> list[IPv4Network]:
+    host = LocalHost()
+    names = parse_network_list(host.run(docker.network_list(), timeout_s=GLANCE_S).stdout)
+    # A network may be gone by now.
+    answer = host.run(docker.network_inspect(*names), timeout_s=GLANCE_S, check=False)
+    texts = (text for each in parse_networks(answer.stdout).values() for text in each.subnets)
+    return [IPv4Network(text, strict=False) for text in texts if ":" not in text]
+
+
+def _about_the_project(root: Path, path: Path, *, secret: bool) -> Iterator[str]:
+    """Say what the files that were there leave to do. secret: the env file holds passwords."""
+    gitignore, tasks = _text(root / ".gitignore"), _text(root / "tasks.py")
+    if secret and gitignore is not None and not ignores(gitignore, f"env/{path.name}"):
+        yield f".gitignore does not cover env/{path.name}, which holds passwords: add /env/*.env"
+    if tasks is not None and "pgha" not in tasks:
+        yield "tasks.py stays as it is. For `inv`, add pgha.tasks.namespace to its collection."
+    if os.path.exists(root / "env" / "pyvenv.cfg"):
+        yield f"env/ is a virtual environment too: who deletes that deletes {path.name}."
+
+
+def _text(path: Path) -> str | None:
+    """Return a file's text; None if there is none, "" if it cannot be read."""
+    try:
+        return path.read_text("utf-8-sig", errors="replace")
+    except OSError:
+        return "" if os.path.lexists(path) else None

@@ -1,0 +1,46 @@
+"""The .gitignore that `new` writes, and whether another one keeps a file out of git. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from fnmatch import fnmatchcase
+
+GITIGNORE = """\
+# pgha's env files hold passwords. One with SECRETS_COMMAND may be let in: !/env/NAME.env
+/env/*
+!/env/*.postgresql.conf
+!/env/*.ca.crt
+# An application's DATABASE_URL, and the keys of TLS_FILES.
+.env
+*.key
+__pycache__/
+"""
+
+
+def ignores(gitignore: str, path: str) -> bool:
+    """Tell whether a .gitignore covers a file below it, by gitignore(5): `*.env` and `/env/` cover
+    `env/prod.env`; `.env` and `/*.env` do not."""
+    parts = path.split("/")
+    for depth in range(1, len(parts) + 1):
+        ignored = False
+        for line in gitignore.splitlines():
+            pattern = line.rstrip(" ").removeprefix("!")
+            for_directories = pattern.endswith("/")
+            if not pattern or line.startswith("#") or (for_directories and depth == len(parts)):
+                continue
+            anchored = pattern if "/" in pattern.rstrip("/") else f"**/{pattern}"
+            if _matches(anchored.strip("/").split("/"), parts[:depth]):
+                ignored = not line.startswith("!")
+        # Nothing in an ignored directory can be let in again.
+        if ignored:
+            return True
+    return False
+
+
+def _matches(pattern: Sequence[str], parts: Sequence[str]) -> bool:
+    if not pattern or not parts:
+        return not pattern and not parts
+    if pattern[0] == "**":
+        rest = pattern[1:]
+        return not rest or any(_matches(rest, parts[at:]) for at in range(len(parts)))
+    return fnmatchcase(parts[0], pattern[0]) and _matches(pattern[1:], parts[1:])

@@ -1,0 +1,168 @@
+"""What `new` writes into an env file: nodes, a name, directories and subnets of its own. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from ipaddress import IPv4Network
+from random import Random
+
+from pgha.errors import Refused, Usage
+from pgha.settings.destination import Destination, parse_destination
+from pgha.settings.envfile import written
+from pgha.settings.kinds import HOST_NAME, Unfit
+from pgha.settings.variables import BIRTHS, BY_NAME
+
+# Clear of Swarm's default (10.0.…), our Swarms' pools (10.200.…), Docker's (172.…, 192.168.…),
+# `restore --into` (10.16.…), and the defaults of k3s, Podman and Kubernetes (10.42, 10.88, 10.96).
+POOL = IPv4Network("10.48.0.0/13")
+PASSWORDS = ("POSTGRES_PASSWORD", "REPLICATION_PASSWORD", "PCP_PASSWORD")
+_ALIAS = BY_NAME["PGPOOL_ALIAS"].default
+_COMMENTS = {
+    "POSTGRES_PASSWORD": "Keep these out of git, or replace them by SECRETS_COMMAND.",
+    "VOLUME_ROOT": "No other cluster on these hosts may have this directory or these subnets.",
+    "ALLOW": "With PUBLISH: every role but the superuser may connect from these networks.",
+}
+
+
+@dataclass(frozen=True)
+class Taken:
+    """What other clusters have: names, directories and subnets."""
+
+    names: Collection[str] = ()
+    directories: Collection[str] = ()
+    subnets: Collection[IPv4Network] = ()
+
+
+def read_hosts(words: Sequence[str]) -> tuple[Destination, ...]:
+    """Read the hosts of the command line. Raises Usage."""
+    if len(words) == 1:
+        raise Usage(
+            "One host is too few: each node needs its own, and three survive the loss of one. "
+            "Name no host to have all nodes on this machine."
+        )
+    if len(words) > len(BIRTHS):
+        raise Usage(
+            f"{len(words)} hosts are too many: a cluster has six nodes with data and a witness "
+            "at most."
+        )
+    hosts = tuple(_host(word, number) for number, word in enumerate(words, 1))
+    servers = [(host.server[0], host.port or 22) for host in hosts]
+    for index, host in enumerate(hosts):
+        if servers[index] in servers[:index]:
+            raise Usage(f"{host} is named twice: each node needs a host of its own.")
+    return hosts
+
+
+def _host(word: str, number: int) -> Destination:
+    try:
+        return parse_destination(word)
+    except ValueError:
+        # `user:password@host`
+        shown = "" if re.search(r":.*@", word) else f" ({word!r})"
+        raise Usage(
+            f"Host {number}{shown} is no [USER@]HOST[:PORT], such as db1, ops@10.1.0.12, db3:2222 "
+            "or [fd00::1]."
+        ) from None
+
+
+def remarks(count: int) -> Iterator[str]:
+    """Say what a cluster on so many hosts cannot do."""
+    if count == 0:
+        yield "All three nodes are on this machine: they do not survive its loss."
+    elif count == 2:
+        yield (
+            "Two hosts have no majority without each other: if the primary's host dies, no standby "
+            "takes over by itself, and a failover can lose the last commits. A small third host, "
+            "as the witness, mends both."
+        )
+    elif count % 2 == 0:
+        yield f"{count} nodes survive no more failures than {count - 1}: prefer an odd number."
+
+
+def values(stem: str, hosts: Sequence[Destination], taken: Taken, chance: Random) -> dict[str, str]:
+    """Return the file's variables, in their order. Raises Refused if no subnets are free.
+
+    stem: what the cluster's name begins with. chance: passwords come from it too.
+    """
+    cluster, root = _name(stem, taken, chance)
+    backend, frontend = _subnets(hosts, taken, chance)
+    count = len(hosts) or 3
+    births = BIRTHS[:2] if count == 2 else (*BIRTHS[: count - 1], "WITNESS")
+    # The same last numbers as by default, which leaves room for nodes that come later.
+    ends = {birth: int(BY_NAME[f"{birth}_IP"].default.rpartition(".")[2]) for birth in births}
+    return {
+        "MODE": "ha" if hosts else "single",
+        "COMPOSE_PROJECT_NAME": cluster,
+        **(dict(_nodes(births, hosts)) if hosts else {"WITNESS_NODE": "node-2"}),
+        **{name: chance.randbytes(16).hex() for name in PASSWORDS},
+        "VOLUME_ROOT": root,
+        "POSTGRES_BACKEND_SUBNET": str(backend),
+        "POSTGRES_FRONTEND_SUBNET": str(frontend),
+        **{f"{birth}_IP": str(backend[end]) for birth, end in ends.items()},
+        "POOLER_PORT": "6432",
+        "DOCKER_HUB_IMAGE": "false",
+        **({"IMAGE_DISTRIBUTION": "ssh"} if hosts else {}),
+        "ALLOW": "0.0.0.0/0",
+    }
+
+
+def _name(stem: str, taken: Taken, chance: Random) -> tuple[str, str]:
+    """Return a name such as `shop-prod-3f9a`, and its directory.
+
+    It ends by chance: nobody here knows which other projects use the same hosts.
+    """
+    plain = re.sub(r"[^a-z0-9]+", "-", stem.lower())[-28:].strip("-")
+    while True:
+        name = f"{plain}-{chance.randbytes(2).hex()}"
+        root = f"/data/docker/{name}"
+        used = any(f"{each}/".startswith(f"{root}/") for each in taken.directories)
+        if name not in taken.names and not used:
+            return name, root
+
+
+def _subnets(hosts: Sequence[Destination], taken: Taken, chance: Random) -> list[IPv4Network]:
+    """Return two neighbours. How large a host's own network is, nobody has said: /16 is kept."""
+    addresses = (host.host for host in hosts if re.fullmatch(r"[0-9.]+", host.host))
+    used = (*taken.subnets, *(IPv4Network(f"{each}/16", strict=False) for each in addresses))
+    free = [each for each in POOL.subnets(new_prefix=23) if not any(map(each.overlaps, used))]
+    if not free:
+        raise Refused(
+            f"No two subnets of {POOL} are free beside those of the other env files and of Docker; "
+            "nothing was written."
+        )
+    return list(chance.choice(free).subnets())
+
+
+def _nodes(births: Sequence[str], hosts: Sequence[Destination]) -> Iterator[tuple[str, str]]:
+    """A node has its host's name if it can. Else it is `node-N`, as its place among the hosts."""
+    names = [host.host.casefold() for host in hosts]
+    for index, (birth, host) in enumerate(zip(births, hosts, strict=True)):
+        name = host.host
+        if not _may_be_a_node(name) or names.count(name.casefold()) > 1:
+            name = f"node-{index}"
+            while name in names:
+                name += "x"
+        yield f"{birth}_NODE", name
+        if host != Destination(name):
+            yield f"{birth}_SSH", str(host)
+
+
+def _may_be_a_node(name: str) -> bool:
+    try:
+        return HOST_NAME.read(name).casefold() not in (_ALIAS, f"{_ALIAS}-pooler")
+    except Unfit:
+        return False
+
+
+def text(found: Mapping[str, str], *, masked: bool = False) -> str:
+    """Return the env file. masked: without its passwords."""
+    lines = ["# `pgha config` lists all settings. After a change here, type `pgha apply`."]
+    for name, value in found.items():
+        if name in ("POSTGRES_PASSWORD", "VOLUME_ROOT", "POOLER_PORT"):
+            lines.append("")
+        if name in _COMMENTS:
+            lines.append(f"# {_COMMENTS[name]}")
+        lines.append(f"{name}={'***' if masked and name in PASSWORDS else written(value)}")
+    return "\n".join(lines) + "\n"

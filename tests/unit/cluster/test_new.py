@@ -1,0 +1,137 @@
+"""`new` writes a file that works, shares nothing with others, and overwrites nothing."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from ipaddress import IPv4Network
+from random import Random
+
+import pytest
+
+from pgha import Cluster
+from pgha.errors import Refused, Usage
+from pgha.settings import new_file
+from pgha.settings.gitignore import GITIGNORE, ignores
+from pgha.settings.remarks import public_passwords
+from pgha.settings.variables import destinations
+
+HOSTS = ["db1", "ops@10.1.0.12", "db3:2222"]
+
+
+def load(root, name="prod"):
+    return Cluster.load(name, environ={}, cwd=root)
+
+
+def files(root):
+    return {path: path.read_bytes() for path in root.rglob("*") if path.is_file()}
+
+
+def pgha(root, *words):
+    words = (sys.executable, "-m", "pgha.tasks.program", *words)
+    return subprocess.run(words, cwd=root, capture_output=True, text=True, timeout=60)
+
+
+@pytest.mark.parametrize(
+    ("hosts", "nodes"),
+    [
+        ([], "node-0 node-1 node-2"),
+        (HOSTS, "db1 node-1 db3"),
+        (["a", "b"], "a b"),
+        (["gw:2201", "gw:2202", "node-0", "db"], "node-0x node-1 node-0 node-3"),
+        (["localhost", "[fd00::1]", *"cdefg"], "node-0 node-1 c d e f g"),
+    ],
+)
+def test_the_file_loads_and_has_its_hosts(tmp_path, hosts, nodes):
+    made = Cluster.new("prod", hosts, cwd=tmp_path)
+    cluster = load(tmp_path)
+    assert cluster.topology.names == tuple(nodes.split())
+    assert cluster.topology.witness == (None if len(hosts) == 2 else cluster.topology.nodes[-1])
+    assert not hosts or [*map(str, destinations(cluster.settings).values())] == hosts
+    assert public_passwords(cluster.settings) == ()
+    assert made.path.stat().st_mode & 0o777 == 0o600
+    before = files(tmp_path)
+    assert Cluster.new("prod", hosts, cwd=tmp_path).written == ()
+    with pytest.raises(Refused, match="there already"):
+        Cluster.new("prod", ["x", "y", "z"], cwd=tmp_path)
+    assert files(tmp_path) == before
+
+
+@pytest.mark.parametrize(
+    ("name", "hosts"),
+    [
+        ("../prod", []),
+        ("ops@db1", ["db2", "db3"]),
+        ("prod", ["db1"]),
+        ("prod", [*"abcdefgh"]),
+        ("prod", ["db1", "ops@DB1:22"]),
+        ("prod", ["db1", "ops:hunter2@db2"]),
+    ],
+)
+def test_a_slip_writes_nothing(tmp_path, name, hosts):
+    with pytest.raises(Usage) as wrong:
+        Cluster.new(name, hosts, cwd=tmp_path)
+    assert "hunter2" not in wrong.value.in_full
+    assert files(tmp_path) == {}
+
+
+def test_subnets_keep_clear_of_other_files_and_of_the_hosts(tmp_path):
+    (tmp_path / "env").mkdir()
+    (tmp_path / "env/other.env").write_text(
+        "SECRETS_COMMAND='touch ran'\nPOSTGRES_BACKEND_SUBNET=10.48.0.0/14\n"
+        "POSTGRES_FRONTEND_SUBNET=10.52.0.0/15\n"
+    )
+    Cluster.new("prod", ["10.54.3.4", "b", "c"], cwd=tmp_path)
+    assert load(tmp_path).settings.postgres_backend_subnet.subnet_of(IPv4Network("10.55.0.0/16"))
+    assert not (tmp_path / "ran").exists()
+    with pytest.raises(Refused, match="No two subnets"):
+        Cluster.new("full", ["10.54.3.4", "10.55.3.4"], cwd=tmp_path)
+
+
+def test_a_name_or_a_directory_that_is_taken_is_not_chosen():
+    def chosen(**taken):
+        return new_file.values("Shöp 1-prod", (), new_file.Taken(**taken), Random(1))
+
+    first = chosen()
+    name, root = first["COMPOSE_PROJECT_NAME"], first["VOLUME_ROOT"]
+    assert name.startswith("sh-p-1-prod-")
+    assert chosen(names=[name])["COMPOSE_PROJECT_NAME"] != name
+    assert chosen(directories=[f"{root}/master/etc/ssh"])["VOLUME_ROOT"] != root
+
+
+def test_files_that_are_there_stay_and_what_they_lack_is_said(tmp_path):
+    (tmp_path / ".gitignore").write_text(".env\n")
+    (tmp_path / "tasks.py").write_text("mine = 1\n")
+    before = files(tmp_path)
+    made = Cluster.new("prod", HOSTS, cwd=tmp_path)
+    assert made.written == (made.path,)
+    assert [note.split()[0] for note in made.notes] == [".gitignore", "tasks.py"]
+    assert before.items() <= files(tmp_path).items()
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        *(GITIGNORE, "", ".env", "*.env", "/*.env", "env", "env/", "/env/**", "**/prod.env"),
+        *("prod.env/", "*.env\n!prod.env", "env/\n!env/prod.env", "#env", "env/**/*.env  \r\n"),
+    ],
+)
+def test_we_read_a_gitignore_as_git_does(tmp_path, text):
+    (tmp_path / ".gitignore").write_text(text)
+    subprocess.run(("git", "init", "-q"), cwd=tmp_path, check=True)
+    git = subprocess.run(("git", "check-ignore", "-q", "env/prod.env"), cwd=tmp_path)
+    assert ignores(text, "env/prod.env") == (git.returncode == 0)
+
+
+def test_the_command_takes_hosts_with_commands_names_and_shows_no_password(tmp_path):
+    words = ("new", "status", "backup", "--json", "stop", "--host", "init")
+    tried = json.loads(pgha(tmp_path, *words, "--dry-run").stdout)
+    assert "POSTGRES_PASSWORD=***\n" in tried["text"]
+    assert files(tmp_path) == {}
+    done = pgha(tmp_path, *words)
+    assert json.loads(done.stdout)["written"] == [".gitignore", "tasks.py", "env/status.env"]
+    assert json.loads(done.stdout)["next"].endswith(" setup -e status")
+    cluster = load(tmp_path, "status")
+    assert cluster.topology.names == ("backup", "stop", "init")
+    assert cluster.settings.postgres_password.reveal() not in done.stdout + done.stderr
