@@ -61,10 +61,15 @@ class Command:
 
     @property
     def shown(self) -> str:
-        """How people see it (plans, DEBUG=1): the line, and whether a secret is fed to it."""
+        """How people see it (plans, DEBUG=1): the line, and whether a secret is fed to it. A
+        Python script of several lines shows as SCRIPT."""
+        line = shlex.join(
+            "SCRIPT" if "\n" in word and self.words[:at][-2:] == ("-IS", "-c") else word
+            for at, word in enumerate(self.words)
+        )
         if self.stdin is None:
-            return self.quoted
-        return f"{self.quoted} < {'***' if isinstance(self.stdin, Secret) else 'stdin'}"
+            return line
+        return f"{line} < {'***' if isinstance(self.stdin, Secret) else 'stdin'}"
 
     @property
     def stdin_bytes(self) -> bytes:
