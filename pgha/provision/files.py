@@ -13,6 +13,7 @@ from pgha.node import paths
 from pgha.node.certificates.making import Issued
 from pgha.node.postgres.server import wal_limits
 from pgha.node.verbs.survey import FORCED
+from pgha.provision.allow import pgpool_rules, postgres_rules
 from pgha.provision.backups import (
     backup_config,
     backup_values,
@@ -270,6 +271,7 @@ def _of_postgres(provision: Provision, size: Sizing, tls: Tls) -> Iterator[File]
         host=host,
         nodes=nodes,
         gateway=gateway(topology.frontend_subnet),
+        allow=postgres_rules(provision, host),
     )
     ident = render("pg_ident.conf.j2", postgres_user=settings.postgres_user)
     config = for_backups(config) if settings.backup_repo else config
@@ -303,7 +305,8 @@ def _of_pgpool(provision: Provision, birth: Birth, size: Sizing, tls: Tls) -> It
         hosts=plain_sources(topology) if settings.publish else ("all",),
     )
     yield File(f"{ETC}/pgpool.conf", Secret(render("pgpool.conf.j2", config=config)))
-    yield File(f"{ETC}/pool_hba.conf", Secret(render("pool_hba.conf.j2", config=config)))
+    rules = render("pool_hba.conf.j2", config=config, allow=pgpool_rules(provision, config.host))
+    yield File(f"{ETC}/pool_hba.conf", Secret(rules))
     yield from _of_pcp(settings)
     yield File(POOL_KEY, birth.pgpool)
     # The roles' entries are encrypted on the node, by Pgpool-II's own program: `door_users_set`.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pgha.node import paths
+from pgha.provision.allow import pooler_rules
 from pgha.provision.container import Provision
 from pgha.provision.sizing import Sizing
 from pgha.provision.templating import render
@@ -29,5 +30,6 @@ def pooler_files(provision: Provision, node: Node, size: Sizing, tls: Tls) -> di
         required=tls is Tls.REQUIRED,
     )
     plain = plain_sources(provision.topology) if node.outside else ("all",)
+    rules = render("pgbouncer_hba.conf.j2", plain=plain, allow=pooler_rules(provision))
     # The rules first: whoever reads the other file finds them.
-    return {RULES: render("pgbouncer_hba.conf.j2", plain=plain), CONFIG: config}
+    return {RULES: rules, CONFIG: config}

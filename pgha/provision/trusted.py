@@ -16,8 +16,12 @@ def gateway(subnet: str) -> str:
     return str(IPv4Network(subnet)[1])
 
 
+def without_gateway(subnet: str) -> list[IPv4Network]:
+    """Return the parts of a network that hold all its addresses but the gateway's."""
+    return sorted(IPv4Network(subnet).address_exclude(IPv4Network(gateway(subnet))))
+
+
 def plain_sources(topology: Topology) -> tuple[str, ...]:
     """Return the nodes' addresses, and the applications' network without its gateway, as CIDRs."""
-    frontend = topology.frontend_subnet
-    rest = IPv4Network(frontend).address_exclude(IPv4Network(gateway(frontend)))
-    return (*(f"{node.address}/32" for node in topology.nodes), *map(str, sorted(rest)))
+    rest = without_gateway(topology.frontend_subnet)
+    return (*(f"{node.address}/32" for node in topology.nodes), *map(str, rest))

@@ -3,25 +3,108 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from dataclasses import dataclass
-from ipaddress import IPv4Network
+from ipaddress import IPv4Interface, IPv4Network, collapse_addresses
 
-from pgha.settings.kinds import Kind
+from pgha.commands.pgpool import MAX_USER_BYTES
+from pgha.settings.kinds import Kind, Unfit
+
+EVERYWHERE, LOOPBACK = IPv4Network("0.0.0.0/0"), IPv4Network("127.0.0.0/8")
+
+_WORD = re.compile(r'(?:"[^"]*"|[^",\s])+')
+_BARE, _QUOTED = re.compile(r'[^",\s]+'), re.compile(r'"((?:[^"]|"")*)"')
+# Who writes these without quotes hardly means a role of that name.
+_ANYBODY = ("*", "all")
+_NETWORK = re.compile(r"[0-9.]+(/[0-9]{1,2})?")
 
 
 @dataclass(frozen=True)
 class Allowed:
-    """role: None: every role but the cluster's own."""
+    """One entry of ALLOW. role: None: every role but the cluster's own."""
 
     role: str | None
     network: IPv4Network
 
+    def __str__(self) -> str:
+        """Return it as ALLOW takes it: `shop@10.1.0.7/32`."""
+        if self.role is None:
+            return str(self.network)
+        bare = _BARE.fullmatch(self.role) and self.role not in _ANYBODY
+        return f"{self.role if bare else quoted(self.role)}@{self.network}"
 
-def _read(text: str) -> tuple[Allowed, ...]:
-    entries = (word.rpartition("@") for word in re.split(r"[,\s]+", text) if word)
-    return tuple(Allowed(role or None, IPv4Network(network)) for role, _, network in entries)
+
+def quoted(role: str) -> str:
+    """Return a role's name in double quotes, as ALLOW, SQL and each hba file take it."""
+    return '"' + role.replace('"', '""') + '"'
+
+
+def read_allow(text: str) -> tuple[Allowed, ...]:
+    """Read `10.1.0.0/24, shop@10.1.0.7, "my role"@10.2.0.0/16`. Raises Unfit."""
+    if text.count('"') % 2:
+        raise Unfit('a closing " after the name of the role')
+    entries = tuple(dict.fromkeys(map(_entry, _WORD.findall(text))))
+    if text.strip() and not entries:
+        raise Unfit  # An empty value lets everybody in, and "," may be a list that came out empty.
+    return entries
+
+
+def _entry(word: str) -> Allowed:
+    role, at, network = word.rpartition("@")
+    return Allowed(_role(role) if at else None, _network(network))
+
+
+def _role(text: str) -> str:
+    in_quotes = _QUOTED.fullmatch(text)
+    if not in_quotes and '"' in text:
+        raise Unfit('a whole name in double quotes, such as "my role"@10.1.0.7,')
+    name = in_quotes[1].replace('""', '"') if in_quotes else text
+    if not name or text in _ANYBODY:
+        raise Unfit("a role's name before '@', or the network alone for every role,")
+    if len(name.encode()) > MAX_USER_BYTES or not name.isprintable():
+        raise Unfit(f"a role's name of {MAX_USER_BYTES} bytes at most, without control characters,")
+    # PostgreSQL 17, "The pg_hba.conf File": that begins a regular expression, in quotes too.
+    if name.startswith("/"):
+        raise Unfit("a role's name that does not begin with '/'")
+    return name
+
+
+def _network(text: str) -> IPv4Network:
+    try:
+        given = IPv4Interface(text) if _NETWORK.fullmatch(text) else None
+    except ValueError:
+        given = None
+    if given is None:
+        raise Unfit(f"an IPv4 address or a network such as 10.1.0.0/24, and not {text!r},")
+    if given.ip != given.network.network_address:
+        raise Unfit(f"the network {given.network} or the address {given.ip}, and not {text},")
+    if given.ip.is_unspecified and given.network.num_addresses == 1:
+        raise Unfit(f"{EVERYWHERE} for every address, and not {text},")
+    if given.network.subnet_of(LOOPBACK):
+        raise Unfit(
+            "the address of Docker's gateway, from which the host's own clients come "
+            f"(docs/reference/security.md), and not {text},"
+        )
+    return given.network
+
+
+def widening(now: Iterable[Allowed], after: Iterable[Allowed], superuser: str) -> list[Allowed]:
+    """Return the entries of `after` that let somebody in whom `now` keeps out.
+
+    From 10.1.0.0/24 to shop@10.1.0.7 there is none. No entries at all stand for everybody.
+    """
+    everybody = (Allowed(None, EVERYWHERE), Allowed(superuser, EVERYWHERE))
+    before = tuple(now) or everybody
+
+    def is_covered(entry: Allowed) -> bool:
+        roles = {entry.role} if entry.role == superuser else {entry.role, None}
+        networks = collapse_addresses(each.network for each in before if each.role in roles)
+        return any(entry.network.subnet_of(network) for network in networks)
+
+    return [entry for entry in tuple(after) or everybody if not is_covered(entry)]
 
 
 ALLOW = Kind(
-    "networks such as 10.1.0.0/24 or shop@10.1.0.7 with ',' between them, or an empty value", _read
+    "a list such as 10.1.0.0/24,shop@10.1.0.7, or an empty value",
+    read_allow,
 )

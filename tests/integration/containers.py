@@ -433,6 +433,7 @@ def clients_hba_conf(subnet: str) -> str:
         "clients_hba.conf.j2",
         backend_subnet=subnet,
         frontend_subnet=subnet,
+        allow=(),
         host="host",
         nodes=(),
     )

@@ -1,4 +1,7 @@
-"""What each port of each network opens: with no, a wrong and the right credential."""
+"""What each port of each network opens: with no, a wrong and the right credential.
+
+test_published.py and test_allow.py do the same for published ports.
+"""
 
 from __future__ import annotations
 

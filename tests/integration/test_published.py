@@ -21,10 +21,10 @@ done
 
 
 def free_base():
-    """A port from which the three nodes' ports are free: 100 apart, two each."""
+    """A port from which the three nodes' ports are free: 100 apart, three each."""
     for base in range(21000, 29000, 307):
         try:
-            for port in (base + shift + n for shift in (0, 100, 200, 300) for n in (0, 1)):
+            for port in (base + shift + n for shift in (0, 100, 200, 300) for n in (0, 1, 2)):
                 socket.create_server(("127.0.0.1", port)).close()
         except OSError:
             continue

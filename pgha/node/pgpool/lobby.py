@@ -7,6 +7,8 @@ the agent listens at Pgpool-II's port in the meantime. As soon as a primary lets
 hands them on: socat(1) carries each session to Pgpool-II until it ends. If no primary appears, or
 other nodes still hear the old one, this node is the one that is cut off: the agent ends the
 connection, and the client goes on to the next address.
+
+A session is carried to Pgpool-II's Unix socket; with ALLOW, to its port (`sources`).
 """
 
 from __future__ import annotations
@@ -21,15 +23,17 @@ from collections.abc import Iterable
 from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
 
+from pgha.commands.pgpool import HBA_FILE
 from pgha.node import process
 from pgha.node.pgpool.greeting import BYTES, NO_GSS, Greeting, greeting, refusal
+from pgha.node.pgpool.sources import source_for
 
 # Seconds: for how long it is open, and for how long one client waits (its own limit is 2 at least).
 OPEN_S, WAIT_S = 4.0, 1.8
 LOOK_S, STARTS_S = 0.02, 5.0
 # Each is a process afterwards.
 MOST = 100
-SOCAT = Path("/usr/bin/socat")
+SOCAT, RULES = Path("/usr/bin/socat"), Path(HBA_FILE)
 
 
 class Lobby:
@@ -176,7 +180,18 @@ class Lobby:
         number = client.fileno()
         # Nobody's child: it outlives the agent.
         words = ("/usr/bin/setsid", "--fork", str(self._socat))
-        ends = (f"FD:{number}", f"UNIX-CONNECT:{self._pgpool}")
         # One that does not start costs this client its session, which it opens again.
         with contextlib.suppress(OSError, subprocess.TimeoutExpired):
+            ends = (f"FD:{number}", self._way_for(client))
             process.spawn((*words, *ends), handles=[number]).wait(timeout=STARTS_S)
+
+    def _way_for(self, client: socket.socket) -> str:
+        """Return socat's address for Pgpool-II. With ALLOW its Unix socket lets nobody in."""
+        try:
+            rules = RULES.read_text(errors="replace")
+        except FileNotFoundError:
+            rules = ""
+        source = source_for(rules, IPv4Address(client.getpeername()[0]))
+        if source is None:
+            return f"UNIX-CONNECT:{self._pgpool}"
+        return f"TCP4:127.0.0.1:{self.port},bind={source},nodelay"

@@ -9,6 +9,7 @@ from dataclasses import replace
 from functools import lru_cache
 
 from pgha.node import paths
+from pgha.operations.apply.allow import allow_change
 from pgha.operations.apply.backups import changed_variables
 from pgha.operations.apply.wanted import BEGUN, VERSION, Wanted
 from pgha.operations.change import Change, Cost, about_ports
@@ -30,13 +31,14 @@ PASSWORDS = {
 # What is read again without a restart of anything, and whose lines tell people little.
 _RULES = (*LOGIN_RULES, f"{OURS}/pg_ident.conf")
 _OF_BACKUPS = (str(paths.BACKUP_CONF), str(paths.BACKUP_LOGIN))
-_POOL_RULES = f"{ETC}/pool_hba.conf"
+POOL_RULES = f"{ETC}/pool_hba.conf"
 _SSHD = f"{SSH}/sshd_config"
 CERTIFIED = "certificate"
 EARLIER, PRESENT = "of an earlier version", "of this version"
 
 _LINE = re.compile(r"^\s*([A-Za-z_][\w.]*)\s*=\s*('(?:[^']|'')*'|[^#\s]+)", re.MULTILINE)
-_SUBNET = re.compile(r"\d+\.\d+\.\d+\.\d+/\d+")
+# Not within a role's name.
+_SUBNET = re.compile(r'\d+\.\d+\.\d+\.\d+/\d+(?=[^"]*$)')
 _SHOWN = 40
 
 # node.json: by which variable each value came there. The agents read them when they start.
@@ -57,7 +59,7 @@ _OF_PGPOOL = {"num_init_children": "PGPOOL_CLIENTS"}
 NAMES = "certificate_names"
 _COSTS = {"pgpool_port": Cost.RESTART, "tls": Cost.PGPOOL}
 # What the file does not have where it is so.
-_UNSAID = {"tls": "off", "pooler_port": 0}
+_UNSAID = {"tls": "off", "pooler_port": 0, "backup_rehearse_days": 0}
 # They follow from TLS, and are not told beside it.
 _OF_TLS = re.compile(r"ssl(_ca_cert|_cert|_key|_cert_file|_key_file)?")
 # What all nodes must agree on at any time: it changes while none runs.
@@ -106,7 +108,9 @@ def differences(actual: Actual, wanted: Wanted) -> Iterator[Change]:
     yield from _of_backups(actual, wanted)
     for path in _RULES:
         if _differs(actual, wanted, path):
-            yield _change(actual, path.rpartition("/")[2], EARLIER, PRESENT, Cost.RELOAD)
+            yield of_allow(actual, wanted, path) or _change(
+                actual, path.rpartition("/")[2], EARLIER, PRESENT, Cost.RELOAD
+            )
     if _differs(actual, wanted, _SSHD):
         yield _change(actual, "sshd_config", EARLIER, PRESENT, Cost.RESTART)
     if CERTIFICATE in actual.files and _differs(actual, wanted, CERTIFICATE):
@@ -188,8 +192,19 @@ def _of_pgpool(actual: Actual, wanted: Wanted) -> Iterator[Change]:
             if now.get(name) != after.get(name) and not _goes_without_saying(actual, wanted, name):
                 title = _OF_PGPOOL.get(name, f"Pgpool-II's {name}")
                 yield _change(actual, title, now.get(name), after.get(name), Cost.PGPOOL)
-    if _differs(actual, wanted, _POOL_RULES):
-        yield _change(actual, "pool_hba.conf", EARLIER, PRESENT, Cost.PGPOOL)
+    if _differs(actual, wanted, POOL_RULES):
+        # What else may change these rules, such as TLS, has its own cost.
+        yield of_allow(actual, wanted, POOL_RULES) or _change(
+            actual, "pool_hba.conf", EARLIER, PRESENT, Cost.PGPOOL
+        )
+
+
+def of_allow(actual: Actual, wanted: Wanted, path: str) -> Change | None:
+    """Return the change of ALLOW in one hba file; None if it has none."""
+    now, after = (each.files.get(path, "") for each in (actual, wanted))
+    superuser = str(node_values(wanted.files).get("postgres_user"))
+    opened = bool(wanted.made.get("PUBLISH"))
+    return allow_change(actual.name, now, after, superuser, opened=opened)
 
 
 def knows_others(actual: Actual, wanted: Wanted) -> bool:
@@ -218,8 +233,8 @@ def _of_node(actual: Actual, wanted: Wanted) -> Iterator[Change]:
         comes = " ".join(str(name) for name in wished if name not in known)
         yield _change(actual, "names in the certificate", goes or None, comes or None, Cost.RELOAD)
     for key, variable in _OF_AGENT.items():
-        if now.get(key) != after.get(key):
-            was, will_be = (each.get(key, _UNSAID.get(key)) for each in (now, after))
+        was, will_be = (each.get(key, _UNSAID.get(key)) for each in (now, after))
+        if was != will_be:
             yield _change(actual, variable, was, will_be, _COSTS.get(key, Cost.RELOAD))
 
 

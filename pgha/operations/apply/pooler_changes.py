@@ -8,7 +8,7 @@ from functools import partial
 
 from pgha.commands import pgbouncer
 from pgha.node import paths
-from pgha.operations.apply.differences import EARLIER, PRESENT, values_of
+from pgha.operations.apply.differences import EARLIER, PRESENT, of_allow, values_of
 from pgha.operations.apply.logins import logins
 from pgha.operations.apply.reload import write, write_then
 from pgha.operations.apply.rolling import Renewal, Turn
@@ -90,9 +90,13 @@ class PoolerPair:
     @property
     def file_changes(self) -> tuple[Change, ...]:
         """The difference of its files."""
-        names = (f"pooler's {file.path.rpartition('/')[2]}" for file in self.files)
         cost = Cost.POOLER if self._needs_start else Cost.RELOAD
-        return tuple(Change(name, EARLIER, PRESENT, cost, (self.now.name,)) for name in names)
+        nodes = (self.now.name,)
+        return tuple(
+            of_allow(self.now, self.wanted, path)
+            or Change(f"pooler's {path.rpartition('/')[2]}", EARLIER, PRESENT, cost, nodes)
+            for path in (file.path for file in self.files)
+        )
 
     @property
     def _needs_start(self) -> bool:

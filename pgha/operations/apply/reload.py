@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from pgha.commands import docker
+from pgha.commands import docker, pgpool
 from pgha.commands.base import Command, Secret
 from pgha.limits import HALT_S, PROMOTE_S
 from pgha.node import paths
 from pgha.node.report import Role
+from pgha.operations.apply.differences import POOL_RULES
 from pgha.operations.apply.logins import logins
 from pgha.operations.apply.rolling import Renewal
 from pgha.operations.conditions import (
@@ -41,10 +42,14 @@ os.setgid(postgres.pw_gid)
 os.setuid(postgres.pw_uid)
 """
 # PostgreSQL says itself what it could not take. The agent reads its file when it starts: main has
-# another one at once.
+# another one at once. Pgpool-II ends its number with a zero byte, and leaves it when it is killed.
 _RELOAD = r"""
-import json, os, signal, subprocess, sys
-agent, postmaster, status, own = sys.argv[1:]
+import contextlib, json, os, signal, subprocess, sys
+agent, pgpool, postmaster, status, own = sys.argv[1:]
+with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # It does not run.
+    pid = open(pgpool).read().strip("\0\n ") if pgpool else ""
+    if pid and open(f"/proc/{pid}/comm").read() == "pgpool\n":
+        os.kill(int(pid), signal.SIGHUP)
 node = json.load(open(own))
 pid = open(postmaster).readline().strip() if os.path.exists(postmaster) else ""
 # One that failed to start may have left its file.
@@ -100,7 +105,8 @@ def reloaded(provision: Provision, due: Mapping[str, Renewal], tried: Stage = ()
 def _reload(provision: Provision, name: str, renewal: Renewal) -> Step:
     container = provision.topology.node(name).container
     agent = "agent" if renewal.agent else ""
-    places = (str(paths.POSTMASTER_PID), str(paths.AGENT), str(paths.NODE))
+    rules = str(pgpool.PID_FILE) if any(f.path == POOL_RULES for f in renewal.files) else ""
+    places = (rules, str(paths.POSTMASTER_PID), str(paths.AGENT), str(paths.NODE))
     command = write_then(container, renewal.files, _RELOAD, agent, *places)
     return Step(
         f"Give {name} its new settings",

@@ -97,7 +97,7 @@ def _obstacles(
         if document["pgha"]:
             yield (
                 "It is a pgha cluster. Name its POSTGRES_USER, and its nodes' PGPORT. It needs "
-                "PUBLISH, and an `apply` by this version of pgha."
+                "PUBLISH, that role in ALLOW if it has one, and an `apply` by this version of pgha."
             )
     if files["standby"]:
         yield "It is a standby: name its primary."

@@ -124,7 +124,7 @@ def test_reads_go_to_standbys_only_where_that_is_wanted() -> None:
 def test_everybody_needs_a_password_by_scram() -> None:
     lines = [
         line.split()
-        for line in render("pool_hba.conf.j2", config=config()).splitlines()
+        for line in render("pool_hba.conf.j2", config=config(), allow=()).splitlines()
         if line and not line.startswith("#")
     ]
     assert [line[-1] for line in lines] == [*["reject"] * 2, *["scram-sha-256"] * 2]

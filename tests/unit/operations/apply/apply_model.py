@@ -10,11 +10,18 @@ from collections.abc import Iterator
 from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 
-from pgha.commands import scram
+from pgha.commands import pgpool, scram
 from pgha.commands.base import Command
 from pgha.commands.limits_of_standbys import NOT_LESS
 from pgha.errors import CommandFailed, PghaError
-from pgha.operations.apply.differences import PGPOOL, node_values, server_values, values_of
+from pgha.operations.apply.differences import (
+    LOGIN_RULES,
+    PGPOOL,
+    POOL_RULES,
+    node_values,
+    server_values,
+    values_of,
+)
 from pgha.operations.apply.rounds import MOST_ROUNDS, next_round, pairs_of
 from pgha.operations.execute import Listener, execute
 from pgha.operations.plan import Run
@@ -23,6 +30,7 @@ from pgha.provision.certified import CERTIFICATE
 from pgha.provision.container import Provision
 from pgha.provision.files import OURS, File
 from pgha.provision.pooler import CONFIG as POOLER
+from pgha.provision.pooler import RULES as POOLER_RULES
 from pgha.provision.shared import AUTHORITY
 from pgha.status.state import ContainerStatus
 from tests.unit.model import Broken, Cut, Model, ModelNode
@@ -151,6 +159,8 @@ class ApplyModel(Model):
             machine.files |= {file["path"]: file["content"] for file in files}
             if "SIGHUP" in text:
                 machine.reads("postgres", *["agent"] * ("agent" in words))
+            if str(pgpool.PID_FILE) in words:
+                machine.read["pgpool"][POOL_RULES] = machine.files[POOL_RULES]
             if "RELOAD" in text:
                 machine.reads("pooler")
         elif "write" in words:
@@ -249,10 +259,13 @@ class ApplyModel(Model):
         """The programs that run with other settings than their files have."""
         views = {
             "start": lambda files: [server_values(files).get(name) for name in AT_START],
-            "postgres": lambda files: (server_values(files), files[RULES], files.get(CERTIFICATE)),
-            "pgpool": lambda files: files[PGPOOL],
+            "postgres": lambda files: (
+                server_values(files),
+                [files.get(path) for path in (*LOGIN_RULES, CERTIFICATE)],
+            ),
+            "pgpool": lambda files: (files[PGPOOL], files[POOL_RULES]),
             "agent": lambda files: {**node_values(files), "settings": "", "inside": ""},
-            "pooler": lambda files: files.get(POOLER),
+            "pooler": lambda files: (files.get(POOLER), files.get(POOLER_RULES)),
         }
         return [
             f"{program} on {name}"

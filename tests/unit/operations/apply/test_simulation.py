@@ -12,6 +12,7 @@ from pgha.commands import scram
 from pgha.commands.base import Secret
 from pgha.errors import PghaError
 from pgha.operations.apply.differences import EARLIER
+from pgha.operations.change import Cost
 from pgha.provision.actual import ActualPooler, pooler_to_make_with
 from pgha.provision.certified import CERTIFICATE
 from pgha.provision.files import File
@@ -52,6 +53,7 @@ KINDS = {
     "image": Kind(image="b"),
     "passwords": Kind("POSTGRES_PASSWORD=x\nREPLICATION_PASSWORD=y\nPCP_PASSWORD=z"),
     "publish": Kind("PUBLISH=127.0.0.1\nPGPOOL_PORT=25432"),
+    "allow": Kind("ALLOW=shop@10.9.0.0/16", "PUBLISH=127.0.0.2\nALLOW=10.9.1.0/24"),
     "backups": Kind("BACKUP_REPO=/backups\nBACKUP_KEY=key"),
     "pooler-comes": Kind("POOLER_PORT=6432"),
     "pooler-stays": Kind(before="POOLER_PORT=6432"),
@@ -66,7 +68,7 @@ PAIRS = [
     for a, b in itertools.combinations(KINDS, 2)
     if not (a.startswith(("tls", "pooler")) and a[:3] == b[:3])
     # Published ports need TLS.
-    and not (a == "publish" and "off" in b)
+    and not (a in ("publish", "allow") and "off" in b)
 ]
 
 
@@ -195,6 +197,32 @@ def test_ports_and_less_tls_stand_out() -> None:
     assert "without encryption" in warnings("tls-authority")["certificate"]
     opened = warnings("publish", "pooler-stays")["PUBLISH"]
     assert all(f"127.0.0.1:{port}" in opened for port in (5433, 6432, 25432))
+
+
+def test_allow_is_one_row_and_a_reload_and_stands_out_if_it_lets_more_in() -> None:
+    (row,) = edited("allow", "pooler-stays").plan().work.changes
+    assert (row.name, row.now, row.will_be) == ("ALLOW", "10.9.1.0/24", "shop@10.9.0.0/16")
+    assert (row.cost, row.price, len(row.nodes)) == (Cost.RELOAD, "", 3)
+    assert row.warning == "Opens the published ports to shop from 10.9.0.0/16."
+
+
+def test_allow_that_goes_with_the_ports_lets_nobody_in() -> None:
+    model = edited("allow", "pooler-stays")
+    closed = provided(f"{OWN}\nPOOLER_PORT=6432\nALLOW=10.9.1.0/24", LIMITS)
+    model.edit(closed, model.certificates, model.image)
+    assert [c.name for c in model.plan().work.changes] == ["PUBLISH", "names in the certificate"]
+
+
+def test_first_backups_name_no_variable_that_stays_off() -> None:
+    assert "BACKUP_REHEARSE" not in [c.name for c in edited("backups").plan().work.changes]
+
+
+def test_a_login_shows_without_its_script() -> None:
+    model = edited("reload")
+    plan = model.plan().work.turns[0].operation(model.whole())
+    (login,) = list(plan.steps)[-1].commands()
+    assert " -c SCRIPT " in login.shown
+    assert "\n" not in login.shown
 
 
 def test_nodes_that_were_all_renamed_are_not_taken_for_a_stopped_cluster() -> None:

@@ -1,0 +1,30 @@
+"""What differs in ALLOW, as one change for all the files that it goes into. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from pgha.operations.change import Change, Cost
+from pgha.provision.allow import allowed_by
+from pgha.settings.allow import Allowed, widening
+
+
+def allow_change(node: str, now: str, after: str, superuser: str, *, opened: bool) -> Change | None:
+    """Compare two texts of an hba file; None if they have the same ALLOW.
+
+    opened: the ports stay published. If they close, ALLOW goes with them and lets nobody in.
+    """
+    has, gets = allowed_by(now), allowed_by(after)
+    if has == gets or not opened:
+        return None
+    more = " and ".join(_who(entry) for entry in widening(has, gets, superuser))
+    warning = more and f"Opens the published ports to {more}."
+    return Change("ALLOW", _shown(has), _shown(gets), Cost.RELOAD, (node,), warning=warning)
+
+
+def _shown(entries: Iterable[Allowed]) -> str:
+    return ",".join(map(str, entries)) or "-"
+
+
+def _who(entry: Allowed) -> str:
+    return f"{entry.role or 'every ordinary role'} from {entry.network}"

@@ -1,0 +1,146 @@
+"""ALLOW as lines of the hba files of PostgreSQL, Pgpool-II and PgBouncer. Pure.
+
+In each file the first line that fits decides. Networks stand as address and mask, since `apply`
+takes each `ADDRESS/BITS` in PostgreSQL's rules for one of the cluster's subnets.
+"""
+
+from __future__ import annotations
+
+import re
+import zlib
+from collections.abc import Iterable, Iterator, Sequence
+from ipaddress import IPv4Address, IPv4Network
+
+from pgha.node.pgpool import sources
+from pgha.provision.container import Provision
+from pgha.provision.trusted import without_gateway
+from pgha.settings.allow import EVERYWHERE, LOOPBACK, Allowed, quoted, read_allow
+from pgha.settings.variables import Settings
+
+_SCRAM = "scram-sha-256"
+_OWN = IPv4Network("127.0.0.1/32")
+_ENTRY = re.compile(r"^# ALLOW: (.*)$", re.MULTILINE)
+
+
+def in_effect(settings: Settings) -> tuple[Allowed, ...]:
+    """Return ALLOW's entries; none without PUBLISH."""
+    return settings.allow if settings.publish else ()
+
+
+def allowed_by(rules: str) -> tuple[Allowed, ...]:
+    """Return the entries from which an hba file was made."""
+    return read_allow(",".join(_ENTRY.findall(rules)))
+
+
+def postgres_rules(provision: Provision, host: str) -> list[str]:
+    """Return the lines of clients_hba.conf; none without ALLOW. host: as in `_inside`."""
+    settings, topology = provision.settings, provision.topology
+    if not (entries := in_effect(settings)):
+        return []
+    superuser = settings.postgres_user
+    named = (each.network for each in entries if each.role == superuser)
+    copiers = (*_own_networks(provision), *named)
+    return [
+        *_inside(provision, host),
+        "# Docker's proxy brings clients of published ports from a network's gateway.",
+        *(f"hostnossl all all {subnet} reject" for _, subnet in topology.networks),
+        "# Another cluster's `init --from --follow`, from where this role may read every file.",
+        *(_line("hostssl", superuser, each, _SCRAM, "replication") for each in copiers),
+        *_outside(settings),
+    ]
+
+
+def pgpool_rules(provision: Provision, host: str) -> list[str]:
+    """Return the lines of pool_hba.conf; none without ALLOW. host: as in `_inside`."""
+    if not in_effect(provision.settings):
+        return []
+    return [
+        "# The lobby of an older image hands clients on by the socket, whatever their address.",
+        "local all all reject",
+        *_inside(provision, host),
+        *_lobby(provision),
+        *_outside(provision.settings),
+    ]
+
+
+def pooler_rules(provision: Provision) -> list[str]:
+    """Return the lines of PgBouncer's hba.conf; none without ALLOW."""
+    if not in_effect(provision.settings):
+        return []
+    # It is not on the nodes' network: who comes to it with such an address is outside.
+    inside = without_gateway(provision.topology.frontend_subnet)
+    return [
+        "# The applications' network, without its gateway.",
+        *(_line("host", None, network, _SCRAM) for network in inside),
+        *_outside(provision.settings),
+    ]
+
+
+def _line(
+    kind: str, role: str | None, network: IPv4Network, method: str, database: str = "all"
+) -> str:
+    who = "all" if role is None else quoted(role)
+    return f"{kind} {database} {who} {network.network_address} {network.netmask} {method}"
+
+
+def _own_networks(provision: Provision) -> list[IPv4Network]:
+    return [part for _, subnet in provision.topology.networks for part in without_gateway(subnet)]
+
+
+def _inside(provision: Provision, host: str) -> Iterator[str]:
+    """host: `host`, or `hostssl` if everybody needs TLS."""
+    topology = provision.topology
+    nodes = (IPv4Network(node.address) for node in topology.nodes)
+    yield "# This container, the nodes, and the cluster's networks without their gateways."
+    for network in (_OWN, *nodes, *without_gateway(topology.frontend_subnet)):
+        yield _line(host, None, network, _SCRAM)
+    # A node that joins is among these until the others have its address.
+    for network in without_gateway(topology.backend_subnet):
+        yield _line("hostssl", None, network, _SCRAM)
+
+
+def _outside(settings: Settings) -> Iterator[str]:
+    yield "# Clients outside Docker, never without encryption."
+    yield from (f"# ALLOW: {entry}" for entry in settings.allow)
+    yield from _only(settings.allow, EVERYWHERE, settings)
+
+
+def _only(entries: Sequence[Allowed], within: IPv4Network, settings: Settings) -> Iterator[str]:
+    """Let these in, and nobody else from `within`."""
+    yield _line("host", settings.replication_user, within, "reject")
+    yield from (_line("hostssl", e.role, e.network, _SCRAM) for e in entries if e.role)
+    yield _line("host", settings.postgres_user, within, "reject")
+    yield from (_line("hostssl", None, e.network, _SCRAM) for e in entries if not e.role)
+    yield _line("host", None, within, "reject")
+
+
+def _lobby(provision: Provision) -> Iterator[str]:
+    """Two networks lie apart, or one within the other. So the smallest one that has a client's
+    address tells which entries concern that client."""
+    settings = provision.settings
+    outside = _stand_ins((*(entry.network for entry in settings.allow), EVERYWHERE))
+    yield "# The lobby hands each client on from an address that stands for its network."
+    yield from (sources.line(each, _OWN.network_address) for each in _own_networks(provision))
+    yield from (sources.line(network, address) for network, address in outside.items())
+    entries = [
+        Allowed(entry.role, IPv4Network(address))
+        for network, address in outside.items()
+        for entry in settings.allow
+        if network.subnet_of(entry.network)
+    ]
+    yield from _only(entries, LOOPBACK, settings)
+
+
+def _stand_ins(networks: Iterable[IPv4Network]) -> dict[IPv4Network, IPv4Address]:
+    """Return a loopback address for each network, the smallest networks first.
+
+    It follows from the network and not from its place in ALLOW: a Pgpool-II that has yet to read a
+    new file must not take one network for another.
+    """
+    found = dict[IPv4Network, IPv4Address]()
+    for network in sorted(set(networks), key=lambda each: (-each.prefixlen, each)):
+        address = IPv4Address("127.1.0.0") + zlib.crc32(str(network).encode()) % 2**23
+        while address in found.values():
+            address += 1
+        found[network] = address
+    return found

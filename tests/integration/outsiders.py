@@ -1,0 +1,59 @@
+"""Clients outside Docker: the test's own containers, each with a cable to this machine."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from tests.client.client import docker
+from tests.integration.image import IMAGE
+
+# Reads [[connection string, password], …], tries all at once, and prints "in" or why not.
+TRY = """
+import json, os, sys
+from subprocess import PIPE, Popen
+def begin(where, password):
+    words = ["psql", "-XAtqw", "dbname=postgres connect_timeout=30 " + where, "-c", "SHOW port"]
+    env = {**os.environ, "PGPASSWORD": password}
+    return Popen(words, env=env, stdout=PIPE, stderr=PIPE, text=True)
+begun = [begin(*login) for login in json.load(sys.stdin)]
+said = [each.communicate() for each in begun]
+print(json.dumps(["in" if out.strip() else err for out, err in said]))
+"""
+
+
+def tried(container: str, logins: list[tuple[str, str]]) -> list[str]:
+    return json.loads(
+        docker("exec", "-i", container, "python3", "-c", TRY, stdin=json.dumps(logins))
+    )
+
+
+@contextmanager
+def client_on(name: str, network: str) -> Iterator[str]:
+    words = ("--name", name, "--network", network, "--entrypoint", "sleep")
+    docker("run", "-d", "--rm", *words, IMAGE, "3600")
+    try:
+        yield name
+    finally:
+        docker("rm", "-f", name)
+
+
+@contextmanager
+def outsider(name: str, prefix: str) -> Iterator[str]:
+    """A container at PREFIX.2, which reaches this machine at PREFIX.1 as another machine would.
+    The cable goes with the container."""
+    with client_on(name, "none"):
+        pid = docker("inspect", "--format", "{{.State.Pid}}", name).strip()
+        cable, there = f"pgha{pid}", f"nsenter --target {pid} --net"
+        for line in (
+            f"ip link add {cable} type veth peer name eth0 netns {pid}",
+            f"ip address add {prefix}.1/24 dev {cable}",
+            f"ip link set {cable} up",
+            f"{there} ip address add {prefix}.2/24 dev eth0",
+            f"{there} ip link set eth0 up",
+            f"{there} ip route add default via {prefix}.1",
+        ):
+            subprocess.run(line.split(), check=True, timeout=30.0)
+        yield name

@@ -1,0 +1,76 @@
+"""The hba files of ALLOW, read as their programs read them: the first line that fits decides."""
+
+from __future__ import annotations
+
+import shlex
+from ipaddress import IPv4Address, IPv4Network
+
+import pytest
+
+from pgha.node.pgpool.sources import source_for
+from pgha.provision.allow import allowed_by
+from pgha.provision.following import following
+from pgha.settings.allow import read_allow
+from tests.unit.builders import provision_of
+
+PUBLISHED = "PUBLISH=127.0.0.1\nPOOLER_PORT=6432"
+WAYS = ("clients_hba.conf", "pool_hba.conf", "hba.conf")
+NESTED = "64.0.0.0/2,shop@10.0.0.0/8,ann@10.9.0.0/16,10.9.1.0/24,postgres@10.9.1.7"
+
+
+def files_of(text):
+    made = provision_of(text)
+    node = made.topology.nodes[0]
+    found = following(made, node, {node.host: 2**32})
+    return {file.path.rpartition("/")[2]: file.content.reveal() for file in found}
+
+
+def gets_in(rules, role, address):
+    """Over TLS."""
+    for words in (shlex.split(line, comments=True) for line in rules.splitlines()):
+        if words[:1] in (["host"], ["hostssl"]) and words[1] == "all" and words[2] in ("all", role):
+            place = "/".join(words[3:-1]).replace("all", "0.0.0.0/0")
+            if address in IPv4Network(place):
+                return words[-1] != "reject"
+    return False
+
+
+@pytest.mark.parametrize(
+    ("allow", "address", "roles"),
+    [
+        ("0.0.0.0/0", "192.0.2.1", "shop ann"),
+        ("0.0.0.0/0", "10.0.0.1", "shop ann"),
+        ("0.0.0.0/0", "10.0.1.1", "shop ann"),
+        ("192.0.2.1", "10.0.1.2", "shop ann postgres"),
+        ("192.0.2.1", "10.0.1.1", ""),
+        (NESTED, "192.0.2.1", ""),
+        (NESTED, "100.0.0.1", "shop ann"),
+        (NESTED, "10.8.0.1", "shop"),
+        (NESTED, "10.9.0.1", "shop ann"),
+        (NESTED, "10.9.1.7", "shop ann postgres"),
+    ],
+)
+def test_one_rule_holds_at_every_way_in_and_behind_the_lobby(allow, address, roles):
+    files, client = files_of(f"{PUBLISHED}\nALLOW={allow}"), IPv4Address(address)
+    pgpool = files["pool_hba.conf"]
+    handed_on = source_for(pgpool, client)
+    assert source_for(pgpool, handed_on) == handed_on
+    for rules, source in (*((files[way], client) for way in WAYS), (pgpool, handed_on)):
+        tried = ("shop", "ann", "postgres", "replication")
+        inside = address == "10.0.1.2"  # pg_hba.conf and users.txt keep that role out there.
+        assert [r for r in tried[: 4 - inside] if gets_in(rules, r, source)] == roles.split()
+        assert allowed_by(rules) == read_allow(allow)
+
+
+def test_at_the_pooler_a_nodes_address_is_outside():
+    rules = files_of(f"{PUBLISHED}\nALLOW=0.0.0.0/0")["hba.conf"]
+    assert not gets_in(rules, "postgres", IPv4Address("10.0.0.11"))
+
+
+def test_without_published_ports_it_changes_no_rule():
+    plain, allowing = (files_of(f"POOLER_PORT=6432\nALLOW={text}") for text in ("", "10.9.0.0/16"))
+    assert [plain[way] for way in WAYS] == [allowing[way] for way in WAYS]
+
+
+def test_without_it_the_lobby_keeps_to_the_socket():
+    assert source_for(files_of(PUBLISHED)["pool_hba.conf"], IPv4Address("127.0.0.1")) is None

@@ -1,0 +1,74 @@
+"""How ALLOW is read, and when a change of it lets more in."""
+
+from __future__ import annotations
+
+from ipaddress import IPv4Network
+
+import pytest
+
+from pgha.settings.allow import Allowed, read_allow, widening
+from pgha.settings.kinds import Unfit
+
+
+def test_an_address_is_a_network_of_one_and_each_entry_counts_once():
+    assert read_allow(" 10.1.0.0/24, shop@10.1.0.7 shop@10.1.0.7/32,") == (
+        Allowed(None, IPv4Network("10.1.0.0/24")),
+        Allowed("shop", IPv4Network("10.1.0.7/32")),
+    )
+    assert read_allow("") == ()
+
+
+@pytest.mark.parametrize(
+    ("written", "role"),
+    [
+        ("ann@example.com", "ann@example.com"),
+        ("-$ä%'#\\", "-$ä%'#\\"),
+        ('"my role, ""x"""', 'my role, "x"'),
+        ('"all"', "all"),
+    ],
+)
+def test_a_roles_name_stays_text(written, role):
+    (entry,) = read_allow(f"{written}@10.1.0.7")
+    assert entry.role == role
+    assert read_allow(str(entry)) == (entry,)
+
+
+@pytest.mark.parametrize(
+    ("text", "says"),
+    [
+        ("10.1.0.7/24", "the network 10.1.0.0/24 or the address 10.1.0.7"),
+        ("0.0.0.0", "0.0.0.0/0 for every address"),
+        ("127.0.0.1", "Docker's gateway"),
+        ("shop", "an IPv4 address"),
+        ("shop@", "an IPv4 address"),
+        ("::/0", "an IPv4 address"),
+        ("10.1.0.0/33", "an IPv4 address"),
+        ("my role@10.1.0.7", "and not 'my'"),
+        ("@10.1.0.7", "the network alone"),
+        ("all@10.1.0.7", "the network alone"),
+        ('"shop@10.1.0.7', 'a closing "'),
+        ('a"b"@10.1.0.7', "a whole name"),
+        ('"/.*"@10.1.0.7', "begin with '/'"),
+        ('"a\nb"@10.1.0.7', "control characters"),
+        (f"{'ä' * 32}@10.1.0.7", "63 bytes"),
+        (",", "^$"),
+    ],
+)
+def test_a_mistake_gets_a_sentence(text, says):
+    with pytest.raises(Unfit, match=says):
+        read_allow(text)
+
+
+@pytest.mark.parametrize(
+    ("now", "after", "more"),
+    [
+        ("", "0.0.0.0/0,postgres@10.1.0.7", ""),
+        ("10.1.0.0/24", "shop@10.1.0.7", ""),
+        ("10.1.0.0/25,10.1.0.128/25", "10.1.0.0/24", ""),
+        ("shop@10.1.0.7", "10.1.0.7", "10.1.0.7"),
+        ("0.0.0.0/0", "0.0.0.0/0,postgres@10.1.0.7", "postgres@10.1.0.7"),
+        ("0.0.0.0/0", "", "postgres@0.0.0.0/0"),
+    ],
+)
+def test_a_change_widens_if_somebody_gets_in_who_did_not(now, after, more):
+    assert widening(read_allow(now), read_allow(after), "postgres") == list(read_allow(more))
