@@ -24,7 +24,6 @@ from pgha.operations.conditions import (
 from pgha.operations.networks import network_stages
 from pgha.operations.peers import admit_peers
 from pgha.operations.plan import Plan, Stage, Step, stages, verb
-from pgha.operations.poolers import pooler_as_others
 from pgha.operations.recovery.rejoin import copy, kept, primary_of
 from pgha.operations.recovery.replace import introduce, prepare
 from pgha.operations.steps import (
@@ -151,7 +150,11 @@ def _joining(node: Node, now: Electorate, ground: Ground) -> Turn:
 
 def join(state: ClusterState, node: Node, now: Electorate, ground: Ground) -> Plan:
     """`node` is made, gets a copy and follows the primary. Nobody counts it, and it does not vote:
-    the mark of an `init` that is under way stays until it is counted."""
+    the mark of an `init` that is under way stays until it is counted.
+
+    Its pooler comes with the settings, afterwards: until the primary counts the node, its agent
+    hears no primary and writes no databases.ini, without which PgBouncer does not start.
+    """
     primary, seen = primary_of(state), state.node(node.name)
     if state.streams(node.name):
         return Plan(f"{node.name} follows {primary.name}")
@@ -171,7 +174,6 @@ def join(state: ClusterState, node: Node, now: Electorate, ground: Ground) -> Pl
             _keep_for(node, primary.name),
             copied,
             follow(node.name, primary.name, term),
-            pooler_as_others(ground.provision, ground.heritage.node, node),
         ),
         notes=(f"What was there is in {where}.",) if moved else (),
     )
