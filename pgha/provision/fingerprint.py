@@ -53,6 +53,7 @@ def fingerprint(settings: Settings, server: str) -> str:
     used = (n for n in names if settings.backup_repo or not n.startswith("backup_"))
     # Nor does a cluster of before lack anything that its file asks for.
     used = (n for n in used if n not in _LATER or getattr(settings, n) != _LATER[n])
+    used = (n for n in used if n != "allow" or settings.publish)
     values = ((name, getattr(settings, name)) for name in used)
     counted = (f"{n}={v}" for n, v in values if n not in _ELSEWHERE and not isinstance(v, Secret))
     # Of the way to a host only this reaches a node: a name in its certificate.

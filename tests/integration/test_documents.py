@@ -124,6 +124,7 @@ def is_done(cluster: RealCluster, words: list[str]) -> bool:
 def test_the_commands_run_in_the_order_in_which_one_reads_them(cluster: RealCluster) -> None:
     # tests/lab runs the tutorial's and the lab's.
     here = (b for b in blocks("sh") if b.document != TUTORIAL and "bin/lab up" not in b.text)
+    cluster.inv("setup", "--yes")
     for block in here:
         for command in block.commands:
             program, *words = command.split()

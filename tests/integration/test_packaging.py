@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import shutil
-import subprocess
-import sys
 import venv
 import zipfile
 from pathlib import Path
@@ -12,28 +10,14 @@ from pathlib import Path
 import pytest
 
 from tests.extent import first_line
+from tests.integration.wheel import built, copy_of_source, install, run
 
 ROOT = Path(__file__).parents[2]
-PARTS = ("pgha", "templates", "env", "setup.cfg", "pyproject.toml", "README.md")
-
-
-def run(*words: str, cwd: Path) -> str:
-    done = subprocess.run(words, cwd=cwd, capture_output=True, text=True, timeout=300, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout
 
 
 @pytest.fixture(scope="module")
 def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A copy: setuptools writes beside what it builds."""
-    source = tmp_path_factory.mktemp("source")
-    for part in filter(lambda name: (ROOT / name).exists(), PARTS):
-        if (ROOT / part).is_dir():
-            shutil.copytree(
-                ROOT / part, source / part, ignore=shutil.ignore_patterns("__pycache__")
-            )
-        else:
-            shutil.copy(ROOT / part, source)
+    source = copy_of_source(tmp_path_factory.mktemp("source"))
     # Somebody's own: his passwords must not travel.
     (source / "env" / "mine.env").write_text("POSTGRES_PASSWORD=mine\n")
     return source
@@ -41,9 +25,7 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def wheel(source: Path) -> Path:
-    run(sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps", "-w", "dist", ".", cwd=source)
-    (built,) = (source / "dist").glob("pgha-*.whl")
-    return built
+    return built(source)
 
 
 def test_the_wheel_has_every_template_every_environment_and_the_types_marker(
@@ -68,9 +50,7 @@ def test_the_wheel_has_every_module(wheel: Path, source: Path) -> None:
 def test_an_installed_wheel_mounts_in_anybodys_tasks_without_a_checkout(
     wheel: Path, tmp_path: Path
 ) -> None:
-    venv.create(tmp_path / "venv", with_pip=True)
-    python = str(tmp_path / "venv/bin/python")
-    run(python, "-m", "pip", "install", "--quiet", str(wheel), cwd=tmp_path)
+    python = str(install(wheel, tmp_path / "venv") / "python")
     (tmp_path / "tasks.py").write_text("from pgha.tasks import namespace\n")
 
     listed = run(str(tmp_path / "venv/bin/inv"), "--list", cwd=tmp_path)

@@ -16,17 +16,23 @@ from lab.layout import USER
 from pgha.settings.load import load
 from tests.extent import first_line
 from tests.integration.image import IMAGE, SOURCE
-from tests.integration.real_cluster import LIMIT_S, ROOT, environment
+from tests.integration.real_cluster import LIMIT_S, environment
 from tests.integration.test_documents import SET_UP, TUTORIAL, blocks
+from tests.integration.wheel import installed
 from tests.lab.cluster import OnLab
 from tests.lab.hosts import Hosts
 
-# The reader's machine knows the hosts by name, and has psql. This one takes it from the image.
+# The reader's machine knows the hosts by name, and has psql, which this one takes from the image.
+# The reader says yes.
 READERS_MACHINE = f"""
 set -eu -o pipefail
 ssh() {{ command ssh -F "$SSH_CONFIG" "$@"; }}
+pgha() {{
+    case $1 in setup | destroy) set -- "$@" --yes ;; esac
+    command pgha "$@"
+}}
 psql() {{
-    docker run --rm --network host --env PGPASSWORD --volume "$PWD:$PWD:ro" --workdir "$PWD" \\
+    docker run --rm --network host --volume "$PWD:$PWD:ro" --workdir "$PWD" \\
         --entrypoint psql {IMAGE} "$@"
 }}
 trap 'echo "failed: $BASH_COMMAND" >&2' ERR
@@ -50,12 +56,9 @@ def ssh_config(lab: Lab) -> str:
 
 
 @pytest.fixture
-def checkout(fresh: Hosts, tmp_path: Path) -> Iterator[Path]:
-    """The reader's directory. The lab's hosts have only the image, before and afterwards."""
+def folder(fresh: Hosts, tmp_path: Path) -> Iterator[Path]:
+    """The reader's. The lab's hosts have only the image, before and afterwards."""
     fresh.wipe()
-    (tmp_path / "env").mkdir()
-    (tmp_path / "tasks.py").write_text((ROOT / "tasks.py").read_text())
-    (tmp_path / "ssh_config").write_text(ssh_config(fresh.lab))
     try:
         yield tmp_path
     finally:
@@ -65,27 +68,40 @@ def checkout(fresh: Hosts, tmp_path: Path) -> Iterator[Path]:
 
 
 @first_line
-def test_the_blocks_lead_from_three_hosts_to_an_application(checkout: Path) -> None:
+def test_the_blocks_lead_from_three_hosts_to_an_application(fresh: Hosts, folder: Path) -> None:
+    follow(fresh.lab, folder, Path(sys.executable).parent)
+
+
+def test_so_they_do_from_a_wheel_on_hosts_without_docker(bare: Lab, tmp_path: Path) -> None:
+    (tmp_path / "shop").mkdir()
+    follow(bare, tmp_path / "shop", installed(tmp_path))
+
+
+def follow(lab: Lab, folder: Path, programs: Path) -> None:
+    (folder / "ssh_config").write_text(ssh_config(lab))
     typed = [b.text for b in blocks("sh") if b.document == TUTORIAL and b.commands != SET_UP]
-    script = READERS_MACHINE + "".join(typed) + "inv status -e prod\n"
+    script = READERS_MACHINE + "".join(typed)
     machine = {
         **SOURCE,
-        "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
-        "SSH_CONFIG": str(checkout / "ssh_config"),
-        "MACHINE_STORAGE_PATH": str(checkout / "no-machines"),
+        "PATH": f"{programs}{os.pathsep}{os.environ['PATH']}",
+        "SSH_CONFIG": str(folder / "ssh_config"),
+        "MACHINE_STORAGE_PATH": str(folder / "no-machines"),
         # Three hosts share this machine's memory.
         "MEMORY_MB": "512",
     }
     done = subprocess.run(
         ("bash", "-c", script),
-        cwd=checkout,
+        cwd=folder,
         env=environment(machine),
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
-        timeout=LIMIT_S,
+        timeout=2 * LIMIT_S,
     )
     print(done.stdout)
     assert done.returncode == 0
     assert re.search(r"orders\s+-+\s+3\b", done.stdout)
+    for host in lab.status():
+        left = "docker ps -aq; ls -A /data/docker; find /etc/systemd -name 'pgha-*'"
+        assert lab.on(host.host, "sh", "-c", left, check=False).stdout == ""

@@ -1,0 +1,48 @@
+"""pgha as people install it: built into a wheel, in an environment of its own."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import sys
+import venv
+from pathlib import Path
+
+ROOT = Path(__file__).parents[2]
+PARTS = ("pgha", "templates", "env", "setup.cfg", "pyproject.toml", "README.md")
+
+
+def run(*words: str, cwd: Path) -> str:
+    done = subprocess.run(words, cwd=cwd, capture_output=True, text=True, timeout=300, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def copy_of_source(source: Path) -> Path:
+    """setuptools writes beside what it builds."""
+    source.mkdir(exist_ok=True)
+    for part in PARTS:
+        if (ROOT / part).is_dir():
+            shutil.copytree(
+                ROOT / part, source / part, ignore=shutil.ignore_patterns("__pycache__")
+            )
+        else:
+            shutil.copy(ROOT / part, source)
+    return source
+
+
+def built(source: Path) -> Path:
+    run(sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps", "-w", "dist", ".", cwd=source)
+    (wheel,) = (source / "dist").glob("pgha-*.whl")
+    return wheel
+
+
+def install(wheel: Path, place: Path) -> Path:
+    """Return the directory of its programs."""
+    venv.create(place, with_pip=True)
+    run(str(place / "bin/python"), "-m", "pip", "install", "--quiet", str(wheel), cwd=place)
+    return place / "bin"
+
+
+def installed(place: Path) -> Path:
+    return install(built(copy_of_source(place / "source")), place / "venv")
