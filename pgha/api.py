@@ -5,6 +5,8 @@ from pgha.cluster.changing import Confirm as Confirm
 from pgha.cluster.cluster import Cluster as Cluster
 from pgha.cluster.env_source import Source as Source
 from pgha.cluster.procedures.config import Setting as Setting
+from pgha.cluster.procedures.databases.create import CreatedDatabase as CreatedDatabase
+from pgha.cluster.procedures.databases.dump import Dumped as Dumped
 from pgha.cluster.procedures.import_env import ImportedFile as ImportedFile
 from pgha.cluster.procedures.new import NewFiles as NewFiles
 from pgha.cluster.procedures.prune import Pruned as Pruned
@@ -28,6 +30,8 @@ from pgha.node.report import Certificate as Certificate
 from pgha.node.report import Role as Role
 from pgha.operations.change import Change as Change
 from pgha.operations.create.restore import Origin as Origin
+from pgha.operations.databases.catalog import Database as Database
+from pgha.operations.databases.catalog import User as User
 from pgha.operations.execute import Listener as Listener
 from pgha.operations.execute import Outcome as Outcome
 from pgha.operations.execute import StepDone as StepDone

@@ -66,6 +66,11 @@ SETTLES_PAUSE_S = 1.0
 COUNT_S = 900.0
 INITDB_S = 600.0
 SQL_S = 60.0
+# A database is made or dropped, with a checkpoint; or every table of one gets a privilege.
+DATABASE_S = 900.0
+# A dump or a load may be silent for hours, while an index is built. Its host is asked this often
+# whether it is still there.
+ALIVE_S = 30.0
 COPY_S = 30 * 86_400.0
 BACKUP_S = 30 * 86_400.0
 RESTORE_S = 30 * 86_400.0

@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from datetime import datetime, timedelta
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, BinaryIO
 
 from pgha.cluster.changing import Confirm
 from pgha.cluster.context import Context, read_files
@@ -27,6 +27,8 @@ if TYPE_CHECKING:
 
     from pgha.checks.findings import Checkup
     from pgha.cluster.procedures.config import Setting
+    from pgha.cluster.procedures.databases.create import CreatedDatabase
+    from pgha.cluster.procedures.databases.dump import Dumped
     from pgha.cluster.procedures.import_env import ImportedFile
     from pgha.cluster.procedures.new import NewFiles
     from pgha.cluster.procedures.prune import Pruned
@@ -34,6 +36,7 @@ if TYPE_CHECKING:
     from pgha.history.history import History
     from pgha.hosts.host import Observer
     from pgha.operations.create.restore import Origin
+    from pgha.operations.databases.catalog import Database, User
     from pgha.operations.execute import Listener, Outcome
     from pgha.settings.topology import Topology
     from pgha.status.certificates import Certificates
@@ -154,18 +157,28 @@ class Cluster:
         direct: bool = False,
         pooler: bool = False,
         inside: bool = False,
+        read: bool = False,
     ) -> str:
         """Return how an application connects, without its password.
 
         form: uri, service, jdbc, sqlalchemy, django, rails or env. user: None: POSTGRES_USER.
         direct: to the primary itself. pooler: through PgBouncer. Else through Pgpool-II.
         inside: for a container on the cluster's network, even if PUBLISH names addresses.
+        read: directly to a standby, or to the primary if there is none.
         Raises Usage for a form or a way that there is not.
         """
         from pgha.cluster.procedures.dsn import all_forms, one_form
 
         return one_form(
-            all_forms(self._context, user, database, direct=direct, pooler=pooler, inside=inside),
+            all_forms(
+                self._context,
+                user,
+                database,
+                direct=direct,
+                pooler=pooler,
+                inside=inside,
+                read=read,
+            ),
             form,
         )
 
@@ -177,11 +190,14 @@ class Cluster:
         direct: bool = False,
         pooler: bool = False,
         inside: bool = False,
+        read: bool = False,
     ) -> Mapping[str, str]:
         """Return every form of `dsn`, by its name."""
         from pgha.cluster.procedures.dsn import all_forms
 
-        return all_forms(self._context, user, database, direct=direct, pooler=pooler, inside=inside)
+        return all_forms(
+            self._context, user, database, direct=direct, pooler=pooler, inside=inside, read=read
+        )
 
     def config(self) -> tuple[Setting, ...]:
         """Return each setting in effect, and where it came from; secrets as `***`."""
@@ -527,11 +543,104 @@ class Cluster:
             confirm=confirm,
         )
 
-    def user_create(self, name: str, password: Secret | str, *, dry_run: bool = False) -> Outcome:
-        """A role that may log in, at PostgreSQL and through every Pgpool-II."""
+    def db_create(
+        self,
+        name: str,
+        *,
+        owner: str | None = None,
+        write: Path | str | None = None,
+        new_password: bool = False,
+        direct: bool = False,
+        pooler: bool = False,
+        inside: bool = False,
+        dry_run: bool = False,
+        tell: Callable[[CreatedDatabase], None] | None = None,
+    ) -> CreatedDatabase:
+        """Make a database to which only its owner may connect, as far as it is not there.
+
+        owner: None: a role of the same name. A new role gets a random password; one that exists
+        keeps its own, unless `new_password`. write: the dotenv file that gets DATABASE_URL.
+        direct, pooler, inside: as in `dsn`. tell: gets the result first. If it raises, the password
+        counts as unknown, and the next call sets another one.
+        Raises Usage, and Refused if the database is another role's or the file cannot be written.
+        """
+        from pgha.cluster.procedures.databases.create import create
+
+        return create(
+            self._context,
+            name,
+            owner,
+            write,
+            {"direct": direct, "pooler": pooler, "inside": inside},
+            new_password=new_password,
+            dry_run=dry_run,
+            tell=tell,
+        )
+
+    def db_list(self) -> tuple[Database, ...]:
+        """Return the databases, with owner, size and sessions. Raises Refused without a primary."""
+        from pgha.cluster.procedures.databases.catalog import list_databases
+
+        return list_databases(self._context)
+
+    def db_delete(
+        self, name: str, *, dry_run: bool = False, confirm: Confirm | None = None
+    ) -> Outcome:
+        """End a database's sessions and drop it, if `confirm` says yes. Its owner stays."""
+        from pgha.cluster.procedures.databases.delete import delete
+
+        return delete(self._context, name, dry_run=dry_run, confirm=confirm)
+
+    def db_dump(self, name: str, file: Path | str | BinaryIO, *, force: bool = False) -> Dumped:
+        """Write a database in pg_dump's custom format. A path gets it whole or not at all.
+
+        force: replace a file that is there. Raises Refused, and Failed on the way.
+        """
+        from pgha.cluster.procedures.databases.dump import dump
+
+        return dump(self._context, name, file, force=force)
+
+    def db_load(
+        self,
+        name: str,
+        file: Path | str | BinaryIO,
+        *,
+        dry_run: bool = False,
+        confirm: Confirm | None = None,
+    ) -> Outcome:
+        """Replace a database's contents by a dump, whole or not at all; its owner gets the objects.
+
+        file: pg_dump's custom format or SQL, gzipped or not. confirm: asked if the database has
+        objects, which are then kept in a database that the notes name.
+        Raises Usage for what is no dump, Refused, and Failed if the dump has an error.
+        """
+        from pgha.cluster.procedures.databases.load import load
+
+        return load(self._context, name, file, dry_run=dry_run, confirm=confirm)
+
+    def user_create(
+        self,
+        name: str,
+        password: Secret | str,
+        *,
+        dry_run: bool = False,
+        reads: Sequence[str] = (),
+        writes: Sequence[str] = (),
+    ) -> Outcome:
+        """Make a role that may log in, at PostgreSQL and through every Pgpool-II.
+
+        reads, writes: the databases whose rows it may read, or also change; in later tables too.
+        A role that exists gets these rights if the password is its own.
+        """
         from pgha.cluster.procedures.users import create_role
 
-        return create_role(self._context, name, password, dry_run=dry_run)
+        return create_role(self._context, name, password, reads, writes, dry_run=dry_run)
+
+    def user_list(self) -> tuple[User, ...]:
+        """Return the roles, with the databases that each owns, reads and writes."""
+        from pgha.cluster.procedures.databases.catalog import list_users
+
+        return list_users(self._context)
 
     def user_password(self, name: str, password: Secret | str, *, dry_run: bool = False) -> Outcome:
         """Another password for a role, on the primary and in every Pgpool-II."""

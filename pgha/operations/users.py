@@ -38,7 +38,7 @@ def user_create(settings: Settings, name: str, password: Secret) -> Operation:
 
     Raises Usage for a name or a password that cannot work.
     """
-    _check(settings, name, password)
+    check(settings, name, password)
 
     def plan(state: ClusterState) -> Plan:
         primary = _primary(state)
@@ -46,14 +46,14 @@ def user_create(settings: Settings, name: str, password: Secret) -> Operation:
             f"Create the role {name}",
             stages(
                 _on_primary(primary, f"Check that there is no role {name}", _absent(name)),
-                _at_pgpools(state, f"Let Pgpool-II on {{}} know {name}", _set(name, password)),
+                tell_pgpools(state, name, password),
                 _on_primary(
                     primary,
                     f"Create the role {name} on {primary.name}",
                     verb("sql_user_create", name=name, secrets={"password": password}),
                 ),
             ),
-            notes=_left_out(state),
+            notes=left_out(state),
         )
 
     return plan
@@ -61,7 +61,7 @@ def user_create(settings: Settings, name: str, password: Secret) -> Operation:
 
 def user_password(settings: Settings, name: str, password: Secret) -> Operation:
     """Another password, on the primary and in every Pgpool-II. Raises Usage like `user_create`."""
-    _check(settings, name, password)
+    check(settings, name, password)
 
     def plan(state: ClusterState) -> Plan:
         primary = _primary(state)
@@ -70,9 +70,9 @@ def user_password(settings: Settings, name: str, password: Secret) -> Operation:
             f"Change the password of {name}",
             stages(
                 _on_primary(primary, f"Change the password on {primary.name}", change),
-                _at_pgpools(state, f"Let Pgpool-II on {{}} know {name}", _set(name, password)),
+                tell_pgpools(state, name, password),
             ),
-            notes=_left_out(state),
+            notes=left_out(state),
         )
 
     return plan
@@ -85,7 +85,7 @@ def user_passwords(settings: Settings, passwords: Mapping[str, Secret]) -> Opera
     Raises Usage like `user_create`.
     """
     for name, password in passwords.items():
-        _check(settings, name, password)
+        check(settings, name, password)
     count = f"{len(passwords)} role{'s' if len(passwords) > 1 else ''}"
     listed = Secret(json.dumps({name: each.reveal() for name, each in passwords.items()}))
     limit_s = SQL_S + EACH_PASSWORD_S * len(passwords)
@@ -105,7 +105,7 @@ def user_passwords(settings: Settings, passwords: Mapping[str, Secret]) -> Opera
                 ),
                 _at_pgpools(state, f"Let Pgpool-II on {{}} know {count}", many("door_users_set")),
             ),
-            notes=_left_out(state),
+            notes=left_out(state),
         )
 
     return plan
@@ -113,7 +113,7 @@ def user_passwords(settings: Settings, passwords: Mapping[str, Secret]) -> Opera
 
 def user_delete(settings: Settings, name: str) -> Operation:
     """Drop a role that owns nothing. Raises Usage for a name that cannot be one's."""
-    _check(settings, name, None)
+    check(settings, name, None)
 
     def plan(state: ClusterState) -> Plan:
         primary = _primary(state)
@@ -134,7 +134,7 @@ def user_delete(settings: Settings, name: str) -> Operation:
                     primary, f"Drop the role on {primary.name}", verb("sql_user_delete", name=name)
                 ),
             ),
-            notes=_left_out(state),
+            notes=left_out(state),
         )
 
     return plan
@@ -181,10 +181,7 @@ def own_passwords(settings: Settings) -> Operation:
                     )
                     for name, password in roles
                 ),
-                *(
-                    _at_pgpools(state, f"Let Pgpool-II on {{}} know {name}", _set(name, password))
-                    for name, password in roles
-                ),
+                *(tell_pgpools(state, name, password) for name, password in roles),
                 tuple(_end_of_change(settings, topology.node(n.name)) for n in state.answering),
             ),
             notes=(
@@ -240,7 +237,8 @@ def _end_of_change(settings: Settings, node: Node) -> Step:
     )
 
 
-def _check(settings: Settings, name: str, password: Secret | None) -> None:
+def check(settings: Settings, name: str, password: Secret | None) -> None:
+    """Raise Usage for a name or a password that cannot work, Refused for the cluster's own role."""
     problem = pgpool.name_problem(name)
     if name.startswith("-"):
         problem = "A role's name cannot begin with `-`: it would be taken for a flag."
@@ -270,8 +268,10 @@ def _absent(name: str) -> Verb:
     return verb("sql_user_check", name=name, expect="absent", timeout_s=SQL_S)
 
 
-def _set(name: str, password: Secret) -> Verb:
-    return verb("door_user_set", name=name, secrets={"password": password})
+def tell_pgpools(state: ClusterState, name: str, password: Secret) -> Stage:
+    """Return the steps that give a role's password to each Pgpool-II that answers."""
+    action = verb("door_user_set", name=name, secrets={"password": password})
+    return _at_pgpools(state, "Let Pgpool-II on {} know " + name, action)
 
 
 def _on_primary(primary: NodeState, title: str, action: Verb) -> Step:
@@ -281,12 +281,18 @@ def _on_primary(primary: NodeState, title: str, action: Verb) -> Step:
 
 def _at_pgpools(state: ClusterState, title: str, action: Verb) -> Stage:
     return tuple(
-        Step(title.format(n.name), n.name, container_runs(n.name), action, container_runs(n.name))
+        Step(
+            title.replace("{}", n.name, 1),
+            n.name,
+            container_runs(n.name),
+            action,
+            container_runs(n.name),
+        )
         for n in state.answering
     )
 
 
-def _left_out(state: ClusterState) -> tuple[str, ...]:
+def left_out(state: ClusterState) -> tuple[str, ...]:
     """A sentence about each node whose Pgpool-II could not be told."""
     away = [n.name for n in state.nodes if not n.answers]
     return tuple(

@@ -1,7 +1,7 @@
 """How applications connect to a cluster, in the words of their drivers. Pure.
 
 The limits are those of docs/guides/applications.md: nobody tells a client that a host has vanished.
-No password is in any of it.
+No password is in any of it, until `with_password` puts one in.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from urllib.parse import quote, urlencode
 
+from pgha.commands.base import Secret
 from pgha.settings.topology import ANYWHERE, Topology
 from pgha.settings.variables import Settings
 
@@ -22,6 +23,9 @@ _LIMITS = {
     "tcp_user_timeout": "2000",
 }
 _READ_WRITE = {"target_session_attrs": "read-write"}
+# libpq 16 or later. It takes the primary if no standby answers.
+_READ = {"target_session_attrs": "prefer-standby", "load_balance_hosts": "random"}
+_JDBC_READ = {"targetServerType": "preferSecondary", "loadBalanceHosts": "true"}
 _JDBC = {
     "connectTimeout": "2",
     "loginTimeout": "5",
@@ -36,7 +40,7 @@ class Door:
     """Where an application connects, and as whom. direct: to the primary itself, not through
     Pgpool-II. authority: the file with the certificate by which clients outside Docker know the
     nodes; "": the application is a container on the cluster's network. pooled: through
-    PgBouncer."""
+    PgBouncer. read: with `direct`, to a standby if there is one."""
 
     topology: Topology
     settings: Settings
@@ -45,6 +49,7 @@ class Door:
     direct: bool = False
     authority: str = ""
     pooled: bool = False
+    read: bool = False
 
     @property
     def _port(self) -> int:
@@ -91,13 +96,15 @@ class Door:
 
     @property
     def _options(self) -> dict[str, str]:
-        return {**(_READ_WRITE if self.direct else {}), **_LIMITS, **self._trust}
+        target = _READ if self.read else _READ_WRITE
+        return {**(target if self.direct else {}), **_LIMITS, **self._trust}
 
     def uri(self) -> str:
         """For libpq, and most drivers that build on it."""
         hosts = ",".join(f"{host}:{port}" for host, port in self._addresses)
         user, name = quote(self.user, safe=""), quote(self.database, safe="")
-        return f"postgresql://{user}@{hosts}/{name}?{urlencode(self._options)}"
+        # libpq takes no `+` for a space.
+        return f"postgresql://{user}@{hosts}/{name}?{urlencode(self._options, quote_via=quote)}"
 
     def service(self) -> str:
         """A block of pg_service.conf."""
@@ -107,7 +114,8 @@ class Door:
     def jdbc(self) -> str:
         """pgjdbc tries one address of a name only, so it gets every node's."""
         hosts = ",".join(f"{host}:{port}" for host, port in self._nodes)
-        more = {"targetServerType": "primary"} if self.direct else {}
+        target = _JDBC_READ if self.read else {"targetServerType": "primary"}
+        more = target if self.direct else {}
         options = urlencode({"user": self.user, **more, **_JDBC, **self._trust})
         return f"jdbc:postgresql://{hosts}/{quote(self.database, safe='')}?{options}"
 
@@ -153,6 +161,11 @@ class Door:
             "user": self.user,
             **self._options,
         }
+
+
+def with_password(uri: str, password: Secret) -> Secret:
+    """Return a URI of `Door.uri` with the role's password in it."""
+    return Secret(uri.replace("@", f":{quote(password.reveal(), safe='')}@", 1))
 
 
 def _yaml(value: str) -> str:

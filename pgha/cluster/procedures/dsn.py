@@ -21,10 +21,19 @@ def published(context: Context) -> Topology:
 
 
 def all_forms(
-    context: Context, user: str | None, database: str, *, direct: bool, pooler: bool, inside: bool
+    context: Context,
+    user: str | None,
+    database: str,
+    *,
+    direct: bool,
+    pooler: bool,
+    inside: bool,
+    read: bool = False,
 ) -> Mapping[str, str]:
     """Return the connection string for each driver. Raises Usage, Refused."""
     settings = context.settings
+    if pooler and read:
+        raise Usage("--pooler: the pooler leads to the primary, and --read to a standby.")
     if pooler and (direct or not settings.pooler_port):
         why = "--direct is another way" if direct else "POOLER_PORT=0: there is no pooler"
         raise Usage(f"--pooler: {why}.")
@@ -32,7 +41,7 @@ def all_forms(
     authority = str(local_authority(context)) if outside else ""
     topology = published(context) if outside else context.access.topology
     role = user or settings.postgres_user
-    return forms(Door(topology, settings, role, database, direct, authority, pooler))
+    return forms(Door(topology, settings, role, database, direct or read, authority, pooler, read))
 
 
 def one_form(found: Mapping[str, str], form: str) -> str:

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from pgha.cluster.context import Context
+from pgha.cluster.procedures.databases.catalog import ask, on_primary, read_catalog
+from pgha.commands import scram
 from pgha.commands.base import Secret, secret
+from pgha.commands.postgres import quote_literal
 from pgha.errors import Refused, Usage
 from pgha.operations import users
+from pgha.operations.databases.catalog import TEMPLATES, Right, check_name
+from pgha.operations.databases.rights import user_with_rights
 from pgha.operations.execute import Outcome
 from pgha.operations.plan import Plan
 from pgha.status.state import ClusterState
@@ -16,9 +21,37 @@ from pgha.status.state import ClusterState
 _OWN = ("POSTGRES_PASSWORD", "REPLICATION_PASSWORD", "PCP_PASSWORD")
 
 
-def create_role(context: Context, name: str, password: Secret | str, *, dry_run: bool) -> Outcome:
-    """Make a role that may log in."""
-    plan = users.user_create(context.settings, name, secret(password))
+def create_role(
+    context: Context,
+    name: str,
+    password: Secret | str,
+    reads: Sequence[str],
+    writes: Sequence[str],
+    *,
+    dry_run: bool,
+) -> Outcome:
+    """Make a role that may log in, with its rights in these databases."""
+    given = secret(password)
+    plain = users.user_create(context.settings, name, given)
+    rights = {
+        database: right
+        for right, names in ((Right.READS, reads), (Right.WRITES, writes))
+        for database in ((names,) if isinstance(names, str) else names)
+    }
+    for database in rights:
+        check_name(database, but=TEMPLATES)
+
+    def with_rights(state: ClusterState) -> Plan:
+        psql = on_primary(context, state)
+        catalog = read_catalog(context, psql)
+        query = f"SELECT rolpassword FROM pg_authid WHERE rolname = {quote_literal(name)}"
+        # A dry run asks for no password.
+        fits = name in catalog.roles and (
+            dry_run or scram.fits(ask(context, psql, query), given.reveal())
+        )
+        return user_with_rights(name, given, rights, psql, catalog, state, has_password=fits)
+
+    plan = with_rights if rights else plain
     return context.changing.change("user.create", plan, dry_run=dry_run, hold=False)
 
 

@@ -11,8 +11,10 @@ from pgha.tasks.task import Group, cluster_task
 @cluster_task(
     "dsn",
     group=Group.CONNECT,
+    trailing="database",
     examples={
-        "dsn --user shop --database shop -e prod": "Print a URI for libpq.",
+        "dsn shop --user shop -e prod": "Print a URI for libpq.",
+        "dsn shop --user reports --read -e prod": "Print one for reads on a standby.",
         "dsn --for django --pooler -e prod": "Print Django's settings for PgBouncer.",
     },
     help={
@@ -23,6 +25,7 @@ from pgha.tasks.task import Group, cluster_task
         "direct": "Connect to the primary itself, not through Pgpool-II.",
         "pooler": "Connect through PgBouncer, at POOLER_PORT.",
         "inside": "Print it for a container on the cluster's network, even if PUBLISH is set.",
+        "read": "Connect directly to a standby, or to the primary if there is none.",
     },
 )
 def dsn(
@@ -35,6 +38,7 @@ def dsn(
     inside: bool = False,
     env: str | None = None,
     json: bool = False,
+    read: bool = False,
 ) -> Work:
     """Print a connection string for applications.
 
@@ -46,13 +50,15 @@ def dsn(
 
         with session.cluster() as cluster:
             found = cluster.dsn_forms(
-                user=user, database=database, direct=direct, pooler=pooler, inside=inside
+                user=user, database=database, direct=direct, pooler=pooler, inside=inside, read=read
             )
         chosen = one_form(found, for_)
         if json:
             session.printer.document(found)
             return chosen
         session.printer.text(for_, chosen)
+        if user is None and database != "postgres":
+            session.printer.say("This is for the superuser; --user names the application's role.")
         if inside or not cluster.settings.publish:
             network = cluster.topology.frontend_network
             session.printer.say(f"This works for containers on the network {network}.")

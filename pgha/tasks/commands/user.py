@@ -1,12 +1,14 @@
-"""`user.create`, `user.delete`, `user.password`, `user.passwords`."""
+"""`user.create`, `user.list`, `user.delete`, `user.password`, `user.passwords`."""
 
 from __future__ import annotations
+
+import csv
 
 from invoke.context import Context
 
 from pgha.errors import Usage
 from pgha.tasks.passwords import named, roles_from, secret_from
-from pgha.tasks.session import Work, changes
+from pgha.tasks.session import Session, Work, changes
 from pgha.tasks.task import Group, cluster_task
 
 NAME = "The role's name."
@@ -25,9 +27,15 @@ PASSWORD_HELP = {
     examples={
         "user.create shop -e prod": "Ask for the password, and create the role.",
         "user.create shop --password-file shop.pw -e prod": "Read the password from a file.",
+        "user.create reports --reads shop,blog -e prod": "Let the role read two databases.",
     },
     trailing="password",
-    help=PASSWORD_HELP,
+    help={
+        **PASSWORD_HELP,
+        "reads DATABASES": "Let it read every table of these databases, also later ones. Commas "
+        "separate the names.",
+        "writes DATABASES": "Let it also insert, update and delete rows there.",
+    },
 )
 def create(
     c: Context,
@@ -38,20 +46,45 @@ def create(
     dry_run: bool = False,
     yes: bool = False,
     json: bool = False,
+    reads: str | None = None,
+    writes: str | None = None,
 ) -> Work:
     """Create a login role, in PostgreSQL and Pgpool-II.
 
-    Asks for the password if you give none.
+    Asks for the password if you give none. A role that exists gets the rights of --reads and
+    --writes, if the password is its own.
     """
     name = _named(name, password)
+    read, written = _databases(reads, "--reads"), _databases(writes, "--writes")
 
     return changes(
         lambda cluster, how: cluster.user_create(
             name,
             secret_from(password, password_file, dry_run=how.dry_run),
             dry_run=how.dry_run,
+            reads=read,
+            writes=written,
         )
     )
+
+
+@cluster_task(
+    "user.list",
+    group=Group.DATABASES,
+    examples={"user.list -e prod": "List the roles."},
+)
+def list_(c: Context, env: str | None = None, json: bool = False) -> Work:
+    """List the roles, and the databases that each owns, reads and writes."""
+
+    def work(session: Session) -> object:
+        from pgha.tasks.tables import print_users
+
+        with session.cluster() as cluster:
+            found = cluster.user_list()
+        print_users(found, session.printer)
+        return found
+
+    return work
 
 
 @cluster_task(
@@ -131,10 +164,20 @@ def delete(
 ) -> Work:
     """Delete a role, unless it owns something.
 
-    If the role owns objects, the command refuses and names them.
+    If the role owns objects, the command refuses and names them. Rights of --reads and --writes go
+    with the role.
     """
     name = named(name)
     return changes(lambda cluster, how: cluster.user_delete(name, dry_run=how.dry_run))
+
+
+def _databases(text: str | None, flag: str) -> list[str]:
+    """Split names at commas: `a,"b,c"` gives `a` and `b,c`. Raises Usage."""
+    if text is None:
+        return []
+    if not text or "\n" in text or "\r" in text:
+        raise Usage(f"{flag} takes names of databases, such as shop,blog.")
+    return next(csv.reader([text], skipinitialspace=True))
 
 
 def _named(name: str, password: str | None) -> str:

@@ -7,6 +7,7 @@ from urllib.parse import parse_qs, urlsplit
 
 import pytest
 
+from pgha import Cluster
 from pgha.settings.dsn import Door, forms
 from pgha.settings.load import parse
 from pgha.settings.topology import topology
@@ -80,3 +81,10 @@ def test_nodes_that_share_an_address_have_ports_of_their_own():
 
 def test_at_every_address_a_host_is_known_by_its_name():
     assert "@node-0:5432,node-1:5432,node-2:5432/" in published("0.0.0.0", MODE="ha").uri()
+
+
+def test_every_form_for_reads_names_the_data_nodes_and_prefers_a_standby() -> None:
+    found = Cluster(parse("WITNESS_NODE=node-2", source="t", environ={})).dsn_forms(read=True)
+    for form, text in found.items():
+        assert ("preferSecondary" if form == "jdbc" else "prefer-standby") in text
+        assert ("node-0" in text, "node-1" in text, "node-2" in text) == (True, True, False)

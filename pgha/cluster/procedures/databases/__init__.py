@@ -1,0 +1,1 @@
+"""`db.…`: the databases of applications."""

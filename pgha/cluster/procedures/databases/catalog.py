@@ -1,0 +1,52 @@
+"""`db.list` and `user.list`, and how the other commands read the primary's catalog."""
+
+from __future__ import annotations
+
+from pgha.cluster.context import Context
+from pgha.errors import Failed
+from pgha.hosts.host import last_lines
+from pgha.limits import SQL_S
+from pgha.operations.databases.catalog import Catalog, Database, User, parse, query
+from pgha.operations.databases.psql import Psql
+from pgha.operations.primary import require_primary
+from pgha.status.state import ClusterState
+from pgha.waiting import Deadline
+
+
+def list_databases(context: Context) -> tuple[Database, ...]:
+    """Return the databases. Raises Refused without a primary."""
+    return read_catalog(context, on_primary(context), sizes=True).listed_databases()
+
+
+def list_users(context: Context) -> tuple[User, ...]:
+    """Return the roles. Raises Refused without a primary."""
+    return read_catalog(context, on_primary(context)).listed_users()
+
+
+def on_primary(context: Context, state: ClusterState | None = None) -> Psql:
+    """Return the way to the primary. state: None: the nodes are asked now. Raises Refused."""
+    if state is None:
+        context.access.admit()
+        state = context.access.whole(patient=True)
+    primary = require_primary(state, "Nothing was changed.")
+    return Psql(context.settings, state.topology.node(primary.name))
+
+
+def read_catalog(context: Context, psql: Psql, *, sizes: bool = False) -> Catalog:
+    """Return the databases and roles of now."""
+    return parse(ask(context, psql, query(sizes=sizes)))
+
+
+def ask(context: Context, psql: Psql, text: str, database: str = "postgres") -> str:
+    """Return a query's one value; no observer sees it. Raises Failed."""
+    host = context.access.reach.host(psql.node.name)
+    command = psql.script(f"{text};", database=database)
+    host.observer(host.name, command, None)
+    result = host.answer(command, Deadline(SQL_S))
+    if result.status:
+        raise Failed(
+            f"PostgreSQL on {psql.node.name} did not answer a query in {database}.",
+            next="inv status",
+            details=last_lines(result.stderr),
+        )
+    return result.stdout.strip()

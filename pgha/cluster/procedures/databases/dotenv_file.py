@@ -1,0 +1,86 @@
+"""An application's `.env`, in which `db.create --write` sets DATABASE_URL."""
+
+from __future__ import annotations
+
+import io
+import os
+import re
+import stat
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from dotenv.parser import parse_stream
+
+from pgha.commands.base import Secret
+from pgha.errors import Refused
+
+KEY = "DATABASE_URL"
+_BEFORE_KEY = re.compile(r"\s*(?:export\s+)?")
+
+
+def with_url(text: str, url: str) -> str:
+    """Return the text with the variable set; every other byte stays.
+
+    python-dotenv's own `set_key` drops `export` and blank lines, and changes line ends. The URL is
+    percent-encoded, so single quotes mean the same to it, to a shell and to Docker Compose.
+    """
+    parts, found = list[str](), False
+    for binding in parse_stream(io.StringIO(text, newline="")):
+        part = binding.original.string
+        if binding.key == KEY and (before := _BEFORE_KEY.match(part)):
+            end = part[len(part.rstrip("\r\n")) :]
+            part, found = f"{before[0]}{KEY}='{url}'{end}", True
+        parts.append(part)
+    if found:
+        return "".join(parts)
+    end = "\r\n" if "\r\n" in text else "\n"
+    return f"{text}{end if text and not text.endswith(end[-1]) else ''}{KEY}='{url}'{end}"
+
+
+@dataclass(frozen=True)
+class DotenvFile:
+    """The file need not exist. If it is a link, it stays one."""
+
+    path: Path
+
+    def check(self) -> bool:
+        """Raise Refused if `set` would fail; return whether the file has the variable."""
+        with self._replacement():
+            bindings = parse_stream(io.StringIO(self._text(), newline=""))
+            return any(each.key == KEY and each.value for each in bindings)
+
+    def set(self, url: Secret) -> None:
+        """Replace the file as a whole. It keeps owner and mode; a new one has 0600."""
+        with self._replacement() as beside, beside.open("wb") as file:
+            file.write(with_url(self._text(), url.reveal()).encode(errors="surrogateescape"))
+            file.flush()
+            os.fsync(file.fileno())
+            beside.replace(os.path.realpath(self.path))
+
+    def _text(self) -> str:
+        return self.path.read_bytes().decode(errors="surrogateescape") if self.path.exists() else ""
+
+    @contextmanager
+    def _replacement(self) -> Iterator[Path]:
+        """Yield an empty file beside it, with its owner and mode. Raises Refused."""
+        target, beside = Path(os.path.realpath(self.path)), None
+        try:
+            was = target.stat() if target.exists() else None
+            if was and not (stat.S_ISREG(was.st_mode) and os.access(target, os.W_OK)):
+                why = "it is read-only" if stat.S_ISREG(was.st_mode) else "it is no regular file"
+                raise Refused(f"{self.path} cannot be written: {why}.")
+            handle, name = tempfile.mkstemp(prefix=".pgha-", dir=target.parent)
+            os.close(handle)
+            beside = Path(name)
+            if was:
+                os.chown(beside, was.st_uid, was.st_gid)
+                beside.chmod(stat.S_IMODE(was.st_mode))
+            yield beside
+        except OSError as error:
+            raise Refused(f"{self.path} cannot be written: {error.strerror}.") from None
+        finally:
+            if beside is not None:
+                beside.unlink(missing_ok=True)

@@ -1,0 +1,85 @@
+"""What `db.dump` and `db.load` share: a stream with progress, and the cleaning up after it."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from pgha.cluster.context import Context
+from pgha.commands.base import Command
+from pgha.errors import PghaError, Unreachable
+from pgha.hosts.host import Host, Stream
+from pgha.limits import ALIVE_S, DOCKER_S
+from pgha.operations.execute import Listener
+from pgha.operations.plan import Step
+from pgha.shown import size_shown
+
+# For logs, which get no bar.
+_SAY_S = 10.0
+
+
+class Meter:
+    """Tells a listener how many bytes have passed. total_bytes: None if nobody knows."""
+
+    def __init__(self, listener: Listener, name: str, total_bytes: int | None) -> None:
+        self._listener, self._name, self._total_bytes = listener, name, total_bytes
+        self._begun = self._said = time.monotonic()
+        self.size_bytes = 0
+
+    @property
+    def seconds(self) -> float:
+        return time.monotonic() - self._begun
+
+    def add(self, piece: bytes) -> None:
+        self.size_bytes += len(piece)
+        self._listener.moved(self._name, self.size_bytes, self._total_bytes)
+        if time.monotonic() - self._said > _SAY_S:
+            self._said = time.monotonic()
+            of = f" of {size_shown(self._total_bytes)}" if self._total_bytes else ""
+            self._listener.said(f"{size_shown(self.size_bytes)}{of} so far")
+
+    def end(self) -> None:
+        """Take the bar away."""
+        self._listener.moved(self._name, self.size_bytes, self.size_bytes)
+
+
+@contextmanager
+def streaming(context: Context, step: Step) -> Iterator[Stream]:
+    """Start a step's command. It is given up once its host stops answering."""
+    host, over = context.access.reach.host(step.node), threading.Event()
+    (command,) = step.commands()
+    stream = host.open(command, timeout_s=DOCKER_S)
+    threading.Thread(target=_watch, args=(host, stream, over), daemon=True).start()
+    try:
+        yield stream
+    finally:
+        over.set()
+        stream.close()
+
+
+def _watch(host: Host, stream: Stream, over: threading.Event) -> None:
+    while not over.wait(ALIVE_S):
+        try:
+            host.run(Command(("true",)), timeout_s=DOCKER_S, check=False)
+        except Unreachable:
+            if not over.is_set():
+                # Whoever reads or writes gets the error. A write ends with the connection only.
+                stream.close()
+                host.close()
+            return
+
+
+@contextmanager
+def cleaned_up(context: Context, node: str, command: Command, remains: str) -> Iterator[None]:
+    """Run a command if the block fails or is interrupted. remains: told if that fails too."""
+    try:
+        yield
+    except BaseException as error:
+        try:
+            context.access.reach.host(node).run(command, timeout_s=DOCKER_S)
+        except PghaError:
+            if isinstance(error, PghaError):
+                error.details = (*error.details, remains)
+        raise

@@ -1,0 +1,159 @@
+"""`db.create`: a database, and an owner with a random password. Pure.
+
+The owner keeps a mark until somebody was told its password. A run that finds the mark sets another
+password, so a run that was cut off anywhere leaves no password that nobody can learn.
+"""
+
+from __future__ import annotations
+
+import shlex
+from dataclasses import dataclass
+
+from pgha.commands import docker
+from pgha.commands.base import Command, Secret
+from pgha.commands.postgres import quote_identifier, quote_literal
+from pgha.errors import Refused, Usage
+from pgha.limits import LOGIN_S
+from pgha.node.pooler.pooler import OWN, USERS
+from pgha.node.postgres.server.users import SILENT
+from pgha.operations import users
+from pgha.operations.conditions import container_runs
+from pgha.operations.databases.catalog import UNTOLD, Catalog, DatabaseEntry, Right, check_name
+from pgha.operations.databases.psql import Psql, block
+from pgha.operations.plan import Plan, Run, Stage, Step, stages
+from pgha.settings.load import Settings
+from pgha.status.state import ClusterState
+
+# The node's agent copies the primary's verifiers into that file twice a second.
+_UNTIL_LISTED = 'read -r it; until printf "%s\\n" "$it" | grep -qFf - "$1"; do sleep 0.1; done'
+
+
+@dataclass(frozen=True)
+class Wanted:
+    """password, verifier: the owner's, if it gets one. new_password: also if it has one."""
+
+    name: str
+    owner: str
+    password: Secret
+    verifier: Secret
+    new_password: bool = False
+
+    def sets_password(self, catalog: Catalog) -> bool:
+        """Tell whether the owner gets the password."""
+        role = catalog.roles.get(self.owner)
+        return role is None or role.untold or self.new_password
+
+
+def check(settings: Settings, name: str, owner: str) -> None:
+    """Raise Usage or Refused for names that cannot work."""
+    check_name(name)
+    if name == OWN:
+        raise Usage(f"PgBouncer reserves the name {OWN}.")
+    if owner.startswith(tuple(right.prefix for right in Right)):
+        raise Usage(f"pgha reserves names like {owner} for the groups of --reads and --writes.")
+    users.check(settings, owner, None)
+
+
+def db_create(wanted: Wanted, psql: Psql, catalog: Catalog, state: ClusterState) -> Plan:
+    """Plan what is lacking. Raises Refused if the database is another role's."""
+    name, owner = wanted.name, wanted.owner
+    found = catalog.databases.get(name)
+    if found is not None and found.owner != owner:
+        raise Refused(
+            f"There is a database {name} already, and its owner is {found.owner}, not {owner}. "
+            "Nothing was changed.",
+            next="inv db.list",
+        )
+    sets = wanted.sets_password(catalog)
+    planned = stages(
+        *(_password(wanted, psql, catalog, state) if sets else ()),
+        _make(name, owner, psql) if found is None else None,
+        _open(name, owner, psql) if found is None or found.unfinished else None,
+        _poolers(wanted, psql.settings, state) if sets else None,
+    )
+    title = f"Create the database {name}"
+    if found is not None and not found.unfinished:
+        title = f"Give {owner} a new password" if sets else f"The database {name} is there already"
+    notes = (*_notes(wanted, found, catalog), *(users.left_out(state) if sets else ()))
+    return Plan(title, planned, notes=notes)
+
+
+def told(owner: str, psql: Psql) -> Command:
+    """Return the command that takes the owner's mark away."""
+    return psql.run(f"COMMENT ON ROLE {quote_identifier(owner)} IS NULL")
+
+
+def _password(
+    wanted: Wanted, psql: Psql, catalog: Catalog, state: ClusterState
+) -> tuple[Stage, Step]:
+    """Return the steps that set the password, and the mark in the same transaction."""
+    owner, exists = wanted.owner, wanted.owner in catalog.roles
+    verifier = quote_literal(wanted.verifier.reveal())
+    mark = f"'{UNTOLD}' || encode(sha256(textsend({verifier})), 'hex')"
+    text = (
+        f"{SILENT}{'ALTER' if exists else 'CREATE'} ROLE {quote_identifier(owner)}"
+        f" LOGIN PASSWORD {verifier};\n"
+    ) + block(
+        f"BEGIN EXECUTE format('COMMENT ON ROLE %I IS %L', {quote_literal(owner)}, {mark}); END"
+    )
+    title = f"Change the password of {owner}" if exists else f"Create the role {owner}"
+    return (
+        users.tell_pgpools(state, owner, wanted.password),
+        psql.step(title, psql.script(Secret(text))),
+    )
+
+
+def _make(name: str, owner: str, psql: Psql) -> Step:
+    """Return the step that makes it closed: a new database lets every role in."""
+    statement = (
+        f"CREATE DATABASE {quote_identifier(name)} OWNER {quote_identifier(owner)}"
+        " ALLOW_CONNECTIONS false CONNECTION LIMIT 0"
+    )
+    return psql.step(f"Create the database {name}", psql.run(statement))
+
+
+def _open(name: str, owner: str, psql: Psql) -> Step:
+    quoted = quote_identifier(name)
+    both = (
+        f"REVOKE ALL ON DATABASE {quoted} FROM PUBLIC;"
+        f" ALTER DATABASE {quoted} ALLOW_CONNECTIONS true CONNECTION LIMIT -1"
+    )
+    return psql.step(f"Let only {owner} connect to it", psql.run(both))
+
+
+def _poolers(wanted: Wanted, settings: Settings, state: ClusterState) -> Stage:
+    """Return the steps that wait until the URL works at each pooler."""
+    words = ("timeout", f"{LOGIN_S:g}", "sh", "-c", _UNTIL_LISTED, "sh", str(USERS))
+    wait = Command(words, Secret(f"{wanted.verifier.reveal()}\n"), "postgres")
+    primary = state.primary.name if state.primary else ""
+    return tuple(
+        Step(
+            f"Wait until the pooler on {node.name} knows {wanted.owner}",
+            node.name,
+            container_runs(node.name),
+            Run(
+                (docker.exec_in(node.container, wait),),
+                fails=f"The pooler on {node.name} did not learn the password in {LOGIN_S:g} s.",
+            ),
+            container_runs(node.name),
+        )
+        for node in (state.topology.data_nodes if settings.pooler_port else ())
+        if node.name == primary or (state.node(node.name).answers and state.streams(node.name))
+    )
+
+
+def _notes(wanted: Wanted, found: DatabaseEntry | None, catalog: Catalog) -> tuple[str, ...]:
+    name, owner, notes = wanted.name, wanted.owner, list[str]()
+    role = catalog.roles.get(owner)
+    if role is not None and not wanted.sets_password(catalog):
+        flag = "" if owner == name else f" --owner {shlex.quote(owner)}"
+        notes.append(
+            f"The role {owner} was there, and keeps its password, which nobody can read back. "
+            f"For a new one and its URL: inv db.create {shlex.quote(name)}{flag} --new-password"
+        )
+    elif role is not None:
+        why = "An earlier run was cut off, so " if role.untold else "From now on "
+        notes.append(f"{why}{owner} has a new password. No earlier one works.")
+    if found is not None and found.public and not found.unfinished:
+        notes.append(f"Every role may connect to {name}; that stays as it is.")
+    return tuple(notes)

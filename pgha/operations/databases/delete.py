@@ -1,0 +1,51 @@
+"""`db.delete`: a database, its sessions, and its groups. Its owner stays. Pure."""
+
+from __future__ import annotations
+
+import shlex
+
+from pgha.commands.postgres import quote_identifier
+from pgha.errors import Refused
+from pgha.operations.databases.catalog import IS_GROUP, Catalog, DatabaseEntry
+from pgha.operations.databases.load import drop_staging, staging_name
+from pgha.operations.databases.psql import Psql, block
+from pgha.operations.plan import Plan, stages
+
+# A group outlives its database while a copy that `db.load` has moved aside has rights for it.
+_DROP_GROUPS = f"""DECLARE name text; BEGIN
+FOR name IN SELECT rolname FROM pg_roles r WHERE {IS_GROUP}
+  AND NOT EXISTS (SELECT FROM pg_shdepend WHERE refobjid = r.oid) LOOP
+  EXECUTE format('DROP ROLE %I', name);
+END LOOP; END"""
+
+
+def db_delete(name: str, psql: Psql, catalog: Catalog) -> Plan:
+    """Plan the deletion. Raises Refused if there is no such database."""
+    groups = psql.step("Drop the groups that have no database", psql.script(block(_DROP_GROUPS)))
+    found = catalog.databases.get(name)
+    if found is None:
+        if any(role.group and role.unused for role in catalog.roles.values()):
+            return Plan(f"There is no database {name}; finish the last deletion", stages(groups))
+        raise Refused(f"There is no database {name}. Nothing was changed.", next="inv db.list")
+    # FORCE ends the sessions, also those that Pgpool-II and PgBouncer keep; new ones wait.
+    drop = psql.run(f"DROP DATABASE {quote_identifier(name)} WITH (FORCE)")
+    left_over = staging_name(name) in catalog.databases
+    return Plan(
+        f"Delete the database {name}",
+        stages(
+            psql.step("Drop what a load has left", drop_staging(name, psql)) if left_over else None,
+            psql.step(f"End the sessions in {name}, and drop it", drop),
+            groups if any(role.group for role in catalog.roles.values()) else None,
+        ),
+        loses=f"All data of the database {name} will be deleted, and its sessions ended.",
+        notes=(_of_owner(found, catalog),),
+    )
+
+
+def _of_owner(found: DatabaseEntry, catalog: Catalog) -> str:
+    owner = found.owner
+    others = sorted(n for n, d in catalog.databases.items() if d.owner == owner)
+    others = [each for each in others if each not in (found.name, staging_name(found.name))]
+    if others:
+        return f"Its owner {owner} stays, and still owns {', '.join(others)}."
+    return f"Its owner {owner} stays. To delete it too: inv user.delete {shlex.quote(owner)}"

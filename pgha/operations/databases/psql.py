@@ -1,0 +1,66 @@
+"""PostgreSQL's client programs in a node's container, as commands and as steps. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from pgha.commands import docker
+from pgha.commands.base import Command, Stdin
+from pgha.commands.postgres import quote_literal
+from pgha.limits import DATABASE_S
+from pgha.node import paths
+from pgha.operations.conditions import container_runs, serves
+from pgha.operations.plan import Run, Step
+from pgha.settings.load import Settings
+from pgha.settings.topology import Node
+
+PSQL = ("psql", "-XAtq", "--set=ON_ERROR_STOP=1")
+# A database's owner may set these for it. They must not count in a superuser's session.
+_OPTIONS = (
+    *("role=none", "search_path=pg_catalog", "default_transaction_read_only=off"),
+    *("synchronous_commit=on", "statement_timeout=0", "transaction_timeout=0"),
+)
+
+
+@dataclass(frozen=True)
+class Psql:
+    """The superuser's way into one node's PostgreSQL, by its socket."""
+
+    settings: Settings
+    node: Node
+
+    def program(
+        self, database: str, *words: str, stdin: Stdin = None, called: str = "pgha"
+    ) -> Command:
+        """Return the host's command for a client program. called: its application_name."""
+        # As an argument, a database's name with `=` in it would be read as a connection string.
+        variables = (
+            *(f"PGHOST={paths.SOCKETS}", f"PGPORT={self.settings.pgport}"),
+            *(f"PGUSER={self.settings.postgres_user}", f"PGDATABASE={database}"),
+            f"PGAPPNAME={called}",
+            f"PGOPTIONS={' '.join(f'-c{each}' for each in _OPTIONS)}",
+        )
+        command = Command(("env", *variables, *words), stdin, "postgres")
+        return docker.exec_in(self.node.container, command)
+
+    def run(self, *statements: str, database: str = "postgres") -> Command:
+        """Return the command that runs each statement in a transaction of its own."""
+        words = (f"--command={each}" for each in statements)
+        return self.program(database, "PGCLIENTENCODING=UTF8", *PSQL, *words)
+
+    def script(self, text: Stdin, *, database: str = "postgres") -> Command:
+        """Return the command that runs a long or secret text in one transaction."""
+        words = (*PSQL, "--single-transaction", "--file=-")
+        return self.program(database, "PGCLIENTENCODING=UTF8", *words, stdin=text)
+
+    def step(self, title: str, *commands: Command, primary: bool = True) -> Step:
+        """Return a step of these commands. psql fails unless each statement has committed."""
+        name = self.node.name
+        holds = serves(name) if primary else container_runs(name)
+        action = Run(commands, DATABASE_S, fails=f"«{title}» failed on {name}.")
+        return Step(title, name, holds, action, holds)
+
+
+def block(body: str) -> str:
+    """Return the statement that runs PL/pgSQL, whatever names are in it."""
+    return f"DO {quote_literal(body)};"

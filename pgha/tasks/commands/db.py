@@ -1,0 +1,234 @@
+"""`db.create`, `db.list`, `db.delete`, `db.dump`, `db.load`."""
+
+from __future__ import annotations
+
+import sys
+from typing import TYPE_CHECKING, BinaryIO, TextIO
+
+from invoke.context import Context
+
+from pgha.errors import Failed, Usage
+from pgha.shown import seconds_shown, size_shown
+from pgha.tasks.passwords import named
+from pgha.tasks.session import Session, Work, changes
+from pgha.tasks.task import Group, cluster_task
+
+if TYPE_CHECKING:
+    from pgha.cluster.procedures.databases.create import CreatedDatabase
+
+NAME = "The database's name."
+
+
+@cluster_task(
+    "db.create",
+    group=Group.DATABASES,
+    examples={
+        "db.create shop -e prod": "Create the database and its owner, and print the URL.",
+        "db.create shop --write .env -e prod": "Set DATABASE_URL in .env instead.",
+    },
+    help={
+        "name": NAME,
+        "owner ROLE": "The owner. Default: a role with the database's name.",
+        "write FILE": "Set DATABASE_URL in this dotenv file, and do not print the password.",
+        "new-password": "Give an owner that exists a new password. Its old one stops working.",
+        "direct": "The URL leads to the primary itself, not through Pgpool-II.",
+        "pooler": "The URL leads through PgBouncer.",
+        "inside": "The URL is for a container on the cluster's network, even if PUBLISH is set.",
+    },
+)
+def create(
+    c: Context,
+    name: str,
+    owner: str | None = None,
+    write: str | None = None,
+    new_password: bool = False,
+    direct: bool = False,
+    pooler: bool = False,
+    inside: bool = False,
+    env: str | None = None,
+    dry_run: bool = False,
+    yes: bool = False,
+    json: bool = False,
+) -> Work:
+    """Create a database and its owner, and print the URL.
+
+    The owner gets a random password, which is shown only this once. No other application's role
+    may connect. A role that exists keeps its password.
+    """
+    name, owner = named(name), None if owner is None else named(owner)
+    if write is not None and (not write or write.startswith("-")):
+        raise Usage("--write takes a file's name, such as .env.")
+
+    def work(session: Session) -> CreatedDatabase:
+        told = list[str]()
+
+        def tell(made: CreatedDatabase) -> None:
+            told.extend(made.outcome.plan.notes)
+            _print_created(made, session)
+
+        with session.cluster() as cluster:
+            made = cluster.db_create(
+                name,
+                owner=owner,
+                write=write,
+                new_password=new_password,
+                direct=direct,
+                pooler=pooler,
+                inside=inside,
+                dry_run=session.dry_run,
+                tell=tell,
+            )
+        for note in made.outcome.plan.notes[len(told) :]:
+            session.printer.say(note)
+        if made.url and not json and (inside or not cluster.settings.publish):
+            network = cluster.topology.frontend_network
+            session.printer.say(f"The URL works for containers on the network {network}.")
+        return made
+
+    return work
+
+
+def _print_created(made: CreatedDatabase, session: Session) -> None:
+    from pgha.tasks.console import outcome_document
+
+    printer = session.printer
+    url = made.url.reveal() if made.url and not made.written else None
+    if url and sys.stdout is None:
+        raise Failed("There is no standard output for the URL.", next=printer.caller.again())
+    if session.dry_run:
+        printer.plan(made.outcome)
+    elif printer.caller.as_json:
+        written = made.written and str(made.written)
+        own = {"database": made.name, "owner": made.owner, "url": url, "written": written}
+        printer.document(outcome_document(made.outcome, printer.caller) | own)
+    else:
+        printer.outcome(made.outcome)
+        if url:
+            printer.say("Keep this URL: its password is shown only now.")
+            printer.text("url", f"DATABASE_URL={url}")
+        elif made.written:
+            printer.say(f"DATABASE_URL is set in {made.written}.")
+
+
+@cluster_task("db.list", group=Group.DATABASES, examples={"db.list -e prod": "List the databases."})
+def list_(c: Context, env: str | None = None, json: bool = False) -> Work:
+    """List the databases, with owner, size and connections."""
+
+    def work(session: Session) -> object:
+        from pgha.tasks.tables import print_databases
+
+        with session.cluster() as cluster:
+            found = cluster.db_list()
+        print_databases(found, session.printer)
+        return found
+
+    return work
+
+
+@cluster_task(
+    "db.delete",
+    group=Group.DATABASES,
+    examples={"db.delete shop -e prod": "Ask, then delete the database shop."},
+    help={"name": NAME},
+)
+def delete(
+    c: Context,
+    name: str,
+    env: str | None = None,
+    dry_run: bool = False,
+    yes: bool = False,
+    json: bool = False,
+) -> Work:
+    """Delete a database with all its data.
+
+    It asks first, and ends the database's sessions. The owner stays.
+    """
+    name = named(name)
+    return changes(
+        lambda cluster, how: cluster.db_delete(name, dry_run=how.dry_run, confirm=how.confirm)
+    )
+
+
+@cluster_task(
+    "db.dump",
+    group=Group.DATABASES,
+    trailing="file",
+    examples={"db.dump shop shop.dump -e prod": "Write the database shop into a file."},
+    help={
+        "name": NAME,
+        "file FILE": "The file. Default: standard output.",
+        "force": "Replace the file if it exists, once the new dump is whole.",
+    },
+)
+def dump(
+    c: Context,
+    name: str,
+    file: str | None = None,
+    force: bool = False,
+    env: str | None = None,
+    json: bool = False,
+) -> Work:
+    """Write a database into a file or a pipe.
+
+    The format is pg_dump's custom one. A file appears only when it is whole, and only you can read
+    it.
+    """
+    name = named(name)
+    if json and file in (None, "-"):
+        raise Usage("--json needs a file for the dump: both cannot go to standard output.")
+
+    def work(session: Session) -> object:
+        if session.dry_run:
+            raise Usage("A dump has no dry run; nothing was run.")
+        with session.cluster() as cluster:
+            made = cluster.db_dump(name, _file_or(file, sys.stdout), force=force)
+        session.printer.quieten()
+        if json:
+            shown = {"file": str(made.file), "seconds": round(made.seconds, 3)}
+            session.printer.document({"ok": True, **vars(made), **shown})
+        else:
+            size, took = size_shown(made.size_bytes), seconds_shown(made.seconds)
+            session.printer.say(f"Wrote {size} to {made.file or 'standard output'} in {took}.")
+        return made
+
+    return work
+
+
+@cluster_task(
+    "db.load",
+    group=Group.DATABASES,
+    trailing="file",
+    examples={"db.load shop shop.dump -e staging": "Replace the contents of shop by a dump."},
+    help={"name": NAME, "file FILE": "The dump. Default: standard input."},
+)
+def load(
+    c: Context,
+    name: str,
+    file: str | None = None,
+    env: str | None = None,
+    dry_run: bool = False,
+    yes: bool = False,
+    json: bool = False,
+) -> Work:
+    """Load a dump into a database, whole or not at all.
+
+    It takes pg_dump's custom format or SQL, gzipped or not, from any server. The database's owner
+    gets all objects. If the database has tables, the command asks, and keeps them in a database of
+    another name.
+    """
+    name = named(name)
+    return changes(
+        lambda cluster, how: cluster.db_load(
+            name, _file_or(file, sys.stdin), dry_run=how.dry_run, confirm=how.confirm
+        )
+    )
+
+
+def _file_or(file: str | None, standard: TextIO | None) -> str | BinaryIO:
+    if file is not None and file != "-":
+        if not file or file.startswith("-"):
+            raise Usage(f"«{file}» is no file's name; write ./ before one that begins with «-».")
+        return file
+    if standard is None:
+        raise Usage("Name a file for the dump: the standard stream is closed.")
+    return standard.buffer

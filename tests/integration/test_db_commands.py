@@ -1,0 +1,31 @@
+"""Each command about databases once, on the cluster that all tests share."""
+
+from __future__ import annotations
+
+from urllib.parse import urlsplit
+
+from tests.extent import first_line
+from tests.integration.doors import doors, open_doors
+
+
+@first_line
+def test_a_database_is_made_dumped_loaded_read_and_deleted(cluster, tmp_path):
+    def run(url, sql):
+        return cluster.client.docker("exec", cluster.client.name, "psql", "-XAtq", url, "-c", sql)
+
+    key, _, url = cluster.inv("db.create", "once").stdout.strip().partition("=")
+    assert key == "DATABASE_URL"
+    assert open_doors(cluster, "once", urlsplit(url).password) == doors(cluster)
+    run(url, "CREATE TABLE t AS SELECT 7 AS n")
+    cluster.inv("user.create", "glance", "secret", "--reads", "once")
+    cluster.inv("db.dump", "once", str(tmp_path / "dump"))
+    run(url, "DROP TABLE t")
+    cluster.inv("db.load", "once", str(tmp_path / "dump"))
+    reader = cluster.inv("dsn", "once", "--user", "glance", "--read").stdout.strip()
+    assert run(f"{reader}&password=secret", "SELECT n, pg_is_in_recovery() FROM t") == "7|t\n"
+    users = {each["name"]: each for each in cluster.inv("user.list", "--json").json["users"]}
+    assert (users["once"]["owns"], users["glance"]["reads"]) == (["once"], ["once"])
+    cluster.inv("db.delete", "once", "--yes")
+    assert "once" not in cluster.inv("db.list").stdout
+    for role in ("once", "glance"):
+        cluster.inv("user.delete", role)

@@ -1,0 +1,51 @@
+"""`db.create --write`."""
+
+from __future__ import annotations
+
+import stat
+import subprocess
+
+import pytest
+from dotenv import dotenv_values
+
+from pgha import Cluster, Refused, Secret
+from pgha.cluster.procedures.databases.dotenv_file import DotenvFile, with_url
+from pgha.settings import parse
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ("", "DATABASE_URL='u'\n"),
+        ("A=1", "A=1\nDATABASE_URL='u'\n"),
+        ("# c\r\n\r\nexport DATABASE_URL=x\r\nB=2", "# c\r\n\r\nexport DATABASE_URL='u'\r\nB=2"),
+        ('A="x\nDATABASE_URL=y"\n?!\n\n', "A=\"x\nDATABASE_URL=y\"\n?!\n\nDATABASE_URL='u'\n"),
+    ],
+)
+def test_every_other_byte_stays(before, after):
+    assert with_url(before, "u") == after
+
+
+def test_dotenv_and_a_shell_read_the_same_url_back(tmp_path):
+    odd, file = "a'b\" ${HOME} `x` #é\\", tmp_path / ".env"
+    url = Cluster(parse("", source="t", environ={})).dsn(user=odd, database=odd)
+    DotenvFile(file).set(Secret(url))
+    words = ("sh", "-c", '. "$1"; printf %s "$DATABASE_URL"', "sh", file)
+    assert dotenv_values(file)["DATABASE_URL"] == subprocess.check_output(words, text=True) == url
+    assert stat.S_IMODE(file.stat().st_mode) == 0o600
+
+
+def test_a_link_and_a_mode_stay(tmp_path):
+    real, link = tmp_path / "real", tmp_path / ".env"
+    real.touch(0o640)
+    link.symlink_to(real)
+    DotenvFile(link).set(Secret("u"))
+    assert (link.is_symlink(), stat.S_IMODE(real.stat().st_mode)) == (True, 0o640)
+    assert DotenvFile(link).check()
+
+
+@pytest.mark.parametrize("name", [".", "missing/.env"])
+def test_what_cannot_be_written_is_refused(tmp_path, name):
+    with pytest.raises(Refused, match="cannot be written"):
+        DotenvFile(tmp_path / name).check()
+    assert [*tmp_path.iterdir()] == []
