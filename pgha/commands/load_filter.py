@@ -43,6 +43,12 @@ _BEGINS, _ENDS = b"-- PostgreSQL database dump", b"-- PostgreSQL database dump c
 _CLUSTER = b"-- PostgreSQL database cluster dump"
 _CUT_OFF = "The dump is cut off: it ends"
 _SEVERAL = "This is a dump of several databases. Make one of a single database, by pg_dump."
+# psql would silently roll back a transaction that the script has left open. Only the first
+# statement of a transaction begins when that does.
+_LAST = (
+    b"\nDO $$ BEGIN IF statement_timestamp() <> transaction_timestamp() THEN"
+    b" RAISE 'The dump ends within a transaction.'; END IF; END $$; DISCARD ALL; ANALYZE;\n"
+)
 
 
 class BadDump(Exception):
@@ -147,8 +153,7 @@ def rewritten(dump: Iterable[bytes], owner: bytes) -> Iterator[bytes]:
         raise BadDump(f"{_CUT_OFF} within a statement.")
     if open_dumps > 0 or not statements:
         raise BadDump(f"{_CUT_OFF} before its {'last line' if statements else 'first statement'}.")
-    # DISCARD ALL fails within a transaction that the script has left open.
-    yield b"\nDISCARD ALL; ANALYZE;\n"
+    yield _LAST
 
 
 def _statement(text: bytes, as_owner: bytes) -> bytes:

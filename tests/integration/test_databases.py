@@ -279,14 +279,16 @@ def test_it_all_works_after_a_failover_and_with_a_node_away(db, tmp_path):
 
 # The real command, whose streams go over a real SSH server as they do with MODE=ha.
 OVER_SSH = """
-import atexit, pickle, sys
+import pickle, sys
 from invoke.main import program
 from pgha.hosts.local import LocalHost
 from pgha.hosts.ssh.connect import host_of
 remote = host_of(pickle.load(sys.stdin.buffer))
 LocalHost.stream = lambda self, command, deadline: remote.stream(command, deadline)
-atexit.register(lambda: print(*(x.split()[1] for x in open("/proc/self/status") if "VmHWM" in x)))
-program.run(["inv", *sys.argv[1:]])
+try:
+    program.run(["inv", *sys.argv[1:]])
+finally:
+    print(*(x.split()[1] for x in open("/proc/self/status") if "VmHWM" in x), flush=True)
 """
 # Random bytes, so that the compressed dump has a gigabyte too.
 GIGABYTE = """CREATE EXTENSION pgcrypto; CREATE UNLOGGED TABLE big AS

@@ -90,7 +90,9 @@ def feed(found: DatabaseEntry, psql: Psql, format: Format) -> Step:
         "set -o pipefail; read -rd '' filter; "
         f"{{ {' | '.join(pipeline)}; }} 2>&1 | cut -c-400 | tail -n 8 >&2"
     )
-    words = ("bash", "-c", script, "load", quote_identifier(found.owner))
+    # In ASCII, since the dump chooses the session's encoding.
+    owner = "".join(c if c.isascii() and c.isalnum() else f"\\+{ord(c):06x}" for c in found.owner)
+    words = ("bash", "-c", script, "load", f'U&"{owner}"')
     command = psql.program(staging_name(found.name), *words, stdin=b"", called="pgha db.load")
     return psql.step(f"Load the dump as {found.owner}", command)
 

@@ -74,7 +74,7 @@ def create(
     examples={"user.list -e prod": "List the roles."},
 )
 def list_(c: Context, env: str | None = None, json: bool = False) -> Work:
-    """List the roles, and the databases that each owns, reads and writes."""
+    """List the roles, and what each owns, reads and writes."""
 
     def work(session: Session) -> object:
         from pgha.tasks.tables import print_users

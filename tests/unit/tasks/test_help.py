@@ -75,7 +75,7 @@ def test_y_is_yes():
     ("typed", "said"),
     [
         ("failver", "There is no command failver. Did you mean failover?"),
-        ("create bob", "There is no command create. Did you mean user.create?"),
+        ("create bob", "There is no command create.\nDid you mean db.create or user.create?"),
         ("xyzzy", "There is no command xyzzy."),
         ("stop --dryrun", "stop has no flag --dryrun. Did you mean --dry-run?"),
         ("restore --inplace", "restore has no flag --inplace. Did you mean --in-place?"),
