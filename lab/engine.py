@@ -132,7 +132,7 @@ def create_network(layout: Layout) -> Command:
     return docker.network_create(layout.name, subnet, labels)
 
 
-def create_host(layout: Layout, place: Place) -> Command:
+def create_host(layout: Layout, place: Place, image: str = IMAGE) -> Command:
     """A host, not started."""
     return Command(
         (
@@ -140,7 +140,7 @@ def create_host(layout: Layout, place: Place) -> Command:
             *("--hostname", place.name, *_labels(layout, place.name)),
             *("--network", layout.name, "--ip", str(place.address)),
             *docker.Mount(str(layout.files.shared), SHARED, must_exist=False).words,
-            *(*POWERS, "--stop-timeout", str(STOP_S), "--restart", "no", IMAGE),
+            *(*POWERS, "--stop-timeout", str(STOP_S), "--restart", "no", image),
         )
     )
 

@@ -19,6 +19,7 @@ from pgha.settings.load import parse
 # Where the hosts' Docker comes from, where that is not Debian 13: `forky` has a newer one.
 DOCKER_SUITE = os.environ.get("LAB_DOCKER_SUITE", "")
 IMAGE = f"pgha-lab-host:trixie{DOCKER_SUITE and f'-docker-{DOCKER_SUITE}'}"
+BARE_IMAGE = f"{IMAGE}-bare"
 BUILD_S = 1800.0
 _SOURCE = Path(__file__).parent / "host"
 # Release files of a suite in the making expire; signatures count.
@@ -33,6 +34,13 @@ RUN set -eu; \\
     apt-get install -y --no-install-recommends -t {suite} docker.io docker-cli; \\
     rm -rf /etc/apt/sources.list.d/docker.list /var/lib/apt/lists/*
 """
+# The lab's own files for the engine stay: one that is installed later finds them.
+_WITHOUT_DOCKER = """
+RUN set -eu; \\
+    DEBIAN_FRONTEND=noninteractive apt-get purge -y --autoremove docker.io docker-cli iptables; \\
+    ! getent group docker || groupdel docker; \\
+    install -d -m 755 /etc/docker
+"""
 
 
 def ensure_image(engine: Host, report: Report) -> None:
@@ -45,12 +53,25 @@ def ensure_image(engine: Host, report: Report) -> None:
     base = ensure_base(engine, settings, report)
     files = context(base_name(settings), _sources())
     labels = {BUILD_LABEL: hashlib.sha256(pack(files)).hexdigest(), BASE_LABEL: base.id}
-    there = image_of(engine, IMAGE)
+    _ensure(engine, IMAGE, pack(files), labels, report)
+
+
+def ensure_bare_image(engine: Host, report: Report) -> None:
+    """Make BARE_IMAGE, which is IMAGE without Docker. Raises Failed."""
+    whole = image_of(engine, IMAGE)
+    assert whole is not None
+    packed = pack((Packed("Dockerfile", f"FROM {IMAGE}{_WITHOUT_DOCKER}".encode()),))
+    labels = {BUILD_LABEL: hashlib.sha256(packed).hexdigest(), BASE_LABEL: whole.id}
+    _ensure(engine, BARE_IMAGE, packed, labels, report)
+
+
+def _ensure(engine: Host, name: str, packed: bytes, labels: dict[str, str], report: Report) -> None:
+    there = image_of(engine, name)
     if there is not None and labels.items() <= there.labels.items():
         return
-    report(f"Make {IMAGE}, the hosts' image")
-    command = docker.build(pack(files), IMAGE, labels=labels)
-    run_watched(engine, command, report, f"{IMAGE} could not be made", BUILD_S)
+    report(f"Make {name}, the hosts' image")
+    command = docker.build(packed, name, labels=labels)
+    run_watched(engine, command, report, f"{name} could not be made", BUILD_S)
 
 
 def context(base: str, sources: Mapping[str, tuple[bytes, int]]) -> tuple[Packed, ...]:

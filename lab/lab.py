@@ -60,11 +60,12 @@ class Lab:
 
     # What there is
 
-    def up(self, size: int = 3) -> bool:
-        """All hosts run and answer over SSH; whether there was anything to do."""
+    def up(self, size: int = 3, *, bare: bool = False) -> bool:
+        """All hosts run and answer over SSH; whether there was anything to do. bare: hosts that
+        are made now have no Docker."""
         checked_size(size)
         with self._locked():
-            return bring_up(self._here, self.files, size, self._report)
+            return bring_up(self._here, self.files, size, self._report, bare=bare)
 
     def down(self) -> bool:
         """Nothing of it is left: containers, volumes, network, files; whether anything was there.

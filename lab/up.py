@@ -10,13 +10,13 @@ from pathlib import Path
 from lab import engine, files
 from lab.archive import pack
 from lab.engine import ANSWER_S, WORK_S, Found
-from lab.image import IMAGE, ensure_image
+from lab.image import BARE_IMAGE, IMAGE, ensure_bare_image, ensure_image
 from lab.keys import make_keys, public
 from lab.layout import REGISTRY, Files, Layout, Place, free_subnet
 from pgha.commands import docker
 from pgha.commands.docker_answers import parse_info
 from pgha.errors import CommandFailed, Failed, PghaError, Refused, Unreachable
-from pgha.hosts.host import Host
+from pgha.hosts.host import NOT_FOUND, Host
 from pgha.hosts.ssh.connect import host_of
 from pgha.hosts.ssh.machines import Machine
 from pgha.images.base import Report
@@ -73,8 +73,8 @@ def _down(where: Files) -> str:
     return f"bin/lab down --name {where.name}"
 
 
-def bring_up(here: Host, where: Files, size: int, report: Report) -> bool:
-    """Bring the lab up; whether there was anything to do.
+def bring_up(here: Host, where: Files, size: int, report: Report, *, bare: bool = False) -> bool:
+    """Bring the lab up; whether there was anything to do. bare: new hosts have no Docker.
 
     Raises Refused where something is in the way, Failed on the way.
     """
@@ -85,9 +85,11 @@ def bring_up(here: Host, where: Files, size: int, report: Report) -> bool:
     if refused:
         raise refused
     ensure_image(here, report)
+    if bare:
+        ensure_bare_image(here, report)
     layout = _network(here, where, size, found.subnet)
     make_keys(here, layout)
-    new = _create(here, layout, found, report)
+    new = _create(here, layout, found, report, BARE_IMAGE if bare else IMAGE)
     started = _start(here, layout, found)
     if started:
         report(f"Wait for {', '.join(started)}")
@@ -123,17 +125,19 @@ def _network(here: Host, where: Files, size: int, subnet: IPv4Network | None) ->
             return layout
 
 
-def _create(here: Host, layout: Layout, found: Found, report: Report) -> tuple[str, ...]:
+def _create(
+    here: Host, layout: Layout, found: Found, report: Report, image: str
+) -> tuple[str, ...]:
     """Containers that are missing, and the files about all of them; returns who is new."""
     missing = [place for place in layout.places if found.of(place.name) is None]
     _write_files(layout)
     jobs: dict[str, Callable[[], object]] = {
-        place.name: partial(_create_host, here, layout, place) for place in missing
+        place.name: partial(_create_host, here, layout, place, image) for place in missing
     }
     if found.of(REGISTRY) is None:
         jobs[REGISTRY] = partial(here.run, engine.create_registry(layout), timeout_s=WORK_S)
     if jobs:
-        report(f"Make {', '.join(jobs)} of {IMAGE}")
+        report(f"Make {', '.join(jobs)} of {image}")
         together(jobs, timeout_s=WORK_S)
     return tuple(jobs)
 
@@ -148,12 +152,12 @@ def _write_files(layout: Layout) -> None:
         config.write_text(files.machine_config(layout, place))
 
 
-def _create_host(here: Host, layout: Layout, place: Place) -> None:
+def _create_host(here: Host, layout: Layout, place: Place, image: str) -> None:
     where = layout.files
     configuration = files.daemon_json(layout, place, _nameservers())
     private = where.host_key(place.name).read_text()
     content = files.host_files(configuration, private, public(where.key).read_text())
-    here.run(engine.create_host(layout, place), timeout_s=WORK_S)
+    here.run(engine.create_host(layout, place, image), timeout_s=WORK_S)
     try:
         here.run(engine.put_files(place.container, pack(content)), timeout_s=ANSWER_S)
     except BaseException:
@@ -195,6 +199,8 @@ def await_host(layout: Layout, place: Place) -> None:
 
     def answers() -> bool:
         said = host.run(docker.info(), timeout_s=_ASK_S, check=False)
+        if said.status == NOT_FOUND:
+            return True  # a bare host
         if said.status != 0 or parse_info(said.stdout) is None:
             raise Unreachable(said.stderr.strip() or "its engine does not answer")
         return True

@@ -77,6 +77,16 @@ RESTORE_S = 30 * 86_400.0
 # What storage far away takes to tell its files.
 BACKUPS_S = 300.0
 
+# `setup`: apt waits so long for a lock that somebody took after our look; one command of apt or
+# systemd; and a cluster that was made or started, until `status` calls it healthy.
+APT_LOCK_S = 300.0
+INSTALL_S = 1800.0
+HEALTHY_S = 30.0
+# A host's directories are measured, or deleted: millions of files may be in them.
+DIRECTORIES_S = 3600.0
+# A Swarm hears of a container's end, and hosts of a network's, a moment later.
+GONE_S = 20.0
+
 # One docker command that asks something. For those that make something: COMPOSE_HTTP_TIMEOUT, which
 # has this as its default.
 DOCKER_S = 60.0

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import threading
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from functools import cached_property
 from typing import TYPE_CHECKING
@@ -127,17 +127,26 @@ class Access:
             self._told_the_password()
 
     @property
-    def _may_ask(self) -> bool:
+    def can_ask_for_sudo(self) -> bool:
         """Somebody can be asked for sudo's password, and was not yet."""
-        asked = self.credentials.sudo or self.credentials.sudo_asked
-        return self._ask is not None and not asked and self.settings.mode is not Mode.SINGLE
+        return self._ask is not None and not (self.credentials.sudo or self.credentials.sudo_asked)
+
+    @property
+    def _may_ask(self) -> bool:
+        """The same for Docker, which is never called by sudo on this machine."""
+        return self.can_ask_for_sudo and self.settings.mode is not Mode.SINGLE
 
     def _told_the_password(self) -> bool:
-        refused = self.credentials.refused
-        if self._ask is None or not refused or not self._may_ask:
+        return self._may_ask and self.ask_for_sudo(self.credentials.refused)
+
+    def ask_for_sudo(self, hosts: Iterable[str]) -> bool:
+        """Ask for sudo's password on these hosts, unless it is known or was asked for; tell whether
+        one was given now."""
+        names = sorted(hosts)
+        if self._ask is None or not names or not self.can_ask_for_sudo:
             return False
         self.credentials.sudo_asked = True
-        question = f"sudo's password on {', '.join(sorted(refused))}: "
+        question = f"sudo's password on {', '.join(names)}: "
         self.credentials.sudo = secret(self._ask(question))
         return bool(self.credentials.sudo)
 

@@ -1,4 +1,4 @@
-"""A Debian base image, made on this machine, for who names none in BASE_IMAGE."""
+"""A Debian base image, made on a host or on this machine, for who names none in BASE_IMAGE."""
 
 from __future__ import annotations
 
@@ -8,13 +8,17 @@ import shutil
 import tempfile
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 from pgha.commands import docker
-from pgha.commands.base import Command
+from pgha.commands.base import Command, Secret
 from pgha.errors import CommandFailed, Failed, PghaError, Refused
 from pgha.hosts.host import Host
 from pgha.hosts.relay import Moved, Silence, relay
+from pgha.hosts.root import Root, root_on
+from pgha.limits import DOCKER_S
+from pgha.settings.topology import LOCAL_HOST
 from pgha.waiting import Patience
 
 # Suites whose Release files expire: a mirror's copy may be older than that.
@@ -44,6 +48,43 @@ def require_our_kind(host: str, architecture: str, suite: str) -> None:
     )
 
 
+def tool_here() -> str | None:
+    """Return the program with which this machine can make a base."""
+    return next((tool for tool in ("mmdebstrap", "debootstrap") if shutil.which(tool)), None)
+
+
+def base_maker(host: Host, sudo: Secret) -> Root | None:
+    """Return root of a remote host that can make its own base; None if it cannot."""
+    if host.name == LOCAL_HOST:
+        return None
+    found = host.run(Command(("mmdebstrap", "--version")), timeout_s=DOCKER_S, check=False)
+    return root_on(host, sudo) if found.status == 0 else None
+
+
+# /var/tmp, since /tmp may be small, or forbid programs. Only a whole archive is imported.
+_THERE = (
+    "set -e; name=$1; shift; export TMPDIR=/var/tmp; tar=$(mktemp); trap 'rm -f \"$tar\"' EXIT; "
+    'trap "exit 1" HUP INT PIPE TERM; "$@" > "$tar"; docker image import "$tar" "$name"'
+)
+
+
+def base_there_command(root: Root, name: str, suite: str, *, any_age: bool = False) -> Command:
+    """Return the command with which a host makes the base, and gives it to its engine."""
+    making = mmdebstrap_command(suite, "-", any_age=any_age).words
+    return root.of(Command(("sh", "-c", _THERE, "base", name, *making)))
+
+
+def make_base_there(host: Host, root: Root, name: str, suite: str, report: Report) -> None:
+    """Have the host make Debian's `suite` as the image `name`. Raises Failed."""
+    report(f"Make {name} with mmdebstrap on {host.name}")
+    try:
+        _mmdebstrap(host, suite, partial(base_there_command, root, name, suite), report)
+    except Failed as failure:
+        # An old distribution does not know the keys with which that suite is signed.
+        failure.details += (f"BASE_IMAGE=debian:{suite} in the env file pulls a base instead.",)
+        raise
+
+
 def make_base(
     host: Host,
     name: str,
@@ -57,18 +98,19 @@ def make_base(
 
     Raises Refused where no tool for it is installed, Failed on the way.
     """
-    tool = next((tool for tool in ("mmdebstrap", "debootstrap") if shutil.which(tool)), None)
+    tool = tool_here()
     if tool is None:
         raise Refused(
             "Nothing on this machine can make a Debian base: install the package mmdebstrap, or "
             "name an image of Debian 13 or later in BASE_IMAGE.",
             next="apt-get install mmdebstrap",
+            details=("inv setup installs it on a host, which then makes the base itself.",),
         )
     report(f"Make {name} with {tool}")
     with tempfile.TemporaryDirectory(prefix="pgha-base-") as place:
         archive = f"{place}/base.tar"
         if tool == "mmdebstrap":
-            _mmdebstrap(local, suite, archive, report)
+            _mmdebstrap(local, suite, partial(mmdebstrap_command, suite, archive), report)
         else:
             what = _failure(suite)
             for command in _debootstrap_commands(suite, f"{place}/root", archive):
@@ -83,18 +125,17 @@ def make_base(
             raise answer
 
 
-def _mmdebstrap(local: Host, suite: str, archive: str, report: Report) -> None:
+def _mmdebstrap(local: Host, suite: str, command: Callable[..., Command], report: Report) -> None:
     what = _failure(suite)
     try:
-        run_watched(local, mmdebstrap_command(suite, archive), report, what, BASE_S)
+        run_watched(local, command(), report, what, BASE_S)
     except Failed:
         if suite not in TESTING:
             raise
         # Its status does not tell an expired Release file from other failures. Signatures are
         # still checked; what is given up is the notice that a mirror stands still.
         report("Once more, with a Release file of any age")
-        command = mmdebstrap_command(suite, archive, any_age=True)
-        run_watched(local, command, report, what, BASE_S)
+        run_watched(local, command(any_age=True), report, what, BASE_S)
 
 
 def _failure(suite: str) -> str:

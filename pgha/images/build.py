@@ -10,14 +10,15 @@ from functools import partial
 from typing import Protocol
 
 from pgha.commands import docker
-from pgha.commands.base import Command
+from pgha.commands.base import Command, Secret
 from pgha.commands.docker_answers import EngineInfo, ImageInfo
 from pgha.errors import Failed, PghaError, Refused
 from pgha.hosts.engine import engine_of, image_of
 from pgha.hosts.host import Host
 from pgha.hosts.relay import relay
+from pgha.hosts.root import NO_PASSWORD, Root
 from pgha.images import on_host as image
-from pgha.images.base import require_our_kind, run_watched
+from pgha.images.base import base_maker, require_our_kind, run_watched
 from pgha.images.inputs import base_name, base_suite, is_pulled
 from pgha.images.on_host import build_commands, build_inputs, image_name, node_files
 from pgha.images.plan import (
@@ -55,17 +56,18 @@ def build(
     dry_run: bool,
     *,
     fresh: bool = False,
+    sudo: Secret = NO_PASSWORD,
 ) -> Outcome:
     """See to it that every host has the same image; nothing is sent to those that have it.
 
-    fresh: it is made anew from the newest packages.
+    fresh: it is made anew from the newest packages. sudo: its password, to make a base.
 
     Raises Refused where nothing can be done, Failed where a host is without it in the end.
     """
     begun = time.monotonic()
-    seen = _look(reach, settings, topology)
-    plan, given = _planned(reach, seen, settings, fresh)
-    work = _Work(reach, settings, listener, seen, fresh)
+    seen = look_at_images(reach, settings, topology)
+    plan, given, maker = _planned(reach, seen, settings, fresh, sudo)
+    work = _Work(reach, settings, listener, seen, fresh, maker)
     if plan.stages and not dry_run:
         listener.planned(plan)
         work.do(plan, given)
@@ -75,22 +77,32 @@ def build(
     return Outcome(plan, tuple(work.done), unseen(topology), time.monotonic() - begun)
 
 
+def lacks_base(seen: tuple[HostImages, ...], settings: Settings) -> bool:
+    """Tell whether `build` would have to make a base, once every host has Docker."""
+    if is_pulled(settings) or settings.base_image or any(each.base for each in seen):
+        return False
+    digest = build_inputs(settings, node_files()).digest
+    return not any(each.image for each in seen) or delivery(seen, digest).make
+
+
 def _planned(
-    reach: Hosts, seen: tuple[HostImages, ...], settings: Settings, fresh: bool
-) -> tuple[Plan, Delivery | None]:
+    reach: Hosts, seen: tuple[HostImages, ...], settings: Settings, fresh: bool, sudo: Secret
+) -> tuple[Plan, Delivery | None, Root | None]:
     if is_pulled(settings):
-        return pull_plan(seen, settings), None
+        return pull_plan(seen, settings), None, None
     given = delivery(seen, build_inputs(settings, node_files()).digest, fresh=fresh)
     if given.source.image is not None and not given.make:
         given = with_unnamed(given, _having(reach, given.targets, given.source.image.id))
-    if given.make and given.source.base is None and not settings.base_image:
+    base = None if fresh and not settings.base_image else given.source.base
+    new_base = given.make and base is None and not settings.base_image
+    maker = base_maker(reach.host(given.source.node), sudo) if new_base else None
+    if new_base and maker is None and given.source.base is None:
         assert given.source.engine is not None
         kind, suite = given.source.engine.architecture, base_suite(settings)
         require_our_kind(given.source.host, kind, suite)
-    base = None if fresh and not settings.base_image else given.source.base
-    making = build_commands(settings, base, fresh=fresh) if given.make else ()
+    making = build_commands(settings, base, fresh=fresh, maker=maker) if given.make else ()
     plan = build_plan(given, making, settings)
-    return replace(plan, notes=(*about_pulling(settings), *plan.notes)), given
+    return replace(plan, notes=(*about_pulling(settings), *plan.notes)), given, maker
 
 
 def _having(reach: Hosts, hosts: tuple[HostImages, ...], image_id: str) -> set[str]:
@@ -100,7 +112,7 @@ def _having(reach: Hosts, hosts: tuple[HostImages, ...], image_id: str) -> set[s
     return {host for host, answer in answers.items() if isinstance(answer, ImageInfo)}
 
 
-def _look(reach: Hosts, settings: Settings, topology: Topology) -> tuple[HostImages, ...]:
+def look_at_images(reach: Hosts, settings: Settings, topology: Topology) -> tuple[HostImages, ...]:
     """What every host has; all questions to all of them at once."""
     first = {n.host: n.name for n in reversed(topology.nodes)}
     names = {"image": image_name(settings)}
@@ -142,6 +154,7 @@ class _Work:
     listener: Listener
     seen: tuple[HostImages, ...]
     fresh: bool = False
+    maker: Root | None = None
     done: list[StepDone] = field(default_factory=list)
     failed: dict[str, PghaError] = field(default_factory=dict)
     over: threading.Event = field(default_factory=threading.Event)
@@ -198,7 +211,9 @@ class _Work:
     def _make(self, step: Step) -> None:
         host, moved = self.reach.host(step.node), self.listener.moved
         said = self.listener.said
-        result = image.build(host, self.settings, said, fresh=self.fresh, moved=moved)
+        result = image.build(
+            host, self.settings, said, fresh=self.fresh, moved=moved, maker=self.maker
+        )
         self._answered(step, result.seconds)
 
     def _run(self, stage: Stage, *, pushes: bool) -> None:

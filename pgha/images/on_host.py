@@ -15,7 +15,15 @@ from pgha.hosts.engine import engine_of, image_of
 from pgha.hosts.host import Host
 from pgha.hosts.local import LocalHost
 from pgha.hosts.relay import Moved, Silence, unmoved
-from pgha.images.base import make_base, mmdebstrap_command, require_our_kind, run_watched
+from pgha.hosts.root import Root
+from pgha.images.base import (
+    base_there_command,
+    make_base,
+    make_base_there,
+    mmdebstrap_command,
+    require_our_kind,
+    run_watched,
+)
 from pgha.images.inputs import (
     BASE_LABEL,
     BUILD_LABEL,
@@ -73,24 +81,26 @@ def silence(settings: Settings) -> Silence:
 
 
 def build_commands(
-    settings: Settings, base: ImageInfo | None, *, fresh: bool = False
+    settings: Settings, base: ImageInfo | None, *, fresh: bool = False, maker: Root | None = None
 ) -> tuple[Command, ...]:
     """What `build` would run where it builds. base: the one that the host has. fresh: no step's
-    earlier result is used.
+    earlier result is used. maker: as in `build`.
 
     `base.tar` stands for a temporary file.
     """
     inputs = build_inputs(settings, node_files())
     labels = _labels(inputs, base) if base is not None else {BUILD_LABEL: inputs.digest}
-    first = () if base is not None else _base_commands(settings)
+    first = () if base is not None else _base_commands(settings, maker)
     made = docker.build(inputs.context, inputs.tag, labels=labels, cached=not fresh)
     return (*first, made)
 
 
-def _base_commands(settings: Settings) -> tuple[Command, ...]:
+def _base_commands(settings: Settings, maker: Root | None) -> tuple[Command, ...]:
     name = base_name(settings)
     if settings.base_image:
         return (docker.pull(name),)
+    if maker is not None:
+        return (base_there_command(maker, name, base_suite(settings)),)
     make = mmdebstrap_command(base_suite(settings), "base.tar")
     return make, docker.import_image(b"", name)
 
@@ -108,19 +118,23 @@ def build(
     local: Host | None = None,
     fresh: bool = False,
     moved: Moved = unmoved,
+    maker: Root | None = None,
 ) -> BuildResult:
     """See to it that the host's engine has the image; a no-op where it has what would be built.
 
     local: the machine we run on, where a base is made. fresh: base and packages are fetched anew.
-    moved: told how far a base is on its way. Raises Refused where no engine answers or nothing can
-    make a base, Failed on the way.
+    moved: told how far a base is on its way. maker: root of the host, if that makes the base.
+    Raises Refused where no engine answers or nothing can make a base, Failed on the way.
     """
     started = time.monotonic()
     engine_of(host)
     if is_pulled(settings):
         before, after = _pull_published(host, settings, report)
     else:
-        before, after = _build_ours(host, settings, report, local or LocalHost(), fresh, moved)
+        base = ensure_base(
+            host, settings, report, local=local, fresh=fresh, moved=moved, maker=maker
+        )
+        before, after = _build_ours(host, settings, report, base, fresh)
     changed = before is None or before.id != after.id
     return BuildResult(image_name(settings), after.id, changed, time.monotonic() - started)
 
@@ -164,11 +178,10 @@ def told(failure: Failed) -> tuple[str, ...]:
 
 
 def _build_ours(
-    host: Host, settings: Settings, report: Report, local: Host, fresh: bool, moved: Moved
+    host: Host, settings: Settings, report: Report, base: ImageInfo, fresh: bool
 ) -> tuple[ImageInfo | None, ImageInfo]:
     """The image before, and after."""
     inputs = build_inputs(settings, node_files())
-    base = ensure_base(host, settings, report, local=local, fresh=fresh, moved=moved)
     before = image_of(host, inputs.tag)
     labels = _labels(inputs, base)
     current = before is not None and labels.items() <= before.labels.items()
@@ -190,8 +203,9 @@ def ensure_base(
     local: Host | None = None,
     fresh: bool = False,
     moved: Moved = unmoved,
+    maker: Root | None = None,
 ) -> ImageInfo:
-    """The base is there: pulled where the operator named one, else made on this machine.
+    """The base is there: pulled where the operator named one, else made by `maker`, or here.
 
     Raises Refused where nothing here can make one that runs there, Failed on the way.
     """
@@ -210,6 +224,8 @@ def ensure_base(
                 "one, or leave BASE_IMAGE empty to have a base made.",
                 details=told(failure),
             ) from failure
+    elif maker is not None:
+        make_base_there(host, maker, name, base_suite(settings), report)
     else:
         suite, limits = base_suite(settings), silence(settings)
         require_our_kind(host.name, engine_of(host).architecture, suite)

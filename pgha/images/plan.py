@@ -106,8 +106,7 @@ def build_plan(given: Delivery, making: tuple[Command, ...], settings: Settings)
         return Plan(f"The image {name} is up to date.")
     make = _step(f"Make the image {name} on {source.host}", source, *making)
     title = f"Make the image {name}" if given.make else f"Bring the image {name} to every host"
-    # The first command alone is not Docker's where it is to be run here.
-    sends_base = given.make and making[0].words[0] != "docker" and source.host != LOCAL_HOST
+    sends_base = given.make and making[0].words[0] == "mmdebstrap" and source.host != LOCAL_HOST
     return Plan(
         title,
         stages(

@@ -189,6 +189,7 @@ class Plan:
     loses: what may be lost; where it says something, an operator is asked first.
     notes: what people should know before or afterwards, one sentence each.
     changes: for `apply`, what will be another one than now; None for all other commands.
+    to_type: what the operator types to confirm; "": a yes is enough.
     """
 
     title: str
@@ -196,6 +197,7 @@ class Plan:
     loses: str = ""
     notes: tuple[str, ...] = ()
     changes: tuple[Change, ...] | None = None
+    to_type: str = ""
 
     @property
     def steps(self) -> Iterator[Step]:

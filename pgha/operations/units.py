@@ -11,11 +11,12 @@ from dataclasses import dataclass
 from functools import partial
 
 from pgha.commands import docker
-from pgha.commands.base import Command
+from pgha.commands.base import Command, Secret
 from pgha.commands.docker_answers import parse_ps
 from pgha.errors import Failed, PghaError, Refused
 from pgha.hosts.host import Host
 from pgha.hosts.reach import Reach
+from pgha.hosts.root import NO_PASSWORD, Root, root_on
 from pgha.limits import DOCKER_S, SURVEY_S
 from pgha.operations.conditions import anything
 from pgha.operations.execute import Listener, Outcome, World, execute, unseen
@@ -47,7 +48,8 @@ class Unit:
 @dataclass(frozen=True)
 class HostUnits:
     """What one host says. booted: systemd runs it. as_root: the words that make a command root's
-    (none where we are root); None: there are none. containers: name → whether it runs."""
+    (none where we are root); None: there are none. containers: name → whether it runs.
+    password: what those words read."""
 
     host: str
     booted: bool
@@ -55,6 +57,7 @@ class HostUnits:
     docker: str
     containers: tuple[tuple[str, bool], ...]
     units: tuple[tuple[str, Unit], ...]
+    password: Secret = NO_PASSWORD
 
     def unit(self, name: str) -> Unit:
         return dict(self.units).get(name, Unit())
@@ -125,7 +128,7 @@ def _require(facts: HostUnits, remove: bool) -> None:
     raise Refused(
         f"Only root can change systemd units, and pgha is not root on {facts.host}: nothing was "
         "changed.",
-        details=("Log in as root there (SSH configuration), or allow sudo without a password.",),
+        details=("Log in as root there (SSH configuration), or set SUDO_PASSWORD.",),
         next=f"inv units{flag}",
     )
 
@@ -174,8 +177,7 @@ def _removal(node: Node, facts: HostUnits) -> Step | None:
 def _step(title: str, node: Node, commands: Sequence[Command], facts: HostUnits) -> Step | None:
     if not commands:
         return None
-    words = facts.as_root or ()
-    run = Run(tuple(Command((*words, *c.words), c.stdin) for c in commands), UNIT_S)
+    run = Run(tuple(map(Root(facts.as_root or (), facts.password).of, commands)), UNIT_S)
     return Step(title, node.name, anything(), run, anything())
 
 
@@ -199,14 +201,18 @@ def units(
     *,
     remove: bool,
     dry_run: bool,
+    hosts: Sequence[str] | None = None,
+    password: Secret = NO_PASSWORD,
 ) -> Outcome:
     """Install the units, or take them away; read back what came of it.
 
+    hosts: None: all. password: sudo's.
     Raises Refused (nothing was changed), Failed on the way.
     """
 
     def planned() -> Plan:
-        return plan_units(provision, _look(reach, provision), remove=remove)
+        seen = look_at_units(reach, provision.topology, hosts, password)
+        return plan_units(provision, seen, remove=remove)
 
     plan, state = planned(), unseen(provision.topology)
     if dry_run or not plan.stages:
@@ -222,11 +228,16 @@ def units(
     return outcome
 
 
-def _look(reach: Reach, provision: Provision) -> tuple[HostUnits, ...]:
-    """Every host. Raises the error of the first one that does not answer."""
-    topology = provision.topology
+def look_at_units(
+    reach: Reach,
+    topology: Topology,
+    hosts: Sequence[str] | None = None,
+    password: Secret = NO_PASSWORD,
+) -> tuple[HostUnits, ...]:
+    """Ask these hosts (None: all). Raises the error of the first one that does not answer."""
+    names = topology.hosts if hosts is None else hosts
     first = {n.host: reach.host(n.name) for n in reversed(topology.nodes)}
-    jobs = {name: partial(_look_at, first[name], topology, name) for name in topology.hosts}
+    jobs = {name: partial(_look_at, first[name], topology, name, password) for name in names}
     answers = at_once(jobs, timeout_s=SURVEY_S + DOCKER_S)
     for answer in answers.values():
         if isinstance(answer, PghaError):
@@ -234,7 +245,7 @@ def _look(reach: Reach, provision: Provision) -> tuple[HostUnits, ...]:
     return tuple(a for a in answers.values() if isinstance(a, HostUnits))
 
 
-def _look_at(host: Host, topology: Topology, name: str) -> HostUnits:
+def _look_at(host: Host, topology: Topology, name: str, password: Secret) -> HostUnits:
     def ask(*words: str) -> tuple[int, str]:
         answer = host.run(Command(words), timeout_s=UNIT_S, check=False)
         return answer.status, answer.stdout
@@ -245,8 +256,7 @@ def _look_at(host: Host, topology: Topology, name: str) -> HostUnits:
     told = host.run(docker.ps({CLUSTER_LABEL: topology.cluster}), timeout_s=DOCKER_S)
     # sd_booted(3): that directory is there where systemd is the init, and nowhere else.
     booted = holds("test", "-d", "/run/systemd/system")
-    root = ask("id", "-u")[1].strip() == "0"
-    sudo = root or holds("sudo", "-n", "true")
+    root = root_on(host, password)
     found = list[tuple[str, Unit]]()
     for unit in (unit_name(n) for n in topology.nodes if n.host == name):
         status, text = ask("cat", f"{DIRECTORY}/{unit}")
@@ -258,8 +268,9 @@ def _look_at(host: Host, topology: Topology, name: str) -> HostUnits:
     return HostUnits(
         name,
         booted,
-        () if root else ("sudo", "-n") if sudo else None,
+        root.words if root else None,
         ask("sh", "-c", "command -v docker")[1].strip() or "/usr/bin/docker",
         tuple((line.name, line.state == "running") for line in parse_ps(told.stdout)),
         tuple(found),
+        root.password if root else NO_PASSWORD,
     )

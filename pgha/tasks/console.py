@@ -253,9 +253,16 @@ class Printer:
             )
         self.say(f"{plan.title}.")
         self.say(sentence(plan.loses), RED)
-        print("Go on? [y/N] ", end="", file=self.err, flush=True)
-        if sys.stdin.readline().strip().lower() not in ("y", "yes"):
+        question = f"To go on, type {plan.to_type}: " if plan.to_type else "Go on? [y/N] "
+        print(question, end="", file=self.err, flush=True)
+        answer = sys.stdin.readline().strip()
+        if plan.to_type and answer != plan.to_type:
+            # No advice of --yes here: a slip must not lead past the question.
+            raise Refused(f"You did not type {plan.to_type}; nothing was changed.", next=AGAIN)
+        if not plan.to_type and answer.lower() not in ("y", "yes"):
             raise Refused("You did not answer yes; nothing was changed.", next=yes)
+        if self._progress is not None:
+            self._progress.reopen()
         return True
 
     def say(self, line: str, style: str = "") -> None:

@@ -125,6 +125,11 @@ class Progress(Listener):
                 for title in self._running:
                     self._line(f"  ✗ {title}", RED)
 
+    def reopen(self) -> None:
+        """Animate again, after a question was answered."""
+        with self._lock:
+            self._closed = False
+
     @property
     def _columns(self) -> int:
         return shutil.get_terminal_size((80, 24)).columns

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pgha.cluster.context import Context
 from pgha.images.build import build
 from pgha.operations.execute import Outcome
-from pgha.operations.units import units
+from pgha.operations.units import look_at_units, units
 
 
 def build_image(context: Context, *, fresh: bool, dry_run: bool) -> Outcome:
@@ -14,7 +14,10 @@ def build_image(context: Context, *, fresh: bool, dry_run: bool) -> Outcome:
     access.admit()
     with changing.locked("build", dry_run=dry_run):
         listener = changing.guarded()
-        return build(access.reach, access.settings, access.topology, listener, dry_run, fresh=fresh)
+        settings, sudo = access.settings, access.credentials.sudo
+        return build(
+            access.reach, settings, access.topology, listener, dry_run, fresh=fresh, sudo=sudo
+        )
 
 
 def install_units(context: Context, *, remove: bool, dry_run: bool) -> Outcome:
@@ -22,7 +25,16 @@ def install_units(context: Context, *, remove: bool, dry_run: bool) -> Outcome:
     access, changing = context.access, context.changing
     access.admit()
     with changing.locked("units", dry_run=dry_run):
+        if access.can_ask_for_sudo:
+            seen = look_at_units(access.reach, access.topology)
+            access.ask_for_sudo(h.host for h in seen if h.booted and h.as_root is None)
         listener = changing.guarded()
         return units(
-            access.reach, access.provision, access.world, listener, remove=remove, dry_run=dry_run
+            access.reach,
+            access.provision,
+            access.world,
+            listener,
+            remove=remove,
+            dry_run=dry_run,
+            password=access.credentials.sudo,
         )

@@ -1,4 +1,4 @@
-"""`build`, `init`, `start`, `stop`."""
+"""`setup`, `build`, `init`, `start`, `stop`."""
 
 from __future__ import annotations
 
@@ -16,6 +16,30 @@ if TYPE_CHECKING:
     from pgha.operations.execute import Outcome
 
 BACKUP = "backup:"
+
+
+@cluster_task(
+    "setup",
+    group=Group.SETUP,
+    examples={
+        "setup -e prod": "Install Docker, build the image, create the cluster and its units.",
+        "setup --dry-run -e prod": "Check the hosts, and show what is lacking.",
+    },
+)
+def setup(
+    c: Context,
+    env: str | None = None,
+    dry_run: bool = False,
+    yes: bool = False,
+    json: bool = False,
+) -> Work:
+    """Take bare hosts to a healthy cluster that starts at boot.
+
+    Checks every host, and asks before it installs Docker from the packages of Debian or Ubuntu;
+    that needs root or sudo. Then it does what is lacking of `build`, `init` and `units`. A cluster
+    that exists is started if it is stopped, and never changed: `apply` does that.
+    """
+    return changes(lambda cluster, how: cluster.setup(dry_run=how.dry_run, confirm=how.confirm))
 
 
 @cluster_task(

@@ -1,0 +1,179 @@
+"""What `setup` installs and starts on which host, and what keeps it from that. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from pgha.advice import AGAIN
+from pgha.checks.system import System
+from pgha.commands.base import Command
+from pgha.errors import Refused
+from pgha.limits import APT_LOCK_S, INSTALL_S
+from pgha.operations.conditions import anything
+from pgha.operations.plan import Plan, Run, Step, stages
+from pgha.settings.topology import LOCAL_HOST, Node, Topology
+
+DISTRIBUTIONS = ("debian", "ubuntu")
+_DOCKER = frozenset(("docker.io", "docker-cli", "containerd", "runc"))
+_QUIETLY = ("env", "DEBIAN_FRONTEND=noninteractive")
+_APT = (*_QUIETLY, "apt-get", "-q", "-o", f"DPkg::Lock::Timeout={APT_LOCK_S:.0f}")
+# Nothing of the host's is removed for ours, and a file that somebody has edited stays.
+_INSTALL = (
+    *("install", "-y", "--no-install-recommends", "--no-remove"),
+    *("-o", "Dpkg::Options::=--force-confold"),
+)
+
+
+@dataclass(frozen=True)
+class Needs:
+    """base_on: the host that has to make a base image; "": none. base_here: this machine could
+    make it instead. units: the hosts that lack a unit."""
+
+    base_on: str = ""
+    base_here: bool = False
+    units: frozenset[str] = frozenset()
+
+
+def packages(system: System, topology: Topology, needs: Needs) -> tuple[str, ...]:
+    """Return the packages that a host lacks, by their names in its distribution."""
+    found = list[str]()
+    has, cut_off = system.programs, bool(system.unfinished & _DOCKER)
+    if cut_off or (system.engine is None and not {"docker", "dockerd"} <= has):
+        found += ("docker.io", *["docker-cli"] * _has_own_client(system), "ca-certificates")
+        # With AppArmor in the kernel, Docker starts no container without its tools.
+        found += ["apparmor"] * (system.apparmor and "apparmor_parser" not in has)
+    nodes = (n for n in topology.nodes if n.host == system.host)
+    if "ip" not in has and any(n.outside and n.outside.is_interface for n in nodes):
+        found.append("iproute2")
+    if needs.base_on == system.host and _lacks_base_tool(system, needs):
+        found += ("mmdebstrap", *["debian-archive-keyring"] * (system.id != "debian"))
+    return tuple(found)
+
+
+def _has_own_client(system: System) -> bool:
+    """From Debian 13 on `docker` is a package of its own. Testing has no version."""
+    major = system.version.partition(".")[0]
+    return system.id == "debian" and not (major.isdigit() and int(major) < 13)
+
+
+def _lacks_base_tool(system: System, needs: Needs) -> bool:
+    if system.host == LOCAL_HOST:
+        return not needs.base_here
+    can_install = system.id in DISTRIBUTIONS and system.root is not None
+    lacks = "mmdebstrap" not in system.programs or "mmdebstrap" in system.unfinished
+    return lacks and (can_install or not needs.base_here)
+
+
+def wants_root(system: System, topology: Topology, needs: Needs) -> bool:
+    """Tell whether anything is to be done there that only root can do."""
+    others = system.engine is None or system.host == needs.base_on != LOCAL_HOST
+    units = system.booted and system.host in needs.units
+    return others or units or bool(packages(system, topology, needs))
+
+
+def installation(systems: Sequence[System], topology: Topology, needs: Needs) -> Plan:
+    """Plan what gives every host its packages and a Docker engine that answers.
+
+    Raises Refused with everything that is in the way, on any host.
+    """
+    wanted = {s.host: packages(s, topology, needs) for s in systems}
+    found = [each for s in systems for each in _obstacles(s, wanted[s.host], needs)]
+    if found:
+        raise together(found)
+    first = {n.host: n for n in reversed(topology.nodes)}
+    places = dict[tuple[str, ...], list[str]]()
+    for host in filter(wanted.get, wanted):
+        places.setdefault(wanted[host], []).append(host)
+    asked = "; ".join(f"{', '.join(names)} on {', '.join(on)}" for names, on in places.items())
+    return Plan(
+        "Prepare the hosts",
+        stages(
+            tuple(_install(s, first[s.host], wanted[s.host]) for s in systems if wanted[s.host]),
+            tuple(_start(s, first[s.host]) for s in systems if s.engine is None),
+        ),
+        loses=asked and f"These packages will be installed, with what they depend on: {asked}.",
+    )
+
+
+def together(found: Sequence[Refused]) -> Refused:
+    """Return one refusal for all. Its next command is that of the first."""
+    first, *others = found
+    lines = (*first.details, *(line for e in others for line in (e.message, *e.details)))
+    details = (*dict.fromkeys(lines), "Nothing was changed.")
+    return Refused(first.message, next=first.next or AGAIN, details=details)
+
+
+def _obstacles(system: System, wanted: tuple[str, ...], needs: Needs) -> Iterator[Refused]:
+    host, engine = system.host, system.engine
+    if engine is not None and engine.too_old:
+        yield Refused(f"{host} has Docker {engine.version}: install {engine.too_old} or later.")
+    if wanted and system.id not in DISTRIBUTIONS:
+        yield _other_distribution(system, wanted)
+    elif system.root is None and (wanted or engine is None):
+        yield _no_root(system, f"install {', '.join(wanted)}" if wanted else "use Docker")
+    elif system.root is None and system.booted and host in needs.units and host != LOCAL_HOST:
+        refusal = _no_root(system, "install a systemd unit")
+        refusal.details += ("inv build and inv init make a cluster that does not start at boot.",)
+        yield refusal
+    elif wanted and system.apt_holder:
+        yield Refused(
+            f"On {host}, {system.apt_holder} holds apt's lock: wait until it has ended.",
+            details=("A new host often installs updates for its first minutes.",),
+        )
+
+
+def _other_distribution(system: System, wanted: tuple[str, ...]) -> Refused:
+    runs = f"{system.host} runs {system.title}, and pgha installs only on Debian and Ubuntu"
+    if wanted[0] == "mmdebstrap":
+        return Refused(
+            f"{runs}: without mmdebstrap it needs BASE_IMAGE in the env file.",
+            next="BASE_IMAGE=debian:trixie inv setup",
+        )
+    what = "Docker Engine" if "docker.io" in wanted else wanted[0]
+    return Refused(f"{runs}: install {what} there yourself.")
+
+
+def _no_root(system: System, purpose: str) -> Refused:
+    sentence = f"pgha needs root on {system.host} to {purpose}, and {system.user} is not root"
+    if "sudo" not in system.programs:
+        return Refused(f"{sentence}. There is no sudo: log in as root, or install sudo.")
+    return Refused(
+        f"{sentence}. sudo does not allow it, or wants another password.",
+        details=("Type that at a terminal, or set SUDO_PASSWORD; or log in as root.",),
+    )
+
+
+def _install(system: System, node: Node, wanted: tuple[str, ...]) -> Step:
+    finish = (*_QUIETLY, "dpkg", "--configure", "--pending", "--force-confold")
+    commands = (
+        (*_APT, "update"),
+        # dpkg cannot finish a package whose dependencies are not unpacked yet; apt then can.
+        *[("sh", "-c", '"$@" || true', "finish", *finish)] * bool(system.unfinished),
+        (*_APT, *_INSTALL, *["--fix-broken"] * bool(system.unfinished), *wanted),
+    )
+    title = f"Install {', '.join(wanted)} on {system.host}"
+    return _step(title, system, node, commands, f"apt could not install on {system.host}.")
+
+
+def _start(system: System, node: Node) -> Step:
+    start = ("systemctl", "enable", "--now", "docker.service")
+    commands = [start if system.booted else ("service", "docker", "start")]
+    title = f"Start Docker on {system.host}"
+    if lacks_group(system):
+        commands.append(("usermod", "--append", "--groups", "docker", system.user))
+        title += f", and let {system.user} use it"
+    return _step(title, system, node, commands, f"Docker does not start on {system.host}.")
+
+
+def lacks_group(system: System) -> bool:
+    """Tell whether the login may not use Docker: on this machine we do not call it by sudo."""
+    return system.host == LOCAL_HOST and system.user != "root" and "docker" not in system.groups
+
+
+def _step(
+    title: str, system: System, node: Node, commands: Sequence[tuple[str, ...]], fails: str
+) -> Step:
+    assert system.root is not None
+    run = Run(tuple(system.root.of(Command(words)) for words in commands), INSTALL_S, fails=fails)
+    return Step(title, node.name, anything(), run, anything())
