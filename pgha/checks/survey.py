@@ -74,7 +74,7 @@ def survey_networks(reach: Reach, provision: Provision) -> Site:
         return HostFacts(
             node.host,
             engine=engine,
-            networks=_networks(host),
+            networks=all_networks(host),
             swarm_nodes=listed,
             asks=tuple(_asks(host, containers)),
         )
@@ -100,7 +100,7 @@ def _host(reach: Reach, provision: Provision, node: Node, more: tuple[str, ...])
         return HostFacts(node.host, engine=engine, image=True)
     present = host.run(docker.image_inspect(provision.image), timeout_s=DOCKER_S, check=False)
     image = bool(parse_images(present.stdout)) if present.status == 0 else False
-    containers, cluster = _containers(host), provision.topology.cluster
+    containers, cluster = all_containers(host), provision.topology.cluster
     facts = HostFacts(
         node.host,
         engine=engine,
@@ -108,13 +108,13 @@ def _host(reach: Reach, provision: Provision, node: Node, more: tuple[str, ...])
         containers=tuple((name, c.labels.get(CLUSTER_LABEL, "")) for name, c in containers.items()),
         in_use=tuple(_in_use(containers.values(), cluster)),
         mounted=tuple((name, path) for name, c in containers.items() for path in c.mounts.values()),
-        networks=_networks(host),
+        networks=all_networks(host),
         swarm_nodes=_swarm_nodes(host) if engine.swarm.manager else (),
     )
     return _directories(host, provision, node, facts, more) if image else facts
 
 
-def _containers(host: Host) -> Mapping[str, ContainerInfo]:
+def all_containers(host: Host) -> Mapping[str, ContainerInfo]:
     """Every container by its name, whoever's it is: a name in use is in the way."""
     names = host.run(docker.container_names(), timeout_s=DOCKER_S).stdout.split()
     if not names:
@@ -138,7 +138,7 @@ def _in_use(containers: Iterable[ContainerInfo], cluster: str) -> Iterator[tuple
             yield from ((container.name, source) for source in container.mounts.values())
 
 
-def _networks(host: Host) -> tuple[NetworkInfo, ...]:
+def all_networks(host: Host) -> tuple[NetworkInfo, ...]:
     names = parse_network_list(host.run(docker.network_list(), timeout_s=DOCKER_S).stdout)
     answer = host.run(docker.network_inspect(*names), timeout_s=DOCKER_S, check=False)
     return tuple(parse_networks(answer.stdout).values())

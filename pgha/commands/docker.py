@@ -249,6 +249,16 @@ def image_inspect(*names: str) -> Command:
     return _docker("image", "inspect", "--format", _WHOLE, *names)
 
 
+def image_ids(label: str) -> Command:
+    """List the ids of images that have this label, named or not, one a line."""
+    return _docker("image", "ls", "--quiet", "--no-trunc", "--filter", f"label={label}")
+
+
+def image_remove(*ids: str) -> Command:
+    """Remove images; the engine refuses one that a container uses."""
+    return _docker("image", "rm", *ids)
+
+
 def image_tag(image: str, tag: str) -> Command:
     """One more name for an image."""
     return _docker("image", "tag", image, tag)

@@ -7,7 +7,7 @@ API 1.41 to 1.52): `documents` reads what one of them leaves out as empty.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from pgha.commands.documents import (
     Table,
@@ -97,12 +97,13 @@ class NetworkInfo:
 
 @dataclass(frozen=True)
 class ImageInfo:
-    """What `image inspect` says."""
+    """What `image inspect` says. created: RFC 3339."""
 
     id: str
     tags: tuple[str, ...]
     labels: Mapping[str, str]
     size_bytes: int
+    created: str = field(default="", compare=False)
 
 
 @dataclass(frozen=True)
@@ -197,6 +198,7 @@ def parse_images(text: str) -> tuple[ImageInfo, ...]:
             tags=tuple(str(tag) for tag in items(document, "RepoTags")),
             labels=texts_of(table(document, "Config"), "Labels"),
             size_bytes=number(document, "Size"),
+            created=text_of(document, "Created"),
         )
         for document in documents(text)
     )

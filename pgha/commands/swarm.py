@@ -7,7 +7,7 @@ way. `xargs` puts what it reads behind the command's words.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from pgha.commands.base import Command
 
@@ -58,6 +58,22 @@ def label(labels: Mapping[str, str]) -> Command:
     """Label the host whose id is read from standard input; on a manager."""
     added = (word for key, value in labels.items() for word in ("--label-add", f"{key}={value}"))
     return Command((*FED, "node", "update", *added))
+
+
+def unlabel(node_id: str, keys: Sequence[str]) -> Command:
+    """Take labels from a host, which must have them; on a manager."""
+    removed = (word for key in keys for word in ("--label-rm", key))
+    return Command(("docker", "node", "update", *removed, node_id))
+
+
+def node_ids() -> Command:
+    """List the ids of the Swarm's hosts, one a line; on a manager."""
+    return Command(("docker", "node", "ls", "--quiet"))
+
+
+def inspect(*node_ids: str) -> Command:
+    """Print all about these hosts (`parse_labels`); on a manager."""
+    return Command(("docker", "node", "inspect", "--format", "{{json .}}", *node_ids))
 
 
 def nodes() -> Command:

@@ -5,7 +5,17 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from pgha.commands.documents import Table, documents, flag, name_of, number, rows, table, text_of
+from pgha.commands.documents import (
+    Table,
+    documents,
+    flag,
+    name_of,
+    number,
+    rows,
+    table,
+    text_of,
+    texts_of,
+)
 
 
 @dataclass(frozen=True)
@@ -63,6 +73,13 @@ def read_swarm(document: Table) -> SwarmInfo:
 def parse_own_state(text: str) -> str:
     """The answer to `swarm.own_state`: `ready`, `down`, …; "" where there is none."""
     return next((text_of(table(node, "Status"), "State") for node in documents(text)), "")
+
+
+def parse_labels(text: str) -> dict[str, Mapping[str, str]]:
+    """Read the answer to `swarm.inspect`: each host's labels, by its id."""
+    return {
+        name_of(node, "ID"): texts_of(table(node, "Spec"), "Labels") for node in documents(text)
+    }
 
 
 def parse_swarm_nodes(text: str) -> tuple[SwarmNode, ...]:

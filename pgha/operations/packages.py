@@ -158,7 +158,7 @@ def _install(system: System, node: Node, wanted: tuple[str, ...]) -> Step:
 
 def _start(system: System, node: Node) -> Step:
     start = ("systemctl", "enable", "--now", "docker.service")
-    commands = [start if system.booted else ("service", "docker", "start")]
+    commands: list[tuple[str, ...]] = [start if system.booted else ("service", "docker", "start")]
     title = f"Start Docker on {system.host}"
     if lacks_group(system):
         commands.append(("usermod", "--append", "--groups", "docker", system.user))

@@ -6,6 +6,7 @@ what is as it should be is left alone, and no container is stopped or started.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -93,7 +94,7 @@ def plan_units(provision: Provision, seen: Sequence[HostUnits], *, remove: bool 
     for facts in seen:
         for node in (n for n in provision.topology.nodes if n.host == facts.host):
             if remove:
-                step = _removal(node, facts)
+                step = _removal(node, facts, provision.topology.cluster)
             else:
                 step = _installation(provision, node, facts)
                 notes += _notes(node, facts)
@@ -158,12 +159,16 @@ def _installation(provision: Provision, node: Node, facts: HostUnits) -> Step | 
     return _step(f"Install {name} on {facts.host}", node, commands, facts)
 
 
-def _removal(node: Node, facts: HostUnits) -> Step | None:
+def _removal(node: Node, facts: HostUnits, cluster: str) -> Step | None:
     """The file goes before the unit is stopped: what it has no file for has no ExecStop, and so the
     container goes on."""
     name = unit_name(node)
     unit = facts.unit(name)
     commands = list[Command]()
+    # The cluster `a` with the node `b-c` has the same unit as `a-b` with `c`.
+    named = re.search(r"^Description=pgha node \S+ of (\S+)$", unit.text or "", re.MULTILINE)
+    if named and named[1] != cluster:
+        return None
     if facts.booted and unit.text is not None:
         commands.append(Command(("systemctl", "disable", name)))
         commands.append(Command(("rm", f"{DIRECTORY}/{name}")))

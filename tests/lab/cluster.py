@@ -181,6 +181,17 @@ def four_hosts(name: str) -> Iterator[Lab]:
         lab.down()
 
 
+@contextmanager
+def bare_hosts(name: str) -> Iterator[Lab]:
+    """A lab of its own, whose three hosts have SSH, sudo and systemd, and no Docker."""
+    lab = Lab(f"{PREFIX}-{name}")
+    try:
+        lab.up(3, bare=True)
+        yield lab
+    finally:
+        lab.down()
+
+
 C = TypeVar("C", bound=OnLab)
 
 

@@ -11,7 +11,7 @@ from lab import Lab
 from tests.client.engine import ship
 from tests.integration.image import IMAGE, PREFIX
 from tests.integration.real_cluster import ROOT
-from tests.lab.cluster import LabCluster, engine_of, four_hosts
+from tests.lab.cluster import LabCluster, bare_hosts, engine_of, four_hosts
 from tests.lab.hosts import Hosts
 
 
@@ -30,6 +30,13 @@ def lab() -> Iterator[Lab]:
 def four() -> Iterator[Lab]:
     """Four hosts with the image, for clusters with clients."""
     with four_hosts("four") as made:
+        yield made
+
+
+@pytest.fixture
+def bare() -> Iterator[Lab]:
+    """Three hosts without Docker, for one test. `setup` builds the image there: minutes."""
+    with bare_hosts("bare") as made:
         yield made
 
 

@@ -50,6 +50,7 @@ class Engine(Host):
         self.insecure = ["registry:5000"]
         self.architecture = "x86_64"
         self.silent = False
+        self.has_mmdebstrap = False
         self.broken: set[str] = set()
         self.stalls_after: int | None = None
         self.ran: list[str] = []
@@ -63,6 +64,10 @@ class Engine(Host):
 
     def _answer(self, words: tuple[str, ...]) -> tuple[int, str]:
         match words:
+            case ("mmdebstrap", "--version"):
+                return (0 if self.has_mmdebstrap else 127), ""
+            case ("id", "-u"):
+                return 0, "0"
             case ("docker", "info", *_):
                 return 0, json.dumps(self._info())
             case ("docker", "image", "inspect", *_, name):

@@ -2,19 +2,129 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from datetime import timedelta
+import contextlib
+import json
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime, timedelta
+from functools import partial
 
+from pgha.advice import AGAIN
+from pgha.checks.inventory import Inventory, on_directories, take_stock
 from pgha.cluster.changing import Confirm
+from pgha.cluster.connections import Access
 from pgha.cluster.context import Context
+from pgha.commands import docker
+from pgha.commands.docker_answers import parse_images
+from pgha.errors import Failed, PghaError, Refused, Usage
+from pgha.images.inputs import BUILD_LABEL
+from pgha.limits import DIRECTORIES_S, DOCKER_S
+from pgha.operations.cleanup import prune as planning
+from pgha.operations.cleanup.ownership import nodes_on, objections
+from pgha.operations.cleanup.prune import Leftover
+from pgha.operations.create.times import time_of
+from pgha.operations.execute import execute, unseen
+from pgha.operations.packages import together
+from pgha.waiting import at_once
 
 
 @dataclass(frozen=True)
 class Pruned:
-    """What there is, and what was removed."""
+    """What there is, and what was removed.
+
+    found: all, as it was before. removed: those that are gone; in a dry run, that would go.
+    unseen: a sentence for each host or directory that could not be looked at.
+    """
+
+    cluster: str
+    found: tuple[Leftover, ...]
+    removed: tuple[Leftover, ...] = ()
+    unseen: tuple[str, ...] = ()
+
+    def as_dict(self) -> dict[str, object]:
+        """Return the document of `prune --json`."""
+        return {
+            "ok": not self.unseen,
+            "cluster": self.cluster,
+            "found": [{**each.as_dict(), "removed": each in self.removed} for each in self.found],
+            "unseen": list(self.unseen),
+        }
 
 
 def prune(
     context: Context, older_than: str | timedelta | None, *, dry_run: bool, confirm: Confirm | None
 ) -> Pruned:
-    raise NotImplementedError
+    """Raises Usage for an age that is none, Refused if no host answers or nobody confirms."""
+    access, limit = context.access, None if older_than is None else moment(older_than)
+    access.admit()
+    with context.changing.locked("prune", dry_run=dry_run or limit is None):
+        hosts, seen = _look(access)
+        due = tuple(e for e in seen.found if limit and e.since <= limit and not e.kept)
+        if dry_run or not due:
+            return replace(seen, removed=due)
+        plan = planning.prune(due, hosts, seen.cluster)
+        if not (confirm and confirm(plan)):
+            raise Refused(f"{plan.loses} This was not confirmed: nothing was changed.")
+        # The lock does not hold agents: one may have begun a rewind while we waited for the answer.
+        hosts, now = _look(access)
+        free = {(each.host, each.name) for each in now.found if not each.kept}
+        due = tuple(each for each in due if (each.host, each.name) in free)
+        plan = planning.prune(due, hosts, seen.cluster)
+        execute(plan, unseen(access.topology), access.world, context.changing.guarded())
+        still = {(each.host, each.name) for each in _look(access)[1].found}
+        if left := [f"{e.name} on {e.host}" for e in due if (e.host, e.name) in still]:
+            raise Failed("Not all could be removed.", next=AGAIN, details=tuple(left))
+    return replace(seen, removed=due)
+
+
+def moment(age: str | timedelta) -> datetime:
+    """Return the time so long ago: `30d`, `12h`, `2 weeks`. Raises Usage."""
+    now = datetime.now(UTC)
+    if isinstance(age, timedelta):
+        if age >= timedelta():
+            return now - age
+    # Who writes `6m` may mean months: taken as minutes, it would delete nearly everything.
+    elif not age.strip().lower().endswith("m"):
+        with contextlib.suppress(Usage):
+            if found := time_of(f"{age} ago", now):
+                return found
+    raise Usage(
+        f"{str(age)!r} is no age: write one such as 90min, 12h, 30d or 2w.",
+        next="inv prune --older-than 30d",
+    )
+
+
+def _look(access: Access) -> tuple[tuple[Inventory, ...], Pruned]:
+    hosts = take_stock(access.reach, access.provision)
+    errors = [host.error for host in hosts if host.error]
+    if len(errors) == len(hosts):
+        raise together([Refused(e.message, next=e.next, details=e.details) for e in errors])
+    jobs = {host.host: partial(_leftovers, access, host) for host in hosts if host.engine}
+    answers = at_once(jobs, timeout_s=DIRECTORIES_S)
+    errors += (answer for answer in answers.values() if isinstance(answer, PghaError))
+    found = (each for h in jobs if isinstance(told := answers[h], tuple) for each in told)
+    missed = (*(error.in_full for error in errors), *_unseen(access, hosts))
+    return hosts, Pruned(access.topology.cluster, tuple(found), unseen=missed)
+
+
+def _unseen(access: Access, hosts: tuple[Inventory, ...]) -> Iterator[str]:
+    for host in hosts:
+        if host.unread:
+            yield f"{host.host} has no image with which to look at its directories: inv build"
+        for node in nodes_on(host, access.provision):
+            if why := next(objections(host, node, access.provision), ""):
+                yield f"The directories of {node.name} were left out. {why}"
+
+
+def _leftovers(access: Access, found: Inventory) -> tuple[Leftover, ...]:
+    host, provision, entries = access.reach.host(found.node), access.provision, {}
+    if found.image and (volumes := planning.own_volumes(found, provision)):
+        command = on_directories(found.image, provision.topology.cluster, "aside", paths=volumes)
+        entries = json.loads(host.run(command, timeout_s=DIRECTORIES_S).stdout)
+    ids = dict.fromkeys(host.run(docker.image_ids(BUILD_LABEL), timeout_s=DOCKER_S).stdout.split())
+    # Somebody may have removed one since: the others are told all the same.
+    told = ids and host.run(docker.image_inspect(*ids), timeout_s=DOCKER_S, check=False).stdout
+    return (
+        *planning.moved_aside(found, provision, entries),
+        *planning.old_images(found, parse_images(told or ""), provision.image),
+    )

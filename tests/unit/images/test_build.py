@@ -309,6 +309,14 @@ def test_a_base_that_could_not_run_there_is_not_made(
     assert site.ran == 0
 
 
+def test_a_host_with_mmdebstrap_makes_its_own_base(monkeypatch: pytest.MonkeyPatch) -> None:
+    site = without_a_base(monkeypatch, "aarch64")
+    site.engines["node-0"].has_mmdebstrap = True
+    plan = site.build(dry_run=True).plan
+    assert "mmdebstrap" in next(plan.steps).commands()[0].words[1:]
+    assert plan.notes == ()
+
+
 def test_nothing_is_imported_where_a_base_is_wanted_for_another_kind_of_machine(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -1,0 +1,147 @@
+"""Takes stock of what each host has of a cluster and of others, for `destroy` and `prune`."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from pgha.checks.survey import all_containers, all_networks
+from pgha.checks.swarm import trouble
+from pgha.commands import docker, swarm
+from pgha.commands.base import Command
+from pgha.commands.docker_answers import ContainerInfo, EngineInfo, NetworkInfo
+from pgha.commands.swarm_answers import parse_labels
+from pgha.errors import PghaError, Unreachable
+from pgha.hosts import directory_program
+from pgha.hosts.engine import ask_engine, image_of
+from pgha.hosts.host import Host
+from pgha.hosts.reach import Reach
+from pgha.limits import DOCKER_S, SURVEY_S
+from pgha.provision.backups import backup_directory
+from pgha.provision.container import CLUSTER_LABEL, HELPER_LABEL, Provision
+from pgha.waiting import at_once
+
+# Prints each path that is there, or may be: a user does not see into every directory.
+_THERE = (
+    'for each; do above=$each; until [ -e "$above" ]; do above=$(dirname "$above"); done; '
+    '[ "$above" != "$each" ] && [ -x "$above" ] || printf "%s\\n" "$each"; done'
+)
+
+
+@dataclass(frozen=True)
+class Directory:
+    """A volume on its host. cluster, role: by its node.json and state.json. staged: a restore has
+    its data ready there. claim: what `destroy` has noted. inside: the directories below it that
+    have a node.json, and their clusters."""
+
+    exists: bool = False
+    link: bool = False
+    entries: tuple[str, ...] = ()
+    cluster: str = ""
+    role: str = ""
+    initialising: bool = False
+    staged: bool = False
+    claim: Mapping[str, Any] = field(default_factory=dict)
+    inside: Mapping[str, str] = field(default_factory=dict)
+
+
+@dataclass(frozen=True)
+class Inventory:
+    """One host. node: one of the nodes there. error: why nothing is known. engine: None: the host
+    has no Docker. image: with which a helper can run; "": none, and `unread` has the volumes that
+    may be there. real: paths without their links. labels: of the Swarm's hosts, by their ids, if
+    it is a manager."""
+
+    host: str
+    node: str
+    error: PghaError | None = None
+    engine: EngineInfo | None = None
+    image: str = ""
+    containers: tuple[ContainerInfo, ...] = ()
+    networks: tuple[NetworkInfo, ...] = ()
+    labels: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    directories: Mapping[str, Directory] = field(default_factory=dict)
+    unread: tuple[str, ...] = ()
+    real: Mapping[str, str] = field(default_factory=dict)
+    mounts: tuple[str, ...] = ()
+
+    def of(self, cluster: str) -> tuple[ContainerInfo, ...]:
+        """Return the cluster's containers: nodes, poolers and helpers."""
+        marks = (CLUSTER_LABEL, HELPER_LABEL)
+        return tuple(c for c in self.containers if cluster in map(c.labels.get, marks))
+
+    def directory(self, path: str) -> Directory:
+        return self.directories.get(path, Directory())
+
+    def resolved(self, path: str) -> str:
+        return self.real.get(path, path)
+
+
+def on_directories(image: str, cluster: str, verb: str, /, **asked: object) -> Command:
+    """Return the command that runs a verb of `directory_program` as root of a host."""
+    return docker.run_helper(
+        image,
+        ("python3", "-IS", "-", verb, json.dumps(asked, ensure_ascii=False)),
+        labels={HELPER_LABEL: cluster},
+        mounts=(docker.Mount("/", directory_program.HOST, read_only=verb in ("look", "aside")),),
+        stdin=Path(directory_program.__file__).read_bytes(),
+    )
+
+
+def take_stock(reach: Reach, provision: Provision) -> tuple[Inventory, ...]:
+    """Look at all hosts at once; nothing is changed. What cannot be seen is said in `error`."""
+    topology = provision.topology
+    first = {n.host: n.name for n in reversed(topology.nodes)}
+    blank = {host: Inventory(host, first[host]) for host in topology.hosts}
+    jobs = {h: partial(_host, reach.host(first[h]), provision, blank[h]) for h in blank}
+    answers = at_once(jobs, timeout_s=SURVEY_S + DOCKER_S)
+    return tuple(
+        replace(blank[h], error=answer) if isinstance(answer := answers[h], PghaError) else answer
+        for h in blank
+    )
+
+
+def _host(host: Host, provision: Provision, found: Inventory) -> Inventory:
+    topology = provision.topology
+    paths = [p for n in topology.nodes if n.host == found.host for p in n.volumes.all()]
+    has_docker = Command(("sh", "-c", "command -v docker"))
+    if host.run(has_docker, timeout_s=DOCKER_S, check=False).status == 0:
+        found = _engine(host, provision, found)
+    if not found.image:
+        told = host.run(Command(("sh", "-c", _THERE, "look", *paths)), timeout_s=DOCKER_S)
+        return replace(found, unread=tuple(told.stdout.splitlines()))
+    used = {source for c in found.containers for source in c.mounts.values()}
+    others = sorted({*used, backup_directory(provision.settings)} - {""})
+    command = on_directories(found.image, topology.cluster, "look", paths=paths, others=others)
+    told = host.run(command, timeout_s=SURVEY_S)
+    seen = json.loads(told.stdout)
+    directories = {
+        path: Directory(**{**each, "entries": tuple(each["entries"])})
+        for path, each in seen["directories"].items()
+    }
+    return replace(found, directories=directories, real=seen["real"], mounts=tuple(seen["mounts"]))
+
+
+def _engine(host: Host, provision: Provision, found: Inventory) -> Inventory:
+    try:
+        engine = ask_engine(host, timeout_s=DOCKER_S)
+    except Unreachable as error:
+        error.message = f"{found.host}: {error.message}"
+        raise
+    found = replace(found, engine=engine, containers=tuple(all_containers(host).values()))
+    had = (c.image_id for c in found.of(provision.topology.cluster))
+    image = provision.image if image_of(host, provision.image) else next(had, "")
+    if trouble(found.host, engine.swarm):
+        # Without a majority of its managers a Swarm answers nothing, and an engine may wait for it.
+        return replace(found, image=image)
+    found = replace(found, image=image, networks=all_networks(host))
+    if not (provision.topology.swarm and engine.swarm.manager):
+        return found
+    ids = host.run(swarm.node_ids(), timeout_s=DOCKER_S).stdout.split()
+    return replace(
+        found, labels=parse_labels(host.run(swarm.inspect(*ids), timeout_s=DOCKER_S).stdout)
+    )

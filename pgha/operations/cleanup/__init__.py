@@ -1,0 +1,1 @@
+"""`destroy` and `prune`: the commands that delete. Pure."""

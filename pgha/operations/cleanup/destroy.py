@@ -1,0 +1,275 @@
+"""`destroy`: what is removed from which host, what stays, and what is asked first. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+
+from pgha.checks.inventory import Inventory, on_directories
+from pgha.checks.preflight import in_words
+from pgha.checks.swarm import trouble
+from pgha.commands import docker, swarm
+from pgha.commands.base import Command
+from pgha.errors import Refused
+from pgha.limits import BACKUPS_S, DIRECTORIES_S, GONE_S
+from pgha.operations import startstop
+from pgha.operations.cleanup import ownership
+from pgha.operations.cleanup.ownership import holds_more, nodes_on, owned, repositories, within
+from pgha.operations.conditions import anything
+from pgha.operations.networks import CLUSTER_ROLE_LABEL, ROLE_LABEL
+from pgha.operations.plan import Plan, Run, Stage, Step, stages, verb
+from pgha.provision.container import CLUSTER_LABEL, Provision
+from pgha.settings.topology import Node
+from pgha.status.state import ClusterState, ContainerStatus
+
+
+def shipper(state: ClusterState) -> str:
+    """Return the primary if it has a repository; else ""."""
+    primary = state.primary
+    return primary.name if primary and primary.report and primary.report.backups else ""
+
+
+def stop_and_ship(state: ClusterState) -> Plan:
+    """Plan `stop`. Before the containers end, the primary ships what it wrote until it stopped."""
+    plan, primary = startstop.stop(state), shipper(state)
+    if not (plan.stages and primary):
+        return plan
+    ship = verb("ship_last", timeout_s=BACKUPS_S)
+    last = Step(f"Ship the last WAL of {primary}", primary, anything(), ship, anything())
+    return replace(plan, stages=stages(*plan.stages[:-1], last, plan.stages[-1]))
+
+
+@dataclass(frozen=True)
+class Removal:
+    """What is left of a cluster that does not run any more. data: its directories go too."""
+
+    hosts: Sequence[Inventory]
+    provision: Provision
+    data: bool
+
+    @property
+    def _cluster(self) -> str:
+        return self.provision.topology.cluster
+
+    @property
+    def _nodes(self) -> Iterator[tuple[Inventory, Node]]:
+        return ((h, n) for h in self.hosts if not h.error for n in nodes_on(h, self.provision))
+
+    @property
+    def hindrances(self) -> tuple[str, ...]:
+        """Say why this run cannot finish the work: hosts that are away, a Swarm in trouble."""
+        away = (h.error.in_full for h in self.hosts if h.error)
+        engines = ((h.host, h.engine) for h in self.hosts if self.provision.topology.swarm)
+        return (*away, *filter(None, (trouble(host, e.swarm) for host, e in engines if e)))
+
+    def require_own(self) -> None:
+        """Raise Refused if directories are to be deleted that are another's, or cannot be read."""
+        if not self.data:
+            return
+        for host in self.hosts:
+            if host.unread:
+                raise Refused(
+                    f"{host.host} has no image with which to see whose files are in "
+                    f"{in_words(host.unread)}; nothing was changed.",
+                    next="inv build" if host.engine else "inv setup --dry-run",
+                )
+        found = [
+            line for h, n in self._nodes for line in ownership.objections(h, n, self.provision)
+        ]
+        if found:
+            raise Refused(
+                f"Not all of these directories are {self._cluster}'s alone; nothing was changed.",
+                next="inv config",
+                details=(*dict.fromkeys(found), "Without --data, destroy deletes no directory."),
+            )
+
+    def stages(self) -> tuple[Stage, ...]:
+        """Return the steps. Networks come last: others may hold them, and must hold up no more."""
+        return stages(
+            tuple(filter(None, map(self._containers, self.hosts))),
+            tuple(filter(None, (self._deletion(h, n) for h, n in self._nodes if self.data))),
+            *(() if self.hindrances else (self._labels() if self.data else None, self._networks())),
+        )
+
+    @property
+    def remains(self) -> tuple[str, ...]:
+        """Name what is still to do. A volume that stays as a link, or for a repository, is not."""
+        steps = (*map(self._containers, self.hosts), *self._networks())
+        steps += (self._labels(),) if self.data else ()
+        files = (f"Delete {p}" for h, n in self._nodes if self.data for p in self._held(h, n))
+        return (*(step.title for step in steps if step), *files)
+
+    def _containers(self, host: Inventory) -> Step | None:
+        if not (containers := host.of(self._cluster)):
+            return None
+        claims = filter(None, (self._claim(host, n) for n in nodes_on(host, self.provision)))
+        removal = docker.remove(*(each.name for each in containers), force=True)
+        run = Run((*claims, removal), again_s=GONE_S)
+        return _step(f"Remove the containers on {host.host}", host.node, run)
+
+    def _claim(self, host: Inventory, node: Node) -> Command | None:
+        """Have the node's directories noted: only its container knows them for sure."""
+        etc, used = node.volumes.etc_pgpool, ownership.mounted(host, node, self._cluster)
+        if etc not in used or not host.directory(etc).exists:
+            return None
+        paths = (etc, *sorted({*used} - {etc}))
+        return on_directories(
+            host.image, self._cluster, "claim", cluster=self._cluster, paths=paths
+        )
+
+    def _held(self, host: Inventory, node: Node) -> tuple[str, ...]:
+        """Return the node's own volumes that hold something of it."""
+        kept = repositories(host, self.provision)
+        ours = (p for p in owned(host, node, self._cluster) if host.resolved(p) not in kept)
+        return tuple(path for path in ours if holds_more(host, path, kept))
+
+    def _deletion(self, host: Inventory, node: Node) -> Step | None:
+        kept = repositories(host, self.provision)
+        doomed = [
+            path
+            # The configuration last: it tells whose the others are.
+            for path in reversed(node.volumes.all())
+            if path in self._held(host, node) or _removable(host, path, kept)
+        ]
+        if not doomed:
+            return None
+        root = self.provision.settings.volume_root
+        words = on_directories(
+            host.image, self._cluster, "delete", paths=doomed, keep=kept, root=root
+        )
+        run = Run(
+            (words,), DIRECTORIES_S, fails=f"Not all of {node.name}'s files could be deleted."
+        )
+        return _step(f"Delete the directories of {node.name} on {host.host}", node.name, run)
+
+    def _labels(self) -> Step | None:
+        """`pgha.role` stays on a host while another cluster has a node there."""
+        ours, commands = f"{CLUSTER_ROLE_LABEL}{self._cluster}", list[Command]()
+        manager = next((host for host in self.hosts if host.labels), None)
+        for host_id, labels in manager.labels.items() if manager else ():
+            others = any(k.startswith(CLUSTER_ROLE_LABEL) and k != ours for k in labels)
+            if ours in labels:
+                role = [ROLE_LABEL] * (ROLE_LABEL in labels and not others)
+                commands.append(swarm.unlabel(host_id, (ours, *role)))
+        if manager is None or not commands:
+            return None
+        return _step("Remove the hosts' labels in the Swarm", manager.node, Run(tuple(commands)))
+
+    def _own_networks(self) -> dict[str, Inventory]:
+        """Return each network that we made, with the host to tell: of a Swarm, a manager."""
+        able = (h for h in self.hosts if h.labels or not self.provision.topology.swarm)
+        return {
+            network.name: host
+            for host in reversed(list(able))
+            for network in host.networks
+            if network.labels.get(CLUSTER_LABEL) == self._cluster
+        }
+
+    def _users(self, network: str) -> list[str]:
+        """Name others' containers on a network. A stopped one would never start without it."""
+        return [
+            f"{each.name} on {host.host}"
+            for host in self.hosts
+            for each in host.containers
+            if network in each.networks and each not in host.of(self._cluster)
+        ]
+
+    def _networks(self) -> Stage:
+        return tuple(
+            _step(
+                f"Remove the network {name}",
+                host.node,
+                Run(
+                    (docker.network_remove(name),),
+                    again_s=GONE_S,
+                    fails=f"Docker keeps the network {name}: remove the service or the container "
+                    "on another host that is still on it.",
+                ),
+            )
+            for name, host in self._own_networks().items()
+            if not self._users(name)
+        )
+
+    def question(self, state: ClusterState) -> tuple[str, str]:
+        """Return what is lost, and what the operator has to type; "" if there is no question."""
+        runs = any(n.container is ContainerStatus.RUNNING for n in state.nodes)
+        lines = [f"The cluster {self._cluster} runs: its clients lose it."] * runs
+        doomed = self._places() if self.data else ""
+        if doomed:
+            lines.append(f"All its data will be deleted, also what was moved aside: {doomed}.")
+            lines.append(self._about_backups(state))
+        for node in () if self.data else state.nodes:
+            if node.container is not ContainerStatus.MISSING and node.report:
+                lines += (
+                    f"The tablespace in {place} of {node.name} is lost with its container."
+                    for place in node.report.tablespaces_outside
+                )
+        if away := [host.host for host in self.hosts if host.error]:
+            lines.append(f"No answer from {', '.join(away)}: what is there stays for now.")
+        return " ".join(lines), self._cluster if doomed else ""
+
+    def _about_backups(self, state: ClusterState) -> str:
+        if not self.provision.settings.backup_repo:
+            return "There is no BACKUP_REPO."
+        if shipper(state):
+            return "The newest WAL goes to the repository first."
+        return "No primary ships its WAL now, so the repository may lack the last commits."
+
+    def _places(self) -> str:
+        held = {
+            h.host: tuple(p for n in nodes_on(h, self.provision) for p in self._held(h, n))
+            for h in self.hosts
+        }
+        root = self.provision.settings.volume_root
+        return "; ".join(f"{_briefly(paths, root)} on {h}" for h, paths in held.items() if paths)
+
+    def notes(self) -> Iterator[str]:
+        """Say what stays, and why."""
+        for name in self._own_networks():
+            if users := self._users(name):
+                yield (
+                    f"The network {name} stays, for {', '.join(users)}. Once that is removed or "
+                    "disconnected, this command removes it."
+                )
+        named = {name for name, _ in self.provision.topology.networks} - {*self._own_networks()}
+        for name in sorted(named & {n.name for h in self.hosts for n in h.networks}):
+            yield f"The network {name} stays: pgha did not make it."
+        if not self.data and (places := self._places()):
+            yield f"The data stay in {places}. To bring the cluster back: inv setup"
+            yield "To delete the data: inv destroy --data"
+        yield from self._left_alone()
+
+    def _left_alone(self) -> Iterator[str]:
+        named = {path for node in self.provision.topology.nodes for path in node.volumes.all()}
+        for host in self.hosts:
+            used = (p for c in host.of(self._cluster) for p in ownership.volumes_of(c))
+            if other := tuple(path for path in used if path not in named):
+                yield f"The settings do not name {in_words(other)} on {host.host}: those stay."
+        for host, node in self._nodes if self.data else ():
+            kept, ours = repositories(host, self.provision), owned(host, node, self._cluster)
+            volumes = node.volumes.all()
+            if other := tuple(p for p in volumes if p not in ours and holds_more(host, p, kept)):
+                yield (
+                    f"Nothing shows that {in_words(other)} on {host.host} are "
+                    f"{self._cluster}'s: those stay."
+                )
+            for mount in host.mounts:
+                if any(within(mount, host.resolved(p)) for p in volumes) and mount not in kept:
+                    yield f"{mount} on {host.host} stays: a file system is mounted there."
+
+
+def _removable(host: Inventory, path: str, kept: tuple[str, ...]) -> bool:
+    """Tell whether it is an empty directory, and neither a link nor a mount point."""
+    seen, real = host.directory(path), host.resolved(path)
+    return seen.exists and not (seen.entries or seen.link) and real not in (*kept, *host.mounts)
+
+
+def _briefly(paths: tuple[str, ...], root: str) -> str:
+    """Name a node's directories below VOLUME_ROOT by their common one: `/data/master`."""
+    below = (p.removeprefix(f"{root}/").partition("/")[0] for p in paths if within(p, root))
+    tops = dict.fromkeys(f"{root}/{name}" if name else root for name in below)
+    return ", ".join((*tops, *(path for path in paths if not within(path, root))))
+
+
+def _step(title: str, node: str, run: Run) -> Step:
+    return Step(title, node, anything(), run, anything())

@@ -1,0 +1,105 @@
+"""Which directories are this cluster's to delete. The env file alone never proves it. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+from pgha.checks.inventory import Inventory
+from pgha.commands.docker_answers import ContainerInfo
+from pgha.node import paths
+from pgha.provision.backups import backup_directory
+from pgha.provision.container import CLUSTER_LABEL, HELPER_LABEL, NODE_LABEL, Provision
+from pgha.settings.topology import Node
+
+# One such entry at least is in each volume that has any.
+_OF_A_NODE = re.compile(
+    r"aside|pgha|pgdata.*|restoring|disk-check|ssh_host_ed25519_key|id_ed25519|[0-9A-F]{8}.*"
+)
+
+
+def within(path: str, above: str) -> bool:
+    """Tell whether a path is `above`, or lies in it."""
+    return f"{path}/".startswith(f"{above.rstrip('/')}/")
+
+
+def nodes_on(found: Inventory, provision: Provision) -> tuple[Node, ...]:
+    return tuple(node for node in provision.topology.nodes if node.host == found.host)
+
+
+def volumes_of(container: ContainerInfo) -> tuple[str, ...]:
+    """Return the directories that a node's container has, without the repository."""
+    mounts = container.mounts if NODE_LABEL in container.labels else {}
+    return tuple(source for target, source in mounts.items() if target != str(paths.BACKUPS))
+
+
+def mounted(found: Inventory, node: Node, cluster: str) -> tuple[str, ...]:
+    """Return the directories of the node's container; none if it has no container."""
+    return next((volumes_of(c) for c in found.of(cluster) if c.name == node.container), ())
+
+
+def repositories(found: Inventory, provision: Provision) -> tuple[str, ...]:
+    """Return the directories of backups: by the settings, and by any cluster's containers."""
+    had = (c.mounts.get(str(paths.BACKUPS), "") for c in found.containers)
+    named = {backup_directory(provision.settings), *had} - {""}
+    return tuple(sorted({found.resolved(path) for path in named}))
+
+
+def owned(found: Inventory, node: Node, cluster: str) -> tuple[str, ...]:
+    """Return the node's volumes that are surely its own, for a node without `objections`.
+
+    Its container tells best; then the claim that `destroy` wrote before it removed that; then its
+    node.json, for directories that look like a node's.
+    """
+    etc, volumes = found.directory(node.volumes.etc_pgpool), node.volumes.all()
+    claimed = etc.claim.get("paths", ()) if etc.claim.get("cluster") == cluster else ()
+    if sure := mounted(found, node, cluster) or claimed:
+        return tuple(path for path in volumes if path in sure)
+    # `init` leaves its mark before it writes node.json.
+    if etc.cluster != cluster and (etc.cluster or not etc.initialising):
+        return ()
+    return tuple(p for p in volumes if any(map(_OF_A_NODE.fullmatch, found.directory(p).entries)))
+
+
+def objections(found: Inventory, node: Node, provision: Provision) -> Iterator[str]:
+    """Yield why nothing may be deleted in the node's directories, each in a sentence."""
+    cluster, etc = provision.topology.cluster, node.volumes.etc_pgpool
+    has, ours = mounted(found, node, cluster), owned(found, node, cluster)
+    if has and (other := [path for path in node.volumes.all() if path not in has]):
+        used = next((path for path in has if path not in node.volumes.all()), has[0])
+        yield (
+            f"The settings name {other[0]} for {node.name}, but its container uses {used}: write "
+            "the directories that it uses into the env file."
+        )
+        return
+    for path in node.volumes.all():
+        seen, real = found.directory(path), found.resolved(path)
+        # Released versions started a cluster under a new name, and left the old one in node.json.
+        named = {} if path == etc and etc in ours else {path: seen.cluster}
+        for where, theirs in {**named, **seen.inside}.items():
+            if theirs not in ("", cluster):
+                yield f"{where} on {found.host} belongs to the cluster {theirs}, by its node.json."
+        for each in _strangers(found, cluster, real, repositories(found, provision)):
+            theirs = each.labels.get(CLUSTER_LABEL, "")
+            whose = f" of the cluster {theirs}" if theirs else ""
+            yield f"The container {each.name}{whose} on {found.host} uses {path}."
+
+
+def _strangers(
+    found: Inventory, cluster: str, real: str, kept: tuple[str, ...]
+) -> Iterator[ContainerInfo]:
+    """Yield others' containers that use a directory. One that has a directory above it may only
+    look, as monitoring does; unless that is a volume of another cluster's node."""
+    for each in found.containers:
+        if each not in found.of(cluster) and HELPER_LABEL not in each.labels:
+            used = {found.resolved(source) for source in each.mounts.values()} - {*kept}
+            above = (within(real, found.resolved(volume)) for volume in volumes_of(each))
+            if any(within(source, real) for source in used) or any(above):
+                yield each
+
+
+def holds_more(found: Inventory, path: str, kept: tuple[str, ...]) -> bool:
+    """Tell whether a volume has anything but repositories, mount points and the ways to them."""
+    real = found.resolved(path)
+    places = (f"{real}/{name}" for name in found.directory(path).entries)
+    return any(not any(within(k, place) for k in (*kept, *found.mounts)) for place in places)

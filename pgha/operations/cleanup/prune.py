@@ -1,0 +1,133 @@
+"""`prune`: which of the things that were moved aside, and of the images, may go. Pure."""
+
+from __future__ import annotations
+
+import os.path
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+
+from pgha.checks.inventory import Inventory, on_directories
+from pgha.commands import docker
+from pgha.commands.docker_answers import ImageInfo
+from pgha.hosts.directory_program import STAMP
+from pgha.limits import DIRECTORIES_S
+from pgha.node import paths
+from pgha.node.report import Role
+from pgha.operations.cleanup.ownership import nodes_on, objections, owned, repositories, within
+from pgha.operations.conditions import anything
+from pgha.operations.plan import Plan, Run, Step, stages
+from pgha.provision.container import Provision
+from pgha.settings.topology import Node
+from pgha.shown import size_shown
+
+ASIDE, IMAGE = "aside", "image"
+# Each volume's entries: path, bytes, and when the file system last changed it.
+Entries = Mapping[str, Sequence[tuple[str, int, float]]]
+
+
+@dataclass(frozen=True)
+class Leftover:
+    """kind: ASIDE or IMAGE. name: a path, or an image's id. since: when it was moved aside, or
+    built. kept: why it is never removed now; "": it may be."""
+
+    host: str
+    kind: str
+    name: str
+    size_bytes: int
+    since: datetime
+    kept: str = ""
+
+    def as_dict(self) -> dict[str, object]:
+        return {
+            "host": self.host,
+            "kind": self.kind,
+            "name": self.name,
+            "bytes": self.size_bytes,
+            "since": self.since.isoformat(timespec="seconds"),
+            "kept": self.kept or None,
+        }
+
+
+def own_volumes(found: Inventory, provision: Provision) -> tuple[str, ...]:
+    """Return the volumes of a host that are surely this cluster's alone."""
+    nodes = (n for n in nodes_on(found, provision) if not any(objections(found, n, provision)))
+    return tuple(path for n in nodes for path in owned(found, n, provision.topology.cluster))
+
+
+def moved_aside(found: Inventory, provision: Provision, entries: Entries) -> Iterator[Leftover]:
+    """Yield what the nodes of a host have moved aside."""
+    untouchable = (*repositories(found, provision), *found.mounts)
+    for node in nodes_on(found, provision):
+        for volume in node.volumes.all():
+            for path, size_bytes, changed in entries.get(volume, ()):
+                kept = _needed(found, node, volume)
+                if any(within(each, path) for each in untouchable):
+                    kept = "a repository or a mount point is in it"
+                yield Leftover(found.host, ASIDE, path, size_bytes, _since(path, changed), kept)
+
+
+def _since(path: str, changed: float) -> datetime:
+    """Read the time from a name such as `20261221T103000Z`; else take that of its renaming."""
+    stamp = STAMP.search(os.path.basename(path))
+    try:
+        return datetime.strptime(stamp[1] if stamp else "", "%Y%m%dT%H%M%S").replace(tzinfo=UTC)
+    except ValueError:
+        return datetime.fromtimestamp(changed, UTC)
+
+
+def _needed(found: Inventory, node: Node, volume: str) -> str:
+    """Say why a volume's old files must stay. A node that only lacks room for a copy is no reason:
+    to make that room is what `prune` is for."""
+    etc = found.directory(node.volumes.etc_pgpool)
+    if etc.initialising:
+        return f"the making of {node.name} is not finished"
+    if node.volumes.postgres_data is None:
+        return ""
+    data = found.directory(node.volumes.postgres_data)
+    if paths.DATA.name not in data.entries:
+        return f"{node.name} has no other data now"
+    if data.staged:
+        return f"a restore on {node.name} is not finished"
+    rewinds = {paths.REWINDING.name, paths.REWOUND_WAL.name} & {*data.entries}
+    if volume == node.volumes.postgres_archive and (rewinds or etc.role == Role.FENCED.value):
+        return f"the rewind of {node.name} may read this WAL"
+    return ""
+
+
+def old_images(found: Inventory, images: Sequence[ImageInfo], named: str) -> Iterator[Leftover]:
+    """Yield our images but the one that the settings name. One that has a name may be another
+    cluster's, even if that has no container now."""
+    for image in (each for each in images if named not in each.tags):
+        user = next((c.name for c in found.containers if c.image_id == image.id), "")
+        kept = f"the container {user} uses it" if user else ""
+        kept = kept or (f"a cluster may name it: {image.tags[0]}" if image.tags else "")
+        built = datetime.fromisoformat(image.created).astimezone(UTC)
+        yield Leftover(found.host, IMAGE, image.id, image.size_bytes, built, kept)
+
+
+def total(leftovers: Sequence[Leftover]) -> str:
+    """Say their size. Images share layers, so they may free less."""
+    size = size_shown(sum(each.size_bytes for each in leftovers))
+    return f"up to {size}" if any(each.kind == IMAGE for each in leftovers) else size
+
+
+def prune(due: Sequence[Leftover], hosts: Sequence[Inventory], cluster: str) -> Plan:
+    """Plan the removal of these."""
+    steps = dict[str, list[Step]]({ASIDE: [], IMAGE: []})
+    for host in hosts:
+        here = [each for each in due if each.host == host.host]
+        if old := [each.name for each in here if each.kind == ASIDE]:
+            run = Run((on_directories(host.image, cluster, "remove", paths=old),), DIRECTORIES_S)
+            title = f"Delete what was moved aside on {host.host}"
+            steps[ASIDE].append(Step(title, host.node, anything(), run, anything()))
+        if old := [each.name for each in here if each.kind == IMAGE]:
+            run, title = Run((docker.image_remove(*old),)), f"Remove old images on {host.host}"
+            steps[IMAGE].append(Step(title, host.node, anything(), run, anything()))
+    counted = {kind: sum(each.kind == kind for each in due) for kind in steps}
+    return Plan(
+        f"Prune the hosts of {cluster}",
+        stages(*map(tuple, steps.values())),
+        loses=f"This deletes {total(due)} for good (moved aside: {counted[ASIDE]}, images: "
+        f"{counted[IMAGE]}).",
+    )

@@ -1,0 +1,124 @@
+"""`destroy` and `prune`: the commands that delete."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from invoke.context import Context
+
+from pgha.plain_text import visible
+from pgha.shown import size_shown
+from pgha.tasks.session import Ended, Session, Work, changes
+from pgha.tasks.task import Group, cluster_task
+from pgha.tasks.terminal import rich_console
+
+if TYPE_CHECKING:
+    from pgha.cluster.procedures.prune import Pruned
+
+
+@cluster_task(
+    "destroy",
+    group=Group.CLEAN_UP,
+    examples={
+        "destroy -e prod": "Remove containers, units and networks; the data stay.",
+        "destroy --data -e prod": "Delete the data too.",
+    },
+    help={"data": "Delete the nodes' directories too, after you have typed the cluster's name."},
+)
+def destroy(
+    c: Context,
+    env: str | None = None,
+    data: bool = False,
+    dry_run: bool = False,
+    yes: bool = False,
+    json: bool = False,
+) -> Work:
+    """Remove the cluster from its hosts.
+
+    Asks before it ends a running cluster, and ships the newest WAL to BACKUP_REPO first. Without
+    --data, `setup` brings the same cluster back. The backups, the env file, the image and the Swarm
+    always stay, and so does a network that another container is on.
+    """
+    return changes(
+        lambda cluster, how: cluster.destroy(data=data, dry_run=how.dry_run, confirm=how.confirm)
+    )
+
+
+@cluster_task(
+    "prune",
+    group=Group.CLEAN_UP,
+    examples={
+        "prune -e prod": "Show what old data and images take.",
+        "prune --older-than 30d -e prod": "Delete those that are older than 30 days.",
+    },
+    help={"older-than AGE": "Delete what is older than this: 90min, 12h, 30d, 2w; 0d for all."},
+)
+def prune(
+    c: Context,
+    env: str | None = None,
+    older_than: str | None = None,
+    dry_run: bool = False,
+    yes: bool = False,
+    json: bool = False,
+) -> Work:
+    """Show or delete what was moved aside, and old images.
+
+    Without --older-than it only lists them. It keeps an image that has a name or a container, and
+    the files of a node whose restore or recovery is not finished.
+    """
+
+    def work(session: Session) -> Ended:
+        with session.cluster() as cluster:
+            pruned = cluster.prune(older_than, dry_run=session.dry_run, confirm=session.how.confirm)
+        session.printer.quieten()
+        if session.printer.caller.as_json:
+            document = pruned.as_dict()
+            document["unseen"] = [session.printer.caller.typed(line) for line in pruned.unseen]
+            session.printer.document({**document, "dry_run": session.dry_run})
+        else:
+            _show(session, pruned, older_than)
+        return Ended(pruned, 1 if pruned.unseen else 0)
+
+    return work
+
+
+def _show(session: Session, pruned: Pruned, older_than: str | None) -> None:
+    from pgha.operations.cleanup.prune import total
+
+    if pruned.found:
+        _table(session, pruned)
+    if not pruned.found:
+        last = "Found nothing that was moved aside, and no old image."
+    elif older_than is None:
+        last = (
+            f"In all: {total(pruned.found)}. To delete the older ones: inv prune --older-than 30d"
+        )
+    elif not pruned.removed:
+        last = f"Nothing that may be deleted is older than {older_than}."
+    elif session.dry_run:
+        last = f"This would free {total(pruned.removed)}. Nothing was changed."
+    else:
+        last = f"Freed {total(pruned.removed)}."
+    for line in (*pruned.unseen, last):
+        session.printer.say(session.printer.caller.typed(line))
+
+
+def _table(session: Session, pruned: Pruned) -> None:
+    from rich.table import Table
+    from rich.text import Text
+
+    from pgha.operations.cleanup.prune import IMAGE
+
+    table = Table(box=None, pad_edge=False, header_style="bold")
+    for head in ("host", "since (UTC)", "size", "what", ""):
+        table.add_column(head, overflow="fold", justify="right" if head == "size" else "left")
+    gone = "would be deleted" if session.dry_run else "deleted"
+    for each in pruned.found:
+        what = (
+            f"image {each.name.removeprefix('sha256:')[:12]}" if each.kind == IMAGE else each.name
+        )
+        fate = gone if each in pruned.removed else each.kept and f"kept: {each.kept}"
+        words = (each.host, f"{each.since:%Y-%m-%d %H:%M}", size_shown(each.size_bytes), what, fate)
+        table.add_row(*(Text(visible(word)) for word in words))
+    console = rich_console(session.printer.out)
+    console.print(table, soft_wrap=not console.is_terminal)
