@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from urllib.parse import quote, urlencode
 
 from pgha.commands.base import Secret
-from pgha.settings.topology import ANYWHERE, Topology
+from pgha.settings.topology import Topology
 from pgha.settings.variables import Settings
 
 _LIMITS = {
@@ -65,9 +65,7 @@ class Door:
         if not self.authority:
             return tuple((node.name, self._port) for node in nodes)
         return tuple(
-            (node.host if at.address == ANYWHERE else at.address, self._port + at.shift)
-            for node in nodes
-            if (at := node.outside)
+            (node.public_host, self._port + at.shift) for node in nodes if (at := node.outside)
         )
 
     @property

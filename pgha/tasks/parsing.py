@@ -138,8 +138,10 @@ def _trailing(machine: invoke_parser.ParseMachine, token: str) -> ClusterArgumen
         for a in context.args.values()
         if isinstance(a, ClusterArgument) and a.trailing and (a.kind is list or a.raw_value is None)
     )
-    # A database may have a command's name. `user.create bob status` has always been two commands.
-    return next((a for a in free if a.name != "password" or token not in machine.contexts), None)
+    # A database may have a command's name. But these have always been two commands: `dsn status`,
+    # `user.create bob status`.
+    chains = task_of(context).startswith(("dsn", "user.")) and token in machine.contexts
+    return None if chains else next(free, None)
 
 
 def _check(result: invoke_parser.ParseResult) -> None:
