@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from pgha.cluster.cluster import Cluster
 from tests.client.client import docker
 from tests.extent import first_line
 from tests.integration.real_cluster import INVOKE, LIMIT_S, ROOT, RealCluster, environment
@@ -45,9 +46,9 @@ def answered(cluster: RealCluster, answer: str, *words: str) -> int:
         return process.wait(LIMIT_S)
 
 
-def sql(cluster: RealCluster, text: str) -> str:
-    words = ("exec", "-u", "postgres", cluster.container("node-0"), "psql", "-XAtc", text)
-    return docker(*words).strip()
+def sql(cluster: RealCluster, text: str) -> list[tuple]:
+    with Cluster.load(str(cluster.env), environ={}) as opened:
+        return opened.sql(text)
 
 
 @first_line
@@ -90,4 +91,4 @@ def test_a_cluster_comes_back_after_destroy_and_from_its_backups_after_data(
     assert own.name not in docker("network", "ls") + docker("ps", "-a")
 
     own.inv("restore", "--in-place", "--to", "latest", "--yes")
-    assert sql(own, "SELECT count(*) FROM kept") == "101"
+    assert sql(own, "SELECT count(*) FROM kept") == [(101,)]
