@@ -29,6 +29,7 @@ from pgha.node.backup.catalog import Backup as Backup
 from pgha.node.report import Certificate as Certificate
 from pgha.node.report import Role as Role
 from pgha.operations.change import Change as Change
+from pgha.operations.cleanup.prune import Leftover as Leftover
 from pgha.operations.create.restore import Origin as Origin
 from pgha.operations.databases.catalog import Database as Database
 from pgha.operations.databases.catalog import User as User

@@ -67,7 +67,7 @@ def _input(first: bytes) -> Iterator[int | None]:
         return
     reading, writing = os.pipe()
     os.write(writing, first)
-    with subprocess.Popen(("cat",), stdout=writing) as rest:
+    with subprocess.Popen(("/bin/cat",), stdout=writing) as rest:
         os.close(writing)
         try:
             yield reading

@@ -11,6 +11,7 @@ WORKDIR /shop
 RUN set -eu; \
     django-admin startproject shop .; \
     printf '%s\n' 'import dj_database_url' 'ALLOWED_HOSTS = ["*"]' \
-        'DATABASES = {"default": dj_database_url.config(conn_max_age=600, conn_health_checks=True)}' \
+        'DATABASES = {"default": dj_database_url.config(conn_max_age=600)}' \
+        'DATABASES["default"]["CONN_HEALTH_CHECKS"] = True' \
         >> shop/settings.py
 COPY urls.py shop/urls.py
