@@ -66,13 +66,15 @@ def _read(text: str, at: int, command: str, known: Mapping[str, bool]) -> tuple[
     return Advice(command, tuple(flags), env), at
 
 
-def meant_for(text: str, env: str, *, but: tuple[str, ...] = ()) -> str:
+def meant_for(
+    text: str, env: str | None, *, but: tuple[str, ...] = (), program: str = "inv"
+) -> str:
     """Name a cluster in each command of a text: `inv stop` becomes `inv stop -e before`.
 
     but: commands that stay as they are.
     """
 
     def named(found: re.Match[str]) -> str:
-        return found[0] if found[1] in but else Advice(found[1], env=env).shown()
+        return found[0] if found[1] in but else Advice(found[1], env=env).shown(program)
 
     return _COMMAND.sub(named, text)

@@ -47,6 +47,8 @@ from pgha.settings.topology import Topology as Topology
 from pgha.status.certificates import Certificates as Certificates
 from pgha.status.document import Status as Status
 from pgha.status.listing import Listing as Listing
+from pgha.status.sessions import Session as Session
+from pgha.status.sessions import Statement as Statement
 from pgha.status.state import ClusterState as ClusterState
 from pgha.status.state import ContainerStatus as ContainerStatus
 from pgha.status.state import NodeState as NodeState

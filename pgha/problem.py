@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 
 
@@ -21,6 +21,7 @@ class Problem:
     code: a stable name. node: a node or a host; None: the whole cluster.
     remedy: a command to type, or a sentence.
     level: for `doctor`, which also tells what is fine. (`status` has a verdict instead.)
+    is_news: the verdict is without it.
     check, where: what `doctor` calls the code and the node.
     """
 
@@ -29,6 +30,7 @@ class Problem:
     message: str
     remedy: str = ""
     level: Level = Level.WARNING
+    is_news: bool = field(default=False, compare=False, repr=False)
 
     @property
     def check(self) -> str:

@@ -38,7 +38,7 @@ MOVED = {
     "pgha.status": ("pgha.status.document",),
     "pgha.topology": ("pgha.settings.topology",),
     "pgha.variables": ("pgha.settings.variables",),
-    "pgha.verdict": ("pgha.status.verdict", "pgha.status.problems"),
+    "pgha.verdict": ("pgha.status.verdict", "pgha.status.problems", "pgha.status.disks"),
     "pgha.cluster.backups": ("pgha.cluster.procedures.backups",),
     "pgha.cluster.certificates": ("pgha.cluster.procedures.certificates",),
     "pgha.cluster.elsewhere": ("pgha.cluster.procedures.migrate",),

@@ -13,7 +13,8 @@ from pgha.checks.vitals import Disk, Vitals
 from pgha.commands.pgpool import is_ours
 from pgha.errors import PghaError
 from pgha.problem import Level, Problem
-from pgha.status.problems import DISK_WARNING_BYTES, DISK_WARNING_SHARE, short_id
+from pgha.status.disks import DISK_WARNING_BYTES, DISK_WARNING_SHARE
+from pgha.status.problems import short_id
 
 # Clocks decide nothing here (docs/safety.md); logs and histories of two hosts are read side by
 # side, and so are certificates' dates.

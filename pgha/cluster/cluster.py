@@ -42,6 +42,7 @@ if TYPE_CHECKING:
     from pgha.status.certificates import Certificates
     from pgha.status.document import Status
     from pgha.status.listing import Listing
+    from pgha.status.sessions import Session, Statement
 
 
 class Cluster:
@@ -735,3 +736,46 @@ class Cluster:
         from pgha.cluster.procedures.fabfiles import locked
 
         return locked(self._context, reason)
+
+    def top(self, node: str | None = None) -> tuple[Session, ...]:
+        """Return the sessions of clients on a node; None: the primary."""
+        from pgha.cluster.procedures.top import sessions
+
+        return sessions(self._context, node)
+
+    def top_statements(self, limit: int = 20) -> tuple[Statement, ...]:
+        """Return the statements that have taken most time on the primary."""
+        from pgha.cluster.procedures.top import statements
+
+        return statements(self._context, limit)
+
+    def cancel(
+        self, pid: int, *, terminate: bool = False, node: str | None = None, dry_run: bool = False
+    ) -> Session:
+        """Cancel a session's statement; return the session as it was. terminate: end it instead.
+
+        Raises Refused if it is none of a client's, runs nothing, or waits for its commit's quorum.
+        """
+        from pgha.cluster.procedures.top import cancel
+
+        return cancel(self._context, pid, node, terminate=terminate, dry_run=dry_run)
+
+    def notify(self, *, dry_run: bool = False) -> str:
+        """Have a node send a test message to NOTIFY_URL, and return that node's name."""
+        from pgha.cluster.procedures.monitoring import notify
+
+        return notify(self._context, dry_run=dry_run)
+
+    def monitoring(
+        self, into: Path | str = "monitoring", *, dry_run: bool = False
+    ) -> tuple[Path, ...]:
+        """Write Prometheus' scrape configuration and alert rules, and a Grafana dashboard."""
+        from pgha.cluster.procedures.monitoring import write_files
+
+        return write_files(self._context, into, dry_run=dry_run)
+
+    def dashboard(self, port: int = 0) -> AbstractContextManager[Tunnel]:
+        """Lead a port of 127.0.0.1 to a node's MONITOR_PORT, like `tunnel`."""
+        from pgha.cluster.procedures.monitoring import open_dashboard
+
+        return open_dashboard(self._context, port)

@@ -28,7 +28,7 @@ class Access:
     """Connections, and the passwords that hosts want for them.
 
     observer: told about each command that is run. ask: asks for a key's passphrase or sudo's
-    password; None: nobody can be asked. server: PostgreSQL's own settings.
+    password; None: nobody can be asked. server: PostgreSQL's own settings. env: as in a Provision.
     """
 
     def __init__(
@@ -38,9 +38,10 @@ class Access:
         observer: Observer | None = None,
         ask: Ask | None = None,
         server: ServerSettings = NOTHING,
+        env: str = "",
     ) -> None:
         self.settings = settings
-        self._server = server
+        self._server, self._env = server, env
         self.topology: Topology = topology(settings)
         self.credentials = Credentials(settings.ssh_passphrase, settings.sudo_password)
         self._observer = observer
@@ -52,7 +53,9 @@ class Access:
     def with_nodes(self, more: tuple[Node, ...]) -> Access:
         """The same with nodes that the settings do not name any more; it is closed by itself."""
         settings = with_leaving(self.settings, more)
-        other = Access(settings, observer=self._observer, ask=self._ask, server=self._server)
+        other = Access(
+            settings, observer=self._observer, ask=self._ask, server=self._server, env=self._env
+        )
         other.credentials = self.credentials
         other.topology = replace(self.topology, nodes=(*self.topology.nodes, *more))
         return other
@@ -86,7 +89,8 @@ class Access:
         from pgha.images.inputs import image_name
         from pgha.provision.container import Provision
 
-        return Provision(self.settings, self.topology, image_name(self.settings), self._server)
+        image = image_name(self.settings)
+        return Provision(self.settings, self.topology, image, self._server, self._env)
 
     def _open(self) -> tuple[Reach, RealWorld]:
         from pgha.cluster.world import RealWorld

@@ -36,7 +36,9 @@ class Context:
         by: str,
     ) -> None:
         self.settings, self.source = settings, source
-        self.access = Access(settings, observer=observer, ask=ask, server=server)
+        # A message is read on another machine, where this one's paths mean nothing.
+        env = source.own.stem if source else ""
+        self.access = Access(settings, observer=observer, ask=ask, server=server, env=env)
         # Nodes write it into their journals.
         self._by = by or f"{user_name()}@{socket.gethostname()}"
         self.changing = Changing(self.access, listener, self._by)

@@ -26,6 +26,9 @@ SUITES = {17: "trixie", 18: "forky"}
 AUTO = "auto"
 _PGPOOL_SOURCES = ("build.sh", "hooks.patch", "balancing.patch", "startup.c", "login.c", "relay.c")
 
+# A change of these tables is no reason for a new image.
+_NOT_ON_NODES = ("sessions", "view", "listing", "listing_view")
+
 # postgres' uid and gid in the image, and so the owner of what is on the hosts.
 POSTGRES_UID = 999
 
@@ -180,13 +183,13 @@ def build_inputs(settings: ImageSettings, node_files: Mapping[str, bytes]) -> Bu
 
 
 def node_files() -> dict[str, bytes]:
-    """The package's part that runs in a container: `node/` and `commands/`."""
+    """The package's part that runs in a container, with the rules of `status` for the monitor."""
     package = Path(__file__).parents[1]
-    return {
-        path.relative_to(package).as_posix(): path.read_bytes()
-        for part in ("node", "commands")
-        for path in sorted((package / part).rglob("*.py"))
-    }
+    folders = (path for part in ("node", "commands") for path in (package / part).rglob("*.py"))
+    rules = (p for p in package.glob("status/*.py") if p.stem not in _NOT_ON_NODES)
+    below = (package / f"{name}.py" for name in ("advice", "errors", "layout", "problem", "shown"))
+    found = {p.relative_to(package).as_posix(): p.read_bytes() for p in (*folders, *rules, *below)}
+    return dict(sorted({**found, "status/__init__.py": b""}.items()))
 
 
 def _pgpool_stage(settings: ImageSettings) -> tuple[File, ...]:

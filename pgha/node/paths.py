@@ -35,6 +35,9 @@ POOLER = CONFIG / "pooler"
 GATE = CONFIG / "gate_hba.conf"
 CLIENTS_HBA = CONFIG / "clients_hba.conf"
 
+# What the monitor is to do, with its secrets; the messages that it has made, and sent.
+MONITOR, MESSAGES = CONFIG / "monitor.json", CONFIG / "messages.json"
+
 # pgBackRest's configuration; only with BACKUP_REPO.
 BACKUP_CONF = CONFIG / "pgbackrest.conf"
 # The key with which pgBackRest logs in to an SFTP server.
@@ -80,6 +83,8 @@ AGENT = RUN / "agent.json"
 ARCHIVED = RUN / "archived"
 # What the keeper of WAL says of itself.
 KEEPER = RUN / "keeper.json"
+# What the monitor says of itself, and of the disks' growth.
+MONITORED = RUN / "monitor.json"
 # What the agent has read in this node's certificate.
 CERTIFIED = RUN / "certificate.json"
 # What pg_rewind says, as long as it runs.

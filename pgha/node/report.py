@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import types
 import typing
-from dataclasses import dataclass, fields, is_dataclass
+from dataclasses import dataclass, field, fields, is_dataclass
 from enum import Enum, StrEnum
+from functools import cache
 from typing import Any, get_args, get_origin, get_type_hints
 
 from pgha.commands.pgpool import Backend
@@ -115,6 +116,50 @@ class LogicalSlot:
 
 
 @dataclass(frozen=True)
+class Waiting:
+    """A session, and for how long it has been at something. behind: the session that blocks it."""
+
+    pid: int
+    seconds: float
+    behind: int | None = None
+
+
+@dataclass(frozen=True)
+class IdleSlot:
+    """A replication slot that nobody reads. held_bytes: the WAL that it holds back."""
+
+    name: str
+    idle_s: float
+    held_bytes: int
+
+
+@dataclass(frozen=True)
+class Activity:
+    """What a PostgreSQL is doing, without any query's text.
+
+    xid_age: transactions since the oldest one that is not frozen, in `oldest_database`. commits,
+    rollbacks, deadlocks: since its statistics began. sessions: of clients, by state. oldest: the
+    longest open transaction. blocked: sessions that wait for a lock; `longest_blocked` among them.
+    """
+
+    xid_age: int
+    oldest_database: str
+    commits: int
+    rollbacks: int
+    deadlocks: int
+    sessions: tuple[tuple[str, int], ...]
+    max_sessions: int
+    oldest: Waiting | None = None
+    blocked: int = 0
+    longest_blocked: Waiting | None = None
+    idle_slots: tuple[IdleSlot, ...] = ()
+
+    @property
+    def clients(self) -> int:
+        return sum(count for _, count in self.sessions)
+
+
+@dataclass(frozen=True)
 class Postgres:
     """PostgreSQL as it runs. lsn: what is on disk here (primary: flushed; standby: received and
     flushed, or replayed where that is more). history: (timeline, where it was left), oldest first.
@@ -128,6 +173,7 @@ class Postgres:
     a failover, or those that a standby has copied and could serve.
     receives: its WAL receiver streams, be it from a server outside the cluster. subscribed: all of
     a primary's logical slots. password_hints: a primary's own roles, each with its `scram.hint`.
+    activity: None in a light report, and from an older image.
     """
 
     running: bool
@@ -154,6 +200,7 @@ class Postgres:
     receives: bool = False
     subscribed: tuple[LogicalSlot, ...] = ()
     password_hints: tuple[tuple[str, str], ...] = ()
+    activity: Activity | None = field(default=None, compare=False)
 
 
 # The error of a part of the probe that took too long.
@@ -209,11 +256,14 @@ class Door:
 
 @dataclass(frozen=True)
 class Disk:
-    """A file system below one of the node's volumes, in bytes."""
+    """A file system below one of the node's volumes, in bytes. used_bytes: None from an older
+    image. grows_bytes_s: over the last hours, if the node's monitor has watched for so long."""
 
     path: str
     total_bytes: int
     free_bytes: int
+    used_bytes: int | None = None
+    grows_bytes_s: float | None = None
 
 
 @dataclass(frozen=True)
@@ -327,6 +377,15 @@ class Mirror:
 
 
 @dataclass(frozen=True)
+class Monitor:
+    """What the node's monitor says. error: why messages have waited for minutes; "": none has.
+    growth: the disks' paths, each with its bytes a second."""
+
+    error: str = ""
+    growth: tuple[tuple[str, float], ...] = ()
+
+
+@dataclass(frozen=True)
 class Report:
     """Everything that one probe says. None: not observed, never zero.
 
@@ -346,6 +405,7 @@ class Report:
     `init --from --follow` is under way. checkpoints: its image has the verb `checkpoint`, and a
     fence that makes none. tls: as TLS in the env file ("": an older image does not tell).
     cluster: the COMPOSE_PROJECT_NAME that it was made under ("": its image does not tell).
+    monitor: None if it has none. backup_schedule: as BACKUP_SCHEDULE.
     """
 
     node: str
@@ -378,6 +438,8 @@ class Report:
     checkpoints: bool = False
     tls: str = ""
     cluster: str = ""
+    monitor: Monitor | None = None
+    backup_schedule: str = ""
 
 
 def to_json(value: Any) -> Any:
@@ -400,6 +462,11 @@ def from_json(document: Any, kind: Any = Report) -> Any:
         raise ValueError(f"not a report: {error}") from error
 
 
+@cache
+def _hints(kind: Any) -> dict[str, Any]:
+    return get_type_hints(kind)
+
+
 def _build(value: Any, kind: Any) -> Any:
     origin = get_origin(kind)
     if origin in (types.UnionType, typing.Union):
@@ -412,7 +479,7 @@ def _build(value: Any, kind: Any) -> Any:
             return tuple(_build(v, inner[0]) for v in value)
         return tuple(_build(v, k) for v, k in zip(value, inner, strict=True))
     if is_dataclass(kind):
-        hints, make = get_type_hints(kind), typing.cast(Any, kind)
+        hints, make = _hints(typing.cast(Any, kind)), typing.cast(Any, kind)
         return make(
             **{
                 f.name: _build(value[f.name], hints[f.name])
@@ -422,6 +489,8 @@ def _build(value: Any, kind: Any) -> Any:
         )
     if isinstance(kind, type) and issubclass(kind, Enum):
         return kind(value)
+    if kind is float and type(value) is int:
+        return float(value)
     if isinstance(value, kind) and not (kind is int and isinstance(value, bool)):
         return value
     raise TypeError(f"{value!r} where {kind.__name__} was expected")

@@ -36,12 +36,13 @@ SILENT_PRIMARY = {**SILENT_CLIENTS, "net.ipv4.tcp_retries2": "3"}
 @dataclass(frozen=True)
 class Provision:
     """Settings, topology and the image's name: what containers are made from. server: PostgreSQL's
-    own settings, as users wrote them."""
+    own settings, as users wrote them. env: what operators give to `-e`, for the nodes' advice."""
 
     settings: Settings
     topology: Topology
     image: str
     server: ServerSettings = NOTHING
+    env: str = ""
 
     @property
     def libc_locale(self) -> str:
@@ -93,6 +94,7 @@ class Provision:
         """Address of the host, port there, port of the container: for clients outside Docker."""
         if node.outside:
             ports = (self.settings.pgpool_port, *((self.settings.pgport,) * node.carries_data))
+            ports += (self.settings.monitor_port,) * self.settings.monitor_publish
             yield from (self._outside(node.outside, port) for port in ports)
 
     @staticmethod

@@ -24,6 +24,7 @@ from pgha.provision.certificates import names_of
 from pgha.provision.container import Provision
 from pgha.provision.fingerprint import fingerprint
 from pgha.provision.keys import Birth
+from pgha.provision.monitoring.monitor import OFF, monitor_file
 from pgha.provision.pooler import pooler_files
 from pgha.provision.server_limits import SENDERS, reserved_connections
 from pgha.provision.sizing import Sizing, sizing
@@ -225,6 +226,8 @@ def _of_node(provision: Provision, birth: Birth, node: Node, tls: Tls) -> Iterat
     }
     yield File(f"{OURS}/node.json", Secret(json.dumps(document, indent=2) + "\n"))
     yield File(f"{OURS}/agent.key", birth.agents)
+    if (monitoring := monitor_file(provision)).reveal() != OFF:
+        yield File(str(paths.MONITOR), monitoring)
     if settings.backup_repo:
         yield File(str(paths.BACKUP_CONF), backup_config(settings))
     if key := login(settings):

@@ -19,6 +19,9 @@ _LATER: Mapping[str, object] = {
     "publish": (),
     "pooler_port": 0,
     "allow": (),
+    "notify": True,
+    "monitor_port": 0,
+    "monitor_publish": False,
 }
 # What concerns the operator's side alone, or reaches the nodes by another command too.
 _ELSEWHERE = frozenset(

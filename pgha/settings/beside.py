@@ -31,6 +31,9 @@ def beside(settings: Settings, name: str, taken: Iterable[IPv4Network]) -> dict[
         "POSTGRES_FRONTEND_SUBNET": str(frontend),
         # The other cluster has these addresses and ports.
         **({"PUBLISH": ""} if settings.publish else {}),
+        **({"MONITOR_PUBLISH": "off"} if settings.monitor_publish else {}),
+        # Its heartbeat would hide the other cluster's death.
+        **({"NOTIFY": "off"} if settings.notify_url or settings.heartbeat_url else {}),
         **moved,
         **_directories(settings, root),
     }

@@ -8,6 +8,7 @@ from ipaddress import IPv4Address
 from itertools import combinations
 
 from pgha.commands.pgpool import MAX_PASSWORD_BYTES, password_problem
+from pgha.layout import PEER_PORT
 from pgha.settings import backups
 from pgha.settings.kinds import nested
 from pgha.settings.topology import ANYWHERE, PORTS_APART, Outside, outsides
@@ -22,7 +23,7 @@ from pgha.settings.variables import (
 
 # A label of the DNS has 63 characters at most; `-frontend` comes behind the project's name.
 MOST_PORT = 65535
-PORTS = ("PGPORT", "PGPOOL_PORT", "POOLER_PORT")
+PORTS = ("PGPORT", "PGPOOL_PORT", "POOLER_PORT", "MONITOR_PORT")
 _MOST_IN_A_SWARM = 63 - len("-frontend")
 
 
@@ -53,8 +54,14 @@ def clashes(settings: Settings) -> Iterator[Clash]:
 def _ports(settings: Settings) -> Iterator[Clash]:
     ports = {name: getattr(settings, name.lower()) for name in PORTS}
     for one, other in combinations(PORTS, 2):
-        if ports[one] == ports[other]:
+        if ports[one] == ports[other] != 0:
             yield Clash((one, other), "two different ports were expected")
+    if settings.monitor_port or settings.notify_url or settings.heartbeat_url:
+        for name in (name for name in PORTS if ports[name] == PEER_PORT):
+            yield Clash((name,), "a port other than that of the nodes' monitors was expected")
+    if settings.monitor_publish and not (settings.monitor_port and settings.publish):
+        lacking = "PUBLISH" if settings.monitor_port else "MONITOR_PORT"
+        yield Clash(("MONITOR_PUBLISH", lacking), "both or only the second were expected")
 
 
 def addresses(settings: Settings) -> dict[str, IPv4Address]:
@@ -79,7 +86,8 @@ def _published(settings: Settings) -> Iterator[Clash]:
     elif given == 1 and settings.mode is Mode.HA and not _on_every_host(next(outsides(settings))):
         wanted = f"{ANYWHERE}, an interface, or an address for each host"
         yield Clash(("MODE", "PUBLISH"), f"{wanted} was expected")
-    used = tuple(name for name in PORTS if getattr(settings, name.lower()))
+    published = PORTS if settings.monitor_publish else PORTS[:-1]
+    used = tuple(name for name in published if getattr(settings, name.lower()))
     ports = [
         (outside.address, port + outside.shift)
         for outside in outsides(settings)

@@ -102,6 +102,7 @@ def values(stem: str, hosts: Sequence[Destination], taken: Taken, chance: Random
         "POSTGRES_FRONTEND_SUBNET": str(frontend),
         **{f"{birth}_IP": str(backend[end]) for birth, end in ends.items()},
         "POOLER_PORT": "6432",
+        "MONITOR_PORT": "9630",
         "DOCKER_HUB_IMAGE": "false",
         **({"IMAGE_DISTRIBUTION": "ssh"} if hosts else {}),
         "ALLOW": "0.0.0.0/0",

@@ -28,6 +28,7 @@ from pgha.settings.fields import (
 )
 from pgha.settings.kinds import Kind
 from pgha.settings.locales import LOCALES, Locale
+from pgha.settings.monitoring import MAYBE_URL
 
 # The default of DOCKER_HUB_IMAGE_NAME. Nobody owns it on Docker Hub.
 UNOWNED_IMAGE = "pgha/postgres-cluster"
@@ -372,6 +373,37 @@ class Settings:
         backups.MAYBE_FINGERPRINT,
         "",
         "With sftp://: the fingerprint of the server's host key, as `ssh-keygen -l` prints it.",
+    )
+
+    notify_url: Secret = variable(
+        MAYBE_URL,
+        "",
+        "Where the nodes POST a message when the primary is replaced, the cluster is degraded or"
+        " well again, or a problem needs a person: a webhook of Slack, Mattermost or ntfy.",
+        opens="Monitoring",
+    )
+    heartbeat_url: Secret = variable(
+        MAYBE_URL,
+        "",
+        "What the cluster calls each minute while it is healthy and backed up, for a service that"
+        " alarms you when the calls end.",
+    )
+    notify: bool = variable(
+        kinds.ON_OFF,
+        "on",
+        "off: the nodes call neither URL, wherever those are set. A restored copy begins so.",
+    )
+    monitor_port: int = variable(
+        kinds.POOLER_PORT,
+        "0",
+        "The port at which each node serves its page, /metrics, and checks for load balancers, to"
+        " containers on the cluster's networks. 0: there is none.",
+    )
+    monitor_publish: bool = variable(
+        kinds.ON_OFF,
+        "off",
+        "on: MONITOR_PORT is also published at the addresses of PUBLISH, without TLS or a password,"
+        " for the networks that ALLOW opens to all roles.",
     )
 
     docker_hub_image: bool = variable(

@@ -7,14 +7,16 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 
+from pgha.layout import Kind
 from pgha.node.report import Backups, Rehearsal
 from pgha.problem import Problem
-from pgha.settings.topology import Kind
 from pgha.status.state import ClusterState
 
 DAY_S = 86_400.0
 # A full backup is due after a week.
 OLD_S = 8 * DAY_S
+# With a schedule one is due each day.
+LATE_S = DAY_S + 7200.0
 # 1 GB: so much WAL waits only where the repository takes none, or takes it too slowly.
 MANY = 64
 
@@ -59,6 +61,9 @@ def of_backups(state: ClusterState) -> Iterator[Problem]:
     """What keeps a restore from being possible, or will."""
     found = repository(state)
     if found is None:
+        if state.topology.swarm and state.is_made:
+            message = "There are no backups: a mistaken DELETE reaches every node."
+            yield Problem("no-repository", None, message, "set BACKUP_REPO, then inv apply")
         return
     if found.error:
         message = f"The repository of backups cannot be used: {found.error}."
@@ -84,9 +89,16 @@ def of_backups(state: ClusterState) -> Iterator[Problem]:
         return
     if found.newest is None:
         yield Problem("no-backup", None, "There is no backup yet.", "inv backup")
-    elif found.checked_at - found.newest > OLD_S:
+    elif found.checked_at - found.newest > (LATE_S if _scheduled(state) else OLD_S):
         message = f"The last backup is from {shown(found.newest)}."
         yield Problem("backup-old", None, message, "inv backup")
+
+
+def _scheduled(state: ClusterState) -> bool:
+    """Whether one is due each day, and none is under way."""
+    reports = [n.report for n in state.answering if n.report]
+    running = any(r.backups and r.backups.run and r.backups.run.running for r in reports)
+    return any(report.backup_schedule for report in reports) and not running
 
 
 def _of_runs(state: ClusterState) -> Iterator[Problem]:

@@ -56,7 +56,7 @@ def of_certificates(state: ClusterState, now_s: float) -> Iterator[Problem]:
             why = f": {certificate.error}" if certificate.error else ""
             ends = f"ends on {shown(certificate.ends)}" if certificate.ends else "cannot be read"
             message = f"{name}'s certificate {ends}{why}."
-            yield Problem("certificate-ends", name, message, "inv certificates")
+            yield Problem("certificate-ends", name, message, "inv certificates", is_news=True)
 
 
 def print_certificates(found: Certificates, console: Console) -> None:

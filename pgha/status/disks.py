@@ -2,13 +2,58 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
+from pgha.layout import Kind
 from pgha.node import paths
 from pgha.node.postgres.disk.room import FULL_BYTES
 from pgha.node.report import Disk, Role
-from pgha.settings.topology import Kind
+from pgha.problem import Problem
+from pgha.shown import size_shown
 from pgha.status.state import ClusterState, NodeState
 
 MAKE_ROOM = "remove what you no longer need of {}, or enlarge that disk"
+# Little room: less than this share free, or less than this much.
+DISK_WARNING_SHARE = 0.10
+DISK_WARNING_BYTES = 1024 * 1024 * 1024
+FILLING_SHARE = 0.80
+DAY_S = 86_400.0
+
+
+def limits_passed(disk: Disk) -> int:
+    """Return below how many of the two limits for little room the disk is."""
+    limits = (disk.total_bytes * DISK_WARNING_SHARE, DISK_WARNING_BYTES)
+    return sum(disk.free_bytes < limit for limit in limits)
+
+
+def used_share(disk: Disk) -> float:
+    """Return how full it is, as df(1) counts: without what is reserved for root."""
+    used = disk.total_bytes - disk.free_bytes if disk.used_bytes is None else disk.used_bytes
+    return used / ((used + disk.free_bytes) or 1)
+
+
+def time_left(disk: Disk) -> str:
+    """Return a sentence about when it will be full, with a space before it; "": not in a year."""
+    growth = disk.grows_bytes_s or 0.0
+    if growth <= 0 or (days := disk.free_bytes / growth / DAY_S) > 365:
+        return ""
+    if days * 24 < 2:
+        return " At this rate it is full within two hours."
+    left = f"{days:.0f} days" if days >= 2 else f"{days * 24:.0f} hours"
+    return f" At this rate it is full in about {left}."
+
+
+def of_filling_disks(state: ClusterState) -> Iterator[Problem]:
+    """Tell of each node's fullest disk from 80 % on, until it has little room."""
+    for node in state.answering:
+        disks = node.report.disks if node.report else ()
+        disk = max((d for d in disks if not limits_passed(d)), key=used_share, default=None)
+        if disk is not None and used_share(disk) >= FILLING_SHARE:
+            message = (
+                f"{node.name}: the disk at {disk.path} is {used_share(disk) * 100:.0f} % full, and "
+                f"{size_shown(disk.free_bytes)} are free.{time_left(disk)}"
+            )
+            yield Problem("disk-filling", node.name, message, make_room(state, node, disk))
 
 
 def full_disk(node: NodeState) -> Disk | None:

@@ -8,6 +8,7 @@ from typing import Any
 from pgha.commands.lsn import show_lsn
 from pgha.problem import Problem
 from pgha.status import backups
+from pgha.status.margin import failures_tolerated, needs_a_person
 from pgha.status.state import ClusterState, NodeState
 from pgha.status.verdict import Verdict, judge
 
@@ -34,6 +35,11 @@ class Status:
     def nodes(self) -> tuple[NodeState, ...]:
         return self.state.nodes
 
+    @property
+    def needs_a_person(self) -> bool:
+        """Whether it is not healthy, or has a problem that will not pass by itself."""
+        return self.verdict is not Verdict.HEALTHY or any(map(needs_a_person, self.problems))
+
     def as_dict(self) -> dict[str, Any]:
         """The document of `status --json` (docs/reference/json.md)."""
         return {
@@ -44,6 +50,8 @@ class Status:
                 for p in self.problems
             ],
             "primary": self.primary,
+            "failures_tolerated": failures_tolerated(self.state),
+            "needs_a_person": self.needs_a_person,
             "backups": backups.as_dict(backups.repository(self.state)),
             "nodes": [_node(self.state, node) for node in self.state.nodes],
         }

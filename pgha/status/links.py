@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
+from pgha.layout import Kind
 from pgha.node.report import Agent, Role
-from pgha.settings.topology import Kind
 from pgha.status.state import ClusterState
 
 

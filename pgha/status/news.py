@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from pgha.commands import scram
+from pgha.commands.base import Secret
 from pgha.commands.pgpool import is_ours
+from pgha.layout import Kind
 from pgha.node import paths
 from pgha.problem import Problem
-from pgha.settings.topology import Kind
-from pgha.settings.variables import Settings
 from pgha.status.backups import of_backups
+from pgha.status.database import of_database
+from pgha.status.disks import of_filling_disks
 from pgha.status.poolers import of_poolers
 from pgha.status.problems import of_disks
 from pgha.status.state import ClusterState
@@ -28,6 +30,9 @@ def news(state: ClusterState) -> Iterator[Problem]:
     yield from _of_slots(state)
     yield from _of_subscribers(state)
     yield from (p for node in state.nodes for p in of_disks(node, state, grave=False))
+    yield from of_filling_disks(state)
+    yield from of_database(state)
+    yield from _of_monitors(state)
     yield from of_kept_wal(state)
     yield from of_backups(state)
     yield from of_poolers(state)
@@ -42,14 +47,11 @@ def unapplied(state: ClusterState, fingerprint: str) -> Iterator[Problem]:
         yield Problem("unapplied", None, message, "inv apply --dry-run")
 
 
-def of_passwords(state: ClusterState, settings: Settings) -> Iterator[Problem]:
-    """Passwords of the settings that the cluster's own roles do not have."""
+def of_passwords(state: ClusterState, own: Iterable[tuple[str, str, Secret]]) -> Iterator[Problem]:
+    """Passwords that the cluster's own roles do not have. own: variable, role and password."""
     report = state.primary.report if state.primary else None
     hints = dict(report.postgres.password_hints if report and report.postgres else ())
-    for variable, role, password in (
-        ("POSTGRES_PASSWORD", settings.postgres_user, settings.postgres_password),
-        ("REPLICATION_PASSWORD", settings.replication_user, settings.replication_password),
-    ):
+    for variable, role, password in own:
         if hints.get(role) and not scram.fits_hint(hints[role], password.reveal()):
             message = f"{variable} is not the password that {role} has in the cluster."
             remedy = "write the cluster's password into the file, or set the file's by inv apply"
@@ -64,6 +66,14 @@ def _of_pgpools(state: ClusterState) -> Iterator[Problem]:
             )
             remedy = "raise PGPOOL_CLIENTS, or use a connection pool (docs/reference/pgpool.md)"
             yield Problem("door-full", node.name, message, remedy)
+
+
+def _of_monitors(state: ClusterState) -> Iterator[Problem]:
+    """Once for all nodes: they have the same receiver."""
+    told = (n.report.monitor for n in state.answering if n.report and n.report.monitor)
+    if error := next((each.error for each in told if each.error), ""):
+        message = f"Messages do not reach NOTIFY_URL: {error}."
+        yield Problem("notify-failing", None, message, "inv notify --test")
 
 
 def _of_roles(state: ClusterState) -> Iterator[Problem]:

@@ -6,19 +6,24 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+from pgha.layout import Kind
 from pgha.node.report import LATE, Disk, Role, WalFault
 from pgha.problem import Problem
-from pgha.settings.topology import Kind
 from pgha.status import links
-from pgha.status.disks import MAKE_ROOM, full_disk, make_room, room_for, room_for_a_primary
+from pgha.status.disks import (
+    MAKE_ROOM,
+    full_disk,
+    limits_passed,
+    make_room,
+    room_for,
+    room_for_a_primary,
+    time_left,
+)
 from pgha.status.lag import to_receive, to_replay
 from pgha.status.state import LET_IN, NOT_RUNNING, ClusterState, ContainerStatus, NodeState
 
 # What a standby may lag by, or have to replay, before people are told.
 LAG_WARNING_S = 10.0
-# Disks: less than this share free, or less than this much.
-DISK_WARNING_SHARE = 0.10
-DISK_WARNING_BYTES = 1024 * 1024 * 1024
 
 
 def of_all_nodes(state: ClusterState) -> Iterator[Problem]:
@@ -242,10 +247,8 @@ def of_disks(
     """grave: the disks that are below both limits, which count for the verdict; else those that
     are below one. A full one is left to `of_full_disks`. With `state` the advice names the path."""
     for disk in node.report.disks if node.report else ():
-        limits = (disk.total_bytes * DISK_WARNING_SHARE, DISK_WARNING_BYTES)
-        below = sum(disk.free_bytes < limit for limit in limits)
-        if below == (2 if grave else 1) and disk != full_disk(node):
-            message = f"{node.name}: {_free(disk)}."
+        if limits_passed(disk) == (2 if grave else 1) and disk != full_disk(node):
+            message = f"{node.name}: {_free(disk)}.{time_left(disk)}"
             remedy = make_room(state, node, disk) if state else MAKE_ROOM.format("aside/ there")
             yield Problem("disk-low", node.name, message, remedy)
 

@@ -7,8 +7,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
+from pgha.layout import LOCAL_HOST, Kind, Topology
 from pgha.node.report import Door, Follower, Report, Role
-from pgha.settings.topology import LOCAL_HOST, Kind, Topology
 
 
 class ContainerStatus(StrEnum):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from enum import StrEnum
 
 from pgha.node.report import Role
@@ -83,7 +84,7 @@ def judge(state: ClusterState) -> tuple[Verdict, tuple[Problem, ...]]:
     if down and down[0].code == "stopped":
         return Verdict.DOWN, down  # that each of its nodes is stopped says nothing more
     # These are news, and no reason to call anybody at night: the verdict is without them.
-    told = (*problems, *of_images(state), *news(state))
+    told = (*problems, *(replace(p, is_news=True) for p in (*of_images(state), *news(state))))
     if down:
         return Verdict.DOWN, told
     return (Verdict.DEGRADED if problems else Verdict.HEALTHY), told

@@ -15,6 +15,7 @@ from pgha.node.report import Door, Role
 from pgha.problem import Problem
 from pgha.shown import size_shown
 from pgha.status import backups
+from pgha.status.margin import one_more_loss
 from pgha.status.state import NOT_RUNNING, ClusterState, ContainerStatus, NodeState
 from pgha.status.verdict import Verdict
 
@@ -78,6 +79,8 @@ def _parts(
     yield _table(status.state, columns, with_host=not on_one)
     yield Text()
     yield Text.assemble(f"{cluster}{where}: ", (status.verdict.value, style))
+    if margin := one_more_loss(status.state):
+        yield _indented(margin, 2)
     told = backups.repository(status.state)
     if told is not None and (line := backups.in_a_line(told)):
         yield _indented(line, 2)

@@ -86,8 +86,8 @@ KINDS = (
         lambda c: c.set_server(max_connections="120", shared_buffers="160MB"),
     ),
     Kind(
-        "pg_stat_statements",
-        lambda c: c.set_server(shared_preload_libraries="pg_stat_statements"),
+        "another library",
+        lambda c: c.set_server(shared_preload_libraries="pg_stat_statements,auto_explain"),
     ),
     Kind("the cluster's own passwords", new_passwords, "pgha-node door"),
     Kind("a newer image", newer_image),

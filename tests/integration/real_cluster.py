@@ -353,9 +353,11 @@ class RealCluster:
 
 
 def problems_of(status: Mapping[str, Any]) -> list[Any]:
-    """Return the problems, but for the news that this machine's own disk is nine tenths full."""
-    healthy = status["verdict"] == "healthy"
-    return [p for p in status["problems"] if not (healthy and p["code"] == "disk-low")]
+    """Return the problems, but for news that are no test's: that this machine's own disk is nearly
+    full, and that a test's hosts have no backups."""
+    always = ("disk-filling", "no-repository")
+    left_out = (*always, "disk-low") if status["verdict"] == "healthy" else always
+    return [p for p in status["problems"] if p["code"] not in left_out]
 
 
 def _is_late(problem: Mapping[str, str]) -> bool:

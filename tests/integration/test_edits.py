@@ -94,8 +94,8 @@ def test_a_reload_after_which_nobody_logs_in_is_taken_back(cluster) -> None:
 
 def test_a_primary_that_does_not_start_with_its_new_settings_serves_with_the_old(cluster) -> None:
     primary = cluster.status()["primary"]
-    without_library(cluster, primary, "pg_stat_statements")
-    cluster.set_server(shared_preload_libraries="pg_stat_statements", max_connections="150")
+    without_library(cluster, primary, "auth_delay")
+    cluster.set_server(shared_preload_libraries="auth_delay", max_connections="150")
     with written(cluster):
         said = cluster.inv("apply", check=1)
         assert "were taken back" in said.stderr

@@ -24,11 +24,11 @@ Parameters = Sequence[object] | Mapping[str, object]
 
 
 def run_sql(
-    context: Context, text: str, params: Parameters, database: str
+    context: Context, text: str, params: Parameters, database: str, node: str | None = None
 ) -> list[tuple[Any, ...]]:
     """Run the text in a session of its own, and return its rows. Raises SqlError, Unreachable."""
     text, values = _numbered(text, params) if params else (text, [])
-    with _session(context, database) as session:
+    with _session(context, database, node) as session:
         done = session.execute_unnamed(text, values) if params else session.execute_simple(text)
     return [tuple(row) for row in done.rows or ()]
 
@@ -55,9 +55,9 @@ def _numbered(text: str, params: Parameters) -> tuple[str, list[object]]:
 
 
 @contextlib.contextmanager
-def _session(context: Context, database: str) -> Iterator[Any]:
+def _session(context: Context, database: str, name: str | None) -> Iterator[Any]:
     """Connect by the socket in the primary's container, where the superuser needs no password."""
-    settings, node = context.settings, with_database(context.access, None)
+    settings, node = context.settings, with_database(context.access, name)
     target = f"UNIX-CONNECT:{paths.SOCKETS}/.s.PGSQL.{settings.pgport}"
     command = docker.exec_in(node.container, Command(("socat", "-", target), b"", "postgres"))
     stream = context.access.reach.host(node.name).open(command, timeout_s=DOCKER_S)

@@ -17,11 +17,15 @@ def status(context: Context, *, patient: bool) -> Status:
     """Observe every node once, and judge."""
     access, settings = context.access, context.settings
     seen = status_of(access.whole(patient=patient))
+    own = (
+        ("POSTGRES_PASSWORD", settings.postgres_user, settings.postgres_password),
+        ("REPLICATION_PASSWORD", settings.replication_user, settings.replication_password),
+    )
     # Nobody is called at night because of these, so the verdict stays.
     news = (
         *exposures(settings, context.source),
         *unapplied(seen.state, fingerprint(settings, access.provision.server.text)),
-        *of_passwords(seen.state, settings),
+        *of_passwords(seen.state, own),
         *of_certificates(seen.state, time.time()),
     )
     return replace(seen, problems=(*seen.problems, *news))

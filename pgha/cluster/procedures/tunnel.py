@@ -6,8 +6,10 @@ import contextlib
 import os
 import socket
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
+from functools import partial
 
 from pgha.cluster.choosing import with_database
 from pgha.cluster.context import Context
@@ -17,6 +19,7 @@ from pgha.errors import PghaError, Refused, Usage
 from pgha.hosts.host import Stream
 from pgha.hosts.splice import hang_up, splice
 from pgha.limits import DOCKER_S
+from pgha.settings.topology import Node
 
 LOOPBACK = "127.0.0.1"
 
@@ -30,18 +33,27 @@ class Tunnel:
     node: str
 
 
+def open_tunnel(context: Context, port: int, node: str | None) -> AbstractContextManager[Tunnel]:
+    """Lead to PostgreSQL by TCP, where every role needs its password: any user of this machine may
+    connect."""
+    chosen = partial(with_database, context.access, node)
+    return listening(context, port, chosen, context.settings.pgport)
+
+
 @contextlib.contextmanager
-def open_tunnel(context: Context, port: int, node: str | None) -> Iterator[Tunnel]:
-    """Listen until the block ends. Raises Refused if the port is taken, or the node away."""
+def listening(
+    context: Context, port: int, chosen: Callable[[], Node], far_port: int
+) -> Iterator[Tunnel]:
+    """Listen until the block ends. Raises Refused if the port is taken, or no node is chosen."""
     if not 0 <= port < 65536:
         raise Usage(f"A port is a number from 1 to 65535; {port} is none.")
-    first = with_database(context.access, node)
+    first = chosen()
     try:
         listener = socket.create_server((LOOPBACK, port))
     except OSError as error:
         why = os.strerror(error.errno or 0)
         raise Refused(f"Port {port} of this machine cannot be used: {why}.") from None
-    sessions = _Sessions(context, node)
+    sessions = _Sessions(context, chosen, far_port)
     with listener:
         threading.Thread(target=sessions.accept, args=(listener,), daemon=True).start()
         try:
@@ -51,10 +63,10 @@ def open_tunnel(context: Context, port: int, node: str | None) -> Iterator[Tunne
 
 
 class _Sessions:
-    """The clients of one tunnel. Each goes to the node that is the primary when it connects."""
+    """The clients of one tunnel. Its node is chosen when each connects."""
 
-    def __init__(self, context: Context, node: str | None) -> None:
-        self._context, self._node = context, node
+    def __init__(self, context: Context, chosen: Callable[[], Node], port: int) -> None:
+        self._context, self._chosen, self._port = context, chosen, port
         self._clients: set[socket.socket] = set()
         # One look at the cluster at a time.
         self._looking = threading.Lock()
@@ -82,12 +94,11 @@ class _Sessions:
             self._context.listener.said(f"A client of the tunnel was not served: {failure}")
 
     def _opened(self) -> Stream:
-        """By TCP, where every role needs its password: any user of this machine may connect."""
         access = self._context.access
         with self._looking:
-            node = with_database(access, self._node)
+            node = self._chosen()
         # As an application comes: from a backend address a standby would take us for Pgpool-II.
         address = f"{node.name}.{access.topology.frontend_network}"
-        words = ("socat", "-", f"TCP4:{address}:{access.settings.pgport},nodelay")
+        words = ("socat", "-", f"TCP4:{address}:{self._port},nodelay")
         command = docker.exec_in(node.container, Command(words, b"", "nobody"))
         return access.reach.host(node.name).open(command, timeout_s=DOCKER_S)

@@ -8,6 +8,7 @@ everything in the safe order.
 from __future__ import annotations
 
 import contextlib
+import gc
 import os
 import pwd
 import select
@@ -27,6 +28,7 @@ from pgha.node.agent.watchdog import LOOK_S, Vigil, last_sign
 from pgha.node.backup import keeping, worker
 from pgha.node.errors import VerbError
 from pgha.node.lock import claim
+from pgha.node.monitoring import read_monitoring
 from pgha.node.postgres.disk import archive
 from pgha.node.postgres.roles import rebuild
 from pgha.node.postgres.server import server as postgres
@@ -44,6 +46,7 @@ PRUNE_S = 5.0
 WAKES_S = 0.02
 # It weighs as much as 87 ordinary processes. At -10 (9 of them) busy sessions starve the agent.
 NICE = -20
+MONITOR_NICE = 10
 # `docker stop` gives more than this before it kills (variable of the container's creation).
 SHUTDOWN_S = 100.0
 BACKOFF_S = 5.0
@@ -134,6 +137,8 @@ class Main:
         self.agent = Kept("the agent", self._start_agent)
         self.keeper = Kept("the keeper of WAL", self._start_keeper)
         self.backups = Kept("the worker for backups", self._start_worker)
+        self.monitor = Kept("the monitor", _start_monitor)
+        self._monitored = (0, False)
         self._vigil = Vigil(_now())
         self._pruned = 0.0
         self._said = ""
@@ -154,7 +159,8 @@ class Main:
             self._look_after_agent(*self._read[1:])
             self._look_after_wal(*self._read[1:])
             self._prune(self._read[1])
-        except (VerbError, OSError) as error:
+            self._look_after_monitor()
+        except (VerbError, OSError, ValueError) as error:
             self._say_once(str(error))
 
     def _read_again(self) -> None:
@@ -198,6 +204,15 @@ class Main:
             self.backups.tend()
         else:
             self.backups.rest()
+
+    def _look_after_monitor(self) -> None:
+        if (stamp := _stamp(paths.MONITOR)) != self._monitored[0]:
+            self._monitored = stamp, read_monitoring().is_on
+        if self._monitored[1]:
+            self.monitor.tend()
+        elif self.monitor.child is not None:
+            self.monitor.rest()
+            paths.MONITORED.unlink(missing_ok=True)
 
     def _start_agent(self) -> Offspring:
         """No program of its own: on a busy machine the start of one took longer than the election
@@ -269,7 +284,7 @@ class Main:
         self._call("shutdown")
         if self.agent.child is not None:
             self.agent.child.kill()
-        for child in (self.backups, self.keeper, *reversed(self.kept)):
+        for child in (self.monitor, self.backups, self.keeper, *reversed(self.kept)):
             child.end()
 
 
@@ -286,6 +301,20 @@ def _start_carrier() -> Offspring:
     return Offspring(
         "pgha-log", log.carry, user="postgres", keeps=2, environment=process.environment()
     )
+
+
+def _start_monitor() -> Offspring:
+    def work() -> int:
+        # Only here: main and the agent are to stay small. And not at main's urgency.
+        os.setpriority(os.PRIO_PROCESS, 0, MONITOR_NICE)
+        # The collector would touch, and so copy, every page that is shared with main.
+        gc.freeze()
+        from pgha.node.monitor.main import main
+
+        return main()
+
+    environment = process.environment()
+    return Offspring("pgha-monitor", work, user="postgres", keeps=2, environment=environment)
 
 
 def _stamp(file: Path) -> int:

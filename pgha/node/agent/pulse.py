@@ -88,7 +88,8 @@ def ask(path: str, user: str) -> bool | None:
     The first packet of a session, and the kind of the answer (PostgreSQL 17, "Message Flow"). Any
     answer but `cannot_connect_now` is one of a server that works.
     """
-    greeting = talk.greeting(user, sql.HOME, application_name="pgha", options=talk.NO_TRIGGERS)
+    options = f"{talk.NO_TRIGGERS} {talk.UNWATCHED}"
+    greeting = talk.greeting(user, sql.HOME, application_name="pgha", options=options)
     try:
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as session:
             session.settimeout(ANSWER_S)

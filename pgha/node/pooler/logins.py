@@ -40,6 +40,7 @@ _SETTINGS = (
     *("session_preload_libraries=", "local_preload_libraries=", "jit=off"),
     *("log_statement=none", "log_duration=off", "log_min_duration_statement=-1"),
     *("log_min_duration_sample=-1", "log_transaction_sample_rate=0", "log_disconnections=off"),
+    "pg_stat_statements.track=none",
 )
 _OPTIONS = " ".join((*(f"-c {setting}" for setting in _SETTINGS), NO_TRIGGERS))
 # The checks of src/backend/utils/init/ (PostgreSQL 17): InitializeSessionUserId, CheckMyDatabase.

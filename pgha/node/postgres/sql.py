@@ -88,7 +88,7 @@ def sql(
     if replication:
         values["replication"] = "database"
     try:
-        return _psql(commands.conninfo(values), text, timeout_s, talk.NO_TRIGGERS)
+        return _psql(commands.conninfo(values), text, timeout_s, talk.NO_TRIGGERS, talk.UNWATCHED)
     except SqlFailed as error:
         if database or not error.apart:
             raise
@@ -98,7 +98,7 @@ def sql(
         if refusal:
             values["dbname"] = ALWAYS_THERE
         # Else it has come back meanwhile: a standby may just have replayed that.
-    return _psql(commands.conninfo(values), text, timeout_s, talk.NO_TRIGGERS)
+    return _psql(commands.conninfo(values), text, timeout_s, talk.NO_TRIGGERS, talk.UNWATCHED)
 
 
 def ask(connection: str, text: str, *, timeout_s: float = 3.0) -> list[str]:

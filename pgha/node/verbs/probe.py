@@ -20,7 +20,7 @@ from pgha.node.postgres import knock, sql
 from pgha.node.postgres.disk import data, tablespaces, wal, wal_check
 from pgha.node.postgres.migrate import follow_server
 from pgha.node.postgres.roles import witness
-from pgha.node.postgres.server import gate, needs, replay, server
+from pgha.node.postgres.server import activity, gate, needs, replay, server
 from pgha.node.postgres.sql import SqlFailed
 from pgha.node.report import (
     LATE,
@@ -34,6 +34,7 @@ from pgha.node.report import (
     Follower,
     Keeper,
     LogicalSlot,
+    Monitor,
     Postgres,
     Report,
     Role,
@@ -85,14 +86,15 @@ def probe(*, offline: bool = False, light: bool = False, limit_s: float = PART_S
         node = read_node()
     except VerbError as error:
         return Report(node="", assignment=_assignment(), busy=error.message)
-    parts: dict[str, Callable[[], Any]] = {"disks": lambda: _disks(node)}
+    monitor = None if offline else _monitor()
+    parts: dict[str, Callable[[], Any]] = {"disks": lambda: _disks(node, monitor)}
     if node.kind == "witness":
         parts["wal"] = lambda: _wal(node, offline, light)
     else:
         parts["data"] = _data
         parts["log end"] = _log_end
         parts["postgres"] = lambda: (
-            Postgres(running=False) if offline else _postgres(node, limit_s - PART_S + SQL_S)
+            Postgres(running=False) if offline else _postgres(node, limit_s - PART_S + SQL_S, light)
         )
         if not light:
             parts["tablespaces"] = tablespaces.outside
@@ -116,7 +118,7 @@ def probe(*, offline: bool = False, light: bool = False, limit_s: float = PART_S
         postgres=found.get("postgres"),
         wal=found.get("wal"),
         door=found.get("door"),
-        agent=None if offline else _agent(),
+        agent=None if offline else agent(),
         disks=found.get("disks") or (),
         image=node.image,
         busy=str(found.get("data error", "")) or ("" if offline else lock.busy()),
@@ -139,6 +141,8 @@ def probe(*, offline: bool = False, light: bool = False, limit_s: float = PART_S
         mirror=follow_server.told(node),
         checkpoints=True,
         cluster=node.cluster,
+        monitor=monitor,
+        backup_schedule=node.backup_schedule,
     )
 
 
@@ -167,7 +171,7 @@ def _assignment() -> Assignment:
         return Assignment(role=Role.UNKNOWN, reason=error.message)
 
 
-def _agent() -> Agent:
+def agent() -> Agent:
     """What the node's agent believes, by its file; not running where its process is gone."""
     try:
         told = json.loads(paths.AGENT.read_text())
@@ -211,6 +215,15 @@ def _certificate() -> Certificate | None:
     return found if isinstance(found, Certificate) else None
 
 
+def _monitor() -> Monitor | None:
+    """As the monitor has written it."""
+    try:
+        found = from_json(json.loads(paths.MONITORED.read_text()), Monitor)
+    except (OSError, ValueError):
+        return None
+    return found if isinstance(found, Monitor) else None
+
+
 def _rewound(node: Node) -> Copy | None:
     """How far pg_rewind is. Nothing is known before it copies."""
     try:
@@ -220,7 +233,8 @@ def _rewound(node: Node) -> Copy | None:
     return Copy(node.node, *found) if found else None
 
 
-def _disks(node: Node) -> tuple[Disk, ...]:
+def _disks(node: Node, monitor: Monitor | None) -> tuple[Disk, ...]:
+    growth = dict(monitor.growth if monitor else ())
     places = [str(paths.CONFIG), node.archive] + (
         [str(paths.VOLUME)] if node.kind != "witness" else []
     )
@@ -230,7 +244,9 @@ def _disks(node: Node) -> tuple[Disk, ...]:
             disk = os.statvfs(place)
         except OSError:
             continue
-        found.append(Disk(place, disk.f_blocks * disk.f_frsize, disk.f_bavail * disk.f_frsize))
+        blocks = (disk.f_blocks, disk.f_bavail, disk.f_blocks - disk.f_bfree)
+        total, free, used = (count * disk.f_frsize for count in blocks)
+        found.append(Disk(place, total, free, used, growth.get(place)))
     return tuple(found)
 
 
@@ -266,7 +282,7 @@ def _with_end(data: Data | None, log_end: tuple[int, int] | None) -> Data | None
     return replace(data, log_end=log_end) if data is not None else None
 
 
-def _postgres(node: Node, limit_s: float) -> Postgres:
+def _postgres(node: Node, limit_s: float, light: bool) -> Postgres:
     if data.pid() is None:
         return Postgres(running=False)
     if not data.accepting():
@@ -279,7 +295,9 @@ def _postgres(node: Node, limit_s: float) -> Postgres:
     # Only a primary's are looked at: there they can be put right.
     needed = "" if data.in_recovery_by_file() else needs.look_sql(node)
     try:
-        lines = sql.sql(node, needed + _QUERY, timeout_s=limit_s, replication=True)
+        text = needed + _QUERY + ("" if light else activity.QUERY)
+        lines = sql.sql(node, text, timeout_s=limit_s, replication=True)
+        doing = None if light else activity.read(lines.pop())
         seen = needs.read(node, lines)
         lines = lines[1:] if needed else lines
         system, found = lines[0].split("|"), json.loads("".join(lines[1:]))
@@ -323,6 +341,7 @@ def _postgres(node: Node, limit_s: float) -> Postgres:
         faults=seen.faults,
         strangers=seen.strangers,
         password_hints=seen.hints,
+        activity=doing,
         copies=tuple(
             Copy(node.name_of(address), done or 0, total)
             for address, done, total in found["copies"]

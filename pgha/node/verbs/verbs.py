@@ -129,6 +129,12 @@ def _put_right(args: Args) -> str:
     return needs.check(node) or "the cluster's own role and database are as they must be"
 
 
+def _notify(args: Args) -> str:
+    from pgha.node import webhook
+
+    return json.dumps({"ok": True, "did": webhook.send_test(state.read_node())}) + "\n"
+
+
 def _keep(args: Args) -> str:
     return wal_limits.keep(int(args.number("wal_keep_max_mb")), int(args.number("archive_max_mb")))
 
@@ -411,6 +417,7 @@ RAW: Mapping[str, Callable[[Args], str]] = {
     "hand_out": _hand_out,
     "journal": lambda args: records.journal(),
     "look_at": _look_at,
+    "notify": _notify,
     "ports": _ports,
     "rows": _rows,
     "prepare": lambda args: json.dumps({"ok": True, "did": _prepare(args)}) + "\n",

@@ -9,6 +9,7 @@ from dataclasses import replace
 from functools import lru_cache
 
 from pgha.node import paths
+from pgha.operations.apply import monitoring
 from pgha.operations.apply.allow import allow_change
 from pgha.operations.apply.backups import changed_variables
 from pgha.operations.apply.wanted import BEGUN, VERSION, Wanted
@@ -59,7 +60,7 @@ _OF_PGPOOL = {"num_init_children": "PGPOOL_CLIENTS"}
 NAMES = "certificate_names"
 _COSTS = {"pgpool_port": Cost.RESTART, "tls": Cost.PGPOOL}
 # What the file does not have where it is so.
-_UNSAID = {"tls": "off", "pooler_port": 0, "backup_rehearse_days": 0}
+_UNSAID = {"tls": "off", "pooler_port": 0, "backup_rehearse_days": 0, "backup_schedule": ""}
 # They follow from TLS, and are not told beside it.
 _OF_TLS = re.compile(r"ssl(_ca_cert|_cert|_key|_cert_file|_key_file)?")
 # What all nodes must agree on at any time: it changes while none runs.
@@ -106,6 +107,8 @@ def differences(actual: Actual, wanted: Wanted) -> Iterator[Change]:
     yield from _of_pgpool(actual, wanted)
     yield from _of_node(actual, wanted)
     yield from _of_backups(actual, wanted)
+    for row in monitoring.changed(*(each.files.get(monitoring.FILE) for each in (actual, wanted))):
+        yield _change(actual, *row, Cost.RELOAD)
     for path in _RULES:
         if _differs(actual, wanted, path):
             yield of_allow(actual, wanted, path) or _change(

@@ -17,6 +17,7 @@ _OF_BALANCING = (
 _FOLLOWS_FROM = {
     **dict.fromkeys(("pg_hba.conf", "clients_hba.conf", "pool_hba.conf"), _RULES),
     "pooler's hba.conf": _RULES,
+    "monitor.json": ("ALLOW", *_RULES),
     "pooler's pgbouncer.ini": ("POOLER_PORT", "TLS", "PGPORT", *_SIZES),
     "pooler's PUBLISH": ("PUBLISH", "POOLER_PORT"),
     "pooler's LOG_MAX_MB": ("LOG_MAX_MB",),

@@ -12,6 +12,7 @@ from types import MappingProxyType
 from pgha.checks.drift import MOST_CLUSTERS
 from pgha.commands.base import Secret
 from pgha.node import paths
+from pgha.operations.apply import monitoring
 from pgha.provision.actual import Actual, to_make_with
 from pgha.provision.certified import FILES as CERTIFICATES
 from pgha.provision.container import Provision
@@ -22,7 +23,7 @@ from pgha.settings.topology import Node
 # The files that tell how a node is.
 VERSION = str(paths.DATA / "PG_VERSION")
 BEGUN = str(paths.PASSWORDS_BEGUN)
-READ = (*FOLLOWING, KNOWN_HOSTS, VERSION, BEGUN, *CERTIFICATES)
+READ = (*FOLLOWING, KNOWN_HOSTS, VERSION, BEGUN, monitoring.FILE, *CERTIFICATES)
 _BUFFERS = re.compile(r"^shared_buffers = (\d+)MB$", re.MULTILINE)
 
 
@@ -57,6 +58,7 @@ def wanted(
                 # First: who reads the others finds them.
                 *certificates.get(node.name, ()),
                 *following(provision, node, memory),
+                *monitoring.wanted_file(provision, now[node.name].files.get(monitoring.FILE)),
                 *_readdressed(node, now[node.name], provision),
             ),
         )

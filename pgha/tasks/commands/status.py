@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 import threading
+from functools import partial
+from typing import TYPE_CHECKING
 
 from invoke.context import Context
 
 from pgha.errors import Usage
 from pgha.limits import PATIENT_S
-from pgha.status.verdict import nothing_known
+from pgha.status.verdict import Verdict, nothing_known
 from pgha.tasks.interrupts import Interrupted
 from pgha.tasks.session import Ended, Session, Work
 from pgha.tasks.task import Group, cluster_task
 from pgha.waiting import Deadline
+
+if TYPE_CHECKING:
+    from pgha.status.document import Status
 
 REFRESH_S = 1.0
 # A busy machine may need so long for the first answer; each look ends with what there is after 3 s.
@@ -26,9 +31,18 @@ BLIND_S = 12.0
         "status -e prod": "Show the cluster of env/prod.env.",
         "status --json -e prod": "Print it for a monitoring script.",
     },
-    help={"watch": f"Refresh every {REFRESH_S:.0f} s, until Ctrl-C."},
+    help={
+        "watch": f"Refresh every {REFRESH_S:.0f} s, until Ctrl-C.",
+        "strict": "End with 4 also if a healthy cluster needs a person, as for a failed backup.",
+    },
 )
-def status(c: Context, env: str | None = None, watch: bool = False, json: bool = False) -> Work:
+def status(
+    c: Context,
+    env: str | None = None,
+    watch: bool = False,
+    json: bool = False,
+    strict: bool = False,
+) -> Work:
     """Show the cluster's health, and what to do next.
 
     The exit code is 0 if the cluster is healthy, 4 if it is degraded, and 5 if it is down or has a
@@ -37,10 +51,15 @@ def status(c: Context, env: str | None = None, watch: bool = False, json: bool =
     if watch and json:
         raise Usage("--json prints one document, --watch goes on for ever: use one of them.")
 
-    return _watch if watch else _once
+    return partial(_watch if watch else _once, strict=strict)
 
 
-def _once(session: Session) -> Ended:
+def _ended(seen: Status, strict: bool) -> Ended:
+    degraded = Verdict.DEGRADED.exit_code if strict and seen.needs_a_person else 0
+    return Ended(seen, seen.exit_code or degraded)
+
+
+def _once(session: Session, *, strict: bool = False) -> Ended:
     with session.cluster() as cluster:
         seen, limit = cluster.status(), Deadline(BLIND_S)
         if nothing_known(seen.state):
@@ -48,10 +67,10 @@ def _once(session: Session) -> Ended:
         while nothing_known(seen.state) and limit.left_s >= PATIENT_S:
             seen = cluster.status()
         session.printer.status(seen)
-        return Ended(seen, seen.exit_code)
+        return _ended(seen, strict)
 
 
-def _watch(session: Session) -> Ended:
+def _watch(session: Session, *, strict: bool = False) -> Ended:
     """Until Ctrl-C, which ends it quietly with the exit code of what was last seen.
 
     On a machine where no node answers in time the next look has more of it."""
@@ -61,7 +80,7 @@ def _watch(session: Session) -> Ended:
             with session.printer.watching() as show:
                 while True:
                     seen = cluster.status(patient=blind)
-                    last, blind = Ended(seen, seen.exit_code), not seen.state.answering
+                    last, blind = _ended(seen, strict), not seen.state.answering
                     show(seen)
                     pause.wait(REFRESH_S)
         except Interrupted:

@@ -29,7 +29,7 @@ MARK = "pgha.copied_from_elsewhere"
 SILENT_S = 86_400.0
 # The copied settings of roles and databases must not count in the sessions that copy.
 _SETTINGS = (*sql.OPTIONS, "statement_timeout=0", "session_preload_libraries=", "lc_monetary=C")
-_OPTIONS = " ".join((*(f"-c {each}" for each in _SETTINGS), talk.NO_TRIGGERS))
+_OPTIONS = " ".join((*(f"-c {each}" for each in _SETTINGS), talk.NO_TRIGGERS, talk.UNWATCHED))
 # A majority has all of it once the mark is gone: a commit of that waits for it.
 _IN_BULK = f"{_OPTIONS} -c synchronous_commit=local -c maintenance_work_mem=256MB"
 _DUMP = ("--no-tablespaces", "--no-subscriptions")

@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from pgha.commands import scram
+from pgha.commands.base import Secret
 from pgha.errors import Refused
 from pgha.node.report import Disk, LogicalSlot
 from pgha.operations.apply import risks
@@ -141,5 +142,5 @@ def test_a_password_that_looks_like_a_command_is_not_taken_in_silence(value: str
 def test_status_notices_that_the_files_password_is_not_the_clusters(has: str, named: int) -> None:
     hints = (("postgres", scram.hint(scram.verifier(has, b"salt"))),)
     state = with_primary(postgres=replace(HEALTHY.primary.report.postgres, password_hints=hints))
-    found = of_passwords(state, provision_of("POSTGRES_PASSWORD=ours").settings)
+    found = of_passwords(state, (("POSTGRES_PASSWORD", "postgres", Secret("ours")),))
     assert [problem.code for problem in found] == ["other-password"] * named

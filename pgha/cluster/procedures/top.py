@@ -1,0 +1,64 @@
+"""`top` and `cancel`: the sessions of a node's PostgreSQL, and its slowest statements."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from pgha.cluster.context import Context
+from pgha.cluster.procedures.sql import run_sql
+from pgha.errors import Refused, SqlError
+from pgha.status.sessions import SESSIONS, STATEMENTS, Session, Statement, masked
+
+# PostgreSQL 17, "PostgreSQL Error Codes": object_not_in_prerequisite_state.
+_NOT_LOADED = "55000"
+# A commit that is cancelled while it waits for its quorum is told to its client as done.
+_CANCEL = """SELECT pg_cancel_backend(pid) FROM pg_stat_activity
+WHERE pid = %s AND wait_event IS DISTINCT FROM 'SyncRep'"""
+_TERMINATE = "SELECT pg_terminate_backend(%s, 10000)"
+
+
+def sessions(context: Context, node: str | None) -> tuple[Session, ...]:
+    """Return the sessions of clients, the oldest transaction first."""
+    rows = run_sql(context, SESSIONS, (), "postgres", node)
+    found = (Session(*row) for row in rows)
+    return tuple(replace(s, blocked_by=tuple(s.blocked_by), query=masked(s.query)) for s in found)
+
+
+def statements(context: Context, limit: int) -> tuple[Statement, ...]:
+    """Return those that took most time on the primary. Raises Refused without the statistics."""
+    try:
+        rows = run_sql(context, STATEMENTS.format(limit=int(limit)), (), "postgres")
+    except SqlError as error:
+        if error.sqlstate != _NOT_LOADED:
+            raise
+        raise Refused(
+            "PostgreSQL has not loaded pg_stat_statements. If you set shared_preload_libraries, "
+            "name it there too.",
+            next="inv apply",
+        ) from None
+    return tuple(replace(s, query=masked(s.query)) for s in (Statement(*row) for row in rows))
+
+
+def cancel(
+    context: Context, pid: int, node: str | None, *, terminate: bool, dry_run: bool
+) -> Session:
+    """Cancel a session's statement, or end the session; return it as it was. Raises Refused."""
+    at = f" --node {node}" if node else ""
+    found = next((each for each in sessions(context, node) if each.pid == pid), None)
+    if found is None:
+        raise Refused(f"No client has the session {pid} there.", next=f"inv top{at}")
+    harder = f"inv cancel --terminate{at} --pid {pid}"
+    if not terminate and found.state != "active":
+        raise Refused(
+            f"Session {pid} is {found.state}: it runs nothing that could be cancelled.", next=harder
+        )
+    text = _TERMINATE if terminate else _CANCEL
+    if not dry_run and run_sql(context, text, (pid,), "postgres", node) != [(True,)]:
+        if terminate:
+            raise Refused(f"Session {pid} did not end within 10 s.", next=f"inv top{at}")
+        raise Refused(
+            f"Session {pid} has ended, or its commit waits for a majority of the nodes. Cancelled, "
+            "that would be told as done, though a failover could lose it.",
+            next="inv status",
+        )
+    return found

@@ -1,0 +1,1 @@
+"""The monitor: a process beside the agent that judges the cluster, and tells people."""

@@ -1,0 +1,35 @@
+"""The answers for load balancers. Pure.
+
+They go by the agent's word of a moment ago, not by a look, which may be a quarter minute old.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from pgha.node.monitor.view import View
+from pgha.node.report import Agent, Role
+
+_NO_REPLICA = ("lagging", "catching-up", "not-streaming", "down", "fenced", "wal-unreadable")
+
+
+@dataclass(frozen=True)
+class Pulse:
+    """What this node is right now. pgpool: its Pgpool-II runs."""
+
+    agent: Agent
+    pgpool: bool
+
+
+def checks(pulse: Pulse, view: View) -> dict[str, bool]:
+    """Return each path with whether it answers 200."""
+    agent, me = pulse.agent, view.me
+    leads = agent.leader == me and agent.opened
+    follows = agent.leader not in (None, me)
+    keeps_up = not any(p.node == me and p.code in _NO_REPLICA for p in view.status.problems)
+    return {
+        "/ready": (leads or follows) and pulse.pgpool,
+        "/primary": leads,
+        "/replica": follows and keeps_up and view.own.role is Role.STANDBY,
+        "/health": leads or (follows and keeps_up),
+    }

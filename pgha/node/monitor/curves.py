@@ -1,0 +1,84 @@
+"""The last hours, for the page's curves and for the days that a disk has left. Pure."""
+
+from __future__ import annotations
+
+from collections import deque
+from dataclasses import dataclass
+
+from pgha.node.monitor.view import View
+from pgha.status.database import activity_of
+from pgha.status.disks import used_share
+
+KEPT_S, APART_S = 6 * 3600.0, 10.0
+# A disk's growth: by one reading in ten minutes over a day, and only after half an hour.
+DISK_APART_S, DISK_READINGS, LEAST_S = 600.0, 144, 1800.0
+
+
+@dataclass(frozen=True, slots=True)
+class Sample:
+    """The primary's transactions a second and sessions, the greatest lag, the fullest disk.
+    None: not observed."""
+
+    at: float
+    transactions_s: float | None
+    sessions: int | None
+    lag_bytes: int | None
+    disk_share: float | None
+
+
+class Curves:
+    def __init__(self) -> None:
+        self.samples = deque[Sample](maxlen=int(KEPT_S / APART_S))
+        self._counted: tuple[str | None, float, int] | None = None
+        self._used = dict[str, deque[tuple[float, int]]]()
+
+    def add(self, view: View) -> None:
+        """Take a view, unless the last one is too near."""
+        if self.samples and 0 <= view.at - self.samples[-1].at < APART_S:
+            return
+        state = view.status.state
+        activity = activity_of(state.primary)
+        lags = (state.follower(node.name) for node in state.nodes)
+        disks = (disk for node in state.answering if node.report for disk in node.report.disks)
+        self.samples.append(
+            Sample(
+                view.at,
+                self._rate(view),
+                activity.clients if activity else None,
+                max((each.lag_bytes for each in lags if each), default=None),
+                max(map(used_share, disks), default=None),
+            )
+        )
+        while view.at - self.samples[0].at > KEPT_S:
+            self.samples.popleft()
+        self._read_disks(view)
+
+    def growth(self) -> tuple[tuple[str, float], ...]:
+        """Return this node's disks with the bytes a second by which they have filled."""
+        ends = ((path, each[0], each[-1]) for path, each in self._used.items())
+        return tuple(
+            (path, (last[1] - first[1]) / (last[0] - first[0]))
+            for path, first, last in ends
+            if last[0] - first[0] >= LEAST_S
+        )
+
+    def _rate(self, view: View) -> float | None:
+        """Counters are one server's, and begin anew after a crash."""
+        node = view.status.state.primary
+        activity = activity_of(node)
+        if node is None or activity is None:
+            return None
+        now = (node.name, node.seen_at, activity.commits + activity.rollbacks)
+        before, self._counted = self._counted, now
+        if before is None or before[0] != now[0] or before[2] > now[2]:
+            return None
+        if now[1] - before[1] < 1.0:  # The same report once more.
+            self._counted = before
+            return self.samples[-1].transactions_s
+        return (now[2] - before[2]) / (now[1] - before[1])
+
+    def _read_disks(self, view: View) -> None:
+        for disk in view.own.report.disks if view.own.report else ():
+            readings = self._used.setdefault(disk.path, deque(maxlen=DISK_READINGS))
+            if not readings or view.at - readings[-1][0] >= DISK_APART_S:
+                readings.append((view.at, disk.used_bytes or 0))

@@ -1,0 +1,175 @@
+"""The monitor's process. It looks at the cluster, and answers from what it has seen.
+
+It only reads, shares no lock with the agent, and has a low priority: it cannot delay an election.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import threading
+import time
+import traceback
+from dataclasses import replace
+from ipaddress import IPv4Address, IPv4Network
+
+from pgha.layout import PEER_PORT
+from pgha.node import paths
+from pgha.node.monitor import failovers
+from pgha.node.monitor.checks import Pulse, checks
+from pgha.node.monitor.curves import Curves
+from pgha.node.monitor.messages import Notifier
+from pgha.node.monitor.metrics import metrics
+from pgha.node.monitor.outbox import Outbox
+from pgha.node.monitor.page import page
+from pgha.node.monitor.peers import Own, Word, ask_all
+from pgha.node.monitor.view import View, judged, topology_of
+from pgha.node.monitor.web import Answer, Server
+from pgha.node.monitoring import read_monitoring
+from pgha.node.pgpool import process as pgpool
+from pgha.node.report import Monitor, Report, to_json
+from pgha.node.state import read_node
+from pgha.node.verbs import probe
+from pgha.status.verdict import Verdict
+
+PULSE_S = 0.25
+# Looks are so far apart; for a while after the agent's word has changed, less.
+CALM_S, BUSY_S, BUSY_FOR_S = 15.0, 2.0, 30.0
+# For so long the last report stands for a node that the agent hears and whose monitor is late.
+STANDS_S = 120.0
+_PROMETHEUS = "text/plain; version=0.0.4; charset=utf-8"
+
+
+class Watcher:
+    """The loop of looks, and the answers that are made of the last one."""
+
+    def __init__(self) -> None:
+        self._node, self._monitoring = read_node(), read_monitoring()
+        self._own, self._outbox, self._curves = Own(self._node.node), Outbox(), Curves()
+        self._notifier = Notifier(paths.AGENT_KEY.read_bytes())
+        self._heard = dict[str, tuple[float, Report]]()
+        self._pulse, self._changed = _pulse(), threading.Event()
+        self._changed_at = self._looked_at = time.monotonic()
+        self._view: View | None = None
+        self._rendering, self._rendered = threading.Lock(), dict[str, Answer]()
+        self._told: Monitor | None = None
+
+    def run(self) -> None:
+        """Go on until the settings name another port or address: main starts the next one."""
+        port, address = self._monitoring.port, self._node.me.address
+        Server((address, PEER_PORT), self._word, self._is_member).start()
+        if port:
+            Server(("0.0.0.0", port), self._answer, self._admits).start()
+        threading.Thread(target=self._feel, daemon=True).start()
+        while (self._monitoring.port, self._node.me.address) == (port, address):
+            busy = time.monotonic() - self._changed_at < BUSY_FOR_S
+            self._look(0.0 if busy else CALM_S - BUSY_S)
+            self._changed.clear()
+            time.sleep(BUSY_S / 2)
+            self._changed.wait((BUSY_S if busy else CALM_S) - BUSY_S / 2)
+            self._node, self._monitoring = read_node(), read_monitoring()
+
+    def _feel(self) -> None:
+        while True:
+            time.sleep(PULSE_S)
+            if (pulse := _pulse()) != self._pulse:
+                self._pulse, self._changed_at = pulse, time.monotonic()
+                self._changed.set()
+
+    def _look(self, age_s: float) -> None:
+        view = self._seen(age_s)
+        if age_s and view.status.verdict is not Verdict.HEALTHY:
+            view = self._seen(0.0)  # Reports of different moments may only seem to disagree.
+        now, monitoring = time.monotonic(), self._monitoring
+        passed_s, self._looked_at = now - self._looked_at, now
+        if monitoring.notify_url:
+            message = self._notifier.look(view, self._outbox.ledger, passed_s, monitoring.env)
+            self._outbox.take((message,) if message else ())
+        with self._rendering:
+            self._curves.add(view)
+            self._view, self._rendered = view, {}
+        self._outbox.looked(view, monitoring)
+        self._tell(Monitor(self._outbox.error, self._curves.growth()))
+
+    def _seen(self, age_s: float) -> View:
+        node, me = self._node, self._node.node
+        words = {**ask_all(node.others, age_s), me: self._own.word(age_s)}
+        now, agent = time.monotonic(), self._pulse.agent
+        self._heard |= {name: (now - word.age_s, word.report) for name, word in words.items()}
+        self._outbox.take(*(word.ledger for word in words.values()))
+        reports = {
+            name: (at, report)
+            for name, (at, report) in self._heard.items()
+            if name in words
+            or (
+                name in agent.hears and now - at < STANDS_S and report.assignment.term == agent.term
+            )
+        }
+        topology, at = topology_of(node, self._monitoring), time.time()
+        known = self._view.failovers if self._view else ()
+        return View(
+            me,
+            at,
+            judged(topology, reports, me, self._monitoring.env, at),
+            tuple(name for name in topology.names if name in words),
+            failovers.merged(known, *(word.failovers for word in words.values())),
+        )
+
+    def _tell(self, told: Monitor) -> None:
+        """For `probe`."""
+        if told != self._told:
+            with contextlib.suppress(OSError):  # The disk is full, which `probe` tells itself.
+                beside = paths.MONITORED.with_suffix(".new")
+                beside.write_text(json.dumps(to_json(told)))
+                beside.replace(paths.MONITORED)
+                self._told = told
+
+    def _is_member(self, address: str) -> bool:
+        return self._node.name_of(address) is not None
+
+    def _word(self, path: str) -> Answer:
+        own = self._own.word(float(path[1:]) if path[1:].isdecimal() else CALM_S)
+        word: Word = replace(own, ledger=self._outbox.ledger)
+        return Answer(200, json.dumps(to_json(word)).encode(), "application/json")
+
+    def _admits(self, address: str) -> bool:
+        networks = (*self._monitoring.inside, *self._monitoring.outside)
+        return any(IPv4Address(address) in IPv4Network(each) for each in networks)
+
+    def _answer(self, target: str) -> Answer:
+        path, view = target.partition("?")[0], self._view
+        if view is None:
+            return Answer(503, b"The monitor has just started.\n")
+        if (passes := checks(self._pulse, view).get(path)) is not None:
+            text = f"{view.me} is {view.own.role}; the cluster is {view.status.verdict}.\n"
+            return Answer(200 if passes else 503, text.encode())
+        if path not in ("/", "/metrics"):
+            return Answer(404, b"There are /, /metrics, /ready, /primary, /replica and /health.\n")
+        # Once for each look, however many ask.
+        with self._rendering:
+            if path not in self._rendered:
+                self._rendered[path] = self._render(path, self._view or view)
+            return self._rendered[path]
+
+    def _render(self, path: str, view: View) -> Answer:
+        if path == "/metrics":
+            return Answer(200, metrics(view).encode(), _PROMETHEUS)
+        return Answer(200, page(view, self._curves.samples).encode(), "text/html; charset=utf-8")
+
+
+def _pulse() -> Pulse:
+    return Pulse(probe.agent(), pgpool.main() is not None)
+
+
+def _crash(how: threading.ExceptHookArgs) -> None:
+    """A monitor with a dead thread would seem to work; main starts another one."""
+    traceback.print_exception(how.exc_value)
+    os._exit(1)
+
+
+def main() -> int:
+    """Run in a fork of main."""
+    threading.excepthook = _crash
+    Watcher().run()
+    return 0

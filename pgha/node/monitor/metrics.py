@@ -1,0 +1,166 @@
+"""A view as Prometheus' text format. Pure. Each node tells of itself, and its own verdict."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+
+from pgha.node.monitor.view import View
+from pgha.node.report import Report, Role
+from pgha.status import backups
+from pgha.status.database import activity_of
+from pgha.status.margin import failures_tolerated, needs_a_person
+from pgha.status.verdict import Verdict
+
+# A name that ends in _total is a counter.
+HELP = {
+    "look_timestamp_seconds": "When this node last looked at the cluster.",
+    "verdict": "1 for the verdict of `status`, as this node sees the cluster.",
+    "problem": "1 for each problem of `status`; `of` is its node, if any.",
+    "problems_needing_a_person": "Problems that will not pass by themselves.",
+    "failures_tolerated": "Nodes that may be lost while writes go on; absent if writes stand.",
+    "role": "1 for this node's role.",
+    "term": "The highest term that this node knows.",
+    "voters_heard": "Nodes that this node's agent hears, itself included.",
+    "accepts_writes": "1 if this node is the primary, and commits get their quorum.",
+    "failovers_total": "Times that this node took over.",
+    "failover_last_timestamp_seconds": "When the nodes last elected another primary; 0: never.",
+    "outage_seconds_total": "Seconds without writes before this node took over by a vote.",
+    "wal_position_bytes": "Where this node's WAL ends.",
+    "lag_bytes": "On the primary: WAL that a follower lacks.",
+    "lag_seconds": "On the primary: how far a follower is behind; 0 if it lacks nothing.",
+    "commits_waiting": "Commits that wait for their quorum.",
+    "slot_retained_bytes": "WAL that a replication slot holds back.",
+    "slot_active": "1 if a slot is being read.",
+    "backup_last_timestamp_seconds": "When the newest backup ended.",
+    "restorable_from_timestamp_seconds": "The first second that can be restored.",
+    "restorable_to_timestamp_seconds": "The last second that can be restored.",
+    "backup_missing_segments": "Segments of WAL that the repository lacks.",
+    "rehearsal_last_timestamp_seconds": "When a backup was last restored to try it.",
+    "disk_free_bytes": "Room that is left on a disk of this node.",
+    "disk_used_bytes": "What is used of a disk of this node.",
+    "disk_size_bytes": "The size of a disk of this node.",
+    "certificate_end_timestamp_seconds": "When this node's certificate expires.",
+    "transactions_total": "Transactions of this node's PostgreSQL.",
+    "deadlocks_total": "Deadlocks of this node's PostgreSQL.",
+    "sessions": "Sessions of clients, by state.",
+    "sessions_limit": "Sessions that clients may have at most.",
+    "sessions_blocked": "Sessions that wait for a lock.",
+    "oldest_transaction_seconds": "The age of the oldest open transaction.",
+    "xid_age": "Transactions since the oldest one that is not frozen.",
+    "pgpool_full": "1 if this node's Pgpool-II has no place for another client.",
+}
+_STATES = ("active", "idle", "idle in transaction")
+
+
+@dataclass(frozen=True)
+class _Value:
+    """value: None: not observed, so it is left out."""
+
+    name: str
+    value: float | None
+    labels: Mapping[str, str] | None = None
+
+
+def metrics(view: View) -> str:
+    """Return the whole answer to /metrics."""
+    values = [*_of_cluster(view), *_of_backups(view)]
+    if view.own.report is not None:
+        values += (*_of_node(view, view.own.report), *_of_wal(view.own.report), *_of_database(view))
+    ours = {"cluster": view.status.state.topology.cluster, "node": view.me}
+    lines = list[str]()
+    for name, text in HELP.items():
+        found = {_labels({**ours, **(v.labels or {})}): v.value for v in values if v.name == name}
+        rows = [f"pgha_{name}{{{key}}} {float(v)!r}" for key, v in found.items() if v is not None]
+        kind = "counter" if name.endswith("_total") else "gauge"
+        lines += (f"# HELP pgha_{name} {text}", f"# TYPE pgha_{name} {kind}", *rows) if rows else ()
+    return "".join(f"{line}\n" for line in lines)
+
+
+def _labels(labels: Mapping[str, str]) -> str:
+    escapes = str.maketrans({"\\": r"\\", '"': r"\"", "\n": r"\n"})
+    return ",".join(f'{name}="{text.translate(escapes)}"' for name, text in labels.items())
+
+
+def _of_cluster(view: View) -> Iterator[_Value]:
+    seen = view.status
+    yield _Value("look_timestamp_seconds", view.at)
+    for verdict in Verdict:
+        yield _Value("verdict", verdict is seen.verdict, {"verdict": verdict})
+    for problem in seen.problems:
+        person = "yes" if needs_a_person(problem) else "no"
+        labels = {"code": problem.code, "of": problem.node or "", "person": person}
+        yield _Value("problem", 1, {**labels, "remedy": problem.remedy})
+    yield _Value("problems_needing_a_person", sum(map(needs_a_person, seen.problems)))
+    yield _Value("failures_tolerated", failures_tolerated(seen.state))
+    own = [each for each in view.failovers if each.new == view.me]
+    counted = Counter(each.voted for each in own)
+    for voted, asked_by in ((True, "vote"), (False, "operator")):
+        yield _Value("failovers_total", counted[voted], {"asked_by": asked_by})
+    yield _Value("outage_seconds_total", sum(each.out_s or 0.0 for each in own))
+    last = max((each.at for each in view.failovers if each.voted), default=0)
+    yield _Value("failover_last_timestamp_seconds", last)
+
+
+def _of_backups(view: View) -> Iterator[_Value]:
+    found = backups.repository(view.status.state)
+    if found is not None:
+        yield _Value("backup_last_timestamp_seconds", found.newest)
+        yield _Value("restorable_from_timestamp_seconds", found.restores_from)
+        yield _Value("restorable_to_timestamp_seconds", found.shipped_to)
+        yield _Value("backup_missing_segments", found.gaps)
+        if found.rehearsal is not None and not found.rehearsal.error:
+            yield _Value("rehearsal_last_timestamp_seconds", found.rehearsal.at)
+
+
+def _of_node(view: View, report: Report) -> Iterator[_Value]:
+    own, state = view.own, view.status.state
+    for role in Role:
+        yield _Value("role", role is own.role, {"role": role})
+    yield _Value("term", own.term)
+    yield _Value("voters_heard", 1 + len({*report.agent.hears} - {view.me}) if report.agent else 0)
+    is_open = own is state.primary and report.postgres is not None and report.postgres.opened
+    yield _Value("accepts_writes", is_open and failures_tolerated(state) is not None)
+    yield _Value("wal_position_bytes", own.position)
+    for disk in report.disks:
+        sizes = {"free": disk.free_bytes, "used": disk.used_bytes, "size": disk.total_bytes}
+        yield from (_Value(f"disk_{k}_bytes", v, {"path": disk.path}) for k, v in sizes.items())
+    if report.certificate is not None:
+        yield _Value("certificate_end_timestamp_seconds", report.certificate.ends)
+    yield _Value("pgpool_full", report.door.full if report.door else None)
+
+
+def _of_wal(report: Report) -> Iterator[_Value]:
+    if report.postgres is None or not report.postgres.accepting:
+        return
+    yield _Value("commits_waiting", report.postgres.waiting_commits)
+    for each in report.postgres.followers:
+        yield _Value("lag_bytes", each.lag_bytes, {"of": each.name})
+        # PostgreSQL keeps the last time for a while after a follower has caught up.
+        yield _Value(
+            "lag_seconds", (each.lag_s or 0.0) if each.lag_bytes else 0.0, {"of": each.name}
+        )
+    activity = report.postgres.activity
+    slots = (
+        {slot.name: (False, slot.held_bytes) for slot in activity.idle_slots} if activity else {}
+    )
+    slots |= {slot.name: (slot.active, slot.held_bytes) for slot in report.postgres.slots}
+    for name, (active, held_bytes) in slots.items():
+        yield _Value("slot_active", active, {"slot": name})
+        yield _Value("slot_retained_bytes", held_bytes, {"slot": name})
+
+
+def _of_database(view: View) -> Iterator[_Value]:
+    activity = activity_of(view.own)
+    if activity is None:
+        return
+    yield _Value("transactions_total", activity.commits, {"outcome": "commit"})
+    yield _Value("transactions_total", activity.rollbacks, {"outcome": "rollback"})
+    yield _Value("deadlocks_total", activity.deadlocks)
+    for state, count in {**dict.fromkeys(_STATES, 0), **dict(activity.sessions)}.items():
+        yield _Value("sessions", count, {"state": state})
+    yield _Value("sessions_limit", activity.max_sessions)
+    yield _Value("sessions_blocked", activity.blocked)
+    yield _Value("oldest_transaction_seconds", activity.oldest.seconds if activity.oldest else 0)
+    yield _Value("xid_age", activity.xid_age)

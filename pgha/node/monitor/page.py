@@ -1,0 +1,157 @@
+"""The page at /: one view and the curves, as HTML with no script and nothing from outside."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from html import escape
+from itertools import groupby
+
+from pgha.node.monitor.curves import Sample
+from pgha.node.monitor.failovers import Failover
+from pgha.node.monitor.view import View
+from pgha.shown import size_shown
+from pgha.status import backups
+from pgha.status.margin import one_more_loss
+from pgha.status.state import ClusterState, NodeState
+
+REFRESH_S = 10
+WIDTH, HEIGHT = 600, 100
+LEAST_SPAN_S = 300.0
+SHOWN_FAILOVERS = 8
+
+_STYLE = """
+:root{color-scheme:light dark;--page:#f5f6f8;--card:#fff;--ink:#1c2128;--soft:#59636e;
+--rule:#d8dde3;--line:#1f66c1;--good:#17753a;--warn:#946200;--bad:#c4232f}
+@media(prefers-color-scheme:dark){:root{--page:#101317;--card:#1a1f26;--ink:#e6eaef;
+--soft:#9aa5b1;--rule:#303844;--line:#6cb0ff;--good:#56d07a;--warn:#e8b339;--bad:#ff7b7b}}
+*{box-sizing:border-box}
+body{font:16px/1.45 system-ui,sans-serif;background:var(--page);color:var(--ink);
+max-width:62rem;margin:0 auto;padding:1rem;overflow-wrap:anywhere}
+h1{font-size:1.6rem;margin:.3rem 0 0}h2{font-size:1.05rem;margin:1.5rem 0 .5rem}
+p{margin:.2rem 0}small,.soft{color:var(--soft)}
+.healthy,.primary{color:var(--good)}.degraded,.fenced{color:var(--warn)}
+.down,.split-brain,.unknown{color:var(--bad)}
+.cards{display:grid;gap:.6rem;grid-template-columns:repeat(auto-fit,minmax(min(100%,12rem),1fr))}
+.curves{grid-template-columns:repeat(auto-fit,minmax(min(100%,24rem),1fr))}
+.card{background:var(--card);border:1px solid var(--rule);border-radius:.5rem;
+padding:.6rem .8rem;margin:0}
+.list .card{margin-bottom:.5rem}
+.ends{display:flex;justify-content:space-between;gap:1rem}
+code{font:.92em ui-monospace,monospace;user-select:all}
+svg{display:block;width:100%;height:6rem;border-bottom:1px solid var(--rule);overflow:visible}
+svg *{vector-effect:non-scaling-stroke;fill:none}
+polyline{stroke:var(--line);stroke-width:2;stroke-linejoin:round;stroke-linecap:round}
+line{stroke:var(--soft);stroke-width:2;stroke-dasharray:4 3}line.voted{stroke:var(--bad)}
+footer{margin:1.5rem 0}
+"""
+
+
+@dataclass(frozen=True)
+class _Curve:
+    """least: the lowest top of its axis, so that an idle cluster's noise stays flat."""
+
+    title: str
+    value: Callable[[Sample], float | None]
+    shown: Callable[[float], str]
+    least: float
+
+
+_CURVES = (
+    _Curve("Transactions a second", lambda s: s.transactions_s, lambda v: f"{v:,.0f}", 10),
+    _Curve("Replication lag", lambda s: s.lag_bytes, lambda v: size_shown(int(v)), 1024 * 1024),
+    _Curve("Sessions", lambda s: s.sessions, lambda v: f"{v:,.0f}", 10),
+    _Curve("Fullest disk", lambda s: s.disk_share, lambda v: f"{v * 100:.0f} %", 1),
+)
+
+
+def page(view: View, samples: Sequence[Sample]) -> str:
+    """Return the whole page. Every text in it is escaped: names are their users'."""
+    seen = view.status
+    cluster, verdict = escape(seen.state.topology.cluster), seen.verdict.value
+    parts = (
+        '<!doctype html><html lang="en"><meta charset="utf-8">',
+        '<meta name="viewport" content="width=device-width,initial-scale=1">',
+        f'<meta http-equiv="refresh" content="{REFRESH_S}"><link rel="icon" href="data:,">',
+        f"<title>{cluster}: {verdict}</title><style>{_STYLE}</style>",
+        f'<h1>{cluster} is <span class="{verdict}">{verdict}</span></h1>',
+        f'<p class="soft">{escape(one_more_loss(seen.state))}</p>',
+        *_section("Problems", "list", _problems(view)),
+        *_section("Nodes", "cards", (_node(seen.state, node) for node in seen.state.nodes)),
+        *_section("Backups", "list", iter((_backups(seen.state),))),
+        *_section("The last hours", "cards curves", (_curve(c, view, samples) for c in _CURVES)),
+        *_section("Failovers", "list", map(_failover, view.failovers[::-1][:SHOWN_FAILOVERS])),
+        f"<footer><small>As {escape(view.me)} saw it at {backups.shown(view.at)}.</small></footer>",
+    )
+    return "\n".join(parts) + "</html>\n"
+
+
+def _section(title: str, layout: str, cards: Iterator[str]) -> tuple[str, ...]:
+    found = [f'<div class="card">{card}</div>' for card in cards]
+    return (f'<h2>{title}</h2><div class="{layout}">', *found, "</div>") if found else ()
+
+
+def _problems(view: View) -> Iterator[str]:
+    for problem in view.status.problems:
+        remedy = f"<p>→ <code>{escape(problem.remedy)}</code></p>" if problem.remedy else ""
+        yield f"<p>{escape(problem.message)}</p>{remedy}"
+
+
+def _node(state: ClusterState, node: NodeState) -> str:
+    follower, role = state.follower(node.name), node.role.value
+    if not node.answers:
+        detail = "does not answer"
+    elif node is state.primary:
+        detail = f"leads, on timeline {node.timeline}"
+    elif follower is not None and state.streams(node.name):
+        detail = f"streams, {size_shown(follower.lag_bytes)} behind"
+    else:
+        detail = "does not stream"
+    head = f'<b>{escape(node.name)}</b><b class="{role}">{role}</b>'
+    return f'<p class="ends">{head}</p><p class="soft">{detail}</p>'
+
+
+def _backups(state: ClusterState) -> str:
+    found = backups.repository(state)
+    if found is None:
+        return "There is no repository of backups."
+    return escape(backups.in_a_line(found) or "There is no backup yet.")
+
+
+def _failover(each: Failover) -> str:
+    how = "was elected" if each.voted else "took over at an operator's command"
+    old = f" in place of {each.old}" if each.old else ""
+    out = "" if each.out_s is None else f"; writes stopped for {each.out_s:.1f} s"
+    return f"<small>{backups.shown(each.at)}</small> {escape(f'{each.new} {how}{old}{out}.')}"
+
+
+def _curve(curve: _Curve, view: View, samples: Sequence[Sample]) -> str:
+    begin = min(samples[0].at if samples else view.at, view.at - LEAST_SPAN_S)
+    values = [(sample.at, curve.value(sample)) for sample in samples]
+    top = max((curve.least, *(value for _, value in values if value is not None)))
+
+    def x(at: float) -> str:
+        return f"{(at - begin) / (view.at - begin) * WIDTH:.1f}"
+
+    shapes = [
+        f'<line class="{"voted" * each.voted}" x1="{x(each.at)}" x2="{x(each.at)}" y2="{HEIGHT}"/>'
+        for each in view.failovers
+        if begin <= each.at <= view.at
+    ]
+    # What was not observed is a gap, not zero.
+    for known, run in groupby(values, key=lambda point: point[1] is not None):
+        points = [f"{x(at)},{(1 - (value or 0) / top) * HEIGHT:.1f}" for at, value in run]
+        shapes += [f'<polyline points="{" ".join((points[0], *points))}"/>'] if known else []
+    now = values[-1][1] if values else None
+    return (
+        f'<p class="ends"><span>{curve.title} <small>up to {curve.shown(top)}</small></span>'
+        f"<b>{'?' if now is None else curve.shown(now)}</b></p>"
+        f'<svg role="img" aria-label="{curve.title}" viewBox="0 0 {WIDTH} {HEIGHT}" '
+        f'preserveAspectRatio="none">{"".join(shapes)}</svg>'
+        f'<p class="ends"><small>{_clock(begin)}</small><small>{_clock(view.at)} UTC</small></p>'
+    )
+
+
+def _clock(at: float) -> str:
+    return f"{datetime.fromtimestamp(at, UTC):%H:%M}"

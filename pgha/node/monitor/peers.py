@@ -1,0 +1,93 @@
+"""What monitors ask one another: a node's report, its failovers, and its copy of the ledger."""
+
+from __future__ import annotations
+
+import json
+import socket
+import threading
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+from pgha.layout import PEER_PORT
+from pgha.node import paths
+from pgha.node.monitor.failovers import Failover, failovers_in
+from pgha.node.monitor.ledger import Message
+from pgha.node.report import Report, from_json
+from pgha.node.state import Member
+from pgha.node.verbs import probe
+
+# At its priority a probe may have to wait on a busy machine.
+PROBE_S, CONNECT_S, ANSWER_S = 4.0, 2.0, 6.0
+# However many ask, a node is probed no more often.
+LEAST_AGE_S = 1.0
+MOST_BYTES = 4 * 1024 * 1024
+
+
+@dataclass(frozen=True)
+class Word:
+    """One node's answer. age_s: of its report."""
+
+    report: Report
+    age_s: float
+    failovers: tuple[Failover, ...] = ()
+    ledger: tuple[Message, ...] = ()
+
+
+class Own:
+    """This node's own report, made anew only if the asker wants a younger one."""
+
+    def __init__(self, name: str) -> None:
+        self._name, self._probing = name, threading.Lock()
+        self._last: tuple[float, Report] | None = None
+        self._journal: tuple[tuple[int, ...], tuple[Failover, ...]] = (), ()
+
+    def word(self, age_s: float) -> Word:
+        with self._probing:
+            if self._last is None or time.monotonic() - self._last[0] > max(age_s, LEAST_AGE_S):
+                report = probe.probe(limit_s=PROBE_S)
+                if report.postgres is not None:  # They help to guess a password.
+                    report = replace(report, postgres=replace(report.postgres, password_hints=()))
+                self._last = time.monotonic(), report
+            return Word(self._last[1], time.monotonic() - self._last[0], self._failovers())
+
+    def _failovers(self) -> tuple[Failover, ...]:
+        files = [f for f in (paths.JOURNAL.with_suffix(".jsonl.1"), paths.JOURNAL) if f.exists()]
+        try:
+            sizes = tuple(file.stat().st_size for file in files)
+            if sizes != self._journal[0]:
+                lines = (x for file in files for x in file.read_text(errors="replace").splitlines())
+                self._journal = sizes, failovers_in(lines, self._name)
+        except FileNotFoundError:
+            pass  # It is being rotated: the next look reads it.
+        return self._journal[1]
+
+
+def ask_all(members: Sequence[Member], age_s: float) -> dict[str, Word]:
+    """Ask them at once for reports no older than `age_s`; return those that came."""
+    words = dict[str, Word]()
+
+    def ask(member: Member) -> None:
+        if (word := _ask(member.address, age_s)) and word.report.node == member.name:
+            words[member.name] = word
+
+    threads = [threading.Thread(target=ask, args=(each,), daemon=True) for each in members]
+    for thread in threads:
+        thread.start()
+    end = time.monotonic() + CONNECT_S + ANSWER_S
+    for thread in threads:
+        thread.join(max(0.0, end - time.monotonic()))
+    return dict(words)
+
+
+def _ask(address: str, age_s: float) -> Word | None:
+    try:
+        with socket.create_connection((address, PEER_PORT), CONNECT_S) as peer:
+            peer.settimeout(ANSWER_S)
+            peer.sendall(f"GET /{age_s:.0f} HTTP/1.0\r\n\r\n".encode())
+            with peer.makefile("rb") as answer:
+                body = answer.read(MOST_BYTES).partition(b"\r\n\r\n")[2]
+        word: Word = from_json(json.loads(body), Word)
+    except (OSError, ValueError):
+        return None
+    return word

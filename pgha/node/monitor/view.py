@@ -1,0 +1,96 @@
+"""The cluster as one node sees it: the nodes' reports, judged by the rules of `status`. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+
+from pgha.advice import meant_for
+from pgha.layout import Kind, Topology, Volumes
+from pgha.layout import Node as Placed
+from pgha.node.monitor.failovers import Failover
+from pgha.node.monitoring import Monitoring, Place
+from pgha.node.report import Report
+from pgha.node.state import Member, Node
+from pgha.status.certificates import of_certificates
+from pgha.status.document import Status, status_of
+from pgha.status.state import ClusterState, ContainerStatus, NodeState
+
+# By node: when its report was made, by a monotonic clock, and the report.
+Reports = Mapping[str, tuple[float, Report]]
+
+
+@dataclass(frozen=True)
+class View:
+    """One look. me: who looked. at: when, in seconds since 1970. answering: whose monitors
+    answered, its own included. failovers: oldest first."""
+
+    me: str
+    at: float
+    status: Status
+    answering: tuple[str, ...]
+    failovers: tuple[Failover, ...] = ()
+
+    @property
+    def own(self) -> NodeState:
+        return self.status.state.node(self.me)
+
+    @property
+    def speaks(self) -> bool:
+        """Whether this node makes the messages: the primary does, else the first that answers."""
+        primary = self.status.primary
+        return self.me == (primary if primary in self.answering else self.answering[0])
+
+    @property
+    def has_majority(self) -> bool:
+        return len(self.status.state.answering) >= self.status.state.topology.majority
+
+
+def topology_of(node: Node, monitoring: Monitoring) -> Topology:
+    """Return the nodes that this one counts. Only operators need the networks' names."""
+    places = {place.name: place for place in monitoring.places}
+    return Topology(
+        node.cluster,
+        tuple(_placed(node, member, places.get(member.name)) for member in node.nodes),
+        node.nodes[0].name,
+        node.quorum_commit,
+        *("", "", "", "", ""),
+        read_balance=node.read_balance,
+        swarm=monitoring.swarm,
+    )
+
+
+def _placed(node: Node, member: Member, place: Place | None) -> Placed:
+    """A node that has just joined is in node.json before it is in monitor.json."""
+    place = place or Place(member.name, member.name, ("its volume",) * 3)
+    config, archive, data = place.directories
+    volumes = Volumes(config, "", "", "", archive, data or None)
+    container = f"{node.cluster}-{member.name}"
+    kind = Kind(member.kind)
+    return Placed(member.name, kind, place.host, member.address, container, volumes, member.slot)
+
+
+def judged(topology: Topology, reports: Reports, me: str, env: str, now: float) -> Status:
+    """Judge these reports as `status` does; the advice is as the cluster's operators type it."""
+    state = ClusterState(topology, tuple(_seen(topology, n, reports, me) for n in topology.nodes))
+    seen = status_of(state)
+    problems = (*seen.problems, *of_certificates(state, now))
+    told = (
+        replace(p, message=typed(p.message, env), remedy=typed(p.remedy, env)) for p in problems
+    )
+    return replace(seen, problems=tuple(told))
+
+
+def typed(text: str, env: str) -> str:
+    """Return `pgha recovery -e prod` for `inv recovery`: `pgha` needs no tasks file."""
+    return meant_for(text, env or None, program="pgha")
+
+
+def _seen(topology: Topology, node: Placed, reports: Reports, me: str) -> NodeState:
+    """A node cannot ask Docker: whoever does not answer may run, for all that it knows."""
+    running, shell = ContainerStatus.RUNNING, f"ssh {node.host}" if topology.swarm else ""
+    seen = NodeState(node.name, node.kind, node.host, running, shell=shell)
+    if node.name not in reports:
+        return replace(seen, error=f"{me} cannot reach it.")
+    at, report = reports[node.name]
+    return replace(seen, report=report, seen_at=at)

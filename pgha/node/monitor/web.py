@@ -1,0 +1,102 @@
+"""A web server that only hands out what is ready, and limits what a client may cost.
+
+http.server has no limit on a request's whole time, nor on the threads that clients may hold.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+import socketserver
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable
+from dataclasses import dataclass
+from http import HTTPStatus
+from typing import Any
+
+REQUEST_BYTES, REQUEST_S = 8192, 5.0
+# No client can take all places, and so keep a load balancer's check out.
+MOST_CLIENTS, MOST_OF_ONE = 64, 8
+TEXT = "text/plain; charset=utf-8"
+_HEADERS = (
+    "Connection: close",
+    "Cache-Control: no-store",
+    "X-Content-Type-Options: nosniff",
+    "Content-Security-Policy: default-src 'none'; style-src 'unsafe-inline'; img-src data:",
+)
+
+
+@dataclass(frozen=True)
+class Answer:
+    status: int
+    body: bytes
+    kind: str = TEXT
+
+
+class Server(socketserver.ThreadingTCPServer):
+    """answer: gets a request's path with its query. admits: gets a client's address."""
+
+    daemon_threads = allow_reuse_address = True
+    request_queue_size = MOST_CLIENTS
+
+    def __init__(
+        self,
+        address: tuple[str, int],
+        answer: Callable[[str], Answer],
+        admits: Callable[[str], bool],
+    ) -> None:
+        super().__init__(address, socketserver.BaseRequestHandler)
+        self._answer, self._admits = answer, admits
+        self._clients, self._counting = Counter[str](), threading.Lock()
+
+    def start(self) -> None:
+        # It ends with its process: nothing has to look for a shutdown twice a second.
+        threading.Thread(target=self.serve_forever, args=(3600.0,), daemon=True).start()
+
+    def verify_request(self, request: Any, client_address: Any) -> bool:
+        address = client_address[0]
+        with self._counting:
+            has_room = self._clients[address] < MOST_OF_ONE and self._clients.total() < MOST_CLIENTS
+            admitted = has_room and self._admits(address)
+            if admitted:
+                self._clients[address] += 1
+        return admitted
+
+    def finish_request(self, request: Any, client_address: Any) -> None:
+        try:
+            with contextlib.suppress(OSError):  # The client has left, or is too slow.
+                self._serve(request)
+        finally:
+            with self._counting:
+                self._clients -= Counter((client_address[0],))
+
+    def _serve(self, client: socket.socket) -> None:
+        words = _head(client).partition(b"\n")[0].decode("latin-1").split()
+        if len(words) < 2:
+            answer = Answer(400, b"This is no request.\n")
+        elif words[0] not in ("GET", "HEAD", "OPTIONS"):  # HAProxy checks by OPTIONS.
+            answer = Answer(405, b"Nothing can be changed here.\n")
+        else:
+            answer = self._answer(words[1])
+        head = (
+            f"HTTP/1.1 {answer.status} {HTTPStatus(answer.status).phrase}",
+            f"Content-Type: {answer.kind}",
+            f"Content-Length: {len(answer.body)}",
+            *_HEADERS,
+        )
+        client.settimeout(REQUEST_S)
+        body = b"" if words[:1] == ["HEAD"] else answer.body
+        client.sendall("\r\n".join((*head, "", "")).encode() + body)
+
+
+def _head(client: socket.socket) -> bytes:
+    """Read up to the empty line; nothing if it does not come. Raises OSError after REQUEST_S."""
+    seen, end = b"", time.monotonic() + REQUEST_S
+    while b"\r\n\r\n" not in seen and b"\n\n" not in seen:
+        client.settimeout(max(0.001, end - time.monotonic()))
+        piece = client.recv(REQUEST_BYTES)
+        if not piece or len(seen := seen + piece) > REQUEST_BYTES:
+            return b""
+    return seen

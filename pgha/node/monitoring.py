@@ -1,0 +1,48 @@
+"""monitor.json: whether this node has a monitor, and what that is to do."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass, field
+
+from pgha.node import paths
+from pgha.node.report import from_json
+
+
+@dataclass(frozen=True)
+class Place:
+    """What advice says of a node: its host, and there the directories of its configuration,
+    its archive and its data."""
+
+    name: str
+    host: str
+    directories: tuple[str, ...]
+
+
+@dataclass(frozen=True)
+class Monitoring:
+    """port: MONITOR_PORT. env: what operators give to `-e`; "": nothing. swarm: the nodes are on
+    several hosts. inside: the networks that are always served. outside: the others that are, if
+    the port is published."""
+
+    port: int = 0
+    notify_url: str = field(default="", repr=False)
+    heartbeat_url: str = field(default="", repr=False)
+    env: str = ""
+    swarm: bool = False
+    places: tuple[Place, ...] = ()
+    inside: tuple[str, ...] = ()
+    outside: tuple[str, ...] = ()
+
+    @property
+    def is_on(self) -> bool:
+        return bool(self.port or self.notify_url or self.heartbeat_url)
+
+
+def read_monitoring() -> Monitoring:
+    """Read the file; a node without it has no monitor. Raises OSError, ValueError."""
+    try:
+        found: Monitoring = from_json(json.loads(paths.MONITOR.read_text()), Monitoring)
+    except FileNotFoundError:
+        return Monitoring()
+    return found

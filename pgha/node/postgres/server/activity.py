@@ -1,0 +1,41 @@
+"""What this node's PostgreSQL is doing: transactions, sessions, locks, slots that nobody reads."""
+
+from __future__ import annotations
+
+import json
+
+from pgha.node.report import Activity, from_json
+
+# jsonb prints on one line. pg_locks is read only if somebody waits: that takes the lock manager's
+# own locks. A dump's transaction is long on purpose, and so is a VACUUM's.
+QUERY = """WITH clients AS (SELECT * FROM pg_stat_activity WHERE backend_type = 'client backend'),
+ blocked AS (SELECT pid FROM clients WHERE wait_event_type = 'Lock')
+SELECT (SELECT jsonb_build_object('xid_age', age(datfrozenxid), 'oldest_database', datname)
+   FROM pg_database ORDER BY age(datfrozenxid) DESC LIMIT 1)
+ || (SELECT jsonb_build_object('commits', sum(xact_commit), 'rollbacks', sum(xact_rollback),
+   'deadlocks', sum(deadlocks)) FROM pg_stat_database)
+ || jsonb_build_object(
+ 'sessions', (SELECT coalesce(jsonb_agg(jsonb_build_array(state, n)), '[]') FROM
+   (SELECT coalesce(state, 'starting') AS state, count(*) AS n FROM clients GROUP BY 1) s),
+ 'max_sessions', current_setting('max_connections')::int
+   - current_setting('superuser_reserved_connections')::int,
+ 'oldest', (SELECT jsonb_build_object('pid', pid, 'seconds', extract(epoch FROM now() - xact_start))
+   FROM clients WHERE xact_start IS NOT NULL AND application_name <> 'pg_dump'
+   AND pid NOT IN (SELECT pid FROM pg_stat_progress_vacuum) ORDER BY xact_start LIMIT 1),
+ 'blocked', (SELECT count(*) FROM blocked),
+ 'longest_blocked', CASE WHEN EXISTS (SELECT FROM blocked) THEN (SELECT jsonb_build_object(
+   'pid', pid, 'seconds', extract(epoch FROM now() - since), 'behind', (pg_blocking_pids(pid))[1])
+   FROM (SELECT pid, waitstart AS since FROM pg_locks JOIN blocked USING (pid)
+     WHERE waitstart IS NOT NULL ORDER BY waitstart LIMIT 1) w) END,
+ 'idle_slots', (SELECT coalesce(jsonb_agg(jsonb_build_object('name', slot_name,
+   'idle_s', extract(epoch FROM now() - inactive_since),
+   'held_bytes', (pg_current_wal_flush_lsn() - restart_lsn)::bigint)), '[]')
+   FROM pg_replication_slots WHERE NOT pg_is_in_recovery() AND NOT active
+   AND inactive_since IS NOT NULL AND restart_lsn IS NOT NULL));
+"""
+
+
+def read(line: str) -> Activity:
+    """Read the answer to QUERY. Raises ValueError."""
+    found: Activity = from_json(json.loads(line), Activity)
+    return found

@@ -1,0 +1,39 @@
+"""A node's monitor.json. Pure."""
+
+from __future__ import annotations
+
+import json
+
+from pgha.commands.base import Secret
+from pgha.node.monitoring import Monitoring, Place
+from pgha.node.report import to_json
+from pgha.provision.container import Provision
+from pgha.provision.trusted import plain_sources
+from pgha.settings.topology import Node
+
+OFF = "{}\n"
+
+
+def monitor_file(provision: Provision) -> Secret:
+    """Return the file, which is the same on every node; OFF if they run no monitor."""
+    settings, topology = provision.settings, provision.topology
+    # Entries for one role are about PostgreSQL.
+    allowed = tuple(str(each.network) for each in settings.allow if each.role is None)
+    outside = allowed if settings.allow else ("0.0.0.0/0",)
+    wanted = Monitoring(
+        settings.monitor_port,
+        settings.notify_url.reveal() if settings.notify else "",
+        settings.heartbeat_url.reveal() if settings.notify else "",
+        provision.env,
+        topology.swarm,
+        tuple(map(_place, topology.nodes)),
+        ("127.0.0.0/8", *plain_sources(topology)),
+        outside if settings.monitor_publish else (),
+    )
+    return Secret(json.dumps(to_json(wanted), indent=2) + "\n" if wanted.is_on else OFF)
+
+
+def _place(node: Node) -> Place:
+    volumes = node.volumes
+    directories = (volumes.etc_pgpool, volumes.postgres_archive, volumes.postgres_data or "")
+    return Place(node.name, node.host, directories)

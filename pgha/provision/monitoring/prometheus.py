@@ -1,0 +1,98 @@
+"""Prometheus' scrape configuration and alert rules for one cluster. Pure but for the templates.
+
+The nodes judge by the rules of `status`. An alert only says how long a verdict may last.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+
+from pgha.advice import meant_for
+from pgha.provision.templating import render
+from pgha.settings.topology import Topology
+
+# Problems that wake somebody; any other one is a warning.
+_URGENT = "disk-low|wraparound-near|backup-gap"
+_WHAT = "{{ $labels.code }}{{ with $labels.of }} on {{ . }}{{ end }}"
+
+
+@dataclass(frozen=True)
+class Alert:
+    """query: with `$` for the cluster's label."""
+
+    name: str
+    query: str
+    lasts: str
+    severity: str
+    summary: str
+    remedy: str
+
+
+def _problems(codes: str) -> str:
+    return f'max by (cluster, code, of, remedy) (pgha_problem{{$, person="yes", {codes}}})'
+
+
+_ALERTS = (
+    Alert(
+        "PghaNoWrites",
+        "max by (cluster) (pgha_accepts_writes{$}) == 0",
+        *("30s", "critical", "no node accepts writes", "inv status"),
+    ),
+    Alert(
+        "PghaSplitBrain",
+        'max by (cluster) (pgha_verdict{$, verdict="split-brain"}) == 1',
+        *("30s", "critical", "two nodes run as the primary", "inv status"),
+    ),
+    Alert(
+        "PghaSilent",
+        "absent(pgha_look_timestamp_seconds{$} > time() - 120)",
+        *("1m", "critical", "no node tells how it is", "inv doctor"),
+    ),
+    Alert(
+        "PghaNoSpare",
+        "max by (cluster) (pgha_failures_tolerated{$}) == 0",
+        *("5m", "critical", "one more loss stops writes", "inv recovery"),
+    ),
+    Alert(
+        "PghaFailover",
+        "time() - max by (cluster) (pgha_failover_last_timestamp_seconds{$}) < 600",
+        *("0s", "warning", "the nodes have elected another primary", "inv history"),
+    ),
+    Alert(
+        "PghaUrgentProblem",
+        _problems(f'code=~"{_URGENT}"'),
+        *("1m", "critical", _WHAT, "{{ $labels.remedy }}"),
+    ),
+    Alert(
+        "PghaProblem",
+        _problems(f'code!~"{_URGENT}"'),
+        *("5m", "warning", _WHAT, "{{ $labels.remedy }}"),
+    ),
+)
+
+
+def scrape_file(topology: Topology, targets: Sequence[tuple[str, str]]) -> str:
+    """targets: each node's name, and its `host:port`."""
+    cluster = topology.cluster
+    return render(
+        "monitoring/scrape.yml.j2", job=f"pgha-{cluster}", cluster=cluster, targets=targets
+    )
+
+
+def alerts_file(topology: Topology, env: str) -> str:
+    """env: what the remedies give to `-e`."""
+    alerts = list(_alerts(topology, env))
+    return render("monitoring/alerts.yml.j2", job=f"pgha-{topology.cluster}", alerts=alerts)
+
+
+def _alerts(topology: Topology, env: str) -> Iterator[Alert]:
+    for alert in _ALERTS:
+        # Two nodes never have one to spare.
+        if alert.name != "PghaNoSpare" or len(topology.nodes) > 2:
+            yield replace(
+                alert,
+                query=alert.query.replace("{$", f'{{cluster="{topology.cluster}"'),
+                summary=f"{topology.cluster}: {alert.summary}",
+                remedy=meant_for(alert.remedy, env or None, program="pgha"),
+            )

@@ -1,0 +1,24 @@
+"""What NOTIFY_URL and HEARTBEAT_URL may hold. Pure."""
+
+from __future__ import annotations
+
+import re
+from urllib.parse import urlsplit
+
+from pgha.commands.base import Secret
+from pgha.settings.kinds import Kind, Unfit
+
+
+def _url(text: str) -> Secret:
+    if text:
+        parts = urlsplit(text)
+        if parts.scheme not in ("http", "https") or not parts.hostname or parts.port == 0:
+            raise Unfit
+        if not re.fullmatch(r"[!-~]+", text):
+            raise Unfit("a URL with %20 and its like for spaces and letters beyond ASCII")
+        if parts.hostname in ("localhost", "127.0.0.1", "::1"):
+            raise Unfit("a URL that the nodes reach; in their containers localhost is they")
+    return Secret(text)
+
+
+MAYBE_URL = Kind("a URL that begins with https:// or http://, or an empty value", _url, hidden=True)

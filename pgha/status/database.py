@@ -1,0 +1,82 @@
+"""What is wrong in the database itself, while the cluster is healthy. Pure."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+
+from pgha.node.report import Activity, Role
+from pgha.problem import Problem
+from pgha.shown import size_shown
+from pgha.status.state import ClusterState, NodeState
+
+# Autovacuum begins to freeze at 200 million, and PostgreSQL takes no more writes at 2,100 million.
+XID_WARNING, XID_URGENT = 500_000_000, 1_500_000_000
+OLD_TRANSACTION_S = 15 * 60.0
+BLOCKED_S = 5 * 60.0
+ABANDONED_S = 30 * 60.0
+SESSIONS_SHARE = 0.80
+
+
+def activity_of(node: NodeState | None) -> Activity | None:
+    postgres = node.report.postgres if node is not None and node.report else None
+    return postgres.activity if postgres else None
+
+
+def of_database(state: ClusterState) -> Iterator[Problem]:
+    """Tell of the primary, and of sessions on standbys: those hold the primary's vacuum back."""
+    for node in state.having(Role.PRIMARY, Role.STANDBY):
+        if (activity := activity_of(node)) is not None:
+            yield from _of_sessions(node, activity)
+            if node is state.primary:
+                yield from _of_wraparound(activity)
+                yield from _of_slots(state, node, activity)
+
+
+def _of_sessions(node: NodeState, activity: Activity) -> Iterator[Problem]:
+    name = node.name
+    top = "inv top" if node.role is Role.PRIMARY else f"inv top --node {name}"
+    if (blocked := activity.longest_blocked) and blocked.seconds >= BLOCKED_S:
+        behind = f" of session {blocked.behind}" if blocked.behind else ""
+        message = (
+            f"Session {blocked.pid} on {name} has waited {_lasted(blocked.seconds)} for a lock"
+        )
+        yield Problem("blocked", name, f"{message}{behind}.", top)
+    if (oldest := activity.oldest) and oldest.seconds >= OLD_TRANSACTION_S:
+        message = (
+            f"Session {oldest.pid} on {name} has had a transaction open for "
+            f"{_lasted(oldest.seconds)}: vacuum cannot remove what it may still see."
+        )
+        yield Problem("old-transaction", name, message, top)
+    if activity.clients >= activity.max_sessions * SESSIONS_SHARE:
+        message = f"{activity.clients} of {activity.max_sessions} connections to {name} are in use."
+        yield Problem("connections-low", name, message, top)
+
+
+def _of_wraparound(activity: Activity) -> Iterator[Problem]:
+    if activity.xid_age >= XID_WARNING:
+        database = activity.oldest_database
+        message = (
+            f"The database {database} has rows that are {activity.xid_age // 1_000_000:,} million "
+            "transactions old: at 2,100 million PostgreSQL stops writes."
+        )
+        code = "wraparound-near" if activity.xid_age >= XID_URGENT else "wraparound"
+        remedy = f"inv psql --database {shlex.quote(database)} -c VACUUM"
+        yield Problem(code, None, message, remedy)
+
+
+def _of_slots(state: ClusterState, primary: NodeState, activity: Activity) -> Iterator[Problem]:
+    """The slots of nodes that are away are told with those nodes."""
+    ours = {node.slot for node in state.topology.nodes}
+    for slot in activity.idle_slots:
+        if slot.name not in ours and slot.idle_s >= ABANDONED_S:
+            message = (
+                f"Nobody has read the slot {slot.name} for {_lasted(slot.idle_s)}, and it holds "
+                f"{size_shown(slot.held_bytes)} of WAL back."
+            )
+            remedy = f"start its consumer, or SELECT pg_drop_replication_slot('{slot.name}')"
+            yield Problem("slot-abandoned", primary.name, message, remedy)
+
+
+def _lasted(seconds: float) -> str:
+    return f"{seconds // 60:.0f} minutes" if seconds < 7200 else f"{seconds // 3600:.0f} hours"

@@ -1,0 +1,62 @@
+"""How much more may go wrong, and which problems wait for a person. Pure."""
+
+from __future__ import annotations
+
+from pgha.layout import Kind
+from pgha.problem import Problem
+from pgha.status.state import ClusterState
+
+# These pass by themselves, or say only what somebody has left undone on purpose.
+_NO_PERSON = frozenset(
+    {"copying", "image", "unapplied", "unknown-role", "slots-lacking", "archive-gap"}
+)
+
+
+def needs_a_person(problem: Problem) -> bool:
+    return problem.code not in _NO_PERSON
+
+
+def failures_tolerated(state: ClusterState) -> int | None:
+    """Return how many nodes, whichever they are, may be lost while writes go on by themselves.
+
+    Three healthy nodes give 1; two give 0. None: there is no primary, or commits wait already.
+    """
+    spare = _spare_voters(state)
+    return None if spare is None else min(spare, _standbys(state))
+
+
+def one_more_loss(state: ClusterState) -> str:
+    """Return the same as a sentence; "" if writes stand still already."""
+    tolerated = failures_tolerated(state)
+    if tolerated is None or state.primary is None:
+        return ""
+    if tolerated:
+        lost = "one node is" if tolerated == 1 else f"{tolerated} nodes are"
+        return f"Writes go on if any {lost} lost."
+    if state.topology.quorum_commit and not _spare_voters(state):
+        return "One more loss stops writes."
+    if not _standbys(state):
+        return f"If {state.primary.name} is lost, no standby can take over."
+    return f"If {state.primary.name} is lost, writes stop until somebody forces a failover."
+
+
+def _spare_voters(state: ClusterState) -> int | None:
+    """Return how many nodes stream beyond a majority."""
+    primary, topology = state.primary, state.topology
+    if primary is None or primary.report is None:
+        return None
+    counted = primary.report.assignment.voters or topology.names
+    working = 1 + sum(_follows(state, name) for name in counted if name != primary.name)
+    if topology.quorum_commit and working <= len(counted) // 2:
+        return None
+    return max(0, working - topology.majority)
+
+
+def _standbys(state: ClusterState) -> int:
+    return sum(_follows(state, node.name) for node in state.nodes if node.kind is Kind.DATA)
+
+
+def _follows(state: ClusterState, name: str) -> bool:
+    if name not in state.topology.names:
+        return False
+    return state.streams(name) or state.streams_unseen(name) or name in state.late_standbys

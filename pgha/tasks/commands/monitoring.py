@@ -1,0 +1,123 @@
+"""`notify`, `monitoring`, `dashboard`: messages, Prometheus, and the nodes' page."""
+
+from __future__ import annotations
+
+import threading
+
+from invoke.context import Context
+
+from pgha.errors import Usage
+from pgha.tasks.interrupts import Interrupted
+from pgha.tasks.session import Session, Work
+from pgha.tasks.task import Group, cluster_task
+
+
+@cluster_task(
+    "notify",
+    group=Group.INSPECT,
+    examples={"notify --test -e prod": "See whether messages arrive."},
+    help={"test": "Send a test message."},
+)
+def notify(
+    c: Context,
+    test: bool = False,
+    env: str | None = None,
+    dry_run: bool = False,
+    yes: bool = False,
+    json: bool = False,
+) -> Work:
+    """Send a test message to NOTIFY_URL.
+
+    A node sends it, as it would send an alarm.
+    """
+
+    def work(session: Session) -> str:
+        if not test:
+            again = session.printer.caller.again("--test")
+            raise Usage("The nodes send their messages by themselves.", next=again)
+        with session.cluster() as cluster:
+            node = cluster.notify(dry_run=session.dry_run)
+        title = f"{node} {'would send' if session.dry_run else 'has sent'} a message to NOTIFY_URL."
+        _done(session, title, node=node)
+        return node
+
+    return work
+
+
+@cluster_task(
+    "monitoring",
+    group=Group.INSPECT,
+    examples={"monitoring -e prod": "Write the three files into monitoring/."},
+    help={"into DIRECTORY": "Where the files go; monitoring/ if you name none."},
+)
+def monitoring(
+    c: Context,
+    into: str | None = None,
+    env: str | None = None,
+    dry_run: bool = False,
+    yes: bool = False,
+    json: bool = False,
+) -> Work:
+    """Write files for Prometheus and Grafana.
+
+    A scrape configuration, alert rules that name their remedy, and a dashboard. A file that you
+    have changed is moved aside.
+    """
+
+    def work(session: Session) -> object:
+        with session.cluster() as cluster:
+            files = cluster.monitoring(into or session.root / "monitoring", dry_run=session.dry_run)
+        names = [str(file) for file in files]
+        title = f"These {'would be' if session.dry_run else 'are'} written: {', '.join(names)}."
+        _done(session, title, files=names)
+        if not json and not cluster.settings.monitor_publish:
+            network = cluster.topology.frontend_network
+            session.printer.say(
+                f"Prometheus must be on the network {network}, or set MONITOR_PUBLISH."
+            )
+        return files
+
+    return work
+
+
+@cluster_task(
+    "dashboard",
+    group=Group.INSPECT,
+    examples={"dashboard -e prod": "Open the cluster's page in your browser."},
+    help={"port PORT": "The port of 127.0.0.1; a free one if you name none."},
+)
+def dashboard(c: Context, port: str = "0", env: str | None = None, json: bool = False) -> Work:
+    """Open the cluster's web page over SSH, until Ctrl-C.
+
+    It shows the nodes, problems with their commands, backups, and curves of the last hours.
+    """
+    if not (str(port).isascii() and str(port).isdecimal()):
+        raise Usage("--port takes a number, such as 8080.")
+
+    def work(session: Session) -> object:
+        with session.cluster() as cluster, cluster.dashboard(int(port)) as opened:
+            url = f"http://{opened.host}:{opened.port}/"
+            try:
+                session.printer.text("url", url)
+                session.printer.aside("Ctrl-C ends it.")
+                if session.printer.out.isatty():
+                    _browse(url)
+                threading.Event().wait()
+            except Interrupted:
+                session.printer.quieten()
+        return opened
+
+    return work
+
+
+def _browse(url: str) -> None:
+    import webbrowser
+
+    webbrowser.open(url)
+
+
+def _done(session: Session, title: str, **more: object) -> None:
+    if session.printer.caller.as_json:
+        session.printer.document({"ok": True, "dry_run": session.dry_run, "title": title, **more})
+    else:
+        session.printer.say(title)

@@ -1,0 +1,153 @@
+"""`top` and `cancel`: who runs what, and who blocks whom."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import asdict
+from typing import TYPE_CHECKING
+
+from invoke.context import Context
+
+from pgha.errors import Usage
+from pgha.tasks.session import Session, Work
+from pgha.tasks.task import Group, cluster_task
+from pgha.tasks.terminal import rich_console
+
+if TYPE_CHECKING:
+    from pgha.status import sessions
+
+NODE = "Those of that standby, and not of the primary."
+
+
+@cluster_task(
+    "top",
+    group=Group.INSPECT,
+    examples={
+        "top -e prod": "See who runs what, and who waits for whom.",
+        "top --statements -e prod": "Find the statements that take most time.",
+    },
+    help={"statements": "Show the slowest statements instead.", "node NODE": NODE},
+)
+def top(
+    c: Context,
+    statements: bool = False,
+    node: str | None = None,
+    env: str | None = None,
+    json: bool = False,
+) -> Work:
+    """Show running queries, and who blocks whom.
+
+    A session stands below the one whose lock it waits for. Idle sessions are only counted; --json
+    has them all, with their whole queries.
+    """
+    if statements and node:
+        raise Usage("--statements shows those of the primary, and takes no --node.")
+
+    def work(session: Session) -> object:
+        with session.cluster() as cluster:
+            if statements:
+                return _statements(session, cluster.top_statements())
+            return _sessions(session, cluster.top(node))
+
+    return work
+
+
+@cluster_task(
+    "cancel",
+    group=Group.INSPECT,
+    examples={
+        "cancel 4711 -e prod": "Cancel that session's statement.",
+        "cancel 4711 --terminate -e prod": "End the session, and roll its transaction back.",
+    },
+    help={
+        "pid": "The session, as `top` shows it.",
+        "terminate": "End the whole session; that also frees the locks of an idle one.",
+        "node NODE": "A session of that standby, and not of the primary.",
+    },
+)
+def cancel(
+    c: Context,
+    pid: str,
+    terminate: bool = False,
+    node: str | None = None,
+    env: str | None = None,
+    dry_run: bool = False,
+    yes: bool = False,
+    json: bool = False,
+) -> Work:
+    """Cancel a session's query, or end the session."""
+    if not (str(pid).isascii() and str(pid).isdecimal()):
+        raise Usage("A session is named by its number.", next="inv top")
+
+    def work(session: Session) -> object:
+        with session.cluster() as cluster:
+            was = cluster.cancel(int(pid), terminate=terminate, node=node, dry_run=session.dry_run)
+        what = f"Session {was.pid}" if terminate else f"The statement of session {was.pid}"
+        done = f"{'would be' if session.dry_run else 'was'} {'ended' if terminate else 'cancelled'}"
+        title = f"{what} ({was.user} in {was.database}) {done}."
+        if json:
+            document = {"ok": True, "dry_run": session.dry_run, "title": title}
+            session.printer.document({**document, "session": asdict(was)})
+        else:
+            session.printer.say(title)
+        return was
+
+    return work
+
+
+def _sessions(session: Session, found: Sequence[sessions.Session]) -> object:
+    from pgha.status.sessions import in_chains
+
+    if session.printer.caller.as_json:
+        session.printer.document({"sessions": [asdict(each) for each in found]})
+        return found
+    blockers = {pid for each in found for pid in each.blocked_by}
+    shown = [each for each in found if each.state != "idle" or each.pid in blockers]
+    rows = [
+        (
+            f"{'  ' * (depth - 1)}{'└ ' if depth else ''}{each.pid}",
+            f"{each.user}@{each.database}",
+            "blocked" if each.blocked_by else each.state.replace("transaction", "xact"),
+            _lasted(each.transaction_s or each.state_s or 0.0),
+            each.query,
+        )
+        for depth, each in in_chains(shown)
+    ]
+    _table(session, ("pid", "who", "state", "for", "query"), rows)
+    blocked = sum(bool(each.blocked_by) for each in found)
+    session.printer.say(f"{len(shown)} at work, {blocked} blocked, {len(found) - len(shown)} idle.")
+    return found
+
+
+def _statements(session: Session, found: Sequence[sessions.Statement]) -> object:
+    if session.printer.caller.as_json:
+        session.printer.document({"statements": [asdict(each) for each in found]})
+        return found
+    rows = [
+        (_lasted(each.total_s), f"{each.calls:,}", _lasted(each.mean_s), each.database, each.query)
+        for each in found
+    ]
+    _table(session, ("in all", "calls", "each", "database", "statement"), rows)
+    return found
+
+
+def _table(session: Session, heads: Sequence[str], rows: Iterable[Sequence[str]]) -> None:
+    """Print a line for each row; at a terminal the last column is cut to fit."""
+    from rich.table import Table
+
+    console = rich_console(session.printer.out)
+    table = Table(box=None, pad_edge=False, header_style="bold", expand=console.is_terminal)
+    for head in heads:
+        table.add_column(head, no_wrap=True, ratio=1 if head == heads[-1] else None)
+    for *cells, query in rows:
+        table.add_row(*cells, " ".join(query.split()))
+    if table.row_count:
+        console.print(table)
+
+
+def _lasted(seconds: float) -> str:
+    if seconds < 1:
+        return f"{seconds * 1000:.{1 if seconds < 0.01 else 0}f} ms"
+    if seconds < 120:
+        return f"{seconds:.1f} s"
+    return f"{seconds / 60:.0f} min" if seconds < 7200 else f"{seconds / 3600:.1f} h"

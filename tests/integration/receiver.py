@@ -1,0 +1,73 @@
+"""A container on a cluster's frontend network that takes webhooks, and asks the nodes' monitors."""
+
+from __future__ import annotations
+
+import json
+
+from pgha.waiting import wait_until
+from tests.client.engine import docker
+from tests.integration.image import IMAGE
+from tests.integration.real_cluster import BECOMES_S, RealCluster
+
+URL = "http://receiver:8080"
+_SERVER = """
+import http.server, json, os
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_POST(self):
+        body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        away = os.path.exists("/tmp/away")
+        print(json.dumps({"path": self.path, "away": away, **json.loads(body or "{}")}), flush=True)
+        self.send_response(503 if away else 200)
+        self.end_headers()
+    do_GET = do_POST
+    def log_message(self, *_):
+        pass
+http.server.ThreadingHTTPServer(("", 8080), Handler).serve_forever()
+"""
+_GET = """
+import http.client, json, sys
+asked = http.client.HTTPConnection(sys.argv[1], timeout=30)
+try:
+    asked.request("GET", sys.argv[2])
+    answer = asked.getresponse()
+    print(json.dumps([answer.status, answer.read().decode()]))
+except OSError:
+    print('[0, ""]')
+"""
+
+
+class Receiver:
+    def __init__(self, cluster: RealCluster) -> None:
+        self.name = f"{cluster.name}-receiver"
+        where = ("--network", f"{cluster.name}-frontend", "--network-alias", "receiver")
+        docker(
+            "run",
+            "-d",
+            "--name",
+            self.name,
+            *where,
+            "--entrypoint",
+            "python3",
+            IMAGE,
+            "-c",
+            _SERVER,
+        )
+
+    def calls(self, **wanted):
+        found = map(json.loads, docker("logs", self.name).splitlines())
+        return [each for each in found if wanted.items() <= each.items()]
+
+    def gets(self, **wanted):
+        """Wait for such a call, and return the first."""
+        what = f"the receiver gets {wanted}"
+        return wait_until(lambda: self.calls(**wanted), timeout_s=BECOMES_S, what=what)[0]
+
+    def is_away(self, away):
+        docker("exec", self.name, *(("touch",) if away else ("rm", "-f")), "/tmp/away")
+
+    def get(self, address, path):
+        """Return the status, 0 without an answer, and the text."""
+        return json.loads(docker("exec", self.name, "python3", "-IS", "-c", _GET, address, path))
+
+    def remove(self):
+        docker("rm", "-f", self.name, check=False)

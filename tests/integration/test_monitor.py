@@ -1,0 +1,126 @@
+"""The nodes' monitors on a real cluster: messages, checks, the page, and `apply`."""
+
+from __future__ import annotations
+
+import shlex
+import urllib.request
+
+import pytest
+
+from pgha import Cluster
+from pgha.waiting import wait_until
+from tests.client.engine import docker
+from tests.extent import first_line
+from tests.integration.real_cluster import BECOMES_S, RealCluster
+from tests.integration.receiver import URL, Receiver
+
+PORT, TOKEN = 9630, "a-secret-token"
+NODES = ("node-0", "node-1", "node-2")
+ON = {"NOTIFY_URL": f"{URL}/{TOKEN}", "HEARTBEAT_URL": f"{URL}/beat", "MONITOR_PORT": str(PORT)}
+
+
+@pytest.fixture(scope="module")
+def watched(tmp_path_factory):
+    """`apply` gives a running cluster its monitors, and restarts nothing for it."""
+    made = RealCluster("monitor", tmp_path_factory.mktemp("monitor"), POOLER_PORT="6432")
+    receiver = None
+    try:
+        made.inv("init")
+        made.receiver = receiver = Receiver(made)
+        before = made._containers()
+        made.change(**ON)
+        said = made.inv("apply", "--json", environ={"DEBUG": "1"})
+        assert {each["name"] for each in said.json["changes"]} == {*ON}
+        assert (TOKEN in said.stdout + said.stderr, made._containers()) == (False, before)
+        yield made
+    finally:
+        if receiver:
+            receiver.remove()
+        made.tear_down()
+
+
+def pass_checks(cluster, path, *wanted):
+    def seen():
+        return [n for n in NODES if cluster.receiver.get(f"{n}:{PORT}", path)[0] == 200] == [
+            *wanted
+        ]
+
+    wait_until(seen, timeout_s=BECOMES_S, what=f"{path} passes on {wanted}")
+
+
+@first_line
+def test_a_lost_primary_is_one_message_whose_command_leads_to_well_again(watched):
+    receiver = watched.receiver
+    receiver.gets(path="/beat")
+    pass_checks(watched, "/primary", "node-0")
+    pass_checks(watched, "/replica", "node-1")
+    watched.kill("node-0")
+    message = receiver.gets(kind="failover")
+    assert "node-0 was lost at" in message["text"]
+    assert "node-1 took over; writes stopped for" in message["text"]
+    assert "One more loss stops writes. → pgha recovery -e monitor --node node-0" in message["text"]
+    pass_checks(watched, "/ready", "node-1", "node-2")
+    assert "node-1 was elected in place of node-0" in receiver.get(f"node-2:{PORT}", "/")[1]
+
+    _, command, _, _, *flags = shlex.split(message["remedy"])
+    watched.inv(command, *flags)
+    receiver.gets(kind="healthy")
+    told = [each["kind"] for each in receiver.calls(path=f"/{TOKEN}")]
+    assert [kind for kind in told if kind != "problem"] == ["failover", "healthy"]
+    assert TOKEN not in watched.said() + docker("inspect", watched.container("node-1"))
+
+
+def test_a_test_message_arrives_or_the_command_says_why_not(watched):
+    watched.inv("notify", "--test")
+    assert "This is a test" in watched.receiver.gets(kind="test", away=False)["text"]
+    watched.receiver.is_away(True)
+    said = watched.inv("notify", "--test", check=1).stderr
+    watched.receiver.is_away(False)
+    assert ("it answers 503" in said, TOKEN in said) == (True, False)
+
+
+def test_a_message_outlives_the_receivers_absence_and_the_node_that_made_it(watched):
+    receiver, primary = watched.receiver, watched.becomes("healthy")["primary"]
+    receiver.is_away(True)
+    watched.kill("node-2")
+    tried = receiver.gets(kind="degraded", away=True)
+    watched.inv("start")
+    watched.inv("failover")
+    watched.kill(primary)
+    receiver.is_away(False)
+    receiver.gets(id=tried["id"], away=False)
+    watched.follow_advice()
+    assert len(receiver.calls(id=tried["id"], away=False)) == 1
+
+
+def test_the_dashboard_leads_to_the_page_where_a_roles_name_stays_text(watched):
+    with Cluster.load(str(watched.env), environ={}) as opened, opened.dashboard() as tunnel:
+        opened.sql("""CREATE ROLE "<script>" LOGIN PASSWORD 'x'""")
+
+        def shown():
+            with urllib.request.urlopen(f"http://{tunnel.host}:{tunnel.port}/") as answer:
+                text = answer.read().decode()
+            return "&lt;script&gt;" in text and text
+
+        assert "<script" not in wait_until(shown, timeout_s=BECOMES_S, what="the page has the role")
+        opened.sql('DROP ROLE "<script>"')
+
+
+def test_nobody_but_a_node_gets_a_nodes_report(watched):
+    assert watched.receiver.get("node-1:5438", "/0") == [0, ""]
+    assert docker("port", watched.container("node-1")).count("\n") <= 1  # sshd's alone
+
+
+def test_apply_takes_the_monitors_away_again(watched):
+    watched.follow_advice()
+    assert watched.inv("apply", "--dry-run", "--json").json["changes"] == []
+    watched.change(NOTIFY_URL="", HEARTBEAT_URL="", MONITOR_PORT="0")
+    watched.inv("apply")
+
+    def gone():
+        return not any(
+            "pgha-monitor" in docker("top", watched.container(n), "-o", "pid,comm") for n in NODES
+        )
+
+    wait_until(gone, timeout_s=BECOMES_S, what="no monitor runs")
+    assert watched.inv("apply", "--dry-run", "--json").json["changes"] == []

@@ -1,0 +1,106 @@
+"""The page, the metrics and the checks show what the rules say."""
+
+from __future__ import annotations
+
+import json
+import re
+from dataclasses import replace
+
+import pytest
+
+from pgha.node.monitor.checks import Pulse, checks
+from pgha.node.monitor.curves import Curves
+from pgha.node.monitor.failovers import Failover, failovers_in
+from pgha.node.monitor.metrics import metrics
+from pgha.node.monitor.page import page
+from pgha.node.report import Agent, Disk
+from tests.unit.node.monitor.views import HEALTHY, NOON, TAKEN_OVER, doing, view_of, with_report
+
+ODD = '<script>alert("x")</script>\\\n'
+
+
+def with_stranger(name):
+    postgres = replace(HEALTHY.primary.report.postgres, strangers=(name,))
+    return view_of(with_report(HEALTHY, "node-0", postgres=postgres))
+
+
+def test_a_roles_name_stays_text_in_the_page_and_in_the_metrics():
+    html = page(with_stranger(ODD), ())
+    assert (
+        "<script" in html,
+        "&lt;script&gt;" in html,
+        "http" in html.replace("http-equiv", ""),
+    ) == (
+        False,
+        True,
+        False,
+    )
+    row = re.compile(r'# .*|pgha_\w+\{(\w+="([^"\\]|\\.)*",?)+\} [-\d.e+]+')
+    assert [x for x in metrics(with_stranger(ODD)).splitlines() if not row.fullmatch(x)] == []
+
+
+def test_the_page_has_the_outage_and_the_command():
+    failover = Failover(2, NOON - 60, "node-1", True, "node-0", 2.4)
+    html = page(view_of(TAKEN_OVER, "node-1", failovers=(failover,)), ())
+    assert "node-1 was elected in place of node-0; writes stopped for 2.4 s." in html
+    assert "<code>pgha recovery -e prod --node node-0</code>" in html
+    assert html.count('<line class="voted"') == 4
+
+
+def test_only_the_primary_accepts_writes_and_an_idle_follower_has_no_lag():
+    def values(me, name):
+        return re.findall(rf"^pgha_{name}\{{.*\}} (.*)$", metrics(view_of(HEALTHY, me)), re.M)
+
+    assert [values(me, "accepts_writes") for me in ("node-0", "node-1")] == [["1.0"], ["0.0"]]
+    assert values("node-0", "lag_seconds") == ["0.0", "0.0"]
+
+
+@pytest.mark.parametrize(
+    ("me", "agent", "pgpool", "passes"),
+    [
+        ("node-0", Agent(True, 1, "node-0", opened=True), True, "/ready /primary /health"),
+        ("node-0", Agent(True, 1, "node-0", opening=True), True, ""),
+        ("node-0", Agent(False), True, ""),
+        ("node-1", Agent(True, 1, "node-0"), True, "/ready /replica /health"),
+        ("node-1", Agent(True, 1, None), True, ""),
+        ("node-2", Agent(True, 1, "node-0"), False, "/health"),
+    ],
+)
+def test_the_checks_go_by_the_agents_present_word(me, agent, pgpool, passes):
+    found = checks(Pulse(agent, pgpool), view_of(HEALTHY, me))
+    assert " ".join(path for path in found if found[path]) == passes
+
+
+def test_a_rate_is_never_taken_across_a_failover_and_a_disks_growth_needs_half_an_hour():
+    curves = Curves()
+    for seconds, state, commits in ((0, HEALTHY, 0), (20, HEALTHY, 100), (40, TAKEN_OVER, 9999)):
+        curves.add(view_of(doing(state, commits=commits), "node-2", NOON + seconds))
+    assert [each.transactions_s for each in curves.samples] == [None, 5.0, None]
+    growth = []
+    for seconds in (0, 1200, 2400):
+        disks = (Disk("/d", 10**9, 1, 3 * seconds),)
+        curves.add(view_of(with_report(HEALTHY, "node-0", disks=disks), at=NOON + 60 + seconds))
+        growth.append(dict(curves.growth()).get("/d"))
+    assert growth == [None, None, 3.0]
+
+
+def test_failovers_are_read_from_a_journal_with_torn_lines():
+    at = "2027-01-15T12:00:00+00:00"
+    entries = (
+        {"at": at, "verb": "promote", "by": "agent", "args": {"term": 2}, "result": "replay: no"},
+        {"at": at, "verb": "promote", "by": "agent", "args": {"term": "3"}, "result": "promoted"},
+        {"at": at, "event": "opened", "term": 3, "from": "node-0", "out_s": 1.5},
+        {"at": at, "event": "opened", "term": 3, "from": "node-1", "out_s": 9.0},
+        {
+            "at": at,
+            "verb": "promote",
+            "by": "a@b: failover",
+            "args": {"term": 5},
+            "result": "is it",
+        },
+    )
+    found = failovers_in([*map(json.dumps, entries), '{"verb": "promote", "at'], "node-1")
+    assert [(f.term, f.voted, f.old, f.out_s) for f in found] == [
+        (3, True, "node-0", 1.5),
+        (5, False, "", None),
+    ]

@@ -1,0 +1,54 @@
+"""Views for tests, and three monitors on a clock of their own."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from pgha.node.monitor.ledger import merged
+from pgha.node.monitor.messages import Notifier
+from pgha.node.monitor.view import View, judged
+from pgha.node.report import Activity
+from tests.unit.builders import cluster, primary, silent, standby, witness
+
+NOON = 1_800_000_000.0 - 1_800_000_000 % 86_400 + 12 * 3600
+IDLE = Activity(1000, "shop", 10, 0, 0, (("idle", 2),), 100)
+HEALTHY = cluster(primary("node-0"), standby("node-1"), witness("node-2"))
+NO_STANDBY = cluster(primary("node-0"), silent("node-1"), witness("node-2"))
+TAKEN_OVER = cluster(silent("node-0"), primary("node-1", timeline=2), witness("node-2"))
+ALONE = cluster(silent("node-0"), silent("node-1"), witness("node-2", follows=False))
+
+
+def with_report(state, name, **changes):
+    node = state.node(name)
+    return state.with_nodes(replace(node, report=replace(node.report, **changes)))
+
+
+def doing(state, **changes):
+    """The same with this activity on the primary."""
+    postgres = replace(state.primary.report.postgres, activity=replace(IDLE, **changes))
+    return with_report(state, state.primary.name, postgres=postgres)
+
+
+def view_of(state, me="node-0", at=NOON, failovers=()):
+    reports = {node.name: (at, node.report) for node in state.answering}
+    return View(me, at, judged(state.topology, reports, me, "prod", at), (*reports,), failovers)
+
+
+class Monitors:
+    """Each node that answers looks in turn, and has the others' ledgers."""
+
+    def __init__(self):
+        self.at, self.ledger, self.failovers = NOON, (), ()
+        self._nodes = {name: Notifier(b"salt") for name in HEALTHY.topology.names}
+
+    def see(self, state, for_s, every_s=15):
+        """Return the messages of that time."""
+        before = len(self.ledger)
+        for _ in range(int(for_s // every_s)):
+            self.at += every_s
+            seen = view_of(state, state.answering[0].name, self.at, self.failovers)
+            for node in state.answering:
+                view = replace(seen, me=node.name)
+                message = self._nodes[node.name].look(view, self.ledger, every_s, "prod")
+                self.ledger = merged(self.ledger, (message,) if message else ())
+        return self.ledger[before:]

@@ -1,0 +1,108 @@
+"""The rules about the database itself, and what one more loss would mean."""
+
+from __future__ import annotations
+
+import pytest
+
+from pgha.node.report import Backups, IdleSlot, Waiting
+from pgha.status.document import status_of
+from pgha.status.margin import failures_tolerated, one_more_loss
+from pgha.status.sessions import Session, in_chains, masked
+from tests.unit import builders
+from tests.unit.builders import cluster, primary, silent, standby, witness
+from tests.unit.node.monitor.views import ALONE, HEALTHY, NO_STANDBY, NOON, doing, with_report
+
+
+def codes(state):
+    seen = status_of(state)
+    assert (seen.verdict, seen.needs_a_person) == ("healthy", bool(seen.problems))
+    return [problem.code for problem in seen.problems]
+
+
+@pytest.mark.parametrize(
+    ("activity", "code"),
+    [
+        ({"xid_age": 250_000_000}, None),
+        ({"xid_age": 600_000_000}, "wraparound"),
+        ({"xid_age": 1_600_000_000}, "wraparound-near"),
+        ({"oldest": Waiting(7, 800)}, None),
+        ({"oldest": Waiting(7, 1000)}, "old-transaction"),
+        ({"longest_blocked": Waiting(7, 400, 8)}, "blocked"),
+        ({"sessions": (("idle", 50), ("active", 30))}, "connections-low"),
+        ({"idle_slots": (IdleSlot("node_1", 9999, 1), IdleSlot("new", 60, 1))}, None),
+        ({"idle_slots": (IdleSlot("debezium", 1900, 1),)}, "slot-abandoned"),
+    ],
+)
+def test_it_needs_a_person_and_leaves_the_verdict_alone(activity, code):
+    assert codes(doing(HEALTHY, **activity)) == ([code] if code else [])
+
+
+def test_a_backup_is_late_by_its_schedule():
+    old = with_report(HEALTHY, "node-0", backups=Backups(NOON, True, newest=NOON - 27 * 3600))
+    assert codes(old) == []
+    assert codes(with_report(old, "node-0", backup_schedule="02:30")) == ["backup-old"]
+
+
+def test_several_hosts_need_backups():
+    nodes = (primary("node-0"), standby("node-1"), witness("node-2"))
+    assert codes(cluster(*nodes, of=builders.three_hosts())) == ["no-repository"]
+
+
+def five(*away):
+    names = ("node-1", "node-2", "node-3")
+    followers = (silent(name) if name in away else standby(name) for name in names)
+    return cluster(
+        primary("node-0"), *followers, witness("node-4"), of=builders.four_and_a_witness()
+    )
+
+
+@pytest.mark.parametrize(
+    ("state", "tolerated", "said"),
+    [
+        (HEALTHY, 1, "Writes go on if any one node is lost."),
+        (NO_STANDBY, 0, "One more loss stops writes."),
+        (ALONE, None, ""),
+        (cluster(primary("node-0"), silent("node-1"), silent("node-2")), None, ""),
+        (five(), 2, "Writes go on if any 2 nodes are lost."),
+        (five("node-1"), 1, "Writes go on if any one node is lost."),
+        (
+            cluster(primary("node-0"), standby("node-1")),
+            0,
+            "If node-0 is lost, writes stop until somebody forces a failover.",
+        ),
+    ],
+)
+def test_what_one_more_loss_would_mean(state, tolerated, said):
+    assert (failures_tolerated(state), one_more_loss(state)) == (tolerated, said)
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        "ALTER ROLE a PASSWORD 'hun''ter2' VALID UNTIL 'infinity'",
+        "create user a with password\n E'hunter2",
+        "ALTER ROLE a PASSWORD $x$hunter2$x$",
+        "CREATE SUBSCRIPTION s CONNECTION 'host=a password=hunter2'",
+        "SELECT dblink('postgresql://a:hunter2@b/c', '')",
+    ],
+)
+def test_top_shows_no_password(query):
+    assert "ter2" not in masked(query)
+    assert masked("SELECT password FROM users") == "SELECT password FROM users"
+
+
+def test_a_session_stands_below_its_blocker_also_in_a_deadlock():
+    def session(pid, *by):
+        return Session(pid, "a", "b", "", None, "active", None, 0, 0, by, "")
+
+    found = in_chains(
+        [session(1), session(2, 3), session(3, 4), session(4), session(5, 6), session(6, 5)]
+    )
+    assert [(depth, each.pid) for depth, each in found] == [
+        (0, 4),
+        (1, 3),
+        (2, 2),
+        (0, 1),
+        (0, 5),
+        (1, 6),
+    ]
