@@ -136,8 +136,8 @@ def row(name: str, runs: Sequence[Run]) -> tuple[str, ...]:
 
 
 @contextlib.contextmanager
-def _here(place: Path) -> Iterator[ChaosCluster]:
-    cluster = ChaosCluster("bench-faults", place)
+def _here(place: Path, *, monitor: bool) -> Iterator[ChaosCluster]:
+    cluster = ChaosCluster("bench-faults", place, MONITOR_PORT="9630" if monitor else "0")
     try:
         cluster.inv("init")
         cluster.client.start()
@@ -175,6 +175,7 @@ def main() -> int:
     parser.add_argument("--runs", type=int, default=5)
     parser.add_argument("--only", default="", help="faults whose name contains this")
     parser.add_argument("--hosts", action="store_true", help="whole hosts break, of a lab")
+    parser.add_argument("--monitor", action="store_true", help="on one machine: with monitors")
     words = parser.parse_args()
     console = Console()
     heads = ("fault", "gap: median, s", "min", "max", "another primary", "lost", "each run")
@@ -184,7 +185,7 @@ def main() -> int:
             with on_four_hosts("bench", Path(place)) as on_hosts:
                 failed = _all(on_hosts, HOST_FAULTS, words, table, console)
         else:
-            with _here(Path(place)) as cluster:
+            with _here(Path(place), monitor=words.monitor) as cluster:
                 failed = _all(cluster, FAULTS, words, table, console)
     console.print(table)
     console.print("*: the client's own Pgpool-II was the one beside the primary.")

@@ -50,6 +50,7 @@ ON_THEIR_OWN = (
     "bench.changes",
     "bench.faults",
     "bench.growth",
+    "bench.monitor",
     "bench.outside",
     "bench.receiving",
 )
