@@ -10,6 +10,7 @@ from pgha.cluster.procedures.databases.dump import Dumped as Dumped
 from pgha.cluster.procedures.import_env import ImportedFile as ImportedFile
 from pgha.cluster.procedures.new import NewFiles as NewFiles
 from pgha.cluster.procedures.prune import Pruned as Pruned
+from pgha.cluster.procedures.report import Report as Report
 from pgha.cluster.procedures.tunnel import Tunnel as Tunnel
 from pgha.commands.base import Command as Command
 from pgha.commands.base import Secret as Secret
@@ -25,6 +26,8 @@ from pgha.history.history import History as History
 from pgha.hosts.credentials import Ask as Ask
 from pgha.hosts.host import Observer as Observer
 from pgha.hosts.host import Result as Result
+from pgha.logs.messages import LogMessage as LogMessage
+from pgha.logs.messages import Logs as Logs
 from pgha.node.backup.catalog import Backup as Backup
 from pgha.node.report import Certificate as Certificate
 from pgha.node.report import Role as Role

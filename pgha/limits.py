@@ -36,6 +36,12 @@ DOCTOR_S = 10.0
 GLANCE_S = 3.0
 # A node's journal: two files of a megabyte.
 RECORD_S = 10.0
+# One container's log, of up to LOG_MAX_MB: to read it, and to save it before the container goes.
+LOG_S, SAVE_LOG_S = 60.0, 15.0
+# Between two looks of `logs --follow`.
+FOLLOW_S = 1.0
+# One part of `report`.
+REPORT_PART_S = 150.0
 
 # Verbs. A base backup and a rewind move data: they end when they are done, or do not get on. The
 # limit here, a month, is for what would never end.

@@ -8,7 +8,7 @@ raise the errors of `pgha.errors`.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from datetime import datetime, timedelta
 from pathlib import Path
@@ -32,9 +32,11 @@ if TYPE_CHECKING:
     from pgha.cluster.procedures.import_env import ImportedFile
     from pgha.cluster.procedures.new import NewFiles
     from pgha.cluster.procedures.prune import Pruned
+    from pgha.cluster.procedures.report import Report
     from pgha.cluster.procedures.tunnel import Tunnel
     from pgha.history.history import History
     from pgha.hosts.host import Observer
+    from pgha.logs.messages import Logs
     from pgha.operations.create.restore import Origin
     from pgha.operations.databases.catalog import Database, User
     from pgha.operations.execute import Listener, Outcome
@@ -224,6 +226,36 @@ class Cluster:
         from pgha.cluster.procedures.history import read_history
 
         return read_history(self._context)
+
+    def logs(
+        self, since: str | datetime = "1h", *, node: str | None = None, grep: str | None = None
+    ) -> Logs:
+        """Return the messages of all nodes, also of stopped and removed containers, oldest first.
+
+        since: `10m`, `2 hours ago`, or a time with its zone. grep: a regular expression, in any
+        case. A node that cannot be read is in `missing`. Raises Usage.
+        """
+        from pgha.cluster.procedures.logs import read_logs
+
+        return read_logs(self._context, since, node, grep)
+
+    def follow_logs(
+        self, since: str | datetime = "1m", *, node: str | None = None, grep: str | None = None
+    ) -> Iterator[Logs]:
+        """Yield the same as `logs`, and then what comes, until the caller stops."""
+        from pgha.cluster.procedures.logs import follow_logs
+
+        return follow_logs(self._context, since, node, grep)
+
+    def report(self, to: Path | str | None = None, *, since: str | datetime = "1d") -> Report:
+        """Write one file (0600) about the cluster, without secrets, to send with a question.
+
+        to: the file, or its folder; None: here. since: as in `logs`. A part that cannot be had is
+        named. Raises Usage, and Refused if the file is there or cannot be written.
+        """
+        from pgha.cluster.procedures.report import write_report
+
+        return write_report(self._context, to, since)
 
     def doctor(self) -> Checkup:
         """What stands between this configuration and a healthy cluster; nothing is changed."""

@@ -78,8 +78,13 @@ class RealWorld:
         from pgha.cluster import (
             on_hosts as hosting,  # `status`, which is to be quick, does nothing on hosts
         )
+        from pgha.logs.archive import save_logs
 
         action = step.action
+        if isinstance(action, Run):
+            # Here, so that no plan can forget it.
+            most_mb = self._provision.settings.log_max_mb
+            save_logs(self._reach.host(step.node), action.commands, most_mb, action.command_s)
         if isinstance(action, Run) and action.answers:
             hosting.run_verb(self._reach.host(step.node), step.node, action)
             return None

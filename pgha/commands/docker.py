@@ -226,6 +226,28 @@ def logs(name: str, lines: int) -> Command:
     return _docker("container", "logs", "--tail", str(lines), name)
 
 
+def removed_by(command: Command) -> tuple[str, ...]:
+    """Return the containers that a command of `remove` names; none for any other command."""
+    removes = command.words[:3] == remove().words
+    return tuple(word for word in command.words[3:] if removes and word != "--force")
+
+
+def stamped_logs(name: str, since: str, lines: int | None) -> Command:
+    """Print a container's log with Docker's times. since: RFC 3339. lines: the last; None: all."""
+    return _docker(
+        "container", "logs", "--timestamps", "--since", since, "--tail", str(lines or "all"), name
+    )
+
+
+# What begins so feeds a container's whole log to another Docker command, on the host itself.
+LOG_INTO = ("sh", "-c", 'docker container logs --timestamps "$0" 2>&1 | "$@"')
+
+
+def log_into(name: str, reader: Command) -> Command:
+    """Feed a container's log, with Docker's times, to `reader`."""
+    return Command((*LOG_INTO, name, *reader.words))
+
+
 def inspect(*names: str) -> Command:
     """All about these containers, one JSON object a line; exits with 1 where one is missing."""
     return _docker("container", "inspect", "--format", _WHOLE, *names)

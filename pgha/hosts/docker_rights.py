@@ -6,7 +6,7 @@ import shlex
 from dataclasses import dataclass, field
 
 from pgha.commands.base import Command, Secret
-from pgha.commands.docker import COMPRESSED
+from pgha.commands.docker import COMPRESSED, LOG_INTO
 from pgha.commands.swarm import FED
 
 # The shell's status for a program that may not be run (POSIX, "Exit Status for Commands").
@@ -90,6 +90,6 @@ def permitted(command: Command, password: Secret) -> Command:
     """
     before = COMPRESSED if command.words[: len(COMPRESSED)] == COMPRESSED else ()
     words = command.words[len(before) :]
-    if words[0] != "docker" and words[: len(FED)] != FED:
+    if words[0] != "docker" and words[: len(FED)] != FED and words[:3] != LOG_INTO:
         return command
     return Permitted(words, command.stdin, command.user, password, before)

@@ -12,8 +12,8 @@ import pytest
 ROOT = Path(__file__).parents[2]
 # From the top. What is in none of them (errors, limits, waiting, …) is below all.
 PACKAGES = (
-    *("api", "tasks", "cluster", "images", "operations", "history", "checks", "provision"),
-    *("hosts.ssh", "hosts", "settings"),
+    *("api", "tasks", "cluster", "images", "operations", "history", "logs", "checks"),
+    *("provision", "hosts.ssh", "hosts", "settings"),
     *("node.agent", "node.monitor", "status"),
     *("node.verbs", "node.backup", "node.election", "node.pooler"),
     *("node.postgres", "node.pgpool", "node"),

@@ -1,0 +1,65 @@
+"""`logs`: the messages of all nodes and their parts, in order of time."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from datetime import UTC, datetime
+
+from pgha.cluster.context import Context
+from pgha.errors import Usage
+from pgha.logs.messages import Logs
+from pgha.logs.reading import NodeLog, follow, read_all
+from pgha.operations.create.times import time_of
+
+_EPOCH = datetime(1970, 1, 2, tzinfo=UTC)
+
+
+def read_logs(
+    context: Context,
+    since: str | datetime,
+    node: str | None,
+    grep: str | None,
+    most: int | None = None,
+) -> Logs:
+    """Read what there is. most: so many lines of each container. Raises Usage."""
+    pattern = _pattern(grep)
+    return read_all(_logs(context, since, node, most), pattern)
+
+
+def follow_logs(
+    context: Context, since: str | datetime, node: str | None, grep: str | None
+) -> Iterator[Logs]:
+    """Return what there is and what comes, without an end. Raises Usage."""
+    pattern = _pattern(grep)
+    return follow(_logs(context, since, node, None), pattern)
+
+
+def start_of(since: str | datetime, now: datetime) -> datetime:
+    """Return the time that `10m`, `10 minutes ago` or a date names. Raises Usage."""
+    text = since if isinstance(since, str) else since.isoformat()
+    short = re.fullmatch(r"(?i)(\d+(\.\d+)? ?(s|m|h|d|w|(sec|min|hour|day|week)[a-z]*) ?)+", text)
+    found = time_of(f"{text} ago" if short else text, now)
+    if found is None:
+        raise Usage(
+            f"{text!r} is no time: write one such as 10m, 2h, 3d or '2026-12-21 10:30:00Z'."
+        )
+    return max(found, _EPOCH)  # Docker takes no earlier one.
+
+
+def _pattern(grep: str | None) -> re.Pattern[str] | None:
+    try:
+        return re.compile(grep, re.IGNORECASE) if grep else None
+    except re.error as error:
+        raise Usage(
+            f"{grep!r} is no regular expression ({error.msg}): put \\ before a sign such as ( or [."
+        ) from None
+
+
+def _logs(
+    context: Context, since: str | datetime, name: str | None, most: int | None
+) -> list[NodeLog]:
+    access, start = context.access, start_of(since, datetime.now(UTC))
+    nodes = (access.topology.node(name),) if name else access.topology.nodes
+    access.admit()
+    return [NodeLog(access.reach.host(n.name), access.provision, n, start, most) for n in nodes]

@@ -1,0 +1,106 @@
+"""`report`: one file about a cluster, without secrets, to send with a question."""
+
+from __future__ import annotations
+
+import json
+import os
+import platform
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from functools import partial
+from pathlib import Path
+
+from pgha import __version__
+from pgha.cluster.context import Context
+from pgha.cluster.procedures.backups import list_backups
+from pgha.cluster.procedures.config import config
+from pgha.cluster.procedures.doctor import doctor
+from pgha.cluster.procedures.history import read_history
+from pgha.cluster.procedures.logs import read_logs, start_of
+from pgha.cluster.procedures.status import status
+from pgha.commands.base import Secret
+from pgha.errors import PghaError, Refused
+from pgha.limits import REPORT_PART_S
+from pgha.logs.redaction import HIDDEN, Redactor
+from pgha.plain_text import visible
+from pgha.settings.placing import add
+from pgha.waiting import at_once
+
+# Of each container; about 1 MB.
+LOG_LINES = 5000
+
+
+@dataclass(frozen=True)
+class Report:
+    """path: the file. missing: why a part is not in it, by the part's name."""
+
+    path: Path
+    missing: Mapping[str, str]
+
+
+def write_report(context: Context, to: Path | str | None, since: str | datetime) -> Report:
+    """Write what can be had, and name the rest. Raises Usage, and Refused for the file alone."""
+    now, cluster = datetime.now(UTC), context.access.topology.cluster
+    start, name = start_of(since, now), f"pgha-report-{cluster}-{now:%Y%m%dT%H%M%SZ}.txt"
+    path = Path(to or ".", name) if os.path.isdir(to or ".") else Path(to or name)
+    if os.path.lexists(path):
+        raise Refused(f"{path} is there already; nothing was changed.", next="inv report")
+    redactor = Redactor(_secrets(context))
+    sections, missing = list[str](), dict[str, str]()
+    for title, part in _parts(context, start, redactor).items():
+        text = at_once({title: partial(_tried, part)}, timeout_s=REPORT_PART_S)[title]
+        if isinstance(text, PghaError):
+            missing[title] = redactor.text(" ".join((text.message, *text.details)))
+            text = f"Missing: {missing[title]}"
+        sections.append(f"===== {title} =====\n{text}\n")
+    head = (
+        f"pgha {__version__}, Python {platform.python_version()}, {platform.platform()}\n"
+        f"Cluster {cluster}, {now:%Y-%m-%d %H:%M:%SZ}. {HIDDEN} and ? stand for what was removed.\n"
+    )
+    text = visible("\n".join((head, *sections)))
+    add(path, text.encode(errors="replace").decode(), private=True)
+    return Report(path, missing)
+
+
+def _tried(part: Callable[[], str]) -> str:
+    """Name a defect of ours as a missing part too: it may be what the question is about."""
+    try:
+        return part()
+    except PghaError:
+        raise
+    except Exception as error:
+        raise Refused(f"pgha failed with {type(error).__name__}: {error}") from error
+
+
+def _secrets(context: Context) -> Iterator[str]:
+    settings = context.settings
+    yield from (each.reveal() for each in vars(settings).values() if isinstance(each, Secret))
+    yield settings.secrets_command  # It may hold the token of a vault.
+
+
+def _parts(context: Context, since: datetime, redactor: Redactor) -> dict[str, Callable[[], str]]:
+    """Return what makes each section's text, without secrets."""
+
+    def shown(document: object) -> str:
+        return json.dumps(redactor.document(document), indent=1, ensure_ascii=False)
+
+    def settings() -> str:
+        lines = (f"{each.name}={each.value}  # {each.origin}" for each in config(context))
+        return "\n".join(map(redactor.text, lines))
+
+    def logs() -> str:
+        found = read_logs(context, since, None, None, LOG_LINES)
+        found = replace(found, messages=tuple(map(redactor.message, found.messages)))
+        lines = (line for message in found.messages for line in message.lines)
+        return "\n".join((*map(redactor.text, found.remarks), *lines))
+
+    return {
+        "config": settings,
+        "postgresql.conf": lambda: redactor.text(context.access.provision.server.text) or "None.",
+        "status": lambda: shown(status(context, patient=True).as_dict()),
+        "doctor": lambda: shown(doctor(context).as_dict()),
+        "history": lambda: shown(read_history(context).as_dict()),
+        "backups": lambda: shown(list_backups(context, life=None, verify=False).as_dict()),
+        "logs": logs,
+    }

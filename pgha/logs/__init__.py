@@ -1,0 +1,1 @@
+"""The logs of all nodes as one stream, and a report without secrets."""

@@ -1,0 +1,69 @@
+"""Keep a container's log in its node's volume before the container is removed.
+
+The nodes take no part in it, so it delays no election and no commit, and works with any image.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import partial
+from pathlib import Path
+
+from pgha.commands import docker
+from pgha.commands.base import Command
+from pgha.commands.docker_answers import ContainerInfo, parse_inspect
+from pgha.hosts.host import Host
+from pgha.limits import SAVE_LOG_S
+from pgha.logs import archive_program
+from pgha.logs.archive_program import ETC
+from pgha.node import paths
+from pgha.provision.container import CLUSTER_LABEL, HELPER_LABEL, NODE_LABEL, POOLER_LABEL
+from pgha.waiting import at_once
+
+POOLER = "pooler-"
+
+
+def on_archive(image: str, cluster: str, etc: str, *words: str) -> Command:
+    """Return the command that runs `archive_program` on the host's directory `etc`."""
+    return docker.run_helper(
+        image,
+        ("python3", "-IS", "-c", Path(archive_program.__file__).read_text(), *words),
+        labels={HELPER_LABEL: cluster},
+        mounts=(docker.Mount(etc, ETC, read_only=words[0] == "read"),),
+        user="postgres",  # The volume is that user's: root must not follow its links.
+    )
+
+
+def source_name(container_id: str, *, pooler: bool) -> str:
+    """Return the name of a container's log, which is the same in Docker and in the volume."""
+    return f"{POOLER * pooler}{container_id[:12]}"
+
+
+def save_logs(host: Host, commands: Iterable[Command], most_mb: int, limit_s: float) -> None:
+    """Save the logs of the containers that these commands remove. Raises Unreachable.
+
+    A log that cannot be saved in time is given up: a full or stalled disk is when a repair is
+    needed most. DEBUG=1 shows it.
+    """
+    if not (names := [name for command in commands for name in docker.removed_by(command)]):
+        return
+    found = parse_inspect(host.run(docker.inspect(*names), timeout_s=limit_s, check=False).stdout)
+    limit_s = min(SAVE_LOG_S, limit_s / 4)
+    jobs = {
+        name: partial(host.run, saving, timeout_s=limit_s)
+        for name, container in found.items()
+        if (saving := _saving(container, most_mb))
+    }
+    at_once(jobs, timeout_s=limit_s + 1)
+
+
+def _saving(container: ContainerInfo, most_mb: int) -> Command | None:
+    """Go by the container's own image and directory: the settings may name others by now."""
+    pooler = POOLER_LABEL in container.labels
+    if not container.started_at or not (pooler or NODE_LABEL in container.labels):
+        return None
+    source = container.mounts.get(str(paths.POOLER) if pooler else ETC, "")
+    etc = source.removesuffix(f"/{paths.POOLER.relative_to(ETC)}") if pooler else source
+    words = ("save", source_name(container.id, pooler=pooler), str(most_mb * 1024 * 1024))
+    helper = on_archive(container.image_id, container.labels.get(CLUSTER_LABEL, ""), etc, *words)
+    return docker.log_into(container.id, helper) if etc else None

@@ -1,0 +1,77 @@
+"""Keep the logs of removed containers in a node's volume, and read them again.
+
+A helper container of any image of ours runs this file, so it imports nothing of ours.
+"""
+
+from __future__ import annotations
+
+import glob
+import gzip
+import os
+import shutil
+import sys
+import zlib
+from collections.abc import Iterable, Iterator
+
+ETC = "/etc/pgpool2"
+LOGS = "pgha/logs"
+# state.json is on this volume, and a node that cannot write that cannot vote.
+SPARE_BYTES = 256 * 1024 * 1024
+
+
+def save(etc: str, name: str, lines: Iterable[bytes], most_bytes: int) -> None:
+    """Write NAME.gz; then delete the oldest files until all have `most_bytes` at most."""
+    if not os.path.isfile(f"{etc}/pgha/node.json"):
+        return  # An empty volume must still look empty.
+    directory = f"{etc}/{LOGS}"
+    packed = _packed(lines, most_bytes)
+    if shutil.disk_usage(etc).free - len(packed) < SPARE_BYTES:
+        sys.exit("Its disk is too full to keep the log.")
+    os.makedirs(directory, mode=0o700, exist_ok=True)
+    # One that is cut off stays as NAME.new, counts below, and goes in its turn.
+    with open(os.open(f"{directory}/{name}.new", os.O_WRONLY | os.O_CREAT, 0o600), "wb") as file:
+        file.truncate()
+        file.write(packed)
+        file.flush()
+        os.fsync(file.fileno())
+    os.replace(f"{directory}/{name}.new", f"{directory}/{name}.gz")
+    for each in sorted(os.scandir(directory), key=lambda e: -e.stat().st_mtime_ns):
+        most_bytes -= each.stat().st_size
+        if most_bytes < 0:
+            os.unlink(each.path)
+
+
+def _packed(lines: Iterable[bytes], most_bytes: int) -> bytes:
+    """Compress the newest lines that fit. gzip reads members one after another as one file."""
+    members, waiting, size = list[bytes](), bytearray(), 0
+    for line in lines:
+        waiting += line
+        if len(waiting) >= most_bytes // 16:
+            members.append(gzip.compress(waiting, 1))
+            size += len(members[-1])
+            waiting.clear()
+            while size > most_bytes * 7 // 8:
+                size -= len(members.pop(0))
+    return b"".join((*members, gzip.compress(waiting, 1)))
+
+
+def read(etc: str, since: str) -> Iterator[bytes]:
+    """Yield `=NAME` for each file, and its lines from `since` on; `!NAME` if it is damaged."""
+    # `recovery --force` moves all that the volume has aside.
+    places = (f"{glob.escape(etc)}/{within}{LOGS}/*.gz" for within in ("aside/*/", ""))
+    start = since.encode()
+    for path in (path for place in places for path in sorted(glob.glob(place))):
+        name = os.path.basename(path).removesuffix(".gz")
+        yield f"\n={name}\n".encode()
+        try:
+            with gzip.open(path) as file:
+                yield from (line for line in file if line[:1].isdigit() and line >= start)
+        except (OSError, EOFError, zlib.error):
+            yield f"\n!{name}\n".encode()
+
+
+if __name__ == "__main__":
+    if sys.argv[1] == "save":
+        save(ETC, sys.argv[2], sys.stdin.buffer, int(sys.argv[3]))
+    else:
+        sys.stdout.buffer.writelines(read(ETC, sys.argv[2]))

@@ -1,0 +1,125 @@
+"""Turn what `docker logs --timestamps` prints into messages, each with its node and part. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, replace
+from datetime import datetime
+
+# Docker's time, always in UTC and with nine digits, so that its order is that of the text.
+_STAMPED = re.compile(r"^(\d{4}-\d\d-\d\dT[\d:]{8}\.\d{9}Z) (.*)", re.M)
+# The servers' own time, by our log_line_prefix: Pgpool-II's has no zone.
+_SERVER = re.compile(r"\d{4}-\d\d-\d\d [\d:]{8}\.\d{3} (?P<zone>[\w+-]+ )?(?P<text>\[\d+\] .*)")
+_OURS = re.compile(r"pgha(?:-(agent|keeper|backup)|: (monitor))?: (.*)")
+_SSHD = re.compile(
+    r"Server listening on |Received (signal|disconnect)|(Accepted|Failed) \w+ for |Disconnect"
+    r"|Connection (closed|reset) by |Invalid user |Timeout, client |(error: )?kex_exchange"
+    r"|banner exchange|Read error from remote host"
+)
+# PostgreSQL 17, "Reporting Errors Within the Server": the fields that follow a message.
+SEVERITY = re.compile(r"(?P<head>(?P<pid>\[\d+\]) (?P<who>.*?))(?P<word>[A-Z]+\d?):  ")
+_FIELDS = ("DETAIL", "HINT", "QUERY", "CONTEXT", "LOCATION", "STATEMENT", "BACKTRACE")
+
+# Docker's time, and the text.
+Stamped = tuple[str, str]
+
+
+@dataclass(frozen=True)
+class LogMessage:
+    """time: in UTC, by the clock of the node's host. part: postgres, pgpool, agent, main, keeper,
+    backup, monitor, sshd, pooler, or other. text: one line or several."""
+
+    time: datetime
+    node: str
+    part: str
+    text: str
+
+    @property
+    def lines(self) -> tuple[str, ...]:
+        """Return each line behind the time, the node and the part."""
+        head = f"{self.time:%Y-%m-%d %H:%M:%S.%f}"[:-3] + f"Z {self.node} {self.part:<8}"
+        return tuple(f"{head} {line}" for line in self.text.split("\n"))
+
+
+@dataclass(frozen=True)
+class Logs:
+    """messages: the oldest first. missing: node and why, if not all of its log could be read.
+    notes: what else a reader must know, such as a clock that is off."""
+
+    messages: tuple[LogMessage, ...] = ()
+    missing: tuple[tuple[str, str], ...] = ()
+    notes: tuple[str, ...] = ()
+
+    @property
+    def remarks(self) -> tuple[str, ...]:
+        """Return what is missing and the notes, as sentences."""
+        return (
+            *(f"Not all of {n}'s log can be read: {why}" for n, why in self.missing),
+            *self.notes,
+        )
+
+    def as_dict(self) -> dict[str, object]:
+        """Return the document of `--json`."""
+        return {
+            "messages": [
+                {**vars(each), "time": f"{each.time:%Y-%m-%dT%H:%M:%S.%f}Z"}
+                for each in self.messages
+            ],
+            "missing": [{"node": node, "error": why} for node, why in self.missing],
+            "notes": list(self.notes),
+        }
+
+
+def stamped(output: str) -> list[Stamped]:
+    """Return the lines that have Docker's time. It repeats that after each 16 kB of a line."""
+    found = _STAMPED.findall(output)
+    return [(stamp, text.replace(f"{stamp} ", "").removesuffix("\r")) for stamp, text in found]
+
+
+def messages(node: str, lines: Iterable[Stamped], *, pooler: bool = False) -> Iterator[LogMessage]:
+    """Yield the messages of one container. An ERROR, its DETAIL and its STATEMENT are one."""
+    first, texts = None, list[str]()
+    for stamp, line in lines:
+        part, text = _part(line)
+        if first and _continues(first, part, text):
+            texts.append(text)
+            continue
+        if first:
+            yield replace(first, text="\n".join(texts))
+        first = LogMessage(datetime.fromisoformat(stamp), node, "pooler" if pooler else part, text)
+        texts = [text]
+    if first:
+        yield replace(first, text="\n".join(texts))
+
+
+def _part(line: str) -> tuple[str, str]:
+    """Return who wrote a line, and its text without that one's own time or name."""
+    if found := _SERVER.fullmatch(line):
+        return "postgres" if found["zone"] else "pgpool", found["text"]
+    if found := _OURS.fullmatch(line):
+        return found[1] or found[2] or "main", found[3]
+    return "sshd" if _SSHD.match(line) else "other", line
+
+
+def _continues(first: LogMessage, part: str, text: str) -> bool:
+    """Tell whether a line belongs to the message that began with `first`."""
+    if text.startswith("\t"):  # The servers indent each further line so.
+        return first.part in ("postgres", "pgpool", "pooler", "other")
+    if part == "other":
+        return first.text.startswith("Traceback ") and first.part in ("other", "pooler")
+    field = SEVERITY.match(text)
+    same = field is not None and part == first.part and first.text.startswith(field["pid"])
+    return same and field is not None and field["word"] in _FIELDS
+
+
+def merged(parts: Iterable[Logs], pattern: re.Pattern[str] | None = None) -> Logs:
+    """Return all in order of time; with a pattern, the messages of which it matches a line."""
+    parts = tuple(parts)
+    found = (message for each in parts for message in each.messages)
+    wanted = (m for m in found if pattern is None or any(map(pattern.search, m.lines)))
+    return Logs(
+        tuple(sorted(wanted, key=lambda message: message.time)),
+        tuple(pair for each in parts for pair in each.missing),
+        tuple(note for each in parts for note in each.notes),
+    )

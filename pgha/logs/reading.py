@@ -1,0 +1,204 @@
+"""Read the nodes' logs from Docker and from their volumes, once or as they come."""
+
+from __future__ import annotations
+
+import math
+import queue
+import re
+import threading
+import time
+from collections import deque
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from datetime import UTC, datetime
+
+from pgha.commands import docker
+from pgha.commands.base import Command
+from pgha.commands.docker_answers import parse_ps
+from pgha.errors import CommandFailed, PghaError
+from pgha.hosts.host import Host
+from pgha.limits import FOLLOW_S, LOG_S, RECORD_S
+from pgha.logs.archive import POOLER, on_archive, source_name
+from pgha.logs.messages import LogMessage, Logs, Stamped, merged, messages, stamped
+from pgha.provision.actual import before
+from pgha.provision.container import CLUSTER_LABEL, Provision
+from pgha.settings.topology import Node
+from pgha.waiting import at_once
+
+# A clock that is off by more than this puts cause and effect in the wrong order.
+CLOCK_S = 0.5
+# Docker reads a whole log for --since, and only its end for --tail.
+_TAIL = 1000
+
+
+class NodeLog:
+    """One node's log. Each `read` returns what the earlier ones have not.
+
+    most: so many of each container's last lines; None: all from `since` on.
+    """
+
+    def __init__(
+        self, host: Host, provision: Provision, node: Node, since: datetime, most: int | None = None
+    ) -> None:
+        self.name = node.name
+        self._host, self._provision, self._node, self._most = host, provision, node, most
+        utc = since.astimezone(UTC).replace(tzinfo=None)
+        self._since = f"{utc.isoformat(timespec='microseconds')}000Z"
+        # Docker's time of the last line that was returned, by the container.
+        self._last: dict[str, str] = {}
+        self._containers: dict[str, str] | None = None
+
+    def read(self) -> Logs:
+        """Return the new messages, and say what could not be read."""
+        found, errors, notes = list[LogMessage](), list[str](), list[str]()
+        try:
+            containers, known = self._listed(), self._containers
+            if known is None:
+                notes += self._clock()
+            for name in containers:
+                found += self._new(name, self._of_docker(name, errors))
+            # Afterwards: a container that went in between has left its log there.
+            if known is None or errors or {*known} != {*containers}:
+                image = next(iter(containers.values()), self._provision.image)
+                for name, lines in self._saved(image, errors).items():
+                    found += self._new(name, lines)
+            self._containers = containers
+        except PghaError as error:
+            errors.append(_why(error))
+        return Logs(tuple(found), tuple((self.name, why) for why in errors), tuple(notes))
+
+    def _listed(self) -> dict[str, str]:
+        """Return the image of each of the node's containers, by the name of its log."""
+        command = docker.ps({CLUSTER_LABEL: self._provision.topology.cluster})
+        own, pooler = self._node.container, f"{self._node.container}-pooler"
+        return {
+            source_name(each.id, pooler=each.name == pooler): each.image
+            for each in parse_ps(self._host.run(command, timeout_s=RECORD_S).stdout)
+            if each.name in (own, before(own), pooler)
+        }
+
+    def _of_docker(self, name: str, errors: list[str]) -> list[Stamped]:
+        def last(lines: int | None) -> list[Stamped]:
+            since = self._last.get(name, self._since)
+            command = docker.stamped_logs(name.removeprefix(POOLER), since, lines)
+            result = self._host.run(command, timeout_s=LOG_S)
+            return stamped(result.stdout) + stamped(result.stderr)
+
+        try:
+            found = last(self._most or _TAIL)
+            # Docker counts each 16 kB of a line, so a tail that is full may have fewer lines.
+            pieces = sum(1 + len(text.encode()) // 16000 for _, text in found)
+            return found if self._most or pieces < _TAIL else last(None)
+        except CommandFailed as error:
+            if name in self._listed():
+                errors.append(_why(error))
+            return []
+
+    def _saved(self, image: str, errors: list[str]) -> dict[str, list[Stamped]]:
+        cluster, etc = self._provision.topology.cluster, self._node.volumes.etc_pgpool
+        command = on_archive(image, cluster, etc, "read", self._since)
+        try:
+            output = self._host.run(command, timeout_s=LOG_S).stdout
+        except CommandFailed as error:
+            errors.append(f"Its volume cannot be read. {' '.join(error.details[-1:])}".strip())
+            return {}
+        errors += (f"{name}.gz is damaged." for name in re.findall(r"^!(.*)", output, re.M))
+        _, *files = re.split(r"^=(.*)", output, flags=re.M)
+        found: dict[str, list[Stamped]] = {}
+        for name, text in zip(files[::2], files[1::2], strict=True):
+            found[name] = stamped(text)[-(self._most or 0) :]
+        return found
+
+    def _new(self, name: str, lines: Sequence[Stamped]) -> Iterator[LogMessage]:
+        last = self._last.get(name, "")
+        new = sorted((line for line in lines if line[0] > last), key=lambda line: line[0])
+        self._last[name] = new[-1][0] if new else last or self._since
+        return messages(self.name, new, pooler=name.startswith(POOLER))
+
+    def _clock(self) -> list[str]:
+        asked_at = time.time()
+        said = self._host.run(Command(("date", "+%s.%N")), timeout_s=RECORD_S, check=False).stdout
+        if not re.fullmatch(r"\d+\.\d+\s*", said):  # BSD's date knows no %N.
+            return []
+        ahead_s = float(said) - min(max(float(said), asked_at), time.time())
+        way = f"{abs(ahead_s):.1f} s {'ahead of' if ahead_s > 0 else 'behind'} this machine's"
+        note = f"{self.name}'s clock is {way}, and so are the times of its lines."
+        return [note] if abs(ahead_s) > CLOCK_S else []
+
+
+def _why(error: PghaError) -> str:
+    return " ".join((error.message, *error.details[-1:]))
+
+
+def read_all(logs: Sequence[NodeLog], pattern: re.Pattern[str] | None = None) -> Logs:
+    """Read all nodes at once."""
+    answers = at_once({log.name: log.read for log in logs}, timeout_s=2 * LOG_S)
+    parts = (
+        Logs(missing=((name, _why(answer)),)) if isinstance(answer, PghaError) else answer
+        for name, answer in answers.items()
+    )
+    return merged(parts, pattern)
+
+
+def follow(logs: Sequence[NodeLog], pattern: re.Pattern[str] | None = None) -> Iterator[Logs]:
+    """Yield what is new, for ever. Each node is asked in a thread of its own: none waits."""
+    news: queue.SimpleQueue[tuple[str, Logs | Exception]] = queue.SimpleQueue()
+    ended = threading.Event()
+    for log in logs:
+        threading.Thread(target=_poll, args=(log, news, ended), daemon=True).start()
+    held = Held([log.name for log in logs], time.monotonic())
+    try:
+        while not ended.wait(FOLLOW_S / 4):
+            while not news.empty():
+                name, found = news.get()
+                if isinstance(found, Exception):
+                    raise found
+                held.add(name, merged([found], pattern), time.monotonic())
+            if (due := held.due(time.monotonic())) != Logs():
+                yield due
+    finally:
+        ended.set()
+
+
+def _poll(
+    log: NodeLog, news: queue.SimpleQueue[tuple[str, Logs | Exception]], ended: threading.Event
+) -> None:
+    """Hand over what is new. Say once that the node is away, and once that it is back."""
+    away = False
+    try:
+        while not ended.is_set():
+            found = log.read()
+            if away and not found.missing:
+                found = replace(found, notes=(*found.notes, f"{log.name} can be read again."))
+            news.put((log.name, replace(found, missing=()) if away else found))
+            away = bool(found.missing)
+            ended.wait(FOLLOW_S)
+    except Exception as error:  # Handed over: the reader's thread raises it.
+        news.put((log.name, error))
+
+
+class Held:
+    """Messages that wait a moment for earlier ones of other nodes. Times are monotonic seconds."""
+
+    def __init__(self, names: Sequence[str], now: float) -> None:
+        self._unheard, self._began = {*names}, now
+        self._waiting = Logs()
+        self._arrivals: deque[tuple[float, datetime]] = deque()
+
+    def add(self, name: str, found: Logs, now: float) -> None:
+        self._unheard.discard(name)
+        self._waiting = merged([self._waiting, found])
+        if found.messages:
+            self._arrivals.append((now, found.messages[-1].time))
+
+    def due(self, now: float) -> Logs:
+        """Return the messages that have waited, with all that are older than those."""
+        if self._unheard and now - self._began < RECORD_S / 2:
+            return Logs()
+        until = -math.inf
+        while self._arrivals and now - self._arrivals[0][0] >= 2 * FOLLOW_S:
+            until = max(until, self._arrivals.popleft()[1].timestamp())
+        waiting = self._waiting
+        count = sum(each.time.timestamp() <= until for each in waiting.messages)
+        self._waiting = Logs(waiting.messages[count:])
+        return replace(waiting, messages=waiting.messages[:count])
