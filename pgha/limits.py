@@ -39,7 +39,7 @@ RECORD_S = 10.0
 # One container's log, of up to LOG_MAX_MB: to read it, and to save it before the container goes.
 LOG_S, SAVE_LOG_S = 60.0, 15.0
 # Between two looks of `logs --follow`.
-FOLLOW_S = 1.0
+LOG_POLL_S = 1.0
 # One part of `report`.
 REPORT_PART_S = 150.0
 

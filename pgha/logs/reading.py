@@ -17,7 +17,7 @@ from pgha.commands.base import Command
 from pgha.commands.docker_answers import parse_ps
 from pgha.errors import CommandFailed, PghaError
 from pgha.hosts.host import Host
-from pgha.limits import FOLLOW_S, LOG_S, RECORD_S
+from pgha.limits import LOG_POLL_S, LOG_S, RECORD_S
 from pgha.logs.archive import POOLER, on_archive, source_name
 from pgha.logs.messages import LogMessage, Logs, Stamped, merged, messages, stamped
 from pgha.provision.actual import before
@@ -148,7 +148,7 @@ def follow(logs: Sequence[NodeLog], pattern: re.Pattern[str] | None = None) -> I
         threading.Thread(target=_poll, args=(log, news, ended), daemon=True).start()
     held = Held([log.name for log in logs], time.monotonic())
     try:
-        while not ended.wait(FOLLOW_S / 4):
+        while not ended.wait(LOG_POLL_S / 4):
             while not news.empty():
                 name, found = news.get()
                 if isinstance(found, Exception):
@@ -172,7 +172,7 @@ def _poll(
                 found = replace(found, notes=(*found.notes, f"{log.name} can be read again."))
             news.put((log.name, replace(found, missing=()) if away else found))
             away = bool(found.missing)
-            ended.wait(FOLLOW_S)
+            ended.wait(LOG_POLL_S)
     except Exception as error:  # Handed over: the reader's thread raises it.
         news.put((log.name, error))
 
@@ -196,7 +196,7 @@ class Held:
         if self._unheard and now - self._began < RECORD_S / 2:
             return Logs()
         until = -math.inf
-        while self._arrivals and now - self._arrivals[0][0] >= 2 * FOLLOW_S:
+        while self._arrivals and now - self._arrivals[0][0] >= 2 * LOG_POLL_S:
             until = max(until, self._arrivals.popleft()[1].timestamp())
         waiting = self._waiting
         count = sum(each.time.timestamp() <= until for each in waiting.messages)

@@ -18,7 +18,6 @@ HIDDEN = "***"
 # A shorter piece of a URL's path, such as `api` or `v1`, is a word of other texts too.
 _TOKEN_LETTERS = 6
 
-_VALUE = r"""(?:'(?:\\.|''|[^'\\\n])*'?|\\?"(?:\\.|[^"\\\n])*"?|[^\s"]+)+"""
 _NAMED = r"(?:password|passwd|passphrase|secret|token|[._-]key|apikey)[\w.-]{0,40}"
 # Each keeps its first group.
 _SECRETS = tuple(
@@ -27,7 +26,8 @@ _SECRETS = tuple(
         r"(?s)()-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*-----|\Z)",
         r"()(?:SCRAM-SHA-256\$[\w$:+/=]+|\bmd5[0-9a-f]{32}\b)",
         r"(://[^:/\s]*:)\S*(?=@)",
-        rf"(?i)({_NAMED} *= *){_VALUE}",
+        # Quotes may lie within quotes, so the rest of the line goes too.
+        rf"(?i)({_NAMED} *= *)\S.*",
         r"(?i)(\bpassword +)(?:E|U&)?['$].*",
         r"(?i)(\bauthorization: *).*",
     )

@@ -1,0 +1,50 @@
+"""Saved logs are bounded, and are read again."""
+
+import os
+
+import pytest
+
+from pgha.logs import archive_program
+from pgha.logs.archive_program import read, save
+
+MOST = 100_000
+
+
+@pytest.fixture
+def etc(tmp_path):
+    (tmp_path / "pgha").mkdir()
+    (tmp_path / "pgha/node.json").touch()
+    return tmp_path
+
+
+def noise(count):
+    return [f"{n:06} {os.urandom(50).hex()}\n".encode() for n in range(count)]
+
+
+def test_the_newest_lines_stay_within_the_bound(etc):
+    lines = noise(9000)
+    save(str(etc), "old", noise(900), MOST)
+    os.utime(etc / "pgha/logs/old.gz", (0, 0))
+    save(str(etc), "new", lines, MOST)
+    assert sum(file.stat().st_size for file in etc.glob("pgha/logs/*")) <= MOST
+    assert [*read(str(etc), "008000")] == [b"\n=new\n", *lines[8000:]]
+
+
+def test_what_was_moved_aside_is_read_and_a_damaged_file_is_named(etc):
+    save(str(etc), "a", [b"1 one\n"], MOST)
+    (etc / "pgha/logs/b.gz").write_text("no gzip")
+    (etc / "aside/20261227T120000Z").mkdir(parents=True)
+    (etc / "pgha").rename(etc / "aside/20261227T120000Z/pgha")
+    assert b"".join(read(str(etc), "0")).split() == [b"=a", b"1", b"one", b"=b", b"!b"]
+
+
+def test_nothing_is_written_to_a_disk_that_is_nearly_full(etc, monkeypatch):
+    monkeypatch.setattr(archive_program, "SPARE_BYTES", 2**60)
+    with pytest.raises(SystemExit, match="too full"):
+        save(str(etc), "a", noise(1), MOST)
+    assert not (etc / "pgha/logs").exists()
+
+
+def test_an_empty_volume_stays_empty(tmp_path):
+    save(str(tmp_path), "a", noise(1), MOST)
+    assert [*tmp_path.iterdir()] == []
