@@ -40,7 +40,7 @@ class NodeLog:
     def __init__(
         self, host: Host, provision: Provision, node: Node, since: datetime, most: int | None = None
     ) -> None:
-        self.name = node.name
+        self.name, self.away = node.name, False
         self._host, self._provision, self._node, self._most = host, provision, node, most
         utc = since.astimezone(UTC).replace(tzinfo=None)
         self._since = f"{utc.isoformat(timespec='microseconds')}000Z"
@@ -62,8 +62,9 @@ class NodeLog:
                 image = next(iter(containers.values()), self._provision.image)
                 for name, lines in self._saved(image, errors).items():
                     found += self._new(name, lines)
-            self._containers = containers
+            self._containers, self.away = containers, False
         except PghaError as error:
+            self.away = True
             errors.append(_why(error))
         return Logs(tuple(found), tuple((self.name, why) for why in errors), tuple(notes))
 
@@ -168,10 +169,10 @@ def _poll(
     try:
         while not ended.is_set():
             found = log.read()
-            if away and not found.missing:
+            if away and not log.away:
                 found = replace(found, notes=(*found.notes, f"{log.name} can be read again."))
-            news.put((log.name, replace(found, missing=()) if away else found))
-            away = bool(found.missing)
+            news.put((log.name, replace(found, missing=()) if away and log.away else found))
+            away = log.away
             ended.wait(LOG_POLL_S)
     except Exception as error:  # Handed over: the reader's thread raises it.
         news.put((log.name, error))

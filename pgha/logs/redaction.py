@@ -76,7 +76,8 @@ class Redactor:
 
     def message(self, message: LogMessage) -> LogMessage:
         """Return a message without secrets, and without the values of statements and rows."""
-        # The values first: a password that is a quote, or `statement`, must not hide their signs.
+        # These first: a cut at a quote within a password would leave its beginning.
+        message = replace(message, text=self._known.sub(HIDDEN, message.text))
         return replace(message, text=self.text(_without_data(message)))
 
 

@@ -68,6 +68,11 @@ def test_what_explains_a_fault_stays(text):
     assert [REDACTOR.message(each).text for each in of(PG + text)] == [text]
 
 
+def test_a_password_with_quotes_leaves_no_beginning():
+    (message,) = of(f"{PG}[7] a@b LOG:  it is {PASSWORD}")
+    assert REDACTOR.message(message).text == "[7] a@b LOG:  it is ***"
+
+
 def test_a_statement_keeps_its_shape():
     sql = "UPDATE \"T 1\" SET a2 = 'x', b = 4.5 WHERE c = $1"
     assert without_literals(sql) == 'UPDATE "T 1" SET a2 = ?, b = ? WHERE c = $1'
