@@ -86,8 +86,9 @@ def _parts(context: Context, since: datetime, redactor: Redactor) -> dict[str, C
         return json.dumps(redactor.document(document), indent=1, ensure_ascii=False)
 
     def settings() -> str:
-        lines = (f"{each.name}={each.value}  # {each.origin}" for each in config(context))
-        return "\n".join(map(redactor.text, lines))
+        return "\n".join(
+            f"{s.name}={redactor.text(s.value)}  # {s.origin}" for s in config(context)
+        )
 
     def logs() -> str:
         found = read_logs(context, since, None, None, LOG_LINES)
