@@ -6,9 +6,12 @@ import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from datetime import datetime
+from itertools import groupby
 
 # Docker's time, always in UTC and with nine digits, so that its order is that of the text.
-_STAMPED = re.compile(r"^(\d{4}-\d\d-\d\dT[\d:]{8}\.\d{9}Z) (.*)", re.M)
+_STAMP = re.compile(r"(\d{4}-\d\d-\d\dT[\d:]{8}\.\d{9}Z) ")
+# Docker cuts a line into pieces of 16 kB; a letter has four bytes at most.
+_LONG = 4096
 # The servers' own time, by our log_line_prefix: Pgpool-II's has no zone.
 _SERVER = re.compile(r"\d{4}-\d\d-\d\d [\d:]{8}\.\d{3} (?P<zone>[\w+-]+ )?(?P<text>\[\d+\] .*)")
 _OURS = re.compile(r"pgha(?:-(agent|keeper|backup)|: (monitor))?: (.*)")
@@ -72,9 +75,17 @@ class Logs:
 
 
 def stamped(output: str) -> list[Stamped]:
-    """Return the lines that have Docker's time. It repeats that after each 16 kB of a line."""
-    found = _STAMPED.findall(output)
-    return [(stamp, text.replace(f"{stamp} ", "").removesuffix("\r")) for stamp, text in found]
+    """Return the lines that have Docker's time.
+
+    Docker repeats the time before each piece of a long line, and 20.10 drops its line feed.
+    """
+    found: list[Stamped] = []
+    for line in filter(_STAMP.match, output.split("\n")):
+        pieces = _STAMP.split(line.removesuffix("\r"), maxsplit=0 if len(line) > _LONG else 1)
+        pairs = zip(pieces[1::2], pieces[2::2], strict=True)
+        for stamp, same in groupby(pairs, key=lambda pair: pair[0]):
+            found.append((stamp, "".join(text for _, text in same)))
+    return found
 
 
 def messages(node: str, lines: Iterable[Stamped], *, pooler: bool = False) -> Iterator[LogMessage]:

@@ -46,6 +46,8 @@ def test_nodes_are_merged_by_time():
     ]
 
 
-def test_the_time_that_docker_repeats_in_a_long_line_is_dropped():
-    stamp = "2026-12-27T12:00:00.123456789Z"
-    assert stamped(f"{stamp} pass{stamp} word\n") == [(stamp, "password")]
+def test_a_long_line_is_whole_and_ends_also_without_a_line_feed():
+    one, two = (f"2026-12-27T12:00:0{n}.123456789Z" for n in (1, 2))
+    piece = "y" * 16384
+    found = stamped(f"{one} {piece}{one} rest{two} next\n")
+    assert found == [(one, f"{piece}rest"), (two, "next")]
