@@ -715,7 +715,7 @@ class Cluster:
         """Run SQL on the primary as the superuser, in a transaction of its own; return the rows.
 
         params: for `%s` or `$1` in the text; a mapping for `%(name)s`. They never become SQL.
-        Without any, the text may have several statements.
+        Without any, the text may have several statements; the last rows are returned.
         Raises SqlError, Refused without a primary, Unreachable if the session is lost.
         """
         from pgha.cluster.procedures.sql import run_sql

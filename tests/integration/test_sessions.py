@@ -106,6 +106,7 @@ def test_sql_returns_rows_and_its_parameters_never_become_sql(opened):
     now = datetime.now(UTC)
     text = "SELECT %s::text, %s::timestamptz, 1.50, NULL, ARRAY[1, 2], 7 %% 4"
     assert opened.sql(text, (ODD, now)) == [(ODD, now, Decimal("1.50"), None, [1, 2], 3)]
+    assert opened.sql("SELECT 1, 2; SELECT 3") == [(3,)]
     assert opened.sql("SELECT $1::int + 1", [1]) == [(2,)]
     assert opened.sql("SELECT %(word)s::text", {"word": Secret("x")}) == [("x",)]
     assert opened.sql("SELECT 7 % 4, current_database()", database="template1") == [

@@ -23,6 +23,14 @@ from pgha.operations.create.recovery_target import moment_of
 Parameters = Sequence[object] | Mapping[str, object]
 
 
+class _Session(dbapi.Connection):  # type: ignore[misc]
+    """Keeps the rows of the last statement that has any; pg8000 would join those of all."""
+
+    def handle_ROW_DESCRIPTION(self, data: bytes, context: Any) -> None:
+        context.rows = None
+        super().handle_ROW_DESCRIPTION(data, context)
+
+
 def run_sql(
     context: Context, text: str, params: Parameters, database: str, node: str | None = None
 ) -> list[tuple[Any, ...]]:
@@ -65,7 +73,7 @@ def _session(context: Context, database: str, name: str | None) -> Iterator[Any]
     with ThreadPoolExecutor(1) as threads, near:
         ended = threads.submit(splice, far, stream)
         try:
-            session = dbapi.connect(
+            session = _Session(
                 settings.postgres_user,
                 database=database,
                 sock=near,

@@ -46,8 +46,8 @@ def cancel(
     at = f" --node {node}" if node else ""
     found = next((each for each in sessions(context, node) if each.pid == pid), None)
     if found is None:
-        raise Refused(f"No client has the session {pid} there.", next=f"inv top{at}")
-    harder = f"inv cancel --terminate{at} --pid {pid}"
+        raise Refused(f"No client has the session {pid} there.", next="inv top" + at)
+    harder = f"inv cancel {pid} --terminate" + at
     if not terminate and found.state != "active":
         raise Refused(
             f"Session {pid} is {found.state}: it runs nothing that could be cancelled.", next=harder
@@ -55,7 +55,7 @@ def cancel(
     text = _TERMINATE if terminate else _CANCEL
     if not dry_run and run_sql(context, text, (pid,), "postgres", node) != [(True,)]:
         if terminate:
-            raise Refused(f"Session {pid} did not end within 10 s.", next=f"inv top{at}")
+            raise Refused(f"Session {pid} did not end within 10 s.", next="inv top" + at)
         raise Refused(
             f"Session {pid} has ended, or its commit waits for a majority of the nodes. Cancelled, "
             "that would be told as done, though a failover could lose it.",

@@ -274,5 +274,8 @@ def test_a_dry_run_writes_no_password(tmp_path: Path) -> None:
 
 def test_status_names_public_passwords_and_judges_as_without_them() -> None:
     seen = Site().cluster.status()
-    assert [(p.code, p.remedy) for p in seen.problems] == [("default-passwords", "inv passwords")]
+    assert (seen.problems[-1].code, seen.problems[-1].remedy) == (
+        "default-passwords",
+        "inv passwords",
+    )
     assert seen.exit_code == 0

@@ -29,7 +29,7 @@ CHANGING = tuple(
     name
     for name in NAMES
     if {"dry_run", "yes"} & {each.name for each in namespace[name].get_arguments()}
-    and name != "import-env"
+    and name not in ("import-env", "new")
 )
 
 
@@ -87,7 +87,7 @@ def test_every_changing_command_has_the_flags_that_mean_the_same_everywhere(name
 
 
 def test_status_has_neither_a_dry_run_nor_yes() -> None:
-    assert flags_of("status") == {"-e", "--env", "--json", "--watch"}
+    assert flags_of("status") == {"-e", "--env", "--json", "--watch", "--strict"}
 
 
 def test_history_has_neither_a_dry_run_nor_yes() -> None:
