@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -18,8 +19,11 @@ from pgha.status.state import ClusterState, NodeState
 
 REFRESH_S = 10
 WIDTH, HEIGHT = 600, 100
+# More points than so many only blur a curve.
+POINTS = 150
 LEAST_SPAN_S = 300.0
 SHOWN_FAILOVERS = 8
+_FAILOVERS = "Failovers <small>(dashed in the curves)</small>"
 
 _STYLE = """
 :root{color-scheme:light dark;--page:#f5f6f8;--card:#fff;--ink:#1c2128;--soft:#59636e;
@@ -29,7 +33,8 @@ _STYLE = """
 *{box-sizing:border-box}
 body{font:16px/1.45 system-ui,sans-serif;background:var(--page);color:var(--ink);
 max-width:62rem;margin:0 auto;padding:1rem;overflow-wrap:anywhere}
-h1{font-size:1.6rem;margin:.3rem 0 0}h2{font-size:1.05rem;margin:1.5rem 0 .5rem}
+h1{font-size:1.6rem;margin:.3rem 0 0}h2{font-size:1.05rem;margin:1.2rem 0 .4rem}
+h2 small{font-weight:400}
 p{margin:.2rem 0}small,.soft{color:var(--soft)}
 .healthy,.primary{color:var(--good)}.degraded,.fenced{color:var(--warn)}
 .down,.split-brain,.unknown{color:var(--bad)}
@@ -38,14 +43,21 @@ p{margin:.2rem 0}small,.soft{color:var(--soft)}
 .card{background:var(--card);border:1px solid var(--rule);border-radius:.5rem;
 padding:.6rem .8rem;margin:0}
 .list .card{margin-bottom:.5rem}
-.ends{display:flex;justify-content:space-between;gap:1rem}
-code{font:.92em ui-monospace,monospace;user-select:all}
-svg{display:block;width:100%;height:6rem;border-bottom:1px solid var(--rule);overflow:visible}
+.problems .card{border-left:.3rem solid var(--warn)}
+.ends{display:flex;justify-content:space-between;gap:1rem}.ends>:last-child{flex:none}
+code{display:inline-block;font:.92em/1.45 ui-monospace,monospace;background:var(--page);
+padding:.15rem .5rem;border-radius:.3rem;user-select:all}
+svg{display:block;width:100%;height:4.5rem;overflow:visible;
+border-top:1px dotted var(--rule);border-bottom:1px solid var(--rule)}
 svg *{vector-effect:non-scaling-stroke;fill:none}
 polyline{stroke:var(--line);stroke-width:2;stroke-linejoin:round;stroke-linecap:round}
+polygon{fill:var(--line);opacity:.12}
 line{stroke:var(--soft);stroke-width:2;stroke-dasharray:4 3}line.voted{stroke:var(--bad)}
-footer{margin:1.5rem 0}
 """
+
+
+# A time, and the value then; None: not observed.
+_Point = tuple[float, float | None]
 
 
 @dataclass(frozen=True)
@@ -56,6 +68,11 @@ class _Curve:
     value: Callable[[Sample], float | None]
     shown: Callable[[float], str]
     least: float
+
+    def rounded(self, peak: float) -> float:
+        """Return the top of the axis: `least` times 1, 2, 5, 10, 20 and so on."""
+        unit = self.least * 10.0 ** math.floor(math.log10(peak / self.least))
+        return next((step * unit for step in (1, 2, 5) if step * unit >= peak), 10 * unit)
 
 
 _CURVES = (
@@ -76,13 +93,13 @@ def page(view: View, samples: Sequence[Sample]) -> str:
         f'<meta http-equiv="refresh" content="{REFRESH_S}"><link rel="icon" href="data:,">',
         f"<title>{cluster}: {verdict}</title><style>{_STYLE}</style>",
         f'<h1>{cluster} is <span class="{verdict}">{verdict}</span></h1>',
-        f'<p class="soft">{escape(one_more_loss(seen.state))}</p>',
-        *_section("Problems", "list", _problems(view)),
+        f"<p>{escape(one_more_loss(seen.state))}</p>",
+        f"<p><small>As {escape(view.me)} saw it at {backups.shown(view.at)}.</small></p>",
+        *_section("Problems", "list problems", _problems(view)),
         *_section("Nodes", "cards", (_node(seen.state, node) for node in seen.state.nodes)),
-        *_section("Backups", "list", iter((_backups(seen.state),))),
+        *_section("Backups", "cards", _backups(seen.state)),
         *_section("The last hours", "cards curves", (_curve(c, view, samples) for c in _CURVES)),
-        *_section("Failovers", "list", map(_failover, view.failovers[::-1][:SHOWN_FAILOVERS])),
-        f"<footer><small>As {escape(view.me)} saw it at {backups.shown(view.at)}.</small></footer>",
+        *_section(_FAILOVERS, "list", map(_failover, view.failovers[::-1][:SHOWN_FAILOVERS])),
     )
     return "\n".join(parts) + "</html>\n"
 
@@ -94,7 +111,7 @@ def _section(title: str, layout: str, cards: Iterator[str]) -> tuple[str, ...]:
 
 def _problems(view: View) -> Iterator[str]:
     for problem in view.status.problems:
-        remedy = f"<p>→ <code>{escape(problem.remedy)}</code></p>" if problem.remedy else ""
+        remedy = f"<p><code>{escape(problem.remedy)}</code></p>" if problem.remedy else ""
         yield f"<p>{escape(problem.message)}</p>{remedy}"
 
 
@@ -112,24 +129,32 @@ def _node(state: ClusterState, node: NodeState) -> str:
     return f'<p class="ends">{head}</p><p class="soft">{detail}</p>'
 
 
-def _backups(state: ClusterState) -> str:
+def _backups(state: ClusterState) -> Iterator[str]:
     found = backups.repository(state)
-    if found is None:
-        return "There is no repository of backups."
-    return escape(backups.in_a_line(found) or "There is no backup yet.")
+    if found is None or found.newest is None:
+        yield "There is no backup yet." if found else "There is no repository of backups."
+        return
+    times = {"Last backup": found.newest}
+    if found.restores_from is not None and found.shipped_to is not None:
+        times |= {"Restorable from": found.restores_from, "Restorable to": found.shipped_to}
+    if found.rehearsal is not None and not found.rehearsal.error:
+        times["Last restore tried"] = found.rehearsal.at
+    for title, at in times.items():
+        yield f'<p class="soft">{title}</p><p>{backups.shown(at)}</p>'
 
 
 def _failover(each: Failover) -> str:
     how = "was elected" if each.voted else "took over at an operator's command"
     old = f" in place of {each.old}" if each.old else ""
     out = "" if each.out_s is None else f"; writes stopped for {each.out_s:.1f} s"
-    return f"<small>{backups.shown(each.at)}</small> {escape(f'{each.new} {how}{old}{out}.')}"
+    text = escape(f"{each.new} {how}{old}{out}.")
+    return f'<p class="soft">{backups.shown(each.at)}</p><p>{text}</p>'
 
 
 def _curve(curve: _Curve, view: View, samples: Sequence[Sample]) -> str:
     begin = min(samples[0].at if samples else view.at, view.at - LEAST_SPAN_S)
-    values = [(sample.at, curve.value(sample)) for sample in samples]
-    top = max((curve.least, *(value for _, value in values if value is not None)))
+    values = _thinned([(sample.at, curve.value(sample)) for sample in samples], view.at - begin)
+    top = curve.rounded(max((curve.least, *(value or 0 for _, value in values))))
 
     def x(at: float) -> str:
         return f"{(at - begin) / (view.at - begin) * WIDTH:.1f}"
@@ -140,16 +165,32 @@ def _curve(curve: _Curve, view: View, samples: Sequence[Sample]) -> str:
         if begin <= each.at <= view.at
     ]
     # What was not observed is a gap, not zero.
-    for known, run in groupby(values, key=lambda point: point[1] is not None):
-        points = [f"{x(at)},{(1 - (value or 0) / top) * HEIGHT:.1f}" for at, value in run]
-        shapes += [f'<polyline points="{" ".join((points[0], *points))}"/>'] if known else []
-    now = values[-1][1] if values else None
+    for known, grouped in groupby(values, key=lambda point: point[1] is not None):
+        if known:
+            run = [(x(at), f"{(1 - (value or 0) / top) * HEIGHT:.1f}") for at, value in grouped]
+            shapes += _line(run)
+    now = curve.value(samples[-1]) if samples else None
     return (
-        f'<p class="ends"><span>{curve.title} <small>up to {curve.shown(top)}</small></span>'
-        f"<b>{'?' if now is None else curve.shown(now)}</b></p>"
+        f'<p class="ends"><span>{curve.title}</span>'
+        f"<b>{'?' if now is None else curve.shown(now)}</b></p><small>{curve.shown(top)}</small>"
         f'<svg role="img" aria-label="{curve.title}" viewBox="0 0 {WIDTH} {HEIGHT}" '
         f'preserveAspectRatio="none">{"".join(shapes)}</svg>'
         f'<p class="ends"><small>{_clock(begin)}</small><small>{_clock(view.at)} UTC</small></p>'
+    )
+
+
+def _thinned(values: Sequence[_Point], span_s: float) -> list[_Point]:
+    """Return the highest value of each of POINTS stretches of time: no peak and no gap is lost."""
+    stretches = groupby(values, key=lambda point: (point[0] * POINTS // span_s, point[1] is None))
+    return [max(points, key=lambda point: point[1] or 0) for _, points in stretches]
+
+
+def _line(run: Sequence[tuple[str, str]]) -> tuple[str, str]:
+    """Draw the area and the line; its first point comes twice, so that a single one is a dot."""
+    points = " ".join(f"{x},{y}" for x, y in (run[0], *run))
+    return (
+        f'<polygon points="{run[0][0]},{HEIGHT} {points} {run[-1][0]},{HEIGHT}"/>',
+        f'<polyline points="{points}"/>',
     )
 
 

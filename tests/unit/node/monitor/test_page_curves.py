@@ -1,0 +1,15 @@
+"""The page's curves stay light over six hours, and hide nothing for it."""
+
+from __future__ import annotations
+
+from pgha.node.monitor.curves import Sample
+from pgha.node.monitor.page import page
+from tests.unit.node.monitor.views import HEALTHY, NOON, view_of
+
+
+def test_a_single_peak_and_a_single_gap_of_six_hours_are_drawn():
+    odd = {5000: 2000.0, 9000: None}
+    samples = [Sample(NOON - s, odd.get(s, 100.0), None, None, None) for s in range(21600, 0, -10)]
+    html = page(view_of(HEALTHY), samples)
+    assert (html.count("<polyline"), "<small>2,000</small>" in html) == (2, True)
+    assert (",0.0 " in html, len(html) < 12_000) == (True, True)
