@@ -36,7 +36,9 @@ def _problems(codes: str) -> str:
 _ALERTS = (
     Alert(
         "PghaNoWrites",
-        "max by (cluster) (pgha_accepts_writes{$}) == 0",
+        # Prometheus may reach the other nodes alone, which know that the primary is well.
+        "max by (cluster) (pgha_accepts_writes{$}) == 0"
+        ' unless on (cluster) pgha_verdict{$, verdict="healthy"} == 1',
         *("30s", "critical", "no node accepts writes", "inv status"),
     ),
     Alert(
@@ -82,8 +84,8 @@ def scrape_file(topology: Topology, targets: Sequence[tuple[str, str]]) -> str:
 
 def alerts_file(topology: Topology, env: str) -> str:
     """env: what the remedies give to `-e`."""
-    alerts = list(_alerts(topology, env))
-    return render("monitoring/alerts.yml.j2", job=f"pgha-{topology.cluster}", alerts=alerts)
+    alerts, cluster = list(_alerts(topology, env)), topology.cluster
+    return render("monitoring/alerts.yml.j2", job=f"pgha-{cluster}", cluster=cluster, alerts=alerts)
 
 
 def _alerts(topology: Topology, env: str) -> Iterator[Alert]:
