@@ -1,0 +1,278 @@
+"""A cluster that real programs watch from a host without a node: Prometheus with the files of
+`inv monitoring`, ntfy, HAProxy as docs/guides/prometheus.md has it, and Chromium.
+
+The pictures of the page stay in build/page/, to be looked at.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+import time
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from lab import Lab
+from lab.layout import SHARED
+from pgha.waiting import wait_until
+from tests.client.client import Written, docker
+from tests.integration.real_cluster import BECOMES_S, ROOT
+from tests.lab.cluster import CLIENTS_HOST, LabChaosCluster
+from tests.lab.outside import Outsider, trusts
+from tests.monitoring.alerts import cases_file
+from tests.monitoring.browser import Browser, Shown, chromium
+from tests.monitoring.watchers import PROMETHEUS, Watchers
+
+PORT, NAME = 9630, "db.example.com"
+NODES = ("node-0", "node-1", "node-2")
+ROLES = ("<script>alert(1)</script>", "W" * 63)
+SCREENS = ((1280, "light"), (1280, "dark"), (375, "light"), (375, "dark"))
+REMEDY = "pgha recovery -e watched --node node-0"
+PICTURES = ROOT / "build" / "page"
+# All that a host gets for a request. It fails only if the port is not open.
+ASKS = r"""
+exec 3<>"/dev/tcp/$1/$2" || exit
+trap '' PIPE
+printf 'GET %s HTTP/1.0\r\n\r\n' "$3" >&3
+cat <&3 || true
+"""
+
+
+class Watched(LabChaosCluster):
+    """files: the texts of `inv monitoring`, by their names."""
+
+    watchers: Watchers
+    files: dict[str, str]
+
+    def get(self, node: str, path: str, source: str = CLIENTS_HOST) -> str:
+        """Return the whole answer of a node's published monitor to a host."""
+        address = self.watchers.addresses[node]
+        return self.lab.on(source, "bash", "-c", ASKS, "asks", address, str(PORT), path).stdout
+
+    def file(self, end: str) -> str:
+        return self.files[f"{self.name}.{end}"]
+
+
+class BehindHaproxy(Outsider):
+    """It knows one address, HAProxy's, and verifies the certificate that it is shown there."""
+
+    def __init__(self, cluster: Watched) -> None:
+        super().__init__(cluster, "Pgpool-II")
+        self.docker, self._watchers = docker, cluster.watchers
+        self.uri = (
+            f"host={NAME} hostaddr={cluster.watchers.address} user=postgres connect_timeout=5"
+            f" sslmode=verify-full sslrootcert={cluster.env.with_suffix('.ca.crt')}"
+        )
+
+    def _network(self) -> tuple[str, ...]:
+        return self._watchers.network
+
+
+@dataclass(frozen=True)
+class Outage:
+    """What was seen when node-0's host died. messages: all, until the cluster was well again.
+    alerts, pages: while the host was away."""
+
+    messages: list[str]
+    alerts: dict[str, dict[str, str]]
+    pages: list[Shown]
+    written: Written
+
+
+@pytest.fixture(scope="module")
+def cluster(four: Lab, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Watched]:
+    watchers, directory = Watchers(four), tmp_path_factory.mktemp("watched")
+    settings = {
+        "MONITOR_PORT": str(PORT),
+        "MONITOR_PUBLISH": "on",
+        "PUBLISH": "eth0",
+        "ALLOW": f"{watchers.address},postgres@{watchers.address}",
+        "TLS_NAMES": NAME,
+        "BACKUP_REPO": f"{SHARED}/watched",
+        "BACKUP_KEY": "a-key-of-a-test",
+        "NOTIFY_URL": watchers.notify_url,
+    }
+    made = Watched(four, "watched", directory, **settings)
+    made.watchers = watchers
+    try:
+        watchers.start(made.settings)
+        made.inv("init")
+        made.inv("backup")
+        written = made.inv("monitoring", "--into", str(directory), "--json").json["files"]
+        made.files = {file.name: file.read_text() for file in map(Path, written)}
+        watchers.start_prometheus(made.files)
+        watchers.start_haproxy()
+        yield made
+    finally:
+        watchers.remove()
+        made.tear_down()
+        four.on("node-0", "rm", "-rf", settings["BACKUP_REPO"])
+
+
+@pytest.fixture(scope="module")
+def client(cluster: Watched) -> Iterator[Outsider]:
+    made = BehindHaproxy(cluster)
+    try:
+        made.start()
+        trusts(made, cluster)
+        soon(lambda: made.says("SELECT 1") == "1", "HAProxy serves")
+        yield made
+    finally:
+        made.remove()
+
+
+@pytest.fixture(scope="module")
+def browser(cluster: Watched) -> Iterator[Browser]:
+    watchers = cluster.watchers
+    with chromium(watchers.name, watchers.addresses["node-1"]) as made:
+        yield made
+
+
+def soon(condition, what):
+    return wait_until(condition, timeout_s=BECOMES_S, what=what, pause_s=1.0)
+
+
+def page_url(cluster: Watched) -> str:
+    return f"http://{cluster.watchers.addresses['node-1']}:{PORT}/"
+
+
+def looked_at(cluster: Watched, browser: Browser, name: str, width: int, scheme: str) -> Shown:
+    shown = browser.show(page_url(cluster), width, scheme)
+    PICTURES.mkdir(parents=True, exist_ok=True)
+    (PICTURES / f"{name}-{width}-{scheme}.png").write_bytes(shown.png)
+    return shown
+
+
+@pytest.mark.parametrize(
+    ("node", "role"), [("node-0", "primary"), ("node-1", "standby"), ("node-2", "witness")]
+)
+def test_promtool_accepts_the_metrics(cluster: Watched, node: str, role: str) -> None:
+    cluster.at_home()
+
+    def of_the_role() -> str:
+        text = cluster.get(node, "/metrics")
+        return text[text.index("# HELP") :] if f'role="{role}"}} 1.0' in text else ""
+
+    metrics = soon(of_the_role, f"{node} has the metrics of a {role}")
+    cluster.watchers.run("promtool", "check", "metrics", stdin=metrics)
+
+
+def test_promtool_accepts_the_configuration_and_the_rules(cluster: Watched) -> None:
+    run = cluster.watchers.run
+    assert "1 rule files found" in run("promtool", "check", "config", PROMETHEUS)
+    assert "7 rules found" in run("promtool", "check", "rules", stdin=cluster.file("alerts.yml"))
+
+
+def test_each_slow_alert_fires_for_its_trouble_alone(cluster: Watched) -> None:
+    cases = cases_file(cluster.name, f"/etc/prometheus/monitoring/{cluster.name}.alerts.yml")
+    cluster.watchers.run("promtool", "test", "rules", "/dev/stdin", stdin=cases)
+
+
+def test_a_source_that_allow_does_not_name_gets_nothing(cluster: Watched) -> None:
+    for path in ("/", "/metrics", "/ready"):
+        assert cluster.get("node-1", path).startswith("HTTP/1.1 ")
+        assert cluster.get("node-1", path, source="node-2") == ""
+
+
+def test_each_query_of_the_dashboard_returns_data(cluster: Watched, client: Outsider) -> None:
+    panels = json.loads(cluster.file("dashboard.json"))["panels"]
+    queries = [target["expr"] for panel in panels for target in panel["targets"]]
+    assert queries
+    with client.writing(table=client.table):
+        for query in queries:
+            soon(lambda query=query: cluster.watchers.query(query), f"{query} returns data")
+    groups = cluster.watchers.prometheus("rules")["groups"]
+    assert {rule["health"] for group in groups for rule in group["rules"]} == {"ok"}
+
+
+@pytest.fixture(scope="module")
+def outage(cluster: Watched, client: Outsider, browser: Browser) -> Outage:
+    """The primary's host dies and comes back, and somebody types the command of the message."""
+    watchers = cluster.at_home().watchers
+    soon(lambda: len(watchers.query("up == 1")) == len(NODES), "Prometheus scrapes every node")
+    before = len(watchers.messages())
+
+    def told() -> list[str]:
+        """This machine's own disk may be nearly full."""
+        return [m["message"] for m in watchers.messages()[before:] if "disk" not in m["message"]]
+
+    with client.writing(table=client.table) as writing:
+        died = time.monotonic()
+        cluster.host_dies("node-0")
+        message = soon(told, "ntfy has a message")[0]
+        print(f"After {time.monotonic() - died:.0f} s: {message}")
+        client.goes_on()
+        alerts = soon(lambda: "PghaFailover" in (now := watchers.firing()) and now, "it fires")
+        pages = [looked_at(cluster, browser, "outage", w, s) for w, s in SCREENS[::3]]
+
+        cluster.lab.heal()
+        _, command, _, _, *flags = shlex.split(message.partition(" → ")[2])
+        cluster.inv(command, *flags)
+        soon(lambda: "well again" in told()[-1], "ntfy has the good news")
+    print(f"Through HAProxy writes stopped for {writing.written.gap_s:.1f} s")
+    return Outage(told(), alerts, pages, writing.written)
+
+
+def test_one_message_has_the_command_and_the_next_says_well_again(
+    cluster: Watched, outage: Outage
+) -> None:
+    lost, *later = outage.messages
+    assert re.fullmatch(
+        rf"{cluster.name}: node-0 was lost at [\d:]+ UTC\. node-1 took over; "
+        rf"writes stopped for [\d.]+ s\. One more loss stops writes\. → {REMEDY}",
+        lost,
+    )
+    assert later == [f"{cluster.name}: The cluster is well again, and node-1 is the primary."]
+
+
+def test_an_alert_fires_and_names_its_remedy(outage: Outage) -> None:
+    assert outage.alerts["PghaFailover"]["remedy"] == "pgha history -e watched"
+
+
+def test_haproxys_client_goes_on_and_loses_nothing(client: Outsider, outage: Outage) -> None:
+    assert client.lost(outage.written) == []
+
+
+def test_the_page_shows_the_outage(outage: Outage) -> None:
+    for words in ("is degraded", REMEDY, "node-1 was elected in place of node-0; writes stopped"):
+        assert all(words in page.text for page in outage.pages), words
+
+
+@pytest.mark.usefixtures("outage")
+def test_logs_tell_the_outage_in_order(cluster: Watched) -> None:
+    logs = cluster.inv("logs").stdout
+    story = (
+        "node-0 agent +opened: node-0 is open",
+        "node-1 postgres .*received promote request",
+        "node-1 agent +opened: node-1 is open",
+        "node-0 agent +node-0 takes part",
+        "node-0 postgres .*started streaming WAL from primary",
+    )
+    at = 0
+    for line in story:
+        found = re.compile(line).search(logs, at)
+        assert found, f"{line} is not in:\n{logs[at:]}"
+        at = found.end()
+
+
+@pytest.fixture(scope="module")
+def odd_roles(cluster: Watched, client: Outsider) -> None:
+    for role in ROLES:
+        client.psql(f"""CREATE ROLE "{role}" LOGIN PASSWORD 'made by SQL'""")
+    soon(lambda: ROLES[-1] in cluster.get("node-1", "/"), "the page names the roles")
+
+
+@pytest.mark.usefixtures("odd_roles")
+@pytest.mark.parametrize(("width", "scheme"), SCREENS)
+def test_the_page_fits_the_screen_and_names_stay_text(
+    cluster: Watched, browser: Browser, width: int, scheme: str
+) -> None:
+    shown = looked_at(cluster, browser, "roles", width, scheme)
+    assert [role for role in ROLES if role not in shown.text] == []
+    assert (shown.scripts, shown.complaints) == (0, ())
+    assert shown.requests - {"data:,"} == {page_url(cluster)}
+    assert (shown.width <= width, shown.is_dark) == (True, scheme == "dark")

@@ -1,0 +1,48 @@
+"""A file for `promtool test rules`, with the troubles that take too long on a lab."""
+
+from __future__ import annotations
+
+import json
+
+_PROBLEM = 'pgha_problem{$, person="%s", code="%s", of="node-1", remedy="pgha x"}'
+_LOOKS = {"pgha_look_timestamp_seconds{$}": "0+60x10"}
+_NO_WRITES = {**_LOOKS, "pgha_accepts_writes{$}": "0x10"}
+# Series with `$` for a node's labels, and the alert that fires after ten minutes of them.
+_CASES = (
+    (_LOOKS, None),
+    ({}, "PghaSilent"),
+    ({"pgha_look_timestamp_seconds{$}": "0x10"}, "PghaSilent"),
+    (_NO_WRITES, "PghaNoWrites"),
+    ({**_NO_WRITES, 'pgha_verdict{$, verdict="healthy"}': "1x10"}, None),
+    ({**_LOOKS, 'pgha_verdict{$, verdict="split-brain"}': "1x10"}, "PghaSplitBrain"),
+    ({**_LOOKS, "pgha_failures_tolerated{$}": "0x10"}, "PghaNoSpare"),
+    ({**_LOOKS, _PROBLEM % ("yes", "disk-low"): "1x10"}, "PghaUrgentProblem"),
+    ({**_LOOKS, _PROBLEM % ("yes", "lagging"): "1x10"}, "PghaProblem"),
+    ({**_LOOKS, _PROBLEM % ("no", "copying"): "1x10"}, None),
+)
+
+
+def cases_file(cluster: str, rules: str) -> str:
+    """rules: the path of that cluster's alerts."""
+    labels = f'cluster="{cluster}", node="node-1"'
+    firing = f'sum by (alertname) (ALERTS{{alertstate="firing", cluster="{cluster}"}})'
+    tests = [
+        {
+            "interval": "1m",
+            "input_series": [
+                {"series": name.replace("$", labels), "values": values}
+                for name, values in series.items()
+            ],
+            "promql_expr_test": [
+                {
+                    "expr": firing,
+                    "eval_time": "10m",
+                    "exp_samples": [{"labels": f'{{alertname="{alert}"}}', "value": 1}]
+                    if alert
+                    else [],
+                }
+            ],
+        }
+        for series, alert in _CASES
+    ]
+    return json.dumps({"rule_files": [rules], "tests": tests})

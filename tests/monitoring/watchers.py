@@ -1,0 +1,109 @@
+"""Prometheus, ntfy and HAProxy on a lab's host without a node, in none of Docker's networks."""
+
+from __future__ import annotations
+
+import json
+import re
+import urllib.request
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlencode
+
+from lab import Lab
+from pgha.errors import Unreachable
+from pgha.images.inputs import base_name
+from pgha.settings.load import Settings
+from tests.applications.writers import blocks
+from tests.client.engine import docker
+from tests.lab.cluster import CLIENTS_HOST
+
+HERE = Path(__file__).parent
+GUIDE = HERE.parents[1] / "docs" / "guides" / "prometheus.md"
+IMAGE = "pgha-test-watchers"
+BUILD_S, ANSWERS_S = 900.0, 30.0
+NTFY_PORT, PROMETHEUS_PORT, TOPIC = 2586, 9090, "alarms"
+# Where the guide's blocks have their files.
+PROMETHEUS, HAPROXY = "/etc/prometheus/prometheus.yml", "/etc/haproxy/haproxy.cfg"
+_ADDRESS = re.compile(r"(?<=server )(\S+) 192\.168\.56\.\d+")
+
+
+def of_the_guide(word: str) -> str:
+    """Return the guide's one block with this word."""
+    (block,) = (each for each in blocks(GUIDE.read_text()) if word in each)
+    return block
+
+
+class Watchers:
+    """One container in which the programs run. It has the network of the lab's host, and is on this
+    machine's engine: to ship its 1.4 GB there takes minutes."""
+
+    def __init__(self, lab: Lab) -> None:
+        self.name = f"{lab.name}-watchers"
+        self.network = ("--network", f"container:{lab.name}-{CLIENTS_HOST}")
+        self.addresses = {each.host: each.address for each in lab.status()}
+        self.address = self.addresses[CLIENTS_HOST]
+        # With a template ntfy shows one member of a JSON body, and not all of it.
+        self.notify_url = f"http://{self.address}:{NTFY_PORT}/{TOPIC}?tpl=1&m={{{{.text}}}}"
+
+    def start(self, settings: Settings) -> None:
+        """Start the container, and ntfy in it."""
+        base = f"BASE={base_name(settings)}"
+        docker("build", "-q", "-t", IMAGE, "--build-arg", base, str(HERE), timeout_s=BUILD_S)
+        self.remove()
+        docker("run", "-d", "--name", self.name, *self.network, IMAGE, "sleep", "inf")
+        self._begin("ntfy", "serve", "--listen-http", f":{NTFY_PORT}")
+
+    def remove(self) -> None:
+        docker("rm", "-f", self.name, check=False)
+
+    def start_prometheus(self, files: Mapping[str, str]) -> None:
+        """files: the texts of `inv monitoring` by their names."""
+        for name, text in files.items():
+            self._write(f"/etc/prometheus/monitoring/{name}", text)
+        self._write(PROMETHEUS, of_the_guide("rule_files"))
+        self._begin("prometheus", f"--config.file={PROMETHEUS}")
+
+    def start_haproxy(self) -> None:
+        """Run the guide's configuration, with the lab's addresses."""
+        text = _ADDRESS.sub(lambda m: f"{m[1]} {self.addresses[m[1]]}", of_the_guide("httpchk"))
+        self._write(HAPROXY, text)
+        self.run("haproxy", "-D", "-f", HAPROXY)
+
+    def run(self, *words: str, stdin: str = "") -> str:
+        """Return a program's output. Raises AssertionError."""
+        return docker("exec", "-i", self.name, *words, stdin=stdin)
+
+    def messages(self) -> list[dict[str, Any]]:
+        """Return what ntfy shows its subscribers, oldest first."""
+        lines = self._get(NTFY_PORT, f"/{TOPIC}/json?poll=1").splitlines()
+        return [json.loads(line) for line in lines]
+
+    def query(self, expression: str) -> list[Any]:
+        return self.prometheus(f"query?{urlencode({'query': expression})}")["result"]
+
+    def firing(self) -> dict[str, dict[str, str]]:
+        """Return the annotations of the alerts that fire, by their names."""
+        alerts = self.prometheus("alerts")["alerts"]
+        return {
+            a["labels"]["alertname"]: a["annotations"] for a in alerts if a["state"] == "firing"
+        }
+
+    def prometheus(self, path: str) -> Any:
+        return json.loads(self._get(PROMETHEUS_PORT, f"/api/v1/{path}"))["data"]
+
+    def _get(self, port: int, path: str) -> str:
+        direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        try:
+            with direct.open(f"http://{self.address}:{port}{path}", timeout=ANSWERS_S) as answer:
+                return answer.read().decode()
+        except OSError as error:
+            raise Unreachable(f"{path}: {error}") from None
+
+    def _write(self, path: str, text: str) -> None:
+        self.run("sh", "-c", 'mkdir -p "$(dirname "$1")"; cat > "$1"', "sh", path, stdin=text)
+
+    def _begin(self, *words: str) -> None:
+        """Its output goes to the container's log."""
+        logged = 'exec "$@" >/proc/1/fd/1 2>&1'
+        docker("exec", "-d", self.name, "sh", "-c", logged, "sh", *words)
