@@ -196,9 +196,6 @@ def test_the_node_part_imports_nothing_that_the_image_lacks() -> None:
         for line in content.decode().splitlines()
         if line.startswith(("import pgha", "from pgha"))
     ]
-    outside = [
-        (path, line)
-        for path, line in lines
-        if not line.split()[1].startswith(("pgha.node", "pgha.commands"))
-    ]
+    there = {f"pgha/{path}".removesuffix(".py").removesuffix("/__init__") for path in files}
+    outside = [(path, x) for path, x in lines if x.split()[1].replace(".", "/") not in there]
     assert outside == []

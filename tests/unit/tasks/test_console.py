@@ -139,7 +139,7 @@ def test_the_table_of_a_healthy_cluster_fits_80_columns() -> None:
     assert max(len(line.rstrip()) for line in text.splitlines()) <= 80
     assert "timeline" in text
     assert "Pgpool-II" in text
-    assert text.endswith("\npostgres-cluster on localhost: healthy\n")
+    assert text.endswith("localhost: healthy\n  Writes go on if any one node is lost.\n")
 
 
 def test_a_table_for_three_hosts_keeps_their_names_and_shortens_headers_where_it_is_narrow() -> (
