@@ -1,0 +1,59 @@
+"""A person hears of a repository that is away and of a disk that fills, before anything is lost."""
+
+from __future__ import annotations
+
+import os
+
+import pytest
+
+from pgha import Cluster
+from pgha.settings.topology import topology
+from pgha.waiting import wait_until
+from tests.chaos.disks import HangingDisk
+from tests.integration.real_cluster import BECOMES_S, RealCluster
+from tests.integration.receiver import URL, Receiver
+
+DISK_MB = 10_240
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    """The witness's WAL has a disk of its own, in a sparse file."""
+    settings = {"BACKUP_REPO": str(tmp_path / "repository"), "NOTIFY_URL": f"{URL}/told"}
+    made, receiver = RealCluster("told", tmp_path, **settings), None
+    place = tmp_path / topology(made.settings).node("node-2").volumes.postgres_archive
+    made.disk = HangingDisk(place, DISK_MB, tmp_path / "disk")
+    try:
+        made.inv("init")
+        made.receiver = receiver = Receiver(made)
+        made.inv("backup")
+        yield made
+    finally:
+        if receiver:
+            receiver.remove()
+        made.tear_down()
+        made.disk.remove()
+
+
+def told(cluster, words):
+    def found():
+        return [each for each in cluster.receiver.calls(kind="problem") if words in each["text"]]
+
+    return wait_until(found, timeout_s=BECOMES_S, what=f"a message says «{words}»")
+
+
+def test_both_are_told_once_while_the_cluster_is_healthy_and_no_wal_is_missing(cluster, tmp_path):
+    repository = tmp_path / "repository"
+    owner = repository.stat()
+    with (cluster.disk.directory / "somebodys").open("wb") as file:
+        os.posix_fallocate(file.fileno(), 0, int(cluster.disk.free_bytes() * 0.83))
+    os.chown(repository, 0, 0)
+    with Cluster.load(str(cluster.env), environ={}) as opened:
+        opened.sql("CREATE TABLE kept (n int); SELECT pg_switch_wal()")
+    (disk,) = told(cluster, "node-2: the disk at")
+    (away,) = told(cluster, "The repository of backups cannot be used")
+    assert (disk["verdict"], away["verdict"]) == ("healthy", "healthy")
+    cluster.inv("status", "--strict", "--json", check=4)
+
+    os.chown(repository, owner.st_uid, owner.st_gid)
+    assert cluster.inv("backups", "--verify", "--json").json["faults"] == []
