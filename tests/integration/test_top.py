@@ -55,7 +55,7 @@ def test_the_slowest_statements_are_shown_and_logged_and_looking_changes_nothing
     found = cluster.inv("top", "--statements", "--json").json["statements"]
     assert any("pg_sleep" in each["query"] and each["max_s"] >= 1.5 for each in found)
     assert not any(
-        "ROLE" in each["query"] or "pg_stat_replication" in each["query"] for each in found
+        "ROLE" in each["query"] or "json_build_object" in each["query"] for each in found
     )
     assert "the slow one" in cluster.said()
     assert opened.sql("SELECT 1 FROM pg_extension WHERE extname = 'pg_stat_statements'") == []
