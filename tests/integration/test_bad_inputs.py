@@ -81,7 +81,7 @@ CONFIGURATION = (
     wrong("a project with a long name", "63 at most", COMPOSE_PROJECT_NAME="a" * 64),
     wrong("a node with a space", "a host's name", MASTER_NODE="node 0"),
     wrong("a node called localhost", "other than localhost", MASTER_NODE="localhost"),
-    wrong("a node that looks like an address", "looks like an address", STANDBY_NODE="10.0.0.5"),
+    wrong("a node that looks like an address", "not an IP address", STANDBY_NODE="10.0.0.5"),
     wrong("a node of nothing", "MASTER_NODE=: a host's name", MASTER_NODE=""),
     wrong("a node's name too long", "63 characters", MASTER_NODE="n" * 64),
     wrong("two nodes of one name", "two different names", MASTER_NODE="x", STANDBY_NODE="X"),
