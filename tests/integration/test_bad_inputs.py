@@ -223,7 +223,7 @@ USAGE = (
     misused("a command that there is not", "promote", "promote"),
     misused("a flag that there is not", "failover --now", "--now"),
     misused("a flag without its value", "failover --to", "--to"),
-    misused("a word too many", "status node-0", "node-0"),
+    misused("a word too many", "status node-0", "no flag, value or command"),
     misused("a node that there is not", "failover --to node-9", "There is no node 'node-9'"),
     misused(
         "a node to recover that there is not",
@@ -232,7 +232,7 @@ USAGE = (
     ),
     misused("one document, many times", "status --watch --json", "--watch goes on for ever"),
     misused("a user without a name", "user.create", "needs the name of a role"),
-    misused("a user that is a flag", "user.delete --help", "would be a flag"),
+    misused("a user that is a flag", "user.delete --bogus", "would be a flag"),
     misused("no password, no terminal", "user.create ann", "no terminal to ask at"),
     misused("an empty password", "user.password ann --password-file -", "The password is empty"),
     misused(
@@ -262,7 +262,7 @@ USAGE = (
     misused(
         "a password that looks like a flag",
         "user.create ann --password --yes",
-        "a flag without its value, or",
+        "a flag without its value",
     ),
     misused("a user's name too long", f"user.create {'n' * 64} pw", "64 bytes"),
     misused("a user's name with a tab", "user.create a\tb pw", "control characters"),
@@ -278,10 +278,10 @@ USAGE = (
     unimported("a directory", "import-env /tmp", "Is a directory"),
     unimported("a file that is no text", "import-env /bin/true", "text in UTF-8 was expected"),
     unimported("a file without end", "import-env /dev/zero", "too large"),
-    unimported("a flag", "import-env --help", "would be a flag"),
+    unimported("a flag", "import-env --bogus", "would be a flag"),
     unimported("a program", "import-env bin/demo", "one NAME=value was expected"),
     unimported("a path to write to", "import-env env/ha.env --into ../x", "--into takes the NAME"),
-    unimported("an environment", "import-env env/ha.env -e prod", "No idea what 'prod' is"),
+    unimported("an environment", "import-env env/ha.env -e prod", "no flag, value or command"),
 )
 
 
