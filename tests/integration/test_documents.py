@@ -33,6 +33,7 @@ INVOKES_OWN = ("--help", "--list", "--list-depth", "--dry", "-e", "-R")
 # Variables that the documents speak of and no environment file has.
 FOREIGN_VARIABLES = {
     "PGHA_ENV",
+    "DATABASE_URL",
     "NO_COLOR",
     "PGHA_CHAOS_KEEP",
     "PGHA_TEST_IMAGE",
