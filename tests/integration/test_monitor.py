@@ -65,8 +65,12 @@ def test_a_lost_primary_is_one_message_whose_command_leads_to_well_again(watched
     _, command, _, _, *flags = shlex.split(message["remedy"])
     watched.inv(command, *flags)
     receiver.gets(kind="healthy")
-    told = [each["kind"] for each in receiver.calls(path=f"/{TOKEN}")]
-    assert [kind for kind in told if kind != "problem"] == ["failover", "healthy"]
+    # A receiver that answers late gets a message again, with its id. That an ordinary one gets it
+    # once is shown by tests/lab/test_monitoring.py.
+    told = receiver.calls(path=f"/{TOKEN}", kind="failover")
+    assert {each["id"] for each in told if "node-0 was lost" in each["text"]} == {message["id"]}, (
+        told
+    )
     assert TOKEN not in watched.said() + docker("inspect", watched.container("node-1"))
 
 

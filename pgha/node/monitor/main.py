@@ -98,14 +98,10 @@ class Watcher:
         now, agent = time.monotonic(), self._pulse.agent
         self._heard |= {name: (now - word.age_s, word.report) for name, word in words.items()}
         self._outbox.take(*(word.ledger for word in words.values()))
-        reports = {
-            name: (at, report)
-            for name, (at, report) in self._heard.items()
-            if name in words
-            or (
-                name in agent.hears and now - at < STANDS_S and report.assignment.term == agent.term
-            )
-        }
+        recent = (name for name, (at, _) in self._heard.items() if now - at < STANDS_S)
+        late = tuple(name for name in recent if name in agent.hears and name not in words)
+        standing = (name for name in late if self._heard[name][1].assignment.term == agent.term)
+        reports = {name: self._heard[name] for name in (*words, *standing)}
         topology, at = topology_of(node, self._monitoring), time.time()
         known = self._view.failovers if self._view else ()
         return View(
@@ -114,6 +110,8 @@ class Watcher:
             judged(topology, reports, me, self._monitoring.env, at),
             tuple(name for name in topology.names if name in words),
             failovers.merged(known, *(word.failovers for word in words.values())),
+            late,
+            agent.leader,
         )
 
     def _tell(self, told: Monitor) -> None:

@@ -11,12 +11,12 @@ from pgha.node.monitor.failovers import Failover
 from pgha.node.monitor.ledger import Ledger, Message, believed
 from pgha.node.monitor.view import View, typed
 from pgha.problem import Problem
-from pgha.status.margin import needs_a_person, one_more_loss
+from pgha.status.margin import failures_tolerated, needs_a_person, one_more_loss
 from pgha.status.verdict import Verdict
 
 HEALTH = "health"
 # A failover is told when the nodes have found their places, unless it is old news.
-SETTLES_S, OLD_NEWS_S = 5.0, 600.0
+SETTLES_S, UNSETTLED_S, OLD_NEWS_S = 5.0, 20.0, 600.0
 DEGRADED_S, DOWN_S, PROBLEM_S = 60.0, 20.0, 60.0
 # "Well again" waits so long, and four times as long for each alarm of the hours before.
 WELL_S, MOST_WELL_S, RECENT_S = 15.0, 1800.0, 3 * 3600.0
@@ -114,7 +114,9 @@ class Notifier:
     def _made(self, view: View, ledger: Ledger, draft: _Draft) -> Message:
         """Two nodes that both believe to speak give the same message the same id."""
         number = 1 + max((each.number for each in ledger), default=0)
-        about = f"{number} {draft.kind} {[topic for topic, _ in draft.topics]}"
+        topics = [topic for topic, _ in draft.topics]
+        # A term has one failover, whatever else its tellers have seen.
+        about = topics[0] if draft.kind == "failover" else f"{number} {draft.kind} {topics}"
         arrow = f" → {draft.remedy}" if draft.remedy else ""
         return Message(
             hashlib.sha256(self._salt + about.encode()).hexdigest()[:16],
@@ -167,8 +169,9 @@ def _patience_s(view: View, ledger: Ledger) -> float:
 def _of_failovers(view: View, ledger: Ledger, env: str) -> Iterator[_Draft]:
     topics = {topic for each in ledger for topic, _ in each.topics}
     recent = sum(m.kind == "failover" and view.at - m.at < RECENT_S for m in ledger)
+    wait_s = UNSETTLED_S if failures_tolerated(view.status.state) is None else SETTLES_S
     for each in view.failovers:
-        due = each.voted and each.old and SETTLES_S <= view.at - each.at < OLD_NEWS_S
+        due = each.voted and each.old and wait_s <= view.at - each.at < OLD_NEWS_S
         if due and f"failover {each.term}" not in topics and recent < MOST_FAILOVERS:
             yield _of_failover(view, each, env, last=recent == MOST_FAILOVERS - 1)
 

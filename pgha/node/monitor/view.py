@@ -23,13 +23,16 @@ Reports = Mapping[str, tuple[float, Report]]
 @dataclass(frozen=True)
 class View:
     """One look. me: who looked. at: when, in seconds since 1970. answering: whose monitors
-    answered, its own included. failovers: oldest first."""
+    answered, its own included. failovers: oldest first. late: whose monitors did not, though they
+    have a moment ago and the agent hears their nodes. leader: the primary by the agent's word."""
 
     me: str
     at: float
     status: Status
     answering: tuple[str, ...]
     failovers: tuple[Failover, ...] = ()
+    late: tuple[str, ...] = ()
+    leader: str | None = None
 
     @property
     def own(self) -> NodeState:
@@ -37,9 +40,13 @@ class View:
 
     @property
     def speaks(self) -> bool:
-        """Whether this node makes the messages: the primary does, else the first that answers."""
-        primary = self.status.primary
-        return self.me == (primary if primary in self.answering else self.answering[0])
+        """Whether this node makes the messages: the primary does, else the first that is there.
+
+        A monitor that is only late keeps its turn: on a busy machine two would say the same.
+        """
+        there = [n for n in self.status.state.topology.names if n in (*self.answering, *self.late)]
+        primary = self.leader or self.status.primary
+        return self.me == (primary if primary in there else there[0])
 
     @property
     def has_majority(self) -> bool:

@@ -130,6 +130,13 @@ def test_two_that_believe_to_speak_give_a_message_the_same_id():
     assert said("node-0", b"a") == said("node-2", b"a") != said("node-0", b"b")
 
 
+def test_nobody_speaks_in_the_place_of_a_monitor_that_is_only_late():
+    blind = replace(view_of(ALONE, "node-2"), leader="node-1")
+    assert (blind.speaks, replace(blind, late=("node-1",)).speaks) == (True, False)
+    untold = replace(view_of(NO_STANDBY, "node-0"), late=("node-1",), leader="node-1")
+    assert not untold.speaks
+
+
 def test_a_ledger_is_bounded_and_forgets_no_open_topic():
     def message(number, *topics, sent=False):
         return Message(f"id{number}", number, NOON, "problem", "", "", "", topics, sent)
