@@ -102,6 +102,8 @@ def follow(lab: Lab, folder: Path, programs: Path) -> None:
     print(done.stdout)
     assert done.returncode == 0
     assert re.search(r"orders\s+-+\s+3\b", done.stdout)
+    name = load("prod", environ={}, cwd=folder).compose_project_name
+    # Other tests have containers on these hosts.
+    left = f"docker ps -aqf name={name}; find /data /etc/systemd -name '*{name}*'"
     for host in lab.status():
-        left = "docker ps -aq; ls -A /data/docker; find /etc/systemd -name 'pgha-*'"
-        assert lab.on(host.host, "sh", "-c", left, check=False).stdout == ""
+        assert lab.on(host.host, "sh", "-c", left).stdout == ""
