@@ -13,7 +13,8 @@ def nothing_happens(cluster: RealCluster, *words: str, says: str) -> None:
         done = cluster.inv(*words, *extra)
         said = done.stdout + done.stderr
         assert says in said
-        assert said.splitlines()[0].endswith(".")
+        heading, sentence, *_ = said.splitlines()
+        assert (heading.startswith("Cluster "), sentence.endswith(".")) == (True, True)
         assert "Done in" not in said
     document = cluster.inv(*words, "--json").json
     assert (document["ok"], document["steps"]) == (True, [])
