@@ -11,10 +11,11 @@ def nothing_happens(cluster: RealCluster, *words: str, says: str) -> None:
     before = cluster.fingerprint()
     for extra in ((), ("--dry-run",)):
         done = cluster.inv(*words, *extra)
-        said = done.stdout + done.stderr
+        heading, _, rest = done.stderr.partition("\n")
+        assert heading.startswith(f"Cluster {cluster.name} (")
+        said = done.stdout + rest
         assert says in said
-        heading, sentence, *_ = said.splitlines()
-        assert (heading.startswith("Cluster "), sentence.endswith(".")) == (True, True)
+        assert said.splitlines()[0].endswith(".")
         assert "Done in" not in said
     document = cluster.inv(*words, "--json").json
     assert (document["ok"], document["steps"]) == (True, [])
