@@ -105,5 +105,5 @@ def follow(lab: Lab, folder: Path, programs: Path) -> None:
     name = load("prod", environ={}, cwd=folder).compose_project_name
     # Other tests have containers on these hosts.
     left = f"docker ps -aqf name={name}; find /data /etc/systemd -name '*{name}*'"
-    for host in lab.status():
-        assert lab.on(host.host, "sh", "-c", left).stdout == ""
+    for host in ("node-0", "node-1", "node-2"):
+        assert lab.on(host, "sh", "-c", left).stdout == ""
