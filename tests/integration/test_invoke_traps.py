@@ -602,7 +602,8 @@ def test_a_signal_ends_a_command_in_a_sentence(desk: Desk, program: str, number:
     process.send_signal(number)
     out, err = process.communicate(timeout=LIMIT_S)
     assert process.returncode == 1
-    assert (out, err) == ("", "Interrupted: nothing was changed.\n")
+    assert err.startswith("Cluster traps-")
+    assert (out, err.splitlines()[1:]) == ("", ["Interrupted: nothing was changed."])
 
 
 @first_line
