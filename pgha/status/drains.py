@@ -21,6 +21,20 @@ def drains_of(state: ClusterState) -> Drains:
     return max(lists, key=lambda each: each.serial, default=Drains())
 
 
+def outdated_lists(state: ClusterState) -> dict[str, Drains]:
+    """Return the earlier lists of the nodes that answer. Once the latest one is out of reach, such
+    a list would pass a failure off as a drain."""
+    latest = drains_of(state)
+    lists = {node.name: node.report.drains for node in state.answering if node.report}
+    return {name: each for name, each in lists.items() if each != latest}
+
+
+def reboot_lingers(state: ClusterState) -> bool:
+    """Return whether a rolling reboot has ended, and some node has not heard so."""
+    outdated = outdated_lists(state).values()
+    return not drains_of(state).reboots and any(each.reboots for each in outdated)
+
+
 def drained(state: ClusterState) -> dict[str, Drain]:
     """Return the listed nodes that are out: stopped, or not answering."""
     listed = (drain for drain in drains_of(state).nodes if drain.node in state.topology.names)
@@ -95,6 +109,19 @@ def of_drains(state: ClusterState) -> Iterator[Problem]:
     if left:
         message = f"A rolling reboot is not finished yet for {' and '.join(left)}."
         yield Problem("rebooting", None, message, "inv reboot, or inv reboot --cancel")
+    else:
+        yield from _of_outdated_lists(state)
+
+
+def _of_outdated_lists(state: ClusterState) -> Iterator[Problem]:
+    earlier = {drain.node for each in outdated_lists(state).values() for drain in each.nodes}
+    ended = earlier - {drain.node for drain in drains_of(state).nodes}
+    for name in (each for each in state.topology.names if each in ended):
+        message = f"Not every node knows that the drain of {name} has ended."
+        yield Problem("drain-unfinished", name, message, end_drain(name))
+    if reboot_lingers(state):
+        message = "Not every node knows that the rolling reboot has ended."
+        yield Problem("rebooting", None, message, "inv reboot --cancel")
 
 
 def with_list(state: ClusterState, drains: Drains) -> ClusterState:

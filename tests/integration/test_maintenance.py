@@ -153,5 +153,14 @@ def test_a_drain_that_is_killed_is_finished_by_typing_it_again(cluster, at):
     is_whole(cluster)
 
 
+def test_during_a_pause_a_drain_finishes_its_own_switchover(cluster):
+    cluster.inv("pause")
+    with cluster.client.writing(door=False) as writer:
+        cluster.cut_off("drain", "node-0", at="pgha-node fence", by=signal.SIGKILL)
+        cluster.inv("drain", "node-0")
+    is_out(cluster, "node-0")
+    assert not cluster.client.lost(writer.written)
+
+
 def test_nodes_on_one_machine_cannot_reboot_in_turn(cluster):
     assert "All nodes are on this machine" in cluster.inv("reboot", "--dry-run", check=3).stderr

@@ -24,6 +24,7 @@ from pgha.limits import DOCKER_S, REBOOT_PAUSE_S, REBOOT_S
 from pgha.operations.execute import Outcome, after, joined
 from pgha.operations.maintenance import reboot as planning
 from pgha.operations.units import look_at_units
+from pgha.status.drains import reboot_lingers
 from pgha.status.state import ContainerStatus
 from pgha.waiting import wait_until
 
@@ -38,8 +39,11 @@ def reboot(context: Context, *, dry_run: bool, confirm: Confirm | None) -> Outco
     access, begun = context.access, time.monotonic()
     _require_hosts(access)
     access.admit()
+    state = access.whole(patient=True)
+    if reboot_lingers(state):
+        return cancel_reboot(context, dry_run=dry_run)
     # If an earlier run was cut off, a host may be down just now.
-    boots = planning.due(access.whole(patient=True)) or _look_at_hosts(access)
+    boots = planning.due(state) or _look_at_hosts(access)
     plan = partial(planning.begin, boots=boots)
     whole = context.changing.change("reboot", plan, dry_run=dry_run, confirm=confirm, hold=False)
     if dry_run:

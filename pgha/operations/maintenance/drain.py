@@ -11,10 +11,10 @@ from dataclasses import replace
 from functools import partial
 
 from pgha.errors import Refused
-from pgha.node.report import Drain, Drains, to_json
+from pgha.node.report import Drain, Drains, Role, to_json
 from pgha.operations.apply.changes import Work
 from pgha.operations.apply.rolling import Turn
-from pgha.operations.conditions import Condition, container_runs
+from pgha.operations.conditions import Condition, container_runs, services_stopped
 from pgha.operations.failover.switchover import failover, slots_ending
 from pgha.operations.maintenance.pause import require_image
 from pgha.operations.plan import Plan, Stage, Step, stages, verb
@@ -24,7 +24,7 @@ from pgha.operations.recovery.rejoin import recovery
 from pgha.operations.startstop import halt
 from pgha.operations.steps import start_container
 from pgha.provision.container import Provision
-from pgha.status.drains import described, drained, drains_of, end_drain, with_list
+from pgha.status.drains import described, drained, drains_of, end_drain, outdated_lists, with_list
 from pgha.status.state import ClusterState, ContainerStatus
 
 
@@ -34,21 +34,39 @@ def drain(state: ClusterState, provision: Provision, wanted: Drain) -> tuple[str
     Raises Refused if that would stop writes, or the node does not answer.
     """
     name, node = wanted.node, state.node(wanted.node)
-    if name in drained(state) and not node.pooler:
+    stopping = node.answers and not services_stopped(name).holds(state)
+    if name in drained(state) and not node.pooler and not stopping:
         return described(drained(state)[name]), Work(())
     require_image(state, "a drain")
+    move = Turn(partial(_move_away, name=name), hold=True)
+    stop = Turn(partial(_stop, provision=provision, wanted=wanted))
+    notes = (f"To bring {name} back: {end_drain(name)}",)
+    loses = slots_ending(node) if node is state.primary else ""
+    if _rest_of_move(state, name).stages:
+        rest = Turn(partial(_rest_of_move, name=name), hold=True)
+        return f"Drain {name}", Work((), (rest, replace(move, later=True), stop), notes, loses)
     primary = require_primary(state, "Nothing was changed.")
     if not node.answers:
         raise Refused(
             f"{name} does not answer: {node.silence}. Nothing was changed.", next="inv status"
         )
     require_spare(state, name)
-    stop = Turn(partial(_stop, provision=provision, wanted=wanted))
-    notes = (f"To bring {name} back: {end_drain(name)}",)
-    if node is not primary:
-        return f"Drain {name}", Work((), (stop,), notes)
-    move = Turn(partial(_move_away, name=name), hold=True)
-    return f"Drain {name}", Work((), (move, stop), notes, slots_ending(primary))
+    return f"Drain {name}", Work((), (move, stop) if node is primary else (stop,), notes, loses)
+
+
+def _rest_of_move(state: ClusterState, name: str) -> Plan:
+    """Plan the rest of a switchover away from this node that was cut off. The agents finish it,
+    but not during a pause or with AUTO_FAILOVER=off. Raises Refused."""
+    node, primary = state.node(name), state.primary
+    told = node.report.assignment if node.answers and node.report else None
+    if told is None or name in drained(state):
+        return Plan(f"{name} hands nothing over")
+    if primary is None or state.overtaken:
+        if node is primary or told.role is Role.FENCED:
+            return failover(state)
+    elif node is primary or 0 < told.led == state.term - 1:
+        return failover(state, primary.name)
+    return Plan(f"{name} hands nothing over")
 
 
 def _is_spare(state: ClusterState, name: str) -> bool:
@@ -76,6 +94,7 @@ def require_spare(state: ClusterState, name: str) -> None:
 
 
 def _move_away(state: ClusterState, name: str) -> Plan:
+    require_spare(state, name)
     leads = state.primary is not None and state.primary.name == name
     return failover(state) if leads else Plan(f"{name} is not the primary")
 
@@ -117,7 +136,8 @@ def end(state: ClusterState, provision: Provision, name: str) -> Plan:
     """
     listed, node = drains_of(state), state.node(name)
     after = replace(listed, nodes=tuple(drain for drain in listed.nodes if drain.node != name))
-    told = tell_all(state, after, f"{name} is not drained") if after != listed else ()
+    is_news = after != listed or outdated_lists(state)
+    told = tell_all(state, after, f"{name} is not drained") if is_news else ()
     if not node.answers and node.container is not ContainerStatus.STOPPED:
         note = f"{name} does not answer ({node.silence}), and counts as failed. Next: inv status"
         title = f"End the drain of {name}" if told else f"{name} is not drained."
@@ -146,10 +166,11 @@ def _return(state: ClusterState, name: str) -> tuple[tuple[Stage, ...], tuple[st
     return stages(start, wake), ("There is no primary yet. Next: inv status --watch",)
 
 
-def tell_all(state: ClusterState, drains: Drains, what: str) -> Stage:
-    """Return the steps that give every node that answers this list, as the next one."""
+def tell_all(state: ClusterState, drains: Drains, what: str, *started: str) -> Stage:
+    """Return the steps that give this list, as the next one, to every node that answers, and to
+    those that are `started` by then."""
     able = (n.name for n in state.answering if n.report and n.report.knows_maintenance)
-    return tuple(_tell(name, drains, what) for name in able)
+    return tuple(_tell(name, drains, what) for name in dict.fromkeys((*able, *started)))
 
 
 def _tell(name: str, drains: Drains, what: str) -> Step:

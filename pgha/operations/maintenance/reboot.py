@@ -17,7 +17,7 @@ from pgha.operations.membership import require_undrained
 from pgha.operations.plan import Plan, stages
 from pgha.operations.primary import require_primary
 from pgha.provision.container import Provision
-from pgha.status.drains import described, drains_of, end_drain
+from pgha.status.drains import described, drains_of, end_drain, reboot_lingers
 from pgha.status.state import ClusterState
 
 REASON = "its host reboots"
@@ -83,13 +83,16 @@ def finish(state: ClusterState, provision: Provision, name: str) -> Plan:
     # Without `may_fail`: the next host's turn would end the last pooler.
     needed = (tuple(replace(step, may_fail=False) for step in stage) for stage in back.stages)
     return Plan(
-        f"Bring {name} back", stages(*needed, tell_all(state, after, f"{name} has rebooted"))
+        f"Bring {name} back", stages(*needed, tell_all(state, after, f"{name} has rebooted", name))
     )
 
 
 def cancel(state: ClusterState) -> Plan:
     """Plan that the hosts which are still due are not rebooted."""
     listed = drains_of(state)
+    if reboot_lingers(state):
+        told = tell_all(state, listed, "the reboot has ended")
+        return Plan("Finish the last reboot", stages(told), notes=("No host was left to reboot.",))
     if not listed.reboots:
         return Plan("No reboot is under way.")
     notes = tuple(f"{drain.node} stays drained: {end_drain(drain.node)}" for drain in listed.nodes)

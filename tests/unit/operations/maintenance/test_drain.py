@@ -70,6 +70,14 @@ def test_a_primary_hands_over_first_and_is_never_stopped_as_one():
     assert not stop.stages[-1][0].needs.holds(seen(*HEALTHY))
 
 
+def test_a_node_that_is_still_stopping_is_not_called_drained():
+    state = seen(*HEALTHY, out=("node-1",))
+    node = state.node("node-1")
+    report = replace(node.report, assignment=replace(node.report.assignment, stopped=True))
+    (plan,) = plans(state.with_nodes(replace(node, report=report)), "node-1")
+    assert plan.titles[-1] == "Stop all services on node-1"
+
+
 def test_the_clients_of_its_pooler_finish_before_it_stops():
     pooled = provision_of("POOLER_PORT=6432")
     state = seen(*HEALTHY, of=pooled.topology)

@@ -1,0 +1,159 @@
+"""The model of the nodes with drains and reboots, and the real procedures at work on it."""
+
+import contextlib
+import json
+from collections import Counter
+from dataclasses import replace
+from types import SimpleNamespace
+
+from pgha.cluster.changing import Changing
+from pgha.cluster.procedures.drain import drain, end_drain
+from pgha.cluster.procedures.reboot import cancel_reboot, reboot
+from pgha.errors import PghaError
+from pgha.node.report import Drains, from_json
+from pgha.operations.execute import Listener, execute
+from pgha.status.verdict import judge
+from tests.unit import simulation
+from tests.unit.model import Broken, Cut, Model
+
+
+class MaintenanceModel(Model):
+    """reboots: how often each host has rebooted."""
+
+    # A fence that runs out of time fails the switchover; the simulation of `failover` has that.
+    clean_fences = 1.0
+
+    def __init__(self, *args):
+        super().__init__(*args)
+        self.lists = dict.fromkeys(self.nodes, Drains())
+        self.reboots = Counter()
+
+    def _report(self, node):
+        return replace(super()._report(node), drains=self.lists[node.name], knows_maintenance=True)
+
+    def _verb_drains(self, node, args):
+        new = from_json(json.loads(args["document"]), Drains)
+        yield
+        if new.serial >= self.lists[node.name].serial:
+            self.lists[node.name] = new
+
+    def _verb_wake(self, node, args):
+        yield
+        node.change(stopped=False, doors=True)
+
+    def agents_steer(self):
+        """Each agent attaches the standbys that stream, whatever AUTO_RECOVERY says."""
+        state = self.whole(rest=False)
+        for node in self.nodes.values():
+            if state.primary and node.up and node.assignment.doors:
+                node.door = state.primary.name, state.attached
+
+    def on_host(self, name, words):
+        """Return what a command of `reboot` prints."""
+        if words == ("systemctl", "reboot"):
+            self._may_end(name)
+            self.stop_container(name)
+            if not self.writers():
+                raise Broken(f"the reboot of {name} stops writes:\n{simulation.describe(self)}")
+            self.reboots[name] += 1
+            if self.random.random() < 0.5:  # it has a systemd unit
+                self.start_container(name)
+            self._may_end(name)
+        return "0" if words == ("id", "-u") else f"boot {self.reboots[name]}"
+
+    def _may_end(self, name):
+        if self.mode != "node" and self._point(self.nodes[name]):
+            self.cut_at = None
+            raise Cut
+
+
+class ModelAccess:
+    def __init__(self, model, provision):
+        self.model, self.provision, self.settings = model, provision, provision.settings
+        self.topology = replace(model.topology, swarm=True)
+        self.reach, self.credentials = self, SimpleNamespace(sudo="")
+
+    def whole(self, *, rest=False, patient=False):
+        return self.model.whole(rest=rest)
+
+    def host(self, name):
+        def run(command, **_):
+            return SimpleNamespace(stdout=self.model.on_host(name, command.words))
+
+        return SimpleNamespace(name=name, run=run)
+
+    def admit(self, hosts=None):
+        pass
+
+    def reconnect(self):
+        pass
+
+
+class ModelChanging(Changing):
+    """Without locks, journals and real time."""
+
+    def locked(self, command, *, dry_run=False):
+        return contextlib.nullcontext(())
+
+    def settled(self):
+        simulation.settle(self._access.model)
+        return self._access.whole(rest=True)
+
+    def remember(self, command, node, plan):
+        pass
+
+    def _held(self, command, hold):
+        return self._access.model.held() if hold else contextlib.nullcontext()
+
+    def _carried_out(self, command, plan, state):
+        return execute(plan, state, self._access.model, Listener())
+
+
+class Operator:
+    """Types commands. It is also the Context of their procedures."""
+
+    by, listener = "ann@desk", Listener()
+
+    def __init__(self, provision, seed):
+        self.model = MaintenanceModel.healthy(provision.topology, seed)
+        self.access = ModelAccess(self.model, provision)
+        self.changing = ModelChanging(self.access, None, self.by)
+
+    def located(self):
+        return self.access.provision
+
+    def types(self, line):
+        """Raises PghaError, Cut."""
+        match line.partition(", or ")[0].split()[1:]:
+            case ["reboot"]:
+                reboot(self, dry_run=False, confirm=lambda _: True)
+            case ["reboot", "--cancel"]:
+                cancel_reboot(self, dry_run=False)
+            case ["drain", node]:
+                drain(self, node, "new disk", dry_run=False, confirm=None)
+            case ["drain", node, "--end"]:
+                end_drain(self, node, dry_run=False)
+            case _:
+                command = simulation.parse(line)
+                assert command, f"{line} is no command:\n{simulation.describe(self.model)}"
+                self.changing.change(command.name, command.plan, rest=True, dry_run=False)
+
+    def problems(self):
+        simulation.settle(self.model)
+        self.model.agents_steer()
+        return judge(self.model.whole(rest=False))[1]
+
+    def follows_the_advice(self):
+        """Type what `status` and errors say, until `status` has nothing to say."""
+        told, advice = [], ""
+        for _ in range(12):
+            if not (problems := self.problems()):
+                return
+            told.append(advice if advice not in ("", "inv status") else problems[0].remedy)
+            try:
+                advice = ""
+                self.types(told[-1])
+            except PghaError as error:
+                advice = error.next
+                told.append(error.message)
+        raise Broken(f"the advice leads nowhere: {told}\n{simulation.describe(self.model)}")

@@ -1,0 +1,89 @@
+"""`drain`, its end and `reboot` are cut off at every point: the command, a verb or a node dies."""
+
+import contextlib
+import itertools
+
+import pytest
+
+from pgha.cluster.procedures import reboot
+from pgha.errors import PghaError
+from tests.extent import extent
+from tests.unit.builders import provision_of
+from tests.unit.model import Cut
+from tests.unit.operations.maintenance.maintenance_model import Operator
+
+SHAPES = {
+    "two": "WITNESS_NODE=",
+    "witness": "",
+    "three": "WITNESS_NODE=\nSTANDBY_2_NODE=node-2",
+    "five": "STANDBY_2_NODE=node-3\nSTANDBY_3_NODE=node-4",
+}
+# Every change waits for each n-th point only.
+EVERY = extent({"two": 5, "witness": 3, "three": 13, "five": 61}, {}, {})
+DRAINS = ("inv drain node-0", "inv drain node-1")
+ENDS = tuple(f"{line} --end" for line in DRAINS)
+
+pytestmark = pytest.mark.parametrize("shape", SHAPES)
+
+
+@pytest.fixture(autouse=True)
+def hosts_have_systemd(monkeypatch):
+    monkeypatch.setattr(reboot, "look_at_units", lambda *_: ())
+
+
+def each_point(shape, mode, line):
+    provision = provision_of(f"{SHAPES[shape]}\nREAD_BALANCE=on")
+    for at in itertools.count(0, EVERY.get(shape, 1)):
+        operator = Operator(provision, at)
+        if line in ENDS:
+            operator.types(line.removesuffix(" --end"))
+        operator.model.mode, operator.model.cut_at = mode, at
+        with contextlib.suppress(Cut, PghaError):
+            operator.types(line)
+        if not operator.model.cut():
+            assert at
+            return
+        yield operator
+
+
+def no_node_has_anything_listed(model):
+    """A node with an earlier list would take a failure for a drain, once the others are away."""
+    assert not any(each.nodes or each.reboots for each in model.lists.values()), model.lists
+
+
+@pytest.mark.parametrize("line", DRAINS)
+def test_a_drain_is_finished_by_typing_it_again(shape, line):
+    for operator in each_point(shape, "operator", line):
+        operator.types(line)
+        node = operator.model.nodes[line.split()[-1]]
+        assert [(each.code, each.node) for each in operator.problems()] == [("drained", node.name)]
+        assert (node.runs, node.door) == (False, None)
+        assert operator.model.writers()
+
+
+@pytest.mark.parametrize("line", ENDS)
+def test_the_end_of_a_drain_is_finished_by_typing_it_again(shape, line):
+    for operator in each_point(shape, "operator", line):
+        operator.types(line)
+        assert not operator.problems()
+        no_node_has_anything_listed(operator.model)
+
+
+def test_a_reboot_is_finished_by_typing_it_again_and_no_host_reboots_twice(shape):
+    for operator in each_point(shape, "operator", "inv reboot"):
+        model = operator.model
+        # After its very last write, typing it again is the wish for another round.
+        if not model.reboots or any(each.reboots for each in model.lists.values()):
+            operator.types("inv reboot")
+        assert model.reboots == dict.fromkeys(model.nodes, 1)
+        assert not operator.problems()
+        no_node_has_anything_listed(model)
+
+
+@pytest.mark.parametrize("mode", ["operator", "verb", "node"])
+@pytest.mark.parametrize("line", [*DRAINS, *ENDS, "inv reboot"])
+def test_the_advice_leads_to_a_whole_cluster(shape, mode, line):
+    for operator in each_point(shape, mode, line):
+        operator.follows_the_advice()
+        assert set(operator.model.reboots.values()) <= {1}
+        no_node_has_anything_listed(operator.model)
