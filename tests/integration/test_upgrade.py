@@ -131,6 +131,15 @@ def restores_both_versions(cluster, moment):
             assert copy(f"{first} WHERE id = 1", "shop") == has
 
 
+def test_two_nodes_without_a_witness_are_upgraded(tmp_path):
+    with before_upgrade("two", tmp_path, WITNESS_NODE="") as cluster:
+        with writing(cluster, links=True) as writer:
+            cluster.inv("upgrade", "--yes")
+            cluster.inv("failover")
+            goes_on(writer)
+        assert (major(cluster), cluster.status()["verdict"]) == (18, "healthy")
+
+
 def test_the_real_pair_is_refused_by_links_and_clients_notice_nothing(tmp_path):
     with before_upgrade("real", tmp_path) as cluster:
         with writing(cluster, links=False) as writer:

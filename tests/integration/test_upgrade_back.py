@@ -89,6 +89,15 @@ def test_typed_again_it_returns_and_then_upgrades(cluster):
     assert (major(cluster), cluster.status()["verdict"]) == (18, "healthy")
 
 
+@with_a_witness
+def test_ctrl_c_before_the_gate_returns_by_itself(cluster):
+    with writing(cluster, links=True) as writer:
+        done = cluster.cut_off("upgrade", "--yes", at="upgrade_convert", by=signal.SIGINT)
+        assert "PostgreSQL 17 serves again" in done.stderr, done.stderr[-6000:]
+        goes_on(writer)
+    assert (done.code, major(cluster), cluster.status()["verdict"]) == (1, 17, "healthy")
+
+
 @without_a_witness
 def test_a_primary_that_dies_behind_the_closed_gate_brings_the_old_version_back(cluster):
     with writing(cluster, links=True) as writer:
