@@ -483,6 +483,7 @@ class Report:
     monitor: None if it has none. backup_schedule: as BACKUP_SCHEDULE. pause: None if none lasts.
     knows_maintenance: its image knows `pause`, `drain`, PREFER and NEVER_PRIMARY. major:
     PostgreSQL's version, by its data or else by its image; 0: not known, or an older image.
+    auto_failover: as AUTO_FAILOVER; an older image does not tell that it is off.
     """
 
     node: str
@@ -522,6 +523,7 @@ class Report:
     knows_maintenance: bool = False
     major: int = 0
     upgrade: Upgrade | None = None
+    auto_failover: bool = True
 
 
 def to_json(value: Any) -> Any:

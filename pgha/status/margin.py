@@ -24,7 +24,7 @@ def failures_tolerated(state: ClusterState) -> int | None:
     Three healthy nodes give 1; two give 0. None: there is no primary, or commits wait already.
     """
     spare = _spare_voters(state)
-    return None if spare is None else min(spare, 0 if pauses_of(state) else _standbys(state))
+    return None if spare is None else min(spare, _standbys(state) if _elects(state) else 0)
 
 
 def one_more_loss(state: ClusterState) -> str:
@@ -39,9 +39,15 @@ def one_more_loss(state: ClusterState) -> str:
         return "One more loss stops writes."
     if not _standbys(state):
         return f"If {state.primary.name} is lost, no standby can take over."
-    if pauses_of(state):
+    if not _elects(state) and state.topology.quorum_commit:
         return f"If {state.primary.name} is lost, writes stop until somebody types a failover."
     return f"If {state.primary.name} is lost, writes stop until somebody forces a failover."
+
+
+def _elects(state: ClusterState) -> bool:
+    """Return whether the nodes may replace a lost primary by themselves."""
+    reports = (node.report for node in state.answering if node.report)
+    return all(report.auto_failover for report in reports) and not pauses_of(state)
 
 
 def _spare_voters(state: ClusterState) -> int | None:

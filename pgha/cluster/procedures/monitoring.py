@@ -32,7 +32,9 @@ def write_files(context: Context, into: Path | str, *, dry_run: bool) -> tuple[P
     ]
     texts = {
         "scrape.yml": scrape_file(topology, targets),
-        "alerts.yml": alerts_file(topology, provision.env),
+        "alerts.yml": alerts_file(
+            topology, provision.env, auto_failover=context.settings.auto_failover
+        ),
         "dashboard.json": dashboard_file(topology.cluster),
     }
     files = {Path(into, f"{topology.cluster}.{end}"): text for end, text in texts.items()}

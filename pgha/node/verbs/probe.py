@@ -150,6 +150,7 @@ def probe(*, offline: bool = False, light: bool = False, limit_s: float = PART_S
         # At rest the image is a helper's.
         major=upgrade_mark.major_of(paths.DATA) or (0 if offline else data.newest_major()),
         upgrade=mark,
+        auto_failover=node.auto_failover,
     )
 
 

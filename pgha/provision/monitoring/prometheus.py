@@ -83,16 +83,16 @@ def scrape_file(topology: Topology, targets: Sequence[tuple[str, str]]) -> str:
     )
 
 
-def alerts_file(topology: Topology, env: str) -> str:
+def alerts_file(topology: Topology, env: str, *, auto_failover: bool) -> str:
     """env: what the remedies give to `-e`."""
-    alerts, cluster = list(_alerts(topology, env)), topology.cluster
+    alerts, cluster = list(_alerts(topology, env, auto_failover)), topology.cluster
     return render("monitoring/alerts.yml.j2", job=f"pgha-{cluster}", cluster=cluster, alerts=alerts)
 
 
-def _alerts(topology: Topology, env: str) -> Iterator[Alert]:
+def _alerts(topology: Topology, env: str, auto_failover: bool) -> Iterator[Alert]:
     for alert in _ALERTS:
-        # Two nodes never have one to spare.
-        if alert.name != "PghaNoSpare" or len(topology.nodes) > 2:
+        # Two nodes never have one to spare, nor do nodes that elect nobody.
+        if alert.name != "PghaNoSpare" or (len(topology.nodes) > 2 and auto_failover):
             yield replace(
                 alert,
                 query=alert.query.replace("{$", f'{{cluster="{topology.cluster}"'),

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from pgha.node.report import Backups, IdleSlot, Waiting
@@ -74,6 +76,13 @@ def five(*away):
 )
 def test_what_one_more_loss_would_mean(state, tolerated, said):
     assert (failures_tolerated(state), one_more_loss(state)) == (tolerated, said)
+
+
+def test_without_automatic_failover_the_primary_cannot_be_spared():
+    by_hand = (replace(n, report=replace(n.report, auto_failover=False)) for n in HEALTHY.nodes)
+    state = HEALTHY.with_nodes(*by_hand)
+    assert failures_tolerated(state) == 0
+    assert one_more_loss(state) == "If node-0 is lost, writes stop until somebody types a failover."
 
 
 @pytest.mark.parametrize(
