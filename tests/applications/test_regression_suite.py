@@ -157,6 +157,8 @@ def suite(tmp_path: Path) -> Iterator[Suite]:
         # Some tests expect VACUUM to leave no dead row, and the standby's feedback keeps them for
         # a moment: their plans would differ by chance.
         cluster.set_server(hot_standby_feedback="off")
+        # pg_stat_statements would add a query identifier to each EXPLAIN VERBOSE.
+        cluster.set_server(compute_query_id="regress")
         cluster.inv("init")
         made = Suite(cluster)
         stack.callback(made.remove)
