@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-# `status` never takes longer than 3 s (its contract): engine, connection and probe share this. The
+# One look of `status` takes no longer than 3 s: engine, connection and probe share this. The
 # rest is for the process's start, the connections' end and the table, 0.6 s on two busy cores.
 OBSERVE_S = 2.3
 # Commands that change something wait longer for a node whose container runs. On a busy machine it

@@ -56,6 +56,7 @@ class Follower:
         document = self.run(f"{self.status} --json").json
         if document["verdict"] == "healthy":
             return ""
+        print("status:", document["problems"])  # for whoever looks why a test failed
         return document["problems"][0]["remedy"]
 
     def _type(self, advice: str, seen: dict[str, Any]) -> str:

@@ -66,6 +66,9 @@ def _once(session: Session, *, strict: bool = False) -> Ended:
             session.printer.aside(f"No node has answered yet: waiting for up to {limit}.")
         while nothing_known(seen.state) and limit.left_s >= PATIENT_S:
             seen = cluster.status()
+        # On a busy machine Pgpool-II may only be late, and then it needs no repair.
+        if any(problem.code == "door-silent" for problem in seen.problems):
+            seen = cluster.status(patient=True)
         session.printer.status(seen)
         return _ended(seen, strict)
 

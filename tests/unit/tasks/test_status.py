@@ -8,6 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from pgha.node.report import Door
 from pgha.status.document import status_of
 from pgha.tasks.commands import status
 from pgha.tasks.console import Printer
@@ -27,7 +28,7 @@ def look(looks, err):
     seen, out = iter(looks), io.StringIO()
     caller = SimpleNamespace(as_json=True, typed=str)
     session = SimpleNamespace(
-        observed_cluster=lambda: nullcontext(SimpleNamespace(status=lambda: next(seen))),
+        observed_cluster=lambda: nullcontext(SimpleNamespace(status=lambda **_: next(seen))),
         printer=Printer(caller, out=out, err=err),
     )
     return status._once(session).exit_code, out.getvalue()
@@ -48,3 +49,9 @@ def test_where_nobody_answers_in_the_end_it_does_not_know(monkeypatch):
 
 def test_a_cluster_that_answers_is_looked_at_once():
     assert look([SEEN], Terminal())[0] == 0
+
+
+def test_a_pgpool_that_is_late_gets_a_second_look_before_a_repair_is_advised():
+    slow = standby("node-1", door=Door(True, (), "pcp_node_info did not end within 0.6 s"))
+    late = status_of(cluster(primary("node-0"), slow, witness("node-2")))
+    assert [look([late, then], Terminal())[0] for then in (SEEN, late)] == [0, 4]
