@@ -44,7 +44,7 @@ ASKS_FOR_WAL = """
 import json, sys
 sys.path.append("/usr/lib/pgha")
 from pgha.node import state
-from pgha.node.postgres import wal_client
+from pgha.node.postgres.transfer import wal_client
 right, said = wal_client.key(), []
 for key in (right, b"another", b""):
     wal_client.key = lambda: key

@@ -40,7 +40,7 @@ print(sight.Sight(node, pulse.Pulse(node), disk.Disk()).look().streams)
 """
 OPENS_AT_ONCE = """
 from concurrent.futures import ThreadPoolExecutor
-from pgha.node.postgres import gate
+from pgha.node.postgres.server import gate
 with ThreadPoolExecutor(4) as pool:
     for _ in range(300):
         gate.close()
