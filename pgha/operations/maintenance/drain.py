@@ -25,6 +25,7 @@ from pgha.operations.startstop import halt
 from pgha.operations.steps import start_container
 from pgha.provision.container import Provision
 from pgha.status.drains import described, drained, drains_of, end_drain, outdated_lists, with_list
+from pgha.status.problems import shortage
 from pgha.status.state import ClusterState, ContainerStatus
 
 
@@ -150,11 +151,12 @@ def end(state: ClusterState, provision: Provision, name: str) -> Plan:
 
 
 def _return(state: ClusterState, name: str) -> tuple[tuple[Stage, ...], tuple[str, ...]]:
-    """Return the stages and the notes. Without a primary, the node's vote is what is needed."""
+    """Return the stages and the notes. Without a primary, the node's vote is what is needed. So it
+    is if the primary has no majority: it steps down before the node could follow it."""
     node = state.node(name)
     if node is state.primary:
         return (), ()
-    if state.primary is not None and not state.overtaken:
+    if state.primary is not None and not state.overtaken and shortage(state) is None:
         return recovery(state, name).stages, ()
     awake = Condition(
         f"{name} takes part",
@@ -163,7 +165,7 @@ def _return(state: ClusterState, name: str) -> tuple[tuple[Stage, ...], tuple[st
     )
     wake = Step(f"Let {name} take part again", name, container_runs(name), verb("wake"), awake)
     start = None if node.running else start_container(state.topology, name)
-    return stages(start, wake), ("There is no primary yet. Next: inv status --watch",)
+    return stages(start, wake), ("Writes have not resumed yet. Next: inv status --watch",)
 
 
 def tell_all(state: ClusterState, drains: Drains, what: str, *started: str) -> Stage:

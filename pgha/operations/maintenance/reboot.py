@@ -73,7 +73,7 @@ def finish(state: ClusterState, provision: Provision, name: str) -> Plan:
     """Plan the node's return after its host's reboot. It leaves the list last."""
     back, listed = end(state, provision, name), drains_of(state)
     if back.notes:
-        raise Refused(f"{name} cannot come back yet. {back.notes[0]}", next="inv reboot")
+        raise Refused(f"{name} cannot come back yet. {back.notes[0]}", next="inv status")
     after = replace(
         listed,
         serial=listed.serial + 1,  # `end` may have written one

@@ -150,6 +150,13 @@ def test_if_the_primary_is_lost_too_the_drained_node_is_woken_to_vote():
     assert "Promote node-1" in failover(state).titles
 
 
+def test_the_end_does_not_count_on_a_primary_that_has_just_lost_its_majority():
+    state = seen(primary("node-0"), stopped("node-1"), unknown("node-2"), out=("node-1",))
+    titles = end(state, provision(), "node-1").titles
+    assert "Let node-1 take part again" in titles
+    assert "Let node-1 follow node-0" not in titles
+
+
 def test_the_end_changes_the_list_first_and_goes_on_without_it():
     drafts = (primary("node-0"), halted("node-1"), witness("node-2"))
     whole = end(seen(*drafts, out=("node-1",)), provision(), "node-1")
