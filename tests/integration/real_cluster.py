@@ -208,6 +208,7 @@ class RealCluster:
         """What a refused command must not change."""
         status = self.status()
         _without(status, "lsn", "flush_lsn", "lag_bytes", "sync_state")
+        _without(status["backups"], "to", "waiting_segments")  # shipping goes on by itself
         return {
             "containers": self._containers(),
             "networks": self._networks(),
