@@ -100,10 +100,14 @@ def _anew(
             switch = partial(forward.switch, provision=provision, mark=replace(mark, stamp=stamp()))
             whole = _joined(whole, context.changing.change("upgrade", switch, dry_run=False))
     except (Failed, KeyboardInterrupt) as error:
-        return _after_failure(context, error)
-    course = course_of(whole.state)
-    assert course is not None
-    return _joined(whole, _finish(context, course, dry_run=False))
+        failure = error
+    else:
+        course = course_of(whole.state)
+        assert course is not None
+        return _joined(whole, _finish(context, course, dry_run=False))
+    # Outside `except`: an error that is raised within it after Ctrl-C is shown as "Interrupted",
+    # and the operator would not learn which version serves.
+    return _after_failure(context, failure)
 
 
 def _planned(state: ClusterState, provision: Provision, mark: Upgrade, rehearses: bool) -> Outcome:
