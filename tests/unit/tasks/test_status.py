@@ -23,12 +23,16 @@ class Terminal(io.StringIO):
         return True
 
 
-def look(looks, err):
+def look(looks, err, patiently=None):
     """Run `status` against these looks; its exit code and what it printed."""
     seen, out = iter(looks), io.StringIO()
+
+    def observe(patient=False):
+        return patiently if patient else next(seen)
+
     caller = SimpleNamespace(as_json=True, typed=str)
     session = SimpleNamespace(
-        observed_cluster=lambda: nullcontext(SimpleNamespace(status=lambda **_: next(seen))),
+        observed_cluster=lambda: nullcontext(SimpleNamespace(status=observe)),
         printer=Printer(caller, out=out, err=err),
     )
     return status._once(session).exit_code, out.getvalue()
@@ -54,4 +58,4 @@ def test_a_cluster_that_answers_is_looked_at_once():
 def test_a_pgpool_that_is_late_gets_a_second_look_before_a_repair_is_advised():
     slow = standby("node-1", door=Door(True, (), "pcp_node_info did not end within 0.6 s"))
     late = status_of(cluster(primary("node-0"), slow, witness("node-2")))
-    assert [look([late, then], Terminal())[0] for then in (SEEN, late)] == [0, 4]
+    assert [look([late], Terminal(), then)[0] for then in (SEEN, late)] == [0, 4]
