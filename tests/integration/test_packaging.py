@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from pgha.images.inputs import node_files
 from tests.extent import first_line
 from tests.integration.wheel import built, copy_of_source, install, run
 
@@ -60,11 +61,11 @@ def test_an_installed_wheel_mounts_in_anybodys_tasks_without_a_checkout(
         "from pgha.settings import parse\n"
         "from pgha.images.inputs import build_inputs, node_files\n"
         "settings = parse('', source='-', environ={'DOCKER_HUB_IMAGE': 'false'})\n"
-        "print(sorted(node_files())[0], build_inputs(settings, node_files()).tag)\n"
+        "print(*sorted(node_files()), build_inputs(settings, node_files()).tag)\n"
     )
-    assert run(python, "-c", script, cwd=tmp_path) == (
-        "commands/__init__.py pgha/postgres-cluster:built-17\n"
-    )
+    *files, tag = run(python, "-c", script, cwd=tmp_path).split()
+    assert (files, tag) == (sorted(node_files()), "pgha/postgres-cluster:built-17")
+    assert "commands/__init__.py" in files
 
 
 def test_a_checkouts_environment_that_was_cut_off_before_it_had_pip_is_completed(
