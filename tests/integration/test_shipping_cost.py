@@ -16,7 +16,8 @@ DAYS = 14
 def test_shipping_leaves_old_directories_alone(tmp_path: Path) -> None:
     with aged(tmp_path) as made:
         made.age(DAYS)
-        oldest, *between, newest = made.server.run(f"ls {REPOSITORY}/archive/*/*-1").split()
+        directories = f"cd {REPOSITORY}/archive/*/*-1 && ls -d */"
+        oldest, *between, newest = made.server.run(directories).replace("/", "").split()
         assert len(between) > 70
         assert newest == FIRST_SEGMENT[:16]
 
