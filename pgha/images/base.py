@@ -156,9 +156,13 @@ def mmdebstrap_command(suite: str, archive: str, *, any_age: bool = False) -> Co
     return Command(("mmdebstrap", "--variant=apt", *options, suite, archive))
 
 
-def _debootstrap_commands(suite: str, root: str, archive: str) -> tuple[Command, Command]:
+def _debootstrap_commands(suite: str, root: str, archive: str) -> tuple[Command, ...]:
+    """Unlike mmdebstrap, debootstrap leaves out the security repository."""
+    security = f"deb http://security.debian.org/debian-security {suite}-security main\n"
+    add_security = Command(("tee", "-a", f"{root}/etc/apt/sources.list"), stdin=security)
     return (
         Command(("debootstrap", "--variant=minbase", suite, root)),
+        *(() if suite in TESTING else (add_security,)),
         Command(
             ("tar", "--create", "--numeric-owner", "--directory", root, "--file", archive, ".")
         ),
@@ -167,6 +171,8 @@ def _debootstrap_commands(suite: str, root: str, archive: str) -> tuple[Command,
 
 # A step of docker's own builder, and of BuildKit. The rest is shown only when it ends badly.
 _STEP = re.compile(r"^(?:Step |#\d+ \[ *)(\d+)/(\d+)")
+# What our build scripts have to tell the user.
+_NOTICE = re.compile(r"^(?:#\d+ [\d.]+ )?pgha: (.+)")
 
 
 def run_watched(
@@ -182,6 +188,8 @@ def run_watched(
         last.append(line.rstrip())
         if step := _STEP.match(line):
             report(f"  step {step[1]} of {step[2]}")
+        elif notice := _NOTICE.match(line):
+            report(notice[1])
 
     try:
         host.run(command, timeout_s=timeout_s, on_line=on_line)

@@ -255,6 +255,14 @@ class Door:
 
 
 @dataclass(frozen=True)
+class PoolerProgram:
+    """A pooler's PgBouncer. version: of its Debian source package. patched: it has pgha's patch."""
+
+    version: str
+    patched: bool
+
+
+@dataclass(frozen=True)
 class Disk:
     """A file system below one of the node's volumes, in bytes. used_bytes: None from an older
     image. grows_bytes_s: over the last hours, if the node's monitor has watched for so long."""
@@ -484,6 +492,7 @@ class Report:
     knows_maintenance: its image knows `pause`, `drain`, PREFER and NEVER_PRIMARY. major:
     PostgreSQL's version, by its data or else by its image; 0: not known, or an older image.
     auto_failover: as AUTO_FAILOVER; an older image does not tell that it is off.
+    pooler_program: None without a pooler, or with an older image.
     """
 
     node: str
@@ -524,6 +533,7 @@ class Report:
     major: int = 0
     upgrade: Upgrade | None = None
     auto_failover: bool = True
+    pooler_program: PoolerProgram | None = None
 
 
 def to_json(value: Any) -> Any:

@@ -19,6 +19,7 @@ from pgha.status.drains import not_of_drained, of_drains
 from pgha.status.poolers import of_poolers
 from pgha.status.problems import of_disks
 from pgha.status.state import ClusterState
+from pgha.status.updates import of_pooler_programs
 from pgha.status.wal_news import of_kept_wal
 
 SHOWN = 5
@@ -40,6 +41,7 @@ def news(state: ClusterState) -> Iterator[Problem]:
     yield from of_kept_wal(state)
     yield from of_backups(state)
     yield from not_of_drained(state, of_poolers(state))
+    yield from of_pooler_programs(state)
 
 
 def unapplied(state: ClusterState, fingerprint: str) -> Iterator[Problem]:

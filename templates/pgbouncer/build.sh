@@ -1,46 +1,43 @@
-# Builds PgBouncer from Debian 13's source, with Debian's fixes and pgha's patch, into /pgbouncer.
-# docs/reference/images.md says why. If no mirror has that source, /pgbouncer stays empty, and
-# poolers run the base's package.
+# Builds PgBouncer with pgha's patch into /pgbouncer, from the source of the installed package.
+# Any other source could lack a security fix that the package has. So if this one is unavailable
+# or does not build, /pgbouncer stays empty and poolers run the package (docs/reference/images.md).
 set -eu
 
 ours=$(dirname "$0")
-keyring=/usr/share/keyrings/debian-archive-keyring.gpg
+version=$(dpkg-query -W -f '${source:Version}' pgbouncer)
 mkdir -p /pgbouncer /tmp/pgbouncer/lists/partial
 cd /tmp/pgbouncer
 
-export DEBIAN_FRONTEND=noninteractive
-apt-get update
-apt-get install -y --no-install-recommends debian-archive-keyring \
-    ca-certificates gcc make patch pkgconf xz-utils libc6-dev libevent-dev libc-ares-dev libssl-dev
-
-sources() {
-    apt-get -o "Dir::Etc::SourceList=$PWD/sources.list" -o Dir::Etc::SourceParts=- \
-        -o "Dir::State::Lists=$PWD/lists" -o APT::Sandbox::User=root -o Acquire::Retries=3 "$@"
+use_package() {
+    echo "pgha: Poolers will run the PgBouncer package $version without pgha's patch: $1."
+    exit 0
 }
 
-for mirror in $(apt-get indextargets --format '$(REPO_URI)' 'Created-By: Packages' | uniq) \
-    http://deb.debian.org/debian/ ""; do
-    if [ -z "$mirror" ]; then
-        echo "No mirror has Debian 13's source of PgBouncer: poolers will run the package." >&2
-        exit 0
-    fi
-    echo "deb-src [signed-by=$keyring] $mirror trixie main" > sources.list
-    sources update && sources source --download-only pgbouncer && break
-done
+export DEBIAN_FRONTEND=noninteractive
+apt-get update
+apt-get install -y --no-install-recommends \
+    dpkg-dev gcc make patch pkgconf libc6-dev libevent-dev libc-ares-dev libssl-dev
 
-mkdir source
+# The image's own repositories with their keys, in both formats of sources.list(5).
+cp -rL /etc/apt/sources.list.d parts
+[ ! -e /etc/apt/sources.list ] || cp /etc/apt/sources.list parts/00-main.list
+find parts -type f -exec sed -i -E 's/^\s*deb\s/deb-src /; s/^Types:.*/Types: deb-src/I' {} +
+sources() {
+    apt-get -o Dir::Etc::SourceList=/dev/null -o "Dir::Etc::SourceParts=$PWD/parts" \
+        -o "Dir::State::Lists=$PWD/lists" -o APT::Sandbox::User=root "$@"
+}
+sources update || echo "Some repositories have no source index; trying the others."
+sources source --download-only "pgbouncer=$version" || use_package "its source is unavailable"
+dpkg-source --extract pgbouncer_*.dsc source
+
 cd source
-tar -xf ../pgbouncer_*.orig.tar.gz --strip-components=1
-tar -xf ../pgbouncer_*.debian.tar.*
-grep -v '^#' debian/patches/series | while read -r name _; do
-    [ -z "$name" ] || patch -s -p1 < "debian/patches/$name"
-done
-patch -s -p1 --fuzz=0 < "$ours/hooks.patch"
+patch --force -p1 --fuzz=0 < "$ours/hooks.patch" || use_package "the patch does not apply"
 cp "$ours/hold.c" src/
 cp "$ours/hold.h" include/
 
 # gnu17: GCC 15 would read it as C23.
 ./configure --quiet --with-cares CFLAGS="-O2 -w -std=gnu17 -fstack-protector-strong" \
-    CPPFLAGS=-D_FORTIFY_SOURCE=2 LDFLAGS='-s -Wl,-z,relro,-z,now'
-make -s -j "$(nproc)" pgbouncer
+    CPPFLAGS=-D_FORTIFY_SOURCE=2 LDFLAGS='-s -Wl,-z,relro,-z,now' &&
+    make -s -j "$(nproc)" pgbouncer || use_package "the patched source does not compile"
 cp pgbouncer COPYRIGHT /pgbouncer/
+dpkg-parsechangelog -S Version > /pgbouncer/source-version

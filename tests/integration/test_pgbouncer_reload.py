@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from pgha.node.pooler.main import PGBOUNCER
+from pgha.node.pooler.program import PATCHED
 from tests.client import reload_in_handshake
 from tests.client.engine import docker
 from tests.extent import first_line
@@ -21,6 +21,6 @@ from tests.integration.image import IMAGE, PREFIX
 )
 def test_a_reload_in_the_middle_of_a_tls_handshake_costs_no_session(side, change):
     container = ("run", "--rm", "-i", f"--name={PREFIX}-reload", "--network=none", "-upostgres")
-    program = ("--entrypoint=timeout", IMAGE, "100", "python3", "-", PGBOUNCER, side, change)
+    program = ("--entrypoint=timeout", IMAGE, "100", "python3", "-", str(PATCHED), side, change)
     said = docker(*container, *program, stdin=Path(reload_in_handshake.__file__).read_text())
     assert said.split() == ["RELOAD", "answered"]

@@ -7,20 +7,21 @@ import sys
 import threading
 from typing import NoReturn
 
-from pgha.node.pooler import logins, names, pooler, stand_in
-
-# Ours, with templates/pgbouncer/hold.c; the package's, if the image was built without its source.
-PGBOUNCER, PACKAGED = "/usr/lib/pgbouncer/pgbouncer", "/usr/sbin/pgbouncer"
+from pgha.node.pooler import logins, names, pooler, program, stand_in
 
 
 def main(port: int) -> NoReturn:
     """PgBouncer becomes the main process, and gets the container's signals."""
     desk = names.listen()
     logins.forget_barred()
+    try:
+        program.record()
+    except OSError as error:  # A full disk must not keep clients out.
+        print(f"pgha: could not record PgBouncer's version: {error}", file=sys.stderr)
     if os.fork():
-        program = PGBOUNCER if os.path.exists(PGBOUNCER) else PACKAGED
-        if program == PACKAGED:
+        binary = program.PATCHED if program.PATCHED.exists() else program.PACKAGED
+        if binary == program.PACKAGED:
             print("pgha: PgBouncer lacks pgha's patch: a failure ends sessions", file=sys.stderr)
-        os.execv(program, (program, str(pooler.CONFIG)))
+        os.execv(binary, (binary, pooler.CONFIG))
     threading.Thread(target=stand_in.run, args=(port,), daemon=True).start()
     names.serve(desk)

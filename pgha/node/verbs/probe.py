@@ -15,7 +15,7 @@ from pgha.commands.postgres import copied
 from pgha.node import drains, lock, paths, pause, process, upgrade_mark
 from pgha.node.backup import keeping
 from pgha.node.errors import VerbError
-from pgha.node.pooler import pooler
+from pgha.node.pooler import pooler, program
 from pgha.node.postgres import knock, sql
 from pgha.node.postgres.disk import data, tablespaces, wal, wal_check
 from pgha.node.postgres.migrate import follow_server
@@ -151,6 +151,7 @@ def probe(*, offline: bool = False, light: bool = False, limit_s: float = PART_S
         major=upgrade_mark.major_of(paths.DATA) or (0 if offline else data.newest_major()),
         upgrade=mark,
         auto_failover=node.auto_failover,
+        pooler_program=program.recorded() if node.pooler_port else None,
     )
 
 

@@ -1,0 +1,43 @@
+"""Software on the nodes that needs an update, as far as that is known without a mirror. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+from pgha.problem import Problem
+from pgha.status.state import ClusterState
+
+UPDATE = "inv build --fresh, then inv apply"
+
+
+def of_pooler_programs(state: ClusterState) -> Iterator[Problem]:
+    """Report running poolers that lack a known security fix, or pgha's patch."""
+    reports = (node.report for node in state.answering if node.report and node.report.pooler)
+    programs = {report.node: report.pooler_program for report in reports}
+    if names := [n for n, each in programs.items() if not each or not has_login_fix(each.version)]:
+        message = (
+            f"PgBouncer on {', '.join(names)} is not known to have the fix for CVE-2026-107350, "
+            "without which any role can log in as any other. If untrusted clients could reach it, "
+            "change all passwords after the update."
+        )
+        yield Problem("pooler-vulnerable", None, message, UPDATE)
+    if names := [n for n, each in programs.items() if each and not each.patched]:
+        message = (
+            f"PgBouncer on {', '.join(names)} is running without pgha's patch: if the primary "
+            "fails, clients may be disconnected instead of waiting, and with TLS=required a reload "
+            "may crash it."
+        )
+        remedy = "make sure that applications reconnect (docs/reference/images.md)"
+        yield Problem("pooler-unpatched", None, message, remedy)
+
+
+def has_login_fix(version: str) -> bool:
+    """Tell whether a Debian version of PgBouncer has the fix for CVE-2026-107350.
+
+    "1.24.1-1+deb13u3" and "1.26.1-1" have it; "1.24.1-1+deb13u2" and "1.26.0-1" do not.
+    """
+    if backport := re.match(r"1\.24\.1-1\+deb13u(\d+)", version):
+        return int(backport[1]) >= 3
+    upstream = re.match(r"(?:\d+:)?(\d+)\.(\d+)\.(\d+)", version)
+    return upstream is not None and tuple(map(int, upstream.groups())) > (1, 26, 0)

@@ -1,0 +1,64 @@
+"""The programs that the image compiles have all of Debian's fixes."""
+
+import pytest
+
+from pgha.hosts.local import LocalHost
+from pgha.images import inputs, on_host
+from pgha.provision.templating import text_of
+from tests.client.client import docker
+from tests.extent import first_line
+from tests.integration.image import IMAGE, PREFIX, VERSION
+from tests.integration.real_cluster import RealCluster
+
+
+def inside(script, image=IMAGE):
+    return docker("run", "--rm", "--entrypoint", "sh", image, "-euc", script, timeout_s=600)
+
+
+@first_line
+def test_pgbouncer_is_compiled_from_the_source_of_the_installed_package():
+    installed = inside("dpkg-query -W -f '${source:Version}' pgbouncer")
+    assert inside("cat /usr/lib/pgbouncer/source-version").strip() == installed
+    # The message came with the update of 3 December 2026.
+    fixed = inside("grep -rl 'realloc new_alloc' /usr/sbin/pgbouncer /usr/lib/pgbouncer").split()
+    assert "/usr/sbin/pgbouncer" in fixed
+    assert "/usr/lib/pgbouncer/pgbouncer" in fixed or VERSION != "17"
+
+
+@pytest.fixture
+def altered(tmp_path, monkeypatch):
+    """Yield a cluster, and a function that builds its image with one template changed."""
+    name = f"{PREFIX}-altered"
+    cluster = RealCluster("altered", tmp_path, DOCKER_HUB_IMAGE_NAME=name, POOLER_PORT="6432")
+
+    def build(file, old, new):
+        assert old in text_of(file)
+        changed = {file: text_of(file).replace(old, new)}
+        monkeypatch.setattr(inputs, "text_of", lambda name: changed.get(name) or text_of(name))
+        printed = []
+        on_host.build(LocalHost(), cluster.settings, printed.append)
+        return "\n".join(printed)
+
+    yield cluster, build
+    cluster.tear_down()
+    docker("image", "rm", inputs.image_name(cluster.settings), check=False)
+
+
+def test_poolers_run_the_package_if_the_patch_does_not_apply(altered):
+    cluster, build = altered
+    assert "the patch does not apply" in build("pgbouncer/hooks.patch", "load_config", "gone")
+    cluster.inv("init")
+    cluster.client.start()
+    assert [p["code"] for p in cluster.becomes("healthy")["problems"]] == ["pooler-unpatched"]
+    uri = f"host={cluster.client.topology.pooler_alias} port=6432 user=postgres dbname=postgres"
+    with cluster.client.writing(door=False, uri=uri) as writer:
+        cluster.inv("failover")
+    assert not cluster.client.lost(writer.written, door=False)
+
+
+def test_no_other_source_is_taken_if_that_of_the_package_is_unavailable(altered):
+    cluster, build = altered
+    printed = build("pgbouncer/build.sh", "${source:Version}", "${source:Version}+unpublished")
+    assert "its source is unavailable" in printed
+    files = inside("ls /usr/lib/pgbouncer", inputs.image_name(cluster.settings))
+    assert files.split() == ["source-version"]

@@ -1,0 +1,39 @@
+"""What `status` says about outdated software."""
+
+from dataclasses import replace
+
+import pytest
+
+from pgha.node.report import PoolerProgram
+from pgha.status.document import status_of
+from tests.unit.builders import cluster, primary, standby, witness
+
+HEALTHY = cluster(primary("node-0"), standby("node-1"), witness("node-2"))
+
+
+def reporting(**fields):
+    node = HEALTHY.node("node-1")
+    return HEALTHY.with_nodes(replace(node, report=replace(node.report, **fields)))
+
+
+@pytest.mark.parametrize(
+    ("program", "codes"),
+    [
+        (None, ["pooler-vulnerable"]),
+        (PoolerProgram("1.24.1-1", True), ["pooler-vulnerable"]),
+        (PoolerProgram("1.24.1-1+deb13u2", True), ["pooler-vulnerable"]),
+        (PoolerProgram("1.24.1-1+deb13u3", True), []),
+        (PoolerProgram("1.24.1-1+deb13u10", True), []),
+        (PoolerProgram("1.26.0-1", False), ["pooler-vulnerable", "pooler-unpatched"]),
+        (PoolerProgram("1.26.1-1.pgdg13+1", False), ["pooler-unpatched"]),
+    ],
+)
+def test_a_pooler_is_judged_by_the_program_that_it_runs(program, codes):
+    status = status_of(reporting(pooler=True, pooler_program=program))
+    assert [problem.code for problem in status.problems] == codes
+    assert all("PgBouncer on node-1 " in problem.message for problem in status.problems)
+    assert status.verdict == "healthy"
+
+
+def test_an_old_image_without_poolers_is_not_called_vulnerable():
+    assert not status_of(HEALTHY).problems
