@@ -24,7 +24,10 @@ BASE_LABEL = "io.pgha.base"
 SUITES = {17: "trixie", 18: "forky"}
 # PGPOOL_SUITE=auto: Pgpool-II is built from these files of templates/pgpool.
 AUTO = "auto"
-_PGPOOL_SOURCES = ("build.sh", "hooks.patch", "balancing.patch", "startup.c", "login.c", "relay.c")
+_PGPOOL_SOURCES = (
+    *("build.sh", "hooks.patch", "balancing.patch", "safety.patch"),
+    *("startup.c", "login.c", "relay.c"),
+)
 _PGBOUNCER_SOURCES = ("build.sh", "hooks.patch", "hold.c", "hold.h")
 
 # A change of these tables is no reason for a new image.

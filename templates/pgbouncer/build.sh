@@ -1,6 +1,7 @@
 # Builds PgBouncer with pgha's patch into /pgbouncer, from the source of the installed package.
 # Any other source could lack a security fix that the package has. So if this one is unavailable
 # or does not build, /pgbouncer stays empty and poolers run the package (docs/reference/images.md).
+# Tests set SANITIZE to compiler flags.
 set -eu
 
 ours=$(dirname "$0")
@@ -36,8 +37,11 @@ cp "$ours/hold.c" src/
 cp "$ours/hold.h" include/
 
 # gnu17: GCC 15 would read it as C23.
-./configure --quiet --with-cares CFLAGS="-O2 -w -std=gnu17 -fstack-protector-strong" \
-    CPPFLAGS=-D_FORTIFY_SOURCE=2 LDFLAGS='-s -Wl,-z,relro,-z,now' &&
-    make -s -j "$(nproc)" pgbouncer || use_package "the patched source does not compile"
+flags="-O2 -Wall -Wextra -std=gnu17 -fstack-protector-strong ${SANITIZE:--D_FORTIFY_SOURCE=2 -s}"
+./configure --quiet --with-cares CFLAGS="$flags" LDFLAGS=-Wl,-z,relro,-z,now &&
+    make -s -j "$(nproc)" pgbouncer 2> compiler.log ||
+    use_package "the patched source does not compile"
+# A test wants this file empty.
+sed -n '/hold\.[ch]:.*warning:/p' compiler.log > /pgbouncer/warnings
 cp pgbouncer COPYRIGHT /pgbouncer/
 dpkg-parsechangelog -S Version > /pgbouncer/source-version

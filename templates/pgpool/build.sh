@@ -1,48 +1,74 @@
-# Builds Pgpool-II from Debian 13's source with pgha's patches, into /pgpool.
-# docs/reference/images.md says why. The checksum fixes the source, whichever place gives it.
+# Builds Pgpool-II into /pgpool from Debian 13's newest source, security updates included, with
+# pgha's patches (docs/reference/images.md). Tests set SANITIZE to compiler flags.
 set -eu
 
-version=4.6.1
-sha256=0f8805d93bc40002c8019dc40ae03a71a3d144bd39f3dffe6fa01f7fc19bb8e8
 # The fourth number of the version. It rises with each change of these files.
-revision=1
+revision=2
 ours=$(dirname "$0")
+mkdir -p /pgpool/bin /tmp/pgpool/lists/partial
+cd /tmp/pgpool
+
+fail() {
+    echo "Cannot build Pgpool-II: $1." >&2
+    echo "$2" >&2
+    exit 1
+}
 
 export DEBIAN_FRONTEND=noninteractive
 apt-get update
-apt-get install -y --no-install-recommends \
-    ca-certificates gcc make patch bison flex libc6-dev libcrypt-dev libpq-dev libssl-dev
+apt-get install -y --no-install-recommends dpkg-dev gcc make patch autoconf automake libtool \
+    bison flex libc6-dev libcrypt-dev libpq-dev libssl-dev
 
-file=pool/main/p/pgpool2/pgpool2_$version.orig.tar.gz
-mirrors=$(apt-get indextargets --format '$(REPO_URI)' 'Created-By: Packages' | uniq)
-for place in $(printf "%s$file " $mirrors http://deb.debian.org/debian/) \
-    "https://www.pgpool.net/source/pgpool-II-$version.tar.gz" ""; do
-    if [ -z "$place" ]; then
-        echo "No mirror of the base has $file." >&2
-        echo "PGPOOL_SUITE=forky takes Debian testing's Pgpool-II instead; docs/reference/images.md." >&2
-        exit 1
-    fi
-    /usr/lib/apt/apt-helper download-file "$place" /tmp/source.tar.gz "SHA256:$sha256" && break
-done
+sources() {
+    apt-get -o "Dir::Etc::SourceList=$PWD/sources.list" -o Dir::Etc::SourceParts=- \
+        -o "Dir::State::Lists=$PWD/lists" -o APT::Sandbox::User=root "$@"
+}
 
-mkdir -p /tmp/source /pgpool/bin
-cd /tmp/source
-tar -xf /tmp/source.tar.gz --strip-components=1
-cat "$ours"/*.patch | patch -p1 --fuzz=0
+# The base may be another release than Debian 13. Its own mirrors come first.
+add_suite() {
+    for mirror in $(apt-get indextargets --format '$(REPO_URI)' "Label: $2" | uniq) "$3"; do
+        echo "deb-src [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror $1 main" \
+            >> sources.list
+        sources update --error-on=any && return
+        sed -i '$d' sources.list
+    done
+    fail "no mirror has the source index of $1" "Check that this host can reach $3."
+}
+add_suite trixie Debian http://deb.debian.org/debian
+add_suite trixie-security Debian-Security http://security.debian.org/debian-security
+sources source --download-only pgpool2 ||
+    fail "its newest source could not be downloaded" "Check the mirror, and build again."
+# Where doctor looks for a newer version. A mirror's URL may contain a password.
+(umask 077 && sed 's/^deb-src/deb/' sources.list > /pgpool/sources.list)
+
+dpkg-source --extract pgpool2_*.dsc source
+cd source
+version=$(dpkg-parsechangelog -S Version)
+cat "$ours"/*.patch | patch --silent --force -p1 --fuzz=0 ||
+    fail "pgha's patches conflict with Debian's source $version" \
+        "Upgrade pgha, and build again. Running nodes are unchanged."
 mkdir src/include/pgha
 cp "$ours"/*.c src/include/pgha/
 
-# gnu17: GCC 15 would read it as C23. Its configure does not ask for the order of bytes.
-flags="-w -std=gnu17 -fno-strict-aliasing -fwrapv -fstack-protector-strong"
-! gcc -dM -E - < /dev/null | grep -q '__BYTE_ORDER__ __ORDER_BIG' || flags="$flags -DWORDS_BIGENDIAN"
+# Debian patches configure.ac. gnu17: GCC 15 would read it as C23.
+autoreconf --force --install --warnings=none
+flags="-O1 -Wall -Wextra -std=gnu17 -fno-strict-aliasing -fwrapv -fstack-protector-strong"
 ./configure --quiet --with-openssl --disable-shared --disable-rpath --disable-dependency-tracking \
-    --sysconfdir=/etc/pgpool2 CFLAGS="-O1 $flags" CPPFLAGS=-D_FORTIFY_SOURCE=2 \
-    LDFLAGS='-s -Wl,-z,relro,-z,now'
-sed -i "s/VERSION \"$version\"/VERSION \"$version.$revision\"/" src/include/config.h
+    --sysconfdir=/etc/pgpool2 CFLAGS="$flags ${SANITIZE:--D_FORTIFY_SOURCE=2 -s}" \
+    LDFLAGS=-Wl,-z,relro,-z,now
+sed -i -E "s/^(#define (PACKAGE_)?VERSION \"[0-9.]+)\"/\1.$revision\"/" src/include/config.h
 sed -i 's/^SUBDIRS = .*/SUBDIRS = pcp pgmd5 pgenc/' src/tools/Makefile
-make -s -j "$(nproc)" -C src LIBTOOLFLAGS=--silent
+if ! make -s -j "$(nproc)" -C src LIBTOOLFLAGS=--silent 2> compiler.log; then
+    grep -iE 'error|undefined' compiler.log | tail -n 8 >&2
+    fail "Debian's source $version did not compile with pgha's patches" \
+        "Check disk space and memory; otherwise upgrade pgha, and build again."
+fi
+# A test wants this file empty. -Werror would let a newer compiler block a security update.
+sed -n '/pgha\/.*warning:/p' compiler.log > /pgpool/warnings
+
 cp src/pgpool src/tools/pgenc/pg_enc src/tools/pgmd5/pg_md5 /pgpool/bin/
 for name in $(find src/tools/pcp -maxdepth 1 -name 'pcp_*' -type f -executable); do
     cp "$name" /pgpool/bin/
 done
 cp COPYING /pgpool/
+echo "$version" > /pgpool/source-version

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 
+from pgha.waiting import wait_until
 from tests.client.client import docker
 from tests.extent import first_line
 
@@ -147,3 +148,49 @@ def test_a_client_that_asks_for_a_newer_protocol_is_offered_the_old_one(cluster)
     offered = first_words(cluster, "postgres", "_pq_.new", "on", tls=True, minor=2)
     assert offered == f"v {3 << 16} b'_pq_.new\\x00' {SCRAM}"
     assert first_words(cluster, "postgres", "a name without a value", tls=True) == REFUSED
+
+
+# Stalls at each stage of a login at once. Prints the stages whose connection the server closed,
+# then whether a session that had logged in before them still works.
+STALLS = """
+import psycopg, socket, ssl, struct, sys, time
+from concurrent.futures import ThreadPoolExecutor
+TLS, GSS = (struct.pack("!IHH", 8, 1234, code) for code in (5679, 5680))
+def stall(stage):
+    line, end = socket.create_connection(("node-1", 5432), 100), time.monotonic() + 100
+    if "tls" in stage:
+        line.sendall(TLS)
+        assert line.recv(1) == b"S"
+        if stage != "tls":
+            line = ssl._create_unverified_context().wrap_socket(line)
+    if ":" in stage:
+        hello = b"user\\0%b\\0\\0" % stage.split(":")[1].encode()
+        line.sendall(struct.pack("!IHH", len(hello) + 8, 3, 0) + hello)
+        assert line.recv(999)[:1] == b"R"
+    try:
+        while time.monotonic() < end:
+            if stage == "gss":
+                time.sleep(7)
+                line.sendall(GSS)
+            if not line.recv(999):
+                return stage
+    except ConnectionError:
+        return stage
+session = psycopg.connect(sys.argv[1], connect_timeout=20, tcp_user_timeout=0)
+print(*ThreadPoolExecutor(9).map(stall, sys.argv[2:]), *session.execute("SELECT 'alive'").fetchone())
+"""  # noqa: E501
+
+
+def test_a_login_that_stalls_at_any_stage_frees_its_slot(cluster):
+    def slots():
+        return cluster.client.psql("SHOW pool_processes").count("Wait for connection")
+
+    stages = ("silent", "gss", "tls", "plain:postgres", "tls:postgres", "tls:stranger")
+    cluster.client.where = "host=node-1"
+    try:
+        before = slots()
+        words = ("exec", "-i", cluster.client.name, "python3", "-", cluster.client.conninfo())
+        assert docker(*words, *stages, stdin=STALLS).split() == [*stages, "alive"]
+        wait_until(lambda: slots() >= before > 0, timeout_s=30, what="all slots are free")
+    finally:
+        cluster.client.where = ""

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import pytest
 
+from pgha.commands.pgpool import PID_FILE
 from pgha.waiting import wait_until
 from tests.client.client import docker
 from tests.extent import everything, first_line
@@ -35,6 +36,14 @@ def rest():
 OK, ROWS = "COMMAND_OK ", "TUPLES_OK "
 
 
+def wait_for_standby(cluster):
+    wait_until(
+        lambda: cluster.client.psql("SHOW pool_nodes").count("|5433|up|") == 2,
+        timeout_s=TALK_S,
+        what="the standby is attached",
+    )
+
+
 @pytest.fixture(scope="module")
 def balanced(tmp_path_factory):
     made = RealCluster("balanced", tmp_path_factory.mktemp("balanced"))
@@ -43,11 +52,7 @@ def balanced(tmp_path_factory):
         made.change(READ_BALANCE="on")
         made.inv("apply")
         made.client.start()
-        wait_until(
-            lambda: made.client.psql("SHOW pool_nodes").count("|5433|up|") == 2,
-            timeout_s=TALK_S,
-            what="the standby is attached",
-        )
+        wait_for_standby(made)
         yield made
     finally:
         made.tear_down()
@@ -223,3 +228,28 @@ def test_reads_go_to_the_standby_too_if_that_is_asked_for(balanced):
 
     seen = set()
     wait_until(reached, timeout_s=TALK_S, what="both nodes answer reads")
+
+
+def test_a_session_with_prepared_statements_ends_cleanly_if_its_backend_is_terminated(balanced):
+    """Pgpool-II 4.6.1 used freed memory here, which test_sanitized.py would report."""
+    script = """
+said(conn.prepare(b"kept", b"SELECT 1")); said(conn.exec_prepared(b"kept", None))
+direct = pq.PGconn.connect(sys.argv[1].encode() + b" host=node-0 port=5433")
+said(direct.exec_(b"SELECT pg_terminate_backend(%d, 20000)" % conn.backend_pid))
+print(pq.ExecStatus(conn.exec_prepared(b"kept", None).status).name)
+"""
+    for _ in range(4):
+        assert talk(balanced, script) == [OK, ROWS, ROWS, "FATAL_ERROR"]
+    assert "segmentation fault" not in balanced.said()
+
+
+def test_pgpool_shuts_down_at_a_signal_and_is_started_again(cluster):
+    node = cluster.container("node-2")
+    pid = docker("exec", node, "cat", str(PID_FILE)).strip("\0\n")
+    docker("exec", "-u", "postgres", node, "bash", "-c", f"kill -INT {pid}")
+    wait_until(
+        lambda: "Pgpool-II system is shutdown" in cluster.said(),
+        timeout_s=TALK_S,
+        what="Pgpool-II has shut down",
+    )
+    cluster.at_home()
