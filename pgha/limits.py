@@ -32,6 +32,8 @@ VERIFY_PAUSE_S = 0.05
 AT_REST_S = 15.0
 # One question of `doctor`: it looks at what may be broken, and waits for no one for long.
 DOCTOR_S = 10.0
+# `doctor` downloads about 10 MB of package lists.
+MIRROR_S = 90.0
 # `new` asks this machine's Docker for its networks, and does without them after that.
 GLANCE_S = 3.0
 # A node's journal: two files of a megabyte.

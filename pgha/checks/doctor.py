@@ -41,6 +41,7 @@ def checkup(facts: Facts) -> Checkup:
             *_passwords(facts),
             *facts.repository,
             *facts.drifted,
+            *facts.updates,
             *(finding for node in facts.nodes for finding in _node(facts, node)),
             *_outside(facts),
             *_letters(facts),

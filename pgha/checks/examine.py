@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from typing import TypeVar
 
 from pgha.checks.drift import Held, ask_held, expected, fitted, parse_held
 from pgha.checks.facts import Facts, HostFacts, NodeFacts
+from pgha.checks.image_age import image_age
 from pgha.checks.letters import ask_letters
 from pgha.checks.networks import network_obstacles
 from pgha.checks.outside import knock
 from pgha.checks.repository import of_key, of_sharing
 from pgha.checks.repository_survey import look_at_sharing, try_key
 from pgha.checks.survey import survey
+from pgha.checks.updates import ask_updates, of_updates, unchecked
 from pgha.checks.vitals import Vitals, ask_vitals, parse_vitals
 from pgha.commands.base import Command
 from pgha.commands.docker_answers import EngineInfo
@@ -22,7 +24,7 @@ from pgha.errors import Failed, PghaError
 from pgha.hosts.engine import ask_engine, image_of
 from pgha.hosts.host import Host
 from pgha.hosts.reach import Reach
-from pgha.limits import DOCKER_S, DOCTOR_S
+from pgha.limits import DOCKER_S, DOCTOR_S, MIRROR_S
 from pgha.problem import Problem
 from pgha.provision.backups import backup_directory
 from pgha.provision.container import Provision, unit_name
@@ -70,7 +72,7 @@ def examine(reach: Reach, provision: Provision, state: ClusterState) -> Facts:
         verdict=verdict.value,
         problems=problems,
         drifted=tuple(of_images(state)),
-        news=tuple(news(state)),
+        news=(*news(state), *image_age(reach, state)),
         networks=_tried(lambda: _networks(reach, provision)) if _all_look(hosts) else None,
         ascii_only=_of_primary(reach, state, ask_letters(provision.settings), _lines),
         mis_sorted=_of_primary(
@@ -78,7 +80,27 @@ def examine(reach: Reach, provision: Provision, state: ClusterState) -> Facts:
         ),
         outside=knock(provision, [topology.node(n.name) for n in at_work]),
         repository=_repository(reach, provision, state, hosts),
+        updates=tuple(dict.fromkeys(_updates(reach, provision, state, hosts))),
     )
+
+
+def _updates(
+    reach: Reach, provision: Provision, state: ClusterState, hosts: list[HostFacts]
+) -> Iterator[Problem]:
+    """Compare each image that a node runs, or would be created from, on the first host with it."""
+    if not provision.settings.update_check:
+        return
+    tagged = {h.name: h.image_id for h in hosts if isinstance(h.engine, EngineInfo)}
+    images = {n.image_id or tagged[n.host]: n for n in reversed(state.nodes) if n.host in tagged}
+    images.pop("", None)
+    for image, node in images.items():
+        host = reach.host(node.name)
+        try:
+            answer = host.run(ask_updates(image), timeout_s=MIRROR_S + DOCKER_S, check=False)
+        except PghaError as error:
+            yield unchecked(node.host, error.message)
+        else:
+            yield of_updates(node.host, answer.status, answer.stdout)
 
 
 def _repository(

@@ -62,6 +62,7 @@ class Facts:
     mis_sorted: databases whose indexes were made with other libraries.
     outside: of each node that runs and has published ports, those that do not answer us, and why.
     repository: whether the hosts share BACKUP_REPO, and whether BACKUP_KEY opens it.
+    updates: what the package mirror has for the images.
     """
 
     cluster: str
@@ -80,6 +81,7 @@ class Facts:
     mis_sorted: tuple[str, ...] = ()
     outside: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     repository: tuple[Problem, ...] = ()
+    updates: tuple[Problem, ...] = ()
 
     @property
     def exists(self) -> bool:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+# When the image's packages were downloaded, in seconds since 1970.
+PACKAGES_DATE = Path("/etc/pgha-packages-date")
 CONFIG = Path("/etc/pgpool2/pgha")
 NODE = CONFIG / "node.json"
 STATE = CONFIG / "state.json"

@@ -492,7 +492,8 @@ class Report:
     knows_maintenance: its image knows `pause`, `drain`, PREFER and NEVER_PRIMARY. major:
     PostgreSQL's version, by its data or else by its image; 0: not known, or an older image.
     auto_failover: as AUTO_FAILOVER; an older image does not tell that it is off.
-    pooler_program: None without a pooler, or with an older image.
+    pooler_program: None without a pooler, or with an older image. packages_date: when the image's
+    packages were downloaded, in seconds since 1970; None with an older image.
     """
 
     node: str
@@ -534,6 +535,7 @@ class Report:
     upgrade: Upgrade | None = None
     auto_failover: bool = True
     pooler_program: PoolerProgram | None = None
+    packages_date: float | None = None
 
 
 def to_json(value: Any) -> Any:

@@ -42,7 +42,7 @@ _ELSEWHERE = frozenset(
         *("compose_http_timeout", "machine_storage_path", "swarm_interface"),
         *("ssh_config", "ssh_known_hosts", "ssh_connect_timeout"),
         *(f"{birth.lower()}_ssh" for birth in BIRTHS),
-        *("leaving_ssh", "secrets_command"),
+        *("leaving_ssh", "secrets_command", "update_check"),
         *("postgres_locale", "postgres_locale_provider"),
         # What stands in that file counts.
         "postgresql_conf",

@@ -433,6 +433,11 @@ class Settings:
     docker_hub_image_version: str = variable(
         kinds.IMAGE_TAG, "latest", "The published image's tag."
     )
+    update_check: bool = variable(
+        kinds.ON_OFF,
+        "on",
+        "Whether doctor asks the package mirror for pending security updates.",
+    )
     image_distribution: ImageDistribution = variable(
         kinds.choice(ImageDistribution),
         "registry",

@@ -3,12 +3,30 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 from pgha.problem import Problem
 from pgha.status.state import ClusterState
 
 UPDATE = "inv build --fresh, then inv apply"
+OLD_DAYS = 60
+
+
+def packages_dates(state: ClusterState) -> dict[str, float]:
+    """Return when each node's packages were downloaded, if it reports that."""
+    reports = (node.report for node in state.answering if node.report)
+    return {each.node: each.packages_date for each in reports if each.packages_date is not None}
+
+
+def of_image_age(dates: Mapping[str, float], now: float) -> Iterator[Problem]:
+    """Report nodes whose packages are older than OLD_DAYS. Times are seconds since 1970."""
+    days = {name: (now - date) / 86_400 for name, date in dates.items()}
+    if names := [name for name, age in days.items() if age > OLD_DAYS]:
+        message = (
+            f"The image on {', '.join(names)} is {int(max(days.values()))} days old, and probably "
+            "lacks security updates."
+        )
+        yield Problem("image-old", None, message, UPDATE)
 
 
 def of_pooler_programs(state: ClusterState) -> Iterator[Problem]:

@@ -14,6 +14,7 @@ SOURCE = {
     "DOCKER_HUB_IMAGE": "false",
     "DOCKER_HUB_IMAGE_NAME": os.environ.get("PGHA_TEST_IMAGE", "pgha/postgres-cluster"),
     "POSTGRES_VERSION": os.environ.get("PGHA_TEST_POSTGRES_VERSION", "17"),
+    "UPDATE_CHECK": "off",
 }
 VERSION = SOURCE["POSTGRES_VERSION"]
 IMAGE = image_name(parse("", source="-", environ=SOURCE))

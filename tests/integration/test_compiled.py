@@ -2,6 +2,7 @@
 
 import pytest
 
+from pgha.errors import Failed
 from pgha.hosts.local import LocalHost
 from pgha.images import inputs, on_host
 from pgha.provision.templating import text_of
@@ -62,3 +63,25 @@ def test_no_other_source_is_taken_if_that_of_the_package_is_unavailable(altered)
     assert "its source is unavailable" in printed
     files = inside("ls /usr/lib/pgbouncer", inputs.image_name(cluster.settings))
     assert files.split() == ["source-version"]
+
+
+def test_a_conflict_with_debians_pgpool_fails_the_build(altered):
+    _, build = altered
+    with pytest.raises(Failed) as failure:
+        build("pgpool/hooks.patch", "static int opt_sort", "static int renamed")
+    assert "patches conflict with Debian's source 4.6." in " ".join(failure.value.details)
+
+
+@first_line
+def test_no_compiled_program_is_older_than_its_package_on_the_mirror():
+    """If this fails for an image that was built a while ago, run `inv build --fresh`."""
+    inside("dpkg --validate-version $(cat /usr/lib/pgpool/source-version)")
+    rows = [line.split() for line in inside(text_of("updates.sh")).splitlines()]
+    assert rows
+    assert [row for row in rows if row[1] in ("pgbouncer", "pgpool2")] == []
+
+
+@first_line
+def test_our_c_compiles_without_warnings():
+    assert inside("cat /usr/lib/pgpool/warnings") == ""
+    assert inside("cd /usr/lib/pgbouncer; test ! -e pgbouncer || cat warnings") == ""

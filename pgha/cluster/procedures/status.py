@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from dataclasses import replace
 
+from pgha.checks.image_age import image_age
 from pgha.cluster.context import Context
 from pgha.cluster.env_source import exposures
 from pgha.provision.fingerprint import fingerprint
@@ -27,5 +28,6 @@ def status(context: Context, *, patient: bool) -> Status:
         *unapplied(seen.state, fingerprint(settings, access.provision.server.text)),
         *of_passwords(seen.state, own),
         *of_certificates(seen.state, time.time()),
+        *image_age(access.reach, seen.state),
     )
     return replace(seen, problems=(*seen.problems, *news))

@@ -16,6 +16,7 @@ from pgha.status.certificates import of_certificates
 from pgha.status.document import Status, status_of
 from pgha.status.drains import drained
 from pgha.status.state import ClusterState, ContainerStatus, NodeState
+from pgha.status.updates import of_image_age, packages_dates
 
 # By node: when its report was made, by a monotonic clock, and the report.
 Reports = Mapping[str, tuple[float, Report]]
@@ -86,7 +87,8 @@ def judged(topology: Topology, reports: Reports, me: str, env: str, now: float) 
     """Judge these reports as `status` does; the advice is as the cluster's operators type it."""
     state = ClusterState(topology, tuple(_seen(topology, n, reports, me) for n in topology.nodes))
     seen = status_of(state)
-    problems = (*seen.problems, *of_certificates(state, now))
+    aged = of_image_age(packages_dates(state), now)
+    problems = (*seen.problems, *of_certificates(state, now), *aged)
     told = (
         replace(p, message=typed(p.message, env), remedy=typed(p.remedy, env)) for p in problems
     )

@@ -152,6 +152,7 @@ def probe(*, offline: bool = False, light: bool = False, limit_s: float = PART_S
         upgrade=mark,
         auto_failover=node.auto_failover,
         pooler_program=program.recorded() if node.pooler_port else None,
+        packages_date=None if offline else _packages_date(),
     )
 
 
@@ -388,6 +389,14 @@ def _pgpool(more_s: float) -> Door:
     from pgha.node.pgpool import pgpool
 
     return pgpool.backends(pgpool.PCP_TRIES_S + more_s)
+
+
+def _packages_date() -> float | None:
+    """Docker's cache can give a new image old packages, so its creation time would not do."""
+    try:
+        return float(paths.PACKAGES_DATE.read_text())
+    except (OSError, ValueError):
+        return None
 
 
 def _restored_to() -> str:

@@ -6,6 +6,7 @@ import pytest
 
 from pgha.node.report import PoolerProgram
 from pgha.status.document import status_of
+from pgha.status.updates import of_image_age, packages_dates
 from tests.unit.builders import cluster, primary, standby, witness
 
 HEALTHY = cluster(primary("node-0"), standby("node-1"), witness("node-2"))
@@ -37,3 +38,9 @@ def test_a_pooler_is_judged_by_the_program_that_it_runs(program, codes):
 
 def test_an_old_image_without_poolers_is_not_called_vulnerable():
     assert not status_of(HEALTHY).problems
+
+
+@pytest.mark.parametrize(("days", "codes"), [(-1, []), (60, []), (61, ["image-old"])])
+def test_an_image_is_old_after_60_days(days, codes):
+    dates = packages_dates(reporting(packages_date=0.0))
+    assert [problem.code for problem in of_image_age(dates, days * 86_400)] == codes

@@ -1,0 +1,63 @@
+"""An image's packages compared with the mirror: the command, and what its answer means. Pure."""
+
+from __future__ import annotations
+
+import re
+
+from pgha.checks.findings import fine, warning
+from pgha.commands import docker
+from pgha.commands.base import Command
+from pgha.limits import MIRROR_S
+from pgha.problem import Problem
+from pgha.provision.templating import text_of
+from pgha.status.updates import UPDATE
+
+# Debian ships some of their security fixes only in point releases, and PGDG has no security suite.
+_SERVERS = re.compile(r"postgresql-\d+|pgbouncer|pgpool2")
+# Exit statuses of templates/updates.sh and of timeout(1). apt's own words could name a private URL.
+_FAILURES = {69: "a package mirror is unreachable", 124: f"timed out after {MIRROR_S:.0f} s"}
+
+
+def ask_updates(image: str) -> Command:
+    """Return the command that compares an image of any release, in a temporary container."""
+    words = ("timeout", f"{MIRROR_S:.0f}", "sh", "-c", text_of("updates.sh"))
+    return docker.run_helper(image, words, labels={}, network="bridge")
+
+
+def of_updates(host: str, status: int, output: str) -> Problem:
+    """Judge that command's answer.
+
+    "update openssl 3.5.1-1 3.5.1-1+deb13u1 trixie-security/main" is a warning that names openssl.
+    """
+    if status:
+        return unchecked(host, _FAILURES.get(status, f"the check exited with code {status}"))
+    rows = [line.split() for line in output.splitlines() if line.strip()]
+    # apt lists a package's newest version first.
+    updates = [row[1:] for row in reversed(rows) if row[0] == "update"]
+    versions = {name: f"{name} {new} (installed: {old})" for name, old, new, _ in updates}
+    security = {name for name, _, _, suite in updates if "-security" in suite}
+    # Without a security suite, as in Debian testing, any update may be a security update.
+    is_marked = any(row[0] == "suite" and "-security" in row[1] for row in rows)
+    others = {name for name in versions if _SERVERS.fullmatch(name) or not is_marked} - security
+    groups = (
+        ("Security updates are pending", security),
+        ("Updates that may contain security fixes are pending", others),
+    )
+    sentences = [
+        f"{title}: {', '.join(versions[name] for name in sorted(names))}."
+        for title, names in groups
+        if names
+    ]
+    if sentences:
+        return warning("updates", None, " ".join(sentences), UPDATE)
+    if not is_marked:
+        message = "The image's repositories include no security suite, so fixes may arrive late."
+        return warning("updates", None, message, "See docs/reference/images.md.")
+    return fine("updates", None, "No security updates are pending for the image.")
+
+
+def unchecked(host: str, reason: str) -> Problem:
+    """Return the finding for a comparison that failed."""
+    message = f"Could not check for security updates: {reason.rstrip('.')}."
+    remedy = "Let containers on this host reach the package mirror, or set UPDATE_CHECK=off."
+    return warning("updates", host, message, remedy)

@@ -1,0 +1,80 @@
+"""`doctor` and `status` on images that are behind a real apt repository inside the image."""
+
+import pytest
+
+from pgha.images.inputs import image_name
+from tests.client.engine import docker
+from tests.extent import first_line
+from tests.integration.image import IMAGE, PREFIX
+from tests.integration.real_cluster import RealCluster
+
+SUITES = ("stable", "stable-security")
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    name = f"{PREFIX}-updates"
+    made = RealCluster("updates", tmp_path, DOCKER_HUB_IMAGE_NAME=name, UPDATE_CHECK="on")
+    yield made
+    made.tear_down()
+    docker("image", "rm", image_name(made.settings))
+
+
+def build(cluster, *, stable=(), security=(), mirror="file:/mirror", run="true"):
+    """Build the cluster's image with a mirror that offers these `name=version` packages."""
+    context = cluster.directory / "context"
+    architecture = docker("image", "inspect", "-f", "{{.Architecture}}", IMAGE).strip()
+    for suite, packages in zip(SUITES, (stable, security), strict=True):
+        folder = context / f"dists/{suite}/main/binary-{architecture}"
+        folder.mkdir(parents=True, exist_ok=True)
+        entry = "Package: {}\nVersion: {}\nArchitecture: {}\nFilename: x.deb\nSize: 1\n\n"
+        entries = (entry.format(*each.split("="), architecture) for each in packages)
+        (folder / "Packages").write_text("".join(entries))
+    (context / "list").write_text("".join(f"deb [trusted=yes] {mirror} {s} main\n" for s in SUITES))
+    (context / "Dockerfile").write_text(
+        f"FROM {IMAGE}\nCOPY . /mirror/\n"
+        f"RUN tee /etc/apt/sources.list /usr/lib/pgpool/sources.list < /mirror/list && {run}\n"
+    )
+    docker("build", "-q", "-t", image_name(cluster.settings), str(context))
+
+
+def updates(cluster, **environ):
+    findings = cluster.inv("doctor", "--json", environ=environ).json["findings"]
+    return [finding for finding in findings if finding["check"] == "updates"]
+
+
+@first_line
+def test_doctor_names_pending_security_updates_and_the_commands_that_install_them(cluster):
+    build(
+        cluster,
+        stable=("zstd=99", "socat=99", "pgbouncer=99"),
+        security=("socat=98", "pgpool2=4.6.1-99", "tini=0.1"),
+    )
+    (found,) = updates(cluster)
+    security, others = found["message"].split(". ")
+    assert "pgpool2 4.6.1-99 (installed: 4.6.1-" in security
+    assert "socat 99" in security
+    assert "pgbouncer 99" in others
+    assert not [name for name in ("zstd", "tini") if name in found["message"]]
+    assert found["remedy"] == f"inv build --fresh -e {cluster.env}, then inv apply -e {cluster.env}"
+
+
+def test_an_unreachable_mirror_is_not_taken_for_no_updates(cluster):
+    build(cluster, mirror="http://user:hunter2@127.0.0.1:1/")
+    (found,) = updates(cluster)
+    assert found["level"] == "warning"
+    assert found["message"].endswith("a package mirror is unreachable.")
+    assert updates(cluster, UPDATE_CHECK="off") == []
+
+
+def test_an_outdated_image_is_reported_until_the_nodes_run_a_new_one(cluster):
+    build(cluster, security=("socat=99",), run="date -d -61days +%s > /etc/pgha-packages-date")
+    cluster.inv("init")
+    (problem,) = cluster.becomes("healthy")["problems"]
+    assert problem["code"] == "image-old"
+    assert "is 61 days old" in problem["message"]
+    build(cluster)
+    assert [found["level"] for found in updates(cluster)] == ["warning"]
+    cluster.inv("apply")
+    assert [found["level"] for found in updates(cluster)] == ["fine"]
+    assert cluster.becomes("healthy")["problems"] == []
