@@ -21,6 +21,7 @@ from pgha.operations.execute import Outcome, StepDone, after, execute, unseen
 from pgha.operations.packages import together
 from pgha.operations.plan import Plan
 from pgha.operations.units import look_at_units, units
+from pgha.settings.variables import Settings
 from pgha.status.state import ClusterState, ContainerStatus
 from pgha.waiting import Deadline
 
@@ -60,6 +61,15 @@ def _look(context: Context, data: bool) -> Removal:
     return Removal(hosts, context.access.provision, data)
 
 
+def backups_note(settings: Settings) -> str:
+    """Say that the backups stay, and who can read them."""
+    if settings.backup_key.reveal():
+        return "The backups stay in BACKUP_REPO. They can be read only with BACKUP_KEY."
+    return (
+        "The backups stay in BACKUP_REPO. They are not encrypted: anyone with access can read them."
+    )
+
+
 def _planned(context: Context, removal: Removal, state: ClusterState) -> Plan:
     settings, cluster = context.settings, context.access.topology.cluster
     stopping = stop_and_ship(state).stages if _stops(removal, state) else ()
@@ -69,7 +79,7 @@ def _planned(context: Context, removal: Removal, state: ClusterState) -> Plan:
         gone = f"The cluster {cluster} has nothing to remove on its hosts: nothing to do."
         return Plan(gone, notes=(*notes, *removal.hindrances))
     if settings.backup_repo:
-        notes += ("The backups stay in BACKUP_REPO. They can be read only with BACKUP_KEY.",)
+        notes += (backups_note(settings),)
     if removal.data:
         swarm = ", the image and the Swarm" if context.access.topology.swarm else " and the image"
         notes += (f"The env file{swarm} stay.",)

@@ -7,9 +7,11 @@ from dataclasses import replace
 import pytest
 
 from pgha.checks.inventory import Inventory
+from pgha.cluster.procedures.destroy import backups_note
 from pgha.errors import Refused, Unreachable
 from pgha.operations.cleanup.destroy import Removal
 from pgha.operations.execute import unseen
+from pgha.settings.load import parse
 from tests.unit.operations.cleanup.stock import (
     ARCHIVE,
     DATA,
@@ -85,3 +87,12 @@ def test_a_host_that_is_away_is_asked_about() -> None:
     removal = Removal((stock(OURS), away), PROVISION, data=False)
     assert "db3" in removal.question(unseen(PROVISION.topology))[0]
     assert removal.hindrances == ("db3 does not answer.",)
+
+
+@pytest.mark.parametrize(
+    ("key", "said"), [("", "not encrypted"), ("k" * 32, "only with BACKUP_KEY")]
+)
+def test_backups_are_called_encrypted_only_with_a_key(key: str, said: str) -> None:
+    assert said in backups_note(
+        parse(f"BACKUP_REPO=/srv/b\nBACKUP_KEY={key}", source="-", environ={})
+    )
