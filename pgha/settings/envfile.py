@@ -42,6 +42,7 @@ class Assignment:
     doubt: why its value cannot be told, as a sentence that shows nothing of it.
     tab: a comment was cut off that is none for Docker Compose, but a part of the value.
     note: what of it we once read otherwise, as the end of a sentence.
+    cut: the value has no quotes, and a comment was cut off that may have been a part of it.
     """
 
     name: str
@@ -50,6 +51,7 @@ class Assignment:
     doubt: str = ""
     tab: bool = False
     note: str = ""
+    cut: bool = False
 
 
 @dataclass(frozen=True)
@@ -105,7 +107,9 @@ def _statement(text: str, at: int, line: int) -> tuple[Assignment | BadLine, re.
         behind = text[match.end("sign") : whole.end()]
         value = re.split(r"\s#", behind, maxsplit=1)[0].strip()
         compose = behind.strip().split(" #", 1)[0].rstrip()
-        return Assignment(name, value, line, tab=value != compose), whole
+        return Assignment(
+            name, value, line, tab=value != compose, cut=value != behind.strip()
+        ), whole
     quoted = _QUOTED.match(text, match.end())
     end = _END.match(text, quoted.end()) if quoted else None
     if quoted is not None and end is not None:

@@ -16,15 +16,16 @@ T = TypeVar("T")
 MORE_STANDBYS = (2, 3, 4, 5)
 
 
-def variable(kind: Kind[T], default: str, text: str, *, opens: str = "") -> T:
+def variable(kind: Kind[T], default: str, text: str, *, opens: str = "", masked: bool = False) -> T:
     """A field of Settings.
 
     default: as it would stand in a file; `${VOLUME_ROOT}` in it is replaced.
     text: the explanation, for env/*.env and the manual; nothing: the one above says it all.
     opens: the title of the group that begins here.
+    masked: no output shows it, although it is not a password and may be kept in git.
     """
     about = {"kind": kind, "default": default, "text": text, "opens": opens}
-    return cast(T, field(metadata=about))
+    return cast(T, field(repr=not masked, metadata={**about, "masked": masked or kind.hidden}))
 
 
 def volume(path: str, text: str, *, opens: str = "") -> str:

@@ -16,8 +16,15 @@ class Overrides(Mapping[str, str]):
     """The process environment, and under it what SECRETS_COMMAND printed: all that wins over an env
     file. It goes wherever an environment does, so a file is read again without the command."""
 
-    def __init__(self, shell: Mapping[str, str], command: str, printed: Mapping[str, str]) -> None:
+    def __init__(
+        self,
+        shell: Mapping[str, str],
+        command: str,
+        printed: Mapping[str, str],
+        warnings: tuple[str, ...],
+    ) -> None:
         self.shell, self.command, self.printed = shell, command, printed
+        self.warnings = warnings
         self._all = {**printed, **shell}
 
     def __getitem__(self, name: str) -> str:
@@ -39,7 +46,7 @@ def without(environ: Mapping[str, str], *names: str) -> Mapping[str, str]:
     """Return it as if the process environment did not have these."""
     shell = {name: value for name, value in shell_of(environ).items() if name not in names}
     if isinstance(environ, Overrides):
-        return Overrides(shell, environ.command, environ.printed)
+        return Overrides(shell, environ.command, environ.printed, environ.warnings)
     return shell
 
 

@@ -85,7 +85,7 @@ class Imported:
     def text(self, *, masked: bool = False) -> str:
         """The env file. masked: as people may see it, without what may be secret."""
         values = {
-            name: MASK if masked and BY_NAME[name].kind.hidden else written(value)
+            name: MASK if masked and BY_NAME[name].masked else written(value)
             for name, value in self.values.items()
         }
         return example("\n".join(self._heading()), values, VARIABLES)

@@ -104,7 +104,7 @@ def _unclear(each: Assignment, why: Undefined | Doubt, lines: Mapping[str, int],
         return f"{mask.shown(each.name)}: {why}"
     name, nothing = str(why.args[0]), "names nothing that is set above it or in the environment"
     # A ${…} that is not closed at once may hold anything, a password too.
-    if BY_NAME[each.name].kind.hidden or not re.fullmatch(r"[A-Za-z_]\w*", name):
+    if BY_NAME[each.name].masked or not re.fullmatch(r"[A-Za-z_]\w*", name):
         return f"{mask.shown(each.name)}: a ${{…}} in it {nothing}"
     below = f" (line {lines[name]} is below it)" if name in lines else ""
     return f"{mask.shown(each.name)}: ${{{name}}} {nothing}{below}"

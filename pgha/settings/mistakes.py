@@ -46,7 +46,7 @@ class Mask:
 
     def __init__(self, given: Mapping[str, Given]) -> None:
         self._given = given
-        hidden = (given[each.name] for each in VARIABLES if each.kind.hidden)
+        hidden = (given[each.name] for each in VARIABLES if each.masked)
         self._secrets = {
             text
             for each in hidden
@@ -58,7 +58,7 @@ class Mask:
     def shown(self, name: str) -> str:
         """`NAME=value`; `NAME` alone where it holds a secret; "(default)" where it is one."""
         given = self._given[name]
-        if BY_NAME[name].kind.hidden or name == COMMAND or given.line == PRINTED:
+        if BY_NAME[name].masked or given.line == PRINTED:
             return name
         # What comes after a line's end belongs to a quote that was not closed.
         shown = re.split(r"[\x00-\x1f\x7f]", given.text, maxsplit=1)[0][:80]

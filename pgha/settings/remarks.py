@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 
 from pgha.plain_text import slip
 from pgha.settings.envfile import read
-from pgha.settings.giving import given_by, overridden, shell_of, without
+from pgha.settings.giving import Overrides, given_by, overridden, shell_of, without
 from pgha.settings.mistakes import COMMAND, PRINTED, Mask, place
 from pgha.settings.variables import BY_NAME, VARIABLES, Settings
 
@@ -15,6 +15,10 @@ from pgha.settings.variables import BY_NAME, VARIABLES, Settings
 POSTGRESQLS_OWN = ("PGPORT", "PGDATA")
 # A password that somebody expects a shell or a vault's program to fetch.
 _FETCHES = re.compile(r"\$\(.+\)|`.+`|(op|vault|ref\+\w+)://.+|vault:.+|ENC\[.+\]")
+# What jq, yq, Go templates and scripts print for a missing key, with exit code 0.
+_MISSING = re.compile(
+    r"\W*(null|nil|none|undefined|no value|nan|false|object object)\W*|~|\{\}|\[\]", re.I
+)
 
 
 def remarks(text: str, *, source: str, environ: Mapping[str, str]) -> Iterator[str]:
@@ -35,6 +39,14 @@ def remarks(text: str, *, source: str, environ: Mapping[str, str]) -> Iterator[s
     for each in last.values():
         if each.note and each.name not in environ:
             yield f"{source}:{each.line}: {each.name}: {each.note}."
+        masked = each.name in BY_NAME and BY_NAME[each.name].masked
+        if each.cut and masked and each.name not in environ:
+            yield (
+                f"{source}:{each.line}: {each.name} is cut at ' #', which starts a comment. "
+                "Put the value in quotes."
+            )
+    if isinstance(environ, Overrides):
+        yield from environ.warnings
     given, _ = given_by(assignments, environ)
     for name, by in given.items():
         if by.line is not None and by.value and (found := slip(by.value)):
@@ -42,6 +54,11 @@ def remarks(text: str, *, source: str, environ: Mapping[str, str]) -> Iterator[s
         if by.line and by.value and BY_NAME[name].kind.hidden and _FETCHES.fullmatch(by.value):
             where = place(by.line, source)
             yield f"{where}: {name} is taken as it stands: no command or vault is asked."
+        if by.value and BY_NAME[name].kind.hidden and _MISSING.fullmatch(by.value):
+            yield (
+                f"{place(by.line, source)}: {name} looks like a placeholder for a missing value "
+                "(such as null), and is used as it stands. Check the lookup that produced it."
+            )
         if by.line == PRINTED and name in last:
             yield f"{source}:{last[name].line}: {name} comes from {COMMAND}; this line is not used."
     names = (*POSTGRESQLS_OWN, *overridden(assignments, environ))

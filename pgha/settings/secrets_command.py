@@ -1,4 +1,4 @@
-"""SECRETS_COMMAND: runs it, and reads what it prints as env lines. No message shows any of that."""
+"""SECRETS_COMMAND: runs it, and reads what it prints as env lines. No message shows a value."""
 
 from __future__ import annotations
 
@@ -14,10 +14,18 @@ from pgha.errors import Usage
 from pgha.plain_text import NoText, decoded
 from pgha.settings.envfile import read
 from pgha.settings.giving import Overrides, given_by, shell_of
-from pgha.settings.mistakes import COMMAND, ENVIRONMENT
+from pgha.settings.mistakes import COMMAND, ENVIRONMENT, one_slip
 from pgha.settings.variables import BY_NAME
 
 _MAX_BYTES = 1_000_000
+# By difflib's ratio: POSTGRES_PASS is near POSTGRES_PASSWORD, and POSTGRES_HOST is near nothing.
+_NEAR = 0.8
+# The command may hold a token, so it is not an argument, which the process list would show. Its
+# syntax is checked in silence, because a shell's error quotes the line.
+_SHELL = """printf '%s\\n' "$PGHA_COMMAND" | /bin/sh -n 2>/dev/null ||
+    { echo 'SECRETS_COMMAND has a shell syntax error.' >&2; exit 2; }
+eval "unset PGHA_COMMAND; $PGHA_COMMAND"
+"""
 
 
 class Unusable(ValueError):
@@ -39,7 +47,7 @@ def with_secrets(
     if isinstance(environ, Overrides) and environ.command == given.value:
         return environ
     try:
-        return Overrides(shell, given.value, variables_in(_output(given.value, shell, cwd)))
+        return Overrides(shell, given.value, *variables_in(_output(given.value, shell, cwd)))
     except Unusable as why:
         place = f"{source}:{given.line}" if given.line else f"the {ENVIRONMENT}"
         raise Usage(
@@ -48,8 +56,8 @@ def with_secrets(
         ) from None
 
 
-def variables_in(output: bytes) -> dict[str, str]:
-    """Return our variables in the command's output. A `$` stands for itself. Raises Unusable."""
+def variables_in(output: bytes) -> tuple[dict[str, str], tuple[str, ...]]:
+    """Return our variables in the output, and warnings. A `$` is literal. Raises Unusable."""
     # Not `dotenv_values`, which logs a wrong line and goes on.
     from dotenv.parser import parse_stream
 
@@ -57,20 +65,56 @@ def variables_in(output: bytes) -> dict[str, str]:
         text = decoded(output)
     except NoText:
         raise Unusable("printed something that is no text in UTF-8") from None
-    found = dict[str, str]()
+    found, others, warnings = dict[str, str](), dict[str, int](), list[str]()
     for key, value, original, error in parse_stream(io.StringIO(text)):
+        # A statement begins with the blank lines above it.
+        line = original.line + re.split(r"\S", original.string, maxsplit=1)[0].count("\n")
         if error or (key is not None and value is None):
-            # A statement begins with the blank lines above it.
-            line = original.line + re.split(r"\S", original.string, maxsplit=1)[0].count("\n")
             raise Unusable(f"printed something else than NAME=value in line {line}")
-        if key in BY_NAME and key != COMMAND:
+        if key is None or key == COMMAND:
+            continue
+        if key in BY_NAME:
             found[key] = value or ""
+            warnings += _shortened(key, found[key], original.string)
+        else:
+            others[key] = line
     if not found:
         raise Unusable("printed no variable of pgha" if text.strip() else "printed nothing")
     # `echo BACKUP_KEY=$(pass …)` ends with 0 though pass has failed.
     if empty := [name for name, value in found.items() if BY_NAME[name].kind.hidden and not value]:
         raise Unusable(f"printed an empty {' and '.join(empty)}")
-    return found
+    for key, line in others.items():
+        warnings += _misspelt(key, line, found)
+    return found, tuple(f"{COMMAND}: {each}" for each in warnings)
+
+
+def _shortened(name: str, value: str, statement: str) -> Iterator[str]:
+    """Warn if an unquoted value was shortened. `sops --output-type dotenv` quotes nothing."""
+    raw = statement.partition("=")[2].rstrip("\r\n")
+    if raw.lstrip().startswith(("'", '"')):
+        return
+    advice = "Have the command print the value in quotes."
+    if raw.strip() != value:
+        yield f"{name} is cut at ' #', which starts a comment. {advice}"
+    elif raw != value and BY_NAME[name].masked:
+        yield f"{name} is read without the white space around it. {advice}"
+
+
+def _misspelt(key: str, line: int, found: Mapping[str, str]) -> Iterator[str]:
+    """Warn if a name such as NOTIFY_ULR or notifyUrl resembles one of our variables."""
+    import difflib
+
+    plain = re.sub(r"[^A-Z0-9]", "", key.upper())
+    known = {name.replace("_", ""): name for name in BY_NAME if name != COMMAND}
+    slips = [plain] if plain in known else [each for each in known if one_slip(plain, each)]
+    for each in (slips or difflib.get_close_matches(plain, known, cutoff=_NEAR))[:1]:
+        if slips or known[each] not in found:
+            # `POSTGRES_PASSWORD:abc=` is a name to the parser.
+            shown = key if slips or re.fullmatch(r"[A-Z_]+", key) else "the name"
+            yield (
+                f"{shown} in line {line} is not a variable of pgha, and is ignored; "
+                f"did you mean {known[each]}?"
+            )
 
 
 def _output(command: str, environ: Mapping[str, str], cwd: Path) -> bytes:
@@ -78,10 +122,10 @@ def _output(command: str, environ: Mapping[str, str], cwd: Path) -> bytes:
     try:
         with _terminal() as stdin:
             process = subprocess.Popen(
-                command,
+                _SHELL,
                 shell=True,
                 cwd=cwd,
-                env={**os.environ, **environ},
+                env={**os.environ, **environ, "PGHA_COMMAND": command},
                 stdin=stdin,
                 stdout=subprocess.PIPE,
             )

@@ -140,6 +140,7 @@ class Settings:
         "",
         "A shell command that prints lines of NAME=value, such as `sops -d secrets.env`. They win"
         " over the env file, which then needs no password. If it fails, pgha's command fails.",
+        masked=True,  # It may hold a vault's token.
     )
 
     pgport: int = variable(
@@ -634,6 +635,7 @@ class Variable:
     default: str
     text: str
     opens: str
+    masked: bool
 
 
 VARIABLES: tuple[Variable, ...] = tuple(

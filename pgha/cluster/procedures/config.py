@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from pgha.cluster.context import Context
 from pgha.errors import Usage
-from pgha.settings.envfile import read
+from pgha.settings.envfile import Assignment, read
 from pgha.settings.giving import given_by
 from pgha.settings.load import file_text
 from pgha.settings.mistakes import Given, place
@@ -33,18 +33,25 @@ def config(context: Context) -> tuple[Setting, ...]:
         raise Usage("These settings came from no file that can be read again.")
     assignments, _ = read(file_text(source.path, source.shown).removeprefix("\ufeff"))
     given, _ = given_by(assignments, source.environ)
+    masked = {name for name in _masked(assignments) & given.keys() if given[name].value}
     return tuple(
-        Setting(name, _shown(name, given[name]), _origin(given[name], source.shown))
+        Setting(
+            name,
+            "***" if name in masked else given[name].value or "",
+            _origin(given[name], source.shown),
+        )
         for name in BY_NAME
         if not (of := _OF_A_NODE.fullmatch(name)) or of[1] in nodes
     )
 
 
-def _shown(name: str, given: Given) -> str:
-    """Hide a secret, and a value that is made of one."""
-    names = (name, *re.findall(r"\$\{(\w+)", given.text))
-    hidden = any(each in BY_NAME and BY_NAME[each].kind.hidden for each in names)
-    return "***" if hidden and given.value else given.value or ""
+def _masked(assignments: tuple[Assignment, ...]) -> set[str]:
+    """Return the secret variables, and those that refer to one, directly or through others."""
+    masked = {name for name, variable in BY_NAME.items() if variable.masked}
+    for each in assignments:
+        if masked.intersection(re.findall(r"\$\{(\w+)", each.value or "")):
+            masked.add(each.name)
+    return masked
 
 
 def _origin(given: Given, file: str) -> str:

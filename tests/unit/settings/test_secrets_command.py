@@ -136,3 +136,69 @@ def test_it_does_not_read_what_is_piped_to_us(load, tmp_path):
     load()
     done = config(tmp_path, "cat", input=ALL, timeout=60)
     assert (done.returncode, "printed nothing" in done.stderr) == (2, True)
+
+
+@pytest.mark.parametrize("end", ["\n", "\r\n", ""])
+@pytest.mark.parametrize(
+    ("line", "said"),
+    [
+        ("NOTIFY_ULR=https://h/hunter", "NOTIFY_ULR in line 4 is not a variable"),
+        ("export notifyUrl=https://h/hunter", "did you mean NOTIFY_URL?"),
+        ("backup-key=hunter", "did you mean BACKUP_KEY?"),
+        ("BACKUP_S3_SECRET_KEY=hunter", "did you mean BACKUP_S3_SECRET?"),
+        ("BACKUP_S3_SECRET:hunter=", "the name in line 4"),
+        ("PCP_PASSWORD=hunter #hunter", "PCP_PASSWORD is cut at ' #'"),
+        ("export PCP_PASSWORD = hunter=\t# hunter", "PCP_PASSWORD is cut at ' #'"),
+        ("PCP_PASSWORD=hunter ", "without the white space"),
+        *(
+            (f"PCP_PASSWORD={value}", "PCP_PASSWORD looks like a placeholder")
+            for value in ("null", '"NULL"', "None", "undefined", "<no value>", "<nil>", "~")
+        ),
+    ],
+)
+def test_doubtful_output_gets_a_warning_without_the_secret(load, line, said, end):
+    told = []
+    load(ALL + line + end, tell=told.append)
+    (warning,) = told
+    assert said in warning
+    assert "hunter" not in warning
+
+
+def test_clear_output_and_other_programs_names_get_no_warning(load):
+    told = []
+    others = "DATABASE_URL POSTGRES_DB POSTGRES_PASSWORD_OLD SECRET_KEY_BASE SMTP_HOST API_KEY"
+    lines = (
+        "PCP_PASSWORD='a #b' # why",
+        "PCP_PASSWORD=null#able",
+        *(f"{n}=null #x" for n in others.split()),
+    )
+    load(ALL + "\r\n".join(lines), tell=told.append)
+    assert told == []
+
+
+def test_a_secret_that_is_cut_in_the_file_gets_a_warning(load):
+    told = []
+    load(more="SUDO_PASSWORD=hunter #2\nPGPORT=5434 # ours\n", tell=told.append)
+    assert [each.split(",")[0] for each in told] == ["env/prod.env:2: SUDO_PASSWORD is cut at ' #'"]
+
+
+def test_no_output_shows_the_command(load, tmp_path):
+    more = "SSH_CONFIG=/${SECRETS_COMMAND}\nSSH_KNOWN_HOSTS=${SSH_CONFIG}\n"
+    cluster = load(command="TOKEN=hunter cat vault", more=more)
+    assert Setting("SECRETS_COMMAND", "***", "env/prod.env:1") in cluster.config()
+    assert "hunter" not in repr(cluster.config())
+    assert "hunter" not in repr(load(command="TOKEN=hunter cat vault").settings)
+    (tmp_path / "env.sh").write_text("SECRETS_COMMAND=./hunter\n")
+    imported = Cluster.import_env(tmp_path / "env.sh", cwd=tmp_path)
+    assert "hunter" not in imported.found.text(masked=True)
+
+
+def test_the_process_list_does_not_show_the_command(load, tmp_path):
+    load(command="TOKEN=hunter cat /proc/$$/cmdline > seen; cat vault")
+    assert "hunter" not in (tmp_path / "seen").read_text()
+
+
+def test_a_syntax_error_does_not_quote_the_command(load, tmp_path):
+    done = config(tmp_path, "vault (hunter", timeout=60)
+    assert (done.returncode, "shell syntax error" in done.stderr) == (2, True)
+    assert "hunter" not in done.stdout + done.stderr
