@@ -148,7 +148,8 @@ class Pooling:
         try:
             access = login_service.fetch(address, self._key, pairs)
         except Failed as error:
-            if error.code != "absent" or self._primary_has_answered:
+            no_service = error.code == "absent" and not self._primary_has_answered
+            if not no_service and error.code != "protocol":
                 raise
             # It may not know a GRANT yet, so it ends no session.
             return logins.read_access(node, (), standby_will_do=True)

@@ -1,7 +1,7 @@
 """X.509 certificates: a cluster's own authority, and what it signs.
 
 The library `cryptography` makes and reads them. Only what needs it loads it: a node's agent does
-not have it.
+not load its X.509 part.
 """
 
 from __future__ import annotations

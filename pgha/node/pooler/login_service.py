@@ -2,17 +2,18 @@
 
 Poolers are on the applications' network, and a cluster may have no certificates. So both sides
 send a random number, and derive the keys of this session from these and the poolers' key. Each
-message is encrypted with a stream of SHAKE-256, and then signed with HMAC-SHA-256.
+direction has its own key, and is encrypted and authenticated with AES-256-GCM.
 """
 
 from __future__ import annotations
 
 import contextlib
-import hashlib
-import hmac
+import itertools
 import json
 import secrets
+import site
 import socket
+import sys
 import threading
 from collections.abc import Callable, Sequence
 from dataclasses import asdict
@@ -21,12 +22,14 @@ from typing import Any
 from pgha.node import process
 from pgha.node.errors import Failed
 from pgha.node.pooler.logins import Access, Pair
-from pgha.node.postgres.transfer.wal_client import MAC_BYTES, NONCE_BYTES, hang_up, mac
+from pgha.node.postgres.transfer.wal_client import NONCE_BYTES, hang_up, mac
 from pgha.node.state import Node
 
 _PORTS = (5440, 5441, 5442)
 CONNECT_S, ANSWER_S = 1.0, 6.0
-_SIZE_BYTES = 4
+_SIZE_BYTES, _IV_BYTES, _TAG_BYTES = 4, 12, 16
+# Both sides begin with this. pgha 0.2.0 begins with its random number, and has another cipher.
+_PROTOCOL = b"pgha logins 2\n"
 
 
 def port_of(node: Node) -> int:
@@ -39,34 +42,57 @@ def poolers_key(agents_key: bytes) -> str:
     return mac(agents_key, b"poolers").hex()
 
 
+class _Direction:
+    """The records that one side of a session sends. Each one's nonce is its sequence number."""
+
+    def __init__(self, key: bytes) -> None:
+        # Nodes run `python3 -S`, and only those with poolers spend the memory on this library.
+        sys.path += [path for path in site.getsitepackages() if path not in sys.path]
+        from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
+        self._aead = AESGCM(key)
+        self._nonces = (number.to_bytes(_IV_BYTES, "big") for number in itertools.count())
+
+    def encrypt(self, plaintext: bytes) -> bytes:
+        return self._aead.encrypt(next(self._nonces), plaintext, None)
+
+    def decrypt(self, record: bytes) -> bytes:
+        from cryptography.exceptions import InvalidTag
+
+        try:
+            return self._aead.decrypt(next(self._nonces), record, None)
+        except InvalidTag:
+            raise OSError("it does not know the poolers' key") from None
+
+
 class _Session:
     """One question and its answer. Raises OSError if the other side does not know the key."""
 
     def __init__(self, connection: socket.socket, key: str, *, asks: bool) -> None:
         self._connection = connection
         own = secrets.token_bytes(NONCE_BYTES)
-        connection.sendall(own)
+        connection.sendall(_PROTOCOL + own)
+        if self._read(len(_PROTOCOL)) != _PROTOCOL:
+            raise Failed("protocol", "the other side runs a different version of pgha")
         other = self._read(NONCE_BYTES)
         both = own + other if asks else other + own
-        question, answer = (mac(key.encode(), way, both) for way in (b"question", b"answer"))
+        question, answer = (
+            _Direction(mac(key.encode(), _PROTOCOL, way, both)) for way in (b"question", b"answer")
+        )
         self._out, self._in = (question, answer) if asks else (answer, question)
 
     def send(self, document: object) -> None:
-        body = _cipher(self._out, json.dumps(document).encode())
+        body = json.dumps(document).encode()
         size = len(body).to_bytes(_SIZE_BYTES, "big")
-        signed = size, mac(self._out, b"size", size), body, mac(self._out, b"body", body)
-        self._connection.sendall(b"".join(signed))
+        self._connection.sendall(self._out.encrypt(size) + self._out.encrypt(body))
 
     def receive(self) -> Any:
-        """The size is signed by itself: a stranger cannot make us read much."""
-        size = int.from_bytes(self._signed(b"size", _SIZE_BYTES), "big")
-        return json.loads(_cipher(self._in, self._signed(b"body", size)))
+        """The size is a record of its own: a stranger cannot make us read much."""
+        size = int.from_bytes(self._record(_SIZE_BYTES), "big")
+        return json.loads(self._record(size))
 
-    def _signed(self, what: bytes, size: int) -> bytes:
-        part = self._read(size)
-        if not hmac.compare_digest(self._read(MAC_BYTES), mac(self._in, what, part)):
-            raise OSError("it does not know the poolers' key")
-        return part
+    def _record(self, size: int) -> bytes:
+        return self._in.decrypt(self._read(size + _TAG_BYTES))
 
     def _read(self, size: int) -> bytes:
         found = bytearray()
@@ -77,15 +103,10 @@ class _Session:
         return bytes(found)
 
 
-def _cipher(key: bytes, text: bytes) -> bytes:
-    """Encrypt or decrypt. A key serves for one message."""
-    stream = hashlib.shake_256(mac(key, b"cipher")).digest(len(text))
-    return (int.from_bytes(text, "big") ^ int.from_bytes(stream, "big")).to_bytes(len(text), "big")
-
-
 def fetch(address: tuple[str, int], key: str, pairs: Sequence[Pair]) -> Access:
     """Ask an agent. Raises Failed("absent") if it has no such service, as with an earlier image,
-    and Failed("silent") if it does not answer or is not the primary's."""
+    Failed("protocol") if it speaks another protocol, and Failed("silent") if it does not answer or
+    is not the primary's."""
     try:
         with socket.create_connection(address, CONNECT_S) as connection:
             connection.settimeout(ANSWER_S)
