@@ -1,6 +1,7 @@
-"""Take secrets and customers' data out of text that is sent to others. Pure.
+"""Take secrets and users' data out of a report.
 
-If in doubt, more goes: a report that lacks a word is better than one that has a password.
+Two layers: an allowlist keeps only text that is known to be free of users' data, and secrets are
+masked in whatever is kept. `--include-data` turns off the first.
 """
 
 from __future__ import annotations
@@ -12,9 +13,11 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from urllib.parse import quote, quote_plus, unquote, urlsplit
 
-from pgha.logs.messages import SEVERITY, LogMessage
+from pgha.logs import server_messages
+from pgha.logs.messages import LogMessage
+from pgha.logs.own_messages import OwnMessages
+from pgha.logs.server_messages import HIDDEN
 
-HIDDEN = "***"
 # A shorter piece of a URL's path, such as `api` or `v1`, is a word of other texts too.
 _TOKEN_LETTERS = 6
 
@@ -28,57 +31,89 @@ _SECRETS = tuple(
         r"(://[^:/\s]*:)\S*(?=@)",
         # Quotes may lie within quotes, so the rest of the line goes too.
         rf"(?i)({_NAMED} *= *)\S.*",
-        r"(?i)(\bpassword +)(?:E|U&)?['$].*",
+        r"(?is)(\bpassword\s+)(?:E|U&)?['$].*",
         r"(?i)(\bauthorization: *).*",
     )
 )
 
-# PostgreSQL 17, "Lexical Structure". A literal or a comment without an end takes the rest.
-_TOKENS = re.compile(
-    r"""(?P<name>"[^"]*"|[^\W\d][\w$]*|\$\d+)
-    | '[^'\\]*' | --[^\n]* | \d[\w.]*
-    | (?P<tag>\$(?:[^\W\d]\w*)?\$).*?(?P=tag) | /\*(?:(?!/\*).)*?\*/
-    | (?:['"$]|/\*).*""",
-    re.X | re.S,
+_SERVERS = ("postgres", "pgpool", "sshd", "other")
+# The keys of JSON documents whose values pgha computes or chooses. All others are free text.
+_COMPUTED = re.compile(
+    r"at|until|from|to|last|began|ended|rehearsed|last_commit|label|life|parent|(flush_)?lsn"
+    r"|cluster|node|nodes|host|primary|leader|hears|voters|operator|image_id|version"
+    r"|code|check|level|verdict|role|container|state|sync_state|status|event|kind|asked_by"
 )
-_SQL_FOLLOWS = re.compile(r"(?is)\b(?:statement|query|plan|(?:execute|parse|bind) [^:\n]*):\s")
-_OBJECT = (
-    r"relation|table|column|constraint|database|user|role|function|schema|index|file|directory"
-    r"|slot|standby|host|address|socket|parameter|type|sequence|extension|view|segment|at"
+# When these checks of `doctor` pass, they state only a host's versions and sizes.
+_HOST_CHECKS = ("docker", "disk", "image")
+# Applications keep their own values in settings with a dot; these are PostgreSQL's modules.
+_BUILT_IN = re.compile(r"((auto_explain|pg_stat_statements)\.)?\w+")
+_QUANTITY = re.compile(r"-?[\d.]+ ?([kMGT]?B|[um]?s|min|h|d)?|on|off|true|false", re.I)
+_CHOICES = re.compile(
+    r"\w+_preload_libraries|\w+_compression|lc_\w+|(log_)?timezone|datestyle|huge_pages|wal_level"
+    r"|log_(statement|min_messages|min_error_statement|error_verbosity)|synchronous_commit"
+    r"|default_transaction_isolation|password_encryption|plan_cache_mode|io_method"
 )
-# What is quoted is a value, unless it is the name of an object.
-_QUOTED = re.compile(rf"""(?P<name>\b(?:{_OBJECT}) "[^"\n]*")|(?:["«»]|(?<!\w)').*""", re.S)
-_OF_LOCKS = re.compile(r"Process(es)? holding the lock: [\d, ]*\. Wait queue: [\d, ]*\.")
 
 
 class Redactor:
-    """Hides these values, however they are encoded, and whatever looks like a secret."""
+    """Hides these secrets, however they are encoded, and whatever looks like one.
 
-    def __init__(self, secrets: Iterable[str]) -> None:
+    allowlist: the text that may stay; None: all of it.
+    """
+
+    def __init__(self, secrets: Iterable[str], allowlist: OwnMessages | None) -> None:
         pieces = {piece for secret in secrets for piece in _pieces(secret) if piece.strip()}
         forms = sorted({form for piece in pieces for form in _forms(piece)}, key=len, reverse=True)
         self._known = re.compile("|".join(map(re.escape, forms)) or r"(?!)", re.I)
+        self._allowlist = allowlist
 
-    def text(self, text: str) -> str:
+    def masked(self, text: str) -> str:
         """Return a text without secrets."""
         text = self._known.sub(HIDDEN, text)
         for pattern in _SECRETS:
             text = pattern.sub(rf"\1{HIDDEN}", text)
         return text
 
-    def document(self, value: object) -> object:
-        """Return a JSON document without secrets in its texts."""
+    def text(self, text: str) -> str:
+        """Return what may stay of a message of pgha, which may quote another program."""
+        if self._allowlist:
+            # Secrets first: the allowlist might keep a part of one.
+            text = self._allowlist.kept(self._known.sub(HIDDEN, text))
+        return self.masked(text)
+
+    def document(self, value: object, key: str = "") -> object:
+        """Return what may stay of a JSON document."""
         if isinstance(value, dict):
-            return {key: self.document(each) for key, each in value.items()}
+            if value.get("level") == "fine" and value.get("check") in _HOST_CHECKS:
+                return {name: each and self.masked(each) for name, each in value.items()}
+            return {name: self.document(each, name) for name, each in value.items()}
         if isinstance(value, list | tuple):
-            return [self.document(each) for each in value]
-        return self.text(value) if isinstance(value, str) else value
+            return [self.document(each, key) for each in value]
+        if not isinstance(value, str):
+            return value
+        return self.masked(value) if _COMPUTED.fullmatch(key) else self.text(value)
+
+    def setting(self, name: str, value: str) -> str:
+        """Return a line of postgresql.conf, with its value if that is a quantity or a choice."""
+        plain = _CHOICES.fullmatch(name) or (
+            _BUILT_IN.fullmatch(name) and _QUANTITY.fullmatch(value)
+        )
+        return self.masked(f"{name} = {value if plain or not self._allowlist else HIDDEN}")
 
     def message(self, message: LogMessage) -> LogMessage:
-        """Return a message without secrets, and without the values of statements and rows."""
-        # These first: a cut at a quote within a password would leave its beginning.
-        message = replace(message, text=self._known.sub(HIDDEN, message.text))
-        return replace(message, text=self.text(_without_data(message)))
+        """Return what may stay of a log message."""
+        text = message.text
+        of_server = message.part in _SERVERS or text.startswith(("[", "\t"))
+        if self._allowlist and of_server:
+            text = server_messages.kept(self._known.sub(HIDDEN, text), self._allowlist.names)
+            return replace(message, text=self.masked(text))
+        return replace(message, text=self.text(text))
+
+
+def tokens_in(command: str) -> Iterator[str]:
+    """Yield a shell command, and each of its words that could be a token."""
+    yield command
+    yield from (word for word in re.findall(r"[\w.+~-]{12,}", command) if re.search(r"\d", word))
 
 
 def _pieces(secret: str) -> Iterator[str]:
@@ -102,47 +137,3 @@ def _forms(piece: str) -> Iterator[str]:
     yield from (re.sub(signs, r"\\\g<0>", piece) for signs in (r"[\\:]", r"[\\']"))
     if len(piece) >= _TOKEN_LETTERS:
         yield base64.b64encode(data).decode().rstrip("=")
-
-
-def without_literals(sql: str) -> str:
-    """Return `WHERE a = ? AND b = ?` for `WHERE a = 'x' AND b = 7`; comments go too."""
-    return _TOKENS.sub(lambda found: found["name"] or "?", sql)
-
-
-def _without_data(message: LogMessage) -> str:
-    if message.part == "other" and re.match(r"\t|.*?\b[A-Z]{3,}:  ", message.text):
-        return HIDDEN  # The rest of a statement, or a server's line with a prefix of the user's.
-    if message.part == "pooler":
-        return _unquoted(message.text)
-    if message.part not in ("postgres", "pgpool"):
-        return message.text
-    raised = " at RAISE" in message.text  # A function wrote the message, with what it liked.
-    fields = re.split(r"\n(?!\t)", message.text)
-    return "\n".join(_field(field, message.part, raised) for field in fields)
-
-
-def _field(field: str, part: str, raised: bool) -> str:
-    """Return one field of a server's message, such as its DETAIL, without values."""
-    found = SEVERITY.match(field)
-    if found is None:
-        return HIDDEN
-    head, word, text = found[0], found["word"], field[found.end() :]
-    if word in ("STATEMENT", "QUERY"):
-        return head + without_literals(text)
-    if word == "CONTEXT":
-        return head + re.sub(r"(?s)(: | = |[\"']).*", rf"\1{HIDDEN}", text)
-    if raised or (word == "DETAIL" and not _OF_LOCKS.fullmatch(text)):
-        return head + HIDDEN
-    if sql := _SQL_FOLLOWS.search(text):
-        before, rest = text[: sql.end()], text[sql.end() :]
-        if (plain := _unquoted(before)) != before:
-            return head + plain
-        # Pgpool-II puts a statement in quotes, in which a name and a value look alike.
-        quoted = part == "pgpool" or rest.startswith('"')
-        return head + before + (HIDDEN if quoted else without_literals(rest))
-    of_server = part == "postgres" and word == "LOG" and not found["who"]
-    return head + (text if of_server else _unquoted(text))
-
-
-def _unquoted(text: str) -> str:
-    return _QUOTED.sub(lambda found: found["name"] or HIDDEN, text)

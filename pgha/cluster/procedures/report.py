@@ -22,9 +22,12 @@ from pgha.cluster.procedures.status import status
 from pgha.commands.base import Secret
 from pgha.errors import PghaError, Refused
 from pgha.limits import REPORT_PART_S
-from pgha.logs.redaction import HIDDEN, Redactor
+from pgha.logs.own_messages import OwnMessages
+from pgha.logs.redaction import Redactor, tokens_in
+from pgha.logs.server_messages import HIDDEN
 from pgha.plain_text import visible
 from pgha.settings.placing import add
+from pgha.settings.variables import VARIABLES
 from pgha.waiting import at_once
 
 # Of each container; about 1 MB.
@@ -39,25 +42,31 @@ class Report:
     missing: Mapping[str, str]
 
 
-def write_report(context: Context, to: Path | str | None, since: str | datetime) -> Report:
+def write_report(
+    context: Context, to: Path | str | None, since: str | datetime, *, include_data: bool = False
+) -> Report:
     """Write what can be had, and name the rest. Raises Usage, and Refused for the file alone."""
     now, cluster = datetime.now(UTC), context.access.topology.cluster
     start, name = start_of(since, now), f"pgha-report-{cluster}-{now:%Y%m%dT%H%M%SZ}.txt"
     path = Path(to or ".", name) if os.path.isdir(to or ".") else Path(to or name)
     if os.path.lexists(path):
         raise Refused(f"{path} is there already; nothing was changed.", next="inv report")
-    redactor = Redactor(_secrets(context))
+    allowlist = None if include_data else OwnMessages(_names(context))
+    redactor = Redactor(_secrets(context), allowlist)
     sections, missing = list[str](), dict[str, str]()
     for title, part in _parts(context, start, redactor).items():
         text = at_once({title: partial(_tried, part)}, timeout_s=REPORT_PART_S)[title]
         if isinstance(text, PghaError):
-            missing[title] = redactor.text(" ".join((text.message, *text.details)))
-            text = f"Missing: {missing[title]}"
+            why = (text.message, *text.details)
+            missing[title] = redactor.masked(" ".join(why))
+            text = "Missing: " + redactor.text("\n".join(why))
         sections.append(f"===== {title} =====\n{text}\n")
     head = (
         f"pgha {__version__}, Python {platform.python_version()}, {platform.platform()}\n"
-        f"Cluster {cluster}, {now:%Y-%m-%d %H:%M:%SZ}. {HIDDEN} and ? stand for what was removed.\n"
+        f"Cluster {cluster}, {now:%Y-%m-%d %H:%M:%SZ}. {HIDDEN} stands for what was removed.\n"
     )
+    if include_data:
+        head += "Written with --include-data: it may contain statements and users' data.\n"
     text = visible("\n".join((head, *sections)))
     add(path, text.encode(errors="replace").decode(), private=True)
     return Report(path, missing)
@@ -76,7 +85,17 @@ def _tried(part: Callable[[], str]) -> str:
 def _secrets(context: Context) -> Iterator[str]:
     settings = context.settings
     yield from (each.reveal() for each in vars(settings).values() if isinstance(each, Secret))
-    yield settings.secrets_command  # It may hold the token of a vault.
+    yield from tokens_in(settings.secrets_command)
+
+
+def _names(context: Context) -> Iterator[str]:
+    """Yield the names that the report's `config` section shows anyway."""
+    topology = context.access.topology
+    yield from (str(getattr(context.settings, v.name.lower())) for v in VARIABLES if not v.masked)
+    yield from (v.name for v in VARIABLES)
+    yield from (topology.backend_network, topology.frontend_network, context.access.provision.image)
+    for node in topology.nodes:
+        yield from (node.container, node.pooler)
 
 
 def _parts(context: Context, since: datetime, redactor: Redactor) -> dict[str, Callable[[], str]]:
@@ -87,8 +106,12 @@ def _parts(context: Context, since: datetime, redactor: Redactor) -> dict[str, C
 
     def settings() -> str:
         return "\n".join(
-            f"{s.name}={redactor.text(s.value)}  # {s.origin}" for s in config(context)
+            f"{s.name}={redactor.masked(s.value)}  # {s.origin}" for s in config(context)
         )
+
+    def server_settings() -> str:
+        values = context.access.provision.server.values
+        return "\n".join(redactor.setting(*each) for each in values.items()) or "None."
 
     def logs() -> str:
         found = read_logs(context, since, None, None, LOG_LINES)
@@ -98,7 +121,7 @@ def _parts(context: Context, since: datetime, redactor: Redactor) -> dict[str, C
 
     return {
         "config": settings,
-        "postgresql.conf": lambda: redactor.text(context.access.provision.server.text) or "None.",
+        "postgresql.conf": server_settings,
         "status": lambda: shown(status(context, patient=True).as_dict()),
         "doctor": lambda: shown(doctor(context).as_dict()),
         "history": lambda: shown(read_history(context).as_dict()),

@@ -1,14 +1,18 @@
 """Planted secrets and data are not in what a report gets."""
 
+from dataclasses import replace
 from urllib.parse import quote
 
 import pytest
 
-from pgha.logs.redaction import Redactor, without_literals
+from pgha.logs.own_messages import OwnMessages
+from pgha.logs.redaction import Redactor, tokens_in
 from tests.unit.logs.test_messages import PG, POOL, of
 
 PASSWORD = '-it\'s $5 100% "zebra" ü:\\'
-REDACTOR = Redactor([PASSWORD, "", "https://me:zebra%21@hooks.example/api/Tzebra123?k=zebra456"])
+SECRETS = [PASSWORD, "", "https://me:zebra%21@hooks.example/api/Tzebra123?k=zebra456"]
+REDACTOR = Redactor(SECRETS, OwnMessages(["node-0", "node-1"]))
+WITH_DATA = Redactor([*SECRETS, *tokens_in("vault -t hvs.zebra7zebra7 get")], None)
 
 
 @pytest.mark.parametrize(
@@ -27,10 +31,12 @@ REDACTOR = Redactor([PASSWORD, "", "https://me:zebra%21@hooks.example/api/Tzebra
         "app.jwt_secret = 'a zebra'",
         "repo1-s3-key-secret=zebra",
         "ALTER ROLE a PASSWORD E'zebra'",
+        "ALTER ROLE a PASSWORD\n\t'zebra'",
+        "refused hvs.zebra7zebra7",
     ],
 )
 def test_a_secret_is_out(text):
-    assert "zebra" not in str(REDACTOR.document({"a": [text]}))
+    assert "zebra" not in str(WITH_DATA.document({"a": [text]}))
 
 
 @pytest.mark.parametrize(
@@ -59,9 +65,9 @@ def test_customers_data_are_out(lines):
 @pytest.mark.parametrize(
     "text",
     [
-        '[7] a@b FATAL:  password authentication failed for user "app"',
-        '[7] LOG:  parameter "work_mem" changed to "8MB"',
-        '[7] a@b ERROR:  duplicate key value violates unique constraint "t_pkey"',
+        '[7] postgres@postgres FATAL:  password authentication failed for user "postgres"',
+        "[7] LOG:  started streaming WAL from primary at 0/3000000 on timeline 2",
+        '[7] a@b ERROR:  could not extend file "base/5/16384": No space left on device',
     ],
 )
 def test_what_explains_a_fault_stays(text):
@@ -70,9 +76,62 @@ def test_what_explains_a_fault_stays(text):
 
 def test_a_password_with_quotes_leaves_no_beginning():
     (message,) = of(f"{PG}[7] a@b LOG:  it is {PASSWORD}")
-    assert REDACTOR.message(message).text == "[7] a@b LOG:  it is ***"
+    assert WITH_DATA.message(message).text == "[7] a@b LOG:  it is ***"
 
 
-def test_a_statement_keeps_its_shape():
-    sql = "UPDATE \"T 1\" SET a2 = 'x', b = 4.5 WHERE c = $1"
-    assert without_literals(sql) == 'UPDATE "T 1" SET a2 = ?, b = ? WHERE c = $1'
+def test_a_statement_keeps_its_command_and_duration():
+    (message,) = of(f"{PG}[7] a@b LOG:  duration: 1001.1 ms  execute S_1: UPDATE t SET a = 1")
+    assert (
+        REDACTOR.message(message).text
+        == "[7] a@b LOG:  duration: 1001.1 ms  execute ***: UPDATE ***"
+    )
+
+
+@pytest.mark.parametrize(
+    "value", ["zebra", "4711", "a zebra's 4711", "4711\n\tLOG:  duration: 4711 ms"]
+)
+@pytest.mark.parametrize(
+    "line",
+    [
+        "{}",
+        PG + "[7] LOG:  an extension says {}",
+        PG + '[7] a@b ERROR:  column "{}" does not exist',
+        PG + "[7] a@b STATEMENT:  SELECT 'O'{}'",
+        PG + "[7] a@b HINT:  {}",
+        PG + '[7] {0}@{0} FATAL:  password authentication failed for user "{0}"',
+        PG + "[7] WARNING C-0x1f: {0}/{0}@10.0.1.2:5 pooler error: no such database: {0}",
+        POOL + "[7] LOG:  {}",
+        "Invalid user {} from 10.0.0.1",
+        "pgha-keeper: the archive takes no WAL: {}",
+        "pgha-agent: follow term=2 (why): no, sql: Key (id)=({}) already exists",
+        "pgha-backup: ERROR: {}",
+        "pgha: monitor: {}",
+        "Traceback (most recent call last):\nValueError: {}",
+    ],
+)
+def test_unknown_text_is_out_whoever_logs_it(line, value):
+    found = of(*line.format(value).split("\n"))
+    pooled = (replace(each, part="pooler") for each in found)
+    shown = str([REDACTOR.message(each).text for each in (*found, *pooled)])
+    assert ("zebra" in shown, "4711" in shown) == (False, False)
+
+
+def test_documents_keep_our_wording_but_not_what_it_quotes():
+    ours = {"code": "agent-says", "lag_bytes": 7, "text": "node-0 was asleep for 3.5 s"}
+    quoting = {"error": "the archive takes no WAL: zebra", "a_later_key": ["zebra"]}
+    cleaned = {"error": "the archive takes no WAL: ***", "a_later_key": ["***"]}
+    assert REDACTOR.document(ours | quoting) == ours | cleaned
+
+
+def test_a_traceback_keeps_its_frames_and_its_type():
+    frame = '  File "/usr/lib/pgha/pgha/node/talk.py", line 7, in ask'
+    (message,) = of("Traceback (most recent call last):", frame, "KeyError: 'zebra'")
+    assert REDACTOR.message(message).text == f"{frame}\nKeyError: ***"
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "shown"),
+    [("work_mem", "8MB", "8MB"), ("app.pin", "4711", "***"), ("search_path", "zebra", "***")],
+)
+def test_only_quantities_and_choices_of_postgresql_conf_stay(name, value, shown):
+    assert REDACTOR.setting(name, value) == f"{name} = {shown}"

@@ -1,0 +1,133 @@
+"""Keep pgha's own wording in its messages, but not the output of other programs that they quote.
+
+The allowlist is the package's string literals, so a new message needs no entry anywhere.
+"""
+
+from __future__ import annotations
+
+import ast
+import re
+from collections.abc import Iterable, Iterator
+from functools import cache
+from pathlib import Path
+
+from pgha.logs import server_messages
+from pgha.logs.server_messages import HIDDEN, LEVEL
+
+# The text around an f-string's values: ("", " was asleep for ", " s").
+Template = tuple[str, ...]
+
+# A template with fewer words may occur in any text, so it counts only if it explains all of it.
+# A colon that introduces its first value counts as a word.
+_DISTINCT_WORDS = 3
+# Longer lines are not ours.
+_MAX_LENGTH = 1000
+# A server's message, or a continuation line of one.
+_QUOTE = re.compile(rf"{LEVEL.pattern}|\t")
+_SEPARATORS = re.compile(r", ?|: | and | or ")
+# A log message has lost this when it gets here.
+_PREFIX = "pgha: "
+_PUNCTUATION = " .,:;()"
+_FIGURE = re.compile(
+    r"-?\d{1,7}(\.\d{1,3}){0,3}( ?(%|[kKMGT]i?B|m?s|min|h|d))?"
+    r"|[0-9A-F]{1,8}/[0-9A-F]{1,8}|0000[0-9A-F]{20}|\d{8}-\d{6}F(_\d{8}-\d{6}I)?"
+)
+# The agent's line for a verb: `follow term=2 leader=node-1 (why): result`.
+_VERB = re.compile(r"([a-z_]+) ((?:[a-z_]+=\S* ?)*) \((.*?)\): (.*)")
+
+
+class OwnMessages:
+    """names: of nodes, directories and so on, which may stay."""
+
+    def __init__(self, names: Iterable[str]) -> None:
+        self.names = frozenset(names)
+        self._literals, self._templates = _catalog()
+        self._piece = cache(self._uncached_piece)
+
+    def kept(self, message: str) -> str:
+        """Return `the archive takes no WAL: ***` for `the archive takes no WAL: <unknown text>`."""
+        quote = _QUOTE.search(message)
+        at = quote.start() if quote else len(message)
+        own = "\n".join(map(self._line, message[:at].split("\n")))
+        return own + server_messages.kept(message[at:], self.names)
+
+    def _line(self, line: str) -> str:
+        if len(line) > _MAX_LENGTH:
+            line = line[:_MAX_LENGTH] + HIDDEN
+        found = _VERB.fullmatch(line)
+        if not found or found[1] not in self._literals:
+            return self._piece(line)
+        pairs = (each.split("=", 1) for each in found[2].split())
+        args = (f"{self._piece(k)}={v if v.isdigit() else self._value(v)}" for k, v in pairs)
+        return " ".join((found[1], *args, f"({self._piece(found[3])}):", self._piece(found[4])))
+
+    def _value(self, text: str) -> str:
+        """A figure stays only as the whole of a value that our own wording describes."""
+        return text if _FIGURE.fullmatch(text) else self._piece(text)
+
+    def _uncached_piece(self, text: str) -> str:
+        words = _SEPARATORS.split(text.strip(_PUNCTUATION))
+        if text in self._literals or all(w in self.names or w in self._literals for w in words):
+            return text
+        if server_messages.kept(text, self.names) == text:
+            return text
+        for longest, distinct, template in self._templates:
+            if longest in text and (shown := self._filled(template, text, distinct)):
+                return shown
+        head, colon, rest = text.partition(": ")
+        if colon and (head in self.names or head in self._literals):
+            return head + colon + self._piece(rest)
+        foreign = text.strip(" ")
+        return text.replace(foreign, server_messages.kept(foreign, self.names))
+
+    def _filled(self, template: Template, text: str, distinct: bool) -> str | None:
+        """Return what stays of a text that contains this template; None if it does not."""
+        gaps, rest = list[str](), text
+        for fragment in filter(None, template):
+            gap, found, rest = rest.partition(fragment)
+            if not found:
+                return None
+            gaps.append(gap)
+        before = gaps.pop(0) if template[0] else ""
+        gaps, after = (gaps, rest) if template[-1] else ([*gaps, rest], "")
+        if not distinct and (before + after).strip(_PUNCTUATION):
+            return None
+        shown = self._piece(before)
+        for fragment, gap in zip(template, gaps, strict=False):
+            quoted = fragment.endswith((": ", '"', "'", "«"))
+            shown += fragment + (self._piece(gap) if quoted else self._value(gap))
+        shown += template[-1] + self._piece(after)
+        return shown if distinct or shown == text else None
+
+
+@cache
+def _catalog() -> tuple[frozenset[str], list[tuple[str, bool, Template]]]:
+    """Return the literals; and the templates, longest first, each after its longest fragment and
+    whether it is distinct."""
+    files = Path(__file__).parents[1].rglob("*.py")
+    found = {template for file in files for template in _templates(ast.parse(file.read_bytes()))}
+    literals = frozenset(t[0] for t in found if len(t) == 1 and not t[0].isdigit())
+    templates = list[tuple[str, bool, Template]]()
+    for template in sorted(found, key=lambda each: (-len("".join(each)), each)):
+        words = len(re.findall(r"(?<!\S)[A-Za-z]{2}", " ".join(template)))
+        distinct = words + template[0].endswith(": ") >= _DISTINCT_WORDS
+        if distinct or (words and len(template) > 1):
+            templates.append((max(template, key=len), distinct, template))
+    return literals, templates
+
+
+def _templates(node: ast.AST) -> Iterator[Template]:
+    """Yield the strings and f-strings of a syntax tree, without its docstrings."""
+    if isinstance(node, ast.Constant) and isinstance(node.value, str):
+        yield (node.value.removeprefix(_PREFIX),)
+    elif isinstance(node, ast.JoinedStr):
+        parts = (
+            str(each.value) if isinstance(each, ast.Constant) else "\0" for each in node.values
+        )
+        yield tuple(re.split("\0+", "".join(parts).removeprefix(_PREFIX)))
+        for each in node.values:
+            if isinstance(each, ast.FormattedValue):
+                yield from _templates(each.value)
+    elif not (isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant)):
+        for child in ast.iter_child_nodes(node):
+            yield from _templates(child)
