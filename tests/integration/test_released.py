@@ -55,8 +55,23 @@ with Cluster.load("prod", listener=Listener()) as cluster:
     except Refused as refusal:
         print(refusal.exit_code)
 """
-# By release: its data are format version 1 and 2.
-PROGRAMS = {"721147317fbf": FIRST, "d96b176f1f16": SECOND}
+THIRD = """
+from pgha import Cluster, Refused, Setting
+from pgha.cluster.procedures.report import Report
+
+with Cluster.load("prod") as cluster:
+    assert all(isinstance(each, Setting) for each in cluster.config())
+    assert isinstance(cluster.report(".", since="5m"), Report)
+    assert cluster.logs("1d").messages and cluster.sql("SELECT 1")
+    outcome = cluster.failover(to="node-1")
+    print(outcome.state.primary.name, outcome.seconds > 0)
+    try:
+        cluster.failover(to="node-2")  # the witness
+    except Refused as refusal:
+        print(refusal.exit_code)
+"""
+# By release: its data are format version 1, 2 and 3.
+PROGRAMS = {"721147317fbf": FIRST, "d96b176f1f16": SECOND, "6c21e23b49cc": THIRD}
 
 
 @pytest.fixture(scope="module", params=PROGRAMS)

@@ -1,0 +1,73 @@
+"""A cluster of 0.2.0 gets the fixed PgBouncer by `build` and `apply`, while its poolers serve."""
+
+from __future__ import annotations
+
+import signal
+
+import pytest
+
+from pgha.images.inputs import image_name
+from tests.client.engine import docker
+from tests.integration.image import PREFIX
+from tests.integration.real_cluster import RealCluster
+from tests.integration.releases import check_out, inv_of
+from tests.integration.test_pgbouncer import NODES, becomes_refused, host, logins, new_role, sql
+
+RELEASED = "6c21e23b49cc"
+
+
+@pytest.fixture
+def cluster(tmp_path, tmp_path_factory):
+    checkout = check_out(RELEASED, tmp_path_factory.mktemp("released"))
+    image = f"{PREFIX}-released-poolers/image"
+    made = RealCluster("old-poolers", tmp_path, DOCKER_HUB_IMAGE_NAME=image, POOLER_PORT="6432")
+    try:
+        for command in ("build", "init"):
+            inv_of(checkout, made, command)
+        made.client.start()
+        yield made
+    finally:
+        made.tear_down()
+        docker("rmi", "-f", image_name(made.settings), check=False)
+
+
+def codes(cluster):
+    cluster.becomes("healthy")
+    return {each["code"] for each in cluster.inv("status", "--json").json["problems"]}
+
+
+def image_of(container):
+    return docker("inspect", "--format", "{{.Image}}", container)
+
+
+def test_build_and_apply_fix_its_poolers_and_lose_no_write(cluster):
+    poolers = [host(cluster, node) for node in NODES]
+    old = image_of(poolers[0])
+    assert "pooler-vulnerable" in codes(cluster)
+    new_role(cluster, "earlier")
+    uri = f"host={','.join(poolers)} port=6432 user=postgres dbname=postgres connect_timeout=2"
+    with cluster.client.writing(uri=uri) as writing:
+        cluster.inv("build")
+        cluster.cut_off("apply", "--yes", at="pause_clients", by=signal.SIGKILL)
+        cluster.becomes("healthy")
+        cluster.inv("failback")  # If the switchover had begun.
+        assert [image_of(cluster.container(node)) == old for node in NODES] == [True, False]
+        new_role(cluster, "meanwhile")  # An old primary, and a new standby.
+        cluster.inv("failover")
+        assert logins(cluster, "earlier") == logins(cluster, "meanwhile") == {"in"}  # The reverse.
+        cluster.inv("apply", "--yes")
+
+    assert writing.written.acknowledged
+    assert cluster.client.lost(writing.written) == []
+    assert "pooler-vulnerable" not in codes(cluster)
+    assert cluster.inv("apply", "--dry-run", "--json").json["changes"] == []
+    for pooler in poolers:
+        compiled = docker("exec", pooler, "cat", "/usr/lib/pgbouncer/source-version")
+        packaged = docker(
+            "exec", pooler, "dpkg-query", "-W", "-f", "${source:Version}", "pgbouncer"
+        )
+        assert compiled.strip() == packaged.strip()
+        assert "/usr/lib/pgbouncer/pgbouncer " in docker("top", pooler)
+    new_role(cluster, "later")
+    sql(cluster, "ALTER ROLE earlier NOLOGIN")
+    becomes_refused(cluster, "earlier")
