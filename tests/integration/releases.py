@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 from pathlib import Path
 
@@ -16,10 +17,18 @@ def check_out(commit: str, place: Path) -> Path:
     return place
 
 
+def released_env(cluster: RealCluster) -> str:
+    """Return a cluster's env file without the variable that every release would refuse."""
+    return re.sub(r"(?m)^UPDATE_CHECK=.*\n", "", cluster.env.read_text())
+
+
 def inv_of(checkout: Path, cluster: RealCluster, *words: str) -> None:
     """Run that checkout's `inv WORDS` for a cluster; it must succeed."""
+    env = cluster.env.with_name("as-released.env")
+    env.touch(mode=0o600)
+    env.write_text(released_env(cluster))
     done = subprocess.run(
-        (*INVOKE, *words, "-e", str(cluster.env)),
+        (*INVOKE, *words, "-e", str(env)),
         cwd=checkout,
         env=environment(),
         stdin=subprocess.DEVNULL,

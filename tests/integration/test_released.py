@@ -13,7 +13,7 @@ from pgha.images.inputs import image_name
 from tests.client.engine import docker
 from tests.integration.image import PREFIX
 from tests.integration.real_cluster import LIMIT_S, ROOT, RealCluster, environment
-from tests.integration.releases import check_out, inv_of
+from tests.integration.releases import check_out, inv_of, released_env
 
 FIRST = """
 from pgha import Cluster
@@ -104,7 +104,7 @@ def test_a_program_that_was_written_for_it_runs_unchanged_on_its_nodes(
     release: str, checkout: Path, cluster: RealCluster, tmp_path: Path
 ) -> None:
     (tmp_path / "env").mkdir()
-    (tmp_path / "env" / "prod.env").write_text(cluster.env.read_text())
+    (tmp_path / "env" / "prod.env").write_text(released_env(cluster))
     for package in (checkout, ROOT):
         cluster.becomes("healthy")
         done = subprocess.run(
