@@ -235,11 +235,13 @@ def test_a_session_with_prepared_statements_ends_cleanly_if_its_backend_is_termi
     script = """
 said(conn.prepare(b"kept", b"SELECT 1")); said(conn.exec_prepared(b"kept", None))
 direct = pq.PGconn.connect(sys.argv[1].encode() + b" host=node-0 port=5433")
-said(direct.exec_(b"SELECT pg_terminate_backend(%d, 20000)" % conn.backend_pid))
+said(direct.exec_(b"SELECT pg_terminate_backend(pid, 20000) FROM pg_stat_activity"
+    b" WHERE application_name = 'victim' AND pid <> pg_backend_pid()"))
 print(pq.ExecStatus(conn.exec_prepared(b"kept", None).status).name)
 """
     for _ in range(4):
-        assert talk(balanced, script) == [OK, ROWS, ROWS, "FATAL_ERROR"]
+        answers = talk(balanced, script, more="application_name=victim")
+        assert answers == [OK, ROWS, ROWS, "FATAL_ERROR"]
     assert "segmentation fault" not in balanced.said()
 
 

@@ -21,7 +21,7 @@ def test_a_check_that_timed_out_is_not_fine():
 def test_the_image_of_an_earlier_release_is_dated_by_docker():
     state = cluster(primary("node-0"), standby("node-1"), witness("node-2"))
     state = state.with_nodes(replace(state.node("node-1"), image_id="sha256:1"))
-    inspected = json.dumps([{"Id": "sha256:1", "Created": "2020-01-02T03:04:05.123456789Z"}])
+    inspected = json.dumps({"Id": "sha256:1", "Created": "2020-01-02T03:04:05.123456789Z"})
     host = SimpleNamespace(run=lambda *_, **__: SimpleNamespace(stdout=inspected))
     (problem,) = image_age(SimpleNamespace(host=lambda _: host), state)
     assert problem.code == "image-old"

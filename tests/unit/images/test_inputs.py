@@ -117,7 +117,7 @@ def test_a_version_that_no_debian_has_is_refused_and_the_variables_are_named() -
 
 def test_the_dockerfile_starts_from_the_base_and_installs_that_version() -> None:
     build = build_inputs(replace(Variables(), postgres_version=18), NODE)
-    assert "FROM pgha-base:forky\n" in build.dockerfile
+    assert "FROM pgha-base:forky AS packages\n" in build.dockerfile
     assert " postgresql-18 openssh-server " in build.dockerfile
     assert "{{" not in build.dockerfile
 
@@ -135,7 +135,7 @@ def test_pgpool_is_built_with_every_patch_on_every_base():
 def test_pgpool_comes_from_a_named_suite_unless_the_base_is_that_suite() -> None:
     taken = build_inputs(Variables(pgpool_suite="forky"), NODE)
     assert "build/relay.c" not in members(taken)
-    assert "FROM pgha-base:trixie AS pgpool\n" in taken.dockerfile
+    assert "FROM packages AS pgpool\n" in taken.dockerfile
     assert "COPY --from=pgpool /pgpool/ /usr/lib/pgpool/\n" in taken.dockerfile
     assert " pgpool2 " not in taken.dockerfile
     # What an image that somebody names has is not known.
