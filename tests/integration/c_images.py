@@ -1,0 +1,25 @@
+"""Images that compile our C in another way than a node's image does."""
+
+import shutil
+from contextlib import contextmanager
+from pathlib import Path
+
+from tests.client.engine import docker
+from tests.integration.image import IMAGE
+
+HERE = Path(__file__).parent
+
+
+@contextmanager
+def built(folder, tag, directory):
+    """Build this folder's Dockerfile, with our sources beside it."""
+    context = shutil.copytree(HERE / folder, directory / folder)
+    for program in ("pgpool", "pgbouncer"):
+        shutil.copytree(HERE.parents[1] / "templates" / program, context / program)
+    docker(
+        "build", "-q", "-t", tag, f"--build-arg=NODE_IMAGE={IMAGE}", str(context), timeout_s=2400
+    )
+    try:
+        yield tag
+    finally:
+        docker("image", "rm", "--no-prune", tag)

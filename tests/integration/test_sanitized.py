@@ -1,0 +1,73 @@
+"""The tests of sessions and logins again, with our C under AddressSanitizer and UBSan."""
+
+import re
+import subprocess
+import time
+from contextlib import contextmanager
+
+import pytest
+
+from tests.client.engine import docker
+from tests.integration.c_images import built
+from tests.integration.image import PREFIX, VERSION
+from tests.integration.real_cluster import RealCluster
+from tests.integration.test_pgpool_logins import *  # noqa: F403
+from tests.integration.test_pgpool_sessions import *  # noqa: F403
+from tests.integration.test_pgpool_sessions import wait_for_standby
+
+NAME = f"{PREFIX}-sanitized"
+
+
+@pytest.fixture(scope="module")
+def sanitized(tmp_path_factory):
+    """Yield a context manager for a cluster, which fails if a sanitizer has reported anything."""
+
+    @contextmanager
+    def running(name, **settings):
+        made = RealCluster(
+            name, tmp_path_factory.mktemp(name), DOCKER_HUB_IMAGE_NAME=NAME, **settings
+        )
+        try:
+            made.inv("init")
+            made.client.start()
+            linked = docker("exec", made.container("node-0"), "ldd", "/usr/local/bin/pgpool")
+            assert {"libasan", "libubsan"} <= set(re.findall(r"\w+", linked))
+            yield made
+            found = reports(made)
+            assert not found, "\n".join(found)
+        finally:
+            made.tear_down()
+
+    with built("sanitized", f"{NAME}:built-{VERSION}", tmp_path_factory.mktemp("image")):
+        yield running
+
+
+def reports(cluster):
+    found = set()
+    for name in docker("ps", "-aq", f"--filter=label=io.pgha.cluster={cluster.name}").split():
+        log = subprocess.check_output(docker.words("logs", name), stderr=subprocess.STDOUT)
+        pattern = r"\S+ runtime error: .*|ERROR: AddressSanitizer(?:.*\n){1,12}"
+        found.update(re.findall(pattern, log.decode(errors="replace")))
+    return sorted(found)
+
+
+@pytest.fixture(scope="module")
+def cluster(sanitized):
+    with sanitized("asan", POOLER_PORT="6432") as made:
+        yield made
+
+
+@pytest.fixture(scope="module")
+def balanced(sanitized):
+    with sanitized("asan-balanced", READ_BALANCE="on") as made:
+        wait_for_standby(made)
+        yield made
+
+
+def test_the_pooler_holds_its_clients_while_the_primary_dies(cluster):
+    uri = f"host={cluster.client.topology.pooler_alias} port=6432 user=postgres dbname=postgres"
+    with cluster.client.writing(door=False, uri=uri) as writer:
+        cluster.kill("node-0")
+        writer.acknowledged_after(time.time(), timeout_s=90)
+    cluster.at_home()
+    assert not cluster.client.lost(writer.written, door=False)
