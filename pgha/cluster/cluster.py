@@ -247,15 +247,22 @@ class Cluster:
 
         return follow_logs(self._context, since, node, grep)
 
-    def report(self, to: Path | str | None = None, *, since: str | datetime = "1d") -> Report:
+    def report(
+        self,
+        to: Path | str | None = None,
+        *,
+        since: str | datetime = "1d",
+        include_data: bool = False,
+    ) -> Report:
         """Write one file (0600) about the cluster, without secrets, to send with a question.
 
-        to: the file, or its folder; None: here. since: as in `logs`. A part that cannot be had is
-        named. Raises Usage, and Refused if the file is there or cannot be written.
+        to: the file, or its folder; None: here. since: as in `logs`. include_data: keep statements
+        and unknown messages too. A part that cannot be had is named.
+        Raises Usage, and Refused if the file is there or cannot be written.
         """
         from pgha.cluster.procedures.report import write_report
 
-        return write_report(self._context, to, since)
+        return write_report(self._context, to, since, include_data=include_data)
 
     def doctor(self) -> Checkup:
         """What stands between this configuration and a healthy cluster; nothing is changed."""

@@ -39,7 +39,7 @@ def test_logs_bring_a_whole_message_and_the_report_has_no_secret(cluster, opened
     assert {each["part"] for each in written["missing"]} <= {"backups"}
     text = file.read_text()
     assert stat.S_IMODE(file.stat().st_mode) == 0o600
-    assert "ALTER ROLE nobody_here PASSWORD" in text
+    assert "STATEMENT:  ALTER ROLE ***" in text
     assert [s for s in (password, "Lovelace", "needle", "40128888", "hunter2x") if s in text] == []
 
 
@@ -65,7 +65,9 @@ def test_logs_outlive_their_containers_and_follow_goes_on(cluster, opened, tmp_p
         stopped = said()
         cluster.inv("destroy", "--yes")
         assert said() == stopped
-        broken = cluster.inv("report", "--to", str(tmp_path), "--json").json["file"]
+        broken = cluster.inv("report", "--to", str(tmp_path), "--include-data", "--json").json[
+            "file"
+        ]
         assert "before_it_went" in (tmp_path / broken).read_text()
         cluster.inv("start")
         opened.close()

@@ -88,6 +88,7 @@ def _print(session: Session, found: Logs) -> None:
     help={
         "to FILE": "The file, or its folder. Default: pgha-report-CLUSTER-TIME.txt, here.",
         "since TIME": f"For the logs. {SINCE} Default: 1d.",
+        "include-data": "Keep statements and unknown messages too. They may contain users' data.",
     },
 )
 def report(
@@ -96,18 +97,19 @@ def report(
     since: str | None = None,
     env: str | None = None,
     json: bool = False,
+    include_data: bool = False,
 ) -> Work:
     """Write one file for support, without secrets.
 
     It has the version, the settings, what status, doctor, history and backups say, and the last
-    logs. Passwords, keys and the values in logged statements are removed; names and addresses stay.
+    logs. Only text that is known to be free of users' data is kept; names and addresses stay.
     A part that cannot be had is named in the file.
     """
 
     def work(session: Session) -> object:
         with session.cluster() as cluster:
             session.printer.aside("Asking the nodes…")
-            written = cluster.report(to, since=since or "1d")
+            written = cluster.report(to, since=since or "1d", include_data=include_data)
         if json:
             missing = [{"part": part, "error": why} for part, why in written.missing.items()]
             session.printer.document({"ok": True, "file": str(written.path), "missing": missing})
@@ -115,9 +117,8 @@ def report(
         for part, why in written.missing.items():
             session.printer.say(f"Without {part}: {why}")
         session.printer.text("file", str(written.path))
-        session.printer.say(
-            "Secrets are out, names and addresses are in: read it before you send it."
-        )
+        kept = "users' data, names and addresses" if include_data else "names and addresses"
+        session.printer.say(f"Secrets are out, {kept} are in: read it before you send it.")
         return written
 
     return work
