@@ -21,8 +21,11 @@ def deploy(c: Context, env: str, database: str, release: str) -> None:
         pgha["backup"](c)  # on the cluster of --env, within our lock
         cluster.restore_point(f"before-{release}")
 
-        cluster.sql(MIGRATION, database=database)
-        cluster.sql("INSERT INTO releases (name) VALUES (%s)", (release,), database=database)
+        # As the owner: the application could not read tables that the superuser creates.
+        owner = {each.name: each.owner for each in cluster.db_list()}[database]
+        cluster.sql(MIGRATION, database=database, role=owner)
+        insert = "INSERT INTO releases (name) VALUES (%s)"
+        cluster.sql(insert, (release,), database=database, role=owner)
 
         host = cluster.connection().run("hostname", hide=True).stdout.strip()
         print(f"{release} is deployed; the primary is on {host}.")

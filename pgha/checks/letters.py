@@ -3,6 +3,7 @@ version 0.1 made them so. Nothing fails there; words in other letters are not fo
 
 from __future__ import annotations
 
+from pgha.commands import session
 from pgha.commands.base import Command
 from pgha.settings.load import Settings
 
@@ -23,4 +24,4 @@ ask template1 "SELECT datname FROM pg_database WHERE datallowconn AND datname <>
 def ask_letters(settings: Settings) -> Command:
     """Their names, a line each; in the primary's container."""
     words = ("sh", "-c", _SCRIPT, "doctor", str(settings.pgport), settings.postgres_user)
-    return Command(words, user="postgres")
+    return Command(session.privileged(*words), user="postgres")

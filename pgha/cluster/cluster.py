@@ -781,16 +781,18 @@ class Cluster:
         params: Sequence[object] | Mapping[str, object] = (),
         *,
         database: str = "postgres",
+        role: str | None = None,
     ) -> list[tuple[Any, ...]]:
-        """Run SQL on the primary as the superuser, in a transaction of its own; return the rows.
+        """Run SQL on the primary, in a transaction of its own; return the rows.
 
         params: for `%s` or `$1` in the text; a mapping for `%(name)s`. They never become SQL.
         Without any, the text may have several statements; the last rows are returned.
+        role: log in as this role, without its password; None: as the superuser.
         Raises SqlError, Refused without a primary, Unreachable if the session is lost.
         """
         from pgha.cluster.procedures.sql import run_sql
 
-        return run_sql(self._context, text, params, database)
+        return run_sql(self._context, text, params, database, role)
 
     def restore_point(self, name: str) -> str:
         """Mark this moment for `restore` to `point:NAME`; return its LSN. Use each name once."""
@@ -799,15 +801,20 @@ class Cluster:
         return restore_point(self._context, name)
 
     def psql(
-        self, database: str = "postgres", *, command: str | None = None, node: str | None = None
+        self,
+        database: str = "postgres",
+        *,
+        command: str | None = None,
+        node: str | None = None,
+        user: str | None = None,
     ) -> int:
-        """Run psql as the superuser with this process's input and output; return its exit code.
+        """Run psql with this process's input and output; return its exit code.
 
-        command: as psql's `-c`. node: None: the primary.
+        command: as psql's `-c`. node: None: the primary. user: as `role` of `sql`.
         """
         from pgha.cluster.procedures.psql import psql
 
-        return psql(self._context, database, command, node)
+        return psql(self._context, database, command, node, user)
 
     def shell(self, node: str, *, command: str | None = None) -> int:
         """Run bash in a node's container, like `psql`."""

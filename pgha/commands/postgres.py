@@ -88,6 +88,7 @@ def upstream_conninfo(
     me: str,
     patient_s: int = 5,
     encrypted: bool | None = None,
+    options: str = "",
 ) -> str:
     """How this node connects to another one's PostgreSQL, for replication and for pg_rewind.
 
@@ -96,10 +97,12 @@ def upstream_conninfo(
     the server offers it, since it costs time. None: as libpq does it.
 
     patient_s: for how long the other side may say nothing. A follower that gives up soon connects
-    again; a copy of hours would begin anew.
+    again; a copy of hours would begin anew. options: they replace PGOPTIONS.
     """
     probes = 3
     pause_s = max(1, patient_s // (probes + 2))
+    if patient_s > 5:
+        options = f"{options} -c wal_sender_timeout={patient_s}s".lstrip()
     return conninfo(
         {
             "host": address,
@@ -113,7 +116,7 @@ def upstream_conninfo(
             "keepalives_interval": str(pause_s),
             "keepalives_count": str(probes),
             "tcp_user_timeout": str(patient_s * 1000),
-            **({"options": f"-c wal_sender_timeout={patient_s}s"} if patient_s > 5 else {}),
+            **({"options": options} if options else {}),
             **_MODES[encrypted],
         }
     )

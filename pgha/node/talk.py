@@ -16,11 +16,6 @@ from pgha.node.errors import Failed
 
 _VERSION = 196608
 GOODBYE = b"X\0\0\0\4"
-# For our superuser's sessions. A login trigger that writes would wait for a majority, which a new
-# primary has only after these sessions (PostgreSQL 17, "Overview of Event Trigger Behavior").
-NO_TRIGGERS = "-c event_triggers=off"
-# Our statements are not the slow ones that users look for, and some have a password's verifier.
-UNWATCHED = "-c log_min_duration_statement=-1 -c pg_stat_statements.track=none"
 
 
 @dataclass(frozen=True)

@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
-from pgha.commands import docker
+from pgha.commands import docker, session
 from pgha.commands.base import Command
 from pgha.commands.documents import (
     Table,
@@ -164,7 +164,7 @@ def _read(
     asks = "yes" if runs and node.kind is Kind.DATA else ""
     words = ("python3", "-IS", "-c", _READ, asks, str(paths.NODE), *wanted)
     command = (
-        docker.exec_in(node.container, Command(words, user="postgres"))
+        docker.exec_in(node.container, Command(session.privileged(*words), user="postgres"))
         if runs
         else provision.helper(node, words, reads=True)
     )

@@ -262,7 +262,6 @@ def _of_postgres(provision: Provision, size: Sizing, tls: Tls) -> Iterator[File]
     nodes = [n.address for n in topology.nodes] if settings.publish else []
     hba = render(
         "pg_hba.conf.j2",
-        postgres_user=settings.postgres_user,
         replication_user=settings.replication_user,
         backend_subnet=topology.backend_subnet,
         host=host,
@@ -278,7 +277,7 @@ def _of_postgres(provision: Provision, size: Sizing, tls: Tls) -> Iterator[File]
         gateway=gateway(topology.frontend_subnet),
         allow=postgres_rules(provision, host),
     )
-    ident = render("pg_ident.conf.j2", postgres_user=settings.postgres_user)
+    ident = render("pg_ident.conf.j2")
     config = for_backups(config) if settings.backup_repo else config
     yield File(f"{OURS}/postgresql.conf", Secret(config))
     # Also where it is empty: what stands there is what users want.

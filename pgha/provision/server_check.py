@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import PurePosixPath
 
-from pgha.commands import docker
+from pgha.commands import docker, session
 from pgha.commands.base import Command, Secret
 from pgha.commands.docker_answers import ContainerInfo, parse_inspect
 from pgha.commands.postgres import quote_setting
@@ -23,7 +23,6 @@ from pgha.hosts.reach import Reach
 from pgha.limits import DOCKER_S, INITDB_S
 from pgha.node import paths
 from pgha.node.certificates.making import make_authority
-from pgha.node.postgres.sql import OPTIONS
 from pgha.node.process import environment
 from pgha.provision.container import CLUSTER_LABEL, HELPER_LABEL, Provision
 from pgha.provision.files import certificate_files
@@ -229,7 +228,8 @@ def check(provision: Provision, trial: Trial) -> Command:
         "PGUSER": settings.postgres_user,
         "PGPORT": str(settings.pgport),
         "PGSSLMODE": "prefer" if settings.tls is Tls.OFF else "require",
-        "PGOPTIONS": " ".join(f"-c {option}" for option in OPTIONS),
+        # The login has to load the libraries that a client's would.
+        "PGOPTIONS": session.options(superuser=False, local_preload_libraries=None),
     }
     mounts = container.mounts.items() if container else ()
     command = docker.run_helper(

@@ -7,7 +7,7 @@ import json
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
-from pgha.commands import docker
+from pgha.commands import docker, session
 from pgha.commands.base import Command
 from pgha.errors import Refused
 from pgha.hosts.reach import Reach
@@ -80,7 +80,7 @@ class Sorted:
 def ask_sorted(settings: Settings) -> Command:
     """A line for each; in the primary's container."""
     words = ("sh", "-c", _ASK, "sorting", str(settings.pgport), settings.postgres_user)
-    return Command(words, user="postgres")
+    return Command(session.privileged(*words), user="postgres")
 
 
 def parse_sorted(text: str) -> tuple[Sorted, ...]:

@@ -14,10 +14,13 @@ FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backen
 ORDER BY xact_start NULLS LAST, pid"""
 
 # The view comes with the extension. It is made in a transaction that is never committed, so that
-# looking changes no database.
-STATEMENTS = """BEGIN; CREATE EXTENSION IF NOT EXISTS pg_stat_statements;
-SELECT set_config('search_path', extnamespace::regnamespace::text, true) FROM pg_extension
-WHERE extname = 'pg_stat_statements';
+# looking changes no database. Its schema, which others may write to, stays off the search path.
+STATEMENTS = """BEGIN; DO $$ DECLARE place name := gen_random_uuid(); BEGIN
+EXECUTE format('CREATE SCHEMA %I', place);
+EXECUTE format('CREATE EXTENSION IF NOT EXISTS pg_stat_statements SCHEMA %I', place);
+EXECUTE (SELECT format('CREATE TEMP VIEW pg_stat_statements AS TABLE %s.pg_stat_statements',
+  extnamespace::regnamespace) FROM pg_extension WHERE extname = 'pg_stat_statements');
+END $$;
 SELECT datname::text, pg_get_userbyid(userid)::text, calls, total_exec_time / 1000,
   mean_exec_time / 1000, max_exec_time / 1000, rows, query
 FROM pg_stat_statements JOIN pg_database d ON d.oid = dbid WHERE calls > 0 AND query IS NOT NULL

@@ -88,6 +88,9 @@ def test_the_fabfile_deploys_and_its_way_back_leads_back(backed_up):
     fab(*shlex.split(said.partition("The way back: fab ")[2]), "--yes")
     assert backed_up.client.psql("SELECT name FROM releases") == "v1"
     backed_up.inv("backup")
+    backed_up.inv("db.create", "shop")
+    fab("deploy", "--env", backed_up.env, "--database", "shop", "-r", "v3")
+    assert "v3" in backed_up.inv("psql", "shop", "--user", "shop", "-c", "TABLE releases").stdout
 
 
 def test_nightly_backup_makes_an_incremental_one(backed_up):

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from pgha.commands import session
 from pgha.commands.postgres import conninfo, quote_identifier
 from pgha.node.backup.quiet import remarks, silence
 from pgha.node.errors import Failed
@@ -45,10 +46,15 @@ class Server:
         docker("exec", self.container, *words, "-D", self.data)
 
     def __call__(self, text: str, database: str = "postgres") -> list[str]:
+        return self._ask(text, database, session.options(dumps=True, search_path=None))
+
+    def privileged(self, text: str, database: str) -> list[str]:
+        return self._ask(text, database, session.options())
+
+    def _ask(self, text: str, database: str, options: str) -> list[str]:
         where = conninfo({"host": "/tmp", "port": str(self.port), "dbname": database})
-        options = "PGOPTIONS=-c default_transaction_read_only=off -c event_triggers=off"
         psql = ("psql", "-XAtq", "-v", "ON_ERROR_STOP=1", "-d", where)
-        words = docker.words("exec", "-i", "-e", options, self.container, *psql)
+        words = docker.words("exec", "-i", "-e", f"PGOPTIONS={options}", self.container, *psql)
         done = subprocess.run(words, input=text, capture_output=True, text=True, timeout=WAITS_S)
         if done.returncode != 0:
             raise Failed("sql", done.stderr)
@@ -104,7 +110,7 @@ def advised(sentence: str) -> str:
 
 def test_nothing_is_said_of_data_in_which_nothing_acts_or_is_lost(copy: Server) -> None:
     copy("CREATE SCHEMA timetable; CREATE TABLE timetable.chain (of_a_railway int)")
-    assert (silence(copy), remarks(copy)) == ((), ())
+    assert (silence(copy.privileged), remarks(copy.privileged)) == ((), ())
 
 
 @pytest.mark.parametrize("encoding", ["UTF8", "LATIN1"])
@@ -116,7 +122,7 @@ def test_a_subscription_is_off_in_a_closed_read_only_database_with_an_odd_name(
     subscribe(copy, ODD, name=ODD)
     copy(f"ALTER DATABASE {database} SET default_transaction_read_only = on")
     copy(f"ALTER DATABASE {database} ALLOW_CONNECTIONS false")
-    (said,) = silence(copy)
+    (said,) = silence(copy.privileged)
     assert said.isprintable()
     assert copy("SELECT subenabled, subslotname IS NULL FROM pg_subscription") == ["f|t"]
     assert copy("SELECT count(*) FROM pg_database WHERE NOT datallowconn") == ["2"]
@@ -138,7 +144,7 @@ def test_dropping_the_copys_subscription_drops_no_slot_of_the_original(
         "FROM pg_subscription_rel, pg_control_system()"
     )
     publisher(f"SELECT pg_create_logical_replication_slot('{syncing}', 'pgoutput')")
-    silence(copy)
+    silence(copy.privileged)
     copy("DROP SUBSCRIPTION s")
     assert publisher(SLOTS) == [syncing, "s"]
 
@@ -148,7 +154,7 @@ def test_a_table_whose_first_copy_was_under_way_is_copied_by_what_is_advised(
 ) -> None:
     publisher("INSERT INTO t VALUES (1)")
     copy(f"CREATE TABLE t (i int); CREATE SUBSCRIPTION s CONNECTION '{PUBLISHER}' PUBLICATION p")
-    off, unfinished = silence(copy)
+    off, unfinished = silence(copy.privileged)
     assert '"public"."t"' in unfinished
     copy.restart("pglogical", workers=8)
     copy(advised(off) + advised(unfinished))
@@ -160,8 +166,8 @@ def test_a_subscription_that_was_off_is_detached_and_stays_off(
 ) -> None:
     subscribe(copy, "postgres")
     copy("ALTER SUBSCRIPTION s DISABLE")
-    (said,) = silence(copy)
-    assert silence(copy) == ()
+    (said,) = silence(copy.privileged)
+    assert silence(copy.privileged) == ()
     copy(advised(said))
     assert copy("SELECT subenabled, subslotname FROM pg_subscription") == ["f|s"]
 
@@ -182,14 +188,14 @@ def test_pglogical_is_off_and_cannot_drop_the_originals_slot(
     copy.comes_to(status, ["replicating"])
     slots = publisher(SLOTS)
     copy.restart()
-    (said,) = silence(copy)
+    (said,) = silence(copy.privileged)
     copy.restart("pglogical", workers=8)
     assert copy(status) == ["disabled"]
     copy(advised(said))
     copy.comes_to(status, ["replicating"])
 
     copy.restart()
-    silence(copy)
+    silence(copy.privileged)
     copy("SELECT pglogical.drop_subscription('s')")
     assert publisher(SLOTS) == slots != []
 
@@ -236,7 +242,7 @@ def test_jobs_are_off_and_the_advised_sql_brings_back_those_that_were_on(
     make, look = JOBS[product]
     copy("CREATE DATABASE jobs")
     copy(make, "jobs")
-    (said,) = silence(copy)
+    (said,) = silence(copy.privileged)
     assert said.startswith(f'Database "jobs": 1 {product} job is switched off: ')
     assert copy(look, "jobs") == ["f", "f"]
     copy(advised(said), "jobs")
@@ -246,7 +252,7 @@ def test_jobs_are_off_and_the_advised_sql_brings_back_those_that_were_on(
 def test_what_cannot_be_switched_off_is_named(copy: Server) -> None:
     copy(f"CREATE ROLE app; GRANT CREATE ON DATABASE postgres TO app; SET ROLE app; {TIMETABLE}")
     copy.restart("pg_squeeze")
-    jobs, worker = silence(copy)
+    jobs, worker = silence(copy.privileged)
     assert "pg_timetable are still on" in jobs
     assert worker.startswith("pg_squeeze is still on")
     copy(f"SET ROLE app; {advised(jobs)}")
@@ -258,7 +264,7 @@ def test_a_job_that_a_prepared_transaction_holds_fails_with_its_database(copy: S
     copy(f"{TIMETABLE} BEGIN; LOCK timetable.chain; PREPARE TRANSACTION 'x'", "jobs")
     copy("ALTER DATABASE jobs ALLOW_CONNECTIONS false")
     with pytest.raises(Failed, match=r'In the restored database "jobs": .*lock timeout'):
-        silence(copy)
+        silence(copy.privileged)
     assert copy("SELECT datallowconn FROM pg_database WHERE datname = 'jobs'") == ["f"]
 
 
@@ -273,10 +279,10 @@ def test_what_a_restore_cannot_bring_is_said_also_without_the_database_postgres(
         "UPDATE pg_database SET datconnlimit = -2 WHERE datname = 'dropped'",
         "template1",
     )
-    invalid, unlogged, sequence, prepared = remarks(copy)
+    invalid, unlogged, sequence, prepared = remarks(copy.privileged)
     assert invalid.startswith('Database "dropped" is invalid')
     assert unlogged.startswith('Database "shop": 7 unlogged tables are emptied')
     assert unlogged.endswith('"public"."u3", "public"."u4" and 2 more.')
     assert "1 unlogged sequence is reset" in sequence
     assert "1 prepared transaction is left open: 'it''s'." in prepared
-    assert silence(copy) == ()
+    assert silence(copy.privileged) == ()

@@ -6,6 +6,7 @@ import os
 
 from pgha.cluster.choosing import running, with_database
 from pgha.cluster.context import Context
+from pgha.cluster.procedures.sql import login_name
 from pgha.commands import docker
 from pgha.hosts.ssh.attached import run_attached
 from pgha.hosts.ssh.machines import machine_of
@@ -13,10 +14,14 @@ from pgha.node import paths
 from pgha.settings.topology import Node
 
 
-def psql(context: Context, database: str, command: str | None, node: str | None) -> int:
-    """Run psql as the superuser; return its exit code."""
+def psql(
+    context: Context, database: str, command: str | None, node: str | None, user: str | None
+) -> int:
+    """Run psql as this role, or else as the superuser; return its exit code."""
     terminal = _at_a_terminal()
-    words = ["psql"] if command is None else ["psql", f"--command={command}"]
+    words = ["psql", f"--username={login_name(context, user, node)}"]
+    if command is not None:
+        words.append(f"--command={command}")
     if not terminal:
         # Else a script goes on after an error, and ends with 0.
         words.append("--set=ON_ERROR_STOP=1")

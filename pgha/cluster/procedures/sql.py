@@ -1,4 +1,4 @@
-"""`Cluster.sql` and `restore_point`: a superuser's session on the primary, over SSH."""
+"""`Cluster.sql` and `restore_point`: a session on the primary, over SSH."""
 
 from __future__ import annotations
 
@@ -14,13 +14,16 @@ from pgha.cluster.choosing import with_database
 from pgha.cluster.context import Context
 from pgha.commands import docker
 from pgha.commands.base import Command, Secret
-from pgha.errors import SqlError, Unreachable
+from pgha.commands.postgres import quote_identifier
+from pgha.commands.session import options
+from pgha.errors import Refused, SqlError, Unreachable, Usage
 from pgha.hosts.splice import hang_up, splice
 from pgha.limits import DOCKER_S
 from pgha.node import paths
 from pgha.operations.create.recovery_target import moment_of
 
 Parameters = Sequence[object] | Mapping[str, object]
+_ANY_ROLE = "SELECT 1 FROM pg_ident_file_mappings WHERE pg_username = 'all'"
 
 
 class _Session(dbapi.Connection):  # type: ignore[misc]
@@ -32,11 +35,50 @@ class _Session(dbapi.Connection):  # type: ignore[misc]
 
 
 def run_sql(
-    context: Context, text: str, params: Parameters, database: str, node: str | None = None
+    context: Context, text: str, params: Parameters, database: str, role: str | None
 ) -> list[tuple[Any, ...]]:
-    """Run the text in a session of its own, and return its rows. Raises SqlError, Unreachable."""
+    """Run the user's SQL with the database's settings, and return its rows.
+
+    Raises SqlError, Unreachable, and like `login_name`.
+    """
+    user = login_name(context, role, None)
+    return _rows(_session(context, None, user, database, {}), text, params)
+
+
+def run_privileged(
+    context: Context, text: str, params: Parameters = (), node: str | None = None
+) -> list[tuple[Any, ...]]:
+    """Run pgha's own SQL in a privileged session. Raises SqlError, Unreachable."""
+    user, startup = context.settings.postgres_user, {"options": options(client_encoding="UTF8")}
+    return _rows(_session(context, node, user, "postgres", startup), text, params)
+
+
+def login_name(context: Context, role: str | None, node: str | None) -> str:
+    """Return the role to log in as; None: the superuser.
+
+    It has to be a login: the role's own code could undo SET ROLE and SET SESSION AUTHORIZATION.
+    Raises Usage; Refused if the node has the login rules of an earlier version.
+    """
+    if role is None or role == context.settings.postgres_user:
+        return context.settings.postgres_user
+    try:
+        # libpq would take an empty name for the default, which may be the superuser's.
+        quote_identifier(role)
+    except ValueError as error:
+        raise Usage(f"Invalid role name. {error}") from None
+    if not run_privileged(context, _ANY_ROLE, (), node):
+        raise Refused(
+            f"Cannot log in as {role}: the node has the login rules of an earlier version of pgha.",
+            next="inv apply",
+        )
+    return role
+
+
+def _rows(
+    connection: contextlib.AbstractContextManager[Any], text: str, params: Parameters
+) -> list[tuple[Any, ...]]:
     text, values = _numbered(text, params) if params else (text, [])
-    with _session(context, database, node) as session:
+    with connection as session:
         done = session.execute_unnamed(text, values) if params else session.execute_simple(text)
     return [tuple(row) for row in done.rows or ()]
 
@@ -46,7 +88,7 @@ def restore_point(context: Context, name: str) -> str:
     moment_of(f"point:{name}")
     # With a transaction ID the commit waits until a majority has the point.
     text = "SELECT pg_create_restore_point(%s)::text, pg_current_xact_id()::text"
-    ((lsn, _),) = run_sql(context, text, (name,), "postgres")
+    ((lsn, _),) = run_privileged(context, text, (name,))
     return str(lsn)
 
 
@@ -63,8 +105,10 @@ def _numbered(text: str, params: Parameters) -> tuple[str, list[object]]:
 
 
 @contextlib.contextmanager
-def _session(context: Context, database: str, name: str | None) -> Iterator[Any]:
-    """Connect by the socket in the primary's container, where the superuser needs no password."""
+def _session(
+    context: Context, name: str | None, user: str, database: str, startup: Mapping[str, str]
+) -> Iterator[Any]:
+    """Connect by the socket in the primary's container, where no role needs a password."""
     settings, node = context.settings, with_database(context.access, name)
     target = f"UNIX-CONNECT:{paths.SOCKETS}/.s.PGSQL.{settings.pgport}"
     command = docker.exec_in(node.container, Command(("socat", "-", target), b"", "postgres"))
@@ -74,11 +118,12 @@ def _session(context: Context, database: str, name: str | None) -> Iterator[Any]
         ended = threads.submit(splice, far, stream)
         try:
             session = _Session(
-                settings.postgres_user,
+                user,
                 database=database,
                 sock=near,
                 ssl_context=False,
                 application_name="pgha sql",
+                startup_params=startup,
             )
             yield session
             session.close()

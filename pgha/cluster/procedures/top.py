@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from pgha.cluster.context import Context
-from pgha.cluster.procedures.sql import run_sql
+from pgha.cluster.procedures.sql import run_privileged
 from pgha.errors import Refused, SqlError
 from pgha.status.sessions import SESSIONS, STATEMENTS, Session, Statement, masked
 
@@ -19,7 +19,7 @@ _TERMINATE = "SELECT pg_terminate_backend(%s, 10000)"
 
 def sessions(context: Context, node: str | None) -> tuple[Session, ...]:
     """Return the sessions of clients, the oldest transaction first."""
-    rows = run_sql(context, SESSIONS, (), "postgres", node)
+    rows = run_privileged(context, SESSIONS, (), node)
     found = (Session(*row) for row in rows)
     return tuple(replace(s, blocked_by=tuple(s.blocked_by), query=masked(s.query)) for s in found)
 
@@ -27,7 +27,7 @@ def sessions(context: Context, node: str | None) -> tuple[Session, ...]:
 def statements(context: Context, limit: int) -> tuple[Statement, ...]:
     """Return those that took most time on the primary. Raises Refused without the statistics."""
     try:
-        rows = run_sql(context, STATEMENTS.format(limit=int(limit)), (), "postgres")
+        rows = run_privileged(context, STATEMENTS.format(limit=int(limit)))
     except SqlError as error:
         if error.sqlstate != _NOT_LOADED:
             raise
@@ -53,7 +53,7 @@ def cancel(
             f"Session {pid} is {found.state}: it runs nothing that could be cancelled.", next=harder
         )
     text = _TERMINATE if terminate else _CANCEL
-    if not dry_run and run_sql(context, text, (pid,), "postgres", node) != [(True,)]:
+    if not dry_run and run_privileged(context, text, (pid,), node) != [(True,)]:
         if terminate:
             raise Refused(f"Session {pid} did not end within 10 s.", next="inv top" + at)
         raise Refused(

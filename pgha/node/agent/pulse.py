@@ -10,6 +10,7 @@ import socket
 import threading
 import time
 
+from pgha.commands.session import options
 from pgha.node import paths, process, talk
 from pgha.node.postgres import sql
 from pgha.node.postgres.sql import SqlFailed
@@ -88,8 +89,7 @@ def ask(path: str, user: str) -> bool | None:
     The first packet of a session, and the kind of the answer (PostgreSQL 17, "Message Flow"). Any
     answer but `cannot_connect_now` is one of a server that works.
     """
-    options = f"{talk.NO_TRIGGERS} {talk.UNWATCHED}"
-    greeting = talk.greeting(user, sql.HOME, application_name="pgha", options=options)
+    greeting = talk.greeting(user, sql.HOME, application_name="pgha", options=options())
     try:
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as session:
             session.settimeout(ANSWER_S)

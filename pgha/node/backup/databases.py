@@ -10,12 +10,12 @@ from dataclasses import dataclass
 from pgha.node.errors import Failed
 from pgha.node.postgres.sql import ALWAYS_THERE, HOME
 
-# (SQL text, database name) -> the non-empty lines of `psql -XAt`, as the superuser. Raises Failed.
+# (SQL text, database name) -> the non-empty lines of `psql -XAt` in a privileged session. Raises
+# Failed.
 Sql = Callable[[str, str], list[str]]
 
-# No function of a user's may stand in for one of PostgreSQL's, and no trigger fires. Only a
-# prepared transaction can hold a lock here, and that one never ends.
-_BEGIN = """SET search_path = pg_catalog, pg_temp; SET client_encoding = SQL_ASCII;
+# No trigger fires. Only a prepared transaction can hold a lock here, and that one never ends.
+_BEGIN = """SET client_encoding = SQL_ASCII;
 SET session_replication_role = replica; SET lock_timeout = '5s';
 """
 # Values travel as hex digits, since a name may hold a newline or psql's separator.

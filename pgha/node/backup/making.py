@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from pgha.commands import session
 from pgha.node import paths, process
 from pgha.node.backup import catalog, commands, repository
 from pgha.node.errors import Failed, Refused, VerbError
@@ -96,7 +97,7 @@ def _run(
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
-        env=process.environment(),
+        env=process.environment({"PGOPTIONS": session.options()}),
     ) as child:
         while True:
             try:

@@ -29,7 +29,6 @@ _SETTINGS = {
     "hot_standby": "off",
     "max_worker_processes": "0",
     "autovacuum": "off",
-    "event_triggers": "off",
     "listen_addresses": "",
     "port": str(PORT),
     "ssl": "off",
@@ -101,7 +100,7 @@ class PrivateServer:
     def sql(self, text: str, database: str) -> list[str]:
         """Run statements as the superuser. Raises Failed."""
         values = {"host": str(self.place), "port": str(PORT), "user": self.user, "dbname": database}
-        return sql.ask(commands.conninfo(values), text, timeout_s=SQL_S)
+        return sql.ask(commands.conninfo(values), text, timeout_s=SQL_S, superuser=True)
 
     def stop(self) -> None:
         """Shut it down cleanly. Raises Failed("restore")."""

@@ -15,6 +15,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
+from pgha.commands import session
 from pgha.node import paths, process
 from pgha.node.backup import audit, making, private_server, replay, survey
 from pgha.node.backup.catalog import Backup
@@ -128,6 +129,7 @@ def _read_all(made: Replay) -> None:
 
 
 def _check(server: private_server.PrivateServer, program: str, *words: str) -> None:
-    done = process.run((*server.nice, f"{server.bindir}/{program}", *words), timeout_s=LIMIT_S)
+    command = session.privileged(*server.nice, f"{server.bindir}/{program}", *words)
+    done = process.run(command, timeout_s=LIMIT_S)
     if done.status != 0:
         raise Failed("rehearsal", f"The data are damaged: {done.reason}")

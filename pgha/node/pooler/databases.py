@@ -12,8 +12,12 @@ from dataclasses import dataclass, field
 
 OTHERS = "*"
 # While the agent is away, the primary may move: a session that came to a standby ends before any
-# client has it, and PgBouncer tries the next node.
-_ON_PRIMARY = "SELECT pg_terminate_backend(pg_backend_pid()) WHERE pg_is_in_recovery()"
+# client has it, and PgBouncer tries the next node. The names are qualified, since this runs with
+# the client's role and the search path that the database's owner has set.
+_ON_PRIMARY = (
+    "SELECT pg_catalog.pg_terminate_backend(pg_catalog.pg_backend_pid())"
+    " WHERE pg_catalog.pg_is_in_recovery()"
+)
 _LINE = re.compile(r"^(\S+) = host=(\S+) \S+ port=(\d+) connect_query='[^']*' ?(.*)$", re.MULTILINE)
 
 

@@ -11,12 +11,13 @@ import json
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
+from pgha.commands import session
 from pgha.node import paths
 from pgha.node.errors import Failed
 from pgha.node.pooler import pooler, users
 from pgha.node.postgres import sql
 from pgha.node.state import Node
-from pgha.node.talk import NO_TRIGGERS, Server, ask
+from pgha.node.talk import Server, ask
 
 LOOK_S = 0.5
 # A database and a role.
@@ -33,16 +34,15 @@ class Access:
     refused: list[Pair]
 
 
-# Users may set any of these for the cluster, a database or the superuser. A session's own win.
-_SETTINGS = (
-    *sql.OPTIONS,
-    *("search_path=pg_catalog", "client_encoding=SQL_ASCII", "statement_timeout=2000"),
-    *("session_preload_libraries=", "local_preload_libraries=", "jit=off"),
-    *("log_statement=none", "log_duration=off", "log_min_duration_statement=-1"),
-    *("log_min_duration_sample=-1", "log_transaction_sample_rate=0", "log_disconnections=off"),
-    "pg_stat_statements.track=none",
+# A session twice a second must not fill the log.
+_OPTIONS = session.options(
+    statement_timeout="2000",
+    log_statement="none",
+    log_duration="off",
+    log_min_duration_sample="-1",
+    log_transaction_sample_rate="0",
+    log_disconnections="off",
 )
-_OPTIONS = " ".join((*(f"-c {setting}" for setting in _SETTINGS), NO_TRIGGERS))
 # The checks of src/backend/utils/init/ (PostgreSQL 17): InitializeSessionUserId, CheckMyDatabase.
 # A connection limit of -2 marks a database that is half dropped.
 _ACCESS = """SELECT 'role', rolname::text, rolpassword FROM pg_authid

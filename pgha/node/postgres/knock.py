@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import socket
 
+from pgha.commands.session import options
 from pgha.node import paths, talk
 from pgha.node.state import Node
 
@@ -21,7 +22,7 @@ def refusal(node: Node, database: str) -> str | None:
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as session:
             session.settimeout(ANSWER_S)
             session.connect(f"{paths.SOCKETS}/.s.PGSQL.{node.pgport}")
-            session.sendall(talk.greeting(node.postgres_user, database, options=talk.NO_TRIGGERS))
+            session.sendall(talk.greeting(node.postgres_user, database, options=options()))
             for kind, body in talk.messages(session):
                 if kind == b"E":
                     return talk.error_fields(body).get("C", "")

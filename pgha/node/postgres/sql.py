@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from pgha.commands import postgres as commands
-from pgha.node import paths, process, talk
+from pgha.commands import session
+from pgha.node import paths, process
 from pgha.node.errors import Failed
 from pgha.node.postgres import knock
 from pgha.node.postgres.disk.data import bindir, in_recovery_by_file, pid
@@ -16,21 +17,6 @@ OUTLASTS_S = 60
 # Where our own sessions begin, and where they do while that is gone. (Who is connected to template1
 # keeps others from making databases.)
 HOME, ALWAYS_THERE = "postgres", "template1"
-# What users may have set for all roles or databases must not count in our own sessions (PostgreSQL
-# 17, "Shell Interaction": these win over it).
-OPTIONS = (
-    "default_transaction_read_only=off",
-    "default_transaction_deferrable=off",
-    # A standby takes no other one but `repeatable read`.
-    r"default_transaction_isolation=read\ committed",
-    "synchronous_commit=on",
-    "search_path=public",
-    "role=none",
-    "lock_timeout=0",
-    "transaction_timeout=0",
-    "idle_session_timeout=0",
-    "idle_in_transaction_session_timeout=0",
-)
 
 
 class SqlFailed(Failed):
@@ -60,6 +46,7 @@ def connection_to(node: Node, name: str, *, me: str = "", moves_data: bool = Fal
         me=me or node.node,
         encrypted={"off": None, "on": False}.get(node.tls, True),
         **({"patient_s": OUTLASTS_S} if moves_data else {}),
+        options=session.options(superuser=False) if moves_data else "",
     )
 
 
@@ -88,7 +75,7 @@ def sql(
     if replication:
         values["replication"] = "database"
     try:
-        return _psql(commands.conninfo(values), text, timeout_s, talk.NO_TRIGGERS, talk.UNWATCHED)
+        return ask(commands.conninfo(values), text, timeout_s=timeout_s, superuser=True)
     except SqlFailed as error:
         if database or not error.apart:
             raise
@@ -98,23 +85,19 @@ def sql(
         if refusal:
             values["dbname"] = ALWAYS_THERE
         # Else it has come back meanwhile: a standby may just have replayed that.
-    return _psql(commands.conninfo(values), text, timeout_s, talk.NO_TRIGGERS, talk.UNWATCHED)
+    return ask(commands.conninfo(values), text, timeout_s=timeout_s, superuser=True)
 
 
-def ask(connection: str, text: str, *, timeout_s: float = 3.0) -> list[str]:
-    """The same over the network, to another node."""
-    return _psql(connection, text, timeout_s)
-
-
-def _psql(connection: str, text: str, timeout_s: float, *more: str) -> list[str]:
-    """more: options that only a superuser may give."""
-    limit = f"statement_timeout={max(1, int(timeout_s * 1000) - 100)}"
-    options = (*(f"-c {option}" for option in (*OPTIONS, limit)), *more)
+def ask(
+    connection: str, text: str, *, timeout_s: float = 3.0, superuser: bool = False
+) -> list[str]:
+    """Run SQL over any connection; the lines of the answer. Raises SqlFailed."""
+    limit_ms = max(1, int(timeout_s * 1000) - 100)
     done = process.run(
         commands.psql(bindir(), connection),
         timeout_s=timeout_s,
         stdin=text,
-        env={"PGOPTIONS": " ".join(options)},
+        env={"PGOPTIONS": session.options(superuser=superuser, statement_timeout=str(limit_ms))},
     )
     if done.status != 0:
         raise SqlFailed(done)

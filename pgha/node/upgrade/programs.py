@@ -15,17 +15,15 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from pgha.commands import postgres as commands
-from pgha.node import paths, process, talk
+from pgha.commands import session
+from pgha.node import paths, process
 from pgha.node.errors import Failed
-from pgha.node.postgres import sql
 from pgha.node.postgres.disk import data
 
 # A restore builds the index of a large table in one silent statement.
 LONG_S = 14 * 86_400.0
 JOBS = min(4, os.cpu_count() or 1)
-# What users have set for roles and databases must not count.
-_OPTIONS = (*sql.OPTIONS, "statement_timeout=0", "session_preload_libraries=", "lc_monetary=C")
-SESSION = {"PGOPTIONS": " ".join((*(f"-c {each}" for each in _OPTIONS), talk.NO_TRIGGERS))}
+SESSION = {"PGOPTIONS": session.options(dumps=True, lc_monetary="C")}
 _LINKED = re.compile(r"^\s*(\S+) => (/\S+)", re.MULTILINE)
 _ERROR = re.compile(r"(?:error|ERROR|FATAL|PANIC): +(?:could not execute query: ERROR: +)?(.*)")
 

@@ -14,6 +14,7 @@ import sys
 from collections.abc import Sequence
 from typing import Any
 
+from pgha.commands import session
 from pgha.node import state
 from pgha.node.backup import lending
 from pgha.node.errors import Failed, Refused, VerbError
@@ -63,7 +64,7 @@ def _lend(words: Sequence[str]) -> int:
         # The caller takes standard output for its protocol, and quotes standard error.
         print(error.message, file=sys.stderr)
         return error.exit_code
-    return os.execv(words[0], list(words))
+    return os.execve(words[0], list(words), {**os.environ, "PGOPTIONS": session.options()})
 
 
 def arguments(words: Sequence[str]) -> dict[str, str]:

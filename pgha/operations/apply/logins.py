@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
-from pgha.commands import docker
+from pgha.commands import docker, session
 from pgha.commands.base import Command, Secret
 from pgha.commands.postgres import pgpass_line
 from pgha.limits import LOGIN_S
@@ -16,10 +16,11 @@ from pgha.status.state import ClusterState, NodeState
 
 # A script, since nodes may run an older image. A way without a host is at the node's own address in
 # the applications' network: a standby rejects the nodes' addresses. A pooler learns a new password
-# a moment after PostgreSQL, so a refusal counts only when it lasts.
+# a moment after PostgreSQL, so a refusal counts only when it lasts. It refuses options; no
+# statement is sent.
 _LOGIN = r"""
 import os, socket, subprocess, sys, tempfile, time
-limit_s, user, gateway, *ways = sys.argv[1:]
+limit_s, user, gateway, options, *ways = sys.argv[1:]
 with socket.socket(type=socket.SOCK_DGRAM) as route:
     route.connect((gateway, 9))  # Nothing is sent.
     own = route.getsockname()[0]
@@ -30,6 +31,7 @@ with tempfile.NamedTemporaryFile("w") as passwords:
     for way in ways:
         host, port = way.split(":")
         words = ["psql", "-Xw", "-h", host or own, "-p", port, "-U", user, "-c", r"\q", "postgres"]
+        env["PGOPTIONS"] = "" if host else options
         end = time.monotonic() + int(limit_s)
         while (said := subprocess.run(words, env=env, capture_output=True, text=True)).returncode:
             if time.monotonic() > end:
@@ -74,7 +76,9 @@ def _pooler(provision: Provision, node: NodeState) -> Iterator[str]:
 def _step(provision: Provision, name: str, ways: tuple[str, ...]) -> Step:
     user, password = provision.settings.postgres_user, provision.settings.postgres_password
     frontend = gateway(provision.topology.frontend_subnet)
-    words = ("python3", "-IS", "-c", _LOGIN, str(int(LOGIN_S)), user, frontend, *ways)
+    # The login has to load the libraries that a client's would.
+    options = session.options(session_preload_libraries=None, local_preload_libraries=None)
+    words = ("python3", "-IS", "-c", _LOGIN, str(int(LOGIN_S)), user, frontend, options, *ways)
     line = Secret(pgpass_line("*", "*", "*", user, password.reveal()))
     command = docker.exec_in(
         provision.topology.node(name).container, Command(words, line, "postgres")

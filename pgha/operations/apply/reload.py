@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from pgha.commands import docker, pgpool
+from pgha.commands import docker, pgpool, session
 from pgha.commands.base import Command, Secret
 from pgha.limits import HALT_S, PROMOTE_S
 from pgha.node import paths
@@ -82,12 +82,14 @@ def write(container: str, files: tuple[File, ...]) -> Command:
 def write_then(container: str, files: tuple[File, ...], script: str, *words: str) -> Command:
     """Write these files, and run a Python script as postgres, in one command."""
     written = Secret(document((), files, None))
-    command = Command(("python3", "-IS", "-c", _WRITE_FIRST + script, *words), written, "root")
+    command = Command(
+        session.privileged("python3", "-IS", "-c", _WRITE_FIRST + script, *words), written, "root"
+    )
     return docker.exec_in(container, command)
 
 
 def _python(container: str, script: str, *words: str) -> Command:
-    command = Command(("python3", "-IS", "-c", script, *words), user="postgres")
+    command = Command(session.privileged("python3", "-IS", "-c", script, *words), user="postgres")
     return docker.exec_in(container, command)
 
 

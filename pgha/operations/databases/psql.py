@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from pgha.commands import docker
+from pgha.commands import docker, session
 from pgha.commands.base import Command, Stdin
 from pgha.commands.postgres import quote_literal
 from pgha.limits import DATABASE_S
@@ -15,11 +15,6 @@ from pgha.settings.load import Settings
 from pgha.settings.topology import Node
 
 PSQL = ("psql", "-XAtq", "--set=ON_ERROR_STOP=1")
-# A database's owner may set these for it. They must not count in a superuser's session.
-_OPTIONS = (
-    *("role=none", "search_path=pg_catalog", "default_transaction_read_only=off"),
-    *("synchronous_commit=on", "statement_timeout=0", "transaction_timeout=0"),
-)
 
 
 @dataclass(frozen=True)
@@ -30,15 +25,23 @@ class Psql:
     node: Node
 
     def program(
-        self, database: str, *words: str, stdin: Stdin = None, called: str = "pgha"
+        self,
+        database: str,
+        *words: str,
+        stdin: Stdin = None,
+        called: str = "pgha",
+        dumps: bool = False,
     ) -> Command:
-        """Return the host's command for a client program. called: its application_name."""
+        """Return the host's command for a client program.
+
+        called: its application_name. dumps: as for `session.options`.
+        """
         # As an argument, a database's name with `=` in it would be read as a connection string.
         variables = (
             *(f"PGHOST={paths.SOCKETS}", f"PGPORT={self.settings.pgport}"),
             *(f"PGUSER={self.settings.postgres_user}", f"PGDATABASE={database}"),
             f"PGAPPNAME={called}",
-            f"PGOPTIONS={' '.join(f'-c{each}' for each in _OPTIONS)}",
+            f"PGOPTIONS={session.options(dumps=dumps)}",
         )
         command = Command(("env", *variables, *words), stdin, "postgres")
         return docker.exec_in(self.node.container, command)

@@ -37,9 +37,8 @@ FOR name IN SELECT nspname FROM pg_namespace WHERE nspname !~ '^(pg_|information
     'GRANT {tables} ON ALL TABLES IN SCHEMA %1$I TO %2$I;'
     'GRANT {sequences} ON ALL SEQUENCES IN SCHEMA %1$I TO %2$I', name, {quote_literal(group)});
 END LOOP; END"""
-    # The owner's event triggers must not run in a superuser's session.
     return (
-        f"SET event_triggers = off;\n{later} USAGE ON SCHEMAS TO {to};\n"
+        f"{later} USAGE ON SCHEMAS TO {to};\n"
         f"{later} {tables} ON TABLES TO {to};\n{later} {sequences} ON SEQUENCES TO {to};\n"
         f"{block(now)}\n"
     )

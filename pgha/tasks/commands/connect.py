@@ -21,11 +21,13 @@ NODE = "That node, and not the primary."
     trailing="database",
     examples={
         "psql shop -e prod": "Open psql in the database shop.",
+        "psql shop --user shop -e prod": "The same as its owner, who then owns what you create.",
         "psql -c 'SELECT now()' --node db2 -e prod": "Run one statement on a standby.",
     },
     help={
         "database NAME": "The database; postgres if you name none.",
         "command SQL": "Run this and end, as psql's -c does.",
+        "user ROLE": "Log in as this role instead of the superuser. No password is needed.",
         "node NODE": NODE,
     },
 )
@@ -35,8 +37,9 @@ def psql(
     command: str | None = None,
     node: str | None = None,
     env: str | None = None,
+    user: str | None = None,
 ) -> Work:
-    """Open psql on the primary, as the superuser.
+    """Open psql on the primary, as the superuser or another role.
 
     Without a terminal it reads SQL from standard input, and stops at the first error. Once psql
     runs, the exit code is its own.
@@ -45,7 +48,7 @@ def psql(
     def work(session: Session) -> Ended:
         _refuse_dry_run(session)
         with session.cluster() as cluster:
-            code = cluster.psql(database or "postgres", command=command, node=node)
+            code = cluster.psql(database or "postgres", command=command, node=node, user=user)
         return Ended(code, code)
 
     return work

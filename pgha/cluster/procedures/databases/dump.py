@@ -48,7 +48,7 @@ def _write(context: Context, name: str, file: BinaryIO) -> tuple[int, float]:
     psql, listener = on_primary(context), context.listener
     read_catalog(context, psql).database(name)
     called, node = f"pgha db.dump {secrets.token_hex(4)}", psql.node.name
-    command = psql.program(name, "pg_dump", "--format=custom", called=called)
+    command = psql.program(name, "pg_dump", "--format=custom", called=called, dumps=True)
     step = psql.step(f"Run pg_dump on {node}", command)
     # Docker does not end a program with its client, and this one holds locks.
     end = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = "

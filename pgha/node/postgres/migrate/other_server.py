@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from pgha.commands import postgres as commands
+from pgha.commands import session
 from pgha.commands.source import Source
 from pgha.node import paths, process
 from pgha.node.errors import Failed
@@ -17,13 +18,6 @@ from pgha.node.postgres.disk.data import bindir
 
 ASK_S = 60.0
 APPLICATION = "pgha copy"
-# What users have set for a role or a database must not count in our sessions. Statements, since a
-# pooler in front of the server may refuse options. Names keep their bytes: those of databases and
-# roles have no encoding of their own.
-SESSION = """SET statement_timeout = 0; SET lock_timeout = 0; SET search_path = pg_catalog;
-SELECT 'SET client_encoding = ' || quote_literal(getdatabaseencoding()) \\gexec
-SELECT 'SET transaction_timeout = 0' FROM pg_settings WHERE name = 'transaction_timeout' \\gexec
-"""
 _IS_PGHA = f"""EXISTS (SELECT FROM pg_settings
    WHERE name = 'config_file' AND setting = '{paths.POSTGRESQL_CONF}')"""
 # A catalog's row as JSON has the columns that this version has; the others are NULL then.
@@ -63,6 +57,7 @@ USED = """EXISTS (SELECT FROM pg_class WHERE oid >= 16384 AND relpersistence <> 
   OR EXISTS (SELECT FROM pg_largeobject_metadata)
   OR EXISTS (SELECT FROM pg_namespace WHERE oid >= 16384 AND nspname !~ '^pg_')"""
 _INSIDE = f"""SELECT json_build_object('used', {USED},
+ 'superuser', (SELECT rolsuper FROM pg_roles WHERE rolname = session_user),
  'encoding', getdatabaseencoding(),
  'extensions', ARRAY(SELECT extname FROM pg_extension),
  'locales', ARRAY(SELECT DISTINCT unnest(ARRAY[collcollate, collctype]::text[]) FROM pg_collation l
@@ -132,7 +127,7 @@ def login(source: Source) -> dict[str, str]:
 def ask(source: Source, text: str, database: str = "", *, silent_s: float = ASK_S) -> list[str]:
     """The lines of an answer. Raises NoAnswer with what the other server says."""
     uri = source.database(database) if database else source.uri
-    return _lines(source, uri, SESSION + text, silent_s)
+    return _lines(source, uri, session.statements() + text, silent_s)
 
 
 def ask_json(source: Source, text: str, database: str = "") -> Any:

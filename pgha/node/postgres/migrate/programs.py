@@ -12,10 +12,10 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import IO, Any
 
-from pgha.commands import dump
+from pgha.commands import dump, session
 from pgha.commands import postgres as commands
 from pgha.commands.source import Source
-from pgha.node import paths, process, talk
+from pgha.node import paths, process
 from pgha.node.errors import Failed
 from pgha.node.postgres import sql
 from pgha.node.postgres.disk.data import bindir
@@ -27,12 +27,14 @@ from pgha.node.state import Node
 MARK = "pgha.copied_from_elsewhere"
 # An index of a large table is built in one silent statement.
 SILENT_S = 86_400.0
-# The copied settings of roles and databases must not count in the sessions that copy.
-_SETTINGS = (*sql.OPTIONS, "statement_timeout=0", "session_preload_libraries=", "lc_monetary=C")
-_OPTIONS = " ".join((*(f"-c {each}" for each in _SETTINGS), talk.NO_TRIGGERS, talk.UNWATCHED))
+_OPTIONS = session.options(dumps=True, lc_monetary="C")
 # A majority has all of it once the mark is gone: a commit of that waits for it.
-_IN_BULK = f"{_OPTIONS} -c synchronous_commit=local -c maintenance_work_mem=256MB"
+_IN_BULK = session.options(
+    dumps=True, lc_monetary="C", synchronous_commit="local", maintenance_work_mem="256MB"
+)
 _DUMP = ("--no-tablespaces", "--no-subscriptions")
+# In place of the option `role`, which a pooler in front of the other server would refuse.
+_AS_ITSELF = ("--role=none",)
 _SCHEMA = ("--schema-only", "--create")
 _GLOBALS = """SELECT json_build_array((SELECT rolname FROM pg_roles WHERE oid = 10),
  ARRAY(SELECT unnest(setconfig) FROM pg_db_role_setting WHERE setdatabase = 0 AND setrole = 0));
@@ -49,7 +51,7 @@ class Here:
         """Run SQL, and return the answer. Raises Failed."""
         words = (*commands.psql(bindir(), self.at(database)), "-v", "VERBOSITY=terse")
         env = {"PGOPTIONS": _OPTIONS}
-        return _run("PostgreSQL said no", words, env, other_server.SESSION + text).stdout
+        return _run("PostgreSQL said no", words, env, session.statements() + text).stdout
 
     def value(self, text: str, database: str = "") -> Any:
         """Return the one JSON value of an answer; database "": any. Raises Failed."""
@@ -95,7 +97,8 @@ class OtherDatabase:
         self._name = name
         self.used: bool = found["used"]
         encoding, uri = f"--encoding={found['encoding']}", source.database(name)
-        self._dump = (f"{bindir()}/pg_dump", *_DUMP, encoding, "--dbname", uri)
+        role = _AS_ITSELF if found["superuser"] else ()
+        self._dump = (f"{bindir()}/pg_dump", *_DUMP, *role, encoding, "--dbname", uri)
         # Both sides have to write amounts alike. Only where it matters: poolers refuse options.
         money = {"PGOPTIONS": "-c lc_monetary=C"} if found["money"] else {}
         self._env = {**other_server.login(source), **money}
@@ -160,8 +163,8 @@ def other_roles(source: Source, *, passwords: bool) -> tuple[list[str], list[str
 
 
 def _dump_roles(database: str, passwords: bool) -> tuple[str, ...]:
-    hidden = () if passwords else ("--no-role-passwords",)
-    return (f"{bindir()}/pg_dumpall", "--roles-only", *hidden, "--database", database)
+    how = _AS_ITSELF if passwords else ("--no-role-passwords",)
+    return (f"{bindir()}/pg_dumpall", "--roles-only", *how, "--database", database)
 
 
 def _portable(found: Sequence[str], first_superuser: str, of_all: Sequence[str]) -> list[str]:

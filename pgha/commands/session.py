@@ -1,0 +1,95 @@
+"""The settings of every session that pgha opens for its own work. Pure.
+
+A database's owner can create objects that shadow the catalog's, and set parameters for everybody
+who connects. PostgreSQL has no switch that ignores such settings, but a connection's options
+override them from its first moment, and survive RESET (PostgreSQL 17, "Setting Parameters"). So
+this module pins the parameters that decide what a statement means and whether it may run.
+"""
+
+from __future__ import annotations
+
+from pgha.commands.postgres import quote_literal
+
+_ALWAYS = {
+    # Unless pg_temp is named, it comes first.
+    "search_path": "pg_catalog, pg_temp",
+    "role": "none",
+    "local_preload_libraries": "",
+    "standard_conforming_strings": "on",
+    "array_nulls": "on",
+    "transform_null_equals": "off",
+    "quote_all_identifiers": "off",
+    "restrict_nonsystem_relation_kind": "",
+    "exit_on_error": "off",
+    "default_transaction_read_only": "off",
+    "default_transaction_deferrable": "off",
+    # A standby does not accept `serializable`.
+    "default_transaction_isolation": "read committed",
+    "synchronous_commit": "on",
+    "statement_timeout": "0",
+    "lock_timeout": "0",
+    "transaction_timeout": "0",
+    "idle_session_timeout": "0",
+    "idle_in_transaction_session_timeout": "0",
+}
+_FOR_QUERIES = {
+    # An error, instead of running a policy.
+    "row_security": "off",
+    # No conversion: the names of roles and databases have no encoding of their own.
+    "client_encoding": "SQL_ASCII",
+    "client_min_messages": "warning",
+    "DateStyle": "ISO, MDY",
+    "IntervalStyle": "postgres",
+    "TimeZone": "UTC",
+    "extra_float_digits": "1",
+    "bytea_output": "hex",
+    "plpgsql.extra_errors": "none",
+    "debug_parallel_query": "off",
+    "jit": "off",
+}
+_FOR_SUPERUSERS = {
+    # Also, a login trigger that writes would wait for a quorum, which a new primary does not have.
+    "event_triggers": "off",
+    "session_preload_libraries": "",
+    # Our statements are not the slow ones that users look for, and some have a password's verifier.
+    "log_min_duration_statement": "-1",
+    "pg_stat_statements.track": "none",
+}
+
+
+def options(*, superuser: bool = True, dumps: bool = False, **changes: str | None) -> str:
+    r"""Return the value of PGOPTIONS: `-csearch_path=pg_catalog,\ pg_temp -crole=none …`.
+
+    superuser: False omits what only a superuser may set. dumps: for dumps and restores, which
+    choose their own formats, and need the database's encoding and time zone. changes: other values,
+    or more parameters; None omits one.
+    """
+    settings = {
+        **_ALWAYS,
+        **({} if dumps else _FOR_QUERIES),
+        **(_FOR_SUPERUSERS if superuser else {}),
+        **changes,
+    }
+    words = (f"-c{name}={value}" for name, value in settings.items() if value is not None)
+    return " ".join(word.replace("\\", "\\\\").replace(" ", "\\ ") for word in words)
+
+
+def privileged(*words: str) -> tuple[str, ...]:
+    """Return a command line whose client programs all connect with the superuser's options."""
+    return ("env", f"PGOPTIONS={options()}", *words)
+
+
+def statements() -> str:
+    """Return a psql script with the same effect, for a server of any version behind any pooler.
+
+    Poolers refuse options. A user who is not a superuser keeps a default role, which may be the one
+    that can read the data.
+    """
+    pairs = ", ".join(f"('{name}', {quote_literal(value)})" for name, value in _ALWAYS.items())
+    return f"""SET search_path = {_ALWAYS["search_path"]}; SET statement_timeout = 0;
+SELECT 'SET ROLE NONE' FROM pg_roles WHERE rolname = session_user AND rolsuper \\gexec
+SELECT count(set_config(name, wanted, false)) AS pinned
+FROM (VALUES {pairs}) v (name, wanted) JOIN pg_settings USING (name)
+WHERE context = 'user' AND setting <> wanted \\gset
+SELECT 'SET client_encoding = ' || quote_literal(getdatabaseencoding()) \\gexec
+"""
