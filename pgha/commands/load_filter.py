@@ -3,11 +3,17 @@
 It runs in the primary's container, between the dump and psql. Its source is sent along with the
 dump, so it works with every image and may import the standard library only. Each line keeps its
 number, so that psql's errors name the dump's own lines.
+
+The session is not a superuser's, since a dump's constraints and generated columns run its code. The
+few statements that need a superuser are signed here, for a function that runs nothing else.
 """
 
 from __future__ import annotations
 
+import hashlib
+import os
 import re
+import secrets
 import signal
 import sys
 from collections.abc import Iterable, Iterator
@@ -30,13 +36,16 @@ _LEFT_OUT = re.compile(
     rb"|ALTER\s+ROLE\s+%b\s+IN\s+DATABASE\s" % (_NAME, _NAME),
     _FLAGS,
 )
-# What may need a superuser.
+# What may need a superuser. A publication's row filter does not, and parsing it can run code.
 _PRIVILEGED = re.compile(
-    rb"(?:CREATE|ALTER|DROP|COMMENT\s+ON)\s+(?:EXTENSION|EVENT\s+TRIGGER|PUBLICATION|SERVER|CAST"
-    rb"|FOREIGN|USER\s+MAPPING|OPERATOR\s+(?:CLASS|FAMILY))\s|SELECT pg_catalog\.setval\(",
+    rb"(?:CREATE|ALTER|DROP|COMMENT\s+ON)\s+(?:EXTENSION|EVENT\s+TRIGGER|SERVER|CAST|FOREIGN"
+    rb"|PUBLICATION(?!.*\sWHERE\s*\()|USER\s+MAPPING|OPERATOR\s+(?:CLASS|FAMILY))\s"
+    rb"|SELECT pg_catalog\.setval\(",
     _FLAGS,
 )
 _COPY = re.compile(rb"COPY\s.*\sFROM\s+stdin\b", _FLAGS)
+_PART = rb"""(?:(?:"[^"]*")+|%b+)""" % _WORD
+_TABLE = re.compile(rb"COPY\s+(?P<table>(?:(?P<schema>%b)\.)?%b)[\s(]" % (_PART, _PART), _FLAGS)
 _HARMLESS = re.compile(rb"\\(?:restrict|unrestrict|encoding)\s")
 _CONNECT = re.compile(rb"\\(?:connect|c)\s")
 _BEGINS, _ENDS = b"-- PostgreSQL database dump", b"-- PostgreSQL database dump complete"
@@ -122,13 +131,18 @@ class Splitter:
         return end or len(line)
 
 
-def rewritten(dump: Iterable[bytes], owner: bytes) -> Iterator[bytes]:
-    """Yield the script for psql. owner: as SQL takes the name. Raises BadDump."""
+def rewritten(dump: Iterable[bytes], owner: bytes, key: bytes) -> Iterator[bytes]:
+    """Yield the script for psql. owner: as SQL takes the name. key: signs. Raises BadDump."""
     lines, splitter = iter(dump), Splitter()
     as_owner = b"SET ROLE %b; " % owner
     open_dumps = statements = 0
     databases = set[bytes]()
-    yield b"SET search_path = public; " + as_owner
+    # The dump's code can change how psql reads quotes, and so uncover a shell command in a text.
+    yield b"\\restrict %b \\\\ SELECT %b; SET search_path = public; %b" % (
+        secrets.token_hex().encode(),
+        _as_superuser(b"ALTER ROLE SESSION_USER NOLOGIN PASSWORD NULL", key),
+        as_owner,
+    )
     for line in lines:
         if splitter.is_between:
             open_dumps += {_BEGINS: 1, _ENDS: -1}.get(line.rstrip(), 0)
@@ -139,16 +153,16 @@ def rewritten(dump: Iterable[bytes], owner: bytes) -> Iterator[bytes]:
             if _CONNECT.match(line) or _HARMLESS.match(line):
                 yield b"\n"
                 continue
-        copies = False
+        after_rows = b""
         for text, is_statement in splitter.take(line):
             statements += is_statement
             if is_statement and _COPY.match(text):
-                # An extension's tables are the superuser's.
-                copies, text = True, b"RESET ROLE; " + text
-            yield _statement(text, as_owner) if is_statement and not copies else text
-        if copies:
+                grant, revoke = _table_access(text, key)
+                text, after_rows = grant + b"RESET ROLE; " + text, as_owner + revoke
+            yield _statement(text, key) if is_statement and not after_rows else text
+        if after_rows:
             yield from _rows(lines)
-            yield as_owner
+            yield after_rows
     if not splitter.is_between:
         raise BadDump(f"{_CUT_OFF} within a statement.")
     if open_dumps > 0 or not statements:
@@ -156,18 +170,40 @@ def rewritten(dump: Iterable[bytes], owner: bytes) -> Iterator[bytes]:
     yield _LAST
 
 
-def _statement(text: bytes, as_owner: bytes) -> bytes:
+def _statement(text: bytes, key: bytes) -> bytes:
     if _LEFT_OUT.match(text):
         return b"\n" * text.count(b"\n")
     if text == b"CREATE SCHEMA public;":
         return b""
-    if _PRIVILEGED.match(text):
-        return (
-            b"DO $pgha$ DECLARE it text := $pgha_sql$%b$pgha_sql$; BEGIN EXECUTE it; EXCEPTION"
-            b" WHEN insufficient_privilege THEN RESET ROLE; EXECUTE it; END $pgha$; %b"
-            % (text, as_owner)
-        )
-    return text
+    return _if_denied(text, text, key) if _PRIVILEGED.match(text) else text
+
+
+def _table_access(copy: bytes, key: bytes) -> tuple[bytes, bytes]:
+    """Return what runs before and after a COPY, whose table may belong to an extension."""
+    found = _TABLE.match(copy)
+    if found is None:
+        return b"", b""
+    table, schema = found["table"], found["schema"]
+    usage = b"GRANT USAGE ON SCHEMA %b TO SESSION_USER; " % schema if schema else b""
+    write = b"LOCK TABLE ONLY %b IN ROW EXCLUSIVE MODE" % table
+    return (
+        _if_denied(write, usage + b"GRANT INSERT ON TABLE %b TO SESSION_USER" % table, key),
+        _if_denied(write, b"REVOKE INSERT ON TABLE %b FROM SESSION_USER" % table, key),
+    )
+
+
+def _if_denied(attempt: bytes, instead: bytes, key: bytes) -> bytes:
+    """Return SQL that runs `attempt`, or `instead` as the superuser if that is not permitted."""
+    return (
+        b"DO $pgha$ BEGIN EXECUTE $pgha_sql$%b $pgha_sql$; EXCEPTION WHEN insufficient_privilege"
+        b" THEN PERFORM %b; END $pgha$; " % (attempt, _as_superuser(instead, key))
+    )
+
+
+def _as_superuser(text: bytes, key: bytes) -> bytes:
+    """Return a call of the function that `operations.databases.load` creates."""
+    signature = hashlib.sha256(key + hashlib.sha256(text).digest()).hexdigest()
+    return f"pgha_load.as_superuser('{text.hex()}', '{signature}')".encode()
 
 
 def _rows(lines: Iterator[bytes]) -> Iterator[bytes]:
@@ -184,7 +220,7 @@ def main() -> None:
     signal.signal(signal.SIGPIPE, signal.SIG_DFL)
     owner = sys.argv[1].encode(errors="surrogateescape")
     try:
-        sys.stdout.buffer.writelines(rewritten(sys.stdin.buffer, owner))
+        sys.stdout.buffer.writelines(rewritten(sys.stdin.buffer, owner, os.environb[b"LOAD_KEY"]))
     except BadDump as error:
         sys.exit(str(error))
 

@@ -10,9 +10,11 @@ import hashlib
 import shlex
 from dataclasses import dataclass, replace
 
+from pgha.commands import session
 from pgha.commands.base import Command
 from pgha.commands.postgres import quote_identifier, quote_literal
 from pgha.errors import Refused
+from pgha.node.postgres.server.users import SILENT
 from pgha.node.report import Role
 from pgha.operations.databases.catalog import DatabaseEntry
 from pgha.operations.databases.psql import PSQL, Psql, block
@@ -32,6 +34,34 @@ _SWITCH = f"""{shlex.join(PSQL)} --single-transaction --file=- <&0 &
 while kill -0 $! 2>/dev/null; do {shlex.join(PSQL)} --command="$1" >/dev/null; sleep 0.1; done
 wait $!"""
 
+# SET ROLE in a superuser's session is no boundary: the dump's code could reset it. So the load logs
+# in as a temporary member of the owner, named like the database. That needs neither the owner's
+# password nor an owner who can log in. Signed statements come from `load_filter`. An encoding that
+# only clients can have (above KOI8U, src/include/mb/pg_wchar.h) could swallow their backslashes.
+_CREATE_LOADER = rf"""{SILENT}SET password_encryption = 'scram-sha-256';
+\getenv password PGPASSWORD
+\getenv key LOAD_KEY
+CREATE ROLE :DBNAME LOGIN BYPASSRLS PASSWORD :'password' IN ROLE :owner;
+ALTER ROLE :DBNAME SET event_triggers = off;
+REVOKE ALL ON DATABASE :DBNAME FROM PUBLIC;
+GRANT CONNECT ON DATABASE :DBNAME TO :DBNAME;
+ALTER DATABASE :DBNAME CONNECTION LIMIT -1;
+CREATE SCHEMA pgha_load;
+GRANT USAGE ON SCHEMA pgha_load TO PUBLIC;
+CREATE TABLE pgha_load.secret AS SELECT :'key'::bytea AS key;
+CREATE FUNCTION pgha_load.verified(hex text, signature text) RETURNS text RETURN (
+  SELECT convert_from(bytes, pg_client_encoding()) FROM pgha_load.secret, decode(hex, 'hex') bytes
+  WHERE sha256(sha256(key || sha256(bytes))) = sha256(decode(signature, 'hex'))
+  AND session_user = current_database() AND (hex ~ '^([0-7].)*$'
+    OR pg_char_to_encoding(pg_client_encoding()) <= pg_char_to_encoding('KOI8U')));
+CREATE FUNCTION pgha_load.as_superuser(text, text) RETURNS void LANGUAGE plpgsql SECURITY DEFINER
+SET standard_conforming_strings = on AS 'BEGIN EXECUTE pgha_load.verified($1, $2); END';"""
+_DROP_LOADER = """ALTER DATABASE :DBNAME CONNECTION LIMIT 0;
+SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+WHERE datname = current_database() AND pid <> pg_backend_pid();
+DROP SCHEMA pgha_load CASCADE;
+REASSIGN OWNED BY :DBNAME TO :owner; DROP OWNED BY :DBNAME; DROP ROLE :DBNAME;"""
+
 
 @dataclass(frozen=True)
 class Format:
@@ -47,8 +77,11 @@ def staging_name(name: str) -> str:
 
 
 def drop_staging(name: str, psql: Psql) -> Command:
-    """Return the command that drops it, and ends a load that is still at work in it."""
-    return psql.run(f"DROP DATABASE IF EXISTS {staging_name(name)} WITH (FORCE)")
+    """Return the command that drops it and its role, and ends a load that is still running."""
+    staging = staging_name(name)
+    return psql.run(
+        f"DROP DATABASE IF EXISTS {staging} WITH (FORCE)", f"DROP ROLE IF EXISTS {staging}"
+    )
 
 
 def prepare(found: DatabaseEntry, psql: Psql, *, has_objects: bool) -> Plan:
@@ -75,20 +108,32 @@ def prepare(found: DatabaseEntry, psql: Psql, *, has_objects: bool) -> Plan:
     )
 
 
+def preamble(filter_source: str) -> bytes:
+    """Return what the command of `feed` reads before the dump."""
+    return f"{_CREATE_LOADER}\0{_DROP_LOADER}\0{filter_source}\0".encode()
+
+
 def feed(found: DatabaseEntry, psql: Psql, format: Format) -> Step:
-    """Return the step whose command reads `load_filter`'s source, a zero byte, and the dump."""
+    """Return the step whose command reads the `preamble` and the dump."""
     # pg_restore may stop before the end, where gzip has its checksum.
     restore = "{ pg_restore --no-owner --file=- && cat >/dev/null; }"
+    # At the socket, the login rules of earlier versions admit only the superuser.
+    login = (f"--host={psql.node.address}", f"--username={staging_name(found.name)}")
+    options = f"PGOPTIONS={session.options(superuser=False, dumps=True)}"
     pipeline = (
         *(("gzip -dc",) if format.gzipped else ()),
         *((restore,) if format.custom else ()),
         'python3 -Ic "$filter" "$1"',
-        f"{shlex.join(PSQL)} --file=- >/dev/null",
+        shlex.join(("env", options, *PSQL, *login, "--file=-")),
     )
+    privileged = f'{shlex.join(PSQL)} --set=owner="$1" --single-transaction --file=-'
     # Nobody reads errors while the dump is sent: many notices would stop it.
     script = (
-        "set -o pipefail; read -rd '' filter; "
-        f"{{ {' | '.join(pipeline)}; }} 2>&1 | cut -c-400 | tail -n 8 >&2"
+        "set -eo pipefail; read -rd '' create; read -rd '' drop; read -rd '' filter; "
+        "random() { head -c 33 /dev/urandom | base64; }; "
+        "PGPASSWORD=$(random); LOAD_KEY=$(random); export PGPASSWORD LOAD_KEY; "
+        f'{{ {privileged} <<<"$create" && {" | ".join(pipeline)} && {privileged} <<<"$drop"; }}'
+        " 2>&1 >/dev/null | cut -c-400 | tail -n 8 >&2"
     )
     # In ASCII, since the dump chooses the session's encoding.
     owner = "".join(c if c.isascii() and c.isalnum() else f"\\+{ord(c):06x}" for c in found.owner)

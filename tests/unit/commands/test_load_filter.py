@@ -10,7 +10,7 @@ HEAD = b"--\n-- PostgreSQL database dump\n--\n"
 
 
 def body(dump: bytes) -> bytes:
-    _, *parts, _ = rewritten(dump.splitlines(keepends=True), b'"shop"')
+    _, *parts, _ = rewritten(dump.splitlines(keepends=True), b'"shop"', b"key")
     return b"".join(parts)
 
 
@@ -23,6 +23,7 @@ def body(dump: bytes) -> bytes:
         b'CREATE TABLE "a;\nGRANT " (a$b$ int); -- it\'s\n',
         b"/* a /* b */ ;\nGRANT ' */ SELECT 1; SELECT 2;",
         b"CREATE RULE r AS ON INSERT TO t DO (SELECT 1;\nSELECT 2);\n",
+        b"ALTER PUBLICATION p ADD TABLE ONLY t WHERE ((n > 1));\n",
         b"REVOKE ALL ON FUNCTION f() FROM PUBLIC;\n",
         b"ALTER TABLE t ALTER c SET DEFAULT ' OWNER TO x';\n",
         b"ALTER TABLE t RENAME COLUMN owner TO holder;\n",
@@ -49,7 +50,8 @@ def test_what_names_the_other_server_is_left_out_and_lines_keep_their_numbers(te
 
 def test_rows_are_not_read_as_sql():
     rows = b"COPY t (v) FROM stdin;\nGRANT ' x;\n\\N\n\\.\n"
-    assert body(rows) == b"RESET ROLE; " + rows + b'SET ROLE "shop"; '
+    assert b"RESET ROLE; " + rows + b'SET ROLE "shop"; ' in body(rows)
+    assert body(rows).count(b"\n") == rows.count(b"\n")
 
 
 def test_a_dump_of_pg_dump_is_refused_wherever_it_is_cut():

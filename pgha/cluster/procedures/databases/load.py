@@ -137,7 +137,7 @@ def _feed(context: Context, step: Step, dump: _Dump, name: str) -> StepDone:
     meter, piece = Meter(listener, name, dump.size_bytes), dump.head
     try:
         with streaming(context, step) as stream:
-            stream.write(inspect.getsource(load_filter).encode() + b"\0")
+            stream.write(plans.preamble(inspect.getsource(load_filter)))
             while piece:
                 stream.write(piece)
                 meter.add(piece)
