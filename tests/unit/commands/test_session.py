@@ -1,0 +1,106 @@
+"""There is one definition of a privileged session, and whatever connects uses it."""
+
+from __future__ import annotations
+
+import ast
+import re
+from pathlib import Path
+
+import pytest
+
+from pgha.commands import session
+
+PACKAGE = Path(session.__file__).parents[1]
+PROGRAMS = (
+    "psql|pg_dump|pg_dumpall|pg_restore|pg_upgrade|vacuumdb|reindexdb|clusterdb|createdb|dropdb"
+    "|pg_amcheck|pg_rewind|pg_basebackup|pg_receivewal|pg_recvlogical|pg_isready|pgbench"
+)
+CONNECTS = re.compile(
+    rf"""['"/](?:{PROGRAMS})\\?['"]|\b(?:{PROGRAMS}) +[-"$]|\b(?:pg8000|psycopg2?) import"""
+    r"|import (?:pg8000|psycopg)|\b(?:commands|postgres)\.(?:psql|rewind|basebackup|backup)\("
+    r"|\btalk\.(?:greeting|ask)\(|talk import .*\b(?:Server|greeting)\b|lending\.lent\(|\bPSQL\b"
+)
+USES = re.compile(r"\bsession\.(?:options|privileged|statements)\(|session import options")
+OWN_SETTINGS = re.compile(
+    r"PGOPTIONS\W+-c|search_path|event_triggers|role ?= ?none|SET (?:ROLE|SESSION AUTH)"
+)
+# Modules that name a client and not the definition, and why that is safe.
+EXEMPT = {
+    "cluster/procedures/databases/dump.py": "through Psql.program",
+    "cluster/procedures/psql.py": "the user's own SQL",
+    "commands/pgbouncer.py": "PgBouncer's console",
+    "commands/postgres.py": "builds command lines, whose callers are checked",
+    "node/pooler/pooler.py": "PgBouncer's console",
+    "node/postgres/migrate/follow_server.py": "physical replication, without a database",
+    "node/postgres/roles/rebuild.py": "through sql.connection_to",
+    "node/postgres/roles/rewind.py": "through sql.connection_to",
+    "node/postgres/roles/witness.py": "physical replication, without a database",
+    "node/postgres/server/activity.py": "only names a program",
+    "node/postgres/transfer/upstream.py": "through sql.connection_to",
+    "node/upgrade/dump.py": "through Programs.run",
+    "node/upgrade/facts.py": "through Programs.run",
+    "node/upgrade/links.py": "with programs.SESSION",
+    "node/upgrade/server.py": "through Programs.run_words",
+    "status/database.py": "only names a command",
+    "tasks/commands/connect.py": "only names a command",
+}
+# Modules that name such a setting for another purpose than a privileged session.
+OTHER_SETTINGS = {
+    "commands/dump.py": "parses settings",
+    "commands/load_filter.py": "the unprivileged session of db.load",
+    "node/postgres/migrate/programs.py": "pg_dump of a server that may refuse options",
+    "node/postgres/server/needs.py": "exempts the replication role from event triggers",
+    "operations/databases/load.py": "exempts the role that loads from event triggers",
+}
+
+
+def code_of(source):
+    """Return it without comments and docstrings."""
+    tree = ast.parse(source)
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant):
+            node.value.value = ""
+    return ast.unparse(tree)
+
+
+@pytest.fixture(scope="module")
+def modules():
+    files = (each for each in PACKAGE.rglob("*.py") if each != Path(session.__file__))
+    return {str(each.relative_to(PACKAGE)): code_of(each.read_text()) for each in files}
+
+
+def test_every_module_that_connects_uses_the_definition(modules):
+    found = {name for name, code in modules.items() if CONNECTS.search(code)}
+    assert {name for name in found if not USES.search(modules[name])} == {*EXEMPT}
+
+
+def test_no_module_has_a_definition_of_its_own(modules):
+    assert {name for name, code in modules.items() if OWN_SETTINGS.search(code)} == {
+        *OTHER_SETTINGS
+    }
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        'run(["psql", "-c", text])',
+        'run((f"{bindir}/vacuumdb", "--all"))',
+        "SCRIPT = 'ask() { psql -XAtq; }'",
+        "talk.ask(server, text, 1)",
+        "from pg8000 import native",
+    ],
+)
+def test_a_new_way_to_connect_is_noticed(source):
+    assert CONNECTS.search(code_of(source))
+
+
+@pytest.mark.parametrize("dumps", [False, True])
+def test_a_superuser_has_a_safe_path_no_other_role_and_no_event_triggers(dumps):
+    words = set(re.split(r"(?<!\\) ", session.options(dumps=dumps)))
+    assert words > {r"-csearch_path=pg_catalog,\ pg_temp", "-crole=none", "-cevent_triggers=off"}
+
+
+def test_a_change_replaces_or_omits_a_setting():
+    options = session.options(superuser=False, lock_timeout="5 s", jit=None)
+    assert r"-clock_timeout=5\ s " in options
+    assert not re.search("lock_timeout=0|jit|event_triggers", options)
