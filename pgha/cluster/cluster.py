@@ -342,19 +342,27 @@ class Cluster:
         password: Secret | str | None = None,
         *,
         force: bool = False,
+        trust_owners: bool = False,
         dry_run: bool = False,
         confirm: Confirm | None = None,
     ) -> Outcome:
         """Make the cluster, and copy another server's roles and databases into it. Where a run was
         cut off, the next one goes on with what is lacking.
 
-        uri: postgresql://USER@HOST:PORT/. Raises Usage, Refused with what is in the way, and Failed
-        with what the copy lacks.
+        uri: postgresql://USER@HOST:PORT/. trust_owners: continue although code of other roles may
+        run as the superuser. Raises Usage, Refused with what is in the way, and Failed with what
+        the copy lacks.
         """
         from pgha.cluster.procedures.migrate import init_from
 
         return init_from(
-            self._context, uri, password, force=force, dry_run=dry_run, confirm=confirm
+            self._context,
+            uri,
+            password,
+            force=force,
+            trust_owners=trust_owners,
+            dry_run=dry_run,
+            confirm=confirm,
         )
 
     def follow_server(
@@ -363,19 +371,23 @@ class Cluster:
         password: Secret | str | None = None,
         *,
         force: bool = False,
+        trust_owners: bool = False,
         dry_run: bool = False,
     ) -> Outcome:
         """Make the nodes standbys of another server of the same major version. They serve nobody
         until `take_over`. Raises like `init_from`."""
         from pgha.cluster.procedures.migrate import follow
 
-        return follow(self._context, uri, password, force=force, dry_run=dry_run)
+        return follow(
+            self._context, uri, password, force=force, trust_owners=trust_owners, dry_run=dry_run
+        )
 
     def take_over(
         self,
         uri: str,
         password: Secret | str | None = None,
         *,
+        trust_owners: bool = False,
         dry_run: bool = False,
         confirm: Confirm | None = None,
     ) -> Outcome:
@@ -383,7 +395,14 @@ class Cluster:
         `confirm` is asked while clients are still connected to it. Raises like `init_from`."""
         from pgha.cluster.procedures.migrate import take_over
 
-        return take_over(self._context, uri, password, dry_run=dry_run, confirm=confirm)
+        return take_over(
+            self._context,
+            uri,
+            password,
+            trust_owners=trust_owners,
+            dry_run=dry_run,
+            confirm=confirm,
+        )
 
     def init_from_backup(
         self,
@@ -519,15 +538,21 @@ class Cluster:
         *,
         rehearse: bool = False,
         by_dump: bool = False,
+        trust_owners: bool = False,
         dry_run: bool = False,
         confirm: Confirm | None = None,
     ) -> Outcome:
         """Upgrade PostgreSQL to POSTGRES_VERSION; with `rehearse`, only a copy. `confirm` is told
-        how long clients will wait, and has to agree."""
+        how long clients will wait, and has to agree. trust_owners: as for `init_from`."""
         from pgha.cluster.procedures.upgrade import upgrade
 
         return upgrade(
-            self._context, by_dump=by_dump, rehearses=rehearse, dry_run=dry_run, confirm=confirm
+            self._context,
+            by_dump=by_dump,
+            rehearses=rehearse,
+            trust_owners=trust_owners,
+            dry_run=dry_run,
+            confirm=confirm,
         )
 
     def undo_upgrade(self, *, dry_run: bool = False, confirm: Confirm | None = None) -> Outcome:

@@ -20,6 +20,7 @@ from pgha.operations.create import dump, follow_server
 from pgha.operations.create.dump import Elsewhere
 from pgha.operations.create.follow_server import Original, original, sorted_by
 from pgha.operations.execute import Outcome, joined
+from pgha.operations.owner_code import require_no_owner_code
 from pgha.provision.container import HELPER_LABEL
 from pgha.provision.sorting import offered_on
 from pgha.status.mirroring import mirrored
@@ -31,13 +32,14 @@ def init_from(
     password: Secret | str | None,
     *,
     force: bool,
+    trust_owners: bool,
     dry_run: bool,
     confirm: Confirm | None,
 ) -> Outcome:
     """Make the cluster unless an earlier run has, copy what is lacking, and compare."""
     access, server = context.access, server_of(uri, password)
     access.admit()
-    found = look_at(access, server)
+    found = look_at(access, server, trust_owners)
     begun = None
     if force or not access.whole(patient=True).is_made:
         begun = create(context, force=force, dry_run=dry_run, confirm=confirm)
@@ -47,12 +49,18 @@ def init_from(
 
 
 def follow(
-    context: Context, uri: str, password: Secret | str | None, *, force: bool, dry_run: bool
+    context: Context,
+    uri: str,
+    password: Secret | str | None,
+    *,
+    force: bool,
+    trust_owners: bool,
+    dry_run: bool,
 ) -> Outcome:
     """Make the nodes standbys of the other server, or go on with that."""
     access, server = context.access, server_of(uri, password)
     access.admit()
-    _, theirs = look_at_original(access, server)
+    _, theirs = look_at_original(access, server, trust_owners)
     if force or not mirrored(access.whole(rest=True, patient=True)):
         return make(
             context, partial(follow_server.begin, theirs=theirs, force=force), dry_run, None
@@ -66,13 +74,14 @@ def take_over(
     uri: str,
     password: Secret | str | None,
     *,
+    trust_owners: bool,
     dry_run: bool,
     confirm: Confirm | None,
 ) -> Outcome:
     """Make the following nodes the cluster, and count the rows on both sides."""
     access, server = context.access, server_of(uri, password)
     access.admit()
-    found, theirs = look_at_original(access, server)
+    found, theirs = look_at_original(access, server, trust_owners)
     made = make(context, partial(follow_server.take_over, theirs=theirs), dry_run, confirm)
     return made if dry_run else taken_over(access, server, made, found)
 
@@ -90,21 +99,23 @@ def server_of(uri: str, password: Secret | str | None) -> Secret:
     return Secret(replace(found, password=given).whole)
 
 
-def look_at(access: Access, server: Secret) -> Elsewhere:
+def look_at(access: Access, server: Secret, trust_owners: bool) -> Elsewhere:
     """From a container on the first node's host, since there may be no node yet. Raises Refused,
     Failed."""
-    return dump.understood(_seen(access, server), access.settings.postgres_version)
+    return dump.understood(_seen(access, server, trust_owners), access.settings.postgres_version)
 
 
-def look_at_original(access: Access, server: Secret) -> tuple[Elsewhere, Original]:
+def look_at_original(
+    access: Access, server: Secret, trust_owners: bool
+) -> tuple[Elsewhere, Original]:
     """The same of a server that the nodes are to follow."""
-    document = _seen(access, server, "follows=true")
+    document = _seen(access, server, trust_owners, "follows=true")
     found = dump.understood(document, access.settings.postgres_version, follows=True)
     offered = offered_on(access.reach, access.provision, access.topology.home, sorted_by(document))
     return found, original(document, server, access.settings, offered)
 
 
-def _seen(access: Access, server: Secret, *more: str) -> dict[str, Any]:
+def _seen(access: Access, server: Secret, trust_owners: bool, *more: str) -> dict[str, Any]:
     provision, home = access.provision, access.topology.home
     command = docker.run_helper(
         provision.image,
@@ -123,6 +134,9 @@ def _seen(access: Access, server: Secret, *more: str) -> dict[str, Any]:
         ) from error
     if not document.get("ok", True):
         raise Refused(f"{document['error']} Nothing was changed.")
+    if not trust_owners:
+        # A closed database has no answer, nor has any with the image of an earlier version.
+        require_no_owner_code({d["name"]: d.get("owner_code", ()) for d in document["databases"]})
     return document
 
 

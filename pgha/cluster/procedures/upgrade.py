@@ -11,13 +11,14 @@ from functools import partial
 from pgha.cluster.changing import Confirm, Operation
 from pgha.cluster.context import Context
 from pgha.cluster.procedures.backups import make_backup
-from pgha.cluster.procedures.upgrade_rehearsal import ask_primary, rehearse, tidied
+from pgha.cluster.procedures.upgrade_rehearsal import ask_primary, owner_code, rehearse, tidied
 from pgha.errors import Failed, PghaError, Refused
 from pgha.limits import BACKUP_S, SETTLES_PAUSE_S
 from pgha.node.report import Phase, Upgrade
 from pgha.node.state import stamp
 from pgha.operations.backup import run_of
 from pgha.operations.execute import Outcome, after, joined
+from pgha.operations.owner_code import require_no_owner_code
 from pgha.operations.plan import Plan
 from pgha.operations.upgrade import back, forward, rehearsal
 from pgha.operations.upgrade.steps import away
@@ -32,11 +33,18 @@ TURNS = 8
 
 
 def upgrade(
-    context: Context, *, by_dump: bool, rehearses: bool, dry_run: bool, confirm: Confirm | None
+    context: Context,
+    *,
+    by_dump: bool,
+    rehearses: bool,
+    trust_owners: bool,
+    dry_run: bool,
+    confirm: Confirm | None,
 ) -> Outcome:
     """Upgrade to POSTGRES_VERSION, or finish what was cut off. Raises Refused, Failed."""
     begun, state = time.monotonic(), _look(context)
-    course, anew = course_of(state), partial(_anew, context, by_dump, rehearses, dry_run, confirm)
+    course = course_of(state)
+    anew = partial(_anew, context, by_dump, rehearses, trust_owners, dry_run, confirm)
     if course is None or course.is_finished:
         whole = anew()
     elif rehearses:
@@ -80,7 +88,12 @@ def _look(context: Context) -> ClusterState:
 
 
 def _anew(
-    context: Context, by_dump: bool, rehearses: bool, dry_run: bool, confirm: Confirm | None
+    context: Context,
+    by_dump: bool,
+    rehearses: bool,
+    trust_owners: bool,
+    dry_run: bool,
+    confirm: Confirm | None,
 ) -> Outcome:
     """Begin with a cluster that serves."""
     provision, new = context.access.provision, context.settings.postgres_version
@@ -91,6 +104,8 @@ def _anew(
             if old == new:
                 return Outcome(Plan(f"The cluster runs PostgreSQL {new} already."), (), state, 0.0)
             rehearsal.require_ready(state, provision)
+            if not trust_owners:
+                require_no_owner_code(owner_code(context, state))
             mark = forward.mark_of(state, stamp(), old, new, by_dump=by_dump)
             if dry_run:
                 return _planned(state, provision, mark, rehearses)

@@ -10,8 +10,10 @@ from functools import partial
 from typing import Any
 
 from pgha.cluster.context import Context
+from pgha.cluster.procedures.databases.catalog import ask, on_primary
 from pgha.cluster.verbs import VerbError
 from pgha.commands.base import Command
+from pgha.commands.owner_code import OWNER_CODE
 from pgha.errors import PghaError, Refused
 from pgha.hosts.engine import image_of
 from pgha.hosts.host import judge
@@ -61,6 +63,16 @@ def rehearse(context: Context, state: ClusterState, old: int, *, by_dump: bool) 
         raise planning.refusal(against, against_dump)
     _, result = tried(by_dump=True)
     raise planning.refusal(against, planning.failure(result, facts) or result)
+
+
+def owner_code(context: Context, state: ClusterState) -> dict[str, list[str]]:
+    """Return `OWNER_CODE` of each database. It uses no verb: the primary has the old image."""
+    psql = on_primary(context, state)
+    names = "SELECT json_agg(datname) FROM pg_database WHERE datallowconn AND datconnlimit <> -2"
+    return {
+        name: json.loads(ask(context, psql, f"SELECT to_json({OWNER_CODE})", name))
+        for name in json.loads(ask(context, psql, names))
+    }
 
 
 def _require_none(*obstacles: str) -> None:

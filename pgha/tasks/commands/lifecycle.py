@@ -88,6 +88,8 @@ def build(
         "life ID": "With backup:CLUSTER: the life to restore, if several ran side by side (see "
         "`backups`).",
         "accept-loss": "With backup:CLUSTER: if WAL is damaged, restore up to the damage.",
+        "trust-owners": "Continue although constraints, indexes or generated columns may "
+        "run code of other roles as the superuser.",
     },
 )
 def init(
@@ -103,6 +105,7 @@ def init(
     take_over: bool = False,
     life: str | None = None,
     accept_loss: bool = False,
+    trust_owners: bool = False,
 ) -> Work:
     """Create the cluster and start it.
 
@@ -114,6 +117,8 @@ def init(
         raise Usage("--password-file is the password of the server that --from names.")
     if no_server and (follow or take_over):
         raise Usage("--follow and --take-over need a server: --from postgresql://USER@HOST:PORT/.")
+    if no_server and trust_owners:
+        raise Usage("--trust-owners needs a server: --from postgresql://USER@HOST:PORT/.")
     if take_over and (follow or force):
         raise Usage("--take-over comes after --follow, in a command of its own and without -f.")
     if (life or accept_loss) and not (from_ or "").startswith(BACKUP):
@@ -131,11 +136,20 @@ def init(
             )
         password = secret_from(None, password_file, dry_run=how.dry_run) if password_file else None
         if follow:
-            return cluster.follow_server(from_, password, force=force, dry_run=how.dry_run)
+            return cluster.follow_server(
+                from_, password, trust_owners=trust_owners, force=force, dry_run=how.dry_run
+            )
         if take_over:
-            return cluster.take_over(from_, password, dry_run=how.dry_run, confirm=how.confirm)
+            return cluster.take_over(
+                from_, password, trust_owners=trust_owners, dry_run=how.dry_run, confirm=how.confirm
+            )
         return cluster.init_from(
-            from_, password, force=force, dry_run=how.dry_run, confirm=how.confirm
+            from_,
+            password,
+            trust_owners=trust_owners,
+            force=force,
+            dry_run=how.dry_run,
+            confirm=how.confirm,
         )
 
     return changes(work)

@@ -20,6 +20,8 @@ from pgha.tasks.task import Group, cluster_task
         "rehearse": "Upgrade a copy while clients work, and end there.",
         "by-dump": "Dump and restore all data, where links cannot work. Clients wait for that.",
         "back": "Return to the version before. It asks if writes would be lost.",
+        "trust-owners": "Continue although constraints, indexes or generated columns may "
+        "run code of other roles as the superuser.",
     },
 )
 def upgrade(
@@ -31,6 +33,7 @@ def upgrade(
     dry_run: bool = False,
     yes: bool = False,
     json: bool = False,
+    trust_owners: bool = False,
 ) -> Work:
     """Upgrade PostgreSQL to the next major version.
 
@@ -45,6 +48,10 @@ def upgrade(
         )
     return changes(
         lambda cluster, how: cluster.upgrade(
-            rehearse=rehearse, by_dump=by_dump, dry_run=how.dry_run, confirm=how.confirm
+            rehearse=rehearse,
+            by_dump=by_dump,
+            trust_owners=trust_owners,
+            dry_run=how.dry_run,
+            confirm=how.confirm,
         )
     )

@@ -11,6 +11,7 @@ from typing import Any
 
 from pgha.commands import postgres as commands
 from pgha.commands import session
+from pgha.commands.owner_code import OWNER_CODE
 from pgha.commands.source import Source
 from pgha.node import paths, process
 from pgha.node.errors import Failed
@@ -58,6 +59,7 @@ USED = """EXISTS (SELECT FROM pg_class WHERE oid >= 16384 AND relpersistence <> 
   OR EXISTS (SELECT FROM pg_namespace WHERE oid >= 16384 AND nspname !~ '^pg_')"""
 _INSIDE = f"""SELECT json_build_object('used', {USED},
  'superuser', (SELECT rolsuper FROM pg_roles WHERE rolname = session_user),
+ 'owner_code', {OWNER_CODE},
  'encoding', getdatabaseencoding(),
  'extensions', ARRAY(SELECT extname FROM pg_extension),
  'locales', ARRAY(SELECT DISTINCT unnest(ARRAY[collcollate, collctype]::text[]) FROM pg_collation l

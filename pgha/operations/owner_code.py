@@ -1,0 +1,22 @@
+"""Refuses a restore that could run code of other roles as the superuser. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from pgha.errors import Refused
+
+FLAG = "--trust-owners"
+
+
+def require_no_owner_code(found: Mapping[str, Sequence[str]]) -> None:
+    """Raise Refused if any database has some. found: by database, the answer to `OWNER_CODE`."""
+    lines = [f"Database {name}: {each}" for name, objects in found.items() for each in objects]
+    if lines:
+        error = Refused(
+            "PostgreSQL could run code in these objects as the superuser, and roles that are not "
+            "superusers control that code. Nothing was changed.",
+            details=(*lines, f"Review them and the functions that they call, then add {FLAG}."),
+        )
+        error.again = (FLAG,)
+        raise error
