@@ -10,7 +10,7 @@ few statements that need a superuser are signed here, for a function that runs n
 
 from __future__ import annotations
 
-import hashlib
+import hmac
 import os
 import re
 import secrets
@@ -202,7 +202,7 @@ def _if_denied(attempt: bytes, instead: bytes, key: bytes) -> bytes:
 
 def _as_superuser(text: bytes, key: bytes) -> bytes:
     """Return a call of the function that `operations.databases.load` creates."""
-    signature = hashlib.sha256(key + hashlib.sha256(text).digest()).hexdigest()
+    signature = hmac.digest(key, text, "sha256").hex()
     return f"pgha_load.as_superuser('{text.hex()}', '{signature}')".encode()
 
 

@@ -38,6 +38,7 @@ wait $!"""
 # in as a temporary member of the owner, named like the database. That needs neither the owner's
 # password nor an owner who can log in. Signed statements come from `load_filter`. An encoding that
 # only clients can have (above KOI8U, src/include/mb/pg_wchar.h) could swallow their backslashes.
+# The signature is HMAC-SHA-256 (RFC 2104). pgcrypto is not used: the dump may install it elsewhere.
 _CREATE_LOADER = rf"""{SILENT}SET password_encryption = 'scram-sha-256';
 \getenv password PGPASSWORD
 \getenv key LOAD_KEY
@@ -48,10 +49,13 @@ GRANT CONNECT ON DATABASE :DBNAME TO :DBNAME;
 ALTER DATABASE :DBNAME CONNECTION LIMIT -1;
 CREATE SCHEMA pgha_load;
 GRANT USAGE ON SCHEMA pgha_load TO PUBLIC;
-CREATE TABLE pgha_load.secret AS SELECT :'key'::bytea AS key;
+CREATE TABLE pgha_load.secret AS SELECT
+  substr(varbit_send(key # ('x' || repeat('36', 64))::bit(512)), 5) AS inner_key,
+  substr(varbit_send(key # ('x' || repeat('5c', 64))::bit(512)), 5) AS outer_key
+  FROM CAST('x' || encode(:'key', 'hex') AS bit(512)) key;
 CREATE FUNCTION pgha_load.verified(hex text, signature text) RETURNS text RETURN (
   SELECT convert_from(bytes, pg_client_encoding()) FROM pgha_load.secret, decode(hex, 'hex') bytes
-  WHERE sha256(sha256(key || sha256(bytes))) = sha256(decode(signature, 'hex'))
+  WHERE sha256(sha256(outer_key || sha256(inner_key || bytes))) = sha256(decode(signature, 'hex'))
   AND session_user = current_database() AND (hex ~ '^([0-7].)*$'
     OR pg_char_to_encoding(pg_client_encoding()) <= pg_char_to_encoding('KOI8U')));
 CREATE FUNCTION pgha_load.as_superuser(text, text) RETURNS void LANGUAGE plpgsql SECURITY DEFINER
