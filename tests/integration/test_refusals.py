@@ -36,7 +36,7 @@ RUNNING = (
     refused("a user that there is", "user.create there pw", "There is a role there already"),
     refused("a password for nobody", "user.password nobody pw", "There is no role nobody"),
     refused("deleting nobody", "user.delete nobody", "There is no role nobody"),
-    refused("deleting an owner", "user.delete owner", "table things"),
+    refused("deleting an owner", "user.delete owner", "table public.things"),
     refused("deleting the superuser", "user.delete postgres", "the cluster's own role"),
     refused("the superuser's password", "user.password postgres pw", "the cluster's own role"),
     refused("deleting the replication user", "user.delete replication", "the cluster's own role"),
