@@ -17,6 +17,7 @@ from pgha.limits import FRESH_S, NEEDED_S, UNTOLD_S
 from pgha.operations.conditions import Condition
 from pgha.operations.plan import Plan, Stage, Step
 from pgha.settings.topology import Topology
+from pgha.status.links import may_yet_answer
 from pgha.status.state import ClusterState, ContainerStatus, NodeState
 
 
@@ -206,7 +207,7 @@ def _run_stage(
         state = _waited_for(step.needs, state, world)
         if not step.needs.holds(state):
             words = f"«{step.title}» requires that {step.needs.words}, but {_why_not(step, state)}."
-            course.fail(step, Failed(words))
+            course.fail(step, Failed(words, details=_seen(step.needs, state)))
     stage = course.spare(stage)
     begun = world.now()
     due = tuple(s for s in stage if not (s.if_needed and s.ensures.holds(state)))
@@ -244,16 +245,24 @@ def _waited_for(needs: Condition, state: ClusterState, world: World) -> ClusterS
     its stream has another one in a moment; a node that tells nothing is asked for longer."""
     begun = world.now()
     while not needs.holds(state):
-        untold = any(state.node(name).is_untold for name in needs.nodes)
+        untold = any(may_yet_answer(state, name) for name in needs.nodes)
         if world.now() - begun > (UNTOLD_S if untold else NEEDED_S):
             break
         world.pause()
-        state = state.with_nodes(*world.observe(needs.nodes or None))
+        state = _observed_again(needs.nodes or None, state, world)
     return state
 
 
+def _observed_again(
+    names: tuple[str, ...] | None, state: ClusterState, world: World
+) -> ClusterState:
+    """Observe these nodes, or all if a host timed out: only the others know whether it is alive."""
+    timed_out = any(state.node(name).late for name in names or ())
+    return state.with_nodes(*world.observe(None if timed_out else names))
+
+
 def _why_not(step: Step, state: ClusterState) -> str:
-    untold = [name for name in step.needs.nodes if state.node(name).is_untold]
+    untold = [name for name in step.needs.nodes if may_yet_answer(state, name)]
     return f"{' and '.join(untold)} did not answer in time" if untold else "that is not the case"
 
 
@@ -302,7 +311,7 @@ def _verified(step: Step, state: ClusterState, world: World) -> ClusterState:
         if (come_to := step.ensures.progress(state)) > furthest:
             begun, furthest, since = world.now(), come_to, " without progress"
         limit_s = step.timeout_s
-        if any(state.node(name).is_untold for name in step.ensures.nodes):
+        if any(may_yet_answer(state, name) for name in step.ensures.nodes):
             limit_s = max(limit_s, UNTOLD_S)
         over, spent_s = step.ensures.hopeless(state), world.now() - begun
         if over or spent_s > limit_s:
@@ -314,7 +323,7 @@ def _verified(step: Step, state: ClusterState, world: World) -> ClusterState:
                 details=_seen(step.ensures, state),
             )
         world.pause()
-        state = state.with_nodes(*world.observe(step.ensures.nodes))
+        state = _observed_again(step.ensures.nodes, state, world)
     return state
 
 

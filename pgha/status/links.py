@@ -121,6 +121,29 @@ def alive_unseen(state: ClusterState) -> tuple[str, ...]:
     return tuple(dict.fromkeys((*late(state), *heard, *_with_silent_pgpool(state))))
 
 
+def busy(state: ClusterState) -> tuple[str, ...]:
+    """Return the nodes whose report timed out, wholly or in part, while their agent is running.
+
+    A dead or frozen node sends no heartbeats, so it is not among them.
+    """
+
+    def shows_life(name: str) -> bool:
+        node = state.node(name)
+        return node.answers or (node.may_be_busy and is_heard(state, name))
+
+    return tuple(filter(shows_life, alive_unseen(state)))
+
+
+def may_yet_answer(state: ClusterState, name: str) -> bool:
+    """Whether a node whose role is unknown is worth a long wait.
+
+    A host that timed out may be busy or dead. It counts as dead if other nodes answer and none of
+    them receives its heartbeats: waiting for it would delay the failover.
+    """
+    node = state.node(name)
+    return node.is_untold or (node.may_be_busy and (is_heard(state, name) or not state.answering))
+
+
 def _with_silent_pgpool(state: ClusterState) -> Iterator[str]:
     """Nodes whose Pgpool-II had no time to say where it leads. Without a primary nobody waits for
     that."""
@@ -135,7 +158,8 @@ def late(state: ClusterState) -> tuple[str, ...]:
     may not log in never will.) Where nobody answered, every host may be busy."""
     if not state.answering:
         return tuple(n.name for n in state.nodes if n.is_late or n.may_be_busy)
-    slow = (speechless_primary(state), just_elected(state), *state.late_standbys)
+    heard = (n.name for n in state.nodes if n.may_be_busy and is_heard(state, n.name))
+    slow = (speechless_primary(state), just_elected(state), *state.late_standbys, *heard)
     return tuple(n.name for n in state.nodes if n.is_late or (n.name in slow and not n.locked_out))
 
 

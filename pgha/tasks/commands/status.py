@@ -10,6 +10,7 @@ from invoke.context import Context
 
 from pgha.errors import Usage
 from pgha.limits import PATIENT_S
+from pgha.status.links import busy
 from pgha.status.verdict import Verdict, nothing_known
 from pgha.tasks.interrupts import Interrupted
 from pgha.tasks.session import Ended, Session, Work
@@ -22,6 +23,8 @@ if TYPE_CHECKING:
 REFRESH_S = 1.0
 # A busy machine may need so long for the first answer; each look ends with what there is after 3 s.
 BLIND_S = 12.0
+# Nodes that are running but slow are asked again for this long.
+BUSY_S = 10.0
 
 
 @cluster_task(
@@ -66,8 +69,10 @@ def _once(session: Session, *, strict: bool = False) -> Ended:
             session.printer.aside(f"No node has answered yet: waiting for up to {limit}.")
         while nothing_known(seen.state) and limit.left_s >= PATIENT_S:
             seen = cluster.status()
-        # On a busy machine Pgpool-II may only be late, and then it needs no repair.
-        if any(problem.code == "door-silent" for problem in seen.problems):
+        # A slow answer is not a fault, and must not page anybody or lead to a repair.
+        limit = Deadline(BUSY_S)
+        while seen.exit_code and (slow := busy(seen.state)) and not limit.passed:
+            session.printer.aside(f"Waiting for {' and '.join(slow)} to respond.")
             seen = cluster.status(patient=True)
         session.printer.status(seen)
         return _ended(seen, strict)
@@ -76,14 +81,15 @@ def _once(session: Session, *, strict: bool = False) -> Ended:
 def _watch(session: Session, *, strict: bool = False) -> Ended:
     """Until Ctrl-C, which ends it quietly with the exit code of what was last seen.
 
-    On a machine where no node answers in time the next look has more of it."""
-    last, blind, pause = Ended(None, 0), False, threading.Event()
+    If nodes were too busy to answer in time, the next refresh waits longer."""
+    last, slow, pause = Ended(None, 0), False, threading.Event()
     with session.observed_cluster() as cluster:
         try:
             with session.printer.watching() as show:
                 while True:
-                    seen = cluster.status(patient=blind)
-                    last, blind = _ended(seen, strict), not seen.state.answering
+                    seen = cluster.status(patient=slow)
+                    last = _ended(seen, strict)
+                    slow = not seen.state.answering or bool(busy(seen.state))
                     show(seen)
                     pause.wait(REFRESH_S)
         except Interrupted:

@@ -8,14 +8,23 @@ from dataclasses import replace
 import pytest
 
 from pgha.errors import Failed, PghaError, Refused, Unreachable
-from pgha.limits import FRESH_S, UNTOLD_S
+from pgha.limits import FRESH_S, NEEDED_S, UNTOLD_S
 from pgha.node.report import Role
 from pgha.operations.conditions import Condition, anything, has_role
 from pgha.operations.execute import Listener, StepDone, after, execute
 from pgha.operations.failover.switchover import failover
 from pgha.operations.plan import Plan, Step, stages, verb
 from pgha.status.state import ClusterState, NodeState
-from tests.unit.builders import cluster, hung, primary, standby, two_and_a_witness, witness
+from tests.unit.builders import (
+    cluster,
+    hearing,
+    hung,
+    primary,
+    standby,
+    two_and_a_witness,
+    unknown,
+    witness,
+)
 from tests.unit.model import Model
 
 HEALTHY = cluster(primary("node-0"), standby("node-1"), witness("node-2"))
@@ -127,7 +136,7 @@ def test_a_step_whose_needs_do_not_hold_is_not_done() -> None:
     world = Told(HEALTHY)
     with pytest.raises(Failed, match="«b» requires that the moon is full") as failure:
         run(world, step("a"), step("b", needs=always(False)))
-    assert failure.value.details == ("Done before: a.",)
+    assert failure.value.details == ("node-1 was last seen as standby.", "Done before: a.")
     assert failure.value.next == "inv status"
     assert "do b" not in world.log
 
@@ -318,7 +327,7 @@ def test_a_plan_of_which_only_a_part_could_fail_tells_its_notes_too() -> None:
 def test_a_plan_that_nothing_was_done_of_has_no_notes_to_tell() -> None:
     with pytest.raises(Failed) as failure:
         execute(noted(step("a", needs=always(False))), HEALTHY, Told(HEALTHY), Listener())
-    assert failure.value.details == ("Nothing was done before.",)
+    assert failure.value.details == ("node-1 was last seen as standby.", "Nothing was done before.")
 
 
 class Watched(Model):
@@ -393,6 +402,33 @@ def test_a_node_that_is_too_busy_to_tell_what_came_of_a_step_is_waited_for():
     with pytest.raises(Failed, match=f"after {UNTOLD_S:.0f} s pgha could not confirm"):
         execute(Plan("all", ((begun,),)), seen, world, Listener())
     assert UNTOLD_S < world.clock < UNTOLD_S + 5
+
+
+class SlowHost(Told):
+    """The host of node-0 times out for 30 s. heard: whose heartbeats the other nodes receive."""
+
+    def __init__(self, heard):
+        super().__init__(HEALTHY, becomes_true_after=30)
+        state = cluster(unknown("node-0"), standby("node-1"), witness("node-2"))
+        state = hearing(state, node_1=heard, node_2=heard)
+        self.seen = state.with_nodes(replace(state.node("node-0"), late=True))
+
+    def pause(self):
+        super().pause()
+        if self.pauses_left <= 0:
+            self.seen = HEALTHY
+
+
+@pytest.mark.parametrize("condition", ["needs", "ensures"])
+def test_a_host_that_times_out_is_waited_for_only_while_it_sends_heartbeats(condition):
+    plan = Plan("all", ((step("a", **{condition: has_role("node-0", Role.PRIMARY)}),),))
+    busy, dead = SlowHost(heard="node-0"), SlowHost(heard="")
+    last_seen = busy.seen
+    assert execute(plan, last_seen, busy, Listener()).done
+    with pytest.raises(Failed) as failure:
+        execute(plan, last_seen, dead, Listener())
+    assert dead.clock <= NEEDED_S + 1
+    assert "node-0 was last seen as unknown" in failure.value.details[0]
 
 
 # --- a node that gets on -------------------------------------------------------------------------

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import io
+import itertools
 from contextlib import nullcontext
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
@@ -12,7 +14,8 @@ from pgha.node.report import Door
 from pgha.status.document import status_of
 from pgha.tasks.commands import status
 from pgha.tasks.console import Printer
-from tests.unit.builders import cluster, primary, silent, standby, witness
+from tests.unit.builders import cluster, hearing, primary, silent, standby, unknown, witness
+from tests.unit.status.test_verdict import speechless
 
 BLIND = status_of(cluster(silent("node-0"), silent("node-1"), silent("node-2")))
 SEEN = status_of(cluster(primary("node-0"), standby("node-1"), witness("node-2")))
@@ -23,12 +26,12 @@ class Terminal(io.StringIO):
         return True
 
 
-def look(looks, err, patiently=None):
+def look(looks, err, patiently=()):
     """Run `status` against these looks; its exit code and what it printed."""
-    seen, out = iter(looks), io.StringIO()
+    seen, again, out = iter(looks), iter(patiently), io.StringIO()
 
     def observe(patient=False):
-        return patiently if patient else next(seen)
+        return next(again if patient else seen)
 
     caller = SimpleNamespace(as_json=True, typed=str)
     session = SimpleNamespace(
@@ -55,7 +58,42 @@ def test_a_cluster_that_answers_is_looked_at_once():
     assert look([SEEN], Terminal())[0] == 0
 
 
-def test_a_pgpool_that_is_late_gets_a_second_look_before_a_repair_is_advised():
-    slow = standby("node-1", door=Door(True, (), "pcp_node_info did not end within 0.6 s"))
-    late = status_of(cluster(primary("node-0"), slow, witness("node-2")))
-    assert [look([late], Terminal(), then)[0] for then in (SEEN, late)] == [0, 4]
+def with_standby(draft, *, heard, late=False):
+    state = cluster(primary("node-0"), draft, witness("node-2"))
+    also = " node-1" if heard else ""
+    state = hearing(state, node_0=f"node-2{also}", node_1="node-0 node-2", node_2=f"node-0{also}")
+    return status_of(state.with_nodes(replace(state.node("node-1"), late=late)))
+
+
+SLOW = {
+    "PostgreSQL": status_of(speechless()),
+    "Pgpool-II": with_standby(standby("node-1", door=Door(True, (), "timed out")), heard=True),
+    "container": with_standby(silent("node-1"), heard=True),
+    "host": with_standby(unknown("node-1"), heard=True, late=True),
+}
+
+
+@pytest.mark.parametrize("part", SLOW)
+def test_a_node_that_is_only_slow_does_not_make_the_cluster_degraded(part):
+    err = Terminal()
+    assert look([SLOW[part]], err, [SLOW[part], SEEN])[0] == 0
+    assert "Waiting for node-" in err.getvalue()
+
+
+@pytest.mark.parametrize("part", SLOW)
+def test_a_node_that_stays_slow_is_reported(part, monkeypatch):
+    monkeypatch.setattr(status, "BUSY_S", 0.01)
+    assert look([SLOW[part]], Terminal(), itertools.repeat(SLOW[part]))[0] == 4
+
+
+@pytest.mark.parametrize(
+    "seen",
+    [
+        with_standby(silent("node-1"), heard=False),
+        with_standby(unknown("node-1"), heard=False, late=True),
+        with_standby(unknown("node-1", "connection refused"), heard=True),
+    ],
+    ids=["frozen", "dead host", "SSH refused"],
+)
+def test_a_node_that_cannot_answer_is_reported_without_waiting(seen):
+    assert look([seen], Terminal())[0] == 4
