@@ -46,6 +46,7 @@ finally:
 RELOAD = r"""
 import os, sys
 directory, port = sys.argv[1:]
+os.environ.pop("PGOPTIONS", None)  # They are for PostgreSQL; PgBouncer refuses them.
 os.execvp("psql", ["psql", "-Xqw", "-h", directory, "-p", port, "-U", "pgbouncer", "-d",
                    "pgbouncer", "-c", "RELOAD"])
 """
