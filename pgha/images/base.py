@@ -170,9 +170,11 @@ def _debootstrap_commands(suite: str, root: str, archive: str) -> tuple[Command,
 
 
 # A step of docker's own builder, and of BuildKit. The rest is shown only when it ends badly.
-_STEP = re.compile(r"^(?:Step |#\d+ \[ *)(\d+)/(\d+)")
+_STEP = re.compile(r"^(?:Step |#\d+ \[(?:[\w-]+ )? *)(\d+)/(\d+)")
 # What our build scripts have to tell the user.
 _NOTICE = re.compile(r"^(?:#\d+ [\d.]+ )?pgha: (.+)")
+# The legacy builder colors standard error, and resets the color at the start of the next line.
+_COLOR = re.compile(r"\x1b\[[0-9;]*m")
 
 
 def run_watched(
@@ -185,6 +187,7 @@ def run_watched(
     last: deque[str] = deque(maxlen=15)
 
     def on_line(line: str) -> None:
+        line = _COLOR.sub("", line)
         last.append(line.rstrip())
         if step := _STEP.match(line):
             report(f"  step {step[1]} of {step[2]}")

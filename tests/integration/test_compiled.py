@@ -1,5 +1,7 @@
 """The programs that the image compiles have all of Debian's fixes."""
 
+import uuid
+
 import pytest
 
 from pgha.errors import Failed
@@ -34,7 +36,7 @@ def altered(tmp_path, monkeypatch):
 
     def build(file, old, new):
         assert old in text_of(file)
-        changed = {file: text_of(file).replace(old, new)}
+        changed = {file: text_of(file).replace(old, new) + f"# Not cached: {uuid.uuid4()}\n"}
         monkeypatch.setattr(inputs, "text_of", lambda name: changed.get(name) or text_of(name))
         printed = []
         on_host.build(LocalHost(), cluster.settings, printed.append)
