@@ -26,6 +26,7 @@ SUITES = {17: "trixie", 18: "forky"}
 AUTO = "auto"
 _PGPOOL_SOURCES = (
     *("build.sh", "hooks.patch", "balancing.patch", "safety.patch"),
+    *("statement_cancel.patch", "tls_required.patch"),
     *("startup.c", "login.c", "relay.c"),
 )
 _PGBOUNCER_SOURCES = ("build.sh", "hooks.patch", "hold.c", "hold.h")

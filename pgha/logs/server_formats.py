@@ -271,6 +271,8 @@ all backend nodes are down
 pgpool is not accepting any new connections
 Sorry, too many clients already
 client authentication failed
+TLS is required: connect with sslmode=verify-full
+discarding a cancel request that waited for a free process
 failed to authenticate
 kind mismatch among backends
 no backend is attached

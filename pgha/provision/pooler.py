@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from ipaddress import IPv4Address
+
 from pgha.node import paths
 from pgha.provision.allow import pooler_rules
 from pgha.provision.container import Provision
@@ -24,6 +26,8 @@ def pooler_files(provision: Provision, node: Node, size: Sizing, tls: Tls) -> di
         "pgbouncer.ini.j2",
         place=paths.POOLER,
         port=provision.settings.pooler_port,
+        peer_id=_peer_id(node),
+        peers={_peer_id(each): each.pooler for each in provision.topology.data_nodes},
         clients=POOLER_CLIENTS,
         connections=size.pooled,
         certificate="" if tls is Tls.OFF else str(paths.POOLER / paths.CERTIFICATE.name),
@@ -33,3 +37,11 @@ def pooler_files(provision: Provision, node: Node, size: Sizing, tls: Tls) -> di
     rules = render("pgbouncer_hba.conf.j2", plain=plain, allow=pooler_rules(provision))
     # The rules first: whoever reads the other file finds them.
     return {RULES: rules, CONFIG: config}
+
+
+def _peer_id(node: Node) -> int:
+    """Return a number from 1 to 16383, PgBouncer's range.
+
+    It is part of every session's cancel key, so it must not change when other nodes join or leave.
+    """
+    return int(IPv4Address(node.address)) % 16383 + 1

@@ -3,7 +3,7 @@
 set -eu
 
 # The fourth number of the version. It rises with each change of these files.
-revision=2
+revision=3
 ours=$(dirname "$0")
 mkdir -p /pgpool/bin /tmp/pgpool/lists/partial
 cd /tmp/pgpool

@@ -39,7 +39,7 @@ def greeting(said: bytes) -> Greeting:
 
 def refusal() -> bytes:
     """An error as PostgreSQL sends it ("Error and Notice Message Fields")."""
-    text = "this server takes encrypted connections only (sslmode=require)"
+    text = "TLS is required: connect with sslmode=verify-full"
     fields = ("SFATAL", "VFATAL", "C28000", f"M{text}")
     body = b"".join(field.encode() + b"\0" for field in fields) + b"\0"
     return b"E" + (len(body) + 4).to_bytes(4) + body

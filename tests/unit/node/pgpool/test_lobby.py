@@ -168,7 +168,7 @@ def test_where_encryption_is_required_who_wants_none_is_refused(waiting_room: Lo
         socket.create_connection(("127.0.0.1", waiting_room.port), timeout=SOON_S) for _ in range(4)
     )
     plain.sendall(STARTUP)
-    assert b"encrypted connections only" in plain.recv(200)
+    assert b"TLS is required" in plain.recv(200)
     encrypted.sendall(asks(80877103))
     modern.sendall(b"\x16\x03\x01")
     # One that asks for GSS is told no, and asks for TLS then.
