@@ -8,12 +8,13 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Sequence
-from functools import partial
+from dataclasses import replace
 
 from pgha.node import process, upgrade_mark
 from pgha.node.errors import Failed, VerbError
 from pgha.node.pooler import login_service, logins, pooler, seeking
 from pgha.node.pooler.rationing import Rationing
+from pgha.node.pooler.schemas import SchemaWatcher
 from pgha.node.postgres.transfer import wal_client
 from pgha.node.state import Node
 
@@ -35,6 +36,7 @@ class Pooling:
         self._leads_to: str | None = None
         self._said = ""
         self._rationing = Rationing(node.pooler_port)
+        self._schemas = SchemaWatcher(node)
         self._key, self._primary_has_answered = "", False
 
     def tell(self, primary: str | None, term: int) -> None:
@@ -51,6 +53,7 @@ class Pooling:
             threading.Thread(target=self._answer, name="poolers' search", daemon=True).start()
             threading.Thread(target=self._run, name="pooling", daemon=True).start()
             threading.Thread(target=self._learn, name="pooler's users", daemon=True).start()
+            threading.Thread(target=self._schemas.run, name="schemas", daemon=True).start()
 
     def _run(self) -> None:
         process.be_calm()
@@ -104,7 +107,13 @@ class Pooling:
                 self._complain(f"port {port}: {error}")
                 time.sleep(logins.LOOK_S)
             else:
-                login_service.serve(listener, self._key, partial(logins.read_access, self._node))
+                login_service.serve(listener, self._key, self._read_access)
+
+    def _read_access(self, pairs: Sequence[logins.Pair]) -> logins.Access:
+        """Answer a pooler, as the primary. Raises Failed."""
+        access = logins.read_access(self._node, pairs)
+        in_use = {database for database, _ in pairs}.intersection(access.databases)
+        return replace(access, schemas=self._schemas.checksums(in_use))
 
     def _answer(self) -> None:
         """Tell poolers whose own node is away that this one leads."""
@@ -143,7 +152,7 @@ class Pooling:
         if primary is None:
             raise Failed("silent", "nobody leads")
         if primary == node.node:
-            return logins.read_access(node, pairs)
+            return self._read_access(pairs)
         address = node.member(primary).address, login_service.port_of(node)
         try:
             access = login_service.fetch(address, self._key, pairs)

@@ -116,7 +116,8 @@ def fetch(address: tuple[str, int], key: str, pairs: Sequence[Pair]) -> Access:
     except OSError as error:
         code = "absent" if isinstance(error, ConnectionRefusedError) else "silent"
         raise Failed(code, f"{address[0]} does not say who may log in: {error}") from error
-    return Access(told["verifiers"], told["databases"], [(d, r) for d, r in told["refused"]])
+    refused = [(database, role) for database, role in told["refused"]]
+    return Access(told["verifiers"], told["databases"], refused, told["schemas"])
 
 
 def serve(listener: socket.socket, key: str, source: Callable[[Sequence[Pair]], Access]) -> None:

@@ -9,7 +9,7 @@ import contextlib
 import fcntl
 import json
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from pgha.commands import session
 from pgha.node import paths
@@ -27,16 +27,19 @@ Pair = tuple[str, str]
 @dataclass(frozen=True)
 class Access:
     """What PostgreSQL allows. verifiers: of the roles that may log in. databases: those that take
-    connections. refused: the pairs, of those that were asked about, that may not connect."""
+    connections. refused: the pairs, of those that were asked about, that may not connect.
+    schemas: a checksum of each database's schema, as far as it is known (`schemas`)."""
 
     verifiers: dict[str, str]
     databases: list[str]
     refused: list[Pair]
+    schemas: dict[str, str] = field(default_factory=dict)
 
 
 # A session twice a second must not fill the log.
 _OPTIONS = session.options(
     statement_timeout="2000",
+    jit="off",
     log_statement="none",
     log_duration="off",
     log_min_duration_sample="-1",
@@ -63,7 +66,7 @@ def read_access(node: Node, pairs: Sequence[Pair], *, standby_will_do: bool = Fa
     """Ask this node's PostgreSQL. Raises Failed if it does not answer, or is a standby."""
     coded = {(_coded(database), _coded(role)): (database, role) for database, role in pairs}
     names = {"databases": ",".join(d for d, _ in coded), "roles": ",".join(r for _, r in coded)}
-    rows = [tuple(value or "" for value in row) for row in _query(node, _ACCESS.format(**names))]
+    rows = [tuple(value or "" for value in row) for row in query(node, _ACCESS.format(**names))]
     if not standby_will_do and any(kind == "standby" for kind, _, _ in rows):
         raise Failed("standby", f"{node.node} is not the primary")
     roles = {name: verifier for kind, name, verifier in rows if kind == "role"}
@@ -81,13 +84,18 @@ def _coded(name: str) -> str:
     return f"x{name.encode().hex()}"
 
 
-def _query(node: Node, text: str) -> list[tuple[str | None, ...]]:
-    """Users may drop, close or lock either database."""
-    path = paths.SOCKETS / f".s.PGSQL.{node.pgport}"
+def query(node: Node, text: str) -> list[tuple[str | None, ...]]:
+    """Run a query about the whole server. Users may drop, close or lock either database."""
     try:
-        return ask(Server(path, node.postgres_user, sql.HOME, _OPTIONS), text, pooler.ASK_S)
+        return query_in(node, sql.HOME, text)
     except Failed:
-        return ask(Server(path, node.postgres_user, sql.ALWAYS_THERE, _OPTIONS), text, pooler.ASK_S)
+        return query_in(node, sql.ALWAYS_THERE, text)
+
+
+def query_in(node: Node, database: str, text: str) -> list[tuple[str | None, ...]]:
+    """Run a query in one database of this node. Raises Failed."""
+    path = paths.SOCKETS / f".s.PGSQL.{node.pgport}"
+    return ask(Server(path, node.postgres_user, database, _OPTIONS), text, pooler.ASK_S)
 
 
 class Logins:
@@ -97,6 +105,7 @@ class Logins:
         self._port = port
         # What PgBouncer has read at our word. The other writer may have died before its RELOAD.
         self._loaded: dict[str, str] | None = None
+        self._schemas = dict[str, str]()
 
     def turn(self, source: Callable[[Sequence[Pair]], Access]) -> None:
         """Raises Failed and OSError; the next turn does again what has failed."""
@@ -113,6 +122,21 @@ class Logins:
             self._loaded = verifiers
         allowed, refused = users.admitted(verifiers), set(access.refused)
         self._end([p for p in pools if p.user not in allowed or (p.database, p.user) in refused])
+        self._discard_stale_statements(access.schemas)
+
+    def _discard_stale_statements(self, schemas: dict[str, str]) -> None:
+        """Replace the server connections that may have prepared statements for an earlier schema.
+
+        RECONNECT lets running transactions finish, and clients stay connected.
+        """
+        changed = {name for name, _ in schemas.items() - self._schemas.items()}
+        if changed:
+            console = pooler.console(self._port)
+            # Columns: type, user, database, …, prepared_statements (19).
+            servers = ask(console, "SHOW SERVERS", pooler.ASK_S)
+            for database in changed & {row[2] for row in servers if row[19] != "0"}:
+                ask(console, f"RECONNECT {users.quoted(database)}", pooler.ASK_S)
+        self._schemas |= schemas
 
     def _seen(self) -> tuple[list[pooler.Pool], list[str]]:
         """Return PgBouncer's pools, and the names that it knows: an earlier version of ours has
