@@ -9,6 +9,7 @@ from pgha.cluster.procedures.databases.create import CreatedDatabase as CreatedD
 from pgha.cluster.procedures.databases.dump import Dumped as Dumped
 from pgha.cluster.procedures.import_env import ImportedFile as ImportedFile
 from pgha.cluster.procedures.new import NewFiles as NewFiles
+from pgha.cluster.procedures.proxy import ProxyFiles as ProxyFiles
 from pgha.cluster.procedures.prune import Pruned as Pruned
 from pgha.cluster.procedures.report import Report as Report
 from pgha.cluster.procedures.tunnel import Tunnel as Tunnel

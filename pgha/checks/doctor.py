@@ -44,6 +44,7 @@ def checkup(facts: Facts) -> Checkup:
             *facts.updates,
             *(finding for node in facts.nodes for finding in _node(facts, node)),
             *_outside(facts),
+            *facts.public_name,
             *_letters(facts),
             *_sorting(facts),
             *(replace(p, code="cluster") for p in facts.news),

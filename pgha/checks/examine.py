@@ -13,6 +13,7 @@ from pgha.checks.image_age import image_age
 from pgha.checks.letters import ask_letters
 from pgha.checks.networks import network_obstacles
 from pgha.checks.outside import knock
+from pgha.checks.public_name import check_public_name
 from pgha.checks.repository import of_key, of_sharing
 from pgha.checks.repository_survey import look_at_sharing, try_key
 from pgha.checks.survey import survey
@@ -79,6 +80,7 @@ def examine(reach: Reach, provision: Provision, state: ClusterState) -> Facts:
             reach, state, ask_sorted(provision.settings), lambda t: differing(parse_sorted(t))
         ),
         outside=knock(provision, [topology.node(n.name) for n in at_work]),
+        public_name=check_public_name(provision),
         repository=_repository(reach, provision, state, hosts),
         updates=tuple(dict.fromkeys(_updates(reach, provision, state, hosts))),
     )

@@ -82,6 +82,7 @@ class Facts:
     outside: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     repository: tuple[Problem, ...] = ()
     updates: tuple[Problem, ...] = ()
+    public_name: tuple[Problem, ...] = ()
 
     @property
     def exists(self) -> bool:

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from pgha.cluster.procedures.databases.dump import Dumped
     from pgha.cluster.procedures.import_env import ImportedFile
     from pgha.cluster.procedures.new import NewFiles
+    from pgha.cluster.procedures.proxy import ProxyFiles
     from pgha.cluster.procedures.prune import Pruned
     from pgha.cluster.procedures.report import Report
     from pgha.cluster.procedures.tunnel import Tunnel
@@ -161,28 +162,32 @@ class Cluster:
         pooler: bool = False,
         inside: bool = False,
         read: bool = False,
+        proxy: str | None = None,
+        ca_path: str | None = None,
+        fail_fast: bool = False,
+        tell: Callable[[str], None] | None = None,
     ) -> str:
         """Return how an application connects, without its password.
 
-        form: uri, service, jdbc, sqlalchemy, django, rails or env. user: None: POSTGRES_USER.
+        form: uri (for every driver), libpq, node, prisma, go, asyncpg, service, jdbc, sqlalchemy,
+        django, rails or env. user: None: POSTGRES_USER.
         direct: to the primary itself. pooler: through PgBouncer. Else through Pgpool-II.
         inside: for a container on the cluster's network, even if PUBLISH names addresses.
         read: directly to a standby, or to the primary if there is none.
+        proxy: HOST[:PORT] of an HAProxy from `proxy`. ca_path: the CA file on the application's
+        machine. fail_fast: with timeouts that may end a healthy session.
+        tell: gets notes for people. Without it, a host missing from the list is a Python warning.
         Raises Usage for a form or a way that there is not.
         """
-        from pgha.cluster.procedures.dsn import all_forms, one_form
+        from pgha.cluster.procedures.dsn import UrlOptions, dsn
 
-        return one_form(
-            all_forms(
-                self._context,
-                user,
-                database,
-                direct=direct,
-                pooler=pooler,
-                inside=inside,
-                read=read,
-            ),
+        return dsn(
+            self._context,
+            user,
+            database,
             form,
+            UrlOptions(direct, pooler, inside, read, proxy, ca_path, fail_fast),
+            tell,
         )
 
     def dsn_forms(
@@ -194,12 +199,50 @@ class Cluster:
         pooler: bool = False,
         inside: bool = False,
         read: bool = False,
+        proxy: str | None = None,
+        ca_path: str | None = None,
+        fail_fast: bool = False,
+        tell: Callable[[str], None] | None = None,
     ) -> Mapping[str, str]:
-        """Return every form of `dsn`, by its name."""
-        from pgha.cluster.procedures.dsn import all_forms
+        """Return every form of `dsn`, by its name.
+
+        For containers no host is contacted; `certificates` writes the CA file that some forms name.
+        """
+        from pgha.cluster.procedures.dsn import UrlOptions, all_forms
 
         return all_forms(
-            self._context, user, database, direct=direct, pooler=pooler, inside=inside, read=read
+            self._context,
+            user,
+            database,
+            UrlOptions(direct, pooler, inside, read, proxy, ca_path, fail_fast),
+            tell,
+        )
+
+    def proxy(
+        self,
+        write: Path | str = "proxy",
+        *,
+        address: str = "127.0.0.1",
+        user: str | None = None,
+        database: str = "postgres",
+        ca_path: str | None = None,
+        dry_run: bool = False,
+    ) -> ProxyFiles:
+        """Write haproxy.cfg, compose.yaml and the CA file into a directory; return the URLs too.
+
+        address: HOST[:PORT] at which applications reach the proxy. The rest is as in `dsn`.
+        Raises Refused with the settings that the cluster lacks.
+        """
+        from pgha.cluster.procedures.proxy import write_proxy
+
+        return write_proxy(
+            self._context,
+            Path(write),
+            address,
+            user=user,
+            database=database,
+            ca_path=ca_path,
+            dry_run=dry_run,
         )
 
     def config(self) -> tuple[Setting, ...]:
@@ -683,23 +726,29 @@ class Cluster:
         inside: bool = False,
         dry_run: bool = False,
         tell: Callable[[CreatedDatabase], None] | None = None,
+        form: str | None = None,
+        proxy: str | None = None,
+        ca_path: str | None = None,
+        fail_fast: bool = False,
     ) -> CreatedDatabase:
         """Make a database to which only its owner may connect, as far as it is not there.
 
         owner: None: a role of the same name. A new role gets a random password; one that exists
-        keeps its own, unless `new_password`. write: the dotenv file that gets DATABASE_URL.
-        direct, pooler, inside: as in `dsn`. tell: gets the result first. If it raises, the password
-        counts as unknown, and the next call sets another one.
+        keeps its own, unless `new_password`. write: the dotenv file that gets DATABASE_URL, and the
+        CA file beside it. tell: gets the result first. If it raises, the password counts as
+        unknown, and the next call sets another one. The rest is as in `dsn`; `form`, `proxy`,
+        `ca_path` and `fail_fast` also rewrite the owner's URL in the file, keeping its password.
         Raises Usage, and Refused if the database is another role's or the file cannot be written.
         """
-        from pgha.cluster.procedures.databases.create import create
+        from pgha.cluster.procedures.databases.create import UrlOptions, create
 
         return create(
             self._context,
             name,
             owner,
             write,
-            {"direct": direct, "pooler": pooler, "inside": inside},
+            UrlOptions(direct, pooler, inside, proxy=proxy, ca_path=ca_path, fail_fast=fail_fast),
+            form=form,
             new_password=new_password,
             dry_run=dry_run,
             tell=tell,

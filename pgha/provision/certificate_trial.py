@@ -73,13 +73,15 @@ def tried(crt: PemFile, key: PemFile, ca: PemFile) -> Issued:
     return Issued(text, Secret(pem.written(key.text, [private])))
 
 
-def require_name(crt: PemFile, issued: Issued, hosts: Sequence[str]) -> None:
-    """Raises Usage if verify-full would take the certificate for none of these hosts."""
+def require_name(crt: PemFile, issued: Issued, hosts: Sequence[str], of: str) -> None:
+    """Raises Usage if verify-full would take the certificate for none of these hosts.
+
+    of: where the names come from.
+    """
     leaf = x509.load_pem_x509_certificate(issued.certificate.encode())
     if not any(chain.is_for(leaf, host) for host in hosts):
         raise crt.refusal(
-            f"it has none of the names of the node and of TLS_NAMES ({', '.join(hosts)}),"
-            " so sslmode=verify-full fails"
+            f"it has none of the names of {of} ({', '.join(hosts)}), so sslmode=verify-full fails"
         )
 
 

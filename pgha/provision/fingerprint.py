@@ -17,6 +17,7 @@ _LATER: Mapping[str, object] = {
     "tls_names": (),
     "tls_files": "",
     "publish": (),
+    "public_name": "",
     "pooler_port": 0,
     "allow": (),
     "notify": True,

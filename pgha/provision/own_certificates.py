@@ -52,7 +52,10 @@ def own_certificates(
         found[name] = tried(crt, crt if is_one_file else _read(key), ca)
         # Without TLS_NAMES, clients may know the node by a name that we were never told.
         if settings.tls_names:
-            require_name(crt, found[name], names_of(topology, topology.node(name)))
+            known_as = names_of(topology, topology.node(name))
+            require_name(crt, found[name], known_as, "the node and of TLS_NAMES")
+        if settings.public_name:
+            require_name(crt, found[name], (settings.public_name,), "PUBLIC_NAME")
     return found
 
 

@@ -31,6 +31,7 @@ def beside(settings: Settings, name: str, taken: Iterable[IPv4Network]) -> dict[
         "POSTGRES_FRONTEND_SUBNET": str(frontend),
         # The other cluster has these addresses and ports.
         **({"PUBLISH": ""} if settings.publish else {}),
+        **({"PUBLIC_NAME": ""} if settings.public_name else {}),
         **({"MONITOR_PUBLISH": "off"} if settings.monitor_publish else {}),
         # Its heartbeat would hide the other cluster's death.
         **({"NOTIFY": "off"} if settings.notify_url or settings.heartbeat_url else {}),

@@ -87,6 +87,10 @@ def _published(settings: Settings) -> Iterator[Clash]:
     elif given == 1 and settings.mode is Mode.HA and not _on_every_host(next(outsides(settings))):
         wanted = f"{ANYWHERE}, an interface, or an address for each host"
         yield Clash(("MODE", "PUBLISH"), f"{wanted} was expected")
+    if settings.public_name and not settings.publish:
+        yield Clash(("PUBLIC_NAME", "PUBLISH"), "PUBLIC_NAME requires PUBLISH")
+    elif settings.public_name and any(outside.shift for outside in outsides(settings)):
+        yield Clash(("PUBLIC_NAME", "PUBLISH"), "PUBLIC_NAME requires one address for each node")
     published = PORTS if settings.monitor_publish else PORTS[:-1]
     used = tuple(name for name in published if getattr(settings, name.lower()))
     ports = [

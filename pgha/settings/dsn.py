@@ -1,7 +1,8 @@
 """How applications connect to a cluster, in the words of their drivers. Pure.
 
-The limits are those of docs/guides/applications.md: nobody tells a client that a host has vanished.
-No password is in any of it, until `with_password` puts one in.
+The default URI has only parameters that every common driver accepts: drivers without libpq send
+unknown ones to the server, which refuses the session. The other forms add what their driver can do
+to detect a lost host without ever ending a healthy session (docs/guides/applications.md).
 """
 
 from __future__ import annotations
@@ -9,14 +10,22 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from urllib.parse import quote, urlencode
 
 from pgha.commands.base import Secret
-from pgha.settings.topology import Topology
-from pgha.settings.variables import Settings
+from pgha.settings.topology import Node, Topology
+from pgha.settings.variables import Settings, Tls
 
-_LIMITS = {
+# No `tcp_user_timeout`: at any value, it ends a COPY that waits longer for a lock. The keepalives
+# match the server's, which gives up a silent client after 25 s.
+_LIBPQ = {
+    "connect_timeout": "5",
+    "keepalives_idle": "10",
+    "keepalives_interval": "5",
+    "keepalives_count": "3",
+}
+_LIBPQ_FAIL_FAST = {
     "connect_timeout": "2",
     "keepalives_idle": "1",
     "keepalives_interval": "1",
@@ -24,17 +33,22 @@ _LIMITS = {
     # kernel answers in time; its login does not, which is why `connect_timeout` stays longer.
     "tcp_user_timeout": "1000",
 }
+# For drivers that share one timeout among all addresses of a name.
+_CONNECT = {"connect_timeout": "10"}
 _READ_WRITE = {"target_session_attrs": "read-write"}
-# libpq 16 or later. It takes the primary if no standby answers.
-_READ = {"target_session_attrs": "prefer-standby", "load_balance_hosts": "random"}
+# The primary is used if no standby answers.
+_READ = {"target_session_attrs": "prefer-standby"}
+# libpq 16 or later.
+_BALANCE = {"load_balance_hosts": "random"}
 _JDBC_READ = {"targetServerType": "preferSecondary", "loadBalanceHosts": "true"}
-_JDBC = {
-    "connectTimeout": "2",
-    "loginTimeout": "5",
-    "socketTimeout": "30",
-    "tcpKeepAlive": "true",
-    "hostRecheckSeconds": "1",
-}
+_JDBC = {"connectTimeout": "5", "tcpKeepAlive": "true", "hostRecheckSeconds": "1"}
+_JDBC_FAIL_FAST = {**_JDBC, "connectTimeout": "2", "loginTimeout": "5", "socketTimeout": "30"}
+
+# These forms verify the server's certificate inside Docker too.
+VERIFYING = ("libpq", "node", "prisma", "go", "asyncpg")
+FORMS = ("uri", "service", "jdbc", "sqlalchemy", "django", "rails", "env", *VERIFYING)
+# For each form that is not a URL: the form that DATABASE_URL gets.
+URL_OF = {"env": "uri", "service": "libpq", "django": "libpq", "rails": "libpq"}
 
 
 @dataclass(frozen=True)
@@ -42,7 +56,9 @@ class Door:
     """Where an application connects, and as whom. direct: to the primary itself, not through
     Pgpool-II. authority: the file with the certificate by which clients outside Docker know the
     nodes; "": the application is a container on the cluster's network. pooled: through
-    PgBouncer. read: with `direct`, to a standby if there is one."""
+    PgBouncer. read: with `direct`, to a standby if there is one. inside: on the cluster's network,
+    although it has `authority`. proxy: the host and port of an HAProxy. fail_fast: with timeouts
+    that may end a healthy session. password: None leaves it out."""
 
     topology: Topology
     settings: Settings
@@ -52,6 +68,14 @@ class Door:
     authority: str = ""
     pooled: bool = False
     read: bool = False
+    inside: bool = False
+    proxy: tuple[str, int] | None = None
+    fail_fast: bool = False
+    password: Secret | None = None
+
+    @property
+    def is_outside(self) -> bool:
+        return bool(self.authority) and not self.inside
 
     @property
     def _port(self) -> int:
@@ -60,32 +84,42 @@ class Door:
         return self.settings.pgport if self.direct else self.settings.pgpool_port
 
     @property
-    def _nodes(self) -> tuple[tuple[str, int], ...]:
-        """Each node that takes such sessions, and its port."""
-        only_data = self.direct or self.pooled
-        nodes = self.topology.data_nodes if only_data else self.topology.nodes
-        if not self.authority:
-            return tuple((node.name, self._port) for node in nodes)
+    def nodes(self) -> tuple[Node, ...]:
+        """The nodes that accept such sessions."""
+        return self.topology.data_nodes if self.direct or self.pooled else self.topology.nodes
+
+    def lists_nodes(self, form: str = "uri") -> bool:
+        """Whether a form names each node instead of one host.
+
+        pgjdbc tries only one address of a name, and libpq skips the others once it has reached a
+        server of the wrong kind.
+        """
+        has_name = not self.is_outside or bool(self.settings.public_name)
+        return self.proxy is None and (self.direct or form == "jdbc" or not has_name)
+
+    def addresses(self, form: str = "uri") -> tuple[tuple[str, int], ...]:
+        """Return the hosts and ports of a form, without hosts whose address is unknown."""
+        if self.proxy:
+            return (self.proxy,)
+        if not self.lists_nodes(form):
+            alias = self.topology.pooler_alias if self.pooled else self.topology.alias
+            return ((self.settings.public_name if self.is_outside else alias, self._port),)
+        if not self.is_outside:
+            return tuple((node.name, self._port) for node in self.nodes)
         return tuple(
-            (node.public_host, self._port + at.shift) for node in nodes if (at := node.outside)
+            (node.public_host, self._port + at.shift)
+            for node in self.nodes
+            if (at := node.outside) and not at.unknown
         )
 
     @property
-    def _addresses(self) -> tuple[tuple[str, int], ...]:
-        """One name is enough where Docker's DNS has all nodes' addresses for it."""
-        if self.direct or self.authority:
-            return self._nodes
-        topology = self.topology
-        return ((topology.pooler_alias if self.pooled else topology.alias, self._port),)
-
-    @property
     def _hosts(self) -> str:
-        return ",".join(host for host, _ in self._addresses)
+        return ",".join(host for host, _ in self.addresses())
 
     @property
     def _ports(self) -> str:
         """One for all hosts, if it is the same."""
-        ports = [str(port) for _, port in self._addresses]
+        ports = [str(port) for _, port in self.addresses()]
         return ",".join(ports) if len(set(ports)) > 1 else ports[0]
 
     @property
@@ -95,16 +129,57 @@ class Door:
         return {"sslmode": "verify-full", "sslrootcert": self.authority}
 
     @property
-    def _options(self) -> dict[str, str]:
+    def _portable(self) -> dict[str, str]:
         target = _READ if self.read else _READ_WRITE
-        return {**(target if self.direct else {}), **_LIMITS, **self._trust}
+        # lib/pq requires TLS unless it is told otherwise.
+        plain = {"sslmode": "disable"} if self.settings.tls is Tls.OFF else {}
+        return {**(target if self.direct else {}), **plain, **self._trust}
+
+    @property
+    def _options(self) -> dict[str, str]:
+        """For libpq."""
+        limits = _LIBPQ_FAIL_FAST if self.fail_fast else _LIBPQ
+        return {**self._portable, **(_BALANCE if self.direct and self.read else {}), **limits}
+
+    @property
+    def _password(self) -> dict[str, str]:
+        return {} if self.password is None else {"password": self.password.reveal()}
+
+    @property
+    def _login(self) -> str:
+        return ":".join(quote(part, safe="") for part in (self.user, *self._password.values()))
+
+    def _url(self, options: Mapping[str, str]) -> str:
+        hosts = ",".join(f"{host}:{port}" for host, port in self.addresses())
+        # Scripts append `&name=value`, so there is always a query. libpq takes no `+` for a space.
+        query = urlencode(options or {"application_name": self.database}, quote_via=quote)
+        return f"postgresql://{self._login}@{hosts}/{quote(self.database, safe='')}?{query}"
 
     def uri(self) -> str:
-        """For libpq, and most drivers that build on it."""
-        hosts = ",".join(f"{host}:{port}" for host, port in self._addresses)
-        user, name = quote(self.user, safe=""), quote(self.database, safe="")
-        # libpq takes no `+` for a space.
-        return f"postgresql://{user}@{hosts}/{name}?{urlencode(self._options, quote_via=quote)}"
+        """For every driver; with `fail_fast`, for libpq."""
+        return self.libpq() if self.fail_fast else self._url(self._portable)
+
+    def libpq(self) -> str:
+        """For psql, psycopg, Ruby's pg and other drivers that build on libpq."""
+        return self._url(self._options)
+
+    def node(self) -> str:
+        """For node-postgres, knex and postgres.js. Only the last reads timeouts from a URL."""
+        return self._url({**self._portable, **_CONNECT, "keep_alive": "10"})
+
+    def prisma(self) -> str:
+        """Prisma's Rust engines take `verify-full` for `prefer`, and find the CA in `sslcert`. Its
+        adapter for node-postgres finds it in `sslrootcert`."""
+        strict = {"sslmode": "require", "sslaccept": "strict", "sslcert": self.authority}
+        return self._url({**self._portable, **(strict if self.authority else {}), **_CONNECT})
+
+    def go(self) -> str:
+        """For pgx and lib/pq. Go enables keepalives itself."""
+        return self._url({**self._portable, **_CONNECT})
+
+    def asyncpg(self) -> str:
+        """asyncpg reads no timeout from a URL."""
+        return self._url(self._portable)
 
     def service(self) -> str:
         """A block of pg_service.conf."""
@@ -113,18 +188,18 @@ class Door:
 
     def jdbc(self) -> str:
         """pgjdbc tries one address of a name only, so it gets every node's."""
-        hosts = ",".join(f"{host}:{port}" for host, port in self._nodes)
+        hosts = ",".join(f"{host}:{port}" for host, port in self.addresses("jdbc"))
         target = _JDBC_READ if self.read else {"targetServerType": "primary"}
         more = target if self.direct else {}
-        options = urlencode({"user": self.user, **more, **_JDBC, **self._trust})
+        limits = _JDBC_FAIL_FAST if self.fail_fast else _JDBC
+        options = urlencode({"user": self.user, **self._password, **more, **limits, **self._trust})
         return f"jdbc:postgresql://{hosts}/{quote(self.database, safe='')}?{options}"
 
     def sqlalchemy(self) -> str:
         """With psycopg 3; several hosts are parameters there."""
-        user, name = quote(self.user, safe=""), quote(self.database, safe="")
-        hosts = [("host", f"{host}:{port}") for host, port in self._addresses]
+        hosts = [("host", f"{host}:{port}") for host, port in self.addresses()]
         options = urlencode([*hosts, *self._options.items()], safe=":")
-        return f"postgresql+psycopg://{user}@/{name}?{options}"
+        return f"postgresql+psycopg://{self._login}@/{quote(self.database, safe='')}?{options}"
 
     def django(self) -> str:
         """For settings.py."""
@@ -135,6 +210,7 @@ class Door:
             "PORT": self._ports,
             "NAME": self.database,
             "USER": self.user,
+            **{key.upper(): value for key, value in self._password.items()},
             "OPTIONS": options,
         }
         text = json.dumps({"default": values}, indent=4, ensure_ascii=False)
@@ -145,7 +221,9 @@ class Door:
     def rails(self) -> str:
         """For database.yml."""
         names = {"dbname": "database", "user": "username"}
-        pairs = (f"  {names.get(key, key)}: {_yaml(value)}" for key, value in self._all.items())
+        # YAML would read some passwords as numbers.
+        values = {k: json.dumps(v) if k == "password" else _yaml(v) for k, v in self._all.items()}
+        pairs = (f"  {names.get(key, key)}: {value}" for key, value in values.items())
         return "\n".join(("production:", "  adapter: postgresql", *pairs))
 
     def env(self) -> str:
@@ -159,27 +237,19 @@ class Door:
             "port": self._ports,
             "dbname": self.database,
             "user": self.user,
+            **self._password,
             **self._options,
         }
-
-
-def with_password(uri: str, password: Secret) -> Secret:
-    """Return a URI of `Door.uri` with the role's password in it."""
-    return Secret(uri.replace("@", f":{quote(password.reveal(), safe='')}@", 1))
 
 
 def _yaml(value: str) -> str:
     return value if re.fullmatch(r"[\w.,-]+", value) else json.dumps(value)
 
 
-def forms(door: Door) -> Mapping[str, str]:
-    """All of them by the names that `--for` takes."""
-    return {
-        "uri": door.uri(),
-        "service": door.service(),
-        "jdbc": door.jdbc(),
-        "sqlalchemy": door.sqlalchemy(),
-        "django": door.django(),
-        "rails": door.rails(),
-        "env": door.env(),
-    }
+def forms(door: Door, authority: str = "") -> Mapping[str, str]:
+    """Return all forms by the names that `--for` takes.
+
+    authority: the CA file for the forms of VERIFYING, if `door` has none.
+    """
+    verifying = door if door.authority else replace(door, authority=authority, inside=True)
+    return {form: getattr(verifying if form in VERIFYING else door, form)() for form in FORMS}

@@ -192,6 +192,13 @@ def _known_as(text: str) -> str:
     return text
 
 
+def _dns_name(text: str) -> str:
+    if re.fullmatch(r"[0-9.]+|\*.*", text):
+        raise Unfit
+    return text and _known_as(text.removesuffix(".").lower())
+
+
+DNS_NAME = Kind("a DNS name such as db.example.com, or an empty value", _dns_name)
 OWN_ADDRESSES = Kind(
     "IPv4 addresses or interfaces of the hosts such as 192.168.56.11 or eth1 with ',' between them,"
     " or an empty value",

@@ -46,6 +46,20 @@ def place(target: Path, text: str, *, stamp: str, force: bool, dry_run: bool) ->
         return Placed(changed=True, aside=aside)
 
 
+def place_public(target: Path, text: str, *, stamp: str) -> Path | None:
+    """Write a file without secrets, which programs of other users must read.
+
+    Returns where a file with different contents was moved. Raises Refused.
+    """
+    with _refusing(target):
+        if _holds(target, text):
+            return None
+        target.parent.mkdir(parents=True, exist_ok=True)
+        placed = place(target, text, stamp=stamp, force=True, dry_run=False)
+        target.chmod(0o644)
+        return placed.aside
+
+
 def add(target: Path, text: str, *, private: bool) -> None:
     """Write a file that is not there. private: with mode 0600, else as the umask says.
 

@@ -49,7 +49,7 @@ def topology(settings: Settings) -> Topology:
         alias=settings.pgpool_alias,
         read_balance=settings.read_balance,
         swarm=settings.mode is Mode.HA,
-        known_as=settings.tls_names,
+        known_as=(*settings.tls_names, *filter(None, (settings.public_name,))),
         prefer=settings.prefer,
         never_primary=settings.never_primary,
     )

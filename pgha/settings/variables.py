@@ -209,6 +209,12 @@ class Settings:
         "for each node, in the order of the nodes here, or one for all (0.0.0.0: every address). "
         "Empty: only containers on the cluster's networks connect.",
     )
+    public_name: str = variable(
+        kinds.DNS_NAME,
+        "",
+        "With PUBLISH: a DNS name that has an A record for every host. It is added to the "
+        "certificates, and URLs use it instead of a list of hosts.",
+    )
     allow: tuple[Allowed, ...] = variable(
         ALLOW,
         "",

@@ -1,5 +1,5 @@
-# One image with every driver of docs/guides/applications.md that Debian has, and for each a writer and a
-# program that fails a COMMIT.
+# One image with every driver of docs/guides/applications.md that Debian has, and for each a writer, a
+# program that fails a COMMIT, and one that takes DATABASE_URL.
 ARG BASE
 FROM ${BASE} AS compiled
 # Debian 13 has pgx 4; a program is one file without libraries, so that testing may make it.
@@ -7,10 +7,11 @@ RUN set -eu; \
     sed -n 's/^deb \([^ ]*\) trixie main$/deb \1 forky main/p' /etc/apt/sources.list \
         > /etc/apt/sources.list.d/forky.list; \
     apt-get -o Acquire::Check-Valid-Until=false update; \
-    apt-get install -y --no-install-recommends -t forky golang-go golang-github-jackc-pgx-v5-dev
-COPY writers/with_pgx.go failed_commit/in_go.go /build/
+    apt-get install -y --no-install-recommends -t forky golang-go golang-github-jackc-pgx-v5-dev; \
+    apt-get install -y --no-install-recommends golang-github-lib-pq-dev/trixie
+COPY writers/with_pgx.go failed_commit/in_go.go by_url/by_url.go /build/
 ENV GO111MODULE=off GOPATH=/usr/share/gocode CGO_ENABLED=0
-RUN cd /build && go build with_pgx.go && go build in_go.go
+RUN cd /build && go build with_pgx.go && go build in_go.go && go build by_url.go
 
 FROM ${BASE}
 # Java's packages link their manuals into a directory that a bare base lacks.
@@ -20,7 +21,9 @@ RUN set -eu; \
     apt-get install -y --no-install-recommends \
         python3-psycopg python3-psycopg-pool python3-psycopg2 python3-asyncpg \
         python3-sqlalchemy python3-django node-pg ruby-activerecord ruby-pg \
-        libpostgresql-jdbc-java libhikaricp-java libslf4j-java default-jdk-headless; \
+        libpostgresql-jdbc-java libhikaricp-java libslf4j-java default-jdk-headless \
+        python3-dj-database-url haproxy docker-compose; \
+    apt-get download miniflux && dpkg --extract miniflux_*.deb / && rm miniflux_*.deb; \
     rm -rf /var/lib/apt/lists/*
 ENV NODE_PATH=/usr/share/nodejs CLASSPATH=/writers:/usr/share/java/postgresql.jar:/usr/share/java/HikariCP.jar:/usr/share/java/slf4j-api.jar:/usr/share/java/slf4j-nop.jar
 COPY --from=compiled /build/with_pgx /writers/
@@ -29,3 +32,6 @@ RUN javac -d /writers /writers/WithJdbc.java
 COPY --from=compiled /build/in_go /failed_commit/
 COPY failed_commit/ /failed_commit/
 RUN javac -d /writers /failed_commit/InJava.java
+COPY --from=compiled /build/by_url /by_url/
+COPY by_url/ /by_url/
+RUN javac -d /writers /by_url/ByUrl.java

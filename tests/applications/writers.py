@@ -26,29 +26,27 @@ BUILD_S = 900.0
 
 @dataclass(frozen=True)
 class Driver:
-    """files: where the document's blocks stand. over_libpq: the driver limits its sessions itself;
-    for the others the container does."""
+    """files: where the document's blocks stand."""
 
     name: str
     command: tuple[str, ...]
     files: tuple[str, ...]
     doors: tuple[str, ...] = ("db", "direct")
-    over_libpq: bool = False
 
     def __str__(self) -> str:
         return self.name
 
 
-def _python(name: str, *, over_libpq: bool = True) -> Driver:
+def _python(name: str) -> Driver:
     file = f"with_{name}.py"
-    return Driver(name, ("python3", f"/writers/{file}"), (file,), over_libpq=over_libpq)
+    return Driver(name, ("python3", f"/writers/{file}"), (file,))
 
 
 DRIVERS = (
     _python("psycopg"),
     _python("psycopg2"),
     Driver("jdbc", ("java", "WithJdbc"), ("WithJdbc.java",)),
-    _python("asyncpg", over_libpq=False),
+    _python("asyncpg"),
     Driver(
         "node_postgres",
         ("node", "/writers/with_node_postgres.js"),
@@ -59,7 +57,6 @@ DRIVERS = (
         "rails",
         ("ruby", "/writers/with_rails.rb"),
         ("with_rails.rb", "database.yml"),
-        over_libpq=True,
     ),
     _python("django"),
     _python("sqlalchemy"),
@@ -78,12 +75,11 @@ def sections() -> dict[str, str]:
     return {title: text for title, _, text in (part.partition("\n") for part in found)}
 
 
-def container_options(*, over_libpq: bool) -> tuple[str, ...]:
-    """What `docker run` is told in the document: name servers' limit, and the kernel's settings for
-    drivers that have none of their own."""
+def container_options() -> tuple[str, ...]:
+    """What `docker run` is told in the document: name servers' limit, and the kernel's settings."""
     (run,) = (block for block in blocks(DOCUMENT.read_text()) if block.startswith("docker run "))
     words = shlex.split(run)
-    wanted = ("--dns-opt",) if over_libpq else ("--dns-opt", "--sysctl")
+    wanted = ("--dns-opt", "--sysctl")
     return tuple(w for pair in pairwise(words) if pair[0] in wanted for w in pair)
 
 
@@ -117,7 +113,7 @@ class Writing:
         options = (
             *("--rm", "--init", "--name", name, "--network", network),
             *("--volume", f"{passwords}:/root/.pgpass:ro"),
-            *container_options(over_libpq=driver.over_libpq),
+            *container_options(),
         )
         self._process = subprocess.Popen(
             docker.words("run", *options, IMAGE, *driver.command, door),

@@ -1,7 +1,8 @@
-# A client of the cluster, for tests and benchmarks: the node's image with a driver for Python.
+# A client of the cluster, for tests and benchmarks: the node's image with a driver for Python,
+# and HAProxy.
 ARG NODE_IMAGE
 FROM ${NODE_IMAGE}
-RUN apt-get update && apt-get install -y --no-install-recommends python3-psycopg && rm -rf /var/lib/apt/lists/*
+RUN apt-get update && apt-get install -y --no-install-recommends python3-psycopg haproxy && rm -rf /var/lib/apt/lists/*
 COPY writer.py login.py pools.py /client/
 ENTRYPOINT ["/usr/bin/tini", "--"]
 CMD ["sleep", "infinity"]

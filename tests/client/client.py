@@ -95,7 +95,7 @@ class Client:
             else f"host={hosts} port={self.settings.pgport} target_session_attrs=read-write"
         )
         user = user or self.user or self.settings.postgres_user
-        # As the manual recommends: how long a host that is lost keeps its own clients.
+        # Those of `dsn --fail-fast`: how long a host that is lost keeps its own clients.
         limits = "connect_timeout=2 keepalives_idle=1 keepalives_interval=1 tcp_user_timeout=1000"
         return f"{self.where or where} user={user} dbname=postgres {limits}"
 
@@ -160,15 +160,22 @@ class Writing:
     def acknowledged_after(self, since: float, *, timeout_s: float) -> None:
         """Wait for a row that is acknowledged after `since`, in seconds since 1970. The writer
         tells of one row each second. Raises AssertionError."""
+        writes = self.writes_after(since, timeout_s=timeout_s)
+        assert writes, f"nothing was acknowledged within {timeout_s} s"
+
+    def writes_after(self, since: float, *, timeout_s: float) -> bool:
+        """The same, but return whether there was such a row."""
         assert self._process is not None
         assert self._process.stdout is not None
         os.set_blocking(self._process.stdout.fileno(), False)
         end = time.monotonic() + timeout_s
-        while not any(_told_at(line) > since for line in iter(self._process.stdout.readline, "")):
+        while True:
+            found = any(_told_at(line) > since for line in iter(self._process.stdout.readline, ""))
+            if found or time.monotonic() > end:
+                os.set_blocking(self._process.stdout.fileno(), True)
+                return found
             assert self._process.poll() is None, "the writer ended"
-            assert time.monotonic() < end, f"nothing was acknowledged within {timeout_s} s"
             time.sleep(0.02)
-        os.set_blocking(self._process.stdout.fileno(), True)
 
     def stop(self) -> None:
         """End the writer and read its result."""

@@ -26,7 +26,7 @@ ORDINARY = {"shop", ODD}
 # A refusal by a rule, in the words of PostgreSQL, Pgpool-II and PgBouncer.
 BY_A_RULE = re.compile(
     "pg_hba.conf|client authentication failed|login rejected|no authentication method"
-    "|encrypted connections only"
+    "|TLS is required"
 )
 # Does what the agent does in an election, but waits until so many clients are in the lobby.
 ELECTION = """

@@ -32,6 +32,7 @@ INVOKES_OWN = ("--help", "--list", "--list-depth", "--dry", "-e", "-R")
 
 # Variables that the documents speak of and no environment file has.
 FOREIGN_VARIABLES = {
+    *("NODE_EXTRA_CA_CERTS", "PGHA_PROXY_BIND"),
     "PGHA_ENV",
     "DATABASE_URL",
     "NO_COLOR",
@@ -328,7 +329,8 @@ def test_a_page_that_the_code_names_exists() -> None:
 @first_line
 def test_the_picture_in_the_readme_has_the_medians_of_the_page_of_figures() -> None:
     first_table = (ROOT / "docs" / "reference" / "figures.md").read_text().split("| event |")[1]
-    drawn = re.findall(r">(\d+\.\d\d) s<", (ROOT / "docs" / "failover.svg").read_text())
+    picture = (ROOT / "docs" / "failover.svg").read_text()
+    drawn = re.findall(r">(\d+\.\d\d|over \d+) s<", picture)
     assert "](docs/failover.svg)" in (ROOT / "README.md").read_text()
     assert drawn
-    assert drawn == re.findall(r"\| ([\d.]+) \(", first_table)
+    assert drawn == re.findall(r"\| ([\d.]+|over \d+) \(", first_table)

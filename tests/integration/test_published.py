@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import atexit
 import socket
 
 import pytest
@@ -20,12 +21,20 @@ done
 """
 
 
+_RESERVED = []
+
+
 def free_base():
-    """A port from which the three nodes' ports are free: 100 apart, three each."""
+    """A port from which the three nodes' ports are free: 100 apart, three each.
+
+    The range's last port stays open, so that no other test process takes the same range.
+    """
     for base in range(21000, 29000, 307):
         try:
             for port in (base + shift + n for shift in (0, 100, 200, 300) for n in (0, 1, 2)):
                 socket.create_server(("127.0.0.1", port)).close()
+            _RESERVED.append(socket.create_server(("127.0.0.1", base + 306)))
+            atexit.register(_RESERVED[-1].close)
         except OSError:
             continue
         return base
@@ -58,7 +67,7 @@ def test_a_client_at_loopback_needs_tls_and_is_no_node(published):
     encrypted = from_the_host(password, *(f"{way} sslmode=require" for way in ways))
     assert encrypted == [str(settings.pgport)] * 2
     pgpool, direct = from_the_host(password, *(f"{way} sslmode=disable" for way in ways))
-    assert "client authentication failed" in pgpool
+    assert "TLS is required" in pgpool
     assert "pg_hba.conf rejects connection" in direct
 
     copier = f"port={settings.pgport} user={settings.replication_user} sslmode=require"

@@ -11,12 +11,19 @@ from lab import Lab
 from pgha.waiting import wait_until
 from tests.chaos.faults import Fault
 from tests.client.client import Client, Written
+from tests.client.proxy import PROXY_SETTINGS, start_proxy
+from tests.integration.real_cluster import RealCluster
 from tests.lab.cluster import CLIENTS_HOST, LabChaosCluster, engine_of, running
 
 # docs/reference/figures.md has what a failover takes; a busy machine needs longer.
 AGAIN_S = 120.0
-# The flags of `inv dsn` for each way to the primary.
-WAYS = {"Pgpool-II": (), "pooler": ("--pooler",), "direct": ("--direct",)}
+# The flags of `inv dsn` for each way to the primary. Only the proxy's clients need no timeouts.
+WAYS = {
+    "Pgpool-II": ("--fail-fast",),
+    "pooler": ("--pooler", "--fail-fast"),
+    "direct": ("--direct", "--fail-fast"),
+    "proxy": ("--proxy", "127.0.0.1"),
+}
 # The file is where `inv dsn` says, as if this host had the project's directory too.
 KEEP = 'mkdir -p "$(dirname "$1")"; cat > "$1"'
 
@@ -26,11 +33,12 @@ def published(lab: Lab, directory: Path) -> Iterator[LabChaosCluster]:
     """A cluster that requires TLS, at an address of one host and at an interface of the others."""
     address = next(host.address for host in lab.status() if host.host == "node-0")
     settings = {"PUBLISH": f"{address},eth0,eth0", "TLS": "required", "POOLER_PORT": "6432"}
+    settings |= PROXY_SETTINGS
     with running(LabChaosCluster(lab, "outside", directory, **settings), units=False) as cluster:
         yield cluster
 
 
-def trusts(client: Client, cluster: LabChaosCluster) -> None:
+def trusts(client: Client, cluster: RealCluster) -> None:
     """It gets the file that `inv dsn` has written."""
     file = cluster.env.with_suffix(".ca.crt")
     words = ("exec", "-i", client.name, "sh", "-c", KEEP, "sh", str(file))
@@ -80,6 +88,7 @@ def outsiders(cluster: LabChaosCluster) -> Iterator[dict[str, Outsider]]:
             stack.callback(outsider.remove)
             outsider.start()
             trusts(outsider, cluster)
+        start_proxy(cluster, all_["proxy"].name, all_["proxy"].docker)
         yield all_
 
 

@@ -128,7 +128,7 @@ def test_it_goes_on_while_the_primary_is_lost(
     cluster: LabChaosCluster, outside: dict[str, Outsider], loss
 ) -> None:
     """The lost node's address is the first that clients try, and nobody ends their sessions with a
-    silent host: only the limits of `inv dsn` get them to the next primary."""
+    silent host: only `--fail-fast` or the proxy gets them to the next primary."""
     cluster.at_home()
     with Listening(cluster.lab.name, "INSERT INTO", LOGIN) as network:
         seen = write_through(outside, loss(cluster, "node-0"))
@@ -136,3 +136,16 @@ def test_it_goes_on_while_the_primary_is_lost(
     assert cluster.heals().primary == "node-1"
     for way, written in seen.items():
         assert outside[way].lost(written) == [], way
+
+
+def test_dsn_and_db_create_work_while_a_host_is_down(
+    cluster: LabChaosCluster, outside: dict[str, Outsider]
+) -> None:
+    cluster.at_home()
+    with host_faults.silence(cluster.lab, "node-1"):
+        for words, role in ((("dsn",), "postgres"), (("db.create", "meanwhile"), "meanwhile")):
+            done = cluster.inv(*words)
+            assert "node-1 is missing from the host list" in done.stderr
+            url = done.stdout.strip().removeprefix("DATABASE_URL=")
+            assert outside["direct"].says("SELECT user", url) == role
+    cluster.heals()

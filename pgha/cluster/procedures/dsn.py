@@ -2,14 +2,75 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import warnings
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, replace
+from pathlib import Path
 
 from pgha.checks.publishing import without_address
 from pgha.cluster.context import Context
-from pgha.cluster.procedures.certificates import local_authority
+from pgha.cluster.procedures.certificates import authority_file, local_authority
+from pgha.commands.base import Secret
 from pgha.errors import Refused, Usage
-from pgha.settings.dsn import Door, forms
+from pgha.settings.dsn import FORMS, VERIFYING, Door, forms
+from pgha.settings.dsn_notes import notes, omissions
+from pgha.settings.proxy import parse_address, require_settings
 from pgha.settings.topology import Topology
+from pgha.settings.variables import Settings, Tls
+
+Tell = Callable[[str], None]
+
+
+@dataclass(frozen=True)
+class UrlOptions:
+    """The flags that `dsn` and `db.create` share. `Cluster.dsn` explains them."""
+
+    direct: bool = False
+    pooler: bool = False
+    inside: bool = False
+    read: bool = False
+    proxy: str | None = None
+    ca_path: str | None = None
+    fail_fast: bool = False
+
+    def check(self, settings: Settings, form: str) -> None:
+        """Raise Usage for flags that conflict, and Refused if the cluster lacks a setting."""
+        one_form(dict.fromkeys(FORMS, ""), form)
+        if self.pooler and self.read:
+            raise Usage("--pooler: the pooler leads to the primary, and --read to a standby.")
+        if self.pooler and (self.direct or not settings.pooler_port):
+            why = "--direct is another way" if self.direct else "POOLER_PORT=0: there is no pooler"
+            raise Usage(f"--pooler: {why}.")
+        if self.fail_fast and form in VERIFYING and form != "libpq":
+            raise Usage(f"--fail-fast needs libpq or pgjdbc, so it conflicts with --for {form}.")
+        if self.ca_path is not None and (not self.ca_path or self.ca_path.startswith("-")):
+            raise Usage("--ca-path takes a file's path, such as /etc/ssl/db.crt.")
+        if self.ca_path and settings.tls is Tls.OFF:
+            raise Usage("--ca-path needs TLS, but this cluster has TLS=off.")
+        if self.proxy is not None and self.inside:
+            raise Usage("--proxy and --inside cannot be combined.")
+        if self.proxy is not None:
+            require_settings(settings, parse_address(self.proxy))
+
+
+@dataclass(frozen=True)
+class Endpoint:
+    """Everything that connection strings are made of.
+
+    ca_file: the local CA file; "": TLS is off.
+    """
+
+    door: Door
+    ca_file: str
+
+    def verifies(self, form: str) -> bool:
+        return bool(self.door.authority or (self.ca_file and form in VERIFYING))
+
+    def forms(self, password: Secret | None = None) -> Mapping[str, str]:
+        return forms(replace(self.door, password=password), self.ca_file)
+
+    def notes(self, form: str) -> tuple[str, ...]:
+        return tuple(notes(self.door, form, self.ca_file if self.verifies(form) else ""))
 
 
 def published(context: Context) -> Topology:
@@ -20,28 +81,83 @@ def published(context: Context) -> Topology:
     return topology
 
 
-def all_forms(
+def endpoint(
     context: Context,
     user: str | None,
     database: str,
-    *,
-    direct: bool,
-    pooler: bool,
-    inside: bool,
-    read: bool = False,
+    form: str,
+    options: UrlOptions,
+    ca_directory: Path | None = None,
+) -> Endpoint:
+    """Ask the hosts for the addresses and the CA certificate, as far as this form needs them.
+
+    ca_directory: where the caller puts a copy of the CA file. Raises Usage, Refused.
+    """
+    options.check(context.settings, form)
+    own = authority_file(context.source) if context.source else Path("ca.crt")
+    ca_file = str(ca_directory.absolute() / own.name if ca_directory else own)
+    door = _door(context, user or context.settings.postgres_user, database, options, ca_file)
+    if door.is_outside and door.lists_nodes(form):
+        door = replace(door, topology=context.located().topology)
+        if not door.addresses(form):
+            raise Refused(" ".join(without_address(door.nodes)), next="inv doctor")
+    found = Endpoint(door, "" if context.settings.tls is Tls.OFF else ca_file)
+    if found.verifies(form) and (context.source or not options.ca_path):
+        local_authority(context)
+    return found
+
+
+def _door(context: Context, user: str, database: str, options: UrlOptions, ca_file: str) -> Door:
+    inside, proxy = options.inside or not context.settings.publish, None
+    if options.proxy is not None:
+        at = parse_address(options.proxy)
+        port = at.read_port if options.read else at.pooler_port if options.pooler else at.port
+        proxy = at.host, port
+    return Door(
+        context.access.topology,
+        context.settings,
+        user,
+        database,
+        direct=(options.direct or options.read) and proxy is None,
+        authority=options.ca_path or ("" if inside else ca_file),
+        pooled=options.pooler,
+        read=options.read,
+        inside=inside,
+        proxy=proxy,
+        fail_fast=options.fail_fast,
+    )
+
+
+def dsn(
+    context: Context,
+    user: str | None,
+    database: str,
+    form: str,
+    options: UrlOptions,
+    tell: Tell | None,
+) -> str:
+    """Return one connection string. Raises Usage, Refused."""
+    found = endpoint(context, user, database, form, options)
+    _warn(found.door, form, tell)
+    if tell is not None:
+        for note in found.notes(form):
+            tell(note)
+    return found.forms()[form]
+
+
+def all_forms(
+    context: Context, user: str | None, database: str, options: UrlOptions, tell: Tell | None
 ) -> Mapping[str, str]:
     """Return the connection string for each driver. Raises Usage, Refused."""
-    settings = context.settings
-    if pooler and read:
-        raise Usage("--pooler: the pooler leads to the primary, and --read to a standby.")
-    if pooler and (direct or not settings.pooler_port):
-        why = "--direct is another way" if direct else "POOLER_PORT=0: there is no pooler"
-        raise Usage(f"--pooler: {why}.")
-    outside = bool(settings.publish) and not inside
-    authority = str(local_authority(context)) if outside else ""
-    topology = published(context) if outside else context.access.topology
-    role = user or settings.postgres_user
-    return forms(Door(topology, settings, role, database, direct or read, authority, pooler, read))
+    # This form needs the hosts' addresses whenever any other does.
+    found = endpoint(context, user, database, "jdbc", options)
+    _warn(found.door, "jdbc", tell)
+    return found.forms()
+
+
+def _warn(door: Door, form: str, tell: Tell | None) -> None:
+    for warning in omissions(door, form):
+        (tell or warnings.warn)(warning)
 
 
 def one_form(found: Mapping[str, str], form: str) -> str:

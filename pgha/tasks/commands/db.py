@@ -9,6 +9,7 @@ from invoke.context import Context
 
 from pgha.errors import Failed, Usage
 from pgha.shown import seconds_shown, size_shown
+from pgha.tasks.commands.dsn import URL_HELP
 from pgha.tasks.passwords import named
 from pgha.tasks.session import Session, Work, changes
 from pgha.tasks.task import Group, cluster_task
@@ -29,11 +30,13 @@ NAME = "The database's name."
     help={
         "name": NAME,
         "owner ROLE": "The owner. Default: a role with the database's name.",
-        "write FILE": "Set DATABASE_URL in this dotenv file, and do not print the password.",
+        "write FILE": "Set DATABASE_URL in this dotenv file instead of printing it, and put the "
+        "CA file beside it.",
         "new-password": "Give an owner that exists a new password. Its old one stops working.",
         "direct": "The URL leads to the primary itself, not through Pgpool-II.",
         "pooler": "The URL leads through PgBouncer.",
         "inside": "The URL is for a container on the cluster's network, even if PUBLISH is set.",
+        **URL_HELP,
     },
 )
 def create(
@@ -49,6 +52,10 @@ def create(
     dry_run: bool = False,
     yes: bool = False,
     json: bool = False,
+    for_: str | None = None,
+    proxy: str | None = None,
+    ca_path: str | None = None,
+    fail_fast: bool = False,
 ) -> Work:
     """Create a database and its owner, and print the URL.
 
@@ -77,12 +84,15 @@ def create(
                 inside=inside,
                 dry_run=session.dry_run,
                 tell=tell,
+                form=for_,
+                proxy=proxy,
+                ca_path=ca_path,
+                fail_fast=fail_fast,
             )
         for note in made.outcome.plan.notes[len(told) :]:
             session.printer.say(note)
-        if made.url and not json and (inside or not cluster.settings.publish):
-            network = cluster.topology.frontend_network
-            session.printer.say(f"The URL works for containers on the network {network}.")
+        for hint in () if json else made.hints:
+            session.printer.say(session.printer.caller.typed(hint))
         return made
 
     return work
@@ -93,6 +103,7 @@ def _print_created(made: CreatedDatabase, session: Session) -> None:
 
     printer = session.printer
     url = made.url.reveal() if made.url and not made.written else None
+    snippet = made.snippet.reveal() if made.snippet else None
     if url and sys.stdout is None:
         raise Failed("There is no standard output for the URL.", next=printer.caller.again())
     if session.dry_run:
@@ -100,12 +111,13 @@ def _print_created(made: CreatedDatabase, session: Session) -> None:
     elif printer.caller.as_json:
         written = made.written and str(made.written)
         own = {"database": made.name, "owner": made.owner, "url": url, "written": written}
-        printer.document(outcome_document(made.outcome, printer.caller) | own)
+        more = {"snippet": snippet, "hints": list(map(printer.caller.typed, made.hints))}
+        printer.document(outcome_document(made.outcome, printer.caller) | own | more)
     else:
         printer.outcome(made.outcome)
         if url:
-            printer.say("Keep this URL: its password is shown only now.")
-            printer.text("url", f"DATABASE_URL={url}")
+            printer.say(f"Keep this{'' if snippet else ' URL'}: its password is shown only now.")
+            printer.text("url", snippet or f"DATABASE_URL={url}")
         elif made.written:
             printer.say(f"DATABASE_URL is set in {made.written}.")
 

@@ -2,10 +2,23 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
+from functools import partial
+
 from invoke.context import Context
 
 from pgha.tasks.session import Session, Work
 from pgha.tasks.task import Group, cluster_task
+
+# The flags that `db.create` has too.
+URL_HELP = {
+    "for FORMAT": "uri (for every driver; the default), libpq, node, prisma, go, asyncpg, jdbc, "
+    "sqlalchemy, django, rails, service (for pg_service.conf) or env.",
+    "proxy HOST": "Connect through the HAProxy of the proxy command, at HOST or HOST:PORT.",
+    "ca-path PATH": "The path of the CA file on the application's machine.",
+    "fail-fast": "Give up a silent host after 1 s. This can end healthy sessions, and needs libpq "
+    "or pgjdbc.",
+}
 
 
 @cluster_task(
@@ -13,13 +26,12 @@ from pgha.tasks.task import Group, cluster_task
     group=Group.CONNECT,
     trailing="database",
     examples={
-        "dsn shop --user shop -e prod": "Print a URI for libpq.",
+        "dsn shop --user shop -e prod": "Print a URL for any driver.",
         "dsn shop --user reports --read -e prod": "Print one for reads on a standby.",
         "dsn --for django --pooler -e prod": "Print Django's settings for PgBouncer.",
     },
     help={
-        "for FORMAT": "uri (for libpq; the default), service (for pg_service.conf), jdbc, "
-        "sqlalchemy, django, rails or env.",
+        **URL_HELP,
         "user ROLE": "The role. Default: POSTGRES_USER.",
         "database NAME": "The database. Default: postgres.",
         "direct": "Connect to the primary itself, not through Pgpool-II.",
@@ -39,29 +51,44 @@ def dsn(
     env: str | None = None,
     json: bool = False,
     read: bool = False,
+    proxy: str | None = None,
+    ca_path: str | None = None,
+    fail_fast: bool = False,
 ) -> Work:
     """Print a connection string for applications.
 
-    It has the timeouts that a failover needs, and no password. --json prints every format.
+    It has no password. --for adds a driver's timeouts and certificate verification. --json prints
+    every format.
     """
 
     def work(session: Session) -> str:
         from pgha.cluster.procedures.dsn import one_form
 
+        printer, notes = session.printer, list[str]()
         with session.cluster() as cluster:
-            found = cluster.dsn_forms(
-                user=user, database=database, direct=direct, pooler=pooler, inside=inside, read=read
+            ask: Callable[..., Mapping[str, str] | str]
+            ask = cluster.dsn_forms if json else partial(cluster.dsn, for_)
+            found = ask(
+                user=user,
+                database=database,
+                direct=direct,
+                pooler=pooler,
+                inside=inside,
+                read=read,
+                proxy=proxy,
+                ca_path=ca_path,
+                fail_fast=fail_fast,
+                tell=notes.append,
             )
-        chosen = one_form(found, for_)
-        if json:
-            session.printer.document(found)
-            return chosen
-        session.printer.text(for_, chosen)
-        if user is None and database != "postgres":
-            session.printer.say("This is for the superuser; --user names the application's role.")
-        if inside or not cluster.settings.publish:
-            network = cluster.topology.frontend_network
-            session.printer.say(f"This works for containers on the network {network}.")
+        if isinstance(found, str):
+            printer.text(for_, chosen := found)
+            if user is None and database != "postgres":
+                printer.say("This is for the superuser; --user names the application's role.")
+        else:
+            chosen = one_form(found, for_)
+            printer.document(found)
+        for note in notes:
+            printer.say(printer.caller.typed(note))
         return chosen
 
     return work

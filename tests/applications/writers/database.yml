@@ -4,10 +4,10 @@ default: &default
   username: app
   pool: 10
   checkout_timeout: 5
-  connect_timeout: 2
-  keepalives_idle: 1
-  keepalives_interval: 1
-  tcp_user_timeout: 1000
+  connect_timeout: 5
+  keepalives_idle: 10
+  keepalives_interval: 5
+  keepalives_count: 3
 
 production:
   <<: *default

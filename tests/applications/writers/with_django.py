@@ -19,10 +19,10 @@ DATABASES = {
         "CONN_MAX_AGE": 600,
         "CONN_HEALTH_CHECKS": True,
         "OPTIONS": {
-            "connect_timeout": 2,
-            "keepalives_idle": 1,
-            "keepalives_interval": 1,
-            "tcp_user_timeout": 1000,
+            "connect_timeout": 5,
+            "keepalives_idle": 10,
+            "keepalives_interval": 5,
+            "keepalives_count": 3,
         },
     },
 }

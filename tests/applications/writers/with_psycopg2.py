@@ -6,7 +6,7 @@ import time
 
 import psycopg2
 
-LIMITS = "connect_timeout=2 keepalives_idle=1 keepalives_interval=1 tcp_user_timeout=1000"
+LIMITS = "connect_timeout=5 keepalives_idle=10 keepalives_interval=5 keepalives_count=3"
 DB = f"host=db port=5432 dbname=app user=app {LIMITS}"
 DIRECT = (
     f"host=node-0,node-1 port=5433 target_session_attrs=read-write dbname=app user=app {LIMITS}"

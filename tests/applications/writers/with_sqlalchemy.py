@@ -8,10 +8,10 @@ from sqlalchemy import Engine, create_engine, text
 from sqlalchemy.exc import InternalError, OperationalError
 
 LIMITS = {
-    "connect_timeout": 2,
-    "keepalives_idle": 1,
-    "keepalives_interval": 1,
-    "tcp_user_timeout": 1000,
+    "connect_timeout": 5,
+    "keepalives_idle": 10,
+    "keepalives_interval": 5,
+    "keepalives_count": 3,
 }
 DB = "postgresql+psycopg://app@db:5432/app"
 DIRECT = (

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import nullcontext
 from dataclasses import dataclass, replace
+from datetime import UTC, datetime
 from pathlib import Path
 
 from pgha.advice import AGAIN
 from pgha.cluster.context import Context
+from pgha.cluster.procedures.certificates import local_authority
 from pgha.cluster.procedures.databases.catalog import on_primary, read_catalog
-from pgha.cluster.procedures.databases.dotenv_file import KEY, DotenvFile
-from pgha.cluster.procedures.dsn import all_forms
+from pgha.cluster.procedures.databases.dotenv_file import KEY, DotenvFile, password_in
+from pgha.cluster.procedures.dsn import Endpoint, endpoint
+from pgha.cluster.procedures.dsn import UrlOptions as UrlOptions
 from pgha.commands import scram
 from pgha.commands.base import Secret
 from pgha.errors import Failed, PghaError, Refused
@@ -22,20 +25,25 @@ from pgha.operations.databases.create import Wanted, check, db_create, told
 from pgha.operations.databases.psql import Psql
 from pgha.operations.execute import Outcome
 from pgha.operations.plan import Plan
-from pgha.settings.dsn import with_password
+from pgha.settings.dsn import URL_OF
+from pgha.settings.dsn_notes import omissions
+from pgha.settings.placing import place_public
 from pgha.status.state import ClusterState
 
 
 @dataclass(frozen=True)
 class CreatedDatabase:
     """url: with the owner's password; None if the owner has kept its own, and in a dry run.
-    written: the file that has got the URL."""
+    written: the file that has got the URL. snippet: the form that was asked for, if that is not a
+    URL. hints: how to use either, for people."""
 
     name: str
     owner: str
     url: Secret | None
     written: Path | None
     outcome: Outcome
+    snippet: Secret | None = None
+    hints: tuple[str, ...] = ()
 
 
 def create(
@@ -43,20 +51,26 @@ def create(
     name: str,
     owner: str | None,
     write: Path | str | None,
-    way: Mapping[str, bool],
+    options: UrlOptions,
     *,
+    form: str | None,
     new_password: bool,
     dry_run: bool,
     tell: Callable[[CreatedDatabase], None] | None,
 ) -> CreatedDatabase:
-    """Make what is lacking. way: the flags of `dsn`. `Cluster.db_create` explains the rest."""
+    """Make what is lacking. `Cluster.db_create` explains the rest."""
     wanted = _with_password(name, name if owner is None else owner, new_password)
     check(context.settings, name, wanted.owner)
     file = None if write is None else DotenvFile(Path(write))
     has_url = file is None or file.check()
+    rewrites = bool(form or options.proxy or options.ca_path or options.fail_fast)
+    kept = password_in(file.url(), wanted.owner, name) if file and rewrites else None
+    form = form or "uri"
+    form = URL_OF.get(form, form) if file or form == "env" else form
     # What can fail comes first. A dry run fetches no certificate.
-    way = {**way, "inside": way["inside"] or dry_run}
-    url = with_password(all_forms(context, wanted.owner, name, **way)["uri"], wanted.password)
+    options.check(context.settings, form)
+    beside = file.path.parent if file else None
+    found = None if dry_run else endpoint(context, wanted.owner, name, form, options, beside)
     seen = list[tuple[Psql, Catalog]]()
 
     def plan(state: ClusterState) -> Plan:
@@ -66,19 +80,38 @@ def create(
         planned = db_create(wanted, psql, catalog, state)
         if file is None or wanted.sets_password(catalog):
             return planned
-        if not has_url or name not in catalog.databases:
+        if not has_url or name not in catalog.databases or (rewrites and kept is None):
             raise _no_url(wanted, file)
-        return replace(planned, notes=(*planned.notes, f"{file.path} stays as it is."))
+        note = f"The password in {file.path} is kept." if kept else f"{file.path} stays as it is."
+        return replace(planned, notes=(*planned.notes, note))
 
     with nullcontext() if dry_run else context.changing.locked_for_all("db.create"):
         outcome = context.changing.change("db.create", plan, dry_run=dry_run, hold=False)
         psql, catalog = seen[-1]
         made = CreatedDatabase(name, wanted.owner, None, None, outcome)
-        if not dry_run and wanted.sets_password(catalog):
-            made = replace(made, url=url, written=_written(file, url))
+        is_new = not dry_run and wanted.sets_password(catalog)
+        if found and (password := wanted.password if is_new else kept):
+            made = _with_url(made, found, form, password)
+        if found and file:
+            authority = local_authority(context) if found.verifies(form) else None
+            made = replace(made, written=_written(file, made.url, authority))
         if tell is not None:
             tell(made)
-        return made if made.url is None else _marked_as_told(context, psql, made)
+        return _marked_as_told(context, psql, made) if is_new else made
+
+
+def _with_url(
+    made: CreatedDatabase, found: Endpoint, form: str, password: Secret
+) -> CreatedDatabase:
+    texts, plan = found.forms(password), made.outcome.plan
+    plan = replace(plan, notes=(*plan.notes, *omissions(found.door, form)))
+    return replace(
+        made,
+        url=Secret(texts["uri" if form in URL_OF else form]),
+        snippet=Secret(texts[form]) if form in URL_OF else None,
+        hints=found.notes(form),
+        outcome=replace(made.outcome, plan=plan),
+    )
 
 
 def _with_password(name: str, owner: str, new_password: bool) -> Wanted:
@@ -97,10 +130,14 @@ def _no_url(wanted: Wanted, file: DotenvFile) -> Refused:
     return error
 
 
-def _written(file: DotenvFile | None, url: Secret) -> Path | None:
-    if file is None:
-        return None
+def _written(file: DotenvFile, url: Secret | None, authority: Path | None) -> Path | None:
+    """Copy the CA file even if the URL stays: the cluster may have a new one."""
     try:
+        if authority is not None:
+            stamp = datetime.now(UTC).strftime("%Y%m%dT%H%M%S.%fZ")
+            place_public(file.path.with_name(authority.name), authority.read_text(), stamp=stamp)
+        if url is None:
+            return None
         file.set(url)
     except Refused as error:
         raise Failed(f"The database is there, but {error.message}", next=AGAIN) from None

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+from urllib.parse import parse_qsl, unquote, urlsplit
 
 from dotenv.parser import parse_stream
 
@@ -18,6 +19,7 @@ from pgha.commands.base import Secret
 from pgha.errors import Refused
 
 KEY = "DATABASE_URL"
+_BOM = "\ufeff"
 _BEFORE_KEY = re.compile(r"\s*(?:export\s+)?")
 
 
@@ -27,6 +29,8 @@ def with_url(text: str, url: str) -> str:
     python-dotenv's own `set_key` drops `export` and blank lines, and changes line ends. The URL is
     percent-encoded, so single quotes mean the same to it, to a shell and to Docker Compose.
     """
+    if text.startswith(_BOM):
+        return _BOM + with_url(text.removeprefix(_BOM), url)
     parts, found = list[str](), False
     for binding in parse_stream(io.StringIO(text, newline="")):
         part = binding.original.string
@@ -40,6 +44,18 @@ def with_url(text: str, url: str) -> str:
     return f"{text}{end if text and not text.endswith(end[-1]) else ''}{KEY}='{url}'{end}"
 
 
+def password_in(url: Secret, user: str, database: str) -> Secret | None:
+    """Return the password of a URL, if it is one for this role and database."""
+    try:
+        parts = urlsplit(url.reveal().removeprefix("jdbc:"))
+    except ValueError:
+        return None
+    login = {"user": unquote(parts.username or ""), "password": unquote(parts.password or "")}
+    login |= parse_qsl(parts.query)
+    matches = (login["user"], unquote(parts.path)) == (user, f"/{database}")
+    return Secret(login["password"]) if matches and login["password"] else None
+
+
 @dataclass(frozen=True)
 class DotenvFile:
     """The file need not exist. If it is a link, it stays one."""
@@ -49,8 +65,12 @@ class DotenvFile:
     def check(self) -> bool:
         """Raise Refused if `set` would fail; return whether the file has the variable."""
         with self._replacement():
-            bindings = parse_stream(io.StringIO(self._text(), newline=""))
-            return any(each.key == KEY and each.value for each in bindings)
+            return bool(self.url().reveal())
+
+    def url(self) -> Secret:
+        """Return the variable's value; an empty one if it is not set."""
+        bindings = parse_stream(io.StringIO(self._text().removeprefix(_BOM), newline=""))
+        return Secret({each.key: each.value for each in bindings}.get(KEY) or "")
 
     def set(self, url: Secret) -> None:
         """Replace the file as a whole. It keeps owner and mode; a new one has 0600."""

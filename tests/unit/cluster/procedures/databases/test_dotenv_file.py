@@ -9,7 +9,7 @@ import pytest
 from dotenv import dotenv_values
 
 from pgha import Cluster, Refused, Secret
-from pgha.cluster.procedures.databases.dotenv_file import DotenvFile, with_url
+from pgha.cluster.procedures.databases.dotenv_file import DotenvFile, password_in, with_url
 from pgha.settings import parse
 
 
@@ -49,3 +49,28 @@ def test_what_cannot_be_written_is_refused(tmp_path, name):
     with pytest.raises(Refused, match="cannot be written"):
         DotenvFile(tmp_path / name).check()
     assert [*tmp_path.iterdir()] == []
+
+
+@pytest.mark.parametrize(
+    ("url", "password"),
+    [
+        ("postgresql://shop:a%40b@h1:5432,h2:5432/shop?sslmode=require", "a@b"),
+        ("postgresql+psycopg://shop:abc@/shop?host=db:5432", "abc"),
+        ("jdbc:postgresql://db:5432/shop?user=shop&password=abc", "abc"),
+        ("postgresql://other:abc@db/shop", None),
+        ("postgresql://shop:abc@db/other", None),
+        ("postgresql://shop@db/shop", None),
+        ("postgresql://[", None),
+    ],
+)
+def test_only_the_owners_password_for_this_database_is_kept(url, password):
+    found = password_in(Secret(url), "shop", "shop")
+    assert (found and found.reveal()) == password
+
+
+def test_a_byte_order_mark_hides_no_variable(tmp_path):
+    file = DotenvFile(tmp_path / ".env")
+    file.path.write_text("\ufeffDATABASE_URL=old\n")
+    assert file.url().reveal() == "old"
+    file.set(Secret("new"))
+    assert file.path.read_text() == "\ufeffDATABASE_URL='new'\n"

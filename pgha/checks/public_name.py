@@ -1,0 +1,68 @@
+"""Compares the DNS records of PUBLIC_NAME with the hosts' addresses."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Iterator, Mapping, Set
+from functools import partial
+from ipaddress import ip_address
+
+from pgha.checks.findings import fine, warning, wrong
+from pgha.errors import PghaError, Unreachable
+from pgha.limits import DOCTOR_S
+from pgha.problem import Problem
+from pgha.provision.container import Provision
+from pgha.waiting import at_once
+
+_CHECK = "public-name"
+
+
+def check_public_name(provision: Provision) -> tuple[Problem, ...]:
+    """Resolve PUBLIC_NAME and the hosts from this machine, and return the findings."""
+    name, nodes = provision.settings.public_name, provision.topology.nodes
+    if not name:
+        return ()
+    hosts = {n.name: n.public_host for n in nodes if n.outside and not n.outside.unknown}
+    jobs = {host: partial(_resolve, host) for host in (name, *hosts.values())}
+    answers = at_once(jobs, timeout_s=DOCTOR_S)
+    if isinstance(records := answers[name], PghaError):
+        remedy = f"create an A record of {name} for each of {', '.join(hosts.values())}"
+        return (wrong(_CHECK, None, records.message, remedy),)
+    found = {host: answer for host, answer in answers.items() if not isinstance(answer, PghaError)}
+    addresses = {n.name: found.get(hosts.get(n.name, ""), frozenset()) for n in nodes}
+    return tuple(judge_records(name, records, addresses))
+
+
+def _resolve(name: str) -> frozenset[str]:
+    try:
+        return frozenset(str(each[4][0]) for each in socket.getaddrinfo(name, None))
+    except OSError as error:
+        raise Unreachable(f"Could not resolve {name}: {error.strerror}.") from error
+
+
+def judge_records(name: str, records: Set[str], nodes: Mapping[str, Set[str]]) -> Iterator[Problem]:
+    """Compare a name's addresses with each node's, which are empty if unknown. Pure."""
+    ipv4 = {node: sorted(a for a in own if ":" not in a) for node, own in nodes.items()}
+    missing = {node: own for node, own in ipv4.items() if records.isdisjoint(own)}
+    foreign = sorted(records - {address for own in ipv4.values() for address in own})
+    if not missing and not foreign:
+        yield fine(_CHECK, None, f"{name} resolves to all {len(nodes)} hosts.")
+    elif len(foreign) == len(missing) and all(_may_be(own, foreign) for own in missing.values()):
+        message = (
+            f"Could not verify that {', '.join(foreign)}, in the records of {name}, lead to "
+            f"{', '.join(missing)}. That is expected for hosts that are down or behind NAT."
+        )
+        yield warning(_CHECK, None, message, "compare the records with the hosts' public addresses")
+    else:
+        for node, own in missing.items():
+            remedy = f"add an A record of {name} for {own[0] if own else node}"
+            yield wrong(_CHECK, node, f"{name} has no record for {node}.", remedy)
+        for address in foreign:
+            message = f"{name} resolves to {address}, where no node is published."
+            yield wrong(_CHECK, None, message, f"remove the record of {name} for {address}")
+
+
+def _may_be(own: list[str], foreign: list[str]) -> bool:
+    """Whether a host may be reachable at one of these addresses without our knowing it."""
+    public = all(":" not in address and ip_address(address).is_global for address in foreign)
+    return not own or (public and ip_address(own[0]).is_private)

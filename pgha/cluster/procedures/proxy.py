@@ -1,0 +1,92 @@
+"""`proxy`: write the files for an HAProxy on an application's machine."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+
+from pgha.checks.publishing import without_address
+from pgha.cluster.context import Context
+from pgha.cluster.procedures.certificates import authority_file, local_authority
+from pgha.cluster.procedures.status import status
+from pgha.errors import Refused
+from pgha.provision.proxy import proxy_files
+from pgha.settings.dsn import Door
+from pgha.settings.placing import place_public
+from pgha.settings.proxy import parse_address, require_settings
+
+
+@dataclass(frozen=True)
+class ProxyFiles:
+    """urls: by `primary`, `read` and `pooler`, without a password. notes: for people to read."""
+
+    files: tuple[Path, ...]
+    urls: Mapping[str, str]
+    notes: tuple[str, ...]
+
+
+def write_proxy(
+    context: Context,
+    directory: Path,
+    at: str,
+    *,
+    user: str | None,
+    database: str,
+    ca_path: str | None,
+    dry_run: bool,
+) -> ProxyFiles:
+    """`Cluster.proxy` explains it."""
+    settings, address = context.settings, parse_address(at)
+    require_settings(settings, address)
+    topology = context.located().topology
+    if unknown := without_address(topology.data_nodes):
+        raise Refused(
+            "The proxy needs the address of every node that can become the primary.",
+            details=unknown,
+            next="start that host, or list the hosts' addresses in PUBLISH",
+        )
+    texts = {directory / name: t for name, t in proxy_files(settings, topology, address).items()}
+    for file in texts:
+        _require_ours(file)
+    source = context.source
+    authority = authority_file(source) if dry_run and source else local_authority(context)
+    ca_file, notes = directory / authority.name, list(_notes(context, address.host))
+    stamp = datetime.now(UTC).strftime("%Y%m%dT%H%M%S.%fZ")
+    for file, text in () if dry_run else (*texts.items(), (ca_file, authority.read_text())):
+        if aside := place_public(file, text, stamp=stamp):
+            notes.append(f"The previous {file.name} was kept as {aside}.")
+    ports = {"primary": address.port, "read": address.read_port}
+    ports |= {"pooler": address.pooler_port} if settings.pooler_port else {}
+    role, trusted = user or settings.postgres_user, ca_path or str(ca_file.absolute())
+    urls = {
+        name: Door(
+            topology, settings, role, database, authority=trusted, proxy=(address.host, port)
+        ).uri()
+        for name, port in ports.items()
+    }
+    return ProxyFiles((*texts, ca_file), urls, tuple(notes))
+
+
+def _require_ours(file: Path) -> None:
+    """With `--write .`, the application's own compose.yaml would be replaced."""
+    try:
+        is_foreign = file.exists() and b"`pgha proxy`" not in file.read_bytes()
+    except OSError as error:
+        raise Refused(f"Could not read {file}: {error.strerror}.") from None
+    if is_foreign:
+        raise Refused(
+            f"{file} exists and was not written by pgha. Nothing was changed.",
+            next="choose an empty directory for --write",
+        )
+
+
+def _notes(context: Context, host: str) -> Iterator[str]:
+    if any(problem.code == "unapplied" for problem in status(context, patient=False).problems):
+        yield "Warning: the env file has changes that are not applied yet. Run inv apply first."
+    networks = [entry.network for entry in context.settings.allow if entry.role is None]
+    if networks and all(network.prefixlen for network in networks):
+        yield f"ALLOW admits the proxy only from {', '.join(map(str, networks))}."
+    if context.settings.tls_files:
+        yield f"The certificates in TLS_FILES must be valid for {host}; --address sets that name."

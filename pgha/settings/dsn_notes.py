@@ -1,0 +1,65 @@
+"""What users should know about a connection string. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from pgha.settings.dsn import Door
+from pgha.settings.variables import Tls
+
+_DEFAULT = ("uri", "env")
+# Each form's drivers that accept only one host.
+_ONE_HOST = {
+    **dict.fromkeys(
+        _DEFAULT, "node-postgres, knex, Prisma, lib/pq, SQLAlchemy, dj-database-url and Rails"
+    ),
+    "libpq": "SQLAlchemy, dj-database-url and Rails",
+    "node": "node-postgres and knex",
+    "prisma": "Prisma",
+    "go": "lib/pq",
+}
+# What a URL cannot tell these drivers.
+_IN_CODE = {
+    "node": "node-postgres and knex take timeouts only in code: { keepAlive: true, "
+    "keepAliveInitialDelayMillis: 10000, connectionTimeoutMillis: 10000 }",
+    "asyncpg": "asyncpg takes a timeout only in code (timeout=10), and has no keepalives. To "
+    "detect a lost host, use a proxy: inv proxy --write proxy",
+}
+
+
+def omissions(door: Door, form: str) -> Iterator[str]:
+    """Warn of each host that a list lacks, since the list then survives fewer failures."""
+    for node in door.nodes if door.is_outside and door.lists_nodes(form) else ():
+        if node.outside and node.outside.unknown:
+            alone = ", so it depends on one host" if len(door.addresses(form)) == 1 else ""
+            yield (
+                f"Warning: {node.host} is missing from the host list{alone}. "
+                f"{node.outside.unknown} When that is fixed, inv dsn prints the full list."
+            )
+
+
+def notes(door: Door, form: str, ca_file: str) -> Iterator[str]:
+    """ca_file: the local CA file, if the form verifies certificates."""
+    if not door.is_outside:
+        yield f"This works for containers on the network {door.topology.frontend_network}."
+    if door.lists_nodes(form) and form in _ONE_HOST:
+        name = ", or set PUBLIC_NAME" if door.is_outside and not door.direct else ""
+        yield (
+            f"This URL lists several hosts, which {_ONE_HOST[form]} cannot read. "
+            f"For a single address, run inv proxy --write proxy{name}."
+        )
+    if ca_file and door.authority in ("", ca_file):
+        yield f"The application needs {ca_file}. If its copy has another path, add --ca-path."
+    elif ca_file:
+        yield f"Copy {ca_file} to {door.authority} on the application's machine."
+    elif form in _DEFAULT and door.settings.tls is Tls.REQUIRED:
+        yield "This cluster requires TLS, so Node.js drivers need --for node."
+    if door.fail_fast:
+        yield "With --fail-fast, a blocked COPY or a brief network outage can end a session."
+    elif door.proxy is None and form in _DEFAULT:
+        yield (
+            "--for libpq, node, prisma, go or asyncpg adds that driver's timeouts and TLS "
+            "verification."
+        )
+    elif door.proxy is None and form in _IN_CODE:
+        yield _IN_CODE[form]

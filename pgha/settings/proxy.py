@@ -1,0 +1,73 @@
+"""Where applications reach their HAProxy, and what the cluster needs for it. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from fnmatch import fnmatchcase
+
+from pgha.errors import Refused, Usage
+from pgha.settings.variables import Mode, Settings, Tls
+
+# Not 5432: the application's machine may run a PostgreSQL, or be one of the cluster's hosts.
+HOST, PORT = "127.0.0.1", 7432
+
+
+@dataclass(frozen=True)
+class ProxyAddress:
+    """port: leads to the primary. HAProxy also uses the next three."""
+
+    host: str = HOST
+    port: int = PORT
+
+    def __str__(self) -> str:
+        return self.host if self.port == PORT else f"{self.host}:{self.port}"
+
+    @property
+    def read_port(self) -> int:
+        return self.port + 1
+
+    @property
+    def pooler_port(self) -> int:
+        return self.port + 2
+
+    @property
+    def control_port(self) -> int:
+        return self.port + 3
+
+
+def parse_address(text: str) -> ProxyAddress:
+    """Read `db` or `127.0.0.1:6000`. Raises Usage."""
+    found = re.fullmatch(r"(?![0-9]+$)([A-Za-z0-9][A-Za-z0-9_.-]*)(?::([0-9]{1,5}))?", text)
+    if not found or not 0 < int(found[2] or PORT) <= 65532:
+        raise Usage(f"Invalid proxy address {text!r}. Examples: {HOST}, db, db:{PORT}.")
+    return ProxyAddress(found[1].lower(), int(found[2] or PORT))
+
+
+def require_settings(settings: Settings, address: ProxyAddress) -> None:
+    """Raise Refused with the lines that the env file needs for a proxy at this address."""
+    if lines := tuple(_missing(settings, address.host)):
+        raise Refused(
+            "The proxy needs these settings in the cluster's env file:",
+            details=lines,
+            next="set them, then inv apply",
+        )
+
+
+def _missing(settings: Settings, host: str) -> Iterator[str]:
+    if not settings.publish:
+        example = "127.0.0.1" if settings.mode is Mode.SINGLE else "eth1"
+        yield f"PUBLISH={example}  # the hosts' private interface or addresses"
+    if settings.tls is Tls.OFF:
+        yield "TLS=on"
+    if not settings.monitor_port:
+        yield "MONITOR_PORT=9630"
+    if not settings.monitor_publish:
+        yield "MONITOR_PUBLISH=on"
+    if settings.allow and all(entry.role for entry in settings.allow):
+        entries = dict.fromkeys((*settings.allow, *(each.network for each in settings.allow)))
+        yield f"ALLOW={','.join(map(str, entries))}  # health checks need an entry without a role"
+    names = (HOST, "localhost", settings.pgpool_alias, settings.public_name, *settings.tls_names)
+    if not settings.tls_files and not any(fnmatchcase(host, name.lower()) for name in names):
+        yield f"TLS_NAMES={','.join((*settings.tls_names, host))}"
