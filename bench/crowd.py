@@ -41,7 +41,7 @@ def changes(cluster: RealCluster) -> Iterator[str]:
 
 def measure(cluster: RealCluster, way: str, clients: int, a_second: int, connect_s: int) -> None:
     """Prints a row for each change."""
-    uri = cluster.inv("dsn", *WAYS[way]).stdout.strip()
+    uri = cluster.inv("dsn", "--fail-fast", *WAYS[way]).stdout.strip()
     uri += f"&connect_timeout={connect_s}"  # the last one counts
     inner = ("python3", "-c", CLIENTS.read_text(), uri, str(clients), str(a_second))
     words = cluster.client.docker.words("exec", "-i", cluster.client.name, *inner)

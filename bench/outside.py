@@ -3,12 +3,14 @@
 A cluster with `PUBLISH` and `TLS=required` on three hosts of a lab of its own. On a fourth host one
 client for each way writes without pause, by the URI that `inv dsn` prints. The primary is on the
 host whose address comes first there. The gap is the longest time between two acknowledged writes.
+Then pgbench compares the proxy with a direct connection to the primary.
 """
 
 from __future__ import annotations
 
 import argparse
 import contextlib
+import re
 import statistics
 import tempfile
 from collections.abc import Callable, Iterator, Mapping
@@ -17,7 +19,7 @@ from pathlib import Path
 
 from tests.lab import host_faults
 from tests.lab.cluster import LabChaosCluster, four_hosts
-from tests.lab.outside import WAYS, killed, outsiders, published, write_through
+from tests.lab.outside import WAYS, Outsider, killed, outsiders, published, write_through
 
 Break = Callable[[LabChaosCluster, str], AbstractContextManager[object]]
 
@@ -37,6 +39,23 @@ FAULTS: Mapping[str, Break] = {
 
 def _cell(gaps: list[float]) -> str:
     return f"{statistics.median(gaps):.1f} ({max(gaps):.1f})"
+
+
+def _throughput(writers: Mapping[str, Outsider], runs: int) -> None:
+    """Both ways take turns in one container, so that other load hits them alike."""
+    client = writers["proxy"]
+
+    def tps(way: str, script: str) -> float:
+        words = ("pgbench", "-n", "-c", "16", "-j", "2", "-T", "5", "-b", script, writers[way].uri)
+        return float(re.findall(r"tps = ([\d.]+)", client.docker("exec", client.name, *words))[0])
+
+    client.docker("exec", client.name, "pgbench", "-iq", "-s", "8", client.uri, timeout_s=300.0)
+    print("\n| transactions a second, median | direct | proxy | ratio |")
+    print("| --- | ---: | ---: | ---: |")
+    for script in ("select-only", "tpcb-like"):
+        rounds = [(tps("direct", script), tps("proxy", script)) for _ in range(runs)]
+        direct, proxy = map(statistics.median, zip(*rounds, strict=True))
+        print(f"| {script} | {direct:,.0f} | {proxy:,.0f} | {proxy / direct:.2f} |", flush=True)
 
 
 def main() -> None:
@@ -60,6 +79,7 @@ def main() -> None:
                     gaps[way].append(written.gap_s)
                     lost += len(writers[way].lost(written))
             print(f"| {name} | {' | '.join(map(_cell, gaps.values()))} | {lost} |", flush=True)
+        _throughput(writers, words.runs)
 
 
 if __name__ == "__main__":

@@ -21,9 +21,10 @@ from pathlib import Path
 from bench.faults import own_cluster
 from bench.patroni.events import (
     EVENTS,
+    FAIL_FAST,
     HAPROXY,
     PATRONI_DIRECT,
-    PGHA_WAYS,
+    PROXY,
     Event,
     PatroniSide,
     PghaSide,
@@ -31,6 +32,8 @@ from bench.patroni.events import (
 from bench.patroni.gaps import Results, Trace, gap_table, ratio_table
 from bench.patroni.picture import picture
 from bench.patroni.stack import Patroni
+from tests.client.proxy import PROXY_SETTINGS
+from tests.integration.networks import own_address
 
 
 def measure(events: Sequence[Event], runs: int, *, with_patroni: bool) -> Results:
@@ -38,13 +41,14 @@ def measure(events: Sequence[Event], runs: int, *, with_patroni: bool) -> Result
     results = {event.title: dict[str, list[Trace]]() for event in events}
     with contextlib.ExitStack() as stack:
         place = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        cluster = stack.enter_context(own_cluster("beside", place, POOLER_PORT="6432"))
+        settings = {"POOLER_PORT": "6432", "PUBLISH": own_address(), **PROXY_SETTINGS}
+        cluster = stack.enter_context(own_cluster("beside", place, **settings))
         ours, theirs = PghaSide(cluster), None
         if with_patroni:
             patroni = Patroni(cluster.settings, f"{cluster.name}-patroni")
             stack.enter_context(patroni.running(cluster.topology.frontend_network))
             patroni.rejoined()
-            theirs = PatroniSide(patroni, cluster.client, ours.uris["pgha, direct"])
+            theirs = PatroniSide(patroni, cluster.client, ours.uris[FAIL_FAST])
         # Event by event, so that its runs hit the two nodes in turn: a client waits longer if the
         # lost one is the first in its list.
         for event in events:
@@ -74,9 +78,9 @@ def main() -> None:
     results = measure(events, words.runs, with_patroni=not words.no_patroni)
     print("Gaps in seconds: median (min to max). No acknowledged row was lost.\n")
     print(gap_table(results))
-    for to in () if words.no_patroni else (HAPROXY, PATRONI_DIRECT):
+    for way, to in () if words.no_patroni else ((PROXY, HAPROXY), (FAIL_FAST, PATRONI_DIRECT)):
         print(f'\nMedian gaps divided by that of "{to}":\n')
-        print(ratio_table(results, tuple(PGHA_WAYS), to))
+        print(ratio_table(results, (way,), to))
     if words.picture:
         words.picture.write_text(picture(results))
 

@@ -9,17 +9,25 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from urllib.parse import urlsplit
 
-from bench.patroni.gaps import Trace, trace_of
+from bench.patroni.gaps import GIVE_UP_S, Trace, trace_of
 from bench.patroni.stack import POSTGRES_PORT, PROXY_PORT, Patroni
 from tests.chaos import faults, net
 from tests.chaos.world import ChaosCluster
 from tests.client.client import Client
+from tests.client.proxy import start_proxy
+from tests.lab.outside import trusts
 
-PGHA_WAYS = {"pgha, Pgpool-II": (), "pgha, direct": ("--direct",), "pgha, pooler": ("--pooler",)}
+PROXY, FAIL_FAST = "pgha, proxy", "pgha, --fail-fast"
+# The flags of `dsn`. All but the last print the default URL, which has no timeouts.
+PGHA_WAYS = {
+    PROXY: ("--proxy", "127.0.0.1"),
+    "pgha, Pgpool-II": ("--inside",),
+    "pgha, pooler": ("--inside", "--pooler"),
+    FAIL_FAST: ("--inside", "--direct", "--fail-fast"),
+}
 HAPROXY, PATRONI_DIRECT = "Patroni, HAProxy", "Patroni, direct"
 # Seconds: the clients write for so long before an event and after its gap.
 BEFORE_S, AFTER_S = 1.5, 2.0
-GOES_ON_S = 120.0
 
 
 @dataclass(frozen=True)
@@ -44,6 +52,8 @@ class PghaSide:
     def __init__(self, cluster: ChaosCluster) -> None:
         self._cluster = cluster
         self.uris = {way: cluster.inv("dsn", *f).stdout.strip() for way, f in PGHA_WAYS.items()}
+        trusts(cluster.client, cluster)
+        start_proxy(cluster, cluster.client.name)
 
     def measure(self, event: Event) -> dict[str, Trace]:
         """Return what each client saw. Raises AssertionError if a row is lost."""
@@ -58,7 +68,7 @@ class PghaSide:
 
 
 class PatroniSide:
-    """Patroni with a client at HAProxy and a direct one; both have the timeouts of pgha's."""
+    """Patroni with a client at HAProxy without timeouts, and a direct one with --fail-fast's."""
 
     def __init__(self, patroni: Patroni, client: Client, like_uri: str) -> None:
         """client: its container is shared. like_uri: pgha's direct URI."""
@@ -75,6 +85,7 @@ class PatroniSide:
             way: like._replace(netloc=f"{like.username}@{place}").geturl()
             for way, place in places.items()
         }
+        self._uris[HAPROXY] = self._uris[HAPROXY].partition("?")[0]
 
     def measure(self, event: Event, phase: float) -> dict[str, Trace]:
         """As `PghaSide.measure`. phase: where in Patroni's loop a fault comes, from 0 to 1."""
@@ -105,7 +116,7 @@ def _watch(
     healed: Callable[[], object],
     due: Callable[[], None] = lambda: None,
 ) -> dict[str, Trace]:
-    """Write at every URI through an event, which is undone only when all write again.
+    """Write at every URI through an event, which is undone when all write again or time is up.
 
     due: waits for the event's moment. healed: waits until the system is whole again."""
     with contextlib.ExitStack() as undoing, contextlib.ExitStack() as writers:
@@ -119,10 +130,15 @@ def _watch(
         # A write that was under way may still be acknowledged just after a fault.
         since = time.time() + 0.2
         for each in writing.values():
-            each.acknowledged_after(since, timeout_s=GOES_ON_S)
+            each.writes_after(since, timeout_s=since + GIVE_UP_S - time.time())
         time.sleep(AFTER_S)
+        # A client that still waits for the lost node ends only when that is back.
+        undoing.close()
     healed()
     for way, each in writing.items():
         lost = client.lost(each.written)
         assert not lost, f"{way}: {len(lost)} acknowledged rows were lost, the first is {lost[0]}"
-    return {way: trace_of(each.written.acknowledged_at) for way, each in writing.items()}
+    return {
+        way: trace_of(sorted((*each.written.acknowledged_at, each.written.gap_at_s)))
+        for way, each in writing.items()
+    }

@@ -9,6 +9,8 @@ from itertools import pairwise
 
 # Writes that are closer together than this are one stretch.
 CLOSE_S = 0.05
+# A fault is undone after this, so a longer gap is only a lower bound.
+GIVE_UP_S = 40.0
 
 
 @dataclass(frozen=True)
@@ -37,6 +39,10 @@ def trace_of(times_s: Sequence[float]) -> Trace:
     return Trace(end - begin, stretches)
 
 
+def shown(gap_s: float) -> str:
+    return f"over {GIVE_UP_S:.0f}" if gap_s > GIVE_UP_S else f"{gap_s:.2f}"
+
+
 def median_s(runs: Sequence[Trace]) -> float:
     return statistics.median(run.gap_s for run in runs)
 
@@ -51,7 +57,7 @@ def gap_table(results: Results) -> str:
 
     def cell(runs: Sequence[Trace]) -> str:
         gaps = [run.gap_s for run in runs]
-        return f"{median_s(runs):.2f} ({min(gaps):.2f} to {max(gaps):.2f})"
+        return f"{shown(median_s(runs))} ({shown(min(gaps))} to {shown(max(gaps))})"
 
     return _markdown(
         {event: {way: cell(runs) for way, runs in ways.items()} for event, ways in results.items()}

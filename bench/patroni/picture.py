@@ -6,12 +6,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from html import escape
 
-from bench.patroni.gaps import Results, Trace, median_run
+from bench.patroni.gaps import Results, Trace, median_run, shown
 
 # There is no background: each has a contrast of 3 or more on white and on GitHub's #0d1117.
 TEXT, WRITES, GAP = "#737d89", "#2da44e", "#e5534b"
 # Pixels.
-WIDTH, FIGURES, LEFT, RIGHT = 800, 190, 204, 784
+WIDTH, FIGURES, LEFT, RIGHT = 800, 204, 218, 784
 LEGEND, TITLE, ROW, AXIS, BAR = 34, 22, 18, 34, 12
 # Shares of a panel's longest gap that are shown before and after it.
 BEFORE, AFTER = 0.05, 0.05
@@ -72,7 +72,7 @@ def _panel(event: str, rows: Mapping[str, Trace], top: int) -> Iterator[str]:
 
 def _row(way: str, trace: Trace, axis: Axis, y: int) -> Iterator[str]:
     yield _text(8, y, way)
-    yield _text(FIGURES, y, f"{trace.gap_s:.2f} s", 'text-anchor="end" font-weight="bold"')
+    yield _text(FIGURES, y, f"{shown(trace.gap_s)} s", 'text-anchor="end" font-weight="bold"')
     spans = _joined([(axis.x(first), axis.x(last)) for first, last in trace.stretches])
     if spans[0][0] > LEFT:
         yield _unseen(LEFT, spans[0][0], y)

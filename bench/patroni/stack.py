@@ -1,7 +1,7 @@
 """Two Patroni nodes, an etcd and an HAProxy, on the frontend network of a pgha cluster.
 
 They have the cluster's PostgreSQL, TLS and superuser. Patroni has `synchronous_mode` and its
-default times; HAProxy has the checks of haproxy.cfg in Patroni's repository.
+default times; HAProxy has the check intervals of `pgha proxy`.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from typing import Any
 
 from pgha.errors import Unreachable
 from pgha.images.inputs import image_name
+from pgha.provision.proxy import PRIMARY_CHECKS
 from pgha.settings.load import Settings
 from pgha.settings.variables import Tls
 from pgha.waiting import wait_until
@@ -40,9 +41,9 @@ defaults
     mode tcp
     retries 2
     timeout client 30m
-    timeout connect 4s
+    timeout connect 3s
     timeout server 30m
-    timeout check 5s
+    timeout check 2s
 listen stats
     mode http
     bind *:{STATS_PORT}
@@ -52,7 +53,7 @@ listen primary
     bind *:{PROXY_PORT}
     option httpchk
     http-check expect status 200
-    default-server inter 3s fall 3 rise 2 on-marked-down shutdown-sessions
+    default-server {PRIMARY_CHECKS} on-marked-down shutdown-sessions
 """
 # Patroni's default `loop_wait`.
 LOOP_S = 10.0
