@@ -68,7 +68,7 @@ class PghaSide:
 
 
 class PatroniSide:
-    """Patroni with a client at HAProxy without timeouts, and a direct one with --fail-fast's."""
+    """Patroni with a client at HAProxy, and a direct one with the timeouts of --fail-fast."""
 
     def __init__(self, patroni: Patroni, client: Client, like_uri: str) -> None:
         """client: its container is shared. like_uri: pgha's direct URI."""
@@ -85,7 +85,9 @@ class PatroniSide:
             way: like._replace(netloc=f"{like.username}@{place}").geturl()
             for way, place in places.items()
         }
-        self._uris[HAPROXY] = self._uris[HAPROXY].partition("?")[0]
+        # With Patroni's example file, HAProxy never answers a client that was still connecting
+        # when its server was marked down.
+        self._uris[HAPROXY] = self._uris[HAPROXY].partition("?")[0] + "?connect_timeout=2"
 
     def measure(self, event: Event, phase: float) -> dict[str, Trace]:
         """As `PghaSide.measure`. phase: where in Patroni's loop a fault comes, from 0 to 1."""

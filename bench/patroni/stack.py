@@ -40,6 +40,7 @@ HAPROXY = f"""global
 defaults
     mode tcp
     retries 2
+    option redispatch 1
     timeout client 30m
     timeout connect 3s
     timeout server 30m

@@ -27,11 +27,13 @@ def proxy_files(settings: Settings, topology: Topology, address: ProxyAddress) -
         for node in topology.data_nodes
         if (at := node.outside)
     ]
+    poolers = {"poolers": address.pooler_port} if settings.pooler_port else {}
     config = render(
         "proxy/haproxy.cfg.j2",
         cluster=topology.cluster,
         address=address,
         nodes=nodes,
+        ports={"primary": address.port, "reads": address.read_port, **poolers},
         has_poolers=bool(settings.pooler_port),
         primary_checks=PRIMARY_CHECKS,
     )

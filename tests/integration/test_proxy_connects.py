@@ -1,0 +1,66 @@
+"""HAProxy with our configuration, while a host goes silent in the middle of clients' connects."""
+
+from __future__ import annotations
+
+from pgha.provision.proxy import proxy_files
+from pgha.settings.load import parse
+from pgha.settings.proxy import ProxyAddress
+from pgha.settings.topology import topology
+from tests.client.client import client_image, docker
+from tests.extent import first_line
+from tests.integration.image import SOURCE
+
+SETTINGS = "PUBLISH=127.0.0.2,127.0.0.3\nPOOLER_PORT=6432\nMONITOR_PORT=9630\nMONITOR_PUBLISH=on"
+# A listener with a full queue drops each SYN, as a lost host does. Prints what each client got.
+SCENE = """
+import concurrent.futures, contextlib, socket, subprocess, sys, threading, time
+OLD, NEW = "127.0.0.2", "127.0.0.3"
+roles = {OLD: b"/primary", NEW: b"/replica"}
+def answer(host, client):
+    with client, contextlib.suppress(OSError):
+        asked = client.recv(999)
+        status = b"200" if roles.get(host, b"lost") in asked else b"503"
+        client.send(host.encode() if asked == b"?" else b"HTTP/1.0 " + status + b" \\r\\n\\r\\n")
+def serve(host, listener):
+    listener.settimeout(0.05)
+    while host in roles:
+        with contextlib.suppress(OSError):
+            threading.Thread(target=answer, args=(host, listener.accept()[0]), daemon=True).start()
+    listener.listen(0)
+    filler = socket.socket()
+    filler.connect_ex(listener.getsockname())
+    threading.Event().wait()
+for host in roles:
+    for port in (5433, 6432, 9630):
+        listener = socket.create_server((host, port))
+        threading.Thread(target=serve, args=(host, listener), daemon=True).start()
+open("/tmp/cfg", "w").write(sys.stdin.read())
+subprocess.run(("/usr/sbin/haproxy", "-dW", "-q", "-D", "-f", "/tmp/cfg"), check=True)
+def ask(port):
+    try:
+        with socket.create_connection(("127.0.0.1", port), timeout=20) as line:
+            line.send(b"?")
+            return line.recv(99).decode() or "closed"
+    except OSError as error:
+        return "hangs" if isinstance(error, TimeoutError) else "closed"
+while (ask(7432), ask(7433)) != (OLD, NEW):
+    pass
+del roles[OLD]
+with concurrent.futures.ThreadPoolExecutor(200) as pool:
+    clients = []
+    for tenth in range(50):
+        time.sleep(0.1)
+        roles[NEW] = b"/primary" if tenth > 2 else b"/replica"
+        clients += (pool.submit(ask, port) for port in (7432, 7433, 7434))
+print(*(each.result() for each in clients))
+"""
+
+
+@first_line
+def test_no_client_is_left_waiting():
+    settings = parse(SETTINGS, source="-", environ=SOURCE)
+    files = proxy_files(settings, topology(settings), ProxyAddress("127.0.0.1", 7432))
+    run = ("run", "--rm", "-i", "--network", "none", "--entrypoint", "python3")
+    got = docker(*run, client_image(settings), "-c", SCENE, stdin=files["haproxy.cfg"]).split()
+    assert "hangs" not in got
+    assert got[-3:] == ["127.0.0.3"] * 3
