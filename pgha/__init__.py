@@ -6,11 +6,15 @@ it raises; `from pgha.tasks import namespace` for Invoke and Fabric.
 
 from __future__ import annotations
 
+from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
 from pgha import released
 
 __version__ = "0.2.0"
+
+if find_spec("termios") is None:
+    raise SystemExit("pgha does not run on native Windows: install it in WSL (wsl --install).")
 
 released.know()
 

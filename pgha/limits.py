@@ -36,6 +36,12 @@ DOCTOR_S = 10.0
 MIRROR_S = 90.0
 # `new` asks this machine's Docker for its networks, and does without them after that.
 GLANCE_S = 3.0
+# An SSH agent may ask a person before it signs. sshd allows 120 s for a whole login.
+APPROVAL_S = 60.0
+# `status` does without Swarm's list of managers after this.
+MANAGERS_S = 3.0
+# A change of managers may include an election, which takes Swarm 10 to 20 s.
+SWARM_CHANGE_S = 60.0
 # A node's journal: two files of a megabyte.
 RECORD_S = 10.0
 # One container's log, of up to LOG_MAX_MB: to read it, and to save it before the container goes.

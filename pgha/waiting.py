@@ -6,7 +6,7 @@ import contextlib
 import queue
 import threading
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import TypeVar
 
 from pgha.errors import Failed, Late, PghaError, Unreachable
@@ -25,6 +25,17 @@ class Deadline:
     def __init__(self, timeout_s: float) -> None:
         self.timeout_s = timeout_s
         self._begun = time.monotonic()
+        self._paused_at: float | None = None
+
+    @contextlib.contextmanager
+    def paused(self) -> Iterator[None]:
+        """Do not count the time of a block, in which a person is asked."""
+        self._paused_at = since = time.monotonic()
+        try:
+            yield
+        finally:
+            self._begun += time.monotonic() - since
+            self._paused_at = None
 
     def __str__(self) -> str:
         """How long it was from the beginning, for people."""
@@ -33,7 +44,7 @@ class Deadline:
     @property
     def spent_s(self) -> float:
         """Seconds since it was made."""
-        return time.monotonic() - self._begun
+        return (self._paused_at or time.monotonic()) - self._begun
 
     @property
     def left_s(self) -> float:

@@ -50,13 +50,17 @@ class Access:
         # What was handed out to a caller, and ends with us.
         self.closing = contextlib.ExitStack()
 
-    def with_nodes(self, more: tuple[Node, ...]) -> Access:
-        """The same with nodes that the settings do not name any more; it is closed by itself."""
-        settings = with_leaving(self.settings, more)
+    def with_settings(self, settings: Settings) -> Access:
+        """The same with other settings; it is closed by itself."""
         other = Access(
             settings, observer=self._observer, ask=self._ask, server=self._server, env=self._env
         )
         other.credentials = self.credentials
+        return other
+
+    def with_nodes(self, more: tuple[Node, ...]) -> Access:
+        """The same with nodes that the settings do not name any more; it is closed by itself."""
+        other = self.with_settings(with_leaving(self.settings, more))
         other.topology = replace(self.topology, nodes=(*self.topology.nodes, *more))
         return other
 
@@ -104,6 +108,10 @@ class Access:
                 unlock(self.settings, self.topology, self.credentials, self._ask)
             reach = reach_of(self.settings, self.topology, observer, self.credentials)
             self._opened = reach, RealWorld(reach, self.provision, observer)
+            if self.topology.swarm:
+                from pgha.hosts.ssh.approval import await_approval
+
+                await_approval(self.settings, reach.hosts(), self.credentials.approvals)
         return self._opened
 
     def close(self) -> None:

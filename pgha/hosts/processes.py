@@ -157,10 +157,11 @@ def _write(selector: selectors.BaseSelector, stdin: IO[bytes], unsent: memoryvie
 
 def end_group(process: subprocess.Popen[bytes]) -> None:
     """SIGTERM to the whole group, then SIGKILL to what is left of it."""
-    with contextlib.suppress(ProcessLookupError):
+    # macOS answers EPERM if only zombies are left.
+    with contextlib.suppress(ProcessLookupError, PermissionError):
         os.killpg(process.pid, signal.SIGTERM)
     with contextlib.suppress(subprocess.TimeoutExpired):
         process.wait(GRACE_S)
-    with contextlib.suppress(ProcessLookupError):
+    with contextlib.suppress(ProcessLookupError, PermissionError):
         os.killpg(process.pid, signal.SIGKILL)
     process.wait()

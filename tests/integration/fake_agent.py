@@ -15,6 +15,8 @@ import paramiko
 
 # The protocol: draft-ietf-sshm-ssh-agent, "Message numbers".
 _FAILURE, _LIST, _KEYS, _SIGN, _SIGNED = 5, 11, 12, 13, 14
+# Longer than SSH_CONNECT_TIMEOUT.
+APPROVES_S = 6.0
 
 
 class Does(Enum):
@@ -23,6 +25,7 @@ class Does(Enum):
     SIGN = "sign"
     REFUSE = "refuse"
     WAIT = "wait"
+    ASK = "sign after a person's approval"
 
 
 @dataclass(frozen=True)
@@ -103,7 +106,9 @@ def _answer(agent: FakeAgent, request: paramiko.Message, over: threading.Event) 
     agent.asked.append(key.name)
     if key.does is Does.WAIT:
         over.wait()
-    if key.does is not Does.SIGN or key.private is None:
+    if key.does is Does.ASK:
+        over.wait(APPROVES_S)
+    if key.does not in (Does.SIGN, Does.ASK) or key.private is None:
         answer.add_byte(bytes([_FAILURE]))
         return answer.asbytes()
     answer.add_byte(bytes([_SIGNED]))

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from pgha import Cluster
 from pgha.commands.base import Command, Secret
 from pgha.errors import Unreachable
 from pgha.hosts.credentials import Credentials
@@ -20,6 +21,7 @@ from pgha.hosts.ssh.connect import host_of
 from pgha.hosts.ssh.machines import Machine
 from pgha.hosts.ssh.openssh import Hop
 from pgha.hosts.ssh.sign_on import to_unlock
+from pgha.settings.load import parse
 from pgha.waiting import Deadline, wait_until
 from tests.extent import first_line
 from tests.integration import loopback
@@ -289,6 +291,27 @@ def another(server: Loopback, name: str, does: Does) -> FakeKey:
     return from_file(server.folder / name, does)
 
 
+@pytest.fixture
+def impatient(monkeypatch):
+    monkeypatch.setattr("pgha.hosts.ssh.agent_keys.APPROVAL_S", 1.0)
+
+
+@pytest.mark.parametrize("does", [Does.ASK, Does.REFUSE])
+def test_status_waits_for_a_persons_decision_and_asks_once(server, tmp_path, does):
+    with fake_agent(tmp_path / "agent", replace(ours_of(server), does=does)) as agent:
+        machine = asks(server, agent.path, connect_timeout_s=5.0)
+        text = (
+            f"MODE=ha\nCOMPOSE_PROJECT_NAME=pgha-approval\nMASTER_SSH={machine.name}\n"
+            f"STANDBY_SSH=127.0.0.1:{loopback.free_port()}\nSSH_CONFIG='{machine.ssh_config}'\n"
+            f"SSH_KNOWN_HOSTS='{machine.known_hosts}'\n"
+        )
+        with Cluster(parse(text, source="-", environ={})) as cluster:
+            node = cluster.status().nodes[0]
+    assert ("does not sign" in node.error) == (does is Does.REFUSE), node.error
+    assert "did not answer" not in node.error
+    assert agent.asked == ["our_key"]
+
+
 def ours_of(server: Loopback) -> FakeKey:
     """The key that the server accepts; from now on nobody but an agent has it."""
     file = server.folder / "our_key"
@@ -298,6 +321,7 @@ def ours_of(server: Loopback) -> FakeKey:
     return ours
 
 
+@pytest.mark.usefixtures("impatient")
 def test_keys_that_an_agent_does_not_sign_with_end_nobodys_turn(
     server: Loopback, tmp_path: Path
 ) -> None:
@@ -307,6 +331,7 @@ def test_keys_that_an_agent_does_not_sign_with_end_nobodys_turn(
     assert agent.asked == ["shy", "slow", "our_key"]
 
 
+@pytest.mark.usefixtures("impatient")
 def test_after_an_agent_that_waits_there_is_time_for_a_file(
     server: Loopback, tmp_path: Path
 ) -> None:
@@ -315,6 +340,7 @@ def test_after_an_agent_that_waits_there_is_time_for_a_file(
     assert agent.asked == ["slow"]
 
 
+@pytest.mark.usefixtures("impatient")
 def test_what_an_agent_did_not_sign_with_is_named(server: Loopback, tmp_path: Path) -> None:
     loopback.keygen(server.folder / "our_key")
     keys = [another(server, "shy", Does.REFUSE), another(server, "slow", Does.WAIT)]

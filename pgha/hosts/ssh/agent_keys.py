@@ -7,24 +7,26 @@ import socket
 import paramiko
 from paramiko.agent import AgentKey, AgentSSH
 
+from pgha.hosts.credentials import Approvals
 from pgha.hosts.ssh.public_keys import kind_of
+from pgha.limits import APPROVAL_S
 from pgha.waiting import Deadline
 
 # Nobody wants to wait longer for an agent that does not say which keys it has.
 _AGENT_S = 2.0
-# What one key may take of the time that is left; the last one need not leave as much to others.
-_PART = 0.5
-_LAST_PART = 0.9
 
 
 class Agent:
     """The agent behind a socket. keys: by their public halves; none where there is no agent.
 
     Paramiko's Agent asks the one of SSH_AUTH_SOCK only; IdentityAgent may name another.
-    hints: what it did not do, for people.
+    hints: what it did not do, for people. server: the one that it signs for.
     """
 
-    def __init__(self, path: str, deadline: Deadline) -> None:
+    def __init__(
+        self, path: str, deadline: Deadline, approvals: Approvals | None = None, server: str = ""
+    ) -> None:
+        self._approvals, self._server = approvals or Approvals(), server
         self.hints: list[str] = []
         self.keys: dict[bytes, HeldKey] = {}
         self._path, self._deadline = path, deadline
@@ -39,20 +41,20 @@ class Agent:
             self._fails(f"The agent did not say within {limit} which keys it has.")
         except (OSError, paramiko.SSHException):
             self.close()
-        self.keys = {key.blob: HeldKey(key, self) for key in self._protocol.get_keys()}
+        for key in self._protocol.get_keys():
+            if reason := self._approvals.denial(server, key.blob):
+                self.hints.append(reason)
+            else:
+                self.keys[key.blob] = HeldKey(key, self)
 
-    def sign(
-        self, key: AgentKey, data: bytes, algorithm: str | None, part: float
-    ) -> paramiko.Message | None:
-        """A signature with one of its keys; None, and a hint, where it does not sign.
-
-        part: of the time that is left, what it may take.
-        """
-        limit = Deadline(self._deadline.left_s * part)
+    def sign(self, key: AgentKey, data: bytes, algorithm: str | None) -> paramiko.Message | None:
+        """A signature with one of its keys; None, and a hint, where it does not sign."""
+        limit = Deadline(APPROVAL_S)
         name = key.comment or key.fingerprint
         try:
             self._protocol._conn = self._connected(limit)  # type: ignore[attr-defined]
-            return key.sign_ssh_data(data, algorithm)
+            with self._deadline.paused(), self._approvals.pending():
+                return key.sign_ssh_data(data, algorithm)
         except TimeoutError:
             self._fails(
                 f"The agent did not sign with {name} within {limit}: it waits for a touch, or for "
@@ -60,6 +62,7 @@ class Agent:
             )
         except (OSError, paramiko.SSHException):
             self._fails(f"The agent does not sign with {name}.")
+        self._approvals.deny(self._server, key.blob, self.hints[-1])
         return None
 
     def close(self) -> None:
@@ -88,14 +91,11 @@ class HeldKey(paramiko.PKey):
 
     An exception would end the connection, and with it the turn of the keys that come next: Paramiko
     signs in the thread that reads what the server says.
-
-    last: no other key comes next.
     """
 
     def __init__(self, key: AgentKey, agent: Agent, certificate: bytes = b"") -> None:
         """certificate: what the server is shown, where the agent has the key alone."""
         self.public_blob = None
-        self.last = False
         # Else Paramiko asks the agent for the key of a certificate, which it need not have.
         key.inner_key = None  # type: ignore[attr-defined]
         self._key, self._agent = key, agent
@@ -122,5 +122,4 @@ class HeldKey(paramiko.PKey):
         return self._shown
 
     def sign_ssh_data(self, data: bytes, algorithm: str | None = None) -> paramiko.Message:
-        part = _LAST_PART if self.last else _PART
-        return self._agent.sign(self._key, data, algorithm, part) or paramiko.Message()
+        return self._agent.sign(self._key, data, algorithm) or paramiko.Message()

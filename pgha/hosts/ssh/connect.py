@@ -33,6 +33,7 @@ from pgha.hosts.ssh.known_hosts import Known
 from pgha.hosts.ssh.machines import Machine, way_to
 from pgha.hosts.ssh.proxying import proxied
 from pgha.hosts.ssh.raw_channel import part
+from pgha.limits import APPROVAL_S
 from pgha.waiting import Deadline
 
 if TYPE_CHECKING:
@@ -250,7 +251,7 @@ def _prepare(
         **how,
         "transport_factory": factory,
         "banner_timeout": limit.timeout_s,
-        "auth_timeout": limit.timeout_s,
+        "auth_timeout": limit.timeout_s + APPROVAL_S,
         "channel_timeout": limit.timeout_s,
     }
 
@@ -331,13 +332,19 @@ def _hang_up(transport: paramiko.Transport) -> None:
 @contextlib.contextmanager
 def _ending(deadline: Deadline, end: Callable[[], None]) -> Iterator[None]:
     """Call `end` from another thread where the block is not done at the deadline."""
-    timer = threading.Timer(deadline.left_s, end)
-    timer.daemon = True
-    timer.start()
+    done = threading.Event()
+
+    def watch() -> None:
+        while not done.wait(deadline.left_s):
+            if deadline.passed:  # Otherwise it was paused meanwhile.
+                end()
+                return
+
+    threading.Thread(target=watch, daemon=True).start()
     try:
         yield
     finally:
-        timer.cancel()
+        done.set()
 
 
 def load() -> None:

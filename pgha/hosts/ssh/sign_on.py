@@ -49,7 +49,9 @@ class SignOn:
 
     def authenticate(self, transport: paramiko.Transport) -> list[str]:
         """Show one key after the other until one is accepted. Raises NoKeyFits, SSHException."""
-        with contextlib.closing(Agent(self._hop.agent, self._deadline)) as agent:
+        hop, key = self._hop, None
+        server, approvals = f"{hop.address}:{hop.port}", self._credentials.approvals
+        with contextlib.closing(Agent(hop.agent, self._deadline, approvals, server)) as agent:
             for key in self._keys(agent.keys):
                 try:
                     if not transport.auth_publickey(self._hop.user, key):
@@ -63,15 +65,18 @@ class SignOn:
                     # Too many keys were wrong, or the connection is lost.
                     if not transport.is_active():
                         break
+        # Tailscale SSH needs no key.
+        with contextlib.suppress(paramiko.AuthenticationException):
+            if key is None and not transport.auth_none(hop.user):
+                return []
         raise NoKeyFits((*self._hints, *agent.hints), self._missing)
 
     def _keys(self, held: Mapping[bytes, HeldKey]) -> Iterator[paramiko.PKey]:
         """What is shown, in this order; a file is read when its turn comes."""
         offers, certificates = offered(self._hop, held), certificates_of(self._hop)
         shown = {offer.asbytes() for offer in offers if isinstance(offer, HeldKey)}
-        for number, offer in enumerate(offers, 1):
+        for offer in offers:
             if isinstance(offer, HeldKey):
-                offer.last = number == len(offers)
                 yield offer
             elif key := self._read(offer):
                 public = key.asbytes()

@@ -1,0 +1,41 @@
+"""Lets a person approve an SSH agent's signatures before a command's time limits start."""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections.abc import Iterable
+
+from pgha.errors import Unreachable
+from pgha.hosts.credentials import Approvals
+from pgha.hosts.host import Host
+from pgha.hosts.remote import SshHost
+from pgha.hosts.ssh.machines import machine_of, way_to
+from pgha.limits import VERIFY_PAUSE_S
+from pgha.settings.load import Settings
+from pgha.waiting import Deadline
+
+
+def await_approval(settings: Settings, hosts: Iterable[Host], approvals: Approvals) -> None:
+    """Log in to the hosts for which an agent may sign.
+
+    It returns after the first login if no signature is slow, so a lost host costs no time then.
+    """
+    logged_in = threading.Event()
+
+    def log_in(host: SshHost) -> None:
+        limit_s = settings.ssh_connect_timeout
+        try:
+            hops = way_to(machine_of(settings, host.name), Deadline(limit_s)).hops
+            if any(hop.agent and os.path.exists(hop.agent) for hop in hops):
+                host.kept.use(Deadline(limit_s), lambda *_: logged_in.set())
+        except Unreachable:
+            return  # The command reports it when it needs this host.
+
+    remote = (host for host in hosts if isinstance(host, SshHost))
+    for thread in (logins := [threading.Thread(target=log_in, args=(h,)) for h in remote]):
+        thread.daemon = True
+        thread.start()
+    for thread in logins:
+        while thread.is_alive() and (approvals.are_needed or not logged_in.is_set()):
+            thread.join(VERIFY_PAUSE_S)
