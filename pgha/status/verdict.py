@@ -47,6 +47,13 @@ def nothing_known(state: ClusterState) -> bool:
     return not state.answering and sum(node.may_be_busy for node in state.nodes) >= enough
 
 
+def is_unreachable(state: ClusterState) -> bool:
+    """No node answers, and the hosts that we cannot reach are enough to serve."""
+    enough = state.topology.majority if state.topology.quorum_commit else 1
+    unknown = sum(node.container is ContainerStatus.UNKNOWN for node in state.nodes)
+    return not state.answering and unknown >= enough
+
+
 def judge(state: ClusterState) -> tuple[Verdict, tuple[Problem, ...]]:
     """The verdict and every problem, the gravest first."""
     if nothing_known(state):
@@ -126,6 +133,10 @@ def _no_primary(state: ClusterState) -> Iterator[Problem]:
     answering = len(state.answering)
     if answering == 0 and all(n.role is Role.DOWN for n in state.nodes):
         yield Problem("stopped", None, "The cluster is stopped.", "inv start")
+    elif is_unreachable(state):
+        message = "This machine cannot reach the cluster, which may still be serving clients."
+        unknown = next(n for n in state.nodes if n.container is ContainerStatus.UNKNOWN)
+        yield Problem("unreachable", None, message, unknown.next or unknown.typed("docker info"))
     elif state.having(Role.STANDBY):
         message = "There is no primary: nothing can be written."
         yield Problem("no-primary", None, message, instead(state))

@@ -18,7 +18,7 @@ from pgha.status import backups
 from pgha.status.drains import drained
 from pgha.status.margin import one_more_loss
 from pgha.status.state import NOT_RUNNING, ClusterState, ContainerStatus, NodeState
-from pgha.status.verdict import Verdict
+from pgha.status.verdict import Verdict, is_unreachable
 
 # A line's pieces: each is a text and its style, as the parameters of ECMA-48's SGR ("": none).
 Line = tuple[tuple[str, str], ...]
@@ -78,7 +78,8 @@ def status_lines(
     style = VERDICT_STYLES.get(status.verdict, BOLD_RED)
     yield from _table(status.state, columns, with_host=not on_one)
     yield ()
-    yield (f"{cluster}{where}: ", ""), (status.verdict.value, style)
+    verdict = "unreachable" if is_unreachable(status.state) else status.verdict.value
+    yield (f"{cluster}{where}: ", ""), (verdict, style)
     if margin := one_more_loss(status.state):
         yield from indented(margin)
     told = backups.repository(status.state)
