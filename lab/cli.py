@@ -62,11 +62,11 @@ def _lab(parsed: argparse.Namespace) -> Lab:
 def _up(parsed: argparse.Namespace) -> int:
     began = time.monotonic()
     lab = _lab(parsed)
-    changed = lab.up(parsed.hosts, bare=parsed.bare)
+    changed = lab.up(parsed.hosts, bare=parsed.bare, rented=parsed.rented)
     took = f" ({seconds_shown(time.monotonic() - began)})" if changed else ""
     _say(f"The lab «{lab.name}» is up{took}: {parsed.hosts} hosts, a registry, {_env(lab)}.")
     both = f"inv build -e {lab.name} && inv init -e {lab.name}"
-    _say(f"→ inv setup -e {lab.name}" if parsed.bare else f"→ {both}")
+    _say(f"→ inv setup -e {lab.name}" if parsed.bare or parsed.rented else f"→ {both}")
     return 0
 
 
@@ -130,6 +130,7 @@ def _parser() -> argparse.ArgumentParser:
     up = _command(commands, "up", _up, "make the hosts, a registry and env/NAME.env")
     up.add_argument("--hosts", type=int, default=3, help=f"{FEWEST} to {MOST}; default: 3")
     up.add_argument("--bare", action="store_true", help="new hosts have no Docker yet")
+    up.add_argument("--rented", action="store_true", help="bare, with a public and a private side")
     _command(commands, "down", _down, "remove the lab and all that is in it")
     _command(commands, "status", _status, "show each host and its faults")
     ssh = _command(commands, "ssh", _ssh, "sign on to a host, or run a command there")

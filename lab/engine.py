@@ -7,11 +7,23 @@ from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv4Network
 
 from lab.image import IMAGE
-from lab.layout import HOST_LABEL, LAB_LABEL, REGISTRY, ROOT_LABEL, SHARED, Layout, Place, number_of
+from lab.layout import (
+    HOST_LABEL,
+    LAB_LABEL,
+    PRIVATE_MTU,
+    REGISTRY,
+    ROOT_LABEL,
+    SHARED,
+    STRANGER,
+    Layout,
+    Place,
+    number_of,
+)
 from pgha.commands import docker
 from pgha.commands.base import Command
 from pgha.commands.docker_answers import parse_info, parse_network_list, parse_networks
 from pgha.commands.documents import documents, text_of
+from pgha.commands.swarm import MTU_OPTION
 from pgha.errors import Refused
 from pgha.hosts.host import Host
 
@@ -61,7 +73,7 @@ class Found:
 
     @property
     def hosts(self) -> tuple[Seen, ...]:
-        return tuple(seen for seen in self.containers if seen.host != REGISTRY)
+        return tuple(seen for seen in self.containers if seen.host not in (REGISTRY, STRANGER))
 
     @property
     def size(self) -> int:
@@ -88,8 +100,8 @@ def find(engine: Host, name: str) -> Found:
         Command(("docker", "network", "ls", *ours, "--format", "{{.Name}}")), timeout_s=ANSWER_S
     ).stdout.split()
     subnet = None
-    if networks:
-        inspected = engine.run(docker.network_inspect(*networks), timeout_s=ANSWER_S).stdout
+    if name in networks:
+        inspected = engine.run(docker.network_inspect(name), timeout_s=ANSWER_S).stdout
         subnet = IPv4Network(next(iter(parse_networks(inspected).values())).subnets[0])
     return Found(parse_containers(answer, name), subnet)
 
@@ -130,6 +142,25 @@ def create_network(layout: Layout) -> Command:
     """The lab's network."""
     subnet, labels = str(layout.subnet), {LAB_LABEL: layout.name}
     return docker.network_create(layout.name, subnet, labels)
+
+
+def create_private_network(layout: Layout) -> Command:
+    """A rented lab's second network. It is internal, so that the default route stays public."""
+    subnet = f"{layout.private(layout.subnet[0])}/24"
+    options = ("--internal", "--subnet", subnet, "--opt", f"{MTU_OPTION}={PRIVATE_MTU}")
+    label = ("--label", f"{LAB_LABEL}={layout.name}")
+    return Command(("docker", "network", "create", *options, *label, f"{layout.name}-private"))
+
+
+def create_stranger(layout: Layout, image: str) -> Command:
+    """Somebody else's machine on a rented lab's public side, not started."""
+    return Command(
+        (
+            *("docker", "create", "--pull", "never", "--name", f"{layout.name}-{STRANGER}"),
+            *(*_labels(layout, STRANGER), "--network", layout.name, "--ip", str(layout.stranger)),
+            *("--init", "--stop-signal", "SIGTERM", image, "sleep", "infinity"),
+        )
+    )
 
 
 def create_host(layout: Layout, place: Place, image: str = IMAGE) -> Command:

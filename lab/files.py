@@ -90,6 +90,9 @@ def daemon_json(layout: Layout, place: Place, nameservers: Sequence[str]) -> str
         # The lab's registry speaks HTTP.
         "insecure-registries": [layout.registry],
     }
+    if layout.rented and place.number % 3 == 1:
+        # As a new installation of Docker 29 has it, beside engines that were upgraded.
+        document["features"] = {"containerd-snapshotter": True}
     if nameservers:
         # Within a host the only name server is Docker's own, at an address that containers of the
         # host cannot reach; the engine would give them one of the Internet instead.

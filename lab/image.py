@@ -20,6 +20,7 @@ from pgha.settings.load import parse
 DOCKER_SUITE = os.environ.get("LAB_DOCKER_SUITE", "")
 IMAGE = f"pgha-lab-host:trixie{DOCKER_SUITE and f'-docker-{DOCKER_SUITE}'}"
 BARE_IMAGE = f"{IMAGE}-bare"
+RENTED_IMAGE = f"{IMAGE}-rented"
 BUILD_S = 1800.0
 _SOURCE = Path(__file__).parent / "host"
 # Release files of a suite in the making expire; signatures count.
@@ -41,6 +42,20 @@ RUN set -eu; \\
     ! getent group docker || groupdel docker; \\
     install -d -m 755 /etc/docker
 """
+# What a provider's image has besides. mmdebstrap finds only keys here that cannot verify Debian 13,
+# as on Ubuntu 22.04; apt has its own in /etc/apt.
+_AS_RENTED = """
+RUN set -eu; \\
+    apt-get update; \\
+    apt-get install -y --no-install-recommends needrestart python3; \\
+    cd /usr/share/keyrings; \\
+    cp debian-archive-keyring.gpg /etc/apt/keyrings/lab.gpg; \\
+    sed -i -E 's|^deb (\\[.*\\] )?|deb [signed-by=/etc/apt/keyrings/lab.gpg] |' \\
+        /etc/apt/sources.list; \\
+    cat debian-archive-bullseye-*.gpg > debian-archive-keyring.gpg; \\
+    rm -rf /etc/apt/trusted.gpg.d/* /var/lib/apt/lists/*
+VOLUME /var/lib/containerd
+"""
 
 
 def ensure_image(engine: Host, report: Report) -> None:
@@ -56,13 +71,16 @@ def ensure_image(engine: Host, report: Report) -> None:
     _ensure(engine, IMAGE, pack(files), labels, report)
 
 
-def ensure_bare_image(engine: Host, report: Report) -> None:
-    """Make BARE_IMAGE, which is IMAGE without Docker. Raises Failed."""
+def ensure_bare_image(engine: Host, report: Report, *, rented: bool = False) -> str:
+    """Make IMAGE without Docker, and return its name. Raises Failed."""
+    name = RENTED_IMAGE if rented else BARE_IMAGE
     whole = image_of(engine, IMAGE)
     assert whole is not None
-    packed = pack((Packed("Dockerfile", f"FROM {IMAGE}{_WITHOUT_DOCKER}".encode()),))
+    dockerfile = f"FROM {IMAGE}{_WITHOUT_DOCKER}{_AS_RENTED * rented}"
+    packed = pack((Packed("Dockerfile", dockerfile.encode()),))
     labels = {BUILD_LABEL: hashlib.sha256(packed).hexdigest(), BASE_LABEL: whole.id}
-    _ensure(engine, BARE_IMAGE, packed, labels, report)
+    _ensure(engine, name, packed, labels, report)
+    return name
 
 
 def _ensure(engine: Host, name: str, packed: bytes, labels: dict[str, str], report: Report) -> None:

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from lab import engine, faults, files, late
 from lab.engine import ANSWER_S, STOP_S, WORK_S, Found, Seen
-from lab.layout import USER, Files, Layout, Place, checked_name, checked_size
+from lab.layout import LAB_LABEL, STRANGER, USER, Files, Layout, Place, checked_name, checked_size
 from lab.up import await_hosts, bring_up, reach, require_ours, together
 from pgha.commands import docker
 from pgha.commands.base import Command
@@ -60,12 +60,12 @@ class Lab:
 
     # What there is
 
-    def up(self, size: int = 3, *, bare: bool = False) -> bool:
+    def up(self, size: int = 3, *, bare: bool = False, rented: bool = False) -> bool:
         """All hosts run and answer over SSH; whether there was anything to do. bare: hosts that
-        are made now have no Docker."""
+        are made now have no Docker. rented: bare, with a public and a private network."""
         checked_size(size)
         with self._locked():
-            return bring_up(self._here, self.files, size, self._report, bare=bare)
+            return bring_up(self._here, self.files, size, self._report, bare=bare, rented=rented)
 
     def down(self) -> bool:
         """Nothing of it is left: containers, volumes, network, files; whether anything was there.
@@ -80,20 +80,21 @@ class Lab:
                 names = (seen.container for seen in found.containers)
                 self._docker("rm", "--force", "--volumes", *names)
             if found.subnet is not None:
-                self._docker("network", "rm", self.name)
+                ours = ("docker", "network", "ls", "-qf", f"label={LAB_LABEL}={self.name}")
+                listed = self._here.run(Command(ours), timeout_s=ANSWER_S).stdout
+                self._docker("network", "rm", *listed.split())
             return self._forget() or found.anything
 
     def status(self) -> tuple[Standing, ...]:
         """How each host is, and the registry. Raises Refused where there is no such lab."""
         found, layout = self._look()
         places = {place.name: place for place in layout.places}
+        addresses = {STRANGER: layout.stranger, **{p.name: p.address for p in layout.places}}
         return tuple(
             Standing(
                 host=seen.host,
                 state=seen.state,
-                address=str(
-                    places[seen.host].address if seen.host in places else layout.registry_address
-                ),
+                address=str(addresses.get(seen.host, layout.registry_address)),
                 faults=self._faults(seen, tuple(places)) if seen.host in places else "",
             )
             for seen in found.containers

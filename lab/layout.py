@@ -18,7 +18,10 @@ REGISTRY_PORT = 5000
 LAB_LABEL = "io.pgha.lab"
 HOST_LABEL = "io.pgha.lab.host"
 ROOT_LABEL = "io.pgha.lab.root"
-REGISTRY = "registry"
+REGISTRY, STRANGER = "registry", "stranger"
+# RFC 2544: not private, and nobody's on the internet. A rented lab's public side is a part of it.
+PUBLIC = IPv4Network("198.18.0.0/16")
+PRIVATE_MTU = 1450
 SHARED = "/shared"
 
 _NAME = re.compile(r"[a-z0-9][a-z0-9-]{0,39}")
@@ -30,7 +33,7 @@ _POOLS = IPv4Network("172.29.0.0/16")
 BACKEND = IPv4Network("10.77.0.0/24")
 FRONTEND = IPv4Network("10.77.1.0/24")
 
-_REGISTRY_NUMBER, _FIRST_NUMBER = 5, 11
+_REGISTRY_NUMBER, _FIRST_NUMBER, _STRANGER_NUMBER = 5, 11, 66
 
 
 @dataclass(frozen=True)
@@ -58,6 +61,19 @@ class Layout:
     def places(self) -> tuple[Place, ...]:
         """The hosts, in their order."""
         return tuple(map(self._place, range(self.size)))
+
+    @property
+    def rented(self) -> bool:
+        """Its hosts stand in for rented servers."""
+        return self.subnet.subnet_of(PUBLIC)
+
+    @property
+    def stranger(self) -> IPv4Address:
+        return self.subnet[_STRANGER_NUMBER]
+
+    def private(self, address: IPv4Address) -> IPv4Address:
+        """Return the private counterpart of a rented lab's public address."""
+        return IPv4Address(bytes((10, 198)) + address.packed[2:])
 
     @property
     def registry_container(self) -> str:
@@ -164,10 +180,10 @@ def _candidates() -> Iterable[IPv4Network]:
         yield from IPv4Network(block).subnets(new_prefix=24)
 
 
-def free_subnet(taken: Iterable[IPv4Network]) -> IPv4Network:
+def free_subnet(taken: Iterable[IPv4Network], *, rented: bool = False) -> IPv4Network:
     """A network that overlaps none of those that are taken. Raises Refused where there is none."""
     others = tuple(taken)
-    for candidate in _candidates():
+    for candidate in PUBLIC.subnets(new_prefix=24) if rented else _candidates():
         if not any(candidate.overlaps(other) for other in others):
             return candidate
     raise Refused(

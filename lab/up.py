@@ -10,9 +10,9 @@ from pathlib import Path
 from lab import engine, files
 from lab.archive import pack
 from lab.engine import ANSWER_S, WORK_S, Found
-from lab.image import BARE_IMAGE, IMAGE, ensure_bare_image, ensure_image
+from lab.image import IMAGE, ensure_bare_image, ensure_image
 from lab.keys import make_keys, public
-from lab.layout import REGISTRY, Files, Layout, Place, free_subnet
+from lab.layout import REGISTRY, STRANGER, Files, Layout, Place, free_subnet
 from pgha.commands import docker
 from pgha.commands.docker_answers import parse_info
 from pgha.errors import CommandFailed, Failed, PghaError, Refused, Unreachable
@@ -73,8 +73,11 @@ def _down(where: Files) -> str:
     return f"bin/lab down --name {where.name}"
 
 
-def bring_up(here: Host, where: Files, size: int, report: Report, *, bare: bool = False) -> bool:
+def bring_up(
+    here: Host, where: Files, size: int, report: Report, *, bare: bool = False, rented: bool = False
+) -> bool:
     """Bring the lab up; whether there was anything to do. bare: new hosts have no Docker.
+    rented: a new lab stands in for rented servers.
 
     Raises Refused where something is in the way, Failed on the way.
     """
@@ -85,11 +88,17 @@ def bring_up(here: Host, where: Files, size: int, report: Report, *, bare: bool 
     if refused:
         raise refused
     ensure_image(here, report)
-    if bare:
-        ensure_bare_image(here, report)
-    layout = _network(here, where, size, found.subnet)
+    layout = _network(here, where, size, found.subnet, rented)
+    if rented and not layout.rented:
+        raise Refused(f"The lab «{where.name}» was created without --rented.", next=_down(where))
+    image = (
+        ensure_bare_image(here, report, rented=layout.rented) if bare or layout.rented else IMAGE
+    )
+    private = docker.network_inspect(f"{layout.name}-private")
+    if layout.rented and here.run(private, timeout_s=ANSWER_S, check=False).status != 0:
+        here.run(engine.create_private_network(layout), timeout_s=WORK_S)
     make_keys(here, layout)
-    new = _create(here, layout, found, report, BARE_IMAGE if bare else IMAGE)
+    new = _create(here, layout, found, report, image)
     started = _start(here, layout, found)
     if started:
         report(f"Wait for {', '.join(started)}")
@@ -107,13 +116,15 @@ def _first_line(file: Path) -> str | None:
         return None
 
 
-def _network(here: Host, where: Files, size: int, subnet: IPv4Network | None) -> Layout:
+def _network(
+    here: Host, where: Files, size: int, subnet: IPv4Network | None, rented: bool
+) -> Layout:
     """The network is there, and so it is known where everybody is."""
     if subnet is not None:
         return Layout(where.name, where.root, subnet, size)
     refused: list[IPv4Network] = []
     while True:
-        subnet = free_subnet((*engine.taken(here), *refused))
+        subnet = free_subnet((*engine.taken(here), *refused), rented=rented)
         layout = Layout(where.name, where.root, subnet, size)
         try:
             here.run(engine.create_network(layout), timeout_s=WORK_S)
@@ -136,6 +147,8 @@ def _create(
     }
     if found.of(REGISTRY) is None:
         jobs[REGISTRY] = partial(here.run, engine.create_registry(layout), timeout_s=WORK_S)
+    if layout.rented and found.of(STRANGER) is None:
+        jobs[STRANGER] = partial(here.run, engine.create_stranger(layout, image), timeout_s=WORK_S)
     if jobs:
         report(f"Make {', '.join(jobs)} of {image}")
         together(jobs, timeout_s=WORK_S)
@@ -160,6 +173,10 @@ def _create_host(here: Host, layout: Layout, place: Place, image: str) -> None:
     here.run(engine.create_host(layout, place, image), timeout_s=WORK_S)
     try:
         here.run(engine.put_files(place.container, pack(content)), timeout_s=ANSWER_S)
+        if layout.rented:
+            address = layout.private(place.address)
+            link = engine.link(f"{layout.name}-private", place.container, address)
+            here.run(link, timeout_s=WORK_S)
     except BaseException:
         # A host without its files would pass for one that is whole.
         here.run(docker.remove(place.container, force=True), timeout_s=WORK_S, check=False)
@@ -177,7 +194,7 @@ def _nameservers() -> tuple[str, ...]:
 
 def _start(here: Host, layout: Layout, found: Found) -> tuple[str, ...]:
     """Start whoever does not run; returns their names."""
-    resting = [REGISTRY, *(place.name for place in layout.places)]
+    resting = [REGISTRY, *[STRANGER] * layout.rented, *(place.name for place in layout.places)]
     running = {seen.host for seen in found.containers if seen.state in ("running", "paused")}
     names = tuple(name for name in resting if name not in running)
     if names:

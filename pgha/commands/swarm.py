@@ -12,6 +12,8 @@ from collections.abc import Mapping, Sequence
 from pgha.commands.base import Command
 
 MANAGER, WORKER = "manager", "worker"
+# For an overlay, it is the MTU of the link below: Docker subtracts VXLAN's header itself.
+MTU_OPTION, ETHERNET_MTU = "com.docker.network.driver.mtu", 1500
 
 # What begins so takes its last word from standard input.
 FED = ("xargs", "docker")
@@ -66,6 +68,21 @@ def unlabel(node_id: str, keys: Sequence[str]) -> Command:
     return Command(("docker", "node", "update", *removed, node_id))
 
 
+def set_role(node_id: str, role: str) -> Command:
+    """Promote or demote a member; on a manager."""
+    return Command(("docker", "node", "update", "--role", role, node_id))
+
+
+def remove(node_id: str) -> Command:
+    """Remove a worker, free its containers' addresses, and revoke its certificate; on a manager."""
+    return Command(("docker", "node", "rm", "--force", node_id))
+
+
+def leave() -> Command:
+    """Take this host out of its Swarm. It fails as long as the host is a manager."""
+    return Command(("docker", "swarm", "leave"))
+
+
 def node_ids() -> Command:
     """List the ids of the Swarm's hosts, one a line; on a manager."""
     return Command(("docker", "node", "ls", "--quiet"))
@@ -82,7 +99,13 @@ def nodes() -> Command:
 
 
 def overlay_create(
-    name: str, subnet: str, labels: Mapping[str, str], *, encrypted: bool = False, chosen: str = ""
+    name: str,
+    subnet: str,
+    labels: Mapping[str, str],
+    *,
+    encrypted: bool = False,
+    chosen: str = "",
+    mtu: int = ETHERNET_MTU,
 ) -> Command:
     """A network over all hosts of the Swarm, which plain containers may join; on a manager.
 
@@ -93,6 +116,7 @@ def overlay_create(
         (
             *("docker", "network", "create", "--driver", "overlay", "--attachable"),
             *(("--opt", "encrypted") if encrypted else ()),
+            *(("--opt", f"{MTU_OPTION}={mtu}") if mtu != ETHERNET_MTU else ()),
             *("--subnet", subnet),
             *(("--ip-range", chosen) if chosen else ()),
             *marks,
