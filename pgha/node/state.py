@@ -41,6 +41,7 @@ class Node:
     clients may know this node. inside: with published ports, the subnets from which clients may
     connect without encryption. pooler_port: where PgBouncer listens in a container beside
     this one; 0: there is none. prefer, never_primary: nodes' names with commas between them.
+    peer_tls: with `on`, this node connects to the others over TLS.
     """
 
     cluster: str
@@ -76,6 +77,12 @@ class Node:
     pooler_port: int = 0
     prefer: str = ""
     never_primary: str = ""
+    peer_tls: bool = False
+    frontend_subnet: str = ""
+
+    @property
+    def connects_with_tls(self) -> bool:
+        return self.peer_tls or self.tls == "required"
 
     @property
     def preferred(self) -> tuple[str, ...]:

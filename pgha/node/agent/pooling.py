@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from pgha.node import process, upgrade_mark
 from pgha.node.errors import Failed, VerbError
-from pgha.node.pooler import login_service, logins, pooler, seeking
+from pgha.node.pooler import addresses, login_service, logins, pooler, seeking
 from pgha.node.pooler.rationing import Rationing
 from pgha.node.pooler.schemas import SchemaWatcher
 from pgha.node.postgres.transfer import wal_client
@@ -53,6 +53,7 @@ class Pooling:
             threading.Thread(target=self._answer, name="poolers' search", daemon=True).start()
             threading.Thread(target=self._run, name="pooling", daemon=True).start()
             threading.Thread(target=self._learn, name="pooler's users", daemon=True).start()
+            threading.Thread(target=self._locate, name="addresses", daemon=True).start()
             threading.Thread(target=self._schemas.run, name="schemas", daemon=True).start()
 
     def _run(self) -> None:
@@ -126,7 +127,19 @@ class Pooling:
                     self._complain(f"port {port}: {error}")
                     time.sleep(logins.LOOK_S)
                 else:
-                    seeking.serve(desk, self._key, self._node.node, lambda: self._own_term)
+                    me, frontend = self._node.node, self._node.frontend_subnet
+                    seeking.serve(desk, self._key, me, lambda: self._own_term, frontend)
+
+    def _locate(self) -> None:
+        """Keep the pooler's file of addresses current."""
+        process.be_calm()
+        port, nodes = login_service.port_of(self._node), self._node.nodes
+        backend = {each.name: (each.address, port) for each in nodes if each.kind == "data"}
+        while True:
+            found = {name: seeking.locate(name, at, self._key) for name, at in backend.items()}
+            with contextlib.suppress(OSError):  # On a full disk, the pooler falls back to DNS.
+                addresses.record(found)
+            time.sleep(addresses.REFRESH_S)
 
     def _learn(self) -> None:
         """New roles, passwords and rights; the node's present certificate; new settings."""

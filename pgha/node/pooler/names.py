@@ -1,4 +1,4 @@
-"""PgBouncer's name server: it passes on what Docker's says, as an answer that nobody may keep.
+"""PgBouncer's name server: it gives the nodes' current addresses, in answers that are not cached.
 
 A node that starts again may get another address. PgBouncer asks through c-ares, which keeps an
 answer for Docker's ten minutes whatever `dns_max_ttl` is, and has no setting against that.
@@ -12,6 +12,8 @@ import socket
 import struct
 import threading
 from typing import NoReturn
+
+from pgha.node.pooler.addresses import resolve
 
 ADDRESS = "127.0.0.1", 5353
 RESOLV_CONF = f"nameserver {ADDRESS[0]}:{ADDRESS[1]}\n"
@@ -49,7 +51,7 @@ def answer(question: bytes) -> bytes:
     asked, flags, record = question[_HEAD : at + 5], _ANSWERED, b""
     if asked.endswith(_IPV4):
         try:
-            address = socket.inet_aton(socket.gethostbyname(".".join(labels)))
+            address = socket.inet_aton(resolve(".".join(labels)))
             record = _SAME_NAME + _IPV4 + struct.pack("!IH", 0, len(address)) + address
         except socket.gaierror:
             flags |= _NO_SUCH_NAME

@@ -14,11 +14,12 @@ import time
 from collections.abc import Callable
 from typing import NoReturn
 
+from pgha.node.pooler.addresses import own_address, resolve
 from pgha.node.postgres.transfer.wal_client import MAC_BYTES, NONCE_BYTES, mac
 
 # A question is repeated so often. An answer counts for as long as its random number is in use.
 AGAIN_S, NONCE_S = 0.025, 0.25
-_TERM_BYTES = 8
+_TERM_BYTES, _ADDRESS_BYTES = 8, 4
 
 
 def _question(key: str, host: str, nonce: bytes) -> bytes:
@@ -31,21 +32,49 @@ def _answer(key: str, question: bytes, term: int) -> bytes:
     return number + mac(key.encode(), b"I lead", question, number)
 
 
-def serve(desk: socket.socket, key: str, me: str, term: Callable[[], int | None]) -> NoReturn:
-    """Answer for ever. term: in which this node is the open primary; None: it is not."""
+def _where(key: str, host: str, nonce: bytes) -> bytes:
+    return nonce + mac(key.encode(), b"which address", nonce, host.encode())
+
+
+def _here(key: str, question: bytes, address: bytes) -> bytes:
+    return address + mac(key.encode(), b"my address", question, address)
+
+
+def locate(host: str, backend: tuple[str, int], key: str) -> str:
+    """Ask a node's agent for its address on the frontend network; "" if it does not answer."""
+    question = _where(key, host, secrets.token_bytes(NONCE_BYTES))
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as line:
+        line.settimeout(NONCE_S)
+        try:
+            line.sendto(question, backend)
+            answer = line.recv(_ADDRESS_BYTES + MAC_BYTES)
+        except OSError:
+            return ""
+    address = answer[:_ADDRESS_BYTES]
+    genuine = hmac.compare_digest(answer, _here(key, question, address))
+    return socket.inet_ntoa(address) if genuine else ""
+
+
+def serve(
+    desk: socket.socket, key: str, me: str, term: Callable[[], int | None], frontend: str = ""
+) -> NoReturn:
+    """Answer for ever. term: in which this node is the open primary; None: it is not.
+    frontend: that network's subnet."""
     while True:
         with contextlib.suppress(OSError):  # the pooler asks again
             question, asker = desk.recvfrom(NONCE_BYTES + MAC_BYTES)
             genuine = hmac.compare_digest(question, _question(key, me, question[:NONCE_BYTES]))
             if genuine and (leads_in := term()) is not None:
                 desk.sendto(_answer(key, question, leads_in), asker)
+            if frontend and hmac.compare_digest(question, _where(key, me, question[:NONCE_BYTES])):
+                desk.sendto(_here(key, question, socket.inet_aton(own_address(frontend))), asker)
 
 
 def ask(host: str, port: int, key: str) -> int | None:
     """Return the term in which `host` is the open primary; None if it has not said so within
     NONCE_S. Raises OSError if its name is unknown or there is no route."""
     question = _question(key, host, secrets.token_bytes(NONCE_BYTES))
-    address = socket.gethostbyname(host), port
+    address = resolve(host), port
     # Not connected: on a host with several addresses the answer may come from another one.
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as line:
         line.settimeout(AGAIN_S)

@@ -16,7 +16,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from pgha.node.errors import Failed
-from pgha.node.pooler import login_service, logins, pooler, seeking
+from pgha.node.pooler import addresses, login_service, logins, pooler, seeking
 from pgha.node.pooler.rationing import Rationing
 from pgha.node.talk import ask
 
@@ -127,8 +127,8 @@ class StandIn:
         port, key = pooler.KEY.read_text().split()
         for host in sorted(pooler.known_hosts(), key=lambda host: host != self._answered):
             try:
-                found = login_service.fetch((host, int(port)), key, pairs)
-            except Failed:
+                found = login_service.fetch((addresses.resolve(host), int(port)), key, pairs)
+            except (Failed, OSError):
                 continue
             self._answered = host
             return found
