@@ -38,12 +38,14 @@ _RELOAD = Command(("systemctl", "daemon-reload"))
 @dataclass(frozen=True)
 class Unit:
     """A unit as it is on its host. text: None where there is no file. enabled: by all that start
-    it. stale: systemd has not read the file as it is now (a call of ours was cut off)."""
+    it. stale: systemd has not read the file as it is now (a call of ours was cut off).
+    exempt: needrestart is told to leave it alone."""
 
     text: str | None = None
     enabled: bool = False
     active: bool = False
     stale: bool = False
+    exempt: bool = False
 
 
 @dataclass(frozen=True)
@@ -145,6 +147,10 @@ def _installation(provision: Provision, node: Node, facts: HostUnits) -> Step | 
     text = unit_text(node, cluster, facts.docker, stop_s)
     commands = list[Command]()
     unit = facts.unit(name)
+    if not unit.exempt:
+        # needrestart would stop the node after each update of the C library, on all hosts at once.
+        rule = f"$nrconf{{override_rc}}->{{qr(^\\Q{name}\\E$)}} = 0;\n1;\n"
+        commands.append(Command(("install", "-Dm", "0644", "/dev/stdin", _exemption(name)), rule))
     if unit.text != text:
         # A new file beside and renamed by install(1): systemd never reads half of one.
         place = f"{DIRECTORY}/{name}"
@@ -176,7 +182,13 @@ def _removal(node: Node, facts: HostUnits, cluster: str) -> Step | None:
         commands.append(_RELOAD)
     if unit.active:
         commands.append(Command(("systemctl", "stop", name)))
+    if unit.exempt:
+        commands.append(Command(("rm", _exemption(name))))
     return _step(f"Remove {name} from {facts.host}", node, commands, facts)
+
+
+def _exemption(unit: str) -> str:
+    return f"/etc/needrestart/conf.d/{unit}.conf"
 
 
 def _step(title: str, node: Node, commands: Sequence[Command], facts: HostUnits) -> Step | None:
@@ -269,7 +281,8 @@ def _look_at(host: Host, topology: Topology, name: str, password: Secret) -> Hos
         enabled = enabled and set(ask(*_WANTS, unit)[1].split()) >= _WANTED_BY
         active = booted and holds("systemctl", "--quiet", "is-active", unit)
         stale = booted and ask(*_STALE, unit)[1].strip() == "yes"
-        found.append((unit, Unit(text if status == 0 else None, enabled, active, stale)))
+        exempt = holds("test", "-s", _exemption(unit))
+        found.append((unit, Unit(text if status == 0 else None, enabled, active, stale, exempt)))
     return HostUnits(
         name,
         booted,

@@ -74,7 +74,7 @@ class Hosts:
         unit = f"pgha-{node.container}.service"
         for words in (
             ("systemctl", "disable", "--now", unit),
-            ("rm", "-f", f"/etc/systemd/system/{unit}"),
+            ("rm", "-f", f"/etc/systemd/system/{unit}", f"/etc/needrestart/conf.d/{unit}.conf"),
             ("systemctl", "daemon-reload"),
             ("docker", "rm", "-f", node.container),
             ("rm", "-rf", self.cluster.settings.volume_root),

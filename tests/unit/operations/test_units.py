@@ -87,6 +87,13 @@ ExecStart=/bin/sh -c '\
             sleep 5; \
         done; \
     done'
+# Docker tries to start the pooler once, which fails if its address or the Swarm comes late. Both
+# are there now. A pooler that is being replaced has another restart policy.
+ExecStartPost=-/bin/sh -c '\
+    docker=/usr/bin/docker; name=postgres-cluster-node-1-pooler; \
+    policy=$$($$docker container inspect -f "{{.HostConfig.RestartPolicy.Name}}" $$name 2>&1); \
+    [ "$$policy" = unless-stopped ] || exit 0; \
+    for i in 1 2 3; do timeout 25 $$docker container start $$name && exit 0; sleep 2; done; exit 1'
 # Of an engine that has died nothing is asked: docker.socket would have it wait for the next one,
 # which systemd starts only when this has ended.
 ExecStop=/bin/sh -c '! systemctl --quiet is-active docker.service \
@@ -107,7 +114,7 @@ def text(name: str = "node-1") -> str:
 
 
 def installed(name: str, **changed: object) -> Unit:
-    unit = Unit(text(name), enabled=True, active=True)
+    unit = Unit(text(name), enabled=True, active=True, exempt=True)
     return replace(unit, **changed)  # type: ignore[arg-type]
 
 
@@ -194,6 +201,7 @@ def test_systemd_finds_nothing_wrong_with_it(tmp_path: Path) -> None:
 
 def test_where_no_unit_is_all_of_it_is_done() -> None:
     assert commands(host(node_1=Unit())) == [
+        f"install -Dm 0644 /dev/stdin /etc/needrestart/conf.d/{NAME}.conf < stdin",
         f"install -m 0644 /dev/stdin /etc/systemd/system/{NAME} < stdin",
         "systemctl daemon-reload",
         f"systemctl reenable {NAME}",
@@ -237,6 +245,7 @@ def test_the_file_goes_before_the_unit_stops_so_that_its_container_goes_on() -> 
         f"rm /etc/systemd/system/{NAME}",
         "systemctl daemon-reload",
         f"systemctl stop {NAME}",
+        f"rm /etc/needrestart/conf.d/{NAME}.conf",
     ]
     # It may be enabled for one of them alone (a unit of an older text).
     half = host(node_0=Unit(), node_1=installed("node-1", enabled=False), node_2=Unit())
