@@ -50,9 +50,9 @@ class Changing:
         self._owner: object = self
         self._hosts_of_lock: tuple[Host, ...] = ()
 
-    def among(self, access: Access) -> Changing:
+    def among(self, access: Access, *, moves_members: bool = True) -> Changing:
         """The same with all nodes that there are, to make them those that the settings name."""
-        other = Changing(access, self._listener, self._by, moves_members=True)
+        other = Changing(access, self._listener, self._by, moves_members=moves_members)
         other._owner = self._owner
         return other
 

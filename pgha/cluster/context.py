@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import socket
 from collections.abc import Callable, Mapping
 from dataclasses import replace
@@ -10,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from pgha.cluster.changing import Changing
 from pgha.cluster.connections import Access
+from pgha.cluster.default_cluster import require_meant
 from pgha.cluster.env_source import Source
 from pgha.hosts.account import user_name
 from pgha.hosts.credentials import Ask
@@ -61,6 +63,15 @@ class Context:
         server = self.access.provision.server
         return Context(settings, source, server, self._listener, self._observer, self._ask, self.by)
 
+    def with_settings(self, settings: Settings) -> Context:
+        """Return this cluster with other settings. It shares our passwords and our lock, and its
+        connections are closed with ours."""
+        other = copy.copy(self)
+        other.settings, other.access = settings, self.access.with_settings(settings)
+        other.changing = self.changing.among(other.access, moves_members=False)
+        self.access.closing.callback(other.access.close)
+        return other
+
 
 def read_files(
     env: str | None, environ: Mapping[str, str], cwd: Path, tell: Callable[[str], None] | None
@@ -68,4 +79,6 @@ def read_files(
     """Read an env file, and PostgreSQL's own settings beside it. Raises Usage."""
     settings, overrides = loaded(env, environ, cwd, tell)
     source = replace(Source.of(env, environ=environ, cwd=cwd), environ=overrides)
+    if env is None and not environ.get("PGHA_ENV"):
+        require_meant(settings, source, tell)
     return settings, source, source.server(settings)

@@ -23,6 +23,7 @@ _LATER: Mapping[str, object] = {
     "notify": True,
     "monitor_port": 0,
     "monitor_publish": False,
+    "backup_s3_iam_role": False,
     "prefer": (),
     "never_primary": (),
 }
@@ -43,6 +44,7 @@ _ELSEWHERE = frozenset(
         *("compose_http_timeout", "machine_storage_path", "swarm_interface"),
         *("ssh_config", "ssh_known_hosts", "ssh_connect_timeout"),
         *(f"{birth.lower()}_ssh" for birth in BIRTHS),
+        *("swarm_firewall", "swarm_allow", "apt_source_key", "pgdg"),
         *("leaving_ssh", "secrets_command", "update_check"),
         *("postgres_locale", "postgres_locale_provider"),
         # What stands in that file counts.

@@ -32,8 +32,10 @@ def place(text: str) -> Place:
     """`s3://bucket/path` → its parts. Raises Unfit."""
     if text.startswith("s3://"):
         if found := _S3.fullmatch(text):
+            if re.search(r"\.\.|\.-|-\.|^[\d.]+\.\d+$", found[1]):
+                raise Unfit("a valid bucket name")
             return Place("s3", found[2], found[1])
-        raise Unfit("s3://BUCKET/PATH")
+        raise Unfit("s3://BUCKET/PATH (BUCKET: 3 to 63 lower-case letters, digits or '-')")
     if text.startswith("sftp://"):
         if found := _SFTP.fullmatch(text):
             return Place("sftp", found[4], found[2], found[1], kinds.PORT.read(found[3] or "22"))

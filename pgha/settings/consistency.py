@@ -13,6 +13,7 @@ from pgha.settings import backups
 from pgha.settings.kinds import nested
 from pgha.settings.topology import ANYWHERE, PORTS_APART, Outside, outsides
 from pgha.settings.variables import (
+    UNOWNED_IMAGE,
     LocaleProvider,
     Mode,
     Settings,
@@ -232,8 +233,11 @@ def _backups(settings: Settings) -> Iterator[Clash]:
     if not settings.backup_repo:
         return
     found = backups.place(settings.backup_repo)
+    if found.scheme == "s3":
+        yield from _of_s3(settings, found.host)
+    keys = () if settings.backup_s3_iam_role else ("BACKUP_S3_KEY", "BACKUP_S3_SECRET")
     wanted = {
-        "s3": ("BACKUP_KEY", "BACKUP_S3_ENDPOINT", "BACKUP_S3_KEY", "BACKUP_S3_SECRET"),
+        "s3": ("BACKUP_KEY", "BACKUP_S3_ENDPOINT", *keys),
         "sftp": ("BACKUP_KEY", "BACKUP_SFTP_FINGERPRINT"),
     }
     for name in wanted.get(found.scheme, ()):
@@ -248,3 +252,14 @@ def _backups(settings: Settings) -> Iterator[Clash]:
                     ("BACKUP_REPO", name),
                     "two different directories, neither inside the other, were expected",
                 )
+
+
+def _of_s3(settings: Settings, bucket: str) -> Iterator[Clash]:
+    if settings.backup_s3_iam_role and settings.backup_s3_key:
+        yield Clash(("BACKUP_S3_KEY", "BACKUP_S3_IAM_ROLE"), "set only one of them")
+    # pgBackRest accepts a dot from 2.58 on. Debian 13 has 2.55; other images may have any version.
+    pulled = settings.docker_hub_image and settings.docker_hub_image_name != UNOWNED_IMAGE
+    own_source = pulled or settings.base_image or settings.apt_source
+    debian_13 = not own_source and (settings.pgdg or settings.postgres_version == 17)
+    if "." in bucket and settings.backup_s3_verify and debian_13:
+        yield Clash(("BACKUP_REPO",), "pgBackRest needs a bucket without a dot in its name")

@@ -5,11 +5,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
+from ipaddress import IPv4Address, IPv4Network
 
 from pgha.settings.envfile import Assignment, Doubt, TooMuch, Undefined, interpolate, shown
 from pgha.settings.kinds import Unfit
 from pgha.settings.mistakes import PRINTED, Given
-from pgha.settings.variables import BY_NAME, VARIABLES, Variable
+from pgha.settings.variables import BIRTHS, BY_NAME, VARIABLES, Variable
+
+_SUBNET = "POSTGRES_BACKEND_SUBNET"
 
 
 class Overrides(Mapping[str, str]):
@@ -87,7 +90,25 @@ def given_by(
         if variable.name not in given:
             text = default_of(variable, root)
             given[variable.name] = Given(text, text, None)
-    return given, unclear
+    return given | _addresses(given), unclear
+
+
+def _addresses(given: Mapping[str, Given]) -> dict[str, Given]:
+    """Return the addresses that follow from the subnet. Those of unused nodes stay as they are,
+    since they count in the fingerprints of existing clusters."""
+    subnet, _ = value_of(BY_NAME[_SUBNET], given[_SUBNET].value)
+    if not isinstance(subnet, IPv4Network):
+        return {}
+    unset = (b for b in BIRTHS if given[f"{b}_NODE"].value and given[f"{b}_IP"].line is None)
+    found = {f"{birth}_IP": str(default_address(birth, subnet)) for birth in unset}
+    return {name: Given(text, text, None) for name, text in found.items()}
+
+
+def default_address(birth: str, subnet: IPv4Network) -> IPv4Address:
+    """Move a node's default address into a subnet: MASTER has 10.48.2.11 in 10.48.2.0/24."""
+    default = IPv4Address(BY_NAME[f"{birth}_IP"].default)
+    number = default.packed[-1]
+    return default if default in subnet or number >= subnet.num_addresses - 1 else subnet[number]
 
 
 def overridden(assignments: tuple[Assignment, ...], environ: Mapping[str, str]) -> tuple[str, ...]:

@@ -208,6 +208,10 @@ KNOWN_AS = Kind(
     "names or IPv4 addresses such as db.example.com with ',' between them, or an empty value",
     _several(_known_as),
 )
+NETWORKS = Kind(
+    "IPv4 addresses or networks such as 203.0.113.7 with ',' between them, or an empty value",
+    lambda text: tuple(map(IPv4Network, text.replace(",", " ").split())),
+)
 SUBNET = Kind("an IPv4 subnet such as 10.0.0.0/24", _subnet)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
+from pgha.settings.giving import default_address
 from pgha.settings.topology import Node
 from pgha.settings.variables import BIRTHS, Settings, births
 
@@ -13,9 +14,14 @@ def with_leaving(settings: Settings, nodes: Iterable[Node]) -> Settings:
     """Add to LEAVING_SSH what these nodes left behind in the file: if only STANDBY_2_NODE's line
     was removed, STANDBY_2_SSH still leads to the node that has STANDBY_2_IP."""
     unused = (birth.lower() for birth in BIRTHS if birth not in births(settings))
-    ways = {str(getattr(settings, f"{b}_ip")): getattr(settings, f"{b}_ssh") for b in unused}
+    ways = {_address(settings, b): getattr(settings, f"{b}_ssh") for b in unused}
     found = ((node.name, ways[node.address]) for node in nodes if ways.get(node.address))
     return replace(settings, leaving_ssh=(*found, *settings.leaving_ssh))
+
+
+def _address(settings: Settings, birth: str) -> str:
+    address, subnet = getattr(settings, f"{birth}_ip"), settings.postgres_backend_subnet
+    return str(address if address in subnet else default_address(birth.upper(), subnet))
 
 
 def not_by_name(settings: Settings) -> bool:

@@ -35,6 +35,17 @@ class Taken:
     subnets: Collection[IPv4Network] = ()
 
 
+@dataclass(frozen=True)
+class Place:
+    """What depends on the hosts. parent: of VOLUME_ROOT. pulls_base: they cannot build a base."""
+
+    parent: str = "/data/docker"
+    pulls_base: bool = False
+
+
+AS_ROOT = Place()
+
+
 def read_hosts(words: Sequence[str]) -> tuple[Destination, ...]:
     """Read the hosts of the command line. Raises Usage."""
     if len(words) == 1:
@@ -47,7 +58,7 @@ def read_hosts(words: Sequence[str]) -> tuple[Destination, ...]:
             f"{len(words)} hosts are too many: a cluster has six nodes with data and a witness "
             "at most."
         )
-    hosts = tuple(_host(word, number) for number, word in enumerate(words, 1))
+    hosts = tuple(read_host(word, number) for number, word in enumerate(words, 1))
     servers = [(host.server[0], host.port or 22) for host in hosts]
     for index, host in enumerate(hosts):
         if servers[index] in servers[:index]:
@@ -55,7 +66,8 @@ def read_hosts(words: Sequence[str]) -> tuple[Destination, ...]:
     return hosts
 
 
-def _host(word: str, number: int) -> Destination:
+def read_host(word: str, number: int) -> Destination:
+    """number: its place on the command line. Raises Usage."""
     try:
         return parse_destination(word)
     except ValueError:
@@ -81,17 +93,17 @@ def remarks(count: int) -> Iterator[str]:
         yield f"{count} nodes survive no more failures than {count - 1}: prefer an odd number."
 
 
-def values(stem: str, hosts: Sequence[Destination], taken: Taken, chance: Random) -> dict[str, str]:
+def values(
+    stem: str, hosts: Sequence[Destination], taken: Taken, chance: Random, place: Place = AS_ROOT
+) -> dict[str, str]:
     """Return the file's variables, in their order. Raises Refused if no subnets are free.
 
     stem: what the cluster's name begins with. chance: passwords come from it too.
     """
-    cluster, root = _name(stem, taken, chance)
+    cluster, root = _name(stem, taken, chance, place.parent)
     backend, frontend = _subnets(hosts, taken, chance)
     count = len(hosts) or 3
     births = BIRTHS[:2] if count == 2 else (*BIRTHS[: count - 1], "WITNESS")
-    # The same last numbers as by default, which leaves room for nodes that come later.
-    ends = {birth: int(BY_NAME[f"{birth}_IP"].default.rpartition(".")[2]) for birth in births}
     return {
         "MODE": "ha" if hosts else "single",
         "COMPOSE_PROJECT_NAME": cluster,
@@ -100,16 +112,16 @@ def values(stem: str, hosts: Sequence[Destination], taken: Taken, chance: Random
         "VOLUME_ROOT": root,
         "POSTGRES_BACKEND_SUBNET": str(backend),
         "POSTGRES_FRONTEND_SUBNET": str(frontend),
-        **{f"{birth}_IP": str(backend[end]) for birth, end in ends.items()},
         "POOLER_PORT": "6432",
         "MONITOR_PORT": "9630",
         "DOCKER_HUB_IMAGE": "false",
-        **({"IMAGE_DISTRIBUTION": "ssh"} if hosts else {}),
+        **({"IMAGE_DISTRIBUTION": "ssh", "SWARM_FIREWALL": "on"} if hosts else {}),
+        **({"BASE_IMAGE": "debian:trixie"} if place.pulls_base else {}),
         "ALLOW": "0.0.0.0/0",
     }
 
 
-def _name(stem: str, taken: Taken, chance: Random) -> tuple[str, str]:
+def _name(stem: str, taken: Taken, chance: Random, parent: str) -> tuple[str, str]:
     """Return a name such as `shop-prod-3f9a`, and its directory.
 
     It ends by chance: nobody here knows which other projects use the same hosts.
@@ -117,7 +129,7 @@ def _name(stem: str, taken: Taken, chance: Random) -> tuple[str, str]:
     plain = re.sub(r"[^a-z0-9]+", "-", stem.lower())[-28:].strip("-")
     while True:
         name = f"{plain}-{chance.randbytes(2).hex()}"
-        root = f"/data/docker/{name}"
+        root = f"{parent}/{name}"
         used = any(f"{each}/".startswith(f"{root}/") for each in taken.directories)
         if name not in taken.names and not used:
             return name, root
@@ -141,7 +153,7 @@ def _nodes(births: Sequence[str], hosts: Sequence[Destination]) -> Iterator[tupl
     names = [host.host.casefold() for host in hosts]
     for index, (birth, host) in enumerate(zip(births, hosts, strict=True)):
         name = host.host
-        if not _may_be_a_node(name) or names.count(name.casefold()) > 1:
+        if not may_be_a_node(name) or names.count(name.casefold()) > 1:
             name = f"node-{index}"
             while name in names:
                 name += "x"
@@ -150,7 +162,7 @@ def _nodes(births: Sequence[str], hosts: Sequence[Destination]) -> Iterator[tupl
             yield f"{birth}_SSH", str(host)
 
 
-def _may_be_a_node(name: str) -> bool:
+def may_be_a_node(name: str) -> bool:
     try:
         return HOST_NAME.read(name).casefold() not in (_ALIAS, f"{_ALIAS}-pooler")
     except Unfit:

@@ -175,7 +175,10 @@ class Settings:
         kinds.SUBNET, "10.0.1.0/24", "The network that applications join."
     )
     master_ip: IPv4Address = variable(
-        kinds.ADDRESS, "10.0.0.11", "MASTER_NODE's address on the backend network."
+        kinds.ADDRESS,
+        "10.0.0.11",
+        "MASTER_NODE's address on the backend network. The defaults of all"
+        " these addresses move with POSTGRES_BACKEND_SUBNET.",
     )
     standby_ip: IPv4Address = variable(
         kinds.ADDRESS, "10.0.0.12", "STANDBY_NODE's address on the backend network."
@@ -187,8 +190,8 @@ class Settings:
     tls: Tls = variable(
         kinds.choice(Tls),
         "on",
-        "on: PostgreSQL and Pgpool-II offer TLS, and clients choose. required: every client must "
-        "use TLS, and replication does too. off: no TLS.",
+        "on: nodes use TLS between themselves, and clients choose. required: every client must use"
+        " it too. off: no TLS.",
     )
     tls_names: tuple[str, ...] = variable(
         kinds.KNOWN_AS,
@@ -231,8 +234,20 @@ class Settings:
         kinds.INTERFACE,
         "",
         "The network over which the hosts reach one another: an interface's name that is the same"
-        " on every host, or a subnet. Empty: each host has one address only. Not used in single"
-        " mode.",
+        " on every host, or a subnet. Empty: the private network that they share, else their"
+        " public addresses. Not used in single mode.",
+    )
+    swarm_firewall: bool = variable(
+        kinds.ON_OFF,
+        "off",
+        "on: an nftables table on each host closes Swarm's ports, except on its private network or"
+        " to its members. It needs root. Not used in single mode.",
+    )
+    swarm_allow: tuple[IPv4Network, ...] = variable(
+        kinds.NETWORKS,
+        "",
+        "With SWARM_FIREWALL: more addresses that may reach Swarm's ports, such as a host that is"
+        " about to join over a public network.",
     )
 
     synchronous_mode: SynchronousMode = variable(
@@ -381,6 +396,12 @@ class Settings:
     backup_s3_secret: Secret = variable(
         kinds.MAYBE_PASSWORD, "", "With s3://: the secret access key."
     )
+    backup_s3_iam_role: bool = variable(
+        kinds.ON_OFF,
+        "off",
+        "With s3://: use the EC2 instance's IAM role instead of an access key. Containers need a"
+        " metadata hop limit of 2 for that.",
+    )
     backup_s3_verify: bool = variable(
         kinds.ON_OFF,
         "on",
@@ -390,7 +411,7 @@ class Settings:
     backup_sftp_fingerprint: str = variable(
         backups.MAYBE_FINGERPRINT,
         "",
-        "With sftp://: the fingerprint of the server's host key, as `ssh-keygen -l` prints it.",
+        "With sftp://: the fingerprint of any host key of the server, as `ssh` shows it.",
     )
 
     notify_url: Secret = variable(
@@ -466,6 +487,17 @@ class Settings:
         "",
         "One more source of packages, as a line of sources.list: for a PostgreSQL version that the"
         " base does not have.",
+    )
+    apt_source_key: str = variable(
+        kinds.MAYBE_FILE,
+        "",
+        "A file on this machine with the OpenPGP key that signs APT_SOURCE, armored or binary.",
+    )
+    pgdg: bool = variable(
+        kinds.ON_OFF,
+        "off",
+        "on: install PostgreSQL from apt.postgresql.org, on stable Debian. off: from Debian, which"
+        " has PostgreSQL 18 only in testing.",
     )
     pgpool_suite: str = variable(
         kinds.pattern(r"[a-z]*", "auto, a Debian suite such as forky, or an empty value"),

@@ -2,19 +2,55 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from dataclasses import replace
+
 from pgha.checks.survey import survey_networks
 from pgha.cluster.context import Context
 from pgha.cluster.procedures.recovery import site_of_unread
+from pgha.hosts.engine import image_of
 from pgha.operations import startstop
 from pgha.operations.execute import Outcome
 from pgha.operations.networks import cut_loose, lost_networks
 from pgha.operations.plan import Plan
 from pgha.operations.recovery.replace import lost_nodes
+from pgha.provision.applied import Applied, as_applied, read_applied
+from pgha.provision.fingerprint import fingerprint
 from pgha.status.state import NOT_RUNNING, ClusterState
+
+_UNAPPLIED = "The cluster runs with its earlier settings. To use the edited ones: inv apply"
 
 
 def start(context: Context, *, dry_run: bool) -> Outcome:
-    """Start what does not run. The hosts are surveyed only if a container is among that."""
+    """Start what is not running, with the settings that were last applied."""
+    access, settings = context.access, context.settings
+    access.admit()
+    found, provision = read_applied(access.reach, access.provision), access.provision
+    current = ("", fingerprint(settings, provision.server.text))
+    # A node that has the file's settings belongs to an `apply` that is to be finished.
+    if not found or any(each.node.get("settings", "") in current for each in found.values()):
+        return _start(_with_applied_image(context, found), dry_run)
+    earlier = context.with_settings(as_applied(settings, found))
+    outcome = _start(_with_applied_image(earlier, found), dry_run)
+    return replace(outcome, plan=replace(outcome.plan, notes=(*outcome.plan.notes, _UNAPPLIED)))
+
+
+def _with_applied_image(context: Context, found: Mapping[str, Applied]) -> Context:
+    """After an edit of EXTRA_PACKAGES, for example, the file names an image that is not built."""
+    access = context.access
+    for name, applied in found.items():
+        image = applied.node.get("image") or access.provision.image
+        if image != access.provision.image and not image_of(
+            access.reach.host(name), access.provision.image
+        ):
+            other = context.with_settings(context.settings)
+            other.access.provision = replace(other.access.provision, image=image)
+            return other
+    return context
+
+
+def _start(context: Context, dry_run: bool) -> Outcome:
+    """The hosts are surveyed only if a container is to be started."""
     reach, provision = context.access.reach, context.located()
 
     def operation(state: ClusterState) -> Plan:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 import re
+import shutil
+import sys
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from ipaddress import IPv4Network
@@ -68,7 +70,8 @@ def new(name: str, hosts: Sequence[str], root: Path | None, *, dry_run: bool) ->
         secret = not there.secrets_command
     else:
         taken, unasked = _taken(root, here=not wanted)
-        values = new_file.values(f"{root.name}-{name}", wanted, taken, SystemRandom())
+        place = new_file.AS_ROOT if wanted else _this_machine()
+        values = new_file.values(f"{root.name}-{name}", wanted, taken, SystemRandom(), place)
         files[path], masked = new_file.text(values), new_file.text(values, masked=True)
         cluster, secret = values["COMPOSE_PROJECT_NAME"], True
         notes = [*new_file.remarks(len(wanted)), *unasked]
@@ -77,6 +80,16 @@ def new(name: str, hosts: Sequence[str], root: Path | None, *, dry_run: bool) ->
     for file in () if dry_run else missing:
         add(file, files[file], private=file == path)
     return NewFiles(path, cluster, missing, masked, tuple(notes))
+
+
+def _this_machine() -> new_file.Place:
+    """Rootless Docker and Docker Desktop can mount only the user's own directories."""
+    if os.geteuid() == 0 and sys.platform == "linux":
+        return new_file.AS_ROOT
+    data = os.environ.get("XDG_DATA_HOME") or os.path.expanduser("~/.local/share")
+    return new_file.Place(
+        f"{os.path.abspath(data)}/pgha", pulls_base=not shutil.which("mmdebstrap")
+    )
 
 
 def _settings_in(path: Path) -> Settings:

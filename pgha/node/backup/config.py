@@ -30,15 +30,15 @@ def s3(
     bucket: str, endpoint: str, region: str, key: Secret, secret: Secret, *, verify: bool
 ) -> dict[str, Secret | str]:
     """What S3-compatible storage needs. The bucket is a part of the path, not of the host's name:
-    few others than Amazon have a name for each bucket."""
+    few others than Amazon have a name for each bucket. Without a key, the host's IAM role is used.
+    """
     host, _, port = endpoint.partition(":")
     return {
         "s3-bucket": bucket,
         "s3-endpoint": host,
         "storage-port": port or "443",
         "s3-region": region,
-        "s3-key": key,
-        "s3-key-secret": secret,
+        **({"s3-key": key, "s3-key-secret": secret} if key else {"s3-key-type": "auto"}),
         "s3-uri-style": "path",
         **({} if verify else {"storage-verify-tls": "n"}),
     }

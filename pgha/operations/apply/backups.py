@@ -7,6 +7,7 @@ from collections.abc import Iterator
 _SHOWN = {
     "retention-full": "BACKUP_KEEP",
     "s3-endpoint": "BACKUP_S3_ENDPOINT",
+    "s3-key-type": "BACKUP_S3_IAM_ROLE",
     "s3-region": "BACKUP_S3_REGION",
 }
 _HIDDEN = {

@@ -619,7 +619,7 @@ def test_all_mistakes_are_said_at_once_in_the_order_of_the_file() -> None:
 
 
 def test_a_wrong_subnet_is_said_once_for_each_address_that_is_not_in_it() -> None:
-    error = refusal("POSTGRES_BACKEND_SUBNET=10.5.0.0/24\n")
+    error = refusal("POSTGRES_BACKEND_SUBNET=10.5.0.0/29\n")
     assert [each.split(" ")[1] for each in error.details] == [
         "MASTER_IP=10.0.0.11",
         "STANDBY_IP=10.0.0.12",

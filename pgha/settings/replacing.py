@@ -1,0 +1,77 @@
+"""What `replace` changes in the env file, and what it leaves to the operator. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from itertools import count
+
+from pgha.errors import Usage
+from pgha.settings.destination import Destination
+from pgha.settings.giving import default_address
+from pgha.settings.new_file import may_be_a_node
+from pgha.settings.topology import Node, topology
+from pgha.settings.variables import BIRTHS, Settings, births, destinations
+
+
+def node_at(settings: Settings, host: Destination) -> str:
+    """Return the node that has this name or this host; "" if there is none."""
+    ways, server = destinations(settings), replace(host, port=host.port or 22).server
+    for name in topology(settings).names:
+        if str(host) == name or replace(ways[name], port=ways[name].port or 22).server == server:
+            return name
+    return ""
+
+
+def new_name(settings: Settings, host: Destination) -> str:
+    """A node has its host's name if it can; else the next `node-N`."""
+    taken = {name.casefold() for name in destinations(settings)}
+    if may_be_a_node(host.host) and host.host.casefold() not in taken:
+        return host.host
+    numbers = (int(n) for name in taken if (n := name.removeprefix("node-")).isdecimal())
+    return f"node-{max(len(taken) - 1, 0, *numbers) + 1}"
+
+
+def edits(settings: Settings, old: str, host: Destination) -> dict[str, str]:
+    """Return the variables that put `host` in the place of the node `old`. Raises Usage."""
+    if other := node_at(settings, host):
+        raise Usage(f"{host} is already the host of {other}. Name a host outside the cluster.")
+    birth = births(settings)[topology(settings).names.index(old)]
+    name, way = new_name(settings, host), destinations(settings)[old]
+    found = {f"{birth}_NODE": name, **_other_address(settings, birth)}
+    if host != Destination(name) or way != Destination(old):
+        found[f"{birth}_SSH"] = str(host)
+    for variable, names in (("PREFER", settings.prefer), ("NEVER_PRIMARY", settings.never_primary)):
+        if old in names:
+            found[variable] = ",".join(name if each == old else each for each in names)
+    return found | leaving({**dict(settings.leaving_ssh), old: way})
+
+
+def leaving(ways: Mapping[str, Destination]) -> dict[str, str]:
+    return {"LEAVING_SSH": ",".join(f"{name}={way}" for name, way in ways.items())}
+
+
+def _other_address(settings: Settings, birth: str) -> dict[str, str]:
+    """With an address of its own, the new node can join before the old one leaves, and an old one
+    that comes back takes no traffic. Docker hands out the subnet's upper half itself. If there is
+    no room, or the cluster is at its largest, the old node leaves first."""
+    subnet = settings.postgres_backend_subnet
+    used = [getattr(settings, f"{each.lower()}_ip") for each in births(settings)]
+    reserved = {default_address(each, subnet) for each in BIRTHS}
+    address = next(max(used) + n for n in count(1) if max(used) + n not in reserved)
+    has_room = address < subnet[subnet.num_addresses // 2] and len(used) < len(BIRTHS)
+    return {f"{birth}_IP": str(address)} if has_room else {}
+
+
+def left_to_do(settings: Settings, old: str, new: Node) -> Iterator[str]:
+    """Say which URLs, DNS records and files outside the cluster still name the old host."""
+    yield (
+        f"Update every URL that lists {old} or its address; inv dsn prints the new host list. URLs "
+        f"with the single name {settings.public_name or settings.pgpool_alias} stay valid."
+    )
+    if new.outside and settings.public_name:
+        yield f"In DNS, point {old}'s A record of {settings.public_name} to {new.public_host}."
+    if settings.monitor_publish and new.carries_data:
+        yield "Write each proxy's files again, and restart it: inv proxy --write DIR"
+    if settings.monitor_port:
+        yield f"If Prometheus scrapes {old}, point it to {new.name}."
