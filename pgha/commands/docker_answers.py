@@ -22,6 +22,7 @@ from pgha.commands.documents import (
     text_of,
     texts_of,
 )
+from pgha.commands.swarm import ETHERNET_MTU, MTU_OPTION
 from pgha.commands.swarm_answers import NO_SWARM, SwarmInfo, read_swarm
 
 SSH_PORT = "22/tcp"
@@ -93,17 +94,25 @@ class NetworkInfo:
     members: tuple[str, ...]
     attachable: bool = False
     encrypted: bool = False
+    mtu: int = ETHERNET_MTU
 
 
 @dataclass(frozen=True)
 class ImageInfo:
-    """What `image inspect` says. created: RFC 3339."""
+    """What `image inspect` says. created: RFC 3339. layers: their digests."""
 
     id: str
     tags: tuple[str, ...]
     labels: Mapping[str, str]
     size_bytes: int
     created: str = field(default="", compare=False)
+    layers: tuple[str, ...] = field(default=(), compare=False)
+
+    @property
+    def content(self) -> str:
+        """What is equal for the same image on any host. Its id is not: the containerd image store
+        and the classic one compute that differently."""
+        return repr((self.layers, sorted(self.labels.items()))) if self.layers else self.id
 
 
 @dataclass(frozen=True)
@@ -128,6 +137,7 @@ class EngineInfo:
     live_restore: bool = False
     insecure: tuple[str, ...] = ()
     firewall: str = ""
+    rootless: bool = False
 
     @property
     def too_old(self) -> str:
@@ -184,10 +194,15 @@ def parse_networks(text: str) -> dict[str, NetworkInfo]:
             attachable=flag(document, "Attachable"),
             # The option counts by being there; Docker's manual writes it without a value.
             encrypted=table(document, "Options").get("encrypted", "false") != "false",
+            mtu=_mtu(text_of(table(document, "Options"), MTU_OPTION)),
         )
         for document in documents(text)
     )
     return {network.name: network for network in networks}
+
+
+def _mtu(option: str) -> int:
+    return int(option) if option.isdecimal() else ETHERNET_MTU
 
 
 def parse_images(text: str) -> tuple[ImageInfo, ...]:
@@ -199,9 +214,16 @@ def parse_images(text: str) -> tuple[ImageInfo, ...]:
             labels=texts_of(table(document, "Config"), "Labels"),
             size_bytes=number(document, "Size"),
             created=text_of(document, "Created"),
+            layers=tuple(map(str, items(table(document, "RootFS"), "Layers"))),
         )
         for document in documents(text)
     )
+
+
+def common_ids(images: Mapping[str, ImageInfo]) -> dict[str, str]:
+    """Return each image's id; images of equal content all get the first one's."""
+    first = dict[str, str]()
+    return {key: first.setdefault(image.content, image.id) for key, image in images.items()}
 
 
 def parse_info(text: str) -> EngineInfo | None:
@@ -223,6 +245,7 @@ def parse_info(text: str) -> EngineInfo | None:
         live_restore=flag(document, "LiveRestoreEnabled"),
         insecure=_insecure(table(document, "RegistryConfig")),
         firewall=text_of(table(document, "FirewallBackend"), "Driver"),
+        rootless="name=rootless" in items(document, "SecurityOptions"),
     )
 
 

@@ -6,6 +6,7 @@ import platform
 import re
 import shutil
 import tempfile
+import threading
 from collections import deque
 from collections.abc import Callable
 from functools import partial
@@ -18,8 +19,9 @@ from pgha.hosts.host import Host
 from pgha.hosts.relay import Moved, Silence, relay
 from pgha.hosts.root import Root, root_on
 from pgha.limits import DOCKER_S
+from pgha.provision.templating import text_of
 from pgha.settings.topology import LOCAL_HOST
-from pgha.waiting import Patience
+from pgha.waiting import Deadline, Patience
 
 # Suites whose Release files expire: a mirror's copy may be older than that.
 TESTING = {"forky"}
@@ -29,6 +31,8 @@ _LINUX = {"amd64": "x86_64", "arm64": "aarch64", "armhf": "armv7l"}
 
 # Packages come over a network that we know nothing of.
 BASE_S = 1800.0
+# A single step can take minutes.
+PROGRESS_S = 20.0
 
 Report = Callable[[str], None]
 
@@ -44,7 +48,7 @@ def require_our_kind(host: str, architecture: str, suite: str) -> None:
     raise Refused(
         f"{host} is {theirs} and this machine is {ours}: a base that is made here does not run "
         f"there. Name an image of Debian 13 or later in BASE_IMAGE, which {host} can pull.",
-        next=f"BASE_IMAGE=debian:{suite} inv build",
+        next=f"add BASE_IMAGE=debian:{suite} to the env file, then inv build",
     )
 
 
@@ -63,15 +67,19 @@ def base_maker(host: Host, sudo: Secret) -> Root | None:
 
 # /var/tmp, since /tmp may be small, or forbid programs. Only a whole archive is imported.
 _THERE = (
-    "set -e; name=$1; shift; export TMPDIR=/var/tmp; tar=$(mktemp); trap 'rm -f \"$tar\"' EXIT; "
-    'trap "exit 1" HUP INT PIPE TERM; "$@" > "$tar"; docker image import "$tar" "$name"'
+    "set -e; name=$1; program=$2; shift 2; export TMPDIR=/var/tmp; work=$(mktemp -d); "
+    'trap \'rm -rf "$work"\' EXIT; trap "exit 1" HUP INT PIPE TERM; '
+    'cat > "$work/debian.asc"; chmod -R a+rX "$work"; '
+    '"$program" "--keyring=$work" "$@" > "$work/tar"; docker image import "$work/tar" "$name"'
 )
+# Debian's public archive keys. Those of Ubuntu 22.04 are too old to verify Debian 13.
+KEYS = "debian-archive-keys.asc"
 
 
 def base_there_command(root: Root, name: str, suite: str, *, any_age: bool = False) -> Command:
     """Return the command with which a host makes the base, and gives it to its engine."""
     making = mmdebstrap_command(suite, "-", any_age=any_age).words
-    return root.of(Command(("sh", "-c", _THERE, "base", name, *making)))
+    return root.of(Command(("sh", "-c", _THERE, "base", name, *making), text_of(KEYS)))
 
 
 def make_base_there(host: Host, root: Root, name: str, suite: str, report: Report) -> None:
@@ -80,7 +88,6 @@ def make_base_there(host: Host, root: Root, name: str, suite: str, report: Repor
     try:
         _mmdebstrap(host, suite, partial(base_there_command, root, name, suite), report)
     except Failed as failure:
-        # An old distribution does not know the keys with which that suite is signed.
         failure.details += (f"BASE_IMAGE=debian:{suite} in the env file pulls a base instead.",)
         raise
 
@@ -110,7 +117,12 @@ def make_base(
     with tempfile.TemporaryDirectory(prefix="pgha-base-") as place:
         archive = f"{place}/base.tar"
         if tool == "mmdebstrap":
-            _mmdebstrap(local, suite, partial(mmdebstrap_command, suite, archive), report)
+            # apt reads the keys as an unprivileged user.
+            (keys := Path(place, KEYS)).write_text(text_of(KEYS))
+            keys.chmod(0o644)
+            keys.parent.chmod(0o755)
+            making = partial(mmdebstrap_command, suite, archive, keys=place)
+            _mmdebstrap(local, suite, making, report)
         else:
             what = _failure(suite)
             for command in _debootstrap_commands(suite, f"{place}/root", archive):
@@ -142,18 +154,27 @@ def _failure(suite: str) -> str:
     return f"A base of Debian {suite} could not be made"
 
 
-def mmdebstrap_command(suite: str, archive: str, *, any_age: bool = False) -> Command:
-    """Without a mirror's name mmdebstrap writes the suite's own, with updates and security."""
+def mmdebstrap_command(
+    suite: str, archive: str, *, any_age: bool = False, keys: str = ""
+) -> Command:
+    """keys: a directory with KEYS. The sources are spelled out: an old mmdebstrap would insist on
+    the host's keyring, and not know that the suite has security updates."""
+    sources = (
+        f"deb http://deb.debian.org/debian {suite} main",
+        f"deb http://deb.debian.org/debian {suite}-updates main",
+        f"deb http://security.debian.org/debian-security {suite}-security main",
+    )[: 1 if suite in TESTING else None]
     options = [
         "--dpkgopt=path-exclude=/usr/share/man/*",
         "--dpkgopt=path-exclude=/usr/share/locale/*",
         "--dpkgopt=path-exclude=/usr/share/doc/*",
         "--dpkgopt=path-include=/usr/share/doc/*/copyright",
+        *[f"--keyring={keys}"] * bool(keys),
     ]
     if any_age:
         # It stays in the base (apt.conf.d), for the apt runs of the build.
         options.append('--aptopt=Acquire::Check-Valid-Until "false"')
-    return Command(("mmdebstrap", "--variant=apt", *options, suite, archive))
+    return Command(("mmdebstrap", "--variant=apt", *options, suite, archive, *sources))
 
 
 def _debootstrap_commands(suite: str, root: str, archive: str) -> tuple[Command, ...]:
@@ -194,12 +215,21 @@ def run_watched(
         elif notice := _NOTICE.match(line):
             report(notice[1])
 
+    def show_progress() -> None:
+        while not ended.wait(PROGRESS_S):
+            doing = next((f": {line.strip()[:50]}" for line in reversed(list(last)) if line), "")
+            report(f"  still running after {clock.spent_s:.0f} s{doing}")
+
+    ended, clock = threading.Event(), Deadline(0)
+    threading.Thread(target=show_progress, daemon=True).start()
     try:
         host.run(command, timeout_s=timeout_s, on_line=on_line)
     except CommandFailed as failure:
         lines = tuple(line for line in last if line)
         details = lines + tuple(line for line in tail(failure.stderr) if line not in lines)
         raise Failed(f"{failed} on {host.name}.", details=details) from failure
+    finally:
+        ended.set()
 
 
 def tail(text: str, lines: int = 5) -> tuple[str, ...]:

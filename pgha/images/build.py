@@ -11,7 +11,7 @@ from typing import Protocol
 
 from pgha.commands import docker
 from pgha.commands.base import Command, Secret
-from pgha.commands.docker_answers import EngineInfo, ImageInfo
+from pgha.commands.docker_answers import EngineInfo, ImageInfo, common_ids
 from pgha.errors import Failed, PghaError, Refused
 from pgha.hosts.engine import engine_of, image_of
 from pgha.hosts.host import Host
@@ -19,7 +19,7 @@ from pgha.hosts.relay import relay
 from pgha.hosts.root import NO_PASSWORD, Root
 from pgha.images import on_host as image
 from pgha.images.base import base_maker, require_our_kind, run_watched
-from pgha.images.inputs import base_name, base_suite, is_pulled
+from pgha.images.inputs import about_testing, base_name, base_suite, is_pulled
 from pgha.images.on_host import build_commands, build_inputs, image_name, node_files
 from pgha.images.plan import (
     Delivery,
@@ -56,17 +56,21 @@ def build(
     dry_run: bool,
     *,
     fresh: bool = False,
+    keep: bool = False,
     sudo: Secret = NO_PASSWORD,
 ) -> Outcome:
     """See to it that every host has the same image; nothing is sent to those that have it.
 
     fresh: it is made anew from the newest packages. sudo: its password, to make a base.
+    keep: copy the image that a host has, even if this version of pgha would build another.
 
     Raises Refused where nothing can be done, Failed where a host is without it in the end.
     """
     begun = time.monotonic()
     seen = look_at_images(reach, settings, topology)
-    plan, given, maker = _planned(reach, seen, settings, fresh, sudo)
+    plan, given, maker = _planned(reach, seen, settings, fresh, keep, sudo)
+    warnings = about_testing(settings)
+    plan = replace(plan, notes=(*plan.notes, *warnings))
     work = _Work(reach, settings, listener, seen, fresh, maker)
     if plan.stages and not dry_run:
         listener.planned(plan)
@@ -86,11 +90,17 @@ def lacks_base(seen: tuple[HostImages, ...], settings: Settings) -> bool:
 
 
 def _planned(
-    reach: Hosts, seen: tuple[HostImages, ...], settings: Settings, fresh: bool, sudo: Secret
+    reach: Hosts,
+    seen: tuple[HostImages, ...],
+    settings: Settings,
+    fresh: bool,
+    keep: bool,
+    sudo: Secret,
 ) -> tuple[Plan, Delivery | None, Root | None]:
     if is_pulled(settings):
         return pull_plan(seen, settings), None, None
-    given = delivery(seen, build_inputs(settings, node_files()).digest, fresh=fresh)
+    digest = None if keep else build_inputs(settings, node_files()).digest
+    given = delivery(seen, digest, fresh=fresh)
     if given.source.image is not None and not given.make:
         given = with_unnamed(given, _having(reach, given.targets, given.source.image.id))
     base = None if fresh and not settings.base_image else given.source.base
@@ -272,27 +282,24 @@ class _Work:
 
     def _ids(self) -> dict[str, str]:
         """What every host has now, by its own word (rule 6)."""
-        jobs = {each.host: partial(self._id, each) for each in self._having}
+        jobs = {each.host: partial(self._image, each) for each in self._having}
         answers = at_once(jobs, timeout_s=LOOK_AT_IMAGES_S)
         self.failed |= {h: a for h, a in answers.items() if isinstance(a, PghaError)}
-        return {h: a for h, a in answers.items() if not isinstance(a, PghaError)}
+        return common_ids({h: a for h, a in answers.items() if not isinstance(a, PghaError)})
 
-    def _id(self, each: HostImages) -> str:
+    def _image(self, each: HostImages) -> ImageInfo:
         name = image_name(self.settings)
         found = image_of(self.reach.host(each.node), name)
         if found is None:
             raise Failed(f"{each.host} has no image {name}, though it reported no error.")
-        return found.id
+        return found
 
     def _require_one(self, ids: dict[str, str]) -> None:
         """Raise Failed where not all have the same."""
         lines, name = differing(ids), image_name(self.settings)
         if not lines:
             return
-        why = (
-            "Engines that keep images in different ways (`docker info`, Storage Driver) call the "
-            "same image by different ids."
-        )
+        why = "Another build may have replaced it in between."
         if is_pulled(self.settings):
             why = "Its tag was moved in between: set DOCKER_HUB_IMAGE_VERSION to a fixed tag."
         raise Failed(

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import io
+import re
 import tarfile
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Protocol
 
-from pgha.errors import Refused
+from pgha.errors import Refused, Usage
+from pgha.hosts.account import expanded
 from pgha.node.pooler.names import RESOLV_CONF
+from pgha.plain_text import NoText, decoded
 from pgha.provision.templating import render, text_of
 from pgha.settings.locales import Locale, of_image
 from pgha.settings.variables import UNOWNED_IMAGE
@@ -21,7 +25,8 @@ BUILD_LABEL = "io.pgha.build"
 BASE_LABEL = "io.pgha.base"
 
 # The Debian suite that carries a major version of PostgreSQL.
-SUITES = {17: "trixie", 18: "forky"}
+STABLE = "trixie"
+SUITES = {17: STABLE, 18: "forky"}
 # PGPOOL_SUITE=auto: Pgpool-II is built from these files of templates/pgpool.
 AUTO = "auto"
 _PGPOOL_SOURCES = (
@@ -74,6 +79,10 @@ class ImageSettings(Protocol):
     def base_image(self) -> str: ...
     @property
     def apt_source(self) -> str: ...
+    @property
+    def apt_source_key(self) -> str: ...
+    @property
+    def pgdg(self) -> bool: ...
     @property
     def pgpool_suite(self) -> str: ...
     @property
@@ -129,6 +138,8 @@ def image_name(settings: ImageSettings) -> str:
     # Clusters on one host may be built from different sources: each keeps its own image. What
     # released versions made has its name still, so what they did not know counts where it is set.
     source = settings.base_image + "\n" + settings.apt_source.strip()
+    if settings.pgdg:
+        source += "\npgdg"
     if settings.pgpool_suite != AUTO:
         source += f"\npgpool {settings.pgpool_suite}"
     if len(locales := of_image(settings.locales)) > 1:
@@ -150,23 +161,41 @@ def base_name(settings: ImageSettings) -> str:
 def base_suite(settings: ImageSettings) -> str:
     """The Debian suite of a base that we make ourselves; raises Refused where none is known."""
     version = settings.postgres_version
+    if settings.pgdg:
+        return STABLE
     if version not in SUITES:
         raise Refused(
-            f"No Debian suite is known to have PostgreSQL {version}: name an image that has it in "
-            f"BASE_IMAGE, or set POSTGRES_VERSION to {' or '.join(map(str, SUITES))}."
+            f"No Debian suite is known to have PostgreSQL {version}: set PGDG=on, name an image "
+            "that has it in BASE_IMAGE, or set POSTGRES_VERSION to "
+            f"{' or '.join(map(str, SUITES))}."
         )
     return SUITES[version]
 
 
+def about_testing(settings: ImageSettings) -> tuple[str, ...]:
+    """Return a warning if the image is based on Debian testing; else nothing."""
+    suite = STABLE if settings.pgdg else SUITES.get(settings.postgres_version, "")
+    tag = settings.base_image.rpartition(":")[2] or suite
+    if is_pulled(settings) or tag.partition("-")[0] not in ("forky", "testing", "sid", "unstable"):
+        return ()
+    return (
+        f"The image for PostgreSQL {settings.postgres_version} is based on Debian testing, which "
+        "gets security fixes late and changes its C library often. For stable Debian, set PGDG=on"
+        f"{' and remove BASE_IMAGE' if settings.base_image else ''}.",
+    )
+
+
 def build_inputs(settings: ImageSettings, node_files: Mapping[str, bytes]) -> Build:
     """What the image is built from. node_files: path below the package `pgha` → content."""
-    base, apt_file = base_name(settings), _apt_file(settings.apt_source)
+    base, apt_files = base_name(settings), _apt_files(settings)
     pgpool_stage = _pgpool_stage(settings)
     dockerfile = render(
         "Dockerfile.j2",
         base=base,
         version=settings.postgres_version,
-        apt_source=apt_file is not None,
+        apt_source=bool(apt_files),
+        apt_key=len(apt_files) > 1,
+        pgdg=settings.pgdg,
         uid=POSTGRES_UID,
         pgpool_stage=bool(pgpool_stage),
         has_compiler=settings.pgpool_suite == AUTO,
@@ -176,12 +205,14 @@ def build_inputs(settings: ImageSettings, node_files: Mapping[str, bytes]) -> Bu
     package = {"__init__.py": b"", **node_files}
     files = (
         File("Dockerfile", dockerfile.encode()),
-        *((apt_file,) if apt_file else ()),
+        *apt_files,
+        *((File("pgdg.sh", text_of("pgdg.sh").encode()),) if settings.pgdg else ()),
         *pgpool_stage,
         *(File(f"pgbouncer/{n}", text_of(f"pgbouncer/{n}").encode()) for n in _PGBOUNCER_SOURCES),
         File("rootfs/usr/bin/pgha-main", _MAIN_SCRIPT, 0o755),
         File("rootfs/usr/bin/pgha-node", _NODE_SCRIPT, 0o755),
         File("rootfs/usr/bin/pgha-pooler", _POOLER_SCRIPT, 0o755),
+        File("rootfs/usr/local/bin/pgbackrest", text_of("pgbackrest.sh").encode(), 0o755),
         File("rootfs/usr/lib/pgpool/saslprep", _SASLPREP_SCRIPT, 0o755),
         File("rootfs/usr/lib/pgha/pooler-resolv.conf", RESOLV_CONF.encode()),
         *(File(f"rootfs/usr/lib/pgha/pgha/{path}", package[path]) for path in sorted(package)),
@@ -209,10 +240,34 @@ def _pgpool_stage(settings: ImageSettings) -> tuple[File, ...]:
     return (File("build/build.sh", render("pgpool_of_suite.sh.j2", suite=suite).encode()),)
 
 
-def _apt_file(source: str) -> File | None:
-    """Where apt reads it; for root's eyes only, since a private source may name a password."""
-    line = source.strip()
-    return File("apt/pgha.list", f"{line}\n".encode(), 0o600) if line else None
+def _apt_files(settings: ImageSettings) -> tuple[File, ...]:
+    """Return APT_SOURCE and its key, which is trusted for that source alone. Raises Usage."""
+    if not (line := settings.apt_source.strip()):
+        return ()
+    keys = (_apt_key(settings.apt_source_key),) if settings.apt_source_key else ()
+    for key in keys:
+        parts = re.fullmatch(r"deb\s+(?:\[([^]]*)\])?\s*(.*)", line)
+        assert parts is not None
+        options = (each for each in (parts[1] or "").split() if not each.startswith("signed-by="))
+        line = f"deb [{' '.join((*options, f'signed-by=/etc/apt/{key.path}'))}] {parts[2]}"
+    # For root's eyes only, since a private source may name a password.
+    return File("apt/pgha.list", f"{line}\n".encode(), 0o600), *keys
+
+
+def _apt_key(file: str) -> File:
+    """apt tells the two formats by the file's extension. Raises Usage."""
+    try:
+        key = expanded(file).read_bytes()
+    except OSError as error:
+        raise Usage(f"APT_SOURCE_KEY={file} cannot be read: {error.strerror}.") from None
+    # RFC 9580, "Packet Headers": the first byte of a public key packet.
+    if key[:1] in (b"\x98", b"\x99", b"\x9a", b"\xc6"):
+        return File("keyrings/pgha.gpg", key)
+    with contextlib.suppress(NoText):
+        if "-----BEGIN PGP PUBLIC KEY BLOCK-----" in (text := decoded(key)):
+            lines = text.removeprefix("\ufeff").splitlines()
+            return File("keyrings/pgha.asc", "".join(f"{x.strip()}\n" for x in lines).encode())
+    raise Usage(f"APT_SOURCE_KEY={file} is not an OpenPGP public key.")
 
 
 def _tar(files: tuple[File, ...]) -> bytes:

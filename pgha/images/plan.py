@@ -60,9 +60,9 @@ def living(seen: tuple[HostImages, ...]) -> tuple[HostImages, ...]:
     return found
 
 
-def delivery(seen: tuple[HostImages, ...], digest: str, *, fresh: bool = False) -> Delivery:
-    """Who is to give the image to whom. digest: that of what it would be built from. fresh: what
-    hosts have is not new enough.
+def delivery(seen: tuple[HostImages, ...], digest: str | None, *, fresh: bool = False) -> Delivery:
+    """Who is to give the image to whom. digest: that of what it would be built from; None: any
+    image will do. fresh: what hosts have is not new enough.
 
     The first host that has it as it would be built gives it. Where none does it is made once: on
     the first host that has the base, so that no base is sent for nothing. Raises Refused.
@@ -79,15 +79,17 @@ def delivery(seen: tuple[HostImages, ...], digest: str, *, fresh: bool = False) 
     return Delivery(source, False, tuple(t for t in targets if not _same(t.image, source.image)))
 
 
-def _current(image: ImageInfo, digest: str, bases: set[str]) -> bool:
+def _current(image: ImageInfo, digest: str | None, bases: set[str]) -> bool:
     """Whether it was built from that; where a host has the base, also on that one."""
+    if digest is None:
+        return True
     if image.labels.get(BUILD_LABEL) != digest:
         return False
     return not bases or image.labels.get(BASE_LABEL) in bases
 
 
 def _same(one: ImageInfo | None, other: ImageInfo | None) -> bool:
-    return one is not None and other is not None and one.id == other.id
+    return one is not None and other is not None and one.content == other.content
 
 
 def with_unnamed(given: Delivery, hosts: set[str]) -> Delivery:

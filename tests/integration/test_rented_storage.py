@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -49,8 +50,44 @@ def test_a_schedule_makes_backups_and_tries_them(place: Storage, tmp_path: Path)
 def test_a_new_cluster_is_made_from_an_sftp_server(place: Storage, tmp_path: Path) -> None:
     with running("rented-sftp", tmp_path, place.sftp(), place) as cluster:
         cluster.client.psql("CREATE TABLE kept AS SELECT generate_series(1, 1000) AS n")
-        cluster.inv("backup")
+        with ThreadPoolExecutor() as beside:
+            stalled = beside.submit(
+                docker, "exec", cluster.container("node-1"), "python3", "-c", STALL
+            )
+            cluster.inv("backup")
+            stalled.result()
         restored(cluster, tmp_path)
+
+
+# Holds a backup's workers for longer than the server lets a session be idle.
+STALL = """
+import contextlib, os, pathlib, signal, time
+workers = []
+while not workers:
+    for file in pathlib.Path("/proc").glob("[0-9]*/cmdline"):
+        with contextlib.suppress(OSError):
+            if b"\\0backup:local" in file.read_bytes():
+                workers.append(int(file.parent.name))
+os.kill(workers[0], signal.SIGSTOP)
+time.sleep(15)
+os.kill(workers[0], signal.SIGCONT)
+"""
+
+
+def test_the_fingerprint_of_any_host_key_is_accepted_and_no_other(place, tmp_path):
+    cluster = RealCluster("fingerprints", tmp_path, BACKUP_KEY="a-key-of-a-test", **place.sftp())
+    ecdsa = place.run("ssh-keygen -lf /root/ecdsa_key.pub").split()[1]
+    try:
+        place.let_in(cluster.inv("backups", "--key").stdout)
+        for fingerprint, told in (
+            (cluster.settings.backup_sftp_fingerprint, "has nothing of"),
+            (ecdsa, "has nothing of"),
+            ("SHA256:" + "A" * 43, "no host key of"),
+        ):
+            cluster.change(BACKUP_SFTP_FINGERPRINT=fingerprint, UPDATE_CHECK="off")
+            assert told in cluster.inv("doctor", "--json", check=None).stdout
+    finally:
+        cluster.tear_down()
 
 
 @contextmanager

@@ -8,7 +8,7 @@ from pgha.operations.execute import Outcome
 from pgha.operations.units import look_at_units, units
 
 
-def build_image(context: Context, *, fresh: bool, dry_run: bool) -> Outcome:
+def build_image(context: Context, *, fresh: bool, dry_run: bool, keep: bool = False) -> Outcome:
     """Give every host the image, under the lock."""
     access, changing = context.access, context.changing
     access.admit()
@@ -16,7 +16,14 @@ def build_image(context: Context, *, fresh: bool, dry_run: bool) -> Outcome:
         listener = changing.guarded()
         settings, sudo = access.settings, access.credentials.sudo
         return build(
-            access.reach, settings, access.topology, listener, dry_run, fresh=fresh, sudo=sudo
+            access.reach,
+            settings,
+            access.topology,
+            listener,
+            dry_run,
+            fresh=fresh,
+            keep=keep,
+            sudo=sudo,
         )
 
 

@@ -13,6 +13,7 @@ from pgha.cluster.context import Context
 from pgha.cluster.procedures.backups import make_backup
 from pgha.cluster.procedures.upgrade_rehearsal import ask_primary, owner_code, rehearse, tidied
 from pgha.errors import Failed, PghaError, Refused
+from pgha.images.inputs import about_testing
 from pgha.limits import BACKUP_S, SETTLES_PAUSE_S
 from pgha.node.report import Phase, Upgrade
 from pgha.node.state import stamp
@@ -107,8 +108,11 @@ def _anew(
             if not trust_owners:
                 require_no_owner_code(owner_code(context, state))
             mark = forward.mark_of(state, stamp(), old, new, by_dump=by_dump)
+            warnings = about_testing(context.settings)
             if dry_run:
-                return _planned(state, provision, mark, rehearses)
+                return _noted(_planned(state, provision, mark, rehearses), *warnings)
+            for warning in warnings:
+                context.listener.said(warning)
             whole = _prepared(context, state, mark, rehearses, confirm)
             if rehearses:
                 return whole

@@ -7,7 +7,8 @@ from dataclasses import dataclass
 
 from pgha.node import paths
 
-PROGRAM = "/usr/bin/pgbackrest"
+# templates/pgbackrest.sh
+PROGRAM = "/usr/local/bin/pgbackrest"
 # By which a node's key is let in at another node (pgha/provision/files.py, PEERS).
 HAND_OUT = "pgha-node hand_out"
 UNPACK = ("/usr/bin/zstd", "--decompress", "--stdout", "--quiet")

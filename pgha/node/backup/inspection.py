@@ -18,7 +18,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-PROGRAM = "/usr/bin/pgbackrest"
+# By PATH: released images have no wrapper in /usr/local/bin.
+PROGRAM = "pgbackrest"
 # pgBackRest waits a minute for silent storage, and tries again for as long.
 SILENT_S = 5
 BESIDE = 4

@@ -10,10 +10,11 @@ import re
 from collections.abc import Sequence
 
 from pgha.node import paths
-from pgha.node.backup.commands import PROGRAM
 from pgha.node.report import Role
 from pgha.node.state import Node
 
+# It only reads the data, and needs no way to the repository.
+PROGRAM = "/usr/bin/pgbackrest"
 # The options that pgBackRest gives the one on the other node, and their values.
 _LENT = {
     "config": re.escape(str(paths.BACKUP_CONF)),

@@ -305,7 +305,7 @@ def test_a_base_that_could_not_run_there_is_not_made(
     with pytest.raises(Refused, match="node-0 is x86_64 and this machine is aarch64") as refusal:
         site.build(dry_run=dry_run)
     assert "BASE_IMAGE" in refusal.value.message
-    assert refusal.value.next == "BASE_IMAGE=debian:trixie inv build"
+    assert refusal.value.next == "add BASE_IMAGE=debian:trixie to the env file, then inv build"
     assert site.ran == 0
 
 

@@ -23,6 +23,8 @@ class Variables:
     postgres_version: int = 17
     base_image: str = ""
     apt_source: str = ""
+    apt_source_key: str = ""
+    pgdg: bool = False
     pgpool_suite: str = "auto"
     locales: tuple[Locale, ...] = ()
     extra_packages: tuple[str, ...] = ()
@@ -81,6 +83,7 @@ def test_the_context_holds_the_node_part_and_its_programs() -> None:
         "rootfs/usr/lib/pgha/pgha/node/cli.py",
         "rootfs/usr/lib/pgha/pooler-resolv.conf",
         "rootfs/usr/lib/pgpool/saslprep",
+        "rootfs/usr/local/bin/pgbackrest",
     ]
     assert found["rootfs/usr/bin/pgha-node"].mode == 0o755
     assert {(each.uid, each.gid, each.mtime) for each in found.values()} == {(0, 0, 0)}

@@ -63,7 +63,7 @@ def test_an_sftp_server_is_known_by_its_fingerprint_in_hexadecimal_digits():
 
 def test_a_standby_is_backed_up_with_the_primarys_word():
     words = commands.backup("db", HERE, THERE, full=True)
-    assert words[0] == "/usr/bin/pgbackrest"
+    assert words[0] == "/usr/local/bin/pgbackrest"
     assert words[-2:] == ("--type=full", "backup")
     assert "--backup-standby=y" in words
     assert "--pg2-host=10.0.0.11" in words
