@@ -9,6 +9,7 @@ from dataclasses import replace
 from pgha.checks.drift import KEYS, Held, drifted
 from pgha.checks.facts import Facts, HostFacts, NodeFacts
 from pgha.checks.findings import Checkup, fine, warning, wrong
+from pgha.checks.managers import CODE as MANAGERS
 from pgha.checks.vitals import Disk, Vitals
 from pgha.commands.pgpool import is_ours
 from pgha.errors import PghaError
@@ -38,6 +39,8 @@ def checkup(facts: Facts) -> Checkup:
         (
             *(finding for host in facts.hosts for finding in _host(facts, host)),
             *_between(facts),
+            *facts.exposure,
+            *(warning("image", None, m, "See docs/reference/images.md.") for m in facts.testing),
             *_passwords(facts),
             *facts.repository,
             *facts.drifted,
@@ -188,8 +191,10 @@ def _networks(facts: Facts) -> Iterator[Problem]:
         return
     for sentence in facts.networks:
         yield wrong("networks", None, sentence, "See docs/reference/networks.md.")
+    managers = [each for each in facts.problems if each.code == MANAGERS]
+    yield from (wrong("networks", None, each.message, each.remedy) for each in managers)
     # Without the image the hosts' routes are not seen.
-    if not facts.networks and all(host.image_id for host in facts.hosts):
+    if not (facts.networks or managers) and all(host.image_id for host in facts.hosts):
         message = "Swarm is in order, or can be made, and the hosts reach one another at its ports."
         yield fine("networks", None, "Nothing else has their subnets." if facts.single else message)
 

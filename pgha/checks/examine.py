@@ -9,22 +9,28 @@ from typing import TypeVar
 
 from pgha.checks.drift import Held, ask_held, expected, fitted, parse_held
 from pgha.checks.facts import Facts, HostFacts, NodeFacts
-from pgha.checks.image_age import image_age
+from pgha.checks.findings import warning
+from pgha.checks.firewall import look_at_firewalls, of_firewall
+from pgha.checks.image_age import image_age, with_common_image_ids
 from pgha.checks.letters import ask_letters
-from pgha.checks.networks import network_obstacles
+from pgha.checks.networks import network_obstacles, of_mtu
 from pgha.checks.outside import knock
 from pgha.checks.public_name import check_public_name
+from pgha.checks.publishing import open_to_the_internet
 from pgha.checks.repository import of_key, of_sharing
 from pgha.checks.repository_survey import look_at_sharing, try_key
+from pgha.checks.site import Site
 from pgha.checks.survey import survey
 from pgha.checks.updates import ask_updates, of_updates, unchecked
+from pgha.checks.verdict import status_with_hosts
 from pgha.checks.vitals import Vitals, ask_vitals, parse_vitals
-from pgha.commands.base import Command
-from pgha.commands.docker_answers import EngineInfo
+from pgha.commands.base import Command, Secret
+from pgha.commands.docker_answers import EngineInfo, common_ids
 from pgha.errors import Failed, PghaError
 from pgha.hosts.engine import ask_engine, image_of
 from pgha.hosts.host import Host
 from pgha.hosts.reach import Reach
+from pgha.hosts.root import NO_PASSWORD
 from pgha.limits import DOCKER_S, DOCTOR_S, MIRROR_S
 from pgha.problem import Problem
 from pgha.provision.backups import backup_directory
@@ -35,7 +41,6 @@ from pgha.status.drains import without_drained
 from pgha.status.news import news
 from pgha.status.problems import of_images
 from pgha.status.state import ClusterState, ContainerStatus, NodeState
-from pgha.status.verdict import judge
 from pgha.waiting import at_once
 
 T = TypeVar("T")
@@ -43,8 +48,14 @@ T = TypeVar("T")
 HOST_S = 2 * DOCTOR_S + DOCKER_S
 
 
-def examine(reach: Reach, provision: Provision, state: ClusterState) -> Facts:
-    """state: what `status` saw a moment ago."""
+def examine(
+    reach: Reach,
+    provision: Provision,
+    state: ClusterState,
+    sudo: Secret = NO_PASSWORD,
+    warnings: tuple[str, ...] = (),
+) -> Facts:
+    """state: what `status` saw a moment ago. warnings: about the image's Debian suite."""
     topology = provision.topology
     on = {host: tuple(n for n in topology.nodes if n.host == host) for host in topology.hosts}
     seen = at_once(
@@ -61,20 +72,24 @@ def examine(reach: Reach, provision: Provision, state: ClusterState) -> Facts:
             nodes += answer[1]
     memory = {h.name: h.engine.memory_bytes for h in hosts if isinstance(h.engine, EngineInfo)}
     nodes = [_with_wanted(provision, n, memory) for n in nodes]
-    verdict, problems = judge(state)
+    status = status_with_hosts(reach, state)
+    site = _tried(lambda: survey(reach, provision)) if _all_look(hosts) else None
+    ids = common_ids({host.name: host.image for host in hosts if host.image})
     at_work = (node for node in without_drained(state).nodes if node.running)
     return Facts(
         cluster=topology.cluster,
         image=provision.image,
         single=topology.hosts == (LOCAL_HOST,),
         now_s=time.time(),
-        hosts=tuple(hosts),
+        hosts=tuple(replace(host, image_id=ids.get(host.name, "")) for host in hosts),
         nodes=tuple(sorted(nodes, key=lambda node: topology.names.index(node.name))),
-        verdict=verdict.value,
-        problems=problems,
-        drifted=tuple(of_images(state)),
+        verdict=status.verdict.value,
+        problems=status.problems,
+        drifted=tuple(of_images(with_common_image_ids(reach, state))),
         news=(*news(state), *image_age(reach, state)),
-        networks=_tried(lambda: _networks(reach, provision)) if _all_look(hosts) else None,
+        networks=network_obstacles(site, provision) if isinstance(site, Site) else site,
+        exposure=tuple(_exposure(reach, provision, site, sudo)),
+        testing=warnings,
         ascii_only=_of_primary(reach, state, ask_letters(provision.settings), _lines),
         mis_sorted=_of_primary(
             reach, state, ask_sorted(provision.settings), lambda t: differing(parse_sorted(t))
@@ -138,8 +153,22 @@ def _all_look(hosts: list[HostFacts]) -> bool:
     return all(isinstance(h.engine, EngineInfo) for h in hosts)
 
 
-def _networks(reach: Reach, provision: Provision) -> tuple[str, ...]:
-    return network_obstacles(survey(reach, provision), provision)
+def _exposure(
+    reach: Reach, provision: Provision, site: Site | PghaError | None, sudo: Secret
+) -> Iterator[Problem]:
+    """What the hosts' own networks mean for the cluster."""
+    topology = provision.topology
+    for message in open_to_the_internet(provision):
+        yield warning("publish", None, message, "edit the env file, then inv apply")
+    if not (topology.swarm and isinstance(site, Site)):
+        return
+    yield from of_mtu(site, provision)
+    hosts = topology.hosts if provision.settings.swarm_firewall else ()
+    seen = _tried(lambda: look_at_firewalls(reach, topology.cluster, hosts, sudo, wanted=True))
+    if isinstance(seen, PghaError):
+        yield warning("firewall", None, f"It could not be checked: {seen.message}", "inv doctor")
+    else:
+        yield from of_firewall(site, provision, seen)
 
 
 def _job(
@@ -168,7 +197,7 @@ def _host(
     if isinstance(engine, PghaError):
         return facts, [NodeFacts(n.name, host.name) for n in nodes]
     image = image_of(host, provision.image)
-    facts = replace(facts, image_id=image.id if image else "")
+    facts = replace(facts, image_id=image.id if image else "", image=image)
     return facts, [_node(reach, n, state.node(n.name)) for n in nodes]
 
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from pgha.checks.drift import Held
 from pgha.checks.vitals import Vitals
-from pgha.commands.docker_answers import EngineInfo
+from pgha.commands.docker_answers import EngineInfo, ImageInfo
 from pgha.errors import PghaError
 from pgha.problem import Problem
 
@@ -32,6 +32,7 @@ class HostFacts:
     image_id: str = ""
     units: frozenset[str] = frozenset()
     units_off: frozenset[str] = frozenset()
+    image: ImageInfo | None = None
 
 
 @dataclass(frozen=True)
@@ -62,7 +63,8 @@ class Facts:
     mis_sorted: databases whose indexes were made with other libraries.
     outside: of each node that runs and has published ports, those that do not answer us, and why.
     repository: whether the hosts share BACKUP_REPO, and whether BACKUP_KEY opens it.
-    updates: what the package mirror has for the images.
+    updates: what the package mirror has for the images. testing: warnings about their suite.
+    exposure: the firewall, the MTU, and ports that are open to the internet.
     """
 
     cluster: str
@@ -83,6 +85,8 @@ class Facts:
     repository: tuple[Problem, ...] = ()
     updates: tuple[Problem, ...] = ()
     public_name: tuple[Problem, ...] = ()
+    exposure: tuple[Problem, ...] = ()
+    testing: tuple[str, ...] = ()
 
     @property
     def exists(self) -> bool:

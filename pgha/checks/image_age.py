@@ -1,19 +1,31 @@
-"""The age of the nodes' images, including those of releases that do not report it."""
+"""What only the hosts know of the nodes' images: their age, and whether they are the same."""
 
 from __future__ import annotations
 
 import time
+from dataclasses import replace
 from datetime import datetime
 from functools import partial
 
-from pgha.commands.docker_answers import ImageInfo
+from pgha.commands.docker_answers import ImageInfo, common_ids
 from pgha.hosts.engine import image_of
 from pgha.hosts.reach import Reach
-from pgha.limits import ENGINE_S
+from pgha.limits import ENGINE_S, PATIENT_S
 from pgha.problem import Problem
 from pgha.status.state import ClusterState
 from pgha.status.updates import of_image_age, packages_dates
 from pgha.waiting import at_once
+
+
+def with_common_image_ids(reach: Reach, state: ClusterState) -> ClusterState:
+    """Return the state with one id for images of equal content: for comparing, not for Docker."""
+    nodes = [node for node in state.nodes if node.image_id]
+    if len({node.image_id for node in nodes}) < 2:
+        return state
+    jobs = {n.name: partial(image_of, reach.host(n.name), n.image_id) for n in nodes}
+    answers = at_once(jobs, timeout_s=PATIENT_S)
+    ids = common_ids({name: a for name, a in answers.items() if isinstance(a, ImageInfo)})
+    return state.with_nodes(*(replace(n, image_id=ids.get(n.name, n.image_id)) for n in nodes))
 
 
 def image_age(reach: Reach, state: ClusterState) -> tuple[Problem, ...]:

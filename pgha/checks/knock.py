@@ -5,22 +5,28 @@ from __future__ import annotations
 import json
 from collections.abc import Callable
 from dataclasses import replace
+from pathlib import Path
 
 from pgha.checks.ports import Doorbell, doorbells
 from pgha.checks.site import PortFacts, Site
 from pgha.commands import docker
+from pgha.commands.base import Command
 from pgha.errors import CommandFailed
 from pgha.hosts.host import Host
 from pgha.hosts.reach import Reach
 from pgha.limits import HELPER_S, PORTS_S
+from pgha.node.verbs import ports
 from pgha.provision.container import HELPER_LABEL, Provision
 from pgha.waiting import at_once
 
+_CALL = "import json, sys; print(json.dumps(ports(**json.loads(sys.argv[1]))))"
 
-def look_at_ports(reach: Reach, provision: Provision, site: Site) -> Site:
+
+def look_at_ports(reach: Reach, provision: Provision, site: Site, *, bare: bool = False) -> Site:
     """The same site, with what each host found out; unchanged where nothing is to be looked at.
 
-    A helper container on each host, all at once: it listens and knocks.
+    A helper container on each host, all at once: it listens and knocks. bare: the hosts' own
+    Python does, since they have no image yet.
     """
     bells = doorbells(site, provision)
     if not bells:
@@ -29,7 +35,7 @@ def look_at_ports(reach: Reach, provision: Provision, site: Site) -> Site:
 
     def job(bell: Doorbell) -> Callable[[], PortFacts]:
         others = tuple(b for b in bells if b is not bell)
-        return lambda: _knock(reach.host(node[bell.host]), provision, bell, others)
+        return lambda: _knock(reach.host(node[bell.host]), provision, bell, others, bare)
 
     answers = at_once({b.host: job(b) for b in bells}, timeout_s=PORTS_S + HELPER_S + 1)
     for host, answer in answers.items():
@@ -41,7 +47,7 @@ def look_at_ports(reach: Reach, provision: Provision, site: Site) -> Site:
 
 
 def _knock(
-    host: Host, provision: Provision, bell: Doorbell, others: tuple[Doorbell, ...]
+    host: Host, provision: Provision, bell: Doorbell, others: tuple[Doorbell, ...], bare: bool
 ) -> PortFacts:
     request = {
         "name": bell.host,
@@ -62,6 +68,9 @@ def _knock(
         network="host",
         stdin=json.dumps(request),
     )
+    if bare:
+        program = f"{Path(ports.__file__).read_text('utf-8')}\n{_CALL}"
+        command = Command(("python3", "-I", "-", json.dumps(request)), program)
     answer = host.run(command, timeout_s=PORTS_S + HELPER_S)
     try:
         document = json.loads(answer.stdout)

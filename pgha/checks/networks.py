@@ -6,10 +6,13 @@ import ipaddress
 from collections.abc import Iterator
 from ipaddress import IPv4Network
 
+from pgha.checks.addresses import link_mtu
+from pgha.checks.findings import warning
 from pgha.checks.ports import port_obstacles
 from pgha.checks.site import HostFacts, Site
 from pgha.checks.swarm import swarm_obstacles
 from pgha.commands.docker_answers import NetworkInfo
+from pgha.problem import Problem
 from pgha.provision.container import Provision
 
 
@@ -25,6 +28,22 @@ def network_obstacles(site: Site, provision: Provision) -> tuple[str, ...]:
         for name, subnet in provision.topology.networks:
             found += _of_network(facts, provision, name, subnet)
     return tuple(found)
+
+
+def of_mtu(site: Site, provision: Provision) -> Iterator[Problem]:
+    """Warn of overlays that assume larger packets than the link between the hosts carries."""
+    link, ours = (
+        link_mtu(site, provision.settings.swarm_interface),
+        dict(provision.topology.networks),
+    )
+    assumed = max((n.mtu for h in site.hosts for n in h.networks if n.name in ours), default=link)
+    if assumed > link:
+        message = (
+            f"The cluster's networks assume an MTU of {assumed}, but the link between the hosts has"
+            f" {link}. Large results can hang."
+        )
+        remedy = "Recreate them, with downtime: inv destroy (it keeps the data), then inv setup"
+        yield warning("networks", None, message, remedy)
 
 
 def _no_esp(host: str) -> str:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from pgha.checks.addresses import is_public
+from pgha.provision.container import Provision
 from pgha.settings.remarks import public_passwords
 from pgha.settings.topology import Node
 from pgha.settings.variables import Settings, Tls
@@ -24,3 +26,17 @@ def without_address(nodes: Iterable[Node]) -> tuple[str, ...]:
     """Interfaces that PUBLISH names for these nodes in vain, each in a sentence."""
     reasons = (node.outside.unknown for node in nodes if node.outside)
     return tuple(f"PUBLISH: {why}" for why in dict.fromkeys(reasons) if why)
+
+
+def open_to_the_internet(provision: Provision) -> tuple[str, ...]:
+    """Return a warning if ports are published at a public address, and ALLOW admits everybody."""
+    allow, places = provision.settings.allow, (node.outside for node in provision.topology.nodes)
+    public = sorted(
+        {at.address for at in places if at and not at.is_interface and is_public(at.address)}
+    )
+    if not public or (allow and all(entry.network.prefixlen > 1 for entry in allow)):
+        return ()
+    return (
+        f"OPEN TO THE INTERNET: anybody who reaches {', '.join(public)} can try to log in. Limit "
+        "ALLOW to your application's addresses, or PUBLISH on the private interface.",
+    )

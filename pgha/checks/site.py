@@ -66,6 +66,7 @@ class HostFacts:
     locale: bool = True
     not_offered: tuple[tuple[str, str], ...] = ()
     mounted: tuple[tuple[str, str], ...] = ()
+    mtus: tuple[tuple[str, int], ...] = ()
 
     def volume(self, path: str) -> VolumeFacts | None:
         return next((v for v in self.volumes if v.path == path), None)

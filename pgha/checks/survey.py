@@ -18,10 +18,11 @@ from pgha.commands.docker_answers import (
     parse_network_list,
     parse_networks,
 )
-from pgha.commands.swarm_answers import SwarmNode, parse_swarm_nodes
+from pgha.commands.swarm_answers import SwarmNode, parse_swarm_nodes, with_details
 from pgha.errors import CommandFailed, PghaError
 from pgha.hosts.engine import ask_engine
 from pgha.hosts.host import Host
+from pgha.hosts.links import look_at_links
 from pgha.hosts.reach import Reach
 from pgha.limits import DOCKER_S, SURVEY_S
 from pgha.node.paths import CONFIG, NODE
@@ -71,16 +72,23 @@ def survey_networks(reach: Reach, provision: Provision) -> Site:
             return HostFacts(node.host, error="its engine cannot tell of networks.")
         listed = _swarm_nodes(host) if engine.swarm.manager else ()
         containers = [n.container for n in topology.nodes if n.host == node.host]
-        return HostFacts(
+        facts = HostFacts(
             node.host,
             engine=engine,
             networks=all_networks(host),
             swarm_nodes=listed,
             asks=tuple(_asks(host, containers)),
         )
+        return with_links(facts, host) if topology.swarm else facts
 
     jobs = {h: (lambda h=h: look(first[h])) for h in topology.hosts}
     return _seen(at_once(jobs, timeout_s=DOCKER_S))
+
+
+def with_links(facts: HostFacts, host: Host) -> HostFacts:
+    """Add the host's addresses, routes and MTUs."""
+    seen = look_at_links(host)
+    return replace(facts, addresses=seen.addresses, routes=seen.routes, mtus=(*seen.mtus.items(),))
 
 
 def _seen(answers: Mapping[str, HostFacts | PghaError]) -> Site:
@@ -111,6 +119,7 @@ def _host(reach: Reach, provision: Provision, node: Node, more: tuple[str, ...])
         networks=all_networks(host),
         swarm_nodes=_swarm_nodes(host) if engine.swarm.manager else (),
     )
+    facts = with_links(facts, host) if provision.topology.swarm else facts
     return _directories(host, provision, node, facts, more) if image else facts
 
 
@@ -145,7 +154,11 @@ def all_networks(host: Host) -> tuple[NetworkInfo, ...]:
 
 
 def _swarm_nodes(host: Host) -> tuple[SwarmNode, ...]:
-    return parse_swarm_nodes(host.run(swarm.nodes(), timeout_s=DOCKER_S, check=False).stdout)
+    nodes = parse_swarm_nodes(host.run(swarm.nodes(), timeout_s=DOCKER_S, check=False).stdout)
+    if not nodes:
+        return ()
+    details = host.run(swarm.inspect(*(n.id for n in nodes)), timeout_s=DOCKER_S, check=False)
+    return with_details(nodes, details.stdout)
 
 
 def _directories(

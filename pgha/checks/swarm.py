@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import ipaddress
 from collections.abc import Iterator
 from dataclasses import dataclass
-from ipaddress import IPv4Interface, IPv4Network
+from ipaddress import IPv4Network
 
+from pgha.checks.addresses import chosen, own_addresses, swarm_address
 from pgha.checks.site import HostFacts, Site
 from pgha.commands.swarm_answers import NO_SWARM, SwarmInfo, SwarmNode
 from pgha.provision.container import Provision
@@ -15,6 +15,9 @@ from pgha.provision.container import Provision
 # they are worth, and an even number tolerates no more losses than the odd one below it.
 MOST_MANAGERS = 5
 SWARM_PORT = 2377
+# Labels of a Swarm's hosts, for the constraints of services that belong beside the database.
+ROLE_LABEL = "pgha.role"
+CLUSTER_ROLE_LABEL = "pgha.cluster."
 # What a new Swarm's own networks may come out of: the first of these that nobody else uses. Its
 # default begins with 10.0.0.0/24, as our backend network does.
 POOLS = (
@@ -40,6 +43,7 @@ class SwarmPlan:
     head: a host of ours that answers for the Swarm: it makes networks and sets labels.
     address: what it advertises. remote: host:port where the others join.
     pool: of the Swarm that is made on it; "" where there is one.
+    dead: the members to remove before a host joins.
     """
 
     head: str
@@ -47,6 +51,7 @@ class SwarmPlan:
     remote: str
     pool: str
     joining: tuple[Joining, ...]
+    dead: tuple[SwarmNode, ...] = ()
 
 
 def swarm_plan(site: Site, provision: Provision) -> SwarmPlan:
@@ -55,18 +60,31 @@ def swarm_plan(site: Site, provision: Provision) -> SwarmPlan:
     head = _head(site, provision) or _home(site, provision)
     outside = [h for h in site.hosts if h not in members and h is not head]
     swarm, wanted = _swarm(head), provision.settings.swarm_interface
-    managers = swarm.managers or 1
+    dead = dead_members(site, provision) if outside else ()
+    managers = (swarm.managers or 1) - sum(bool(node.manager) for node in dead)
     more = managers_to_add(managers, len(outside))
     joining = tuple(
-        Joining(host.name, _address(host, wanted), number < more)
+        Joining(host.name, swarm_address(site, host, wanted), number < more)
         for number, host in enumerate(outside)
     )
     if members:
         remote = swarm.remotes.get(swarm.node, f"{swarm.address}:{SWARM_PORT}")
-        return SwarmPlan(head.name, swarm.address, remote, "", joining)
-    address = _address(head, wanted)
+        return SwarmPlan(head.name, swarm.address, remote, "", joining, dead)
+    address = swarm_address(site, head, wanted)
     pool = free_pool(site, provision)
     return SwarmPlan(head.name, address, f"{address}:{SWARM_PORT}", pool or "", joining)
+
+
+def dead_members(site: Site, provision: Provision) -> tuple[SwarmNode, ...]:
+    """Return the members that once had a node of this cluster, have none now, and are down. Each
+    still holds its node's address, and counts among the managers."""
+    head = _head(site, provision)
+    if head is None or any(host.engine is None for host in site.hosts):
+        return ()
+    current = {_swarm(host).node for host in site.hosts}
+    label = f"{CLUSTER_ROLE_LABEL}{provision.topology.cluster}"
+    former = (node for node in head.swarm_nodes if label in node.labels and node.id not in current)
+    return tuple(n for n in former if n.status == "Down" or n.manager == "Unreachable")
 
 
 def managers_to_add(managers: int, joining: int) -> int:
@@ -113,13 +131,21 @@ def swarm_obstacles(site: Site, provision: Provision) -> tuple[str, ...]:
     joining = [h for h in known.hosts if h not in members]
     found += (_live_restore(h.name) for h in joining if h.engine and h.engine.live_restore)
     found += (_firewall(h.name) for h in joining if h.engine and "nftables" in h.engine.firewall)
-    found += _of_addresses(provision, joining)
+    found += _of_addresses(known, provision, joining)
     if not members and len(known.hosts) == len(site.hosts) and not free_pool(site, provision):
         found.append(
             "No subnet is free for a new Swarm's own networks: make it by hand, with docker swarm "
             "init --default-addr-pool."
         )
     return tuple(found)
+
+
+def is_electing(site: Site) -> bool:
+    """Tell whether the Swarm has no leader, or a new one that has not heard from our hosts yet."""
+    ours = {_swarm(host).node for host in site.hosts}
+    unheard = (n.status == "Unknown" for h in site.hosts for n in h.swarm_nodes if n.id in ours)
+    managers = (host for host in site.hosts if _swarm(host).manager)
+    return any(unheard) or any(_swarm(host).error or not host.swarm_nodes for host in managers)
 
 
 def trouble(host: str, swarm: SwarmInfo) -> str:
@@ -183,12 +209,12 @@ def _firewall(host: str) -> str:
     )
 
 
-def _of_addresses(provision: Provision, joining: list[HostFacts]) -> Iterator[str]:
+def _of_addresses(site: Site, provision: Provision, joining: list[HostFacts]) -> Iterator[str]:
     """Each host that joins needs one address at which the others reach it."""
     wanted = provision.settings.swarm_interface
     for host in joining:
-        # Without its image a host was not looked at: that is said elsewhere.
-        if not host.image or len(chosen(host, wanted)) == 1:
+        # Without `ip` and without its image, a host was not looked at: that is said elsewhere.
+        if not (host.image or host.addresses) or len(chosen(site, host, wanted)) == 1:
             continue
         shown = ", ".join(f"{a.ip} ({name})" for name, a in own_addresses(host)) or "none"
         if wanted:
@@ -203,41 +229,6 @@ def _of_addresses(provision: Provision, joining: list[HostFacts]) -> Iterator[st
                 if shown != "none"
                 else f"{host.name} has no address at which other hosts could reach it."
             )
-
-
-# --- addresses -----------------------------------------------------------------------------------
-
-
-def own_addresses(host: HostFacts) -> tuple[tuple[str, IPv4Interface], ...]:
-    """The host's interfaces and addresses, without those of Docker's own bridges."""
-    bridges = [
-        IPv4Network(subnet, strict=False)
-        for network in host.networks
-        if network.driver == "bridge"
-        for subnet in network.subnets
-        if ":" not in subnet
-    ]
-    seen = (line.split() for line in host.addresses)
-    addresses = ((name, IPv4Interface(address)) for name, address in seen)
-    return tuple(
-        (name, a)
-        for name, a in addresses
-        if not a.ip.is_link_local and not any(a.ip in bridge for bridge in bridges)
-    )
-
-
-def chosen(host: HostFacts, wanted: str) -> tuple[str, ...]:
-    """The addresses that SWARM_INTERFACE means: an interface, a subnet, or nothing said."""
-    subnet = ipaddress.IPv4Network(wanted) if "/" in wanted else None
-    return tuple(
-        str(address.ip)
-        for name, address in own_addresses(host)
-        if not wanted or (address.ip in subnet if subnet else name == wanted)
-    )
-
-
-def _address(host: HostFacts, wanted: str) -> str:
-    return chosen(host, wanted)[0]
 
 
 def _swarm(host: HostFacts) -> SwarmInfo:

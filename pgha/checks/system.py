@@ -13,7 +13,7 @@ from pgha.limits import DOCKER_S
 
 _PROGRAMS = (
     *("apt-get", "sudo", "docker", "dockerd", "ip", "apparmor_parser"),
-    *("mmdebstrap", "debootstrap"),
+    *("mmdebstrap", "debootstrap", "nft", "python3"),
 )
 # A line a fact. apt and dpkg lock with fcntl(2): /proc/locks names the holder and the inode.
 _LOOK = r"""
@@ -23,6 +23,10 @@ echo "id $ID"; echo "version $VERSION_ID"; echo "title ${PRETTY_NAME:-$(uname -s
 echo "user $(id -un)"; echo "groups $(id -Gn)"
 for each; do ! command -v "$each" > /dev/null || echo "program $each"; done
 [ ! -d /run/systemd/system ] || echo "booted yes"
+echo "machine $(uname -m)"
+ss -Hltn | while read -r _ _ _ at _; do echo "listens $at"; done
+for at in /var/lib/docker /var/lib; do df -Pk $at && break; done |
+    awk 'NR == 2 { print "free", $4 }'
 echo "apparmor $(cat /sys/module/apparmor/parameters/enabled)"
 dpkg-query -W -f '${db:Status-Status} ${Package}\n' |
     sed -n 's/^\(unpacked\|half-[a-z]*\|triggers-[a-z]*\) /unfinished /p'
@@ -42,7 +46,7 @@ class System:
 
     unfinished: packages whose installation was cut off. apt_holder: the program that has apt's
     lock; "": none. root: None if the login cannot become root. engine: None if none answers the
-    login; silence: Docker's words about that.
+    login; silence: Docker's words about that. listens: `0.0.0.0:5432`. free_mb: for images.
     """
 
     host: str
@@ -59,6 +63,9 @@ class System:
     root: Root | None = None
     engine: EngineInfo | None = None
     silence: str = ""
+    machine: str = ""
+    listens: tuple[str, ...] = ()
+    free_mb: int | None = None
 
 
 def look_at_system(host: Host, name: str, password: Secret) -> System:
@@ -81,5 +88,8 @@ def look_at_system(host: Host, name: str, password: Secret) -> System:
         apt_holder=one.get("apt", ""),
         root=root_on(host, password),
         engine=parse_info(answer.stdout) if answer.status == 0 else None,
+        machine=one.get("machine", ""),
+        listens=tuple(value for key, value in pairs if key == "listens"),
+        free_mb=int(one["free"]) // 1024 if one.get("free", "").isdecimal() else None,
         silence=" ".join(answer.stderr.split()),
     )

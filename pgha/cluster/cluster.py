@@ -320,6 +320,17 @@ class Cluster:
 
         return setup(self._context, dry_run=dry_run, confirm=confirm)
 
+    def replace(
+        self, old: str, new: str, *, dry_run: bool = False, confirm: Confirm | None = None
+    ) -> Outcome:
+        """Put the host `new` ([USER@]HOST[:PORT]) in the place of the node `old`, dead or alive.
+
+        It edits the env file, so load the cluster again afterwards. `confirm` is asked first.
+        """
+        from pgha.cluster.procedures.replace import replace_host
+
+        return replace_host(self._context, old, new, dry_run=dry_run, confirm=confirm)
+
     def destroy(
         self, *, data: bool = False, dry_run: bool = False, confirm: Confirm | None = None
     ) -> Outcome:

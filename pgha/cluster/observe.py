@@ -117,7 +117,7 @@ def _containers(
     host = reach.host(node)
     told = host.run(docker.ps({CLUSTER_LABEL: topology.cluster}), timeout_s=timeout_s, check=False)
     if told.status == NOT_FOUND:
-        raise Unreachable(f"There is no docker program on {host.name}.")
+        raise Unreachable(f"There is no docker program on {host.name}.", next="inv setup")
     if told.status != 0:
         why = " ".join(told.stderr.split())
         raise Unreachable(f"No Docker engine answers on {host.name}{f': {why}' if why else '.'}")

@@ -86,7 +86,8 @@ def _run_again(host: Host, command: Command, action: Run | Relay) -> None:
             # Where its Swarm is in order, a failure has another reason, which seldom goes away.
             # But a try that took long has waited for the Swarm, and what it leaves in the engine
             # fails the next one with "network not found".
-            if why or ready is None or at_once.passed:
+            insists = isinstance(action, Run) and action.insists
+            if why or ready is None or at_once.passed or insists:
                 ready = Deadline(min(action.again_s, READY_AGAIN_S))
             if limit.passed or ready.passed:
                 why = why or _given_up(host, swarm)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from pgha.commands.documents import (
     Table,
@@ -45,13 +45,16 @@ NO_SWARM = SwarmInfo()
 @dataclass(frozen=True)
 class SwarmNode:
     """A line of a Swarm's own list of its hosts. status: Ready, Down, …; availability: Active,
-    Pause or Drain; manager: "" for a worker, else Leader, Reachable or Unreachable."""
+    Pause or Drain; manager: "" for a worker, else Leader, Reachable or Unreachable.
+    address, labels (their keys): only after `with_details`."""
 
     id: str
     hostname: str
     status: str
     availability: str
     manager: str
+    address: str = ""
+    labels: tuple[str, ...] = ()
 
 
 def read_swarm(document: Table) -> SwarmInfo:
@@ -93,4 +96,16 @@ def parse_swarm_nodes(text: str) -> tuple[SwarmNode, ...]:
             manager=text_of(line, "ManagerStatus"),
         )
         for line in documents(text)
+    )
+
+
+def with_details(nodes: tuple[SwarmNode, ...], text: str) -> tuple[SwarmNode, ...]:
+    """Add the answer to `swarm.inspect`. A leader's own status may say 0.0.0.0."""
+    labels, addresses = parse_labels(text), dict[str, str]()
+    for node in documents(text):
+        managing = text_of(table(node, "ManagerStatus"), "Addr").rpartition(":")[0]
+        addresses[name_of(node, "ID")] = managing or text_of(table(node, "Status"), "Addr")
+    return tuple(
+        replace(n, address=addresses.get(n.id, ""), labels=tuple(labels.get(n.id, ())))
+        for n in nodes
     )

@@ -19,7 +19,7 @@ def ask_engine(host: Host, *, timeout_s: float) -> EngineInfo:
     """Raises NoEngine where its `docker` program or its engine is not there, else Unreachable."""
     told = host.run(docker.info(), timeout_s=timeout_s, check=False)
     if told.status == NOT_FOUND:
-        raise NoEngine("There is no docker program.", next="Install Docker there.")
+        raise NoEngine("There is no docker program.", next="inv setup")
     engine = parse_info(told.stdout) if told.status == 0 else None
     if engine is None:
         why = " ".join(told.stderr.split())

@@ -6,19 +6,17 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from ipaddress import IPv4Address, IPv4Network
 
+from pgha.checks.addresses import is_public, link_mtu
 from pgha.checks.networks import network_obstacles
 from pgha.checks.site import HostFacts, Site
-from pgha.checks.swarm import Joining, SwarmPlan, swarm_plan
+from pgha.checks.swarm import CLUSTER_ROLE_LABEL, ROLE_LABEL, Joining, SwarmPlan, swarm_plan
 from pgha.commands import docker, swarm
 from pgha.commands.base import Command
 from pgha.limits import DOCKER_S, SWARM_AGAIN_S
 from pgha.operations.conditions import anything
+from pgha.operations.managers import eviction
 from pgha.operations.plan import Relay, Run, Stage, Step, stages
 from pgha.provision.container import CLUSTER_LABEL, Provision
-
-# Labels of a Swarm's hosts, for the constraints of services that belong beside the database.
-ROLE_LABEL = "pgha.role"
-CLUSTER_ROLE_LABEL = "pgha.cluster."
 
 
 def network_stages(site: Site, provision: Provision) -> tuple[Stage, ...]:
@@ -29,6 +27,7 @@ def network_stages(site: Site, provision: Provision) -> tuple[Stage, ...]:
     roles = sorted({_role(j) for j in plan.joining})
     return stages(
         _make_swarm(plan, provision) if plan.pool else None,
+        *(eviction(member, plan.head) for member in plan.dead),
         # One after the other: managers change their own number at each.
         *(_join(j, plan, provision) for j in plan.joining),
         _rotate(plan, provision, roles) if roles else None,
@@ -72,7 +71,8 @@ def network_notes(site: Site, provision: Provision) -> tuple[str, ...]:
         return ()
     plan = swarm_plan(site, provision)
     if plan.pool:
-        return ()
+        exposed = is_public(plan.address) and not provision.settings.swarm_firewall
+        return (f"Swarm uses the public address {plan.address}: set SWARM_FIREWALL=on.",) * exposed
     notes = list[str]()
     if plan.joining:
         join = "joins" if len(plan.joining) == 1 else "join"
@@ -115,6 +115,7 @@ def _overlays(site: Site, provision: Provision, plan: SwarmPlan) -> Step | None:
             {CLUSTER_LABEL: topology.cluster},
             encrypted=settings.backend_encryption and name == topology.backend_network,
             chosen=free_part(subnet, (IPv4Address(n.address) for n in topology.nodes)),
+            mtu=link_mtu(site, settings.swarm_interface),
         )
         for name, subnet in topology.networks
         if name not in there
@@ -194,6 +195,3 @@ def _role(joining: Joining) -> str:
 
 def _names(joining: Iterable[Joining]) -> str:
     return " and ".join(j.host for j in joining)
-
-
-# --- what is in the way --------------------------------------------------------------------------

@@ -28,11 +28,12 @@ _INSTALL = (
 @dataclass(frozen=True)
 class Needs:
     """base_on: the host that has to make a base image; "": none. base_here: this machine could
-    make it instead. units: the hosts that lack a unit."""
+    make it instead. units: the hosts that lack a unit. firewall: SWARM_FIREWALL is on."""
 
     base_on: str = ""
     base_here: bool = False
     units: frozenset[str] = frozenset()
+    firewall: bool = False
 
 
 def packages(system: System, topology: Topology, needs: Needs) -> tuple[str, ...]:
@@ -47,7 +48,9 @@ def packages(system: System, topology: Topology, needs: Needs) -> tuple[str, ...
     if "ip" not in has and any(n.outside and n.outside.is_interface for n in nodes):
         found.append("iproute2")
     if needs.base_on == system.host and _lacks_base_tool(system, needs):
-        found += ("mmdebstrap", *["debian-archive-keyring"] * (system.id != "debian"))
+        found.append("mmdebstrap")
+    if needs.firewall and "nft" not in has:
+        found.append("nftables")
     return tuple(found)
 
 
@@ -65,20 +68,30 @@ def _lacks_base_tool(system: System, needs: Needs) -> bool:
     return lacks and (can_install or not needs.base_here)
 
 
+def takes_units(system: System) -> bool:
+    """A system unit runs as root, who cannot reach a user's own engine."""
+    engine = system.engine
+    own = engine is not None and (engine.rootless or engine.operating_system == "Docker Desktop")
+    return system.booted and not own
+
+
 def wants_root(system: System, topology: Topology, needs: Needs) -> bool:
     """Tell whether anything is to be done there that only root can do."""
     others = system.engine is None or system.host == needs.base_on != LOCAL_HOST
-    units = system.booted and system.host in needs.units
+    units = takes_units(system) and system.host in needs.units
     return others or units or bool(packages(system, topology, needs))
 
 
-def installation(systems: Sequence[System], topology: Topology, needs: Needs) -> Plan:
+def installation(
+    systems: Sequence[System], topology: Topology, needs: Needs, others: Sequence[str] = ()
+) -> Plan:
     """Plan what gives every host its packages and a Docker engine that answers.
 
-    Raises Refused with everything that is in the way, on any host.
+    Raises Refused with everything that is in the way, on any host. others: more such sentences.
     """
     wanted = {s.host: packages(s, topology, needs) for s in systems}
     found = [each for s in systems for each in _obstacles(s, wanted[s.host], needs)]
+    found += map(Refused, others)
     if found:
         raise together(found)
     first = {n.host: n for n in reversed(topology.nodes)}
@@ -128,7 +141,7 @@ def _other_distribution(system: System, wanted: tuple[str, ...]) -> Refused:
     if wanted[0] == "mmdebstrap":
         return Refused(
             f"{runs}: without mmdebstrap it needs BASE_IMAGE in the env file.",
-            next="BASE_IMAGE=debian:trixie inv setup",
+            next="add BASE_IMAGE=debian:trixie to the env file, then inv setup",
         )
     what = "Docker Engine" if "docker.io" in wanted else wanted[0]
     return Refused(f"{runs}: install {what} there yourself.")

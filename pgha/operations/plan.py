@@ -98,7 +98,8 @@ class Run:
     hidden: what they print is secret, and nobody is shown it. restarts: the node's container starts
     in it, so that what was connected to the earlier one is of no use any more. answers: the last
     command is a verb in a helper container, whose answer says why it failed. fails: the sentence
-    for a command that fails, if the command itself would tell people nothing.
+    for a command that fails, if the command itself would tell people nothing. insists: it is tried
+    for all of again_s, even if the host's Swarm looks healthy.
     """
 
     commands: tuple[Command, ...]
@@ -108,6 +109,7 @@ class Run:
     restarts: bool = False
     answers: bool = False
     fails: str = ""
+    insists: bool = False
 
     @property
     def command_s(self) -> float:

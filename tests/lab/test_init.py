@@ -244,7 +244,7 @@ def test_a_users_own_swarm_is_used_as_it_is(bare: Hosts) -> None:
         bare.join(host, "node-2")
     token = bare.docker("node-2", "swarm", "join-token", "--quiet", "worker")
     bare.cluster.inv("init")
-    assert bare.cluster.status()["verdict"] == "healthy"
+    assert bare.cluster.status()["problems"][0]["code"] == "swarm-managers"
     assert bare.docker("node-2", "swarm", "join-token", "--quiet", "worker") == token
     assert bare.docker("node-2", "info", "--format", "{{.Swarm.Managers}}") == "1"
     for host in bare.names:

@@ -36,9 +36,8 @@ def test_a_new_host_takes_the_place_of_one_that_is_lost(made: Hosts) -> None:
         timeout_s=SOON_S,
         what="the Swarm knows that the old machine is gone",
     )
-    said = inv(*replace)
-    # Swarm still counts the old machine, and that is for people to decide.
-    assert "docker node demote" in said.stdout + said.stderr
+    inv("replace", NEW, NEW)
+    assert made.docker("node-0", *listed).split() == ["Ready"] * 3
     wait_until(
         lambda: made.cluster.status()["verdict"] == "healthy", timeout_s=SOON_S, what="all is well"
     )

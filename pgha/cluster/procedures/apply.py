@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from pgha.cluster.procedures.members import other_members
+from pgha.cluster.procedures.swarm import tend_swarm
 from pgha.cluster.repository_guard import guarded
 from pgha.errors import Failed, Refused
 from pgha.operations.apply import risks
@@ -33,7 +34,21 @@ def apply(context: Context, *, dry_run: bool, confirm: Confirm | None) -> Outcom
     context.located()
     file = context.source
     doubts = risks.Doubts(file.shown, file.overridden, file.unset) if file else risks.Doubts()
-    return Applying(context.access, context.changing, doubts).run(dry_run=dry_run, confirm=confirm)
+    applying = Applying(context.access, context.changing, doubts)
+    if not context.access.topology.swarm:
+        return applying.run(dry_run=dry_run, confirm=confirm)
+    context.access.admit()
+    # First: the others must let a new host in before it can join.
+    hosts = tend_swarm(context, dry_run=dry_run)
+    with after(hosts.done):
+        nodes = applying.run(dry_run=dry_run, confirm=confirm)
+    whole = joined(hosts, nodes)
+    if applying.moved_members:
+        with after(whole.done):
+            last = tend_swarm(context, dry_run=False)
+        whole = replace(joined(whole, last), state=nodes.state)
+    title = hosts.plan.title if hosts.plan.stages and not nodes.plan.stages else nodes.plan.title
+    return replace(whole, plan=replace(whole.plan, title=title, loses=nodes.plan.loses))
 
 
 class Applying:
@@ -41,7 +56,7 @@ class Applying:
 
     def __init__(self, access: Access, changing: Changing, doubts: risks.Doubts) -> None:
         self._access, self._changing, self._doubts = access, changing, doubts
-        self._goes_on = False
+        self._goes_on = self.moved_members = False
 
     def run(self, *, dry_run: bool, confirm: Confirm | None) -> Outcome:
         """Let nodes come and go, then change the settings. Raises Refused, Failed."""
@@ -55,6 +70,7 @@ class Applying:
             moved = moving.in_turn("apply", guarded(access, others.prepare), dry_run=dry_run)
         if dry_run:
             return moved
+        self.moved_members = True
         with after(moved.done):
             return joined(moved, self._settings(False, confirm))
 

@@ -7,12 +7,14 @@ from dataclasses import replace
 from functools import partial
 
 from pgha.checks.preflight import cut_off
+from pgha.checks.publishing import open_to_the_internet
 from pgha.checks.site import Site
 from pgha.checks.survey import survey
 from pgha.cluster.changing import Confirm
 from pgha.cluster.context import Context
 from pgha.cluster.env_source import exposures
 from pgha.cluster.procedures.certificates import renew_authority_file
+from pgha.cluster.procedures.swarm import firewall_plan
 from pgha.cluster.repository_guard import before_init
 from pgha.operations.create.init import init
 from pgha.operations.create.restore import Origin
@@ -54,7 +56,10 @@ def make(context: Context, making: Making, dry_run: bool, confirm: Confirm | Non
             state = access.whole(rest=True, patient=True)
         plan = making(state, site, provision, birth)
         told = (f"{p.message} → {p.remedy}" for p in exposures(settings, context.source))
-        return replace(plan, notes=(*plan.notes, *doubts, *told))
+        notes = (*plan.notes, *doubts, *told, *open_to_the_internet(provision))
+        # First: Swarm never listens without it.
+        closing = firewall_plan(access, site).stages if plan.stages else ()
+        return replace(plan, stages=(*closing, *plan.stages), notes=notes)
 
     made = context.changing.change("init", operation, dry_run=dry_run, confirm=confirm)
     if not dry_run and context.source is not None:

@@ -12,6 +12,7 @@ from pgha.checks.inventory import take_stock
 from pgha.cluster.changing import Confirm
 from pgha.cluster.context import Context
 from pgha.cluster.procedures.certificates import authority_file
+from pgha.cluster.procedures.swarm import firewall_removal, run_on_hosts
 from pgha.cluster.repository import ship_newest
 from pgha.errors import Failed, PghaError, Refused
 from pgha.hosts.container_keys import KeyCache, cache_directory
@@ -74,7 +75,8 @@ def _planned(context: Context, removal: Removal, state: ClusterState) -> Plan:
     settings, cluster = context.settings, context.access.topology.cluster
     stopping = stop_and_ship(state).stages if _stops(removal, state) else ()
     found = (*_units(context, removal, dry_run=True).plan.stages, *stopping, *removal.stages())
-    notes = tuple(removal.notes())
+    opening = _firewall(context, removal)
+    found, notes = (*found, *opening.stages), (*removal.notes(), *opening.notes)
     if not found:
         gone = f"The cluster {cluster} has nothing to remove on its hosts: nothing to do."
         return Plan(gone, notes=(*notes, *removal.hindrances))
@@ -103,6 +105,11 @@ def _parts(
     if _stops(removal, state):
         yield partial(context.changing.change, "stop", stop_and_ship, dry_run=False)
     yield partial(_remove, context, removal, unseen(state.topology))
+    yield partial(run_on_hosts, context, _firewall(context, removal))
+
+
+def _firewall(context: Context, removal: Removal) -> Plan:
+    return firewall_removal(context.access, [h.host for h in removal.hosts if not h.error])
 
 
 def _ship(context: Context, state: ClusterState, primary: str) -> None:

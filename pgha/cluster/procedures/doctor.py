@@ -9,6 +9,7 @@ from pgha.checks.examine import examine
 from pgha.checks.findings import Checkup
 from pgha.cluster.context import Context
 from pgha.cluster.env_source import exposures
+from pgha.images.inputs import about_testing
 
 
 def doctor(context: Context) -> Checkup:
@@ -16,5 +17,6 @@ def doctor(context: Context) -> Checkup:
     access = context.access
     access.admit()
     provision = context.located()
-    facts = examine(access.reach, provision, access.whole(patient=True))
+    state, warnings = access.whole(patient=True), about_testing(context.settings)
+    facts = examine(access.reach, provision, state, access.credentials.sudo, warnings)
     return checkup(replace(facts, exposures=tuple(exposures(context.settings, context.source))))

@@ -161,14 +161,16 @@ def _told(access: Access, name: str) -> tuple[Electorate, tuple[Node, ...]]:
 def _unnamed(access: Access, member: Mapping[str, str]) -> Node:
     """A node that the file does not name. Nobody needs to know where its directories are."""
     name, single = member["name"], access.settings.mode is Mode.SINGLE
+    container = f"{access.topology.cluster}-{name}"
     return Node(
         name=name,
         kind=Kind(member["kind"]),
         host=LOCAL_HOST if single else name,
         address=member["address"],
-        container=f"{access.topology.cluster}-{name}",
+        container=container,
         volumes=Volumes("", "", "", "", "", None),
         slot=member["slot"],
+        pooler=f"{container}-pooler" if access.settings.pooler_port else "",
     )
 
 

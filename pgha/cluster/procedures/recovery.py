@@ -10,6 +10,7 @@ from pgha.checks.survey import survey
 from pgha.cluster.changing import Confirm
 from pgha.cluster.connections import Access
 from pgha.cluster.context import Context
+from pgha.cluster.procedures.swarm import firewall_plan
 from pgha.cluster.repository_guard import before_replacement
 from pgha.operations.execute import Outcome
 from pgha.operations.keeping import Limits
@@ -57,4 +58,5 @@ def _replacement(access: Access, state: ClusterState, site: Site, name: str) -> 
     birth = with_new_keys(heritage.birth, access.settings, access.topology, name)
     heir = replace(heritage, birth=birth)
     plan = replacement(state, look_at_ports(reach, provision, site), provision, heir, name)
-    return replace(plan, notes=(*plan.notes, *before_replacement(access, state)))
+    stages = (*firewall_plan(access, site).stages, *plan.stages)
+    return replace(plan, stages=stages, notes=(*plan.notes, *before_replacement(access, state)))

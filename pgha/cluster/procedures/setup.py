@@ -7,20 +7,25 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Callable, Iterator, Sequence
-from dataclasses import replace
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
 from functools import partial
 
 from pgha.advice import AGAIN
+from pgha.checks.addresses import is_public
+from pgha.checks.bare_hosts import early_obstacles, foresee
 from pgha.checks.preflight import cut_off, is_ours
+from pgha.checks.site import Site
 from pgha.checks.survey import survey
 from pgha.checks.system import System, look_at_system
 from pgha.cluster.changing import Confirm
 from pgha.cluster.connections import Access
 from pgha.cluster.context import Context
+from pgha.cluster.procedures.apply import apply
 from pgha.cluster.procedures.create import create
 from pgha.cluster.procedures.hosts import build_image
 from pgha.cluster.procedures.lifecycle import start
+from pgha.cluster.procedures.swarm import settled, tend_swarm
 from pgha.errors import Failed, PghaError, Refused
 from pgha.images.base import tool_here
 from pgha.images.build import lacks_base, look_at_images
@@ -28,7 +33,14 @@ from pgha.images.plan import named
 from pgha.limits import DOCKER_S, HEALTHY_S, SETTLES_PAUSE_S
 from pgha.operations.conditions import anything
 from pgha.operations.execute import Outcome, StepDone, after, execute, unseen
-from pgha.operations.packages import Needs, installation, lacks_group, together, wants_root
+from pgha.operations.packages import (
+    Needs,
+    installation,
+    lacks_group,
+    takes_units,
+    together,
+    wants_root,
+)
 from pgha.operations.plan import Plan, Run, Step, stages
 from pgha.operations.units import look_at_units, units
 from pgha.provision.container import unit_name
@@ -37,32 +49,66 @@ from pgha.status.document import status_of
 from pgha.status.state import ClusterState
 from pgha.waiting import Deadline, at_once
 
-_Part = Callable[[], Outcome]
+Part = Callable[[], Outcome]
+_NEXT = "Next, create a database for your application: inv db.create NAME"
+
+
+@dataclass(frozen=True)
+class Preparation:
+    """What the hosts are, and the plan that gives them their packages."""
+
+    systems: tuple[System, ...]
+    site: Site
+    plan: Plan
 
 
 def setup(context: Context, *, dry_run: bool, confirm: Confirm | None) -> Outcome:
     """Do what is lacking. Raises Refused if a host is unfit, before any is changed."""
     access, begun = context.access, time.monotonic()
-    systems, needs = _look(access)
-    if any(s.root is None and wants_root(s, access.topology, needs) for s in systems):
-        asking = (s.host for s in systems if s.root is None and "sudo" in s.programs)
-        if access.ask_for_sudo(asking):
-            systems, needs = _look(access)
-    plan = installation(systems, access.topology, needs)
+    found = preparation(context)
+    plan, systems = found.plan, found.systems
     if dry_run:
         return _foreseen(context, plan, systems)
     with context.changing.locked_for_all("setup"):
         if plan.loses and not (confirm and confirm(replace(plan, title=_title(access)))):
             raise Refused(f"{plan.loses} This was not confirmed: nothing was changed.")
-        outcomes, done = list[Outcome](), list[StepDone]()
-        for part in _parts(context, plan, systems):
-            with _resumable(done):
-                outcomes.append(part())
-            done += outcomes[-1].done
-        with _resumable(done):
-            state = _healthy(access)
+        outcomes, state = run_parts(access, _parts(context, found, confirm))
     whole = _as_one(access, [outcome.plan for outcome in outcomes], systems)
-    return Outcome(whole, tuple(done), state, time.monotonic() - begun)
+    whole = replace(whole, notes=(*whole.notes, _NEXT))
+    done = tuple(step for outcome in outcomes for step in outcome.done)
+    return Outcome(whole, done, state, time.monotonic() - begun)
+
+
+def preparation(context: Context, *, thorough: bool = False) -> Preparation:
+    """Look at the hosts; nothing is changed. Raises Refused with every obstacle.
+
+    thorough: also if every host has the image; `init` would find the same obstacles next.
+    """
+    access = context.access
+    systems, needs = _look(access)
+    if any(s.root is None and wants_root(s, access.topology, needs) for s in systems):
+        asking = (s.host for s in systems if s.root is None and "sudo" in s.programs)
+        if access.ask_for_sudo(asking):
+            systems, needs = _look(access)
+    provision, obstacles = context.located(), tuple[str, ...]()
+    site = settled(context, partial(foresee, access.reach, provision, systems))
+    if thorough or not all(host.image for host in site.hosts):
+        # On public addresses, our own firewall keeps a new host out until it is updated.
+        members = (m.address for h in site.hosts for m in h.swarm_nodes if "." in m.address)
+        ports = not (needs.firewall and any(map(is_public, members)))
+        obstacles = early_obstacles(access.reach, provision, systems, site, ports=ports)
+    return Preparation(systems, site, installation(systems, access.topology, needs, obstacles))
+
+
+def run_parts(access: Access, parts: Iterable[Part]) -> tuple[list[Outcome], ClusterState]:
+    """Run them in turn, and wait until the cluster is healthy. Raises Refused, Failed."""
+    outcomes, done = list[Outcome](), list[StepDone]()
+    for part in parts:
+        with _resumable(done):
+            outcomes.append(part())
+        done += outcomes[-1].done
+    with _resumable(done):
+        return outcomes, _healthy(access)
 
 
 def _title(access: Access) -> str:
@@ -84,21 +130,35 @@ def _resumable(done: Sequence[StepDone]) -> Iterator[None]:
         raise
 
 
-def _parts(context: Context, plan: Plan, systems: Sequence[System]) -> Iterator[_Part]:
+def host_parts(context: Context, found: Preparation) -> Iterator[Part]:
+    """Give every host its packages and the image. An image that a host has is only copied: for a
+    cluster that exists, another one would be a change."""
+    if found.plan.stages:
+        yield partial(_install, context, found.plan, found.systems)
+    if not _all_have_the_image(context.access):
+        cluster = context.access.topology.cluster
+        keep = any(cluster in dict(host.containers).values() for host in found.site.hosts)
+        yield partial(build_image, context, fresh=False, dry_run=False, keep=keep)
+
+
+def _parts(context: Context, found: Preparation, confirm: Confirm | None) -> Iterator[Part]:
     """Yield each part once those before it are done."""
-    access, build = context.access, partial(build_image, context, fresh=False, dry_run=False)
-    if plan.stages:
-        yield partial(_install, context, plan, systems)
-    lacked = not _all_have_the_image(access)
-    if lacked:
-        yield build
-    if _exists(access):
-        yield partial(start, context, dry_run=False)
-    else:
-        # Only a new cluster gets a new image: for one that exists that would be a change.
-        yield from [build] * (not lacked)
+    access = context.access
+    yield from host_parts(context, found)
+    if not _exists(access):
+        if all(host.image for host in found.site.hosts):
+            yield partial(build_image, context, fresh=False, dry_run=False)
         yield partial(create, context, force=False, dry_run=False, confirm=None)
-    yield partial(_units, context, systems, dry_run=False)
+    elif _has_other_members(access):
+        yield partial(apply, context, dry_run=False, confirm=confirm)
+    else:
+        yield partial(tend_swarm, context, dry_run=False)
+        yield partial(start, context, dry_run=False)
+    yield partial(units_part, context, found.systems, dry_run=False)
+
+
+def _has_other_members(access: Access) -> bool:
+    return access.whole(patient=True).of_another_cluster is not None
 
 
 def _foreseen(context: Context, plan: Plan, systems: Sequence[System]) -> Outcome:
@@ -107,7 +167,10 @@ def _foreseen(context: Context, plan: Plan, systems: Sequence[System]) -> Outcom
     seeing = all(s.engine for s in systems) and _all_have_the_image(access)
     exists = seeing and _exists(access)
     plans, waiting = [plan], list[str]()
-    if exists:
+    if exists and _has_other_members(access):
+        plans.append(apply(context, dry_run=True, confirm=None).plan)
+    elif exists:
+        plans.append(tend_swarm(context, dry_run=True).plan)
         plans.append(start(context, dry_run=True).plan)
     elif seeing:
         plans.append(build_image(context, fresh=False, dry_run=True).plan)
@@ -116,7 +179,7 @@ def _foreseen(context: Context, plan: Plan, systems: Sequence[System]) -> Outcom
         waiting.append(f"Bring the image {access.provision.image} to every host, as build does")
         waiting.append(f"Make the cluster {topology.cluster}, as init does; start it if it exists")
     if exists and not plans[-1].stages:
-        plans.append(_units(context, systems, dry_run=True).plan)
+        plans.append(units_part(context, systems, dry_run=True).plan)
     elif taking := _taking_units(systems):
         waiting.append(f"Install the units that are lacking on {named(taking)}")
     later = (Step(title, topology.home, anything(), Run(()), anything()) for title in waiting)
@@ -134,7 +197,9 @@ def _as_one(access: Access, plans: Sequence[Plan], systems: Sequence[System]) ->
             f"systemd does not run on {named(unbooted)}, so nothing starts there at boot. After a "
             "reboot, type: inv start"
         )
-    if any(s.booted and s.root is None and s.host == LOCAL_HOST for s in systems):
+    if any(s.booted and not takes_units(s) for s in systems):
+        notes.append("With a user's own Docker engine, nothing starts at boot. Then run: inv start")
+    elif any(s.booted and s.root is None and s.host == LOCAL_HOST for s in systems):
         notes.append(
             "Without root, units were neither checked nor installed. For the nodes to start at "
             "boot, type this at a terminal, or with SUDO_PASSWORD: inv units"
@@ -164,9 +229,10 @@ def _look(access: Access) -> tuple[tuple[System, ...], Needs]:
         if n.host not in seen or not seen[n.host].unit(unit_name(n)).enabled
     )
     images = look_at_images(access.reach, access.settings, topology)
-    stays = all(h.image for h in images) and any(h.containers for h in seen.values())
+    stays = any(h.image for h in images) and any(h.containers for h in seen.values())
     base_on = topology.hosts[0] if not stays and lacks_base(images, access.settings) else ""
-    return systems, Needs(base_on, tool_here() is not None, lacking)
+    firewall = topology.swarm and access.settings.swarm_firewall
+    return systems, Needs(base_on, tool_here() is not None, lacking, firewall)
 
 
 def _install(context: Context, plan: Plan, systems: Sequence[System]) -> Outcome:
@@ -209,10 +275,10 @@ def _exists(access: Access) -> bool:
 
 
 def _taking_units(systems: Sequence[System]) -> list[str]:
-    return [s.host for s in systems if s.booted and s.root is not None]
+    return [s.host for s in systems if takes_units(s) and s.root is not None]
 
 
-def _units(context: Context, systems: Sequence[System], *, dry_run: bool) -> Outcome:
+def units_part(context: Context, systems: Sequence[System], *, dry_run: bool) -> Outcome:
     access = context.access
     return units(
         access.reach,

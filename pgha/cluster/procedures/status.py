@@ -6,18 +6,20 @@ import time
 from dataclasses import replace
 
 from pgha.checks.image_age import image_age
+from pgha.checks.verdict import status_with_hosts
 from pgha.cluster.context import Context
 from pgha.cluster.env_source import exposures
 from pgha.provision.fingerprint import fingerprint
 from pgha.status.certificates import of_certificates
-from pgha.status.document import Status, status_of
+from pgha.status.document import Status
 from pgha.status.news import of_passwords, unapplied
 
 
 def status(context: Context, *, patient: bool) -> Status:
     """Observe every node once, and judge."""
     access, settings = context.access, context.settings
-    seen = status_of(access.whole(patient=patient))
+    state = access.whole(patient=patient)
+    seen = status_with_hosts(access.reach, state)
     own = (
         ("POSTGRES_PASSWORD", settings.postgres_user, settings.postgres_password),
         ("REPLICATION_PASSWORD", settings.replication_user, settings.replication_password),

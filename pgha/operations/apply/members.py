@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
@@ -51,14 +51,21 @@ class Ground:
     heritage: Heritage
 
 
-def turns(now: Electorate, moves: Iterable[Move], ground: Callable[[], Ground]) -> Iterator[Turn]:
+def turns(now: Electorate, moves: Sequence[Move], ground: Callable[[], Ground]) -> Iterator[Turn]:
     """A turn for each move, and for the primary's hand-over before it leaves."""
+    last = next((move for move in reversed(moves) if isinstance(move, Electorate)), now)
+    staying = replace(now, nodes=tuple(n for n in now.nodes if n.name in last.names))
+    # The new node's Pgpool-II does not know a node that leaves, and the others do not know the new
+    # one yet. So a node that stays leads in between.
+    exchanges = len(staying.nodes) < min(len(now.nodes), len(last.nodes))
+    if exchanges:
+        yield Turn(partial(hand_over, before=now, after=staying), hold=True)
     for move in moves:
         if isinstance(move, Joining):
             yield _joining(move.node, now, ground())
             continue
         if set(now.names) - set(move.names):
-            yield Turn(partial(hand_over, before=now, after=move), hold=True)
+            yield Turn(partial(hand_over, before=now, after=move), hold=True, later=exchanges)
         yield _counting(now, move)
         now = move
 
@@ -183,6 +190,7 @@ def _made(state: ClusterState, node: Node, now: Electorate, ground: Ground) -> t
     found = obstacles_of(state, ground.site, ground.provision, node)
     if found:
         remedy = "inv build" if any(line.endswith("inv build") for line in found) else ""
+        remedy = "inv setup" if ground.site.of(node).engine is None else remedy
         raise Refused(f"{node.name} cannot be made.", next=remedy, details=found)
     with_it = replace(now, nodes=(*now.nodes, node))
     shared = ground.heritage
@@ -246,7 +254,8 @@ def count(state: ClusterState, before: Electorate, after: Electorate) -> Plan:
         return Plan(f"{len(after.nodes)} nodes count one another")
     first = [s for s in steps if s.node in {n.name for n in coming}]
     rest = [s for s in steps if s not in first]
-    up = state.to_attach(primary.name, [n for n in state.attached if n in after.names])
+    # Its agent attaches the standbys afterwards; some of those may be about to leave.
+    up = state.to_attach(primary.name, ())
     return Plan(
         _title(coming, leaving, after),
         stages(

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 
 from pgha.checks.inventory import Inventory, on_directories
 from pgha.checks.preflight import in_words
-from pgha.checks.swarm import trouble
+from pgha.checks.swarm import CLUSTER_ROLE_LABEL, ROLE_LABEL, trouble
 from pgha.commands import docker, swarm
 from pgha.commands.base import Command
 from pgha.errors import Refused
@@ -16,7 +16,6 @@ from pgha.operations import startstop
 from pgha.operations.cleanup import ownership
 from pgha.operations.cleanup.ownership import holds_more, nodes_on, owned, repositories, within
 from pgha.operations.conditions import anything
-from pgha.operations.networks import CLUSTER_ROLE_LABEL, ROLE_LABEL
 from pgha.operations.plan import Plan, Run, Stage, Step, stages, verb
 from pgha.provision.container import CLUSTER_LABEL, Provision
 from pgha.settings.topology import Node

@@ -120,7 +120,7 @@ def replacement(
             complete(name),
         ),
         loses=f"Acknowledged writes may be lost: {older}" if older else "",
-        notes=(*_notes(primary.name, name, absent, birth, moved), *_about_swarm(there, node)),
+        notes=tuple(_notes(primary.name, name, absent, birth, moved)),
     )
 
 
@@ -136,23 +136,6 @@ def _notes(
             f" {'they' if several else 'it'} and {name} cannot fetch WAL from one another. Rebuild "
             f"{names} as well, or copy known_hosts and authorized_keys there from {primary}."
         )
-
-
-def _about_swarm(site: Site, node: Node) -> Iterator[str]:
-    """A host that is new is a new member of the Swarm; the old one is still counted."""
-    engine = site.of(node).engine
-    if engine is None or engine.swarm.state == "active":
-        return
-    for head in (h for h in site.hosts if h.swarm_nodes):
-        gone = [n for n in head.swarm_nodes if n.hostname == engine.name and n.status != "Ready"]
-        for old in gone:
-            demote = f"docker node demote {old.id}; " if old.manager else ""
-            promote = f"; docker node promote {engine.name}" if old.manager else ""
-            yield (
-                f"The Swarm still lists the old {engine.name}. Remove it, on {head.name}: "
-                f"{demote}docker node rm {old.id}{promote}"
-            )
-        return
 
 
 # The files, and by what a line in each is known to be the node's: its last word, its first one.

@@ -103,6 +103,9 @@ class Site:
         self.machines = {name: ModelHost(name, self) for name in NAMES}
         self.nodes = self
 
+    def host(self, name):
+        return self.machines[name]
+
     def hosts(self) -> tuple[Host, ...]:
         return tuple(self.machines.values())
 

@@ -29,7 +29,7 @@ ALL = Needs("node-0", units=frozenset(NODES.hosts))
         (replace(BARE, version="12"), "docker.io ca-certificates mmdebstrap"),
         (
             replace(BARE, id="ubuntu", version="24.04", apparmor=True),
-            "docker.io ca-certificates apparmor mmdebstrap debian-archive-keyring",
+            "docker.io ca-certificates apparmor mmdebstrap",
         ),
         (READY, "mmdebstrap"),
         (replace(READY, host="node-1"), ""),

@@ -1,0 +1,93 @@
+"""At which address each host meets the others, and over what kind of link. Pure."""
+
+from __future__ import annotations
+
+from ipaddress import IPv4Address, IPv4Interface, IPv4Network
+
+from pgha.checks.site import HostFacts, Site
+from pgha.commands.swarm import ETHERNET_MTU
+
+# RFC 6598. Tailscale uses it, and keeps its routes in a table of its own.
+_SHARED = IPv4Network("100.64.0.0/10")
+PRIVATE = (*map(IPv4Network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16")), _SHARED)
+
+
+def is_public(address: str | IPv4Address) -> bool:
+    """Tell whether the internet may reach an address. 0.0.0.0 counts as public."""
+    ip = IPv4Address(address)
+    return not (ip.is_loopback or ip.is_link_local or any(ip in each for each in PRIVATE))
+
+
+def own_addresses(host: HostFacts) -> tuple[tuple[str, IPv4Interface], ...]:
+    """The host's interfaces and addresses, without those of Docker's own bridges."""
+    bridges = [
+        IPv4Network(subnet, strict=False)
+        for network in host.networks
+        if network.driver == "bridge"
+        for subnet in network.subnets
+        if ":" not in subnet
+    ]
+    seen = (line.split() for line in host.addresses)
+    addresses = ((name, IPv4Interface(address)) for name, address in seen)
+    return tuple(
+        (name, a)
+        for name, a in addresses
+        if not a.ip.is_link_local and not any(a.ip in bridge for bridge in bridges)
+    )
+
+
+def chosen(site: Site, host: HostFacts, wanted: str) -> tuple[str, ...]:
+    """Return the addresses that a host could advertise; more than one if that is ambiguous.
+
+    wanted: SWARM_INTERFACE. Without it, a private network that all hosts share comes first, then a
+    VPN, then a public address.
+    """
+    own = own_addresses(host)
+    if "/" in wanted:
+        return tuple(str(a.ip) for _, a in own if a.ip in IPv4Network(wanted))
+    if wanted:
+        return tuple(str(a.ip) for name, a in own if name == wanted)
+    others = [each for each in site.hosts if each.name != host.name and each.addresses]
+    shared = [a.ip for n, a in _private(host) if all(_meets(host, n, a, o) for o in others)]
+    public = [a.ip for _, a in own if is_public(a.ip)]
+    best = [ip for ip in shared if ip not in _SHARED] or shared or public
+    return tuple(map(str, best or (a.ip for _, a in own)))
+
+
+def _private(host: HostFacts) -> list[tuple[str, IPv4Interface]]:
+    """A private address on a public interface is the provider's own, as DigitalOcean's anchor."""
+    own = own_addresses(host)
+    public = {name for name, address in own if is_public(address.ip)}
+    return [(name, address) for name, address in own if name not in public]
+
+
+def _meets(host: HostFacts, interface: str, address: IPv4Interface, other: HostFacts) -> bool:
+    """Hetzner gives each host a /32 and a route. libvirt gives every host the same address."""
+    routes = (
+        IPv4Network(to, strict=False) for to, by in map(str.split, host.routes) if by == interface
+    )
+    reached = (address.network, *routes, *[_SHARED] * (address.ip in _SHARED))
+    theirs = (a.ip for _, a in _private(other) if _advertised(other) in ("", str(a.ip)))
+    return any(ip != address.ip and ip in network for ip in theirs for network in reached)
+
+
+def _advertised(host: HostFacts) -> str:
+    return host.engine.swarm.address if host.engine else ""
+
+
+def swarm_address(site: Site, host: HostFacts, wanted: str) -> str:
+    """Return the address that a host has in its Swarm, or will get; "" if that is not known."""
+    found = chosen(site, host, wanted)
+    return _advertised(host) or (found[0] if len(found) == 1 else "")
+
+
+def interface_of(host: HostFacts, address: str) -> str:
+    """Return the interface that has an address; "" if none has, as behind NAT."""
+    return next((name for name, each in own_addresses(host) if str(each.ip) == address), "")
+
+
+def link_mtu(site: Site, wanted: str) -> int:
+    """Return the smallest MTU between the hosts. Never more than Ethernet's: hosts that join the
+    Swarm later may have no jumbo frames."""
+    mtus = (dict(h.mtus).get(interface_of(h, swarm_address(site, h, wanted))) for h in site.hosts)
+    return min((ETHERNET_MTU, *filter(None, mtus)))

@@ -1,0 +1,70 @@
+"""Finds what would stop `init` or a new node, before `setup` installs or builds anything."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from pgha.checks.knock import look_at_ports
+from pgha.checks.networks import network_obstacles
+from pgha.checks.publishing import exposed, without_address
+from pgha.checks.site import HostFacts, Site
+from pgha.checks.survey import survey, with_links
+from pgha.checks.system import System
+from pgha.commands.docker_answers import EngineInfo
+from pgha.hosts.reach import Reach
+from pgha.provision.container import Provision
+from pgha.provision.own_certificates import require_own_certificates
+
+# Docker's packages, the image and an empty database; and the stages of a build besides.
+NODE_MB, BUILD_MB = 1500, 3000
+_TO_BE_INSTALLED = EngineInfo("", "", "", "", 0, 0, "", "")
+
+
+def foresee(reach: Reach, provision: Provision, systems: Sequence[System]) -> Site:
+    """Survey the hosts; one without Docker appears as it will be with a new engine."""
+    first = {node.host: reach.host(node.name) for node in provision.topology.nodes}
+    seen = {host.name: host for host in survey(reach, provision, ports=False).hosts}
+    for name in (system.host for system in systems if system.engine is None):
+        seen[name] = with_links(HostFacts(name, engine=_TO_BE_INSTALLED), first[name])
+    return Site(tuple(seen.values()))
+
+
+def early_obstacles(
+    reach: Reach, provision: Provision, systems: Sequence[System], site: Site, *, ports: bool
+) -> tuple[str, ...]:
+    """Return a sentence for each. ports: try Swarm's ports between the hosts, if they have Python.
+    Raises Usage for TLS_FILES that would not work."""
+    require_own_certificates(provision.settings, provision.topology)
+    found = (*exposed(provision.settings), *of_systems(site, provision, systems))
+    if ports and all({"python3", "ip"} <= system.programs for system in systems):
+        ready = Site(tuple(replace(host, image=True) for host in site.hosts))
+        site = look_at_ports(reach, provision, ready, bare=True)
+    return (*found, *network_obstacles(site, provision))
+
+
+def of_systems(site: Site, provision: Provision, systems: Sequence[System]) -> Iterator[str]:
+    """Check architectures, disk space, and the addresses and ports of PUBLISH. Pure."""
+    if len({system.machine for system in systems}) > 1:
+        kinds = ", ".join(f"{system.host} is {system.machine}" for system in systems)
+        yield f"All hosts need the same architecture: {kinds}."
+    builder = None if any(host.image for host in site.hosts) else systems[0]
+    for system, facts in zip(systems, site.hosts, strict=True):
+        needed_mb = 0 if facts.image else BUILD_MB if system is builder else NODE_MB
+        usual_place = system.engine is None or system.engine.root_dir == "/var/lib/docker"
+        if usual_place and system.free_mb is not None and system.free_mb < needed_mb:
+            yield (
+                f"{system.host} has {system.free_mb} MB of free disk space for /var/lib/docker, and"
+                f" needs {needed_mb} MB."
+            )
+        nodes = (node for node in provision.topology.nodes if node.host == system.host)
+        for node in (each for each in nodes if each.container not in dict(facts.containers)):
+            yield from without_address((node,) if "ip" in system.programs else ())
+            for address, port, _ in provision.published(node):
+                if _is_taken(address, port, system.listens):
+                    yield f"PUBLISH: {address}:{port} is already in use on {system.host}."
+
+
+def _is_taken(address: str, port: int, listens: Sequence[str]) -> bool:
+    others = {each.rpartition(":")[0] for each in listens if each.endswith(f":{port}")}
+    return bool(others if address == "0.0.0.0" else others & {address, "0.0.0.0", "*"})

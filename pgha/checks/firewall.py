@@ -1,0 +1,158 @@
+"""The nftables table of SWARM_FIREWALL: what each host should have, and what it has."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from functools import partial
+
+from pgha.checks.addresses import PRIVATE, interface_of, is_public, swarm_address
+from pgha.checks.findings import fine, warning, wrong
+from pgha.checks.site import HostFacts, Site
+from pgha.checks.swarm import SWARM_PORT
+from pgha.commands.base import Command, Secret
+from pgha.commands.swarm_answers import NO_SWARM
+from pgha.errors import PghaError
+from pgha.hosts.host import Host
+from pgha.hosts.reach import Reach
+from pgha.hosts.root import Root, root_on
+from pgha.limits import DOCKER_S
+from pgha.problem import Problem
+from pgha.provision.container import Provision
+from pgha.provision.templating import render
+from pgha.waiting import at_once
+
+NFT = ("env", "PATH=/usr/local/sbin:/usr/sbin:/sbin:/usr/bin", "nft")
+
+
+@dataclass(frozen=True)
+class Names:
+    """Of one cluster's table and files."""
+
+    cluster: str
+
+    @property
+    def table(self) -> str:
+        return f"pgha-{self.cluster}"
+
+    @property
+    def rules(self) -> str:
+        return f"/etc/pgha-{self.cluster}.nft"
+
+    @property
+    def unit(self) -> str:
+        return f"pgha-{self.cluster}.firewall.service"
+
+    @property
+    def unit_file(self) -> str:
+        return f"/etc/systemd/system/{self.unit}"
+
+
+@dataclass(frozen=True)
+class Firewall:
+    """One host's. rules, unit: the files' texts. loaded: None if only root could tell."""
+
+    rules: str = ""
+    unit: str = ""
+    booted: bool = False
+    enabled: bool = False
+    has_nft: bool = False
+    loaded: bool | None = None
+    root: Root | None = None
+
+    def matches(self, rules: str, names: Names) -> bool:
+        at_boot = not self.booted or (self.enabled and self.unit == unit_text(names))
+        return self.rules == rules and at_boot and self.loaded is not False
+
+
+def unit_text(names: Names) -> str:
+    return render("firewall.service.j2", cluster=names.cluster, rules=names.rules)
+
+
+def rules_text(site: Site, provision: Provision, host: HostFacts) -> str:
+    """Return a host's table. On a private link, it admits that link; else only members. Pure."""
+    settings, cluster = provision.settings, provision.topology.cluster
+    ours = {each.name: swarm_address(site, each, settings.swarm_interface) for each in site.hosts}
+    listed = (member.address for each in site.hosts for member in each.swarm_nodes)
+    members = {*ours.values(), *listed} - {"", "0.0.0.0"}
+    private = {each for each in members if ":" not in each and not is_public(each)}
+    interface = interface_of(host, ours[host.name]) if ours[host.name] in private else ""
+    swarms = [each.engine.swarm for each in site.hosts if each.engine and each.engine.swarm.manager]
+    own = host.engine.swarm if host.engine else NO_SWARM
+    return render(
+        "firewall.nft.j2",
+        cluster=cluster,
+        table=Names(cluster).table,
+        manager_port=own.remotes.get(own.node, "").rpartition(":")[2] or SWARM_PORT,
+        data_port=next(iter(swarms), NO_SWARM).data_port,
+        interface=interface,
+        private=PRIVATE,
+        sources=(
+            *sorted(members - private if interface else members),
+            *map(str, settings.swarm_allow),
+        ),
+    )
+
+
+def knows_members(site: Site, provision: Provision) -> bool:
+    """Tell whether tables can be written without locking a member out. Pure."""
+    wanted = provision.settings.swarm_interface
+    joined = any(host.engine and host.engine.swarm.state != "inactive" for host in site.hosts)
+    listed = not joined or any(host.swarm_nodes for host in site.hosts)
+    return listed and all(swarm_address(site, host, wanted) for host in site.hosts)
+
+
+def of_firewall(
+    site: Site, provision: Provision, seen: Mapping[str, Firewall]
+) -> Iterator[Problem]:
+    """The findings of `doctor`. Pure."""
+    if not provision.settings.swarm_firewall:
+        message = (
+            "Swarm listens on every interface. Unless your own firewall closes ports 2377, 7946 and"
+            " 4789, strangers can inject packets into the cluster's networks."
+        )
+        yield warning("firewall", None, message, "SWARM_FIREWALL=on, then inv apply")
+        return
+    names = Names(provision.topology.cluster)
+    for host in site.hosts if knows_members(site, provision) else ():
+        if seen[host.name].matches(rules_text(site, provision, host), names):
+            state = "is loaded" if seen[host.name].loaded else "is installed (loaded: needs root)"
+            yield fine("firewall", host.name, f"The table that closes Swarm's ports {state}.")
+        elif host.engine and host.engine.swarm.state != "inactive":
+            message = "The table that closes Swarm's ports is missing or out of date."
+            yield wrong("firewall", host.name, message, "inv apply")
+
+
+def look_at_firewalls(
+    reach: Reach, cluster: str, hosts: Iterable[str], sudo: Secret, *, wanted: bool
+) -> dict[str, Firewall]:
+    """Ask these hosts. Raises the error of the first that does not answer."""
+    jobs = {h: partial(_look, reach.host(h), Names(cluster), sudo, wanted) for h in hosts}
+    found = dict[str, Firewall]()
+    for name, answer in at_once(jobs, timeout_s=2 * DOCKER_S).items():
+        if isinstance(answer, PghaError):
+            raise answer
+        found[name] = answer
+    return found
+
+
+def _look(host: Host, names: Names, sudo: Secret, wanted: bool) -> Firewall:
+    def text(file: str) -> str:
+        return host.run(Command(("cat", file)), timeout_s=DOCKER_S, check=False).stdout
+
+    def holds(*words: str, by: Root | None = None) -> bool:
+        command = (by or Root()).of(Command(words))
+        return host.run(command, timeout_s=DOCKER_S, check=False).status == 0
+
+    if not (rules := text(names.rules)) and not wanted:
+        return Firewall()
+    root = root_on(host, sudo)
+    return Firewall(
+        rules,
+        text(names.unit_file),
+        booted=holds("test", "-d", "/run/systemd/system"),
+        enabled=holds("systemctl", "--quiet", "is-enabled", names.unit),
+        has_nft=holds(*NFT, "--version"),
+        loaded=holds(*NFT, "list", "table", "inet", names.table, by=root) if root else None,
+        root=root,
+    )

@@ -1,0 +1,34 @@
+"""The verdict of `status` and `doctor`, with what only the hosts can tell."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from pgha.checks.image_age import with_common_image_ids
+from pgha.checks.managers import check_managers
+from pgha.hosts.reach import Reach
+from pgha.problem import Problem
+from pgha.status.document import Status
+from pgha.status.drains import drained
+from pgha.status.links import is_heard
+from pgha.status.state import ClusterState, ContainerStatus
+from pgha.status.verdict import Verdict, judge
+
+
+def status_with_hosts(reach: Reach, state: ClusterState) -> Status:
+    verdict, problems = judge(with_common_image_ids(reach, state))
+    managers = check_managers(reach, state)
+    if verdict is Verdict.HEALTHY and not all(each.is_news for each in managers):
+        return Status(state, Verdict.DEGRADED, (*managers, *problems))
+    return Status(state, verdict, (*problems, *managers, *of_lost_hosts(state)))
+
+
+def of_lost_hosts(state: ClusterState) -> Iterator[Problem]:
+    """Suggest `replace` for hosts that neither we nor the other nodes can reach. Pure."""
+    if not state.topology.swarm or state.primary is None:
+        return
+    for name in (node.name for node in state.nodes if node.container is ContainerStatus.UNKNOWN):
+        if not is_heard(state, name) and name not in drained(state):
+            message = f"No node can reach {name} either. If it will not come back, replace it."
+            remedy = f"inv replace {name} NEW_HOST"
+            yield Problem("host-lost", name, message, remedy, is_news=True)

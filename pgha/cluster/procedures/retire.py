@@ -1,0 +1,63 @@
+"""Cleans up a host that has left the cluster and is still alive. Its data stays."""
+
+from __future__ import annotations
+
+import contextlib
+from dataclasses import replace
+
+from pgha.checks.site import Site
+from pgha.checks.survey import all_containers, survey_networks
+from pgha.cluster.connections import Access
+from pgha.cluster.context import Context
+from pgha.cluster.procedures.swarm import firewall_removal
+from pgha.commands import docker
+from pgha.errors import Unreachable
+from pgha.hosts.engine import ask_engine
+from pgha.limits import DOCKER_S, HALT_S
+from pgha.operations import managers
+from pgha.operations.conditions import anything
+from pgha.operations.execute import Outcome, execute, unseen
+from pgha.operations.plan import Plan, Run, Step, stages
+from pgha.operations.units import look_at_units, plan_units
+from pgha.provision.container import CLUSTER_LABEL
+
+
+def retire(context: Context, old: str) -> Outcome:
+    """Remove its unit and firewall, and take it out of the Swarm. Raises Refused, Failed."""
+    access, topology = context.access, context.access.topology
+    node = replace(topology.nodes[0], name=old, host=old, container=f"{topology.cluster}-{old}")
+    with contextlib.closing(access.with_nodes((node,))) as wide:
+        try:
+            plan = _planned(wide, survey_networks(access.reach, access.provision), old)
+        except Unreachable:
+            note = (
+                f"{old} is unreachable. Its disk still has the data and keys: erase it if you can."
+            )
+            plan = Plan("", notes=(note,))
+        if not plan.stages:
+            return Outcome(plan, (), unseen(topology), 0.0)
+        return execute(plan, unseen(wide.topology), wide.world, context.changing.guarded())
+
+
+def _planned(wide: Access, site: Site, old: str) -> Plan:
+    """site: the hosts that stay. Raises Unreachable."""
+    host, cluster = wide.reach.host(old), wide.topology.cluster
+    member = ask_engine(host, timeout_s=DOCKER_S).swarm.node
+    running = [each for each in all_containers(host).values() if each.running]
+    ours = [each.name for each in running if each.labels.get(CLUSTER_LABEL) == cluster]
+    seen = look_at_units(wide.reach, wide.topology, (old,), wide.credentials.sudo)
+    stop = Run((docker.stop(*ours, timeout_s=int(HALT_S)),))
+    leaving = managers.retirement(site, cluster, old, member, is_idle=len(ours) == len(running))
+    return Plan(
+        f"Retire {old}",
+        stages(
+            *plan_units(wide.provision, seen, remove=True).stages,
+            Step(f"Stop the containers on {old}", old, anything(), stop, anything())
+            if ours
+            else None,
+            *leaving.stages,
+            # A host that stays in the Swarm still needs it.
+            *(firewall_removal(wide, (old,)).stages if leaving.stages or not member else ()),
+        ),
+        notes=(f"{old} is stopped. Its disk still has the data and keys.", *leaving.notes),
+    )

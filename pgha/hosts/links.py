@@ -1,0 +1,38 @@
+"""A host's network interfaces and routes. Asking needs neither Docker nor root."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field
+
+from pgha.commands.base import Command
+from pgha.hosts.host import Host
+from pgha.limits import DOCKER_S
+
+_ASK = 'PATH="$PATH:/usr/sbin:/sbin"; ip -o link; ip -o -4 address show up; ip -4 route'
+_MTU = re.compile(r"^\d+: ([^\s@:]+)\S* .* mtu (\d+)", re.MULTILINE)
+_ADDRESS = re.compile(r"^\d+: ([^\s@]+)\S*\s+inet (?!127\.)([\d./]+)", re.MULTILINE)
+_ROUTE = re.compile(r"^([\d./]+) .*?\bdev (\S+)", re.MULTILINE)
+
+
+@dataclass(frozen=True)
+class Links:
+    """addresses: `eth1 10.0.0.2/32`. routes: `10.0.0.0/16 eth1`. mtus: by interface."""
+
+    addresses: tuple[str, ...] = ()
+    routes: tuple[str, ...] = ()
+    mtus: dict[str, int] = field(default_factory=dict)
+
+
+def parse_links(text: str) -> Links:
+    return Links(
+        tuple(map(" ".join, _ADDRESS.findall(text))),
+        tuple(map(" ".join, _ROUTE.findall(text))),
+        {name: int(mtu) for name, mtu in _MTU.findall(text)},
+    )
+
+
+def look_at_links(host: Host) -> Links:
+    """Return an empty value if the host has no `ip`. Raises Unreachable."""
+    answer = host.run(Command(("sh", "-c", _ASK)), timeout_s=DOCKER_S, check=False)
+    return parse_links(answer.stdout)

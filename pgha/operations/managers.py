@@ -1,0 +1,86 @@
+"""Keeps enough live managers in the Swarm, and takes former hosts out of it. Pure.
+
+In ha mode, a host has its node's name.
+"""
+
+from __future__ import annotations
+
+from pgha.checks.managers import live
+from pgha.checks.site import HostFacts, Site
+from pgha.checks.swarm import CLUSTER_ROLE_LABEL, dead_members, managers_to_add
+from pgha.commands import swarm
+from pgha.commands.base import Command
+from pgha.commands.swarm_answers import SwarmNode
+from pgha.limits import SWARM_CHANGE_S
+from pgha.operations.conditions import anything
+from pgha.operations.plan import Plan, Run, Step, stages
+from pgha.provision.container import Provision
+
+
+def eviction(member: SwarmNode, head: str) -> Step:
+    """head: a manager that stays."""
+    demotion = (swarm.set_role(member.id, swarm.WORKER),) * bool(member.manager)
+    return _step(
+        f"Remove {member.hostname} from the Swarm", head, *demotion, swarm.remove(member.id)
+    )
+
+
+def repair(site: Site, provision: Provision) -> Plan:
+    """Plan to remove former hosts that are dead managers, and to promote workers in their place."""
+    head = _head(site)
+    if head is None:
+        return Plan("")
+    dead = [member for member in dead_members(site, provision) if member.manager]
+    promotions = _promotions(site, head, len(live(head.swarm_nodes)))
+    steps = (*(eviction(member, head.name) for member in dead), *promotions)
+    return Plan("Restore the Swarm's managers", stages(*steps))
+
+
+def retirement(site: Site, cluster: str, old: str, member_id: str, *, is_idle: bool) -> Plan:
+    """Plan the exit of a live host that the cluster has left. is_idle: it runs no container."""
+    head = _head(site)
+    member = next((n for n in head.swarm_nodes if n.id == member_id), None) if head else None
+    if head is None or member is None:
+        return Plan("")
+    others = {k for k in member.labels if k.startswith(CLUSTER_ROLE_LABEL)}
+    if not is_idle or others - {f"{CLUSTER_ROLE_LABEL}{cluster}"}:
+        stays = f"{old} has other containers, so it stays in the Swarm. Once it is gone: inv apply"
+        return Plan("", notes=(stays,))
+    demote = _step(f"Demote {old} in the Swarm", head.name, swarm.set_role(member.id, swarm.WORKER))
+    return Plan(
+        f"Take {old} out of the Swarm",
+        stages(
+            *_promotions(site, head, len(set(live(head.swarm_nodes)) - {member})),
+            demote if member.manager else None,
+            _step(f"Leave the Swarm on {old}", old, swarm.leave()),
+            _step(f"Remove {old} from the Swarm", head.name, swarm.remove(member.id)),
+        ),
+    )
+
+
+def _promotion(host: HostFacts, head: str) -> Step:
+    assert host.engine is not None
+    command = swarm.set_role(host.engine.swarm.node, swarm.MANAGER)
+    return _step(f"Promote {host.name} to a Swarm manager", head, command)
+
+
+def _head(site: Site) -> HostFacts | None:
+    """Return a manager; None also while a host is unreachable, since that one may come back."""
+    if any(host.engine is None for host in site.hosts):
+        return None
+    return next((host for host in site.hosts if host.swarm_nodes), None)
+
+
+def _promotions(site: Site, head: HostFacts, managers: int) -> list[Step]:
+    """An odd number from three on is left as it is."""
+    ready = {n.id for n in head.swarm_nodes if n.status == "Ready" and not n.manager}
+    workers = [host for host in site.hosts if host.engine and host.engine.swarm.node in ready]
+    more = 0 if managers >= 3 and managers % 2 else managers_to_add(managers, len(workers))
+    return [_promotion(host, head.name) for host in workers[:more]]
+
+
+def _step(title: str, host: str, *commands: Command) -> Step:
+    """Swarm changes a role in the background, and refuses the next change until then."""
+    return Step(
+        title, host, anything(), Run(commands, again_s=SWARM_CHANGE_S, insists=True), anything()
+    )

@@ -1,0 +1,36 @@
+"""`replace`: another host takes a node's place."""
+
+from __future__ import annotations
+
+from invoke.context import Context
+
+from pgha.tasks.session import Work, changes
+from pgha.tasks.task import Group, cluster_task
+
+
+@cluster_task(
+    "replace",
+    group=Group.OPERATE,
+    examples={
+        "replace db2 ops@db4 -e prod": "Move db2's node to a new server.",
+        "replace db2 db2 -e prod": "Rebuild db2 after its server was reinstalled.",
+    },
+    help={"old": "The node to replace.", "new": "The new host: [USER@]HOST[:PORT]."},
+)
+def replace(
+    c: Context,
+    old: str,
+    new: str,
+    env: str | None = None,
+    dry_run: bool = False,
+    yes: bool = False,
+    json: bool = False,
+) -> Work:
+    """Replace a host, dead or alive, with a bare one.
+
+    Sets the new host up, edits the env file and applies it, and removes the old host from the
+    Swarm. It ends with the URLs, DNS records and proxy files that you must update.
+    """
+    return changes(
+        lambda cluster, how: cluster.replace(old, new, dry_run=how.dry_run, confirm=how.confirm)
+    )

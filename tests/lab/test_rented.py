@@ -1,0 +1,318 @@
+"""A cluster's life on stand-ins for rented servers. The tests are one story, in this order."""
+
+from __future__ import annotations
+
+import itertools
+import json
+import os
+import re
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import pytest
+
+from lab import Lab
+from pgha.settings.load import load
+from pgha.waiting import wait_until
+from tests.client.client import Client, docker
+from tests.integration.image import PREFIX, SOURCE
+from tests.integration.real_cluster import ROOT, environment
+from tests.lab.hosts import leave_swarm
+from tests.lab.outside import trusts
+from tests.lab.test_tutorial import ssh_config
+
+FIRST = ("node-0", "node-1", "node-2")
+# `setup` installs Docker and builds the image. Hosts that boot together elect a Swarm leader first.
+COMMAND_S, BACK_S = 2400.0, 300.0
+# Prints the TCP ports that accept a connection.
+SCAN = """
+import socket, sys
+for port in range(1, 65536):
+    with socket.socket() as probe:
+        probe.settimeout(1)
+        if probe.connect_ex((sys.argv[1], port)) == 0:
+            print(port)
+"""
+SEND = "import socket, sys; socket.socket(2, 2).sendto(bytes(80), (sys.argv[1], int(sys.argv[2])))"
+# Behind ours: it counts what has come through from the stranger.
+COUNT = """table inet seen { chain input {
+    type filter hook input priority 10;
+    ip saddr & 0.0.0.255 == 0.0.0.66 udp dport { 4789, 7946 } counter; }; }"""
+LATE_ADDRESS = """[Unit]
+Before=docker.service
+[Service]
+ExecStartPre=ip link set eth1 down
+ExecStartPre=ip address del {0} dev eth1
+ExecStart=sh -c 'sleep 30; ip address add {0} dev eth1; ip link set eth1 up'
+[Install]
+WantedBy=multi-user.target
+"""
+
+
+class Application(Client):
+    """On this machine, which is on the lab's private network."""
+
+    def _network(self):
+        return ("--network", "host")
+
+    def conninfo(self, **_):
+        return self.where
+
+
+class Operator:
+    """Somebody with a shell in a folder of their own."""
+
+    def __init__(self, lab, folder):
+        self.lab, self.folder, self.env = lab, folder, folder / "env" / "prod.env"
+        (folder / "ssh_config").write_text(ssh_config(lab))
+
+    def types(self, line, *, code=0, stdin=""):
+        machine = {
+            "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
+            "PYTHONPATH": str(ROOT),
+            "SSH_CONFIG": str(self.folder / "ssh_config"),
+            "MEMORY_MB": "512",
+        }
+        done = subprocess.run(
+            ("bash", "-c", f"{line} 2>&1"),
+            **{"cwd": self.folder, "env": environment(machine), "input": stdin},
+            **{"stdout": subprocess.PIPE, "text": True, "timeout": COMMAND_S},
+        )
+        print(f"$ {line}\n{done.stdout}", flush=True)
+        assert code in (None, done.returncode)
+        return done.stdout
+
+    @property
+    def settings(self):
+        return load(str(self.env), environ=SOURCE, cwd=self.folder)
+
+    @property
+    def name(self):
+        return self.settings.compose_project_name
+
+    def on(self, host, line):
+        return self.lab.on(host, "sh", "-c", line).stdout.strip()
+
+    def sees(self, pattern):
+        def match():
+            return re.search(pattern, self.types("pgha status -e prod", code=None))
+
+        return wait_until(match, timeout_s=BACK_S, what=f"status says {pattern}", pause_s=3)
+
+    def problems(self):
+        status = json.loads(self.types("pgha status --json -e prod"))
+        return [problem["code"] for problem in status["problems"]]
+
+    def managers(self):
+        listed = self.on("node-1", "docker node ls --format '{{.Hostname}} {{.ManagerStatus}}'")
+        return sorted(listed.replace("Leader", "Reachable").splitlines())
+
+    def application(self, *flags):
+        client = Application(self.settings, f"{self.lab.name}-application")
+        said = self.types(f"pgha dsn --fail-fast {' '.join(flags)} -e prod")
+        client.where = re.search(r"postgresql://\S+", said)[0]
+        client.start()
+        trusts(client, self)
+        return client
+
+    def scanned(self, host):
+        """Return the ports that the stranger reaches."""
+        address = next(each.address for each in self.lab.status() if each.host == host)
+        stranger = ("exec", f"{self.lab.name}-stranger", "python3", "-c")
+        self.lab.on(host, "nft", "-f", "-", stdin=COUNT)
+        for port in ("4789", "7946"):
+            docker(*stranger, SEND, address, port)
+        ports = docker(*stranger, SCAN, address).split()
+        counted = self.on(host, "nft list table inet seen; nft delete table inet seen")
+        return ports + ["udp"] * ("packets 0 " not in counted)
+
+
+@pytest.fixture(scope="module")
+def operator(tmp_path_factory):
+    lab = Lab(f"{PREFIX}-rented")
+    try:
+        lab.up(5, rented=True)
+        yield Operator(lab, tmp_path_factory.mktemp("shop"))
+    finally:
+        docker("rm", "-f", f"{lab.name}-application", check=False)
+        lab.down()
+
+
+def test_setup_names_every_obstacle_before_it_installs_anything(operator):
+    operator.types(f"pgha new bad {' '.join(FIRST)}")
+    operator.types(
+        "printf 'PUBLISH=eth7\\nPOSTGRES_BACKEND_SUBNET=10.198.0.0/16\\n' >> env/bad.env"
+    )
+    closed = (
+        "table provider { chain c { type filter hook input priority 0; udp dport 4789 drop; }; }"
+    )
+    operator.lab.on("node-2", "nft", closed)
+    said = operator.types("pgha setup -e bad --yes", code=3)
+    operator.on("node-2", "nft delete table provider")
+    operator.types("rm env/bad.env")
+    for obstacle in ("has no eth7", "route to 10.198.", "does not reach 4789/udp of node-2"):
+        assert obstacle in said
+    operator.on("node-0", "! command -v docker")
+
+
+def test_the_readmes_commands_pass_on_the_first_try(operator):
+    lines = re.findall(r"^\$ (pgha [^#\n]*)", (ROOT / "README.md").read_text(), re.MULTILINE)
+    new, setup, create, psql = lines
+    operator.types(" ".join((*new.split()[:3], *FIRST)))
+    said = operator.types(f"{setup} --yes")
+    assert "still running after" in said
+    assert "pgha db.create" in said.splitlines()[-1]
+    assert "DATABASE_URL=" in operator.types(create)
+    encrypted = "SELECT count(*) FROM pg_stat_replication JOIN pg_stat_ssl USING (pid) WHERE ssl"
+    assert "2" in operator.types(psql, stdin=encrypted).split()
+
+
+def test_swarm_uses_the_private_link_and_the_stranger_reaches_only_ssh(operator):
+    for host in FIRST:
+        assert operator.on(host, "docker info -f '{{.Swarm.NodeAddr}}'").startswith("10.198.")
+        mtus = f"docker exec {operator.name}-{host} sh -c 'cat /sys/class/net/eth*/mtu'"
+        assert sorted(operator.on(host, mtus).split()) == ["1400", "1400", "1500"]
+        assert operator.scanned(host) == ["22"]
+
+
+def test_one_variable_switches_the_firewall_and_doctor_recommends_it(operator):
+    operator.types("SWARM_FIREWALL=off pgha apply -e prod")
+    assert operator.scanned("node-2") == ["22", "2377", "7946", "udp"]
+    assert "SWARM_FIREWALL=on" in operator.types("SWARM_FIREWALL=off pgha doctor -e prod")
+    operator.types("pgha apply -e prod")
+    # It flushes every table, Docker's too.
+    operator.on("node-2", "systemctl restart nftables && systemctl restart --no-block docker")
+    assert operator.scanned("node-2") == ["22"]
+    operator.sees(": healthy")
+
+
+def test_mixed_image_stores_have_the_same_image(operator):
+    ids = {operator.on(h, f"docker inspect -f '{{{{.Image}}}}' {operator.name}-{h}") for h in FIRST}
+    assert len(ids) == 2
+    assert "is up to date" in operator.types("pgha build -e prod")
+    assert operator.problems() == ["no-repository"]
+
+
+def test_needrestart_leaves_the_node_alone(operator):
+    started = f"docker inspect -f '{{{{.State.StartedAt}}}}' {operator.name}-node-2"
+    before = operator.on("node-2", started)
+    operator.on(
+        "node-2", "cp /usr/bin/dash /usr/bin/dash.new && mv /usr/bin/dash.new /usr/bin/dash"
+    )
+    said = operator.on("node-2", "needrestart -l -r a 2>&1")
+    assert f"pgha-{operator.name}-node-2.service" in said.partition("deferred")[2], said
+    assert operator.on("node-2", started) == before
+
+
+def test_status_and_doctor_count_the_managers(operator):
+    operator.on("node-0", "docker node demote node-2")
+    advice = operator.sees(r"degraded(?s:.*)2 of 2 Swarm managers(?s:.*?)→ (.*)")[1]
+    assert "Swarm is in order" not in operator.types("pgha doctor -e prod", code=3)
+    operator.types(advice)
+    operator.sees(": healthy")
+
+
+def test_publishing_stands_out_only_at_a_public_address(operator):
+    assert "! PUBLISH" in (said := operator.types("PUBLISH=eth0 pgha apply --dry-run -e prod"))
+    assert "OPEN TO THE INTERNET" in said
+    operator.types("sed -i 's|^ALLOW=.*|ALLOW=postgres@10.198.0.0/16\\nPUBLISH=eth1|' env/prod.env")
+    assert "INTERNET" not in operator.types("pgha apply -e prod")
+    operator.types("pgha failback -e prod")
+
+
+def test_the_primarys_host_is_destroyed_and_replaced_as_status_says(operator):
+    client = operator.application()
+    with client.writing() as writing:
+        operator.lab.kill("node-0")
+        advice = operator.sees(r"→ (pgha replace .*)")[1].replace("NEW_HOST", "node-3")
+        asked = operator.types(advice, code=3)
+        said = operator.types(re.search(r"pgha replace .*--yes", asked)[0])
+        writing.acknowledged_after(time.time(), timeout_s=BACK_S)
+    assert client.lost(writing.written) == []
+    assert "Update every URL that lists node-0" in said
+    assert operator.managers() == [f"node-{n} Reachable" for n in (1, 2, 3)]
+    assert operator.problems() == ["no-repository"]
+    assert "nothing to do" in operator.types(advice)
+
+
+def test_after_a_power_cut_any_two_hosts_bring_the_service_back(operator):
+    lab, hosts = operator.lab, ("node-1", "node-2", "node-3")
+    address = operator.on("node-3", "ip -br -4 address show eth1").split()[2]
+    lab.on("node-3", "tee", "/etc/systemd/system/late.service", stdin=LATE_ADDRESS.format(address))
+    client = operator.application("--pooler")
+    with client.writing() as writing:
+        for pair in itertools.combinations(hosts, 2):
+            if "node-1" not in pair:  # So the only pooler's address is late.
+                operator.on("node-3", "systemctl enable late")
+            docker("kill", *(f"{lab.name}-{host}" for host in hosts), check=False)
+            docker("start", *(f"{lab.name}-{host}" for host in pair))
+            writing.acknowledged_after(time.time(), timeout_s=BACK_S)
+    assert client.lost(writing.written) == []
+    lab.heal("node-1")
+    operator.sees(": healthy")
+    assert operator.scanned("node-3") == ["22"]
+
+
+def test_a_live_host_is_replaced_while_the_dead_one_comes_back(operator):
+    client = operator.application()
+    with client.writing() as writing:
+        operator.lab.heal("node-0")
+        operator.types("pgha replace node-3 node-4 --yes -e prod")
+        writing.acknowledged_after(time.time(), timeout_s=BACK_S)
+    assert client.lost(writing.written) == []
+    assert operator.managers() == [f"node-{n} Reachable" for n in (1, 2, 4)]
+    assert operator.on("node-0", "docker ps -q") == ""
+    assert operator.on("node-3", f"docker ps -q; find /etc -name '*{operator.name}*'") == ""
+    operator.types("pgha doctor -e prod")
+
+
+def test_destroy_removes_the_firewall(operator):
+    operator.types("pgha destroy --data --yes -e prod")
+    for host in ("node-1", "node-2", "node-4"):
+        assert "pgha" not in operator.on(host, "nft list tables; find /etc -name 'pgha*'")
+
+
+def test_on_public_addresses_only_members_get_in_and_apply_replaces_a_dead_host(operator):
+    for host in ("node-1", "node-2", "node-3", "node-4"):
+        leave_swarm(operator.lab, host)
+    operator.types("rm env/prod.env; pgha new prod node-1 node-4 node-2")
+    operator.types("echo SWARM_INTERFACE=eth0 >> env/prod.env; pgha init -e prod")
+    operator.lab.kill("node-4")
+    # The new node gets the address that the dead one still holds in the Swarm.
+    operator.types("sed -i s/node-4/node-3/ env/prod.env; pgha setup -e prod")
+    assert operator.managers() == [f"node-{n} Reachable" for n in (1, 2, 3)]
+    assert operator.scanned("node-3") == ["22"]
+    assert ".15 " not in operator.on("node-1", f"nft list table inet pgha-{operator.name}")
+    operator.types("pgha destroy --data --yes -e prod")
+
+
+# A user without sudo, with an engine of their own. It gets the image instead of building it again.
+ROOTLESS = """
+set -eu
+apt-get install -yqq --no-install-recommends rootlesskit slirp4netns uidmap mmdebstrap \\
+    python3-fabric python3-dotenv python3-jinja2 python3-rich python3-pg8000 python3-yaml
+[ -e /dev/net/tun ] || { mkdir -p /dev/net; mknod -m 666 /dev/net/tun c 10 200; }
+useradd --create-home --home-dir /data/me me
+install -d -m 700 -o me /run/me
+systemd-run --uid me -E XDG_RUNTIME_DIR=/run/me /usr/share/docker.io/contrib/dockerd-rootless.sh
+until docker -H unix:///run/me/docker.sock info > /dev/null; do sleep 1; done
+docker save pgha/postgres-cluster:built-17 | docker -H unix:///run/me/docker.sock load
+"""
+TRIAL = """
+set -eu; cd; export DOCKER_HOST=unix:///run/me/docker.sock PYTHONPATH=/opt
+pgha() { python3 -m pgha.tasks.program "$@"; }
+pgha new dev; pgha setup -e dev; pgha db.create shop -e dev; pgha failover -e dev
+echo "SELECT 6 * 7" | pgha psql shop -e dev
+pgha destroy --data --yes -e dev; find .local/share/pgha -type f | wc -l
+"""
+
+
+def test_a_local_trial_works_with_rootless_docker(operator):
+    host = f"{operator.lab.name}-node-3"
+    for part in ("pgha", "templates"):
+        docker("cp", str(ROOT / part), f"{host}:/opt")
+    docker("exec", host, "sh", "-c", ROOTLESS, timeout_s=BACK_S)
+    said = docker("exec", "-u", "me", host, "sh", "-c", TRIAL, timeout_s=BACK_S).split()
+    assert ("42" in said, said[-1]) == (True, "0")
