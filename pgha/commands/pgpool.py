@@ -59,8 +59,8 @@ class PgpoolConfig:
     pcp_user: who may steer it; read_balance: whether reads may go to standbys.
     num_init_children: how many clients it serves at a time.
     certificate: the file with this node's certificate and its key; "": no client is served
-    encrypted. authority: the file with the certificate by which it knows every PostgreSQL, where
-    nobody connects without encryption. hosts: subnets from which a client need not be encrypted if
+    encrypted. authority: the file with the certificate by which it knows every PostgreSQL; "": it
+    verifies none. hosts: subnets from which a client need not be encrypted if
     it is none of others either.
     """
 
@@ -76,11 +76,12 @@ class PgpoolConfig:
     certificate: str = ""
     authority: str = ""
     hosts: tuple[str, ...] = ("all",)
+    requires_tls: bool = False
 
     @property
     def host(self) -> str:
         """How lines of pool_hba.conf begin that are about connections over a network."""
-        return "hostssl" if self.authority else "host"
+        return "hostssl" if self.requires_tls else "host"
 
     @property
     def run_dir(self) -> str:

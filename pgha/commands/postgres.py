@@ -94,7 +94,7 @@ def upstream_conninfo(
 
     encrypted: True: not without encryption, and only to who knows the password's verifier himself:
     nobody in between can read along (PostgreSQL 17, "SASL Authentication"). False: never, though
-    the server offers it, since it costs time. None: as libpq does it.
+    the server may offer it. None: as libpq does it.
 
     patient_s: for how long the other side may say nothing. A follower that gives up soon connects
     again; a copy of hours would begin anew. options: they replace PGOPTIONS.

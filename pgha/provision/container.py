@@ -35,13 +35,16 @@ SILENT_PRIMARY = {**SILENT_CLIENTS, "net.ipv4.tcp_retries2": "3"}
 @dataclass(frozen=True)
 class Provision:
     """Settings, topology and the image's name: what containers are made from. server: PostgreSQL's
-    own settings, as users wrote them. env: what operators give to `-e`, for the nodes' advice."""
+    own settings, as users wrote them. env: what operators give to `-e`, for the nodes' advice.
+    peer_tls: False while `apply` changes who offers TLS, or the CA: nodes cannot insist on it then.
+    """
 
     settings: Settings
     topology: Topology
     image: str
     server: ServerSettings = NOTHING
     env: str = ""
+    peer_tls: bool = True
 
     @property
     def libc_locale(self) -> str:

@@ -25,7 +25,7 @@ from pgha.provision.container import Provision
 from pgha.provision.fingerprint import fingerprint
 from pgha.provision.keys import Birth
 from pgha.provision.monitoring.monitor import OFF, monitor_file
-from pgha.provision.pooler import pooler_files
+from pgha.provision.pooler import CA, pooler_files
 from pgha.provision.server_limits import SENDERS, reserved_connections
 from pgha.provision.sizing import Sizing, sizing
 from pgha.provision.templating import render
@@ -165,6 +165,7 @@ def files(provision: Provision, birth: Birth, node: Node, size: Sizing) -> tuple
         *_of_postgres(provision, size, tls),
         *_of_pgpool(provision, birth, size, tls),
         *(File(p, Secret(text)) for p, text in pooler_files(provision, node, size, tls).items()),
+        *pooler_ca_file(node, birth.authority.certificate if birth.authority else ""),
         *certificate_files(birth.authority, birth.certificates, node.name),
         *ssh_files(provision, birth, node),
     )
@@ -181,6 +182,12 @@ def certificate_files(
         yield File(str(paths.AUTHORITY_KEY), authority.key)
         # Both in one file: they are never seen to be of two certificates.
         yield File(str(paths.CERTIFICATE), Secret(own.certificate + own.key.reveal()))
+
+
+def pooler_ca_file(node: Node, certificate: str) -> Iterator[File]:
+    """The CA's certificate again, in the only directory that the pooler mounts."""
+    if node.pooler and certificate:
+        yield File(CA, Secret(certificate))
 
 
 def tls_values(topology: Topology, node: Node, tls: Tls) -> dict[str, object]:
@@ -222,6 +229,8 @@ def _of_node(provision: Provision, birth: Birth, node: Node, tls: Tls) -> Iterat
         "settings": fingerprint(settings, provision.server.text),
         **backup_values(settings),
         **tls_values(topology, node, tls),
+        **({"peer_tls": True} if tls is not Tls.OFF and provision.peer_tls else {}),
+        **({"frontend_subnet": topology.frontend_subnet} if node.pooler else {}),
         **({"pooler_port": settings.pooler_port} if node.pooler else {}),
         **({"prefer": ",".join(topology.prefer)} if topology.prefer else {}),
         **({"never_primary": ",".join(topology.never_primary)} if topology.never_primary else {}),
@@ -305,7 +314,8 @@ def _of_pgpool(provision: Provision, birth: Birth, size: Sizing, tls: Tls) -> It
         max_pool=size.max_pool,
         read_balance=settings.read_balance,
         certificate="" if tls is Tls.OFF else str(paths.CERTIFICATE),
-        authority=str(paths.AUTHORITY) if tls is Tls.REQUIRED else "",
+        authority=str(paths.AUTHORITY) if tls is not Tls.OFF and provision.peer_tls else "",
+        requires_tls=tls is Tls.REQUIRED,
         hosts=plain_sources(topology) if settings.publish else ("all",),
     )
     yield File(f"{ETC}/pgpool.conf", Secret(render("pgpool.conf.j2", config=config)))

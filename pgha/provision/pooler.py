@@ -16,6 +16,7 @@ from pgha.settings.variables import Tls
 # Each is a socket, and a few kilobytes.
 POOLER_CLIENTS = 5000
 CONFIG, RULES = str(paths.POOLER / "pgbouncer.ini"), str(paths.POOLER / "hba.conf")
+CA = str(paths.POOLER / "ca.crt")
 
 
 def pooler_files(provision: Provision, node: Node, size: Sizing, tls: Tls) -> dict[str, str]:
@@ -31,6 +32,7 @@ def pooler_files(provision: Provision, node: Node, size: Sizing, tls: Tls) -> di
         clients=POOLER_CLIENTS,
         connections=size.pooled,
         certificate="" if tls is Tls.OFF else str(paths.POOLER / paths.CERTIFICATE.name),
+        ca=CA if provision.peer_tls else "",
         required=tls is Tls.REQUIRED,
     )
     plain = plain_sources(provision.topology) if node.outside else ("all",)

@@ -302,7 +302,7 @@ def test_a_published_pooler_takes_only_tls_from_outside(cluster: RealCluster) ->
     cluster.inv("apply")
     own = cluster.settings.postgres_password.reveal()
     assert logins(cluster, "postgres", own) == {"in"}
-    assert login(LOOPBACK, "6432", "postgres", "postgres", own.encode()).startswith("no auth")
+    assert login(LOOPBACK, "6432", "postgres", "postgres", own.encode()).startswith("TLS is req")
     outside = f"host={LOOPBACK} port=6432 user=postgres sslmode=require"
     script = f"read -r PGPASSWORD; export PGPASSWORD; psql -XAtq '{outside}' -c 'SELECT 1'"
     words = ("run", "--rm", "-i", "--network", "host", "--entrypoint", "sh", IMAGE, "-c", script)

@@ -77,13 +77,20 @@ def test_apply_encrypts_a_running_cluster_and_then_requires_it(
     with listening(cluster) as networks:
         for door in (True, False):
             assert ask(cluster, f"{OWN} AND '{MARK}' <> ''", "verify-full", door=door) == "t"
-            assert re.search("SSL|no encryption", refusal(cluster, "disable", door=door))
+            assert re.search(
+                "TLS is required|no encryption", refusal(cluster, "disable", door=door)
+            )
         cluster.client.psql(f"CREATE TABLE mark AS SELECT '{MARK}' AS text")
         cluster.inv("failover")
         cluster.inv("failback")
         assert cluster.client.psql("SELECT text FROM mark") == MARK
     assert [network.heard for network in networks] == [{}, {}]
     assert cluster.client.psql(FOLLOWERS) == "2|t"
+
+
+@first_line
+def test_replication_is_encrypted_by_default(shared):
+    assert shared.at_home().client.psql(FOLLOWERS) == "2|t"
 
 
 @first_line

@@ -44,7 +44,7 @@ def connection_to(node: Node, name: str, *, me: str = "", moves_data: bool = Fal
         user=node.replication_user,
         passfile=str(paths.PGPASS),
         me=me or node.node,
-        encrypted={"off": None, "on": False}.get(node.tls, True),
+        encrypted=None if node.tls == "off" else node.connects_with_tls,
         **({"patient_s": OUTLASTS_S} if moves_data else {}),
         options=session.options(superuser=False) if moves_data else "",
     )

@@ -46,7 +46,7 @@ def replicates_otherwise(node: Node, assignment: Assignment) -> bool:
     that simply went on would replicate in plain text."""
     if assignment.upstream is None or assignment.stopped:
         return False
-    encrypted = node.tls == "required"
+    encrypted = node.connects_with_tls
     if node.kind == "witness":
         told = witness.connection()
         return told is not None and bool(_ENCRYPTED.search(told)) != encrypted

@@ -56,13 +56,20 @@ _OF_AGENT = {
     "backup_schedule": "BACKUP_SCHEDULE",
     "backup_rehearse_days": "BACKUP_REHEARSE",
     "tls": "TLS",
+    "peer_tls": "TLS between nodes",
     "pooler_port": "POOLER_PORT",
 }
 _OF_PGPOOL = {"num_init_children": "PGPOOL_CLIENTS"}
 NAMES = "certificate_names"
 _COSTS = {"pgpool_port": Cost.RESTART, "tls": Cost.PGPOOL}
 # What the file does not have where it is so.
-_UNSAID = {"tls": "off", "pooler_port": 0, "backup_rehearse_days": 0, "backup_schedule": ""}
+_UNSAID = {
+    "tls": "off",
+    "peer_tls": False,
+    "pooler_port": 0,
+    "backup_rehearse_days": 0,
+    "backup_schedule": "",
+}
 # They follow from TLS, and are not told beside it.
 _OF_TLS = re.compile(r"ssl(_ca_cert|_cert|_key|_cert_file|_key_file)?")
 # What all nodes must agree on at any time: it changes while none runs.
@@ -239,7 +246,8 @@ def _of_node(actual: Actual, wanted: Wanted) -> Iterator[Change]:
         yield _change(actual, "names in the certificate", goes or None, comes or None, Cost.RELOAD)
     for key, variable in _OF_AGENT.items():
         was, will_be = (each.get(key, _UNSAID.get(key)) for each in (now, after))
-        if was != will_be:
+        follows_tls = key == "peer_tls" and now.get("tls") != after.get("tls")
+        if was != will_be and not follows_tls:
             yield _change(actual, variable, was, will_be, _COSTS.get(key, Cost.RELOAD))
 
 

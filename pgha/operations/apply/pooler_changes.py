@@ -20,15 +20,16 @@ from pgha.operations.poolers import end_pooler, finish_clients, run_pooler
 from pgha.provision.actual import Actual, pooler_to_make_with
 from pgha.provision.container import Provision
 from pgha.provision.files import File
-from pgha.provision.pooler import CONFIG, RULES
+from pgha.provision.pooler import CA, CONFIG, RULES
 from pgha.settings.topology import Node
 from pgha.status.problems import short_id
 from pgha.status.state import ClusterState
 
-FILES = (RULES, CONFIG)
+FILES = (CA, RULES, CONFIG)
 # PgBouncer reads these only when it starts.
 _AT_START = ("listen_addr", "listen_port", "resolv_conf", "unix_socket_dir", "unix_socket_mode")
 _SIZE, _TLS = "default_pool_size", "server_tls_sslmode"
+_WITH_TLS = ("require", "verify-ca")
 
 
 @dataclass(frozen=True)
@@ -90,8 +91,11 @@ class PoolerPair:
         """The difference of its files."""
         cost = Cost.POOLER if self._needs_start else Cost.RELOAD
         nodes = (self.now.name,)
+        had = "another one" if CA in self.now.files else "-"
         return tuple(
-            of_allow(self.now, self.wanted, path)
+            Change("pooler's CA", had, "the nodes'", cost, nodes)
+            if path == CA
+            else of_allow(self.now, self.wanted, path)
             or Change(f"pooler's {path.rpartition('/')[2]}", EARLIER, PRESENT, cost, nodes)
             for path in (file.path for file in self.files)
         )
@@ -112,7 +116,7 @@ class PoolerPair:
     @property
     def insists(self) -> bool:
         """It connects to PostgreSQL over TLS only."""
-        return self.setting(_TLS)[0] == "require"
+        return self.setting(_TLS)[0] in _WITH_TLS
 
     @property
     def replaced(self) -> bool:
@@ -125,7 +129,7 @@ class PoolerPair:
         """Its new files must hold before PostgreSQL insists on TLS, or has fewer connections."""
         (size, new_size), (tls, new_tls) = self.setting(_SIZE), self.setting(_TLS)
         fewer = int(new_size or 0) < int(size or 0) and tls == new_tls
-        needed = fewer or (new_tls == "require" and not self.insists)
+        needed = fewer or (new_tls in _WITH_TLS and not self.insists)
         able = self.stays and self.runs and self.now.runs
         return needed and able and not self._needs_start
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 
+from pgha.checks.publishing import open_to_the_internet
 from pgha.commands.limits_of_standbys import NOT_LESS
 from pgha.operations.apply.changes import Work, apply, changes_of
 from pgha.operations.apply.differences import CERTIFIED, differences, node_values, server_values
@@ -13,7 +14,7 @@ from pgha.operations.apply.pooler_changes import PoolerPair
 from pgha.operations.apply.repair import mending
 from pgha.operations.apply.variables import spoken
 from pgha.operations.apply.wanted import wanted
-from pgha.operations.change import Cost
+from pgha.operations.change import Change, Cost
 from pgha.provision.actual import Actual
 from pgha.provision.container import Provision
 from pgha.provision.files import File
@@ -53,11 +54,12 @@ def next_round(
     in any round goes on there. pairs: by `pairs_of`, with these certificates. Raises Refused."""
     now = {name: pair.now for name, pair in pairs.items()}
     # A Pgpool-II that insists on one authority finds no primary that has another's certificate.
-    withheld = _trust_changes(pairs.values()) and Tls.REQUIRED in _tls_now(pairs.values())
+    withheld = _trust_changes(pairs.values()) and _any_insists(provision, pairs.values())
     first = first_round(provision, pairs.values()) if state.answering else None
     if withheld and state.answering:
-        first = replace(first or provision, settings=replace(provision.settings, tls=Tls.ON))
-    given = {} if withheld else certificates
+        offered = replace(provision.settings, tls=Tls.ON)
+        first = replace(first or provision, settings=offered, peer_tls=False)
+    given = {} if withheld and first else certificates
     due = pairs_of(first, now, given) if first else pairs
     # A limit that is kept for a round may be why a node does not start.
     lowered = replace(first, server=provision.server) if first else provision
@@ -68,7 +70,16 @@ def next_round(
     changes = work.changes if last else changes_of(state, provision, pairs)
     if withheld and first and provision.settings.tls is Tls.REQUIRED:
         changes = tuple(replace(c, warning=RELAXED) if c.name == CERTIFIED else c for c in changes)
-    return Round(replace(work, changes=spoken(changes)), last)
+    return Round(replace(work, changes=_with_exposure(spoken(changes), provision)), last)
+
+
+def _with_exposure(changes: tuple[Change, ...], provision: Provision) -> tuple[Change, ...]:
+    """Add the warning about an open cluster to the first change that concerns it."""
+    cause = next((each for each in changes if each.name in ("PUBLISH", "ALLOW")), None)
+    if cause is None:
+        return changes
+    warning = " ".join((cause.warning, *open_to_the_internet(provision))).strip()
+    return tuple(replace(each, warning=warning) if each is cause else each for each in changes)
 
 
 def first_round(provision: Provision, pairs: Collection[Pair]) -> Provision | None:
@@ -77,12 +88,13 @@ def first_round(provision: Provision, pairs: Collection[Pair]) -> Provision | No
     They differ only in TLS, which is `on`, and in limits that are to fall, which stay.
     """
     settings, server = provision.settings, provision.server
-    if _passes_tls_on(provision, pairs):
+    only_offered = _only_offers_tls(provision, pairs)
+    if only_offered or _passes_tls_on(provision, pairs):
         settings = replace(settings, tls=Tls.ON)
     if kept := _kept_limits(pairs):
         lines = "".join(f"{name} = {value}\n" for name, value in kept.items())
         server = server_settings.parse(server.text + lines, server.name)
-    first = replace(provision, settings=settings, server=server)
+    first = replace(provision, settings=settings, server=server, peer_tls=not only_offered)
     return None if first == provision else first
 
 
@@ -96,24 +108,41 @@ def _trust_changes(pairs: Collection[Pair]) -> bool:
     return any(now and after and now != after for now, after in known)
 
 
-def _passes_tls_on(provision: Provision, pairs: Collection[Pair]) -> bool:
-    """Tell whether a node that insists on TLS would meet a node or a pooler that does not use it.
-
-    Nodes change one at a time, so `required` and `off` must never meet. From `on`, a reload has all
-    of them use TLS; what restarts does so only after its turn.
-    """
-    wanted, now = provision.settings.tls, _tls_now(pairs)
+def _poolers(provision: Provision, pairs: Collection[Pair]) -> list[PoolerPair]:
     each = (PoolerPair(provision, pair.now, pair.wanted) for pair in pairs)
-    poolers = [pooler for pooler in each if pooler.runs]
-    if wanted is not Tls.REQUIRED:
-        return wanted is Tls.OFF and (Tls.REQUIRED in now or any(p.insists for p in poolers))
+    return [pooler for pooler in each if pooler.runs]
+
+
+def _any_insists(provision: Provision, pairs: Collection[Pair]) -> bool:
+    """Tell whether a node or a pooler connects to others only over TLS."""
+    return (
+        Tls.REQUIRED in _tls_now(pairs)
+        or any(node_values(pair.now.files).get("peer_tls") for pair in pairs)
+        or any(pooler.insists for pooler in _poolers(provision, pairs))
+    )
+
+
+def _only_offers_tls(provision: Provision, pairs: Collection[Pair]) -> bool:
+    """Tell whether a round is needed in which all nodes offer TLS and none insists on it.
+
+    Nodes change one at a time. One that insists must never meet one without TLS or of another CA.
+    """
+    if provision.settings.tls is Tls.OFF:
+        return _any_insists(provision, pairs)
+    return Tls.OFF in _tls_now(pairs) or _trust_changes(pairs)
+
+
+def _passes_tls_on(provision: Provision, pairs: Collection[Pair]) -> bool:
+    """Tell whether restarts must precede `required`: what restarts uses TLS only after its turn."""
+    if provision.settings.tls is not Tls.REQUIRED:
+        return False
     costs = (change.cost for pair in pairs for change in differences(pair.now, pair.wanted))
     restarts = (
         Cost.RESTART in costs
         or not all(pair.now.runs for pair in pairs)
-        or any(pooler.replaced for pooler in poolers)
+        or any(pooler.replaced for pooler in _poolers(provision, pairs))
     )
-    return Tls.OFF in now or (Tls.ON in now and (restarts or _trust_changes(pairs)))
+    return Tls.ON in _tls_now(pairs) and restarts
 
 
 def _kept_limits(pairs: Collection[Pair]) -> dict[str, int]:

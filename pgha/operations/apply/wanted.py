@@ -16,14 +16,15 @@ from pgha.operations.apply import monitoring
 from pgha.provision.actual import Actual, to_make_with
 from pgha.provision.certified import FILES as CERTIFICATES
 from pgha.provision.container import Provision
-from pgha.provision.files import KNOWN_HOSTS, File, node_sizing
+from pgha.provision.files import KNOWN_HOSTS, File, node_sizing, pooler_ca_file
 from pgha.provision.following import FOLLOWING, following
+from pgha.provision.pooler import CA
 from pgha.settings.topology import Node
 
 # The files that tell how a node is.
 VERSION = str(paths.DATA / "PG_VERSION")
 BEGUN = str(paths.PASSWORDS_BEGUN)
-READ = (*FOLLOWING, KNOWN_HOSTS, VERSION, BEGUN, monitoring.FILE, *CERTIFICATES)
+READ = (*FOLLOWING, KNOWN_HOSTS, VERSION, BEGUN, monitoring.FILE, *CERTIFICATES, CA)
 _BUFFERS = re.compile(r"^shared_buffers = (\d+)MB$", re.MULTILINE)
 
 
@@ -57,6 +58,7 @@ def wanted(
             (
                 # First: who reads the others finds them.
                 *certificates.get(node.name, ()),
+                *pooler_ca_file(node, _ca(now[node.name], certificates.get(node.name, ()))),
                 *following(provision, node, memory),
                 *monitoring.wanted_file(provision, now[node.name].files.get(monitoring.FILE)),
                 *_readdressed(node, now[node.name], provision),
@@ -64,6 +66,12 @@ def wanted(
         )
         for node in provision.topology.nodes
     }
+
+
+def _ca(now: Actual, new: tuple[File, ...]) -> str:
+    """Return the CA certificate that a node will have; "" if none."""
+    files = {**now.files, **{file.path: file.content.reveal() for file in new}}
+    return files.get(str(paths.AUTHORITY), "")
 
 
 def _memory(provision: Provision, now: Mapping[str, Actual]) -> dict[str, int]:

@@ -119,7 +119,7 @@ def ask(
     Raises Failed("no-courier") where the agent does not answer; nothing was read then.
     """
     secret, nonce = key(), secrets.token_bytes(NONCE_BYTES)
-    encrypts = node.tls == "required"
+    encrypts = node.connects_with_tls
     request = {
         "cluster": node.cluster,
         "to": source,

@@ -29,6 +29,7 @@ from pgha.provision.actual import Actual, ActualPooler, pooler_to_make_with, to_
 from pgha.provision.certified import CERTIFICATE
 from pgha.provision.container import Provision
 from pgha.provision.files import OURS, File
+from pgha.provision.pooler import CA
 from pgha.provision.pooler import CONFIG as POOLER
 from pgha.provision.pooler import RULES as POOLER_RULES
 from pgha.provision.shared import AUTHORITY
@@ -252,7 +253,8 @@ class ApplyModel(Model):
                 if machine.pooler and machine.pooler.runs:
                     uses = values_of(machine.read["pooler"][POOLER]).get("server_tls_sslmode")
                     offers = server_values(server).get("ssl") == "on"
-                    if (insists and uses != "require") or (uses == "require" and not offers):
+                    trusts = offers and machine.read["pooler"].get(CA) == server.get(AUTHORITY)
+                    if not trusts if uses == "verify-ca" else insists:
                         raise Broken(f"{name}'s pooler does not reach {primary.name}")
 
     def unread(self) -> list[str]:

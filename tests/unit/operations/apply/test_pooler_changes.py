@@ -63,10 +63,9 @@ def test_a_setting_that_pgbouncer_reads_only_at_its_start_is_not_called_a_reload
     assert [c.cost for c in work.changes] == [Cost.POOLER]
 
 
-def test_poolers_encrypt_before_postgresql_insists_on_it_and_until_it_does_not():
+def test_poolers_encrypt_before_postgresql_insists_on_it():
     required, own = f"{POOLED}TLS=required", "Give node-0's pooler its new settings"
-    assert titles(applied(required, pooled()))[0] == own
-    assert titles(applied(POOLED, pooled(required)))[-2] == own
+    assert titles(applied(required, edited(pooled(), "verify-ca", "disable")))[0] == own
 
 
 def test_poolers_that_are_not_wanted_any_more_let_their_clients_finish():

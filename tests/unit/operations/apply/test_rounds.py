@@ -43,14 +43,18 @@ def pairs_of(made, now):
         ("required", f"TLS=required\n{RESTART}", False),
         ("required", f"TLS=off\n{RESTART}", True),
         ("required", "TLS=off", True),
-        ("off", f"TLS=on\n{RESTART}", False),
+        ("off", f"TLS=on\n{RESTART}", True),
     ],
 )
 def test_no_node_that_insists_on_tls_meets_one_without(now, will_be, passes_on) -> None:
     made = provision_of(will_be)
     first = first_round(made, pairs_of(made, nodes(f"TLS={now}")).values())
     assert first == (
-        replace(made, settings=replace(made.settings, tls=Tls.ON)) if passes_on else None
+        replace(
+            made, settings=replace(made.settings, tls=Tls.ON), peer_tls="off" not in now + will_be
+        )
+        if passes_on
+        else None
     )
 
 

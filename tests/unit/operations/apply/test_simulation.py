@@ -15,7 +15,7 @@ from pgha.operations.apply.differences import EARLIER
 from pgha.operations.change import Cost
 from pgha.provision.actual import ActualPooler, pooler_to_make_with
 from pgha.provision.certified import CERTIFICATE
-from pgha.provision.files import File
+from pgha.provision.files import File, pooler_ca_file
 from pgha.provision.following import following
 from pgha.provision.shared import AUTHORITY
 from pgha.settings import server_settings
@@ -61,6 +61,9 @@ KINDS = {
     "tls-required": Kind("TLS=required"),
     "tls-off-to-required": Kind("TLS=required", "TLS=off"),
     "tls-required-to-off": Kind("TLS=off", "TLS=required"),
+    "tls-off-to-on": Kind("TLS=on", "TLS=off"),
+    "tls-on-to-off": Kind("TLS=off"),
+    "tls-authority-while-on": Kind(authority="another"),
     "tls-authority": Kind(before="TLS=required", authority="another"),
 }
 PAIRS = [
@@ -90,6 +93,7 @@ def as_made(lines: str):
 
     def actual(name, node):
         files = (*following(made, node, hosts), *certificates(made, ""))
+        files += tuple(pooler_ca_file(node, "first")) if certificates(made, "") else ()
         pooler = node.pooler and ActualPooler(True, "sha256:a", pooler_to_make_with(made, node))
         return replace(
             nodes(lines)[name],

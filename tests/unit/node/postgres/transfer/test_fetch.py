@@ -52,6 +52,7 @@ class Source:
             archive=str(place / "archive"),
             member=lambda _: member,
             tls="off",
+            connects_with_tls=False,
         )
         self.end = End(1, BEGIN)
 
@@ -161,7 +162,7 @@ def test_where_encryption_is_required_wal_travels_encrypted(
         return real(session, *words)
 
     monkeypatch.setattr(ssl.SSLSocket, "recv_into", looked)
-    source.node.tls = "required"
+    source.node.connects_with_tls = True
     part = fetch.ask_for(source.node, End(1, BEGIN), "w", source.incoming)
     assert part is not None
     assert len(part.names) == 3
