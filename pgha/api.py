@@ -8,6 +8,7 @@ from pgha.cluster.procedures.config import Setting as Setting
 from pgha.cluster.procedures.databases.create import CreatedDatabase as CreatedDatabase
 from pgha.cluster.procedures.databases.dump import Dumped as Dumped
 from pgha.cluster.procedures.import_env import ImportedFile as ImportedFile
+from pgha.cluster.procedures.monitoring import Delivery as Delivery
 from pgha.cluster.procedures.new import NewFiles as NewFiles
 from pgha.cluster.procedures.proxy import ProxyFiles as ProxyFiles
 from pgha.cluster.procedures.prune import Pruned as Pruned

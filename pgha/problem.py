@@ -22,6 +22,7 @@ class Problem:
     remedy: a command to type, or a sentence.
     level: for `doctor`, which also tells what is fine. (`status` has a verdict instead.)
     is_news: the verdict is without it.
+    subject: tells apart problems with the same code and node, such as those of two databases.
     check, where: what `doctor` calls the code and the node.
     """
 
@@ -31,6 +32,7 @@ class Problem:
     remedy: str = ""
     level: Level = Level.WARNING
     is_news: bool = field(default=False, compare=False, repr=False)
+    subject: str = field(default="", compare=False, repr=False)
 
     @property
     def check(self) -> str:

@@ -17,7 +17,9 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 from pgha.cluster.changing import Confirm
 from pgha.cluster.context import Context, read_files
 from pgha.cluster.env_source import Source
+from pgha.cluster.running import running_command
 from pgha.commands.base import Secret
+from pgha.errors import Refused
 from pgha.hosts.credentials import Ask
 from pgha.settings.load import Settings
 from pgha.settings.server_settings import NOTHING, ServerSettings
@@ -30,6 +32,7 @@ if TYPE_CHECKING:
     from pgha.cluster.procedures.databases.create import CreatedDatabase
     from pgha.cluster.procedures.databases.dump import Dumped
     from pgha.cluster.procedures.import_env import ImportedFile
+    from pgha.cluster.procedures.monitoring import Delivery
     from pgha.cluster.procedures.new import NewFiles
     from pgha.cluster.procedures.proxy import ProxyFiles
     from pgha.cluster.procedures.prune import Pruned
@@ -138,8 +141,12 @@ class Cluster:
     def __enter__(self) -> Cluster:
         return self
 
-    def __exit__(self, *_: object) -> None:
-        self.close()
+    def __exit__(self, _kind: object = None, error: object = None, *_: object) -> None:
+        try:
+            if isinstance(error, Refused):  # Another operator's command may be the reason.
+                error.details += tuple(p.message for p in running_command(self._context.access))
+        finally:
+            self.close()
 
     def close(self) -> None:
         """Close every connection."""
@@ -539,6 +546,12 @@ class Cluster:
         from pgha.cluster.procedures.recovery import recover
 
         return recover(self._context, node, force=force, dry_run=dry_run, confirm=confirm)
+
+    def verify(self, node: str | None = None, *, dry_run: bool = False) -> Outcome:
+        """Check the data checksums on `node`, or on all nodes, online. Raises Failed if corrupt."""
+        from pgha.cluster.procedures.recovery import verify
+
+        return verify(self._context, node, dry_run=dry_run)
 
     def apply(self, *, dry_run: bool = False, confirm: Confirm | None = None) -> Outcome:
         """Make the cluster what its files say: settings, passwords, image, containers; node by
@@ -956,6 +969,12 @@ class Cluster:
 
     def notify(self, *, dry_run: bool = False) -> str:
         """Have a node send a test message to NOTIFY_URL, and return that node's name."""
+        from pgha.cluster.procedures.monitoring import notify
+
+        return notify(self._context, dry_run=dry_run)[0].node
+
+    def test_alerts(self, *, dry_run: bool = False) -> tuple[Delivery, ...]:
+        """Send a test alert and a heartbeat, and return the receivers' answers. Raises Failed."""
         from pgha.cluster.procedures.monitoring import notify
 
         return notify(self._context, dry_run=dry_run)

@@ -47,6 +47,7 @@ class Access:
         self._observer = observer
         self._ask = ask
         self._opened: tuple[Reach, RealWorld] | None = None
+        self.last_seen: ClusterState | None = None
         # What was handed out to a caller, and ends with us.
         self.closing = contextlib.ExitStack()
 
@@ -131,7 +132,10 @@ class Access:
         """Every node, as `RealWorld.whole` sees it; once more where a host wanted sudo's password
         and somebody knew it."""
         state = self.world.whole(rest=rest, patient=patient)
-        return self.world.whole(rest=rest, patient=patient) if self._told_the_password() else state
+        if self._told_the_password():
+            state = self.world.whole(rest=rest, patient=patient)
+        self.last_seen = state
+        return state
 
     def admit(self, hosts: Sequence[Host] | None = None) -> None:
         """Find out which of these hosts (None: of all) want sudo's password for Docker, and ask the

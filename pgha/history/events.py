@@ -31,6 +31,7 @@ class Kind(StrEnum):
     FENCED = "fenced"
     REJOINED = "rejoined"
     RECOVERY = "recovery"
+    RESTORE = "restore"
     APPLIED = "applied"
     START = "start"
     STOP = "stop"
@@ -45,6 +46,7 @@ class Event:
     nodes: whom it concerns. from_, to: the old and the new primary. lsn: where the timeline begins.
     out_s: how long writes were out, in seconds; None: not known. at_most: the outage was shorter.
     by: whose word it was; None: nobody's. times, until: how often it was told, and when last.
+    target: of a restore.
     """
 
     kind: Kind
@@ -64,6 +66,7 @@ class Event:
     times: int = 1
     until: datetime | None = None
     takes_over: bool = field(default=False, repr=False)
+    target: str = ""
 
     @property
     def at(self) -> datetime:
@@ -96,6 +99,7 @@ class Event:
             "operator": (self.by.operator or None) if self.by else None,
             "command": (self.by.command or None) if self.by else None,
             "voters": list(self.voters),
+            "target": self.target or None,
             "times": self.times,
             "until": self.until.isoformat(timespec="milliseconds") if self.until else None,
         }

@@ -20,7 +20,7 @@ ONE_COMMAND_S = 180.0
 # Containers that a host's shutdown ends.
 TOGETHER_S = 20.0
 # Commands in which a node follows the primary as a part of something that is told already.
-_MOVES = ("init", "start", "failover", "failback", "drain")
+_MOVES = ("init", "start", "failover", "failback", "drain", "restore")
 _DISK_FULL = "the disk of its data was full"
 
 

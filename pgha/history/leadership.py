@@ -91,12 +91,12 @@ def take_overs(entries: Sequence[Entry], clocks: Clocks) -> Told:
     before: Leadership | None = None
     for this in all_terms:
         marks = _before(entries, clocks, before, this)
-        event = _event(entries, clocks, before, this, marks)
+        event = _restore(entries, this) or _event(entries, clocks, before, this, marks)
         if event is not None:
             events.append(event)
             told = (*marks, this.promoted, this.elected, this.opened, this.confirmed)
             used |= {(e.node, e.index) for e in told if e is not None}
-            if event.kind is Kind.INIT and this.served:
+            if event.kind in (Kind.INIT, Kind.RESTORE) and this.served:
                 used.add((this.served.node, this.served.index))
         before = this
     return Told(tuple(events), frozenset(used))
@@ -120,6 +120,24 @@ def _before(
             if near or entry.node == this.node:
                 lost[entry.node] = entry
     return (*fences, *lost.values())
+
+
+def _restore(entries: Sequence[Entry], this: Leadership) -> Event | None:
+    """Return the event if this primary began with restored data."""
+    if this.served is None or this.promoted is not None:
+        return None
+    earlier = [e for e in entries if e.ok and e.node == this.node and e.index < this.served.index]
+    roles = [
+        e.verb for e in earlier if e.verb in ("restore", "serve", "follow", "promote", "initdb")
+    ]
+    staged = next((e for e in reversed(earlier) if e.verb == "stage"), None)
+    if roles[-1:] != ["restore"] or staged is None:
+        return None
+    # Earlier versions recorded only where the replay ended.
+    target = staged.text("target")
+    text = f"{this.node} {staged.result}" + (f" (target: {target})" if target else "")
+    event = Event(Kind.RESTORE, this.served, text, (this.node,), this.served.by, this.term)
+    return replace(event, to=this.node, timeline=this.term, target=target, takes_over=True)
 
 
 def _event(

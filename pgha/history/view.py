@@ -16,6 +16,7 @@ from pgha.shown import seconds_shown
 
 STYLES = {
     Kind.FAILOVER: "bold",
+    Kind.RESTORE: "bold",
     Kind.LOST: "yellow",
     Kind.STEPPED_DOWN: "yellow",
     Kind.PASSED_OVER: "yellow",

@@ -12,7 +12,7 @@ from typing import Protocol, TypeVar
 
 from pgha.commands.base import Command
 from pgha.errors import CommandFailed, Late, Unreachable
-from pgha.hosts.locking import Note
+from pgha.hosts.locking import Note, reader_words
 from pgha.hosts.processes import OnLine
 from pgha.waiting import Deadline, Patience
 
@@ -230,6 +230,10 @@ class Host(ABC):
         note: who we are, for people: it is what others read meanwhile. wary: also where its file is
         not an operator's.
         """
+
+    def lock_note(self, cluster: str, timeout_s: float) -> str:
+        """Return the note of whoever holds the cluster's lock here; "" if nobody does."""
+        return self.run(Command(reader_words(cluster)), timeout_s=timeout_s, check=False).stdout
 
     @property
     def lock_lost(self) -> bool:

@@ -26,7 +26,7 @@ from pgha.hosts.host import (
     text_of_bytes,
     unobserved,
 )
-from pgha.hosts.locking import Note, lock_here
+from pgha.hosts.locking import Note, lock_here, note_here
 from pgha.hosts.processes import CHUNK_BYTES, OnLine, Overdue, end_group, run_here
 from pgha.settings.topology import LOCAL_HOST
 from pgha.waiting import Deadline
@@ -60,6 +60,9 @@ class LocalHost(Host):
         """An flock of this process."""
         with lock_here(cluster, self.name, note, wary=wary):
             yield
+
+    def lock_note(self, cluster: str, timeout_s: float) -> str:
+        return note_here(cluster)
 
     def close(self) -> None:
         """Nothing is kept open."""

@@ -25,16 +25,13 @@ import os
 import pwd
 import secrets
 import stat
+import time
 from collections.abc import Iterator
 from dataclasses import asdict, dataclass
 from datetime import datetime
-from typing import TYPE_CHECKING
 
 from pgha.errors import Failed, Locked, Refused
 from pgha.hosts.lock_clearing import SOCKET
-
-if TYPE_CHECKING:
-    pass
 
 # The holder over SSH ends itself when it has not heard of us for this long: a host that is cut off
 # does not learn otherwise that our side of the connection is gone.
@@ -63,7 +60,7 @@ operators() {
     barred "belongs to a user who may not use Docker"
 [ -r "$1" ] || barred 'cannot be read'
 exec 9< "$1"
-flock -n 9
+flock -n 9 || { flock -sn 9 && flock -u 9 && sleep 1 9<&- && flock -n 9; }
 case $? in
 0) ;;
 1) printf 'held %s\\n' "$(head -n 1 "$1")"; exit 0 ;;
@@ -74,6 +71,11 @@ printf '%s\\n' "$note" | dd of="$1" conv=nocreat 2>/dev/null || printf '%s\\n' "
 echo locked
 timeout 1 true 2>/dev/null 9<&- || exec cat
 while [ -n "$(timeout "$2" head -n 1 9<&-)" ]; do echo here; done"""
+
+
+# Print the note if the lock is held. This shares the lock for a moment; `_HOLDER` waits that out.
+_READER = """[ -f "$1" ] && [ ! -L "$1" ] && exec 9< "$1" || exit 0
+flock -sn 9; [ $? != 1 ] || head -c 2000 <&9"""
 
 
 class Barred(Failed):
@@ -110,6 +112,41 @@ def holder_words(cluster: str, *, silence_s: int = SILENCE_S, wary: bool = True)
     answers each with one. wary: not by a file of somebody who may be a stranger."""
     care = "wary" if wary else "trusting"
     return ("sh", "-c", _HOLDER, "pgha-lock", path_of(cluster), str(silence_s), care)
+
+
+def reader_words(cluster: str) -> tuple[str, ...]:
+    return ("sh", "-c", _READER, "pgha-note", path_of(cluster))
+
+
+def note_here(cluster: str) -> str:
+    """Return the note of whoever holds this machine's lock; "" if nobody does."""
+    try:
+        descriptor = os.open(path_of(cluster), os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+    except OSError:
+        return ""
+    try:
+        if not stat.S_ISREG(os.fstat(descriptor).st_mode) or _takes(descriptor, fcntl.LOCK_SH):
+            return ""
+        return os.pread(descriptor, _NOTE_BYTES, 0).decode("utf-8", "replace")
+    finally:
+        os.close(descriptor)
+
+
+def _takes(descriptor: int, mode: int) -> bool:
+    try:
+        fcntl.flock(descriptor, mode | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return True
+
+
+def describe(note: str) -> str:
+    """Return "A command is running (ann@laptop: restore), started at …" for a note."""
+    try:
+        document = json.loads(note)
+        return f"A command is running ({document['owner']}), started at {document['since']}"
+    except (ValueError, KeyError, TypeError):
+        return "Another operator's command is running"
 
 
 def locked_error(
@@ -150,11 +187,11 @@ def lock_here(cluster: str, host: str, note: Note, *, wary: bool = True) -> Iter
         owner = os.fstat(descriptor).st_uid
         if wary and not _is_operator(owner):
             raise barred_error(cluster, "belongs to a user who may not use Docker")
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
+        if not _takes(descriptor, fcntl.LOCK_EX) and not note_here(cluster):
+            time.sleep(1.0)  # It is only shared, by a `status` that is reading the note.
+        if not _takes(descriptor, fcntl.LOCK_EX):
             held = os.pread(descriptor, _NOTE_BYTES, 0).decode("utf-8", "replace")
-            raise locked_error(cluster, host, held, note) from None
+            raise locked_error(cluster, host, held, note)
         if not _is_at(path, descriptor):
             raise barred_error(cluster, "was replaced in between")
         # Read-only where another user's umask made the file: the lock holds without a note.

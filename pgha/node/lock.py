@@ -12,6 +12,7 @@ from pathlib import Path
 from pgha.node import paths, process
 from pgha.node.errors import Failed, Refused
 from pgha.node.state import now
+from pgha.node.supervision import progress
 
 LOCK_S = 10.0
 
@@ -36,6 +37,7 @@ def locked(verb: str, timeout_s: float = LOCK_S, file: Path = paths.LOCK) -> Ite
             except OSError as error:
                 if time.monotonic() >= end:
                     raise Refused("busy", f"Another verb is at work here: {busy(file)}.") from error
+                progress.still_waiting()
                 time.sleep(0.01)
         # A disk of Docker's own that is full takes no note; the lock holds without.
         with contextlib.suppress(OSError):

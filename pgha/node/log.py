@@ -14,6 +14,8 @@ from collections import deque
 from collections.abc import Iterable
 
 from pgha.node import paths, process
+from pgha.node.report import Incident
+from pgha.node.supervision.records import Incidents
 
 KEPT_LINES, LINE_BYTES, QUOTED_LINES = 200, 600, 3
 # How long the carrier may take to see the last words of a server that has exited.
@@ -21,6 +23,8 @@ CARRIED_S = 0.5
 
 # By our log_line_prefix a session's line has `user@database` after the process: it is not kept.
 _FATAL = re.compile(rb"\[\d+\] (?:FATAL:|PANIC:|LOG:  startup process \(PID \d+\))[^\n]*")
+# The postmaster says this once for each crash. No statistics view counts crashes.
+_CRASH = re.compile(rb"(?m)^\S+ \S+ \S+ \[\d+\] LOG:  terminating any other active server proc")
 # In a connection string, quoted or not, and in a URI, of whose slashes a path keeps only one.
 _PASSWORD = re.compile(r"(?i)(password\s*=\s*).*|(://?[^:/\s]*:).*(?=@)")
 
@@ -30,12 +34,14 @@ def carry() -> int:
     process.be_calm()
     pipe = os.open(paths.LOG, os.O_RDWR)
     kept: deque[bytes] = deque(maxlen=KEPT_LINES)
-    unfinished = b""
+    unfinished, incidents = b"", Incidents(paths.INCIDENTS["log"])
     while part := os.read(pipe, 1024 * 1024):
         sys.stderr.buffer.write(part)
         sys.stderr.buffer.flush()
         whole, _, rest = (unfinished + part).rpartition(b"\n")
         unfinished = rest[:LINE_BYTES]
+        for _ in _CRASH.finditer(whole):
+            incidents.add("postgres", Incident.CRASHED)
         if found := _FATAL.findall(whole):
             kept.extend(line[:LINE_BYTES] for line in found)
             with contextlib.suppress(OSError):  # Parallel queries may have filled it.

@@ -23,7 +23,8 @@ class Place:
 class Monitoring:
     """port: MONITOR_PORT. env: what operators give to `-e`; "": nothing. swarm: the nodes are on
     several hosts. inside: the networks that are always served. outside: the others that are, if
-    the port is published."""
+    the port is published. receivers: NOTIFY_URL, unless it is one plain URL: an older image reads
+    only notify_url, and would misread a list or a prefix."""
 
     port: int = 0
     notify_url: str = field(default="", repr=False)
@@ -33,10 +34,15 @@ class Monitoring:
     places: tuple[Place, ...] = ()
     inside: tuple[str, ...] = ()
     outside: tuple[str, ...] = ()
+    receivers: str = field(default="", repr=False)
+
+    @property
+    def notify_urls(self) -> str:
+        return self.receivers or self.notify_url
 
     @property
     def is_on(self) -> bool:
-        return bool(self.port or self.notify_url or self.heartbeat_url)
+        return bool(self.port or self.notify_urls or self.heartbeat_url)
 
 
 def read_monitoring() -> Monitoring:

@@ -58,6 +58,8 @@ RESTORE_NOTES = CONFIG / "restored.notes"
 RESTORE_LOG, REHEARSAL_LOG = CONFIG / "restore.log", CONFIG / "rehearsal.log"
 # What came of the last try to restore a backup.
 REHEARSED = CONFIG / "rehearsed.json"
+# When a page of the current data last failed its checksum, and when all pages last passed.
+CHECKSUM_FAILED, CHECKSUM_VERIFIED = CONFIG / "checksum-failed", CONFIG / "checksum-verified"
 
 VOLUME = Path("/var/lib/pgha/volume")
 DATA = VOLUME / "pgdata"
@@ -85,6 +87,12 @@ LOG = RUN / "log"
 # The log's last FATAL and PANIC lines, and the postmaster that was started last. In memory: a full
 # or stalled disk must neither lose them nor hold up the log.
 FATAL_LINES, LAST_POSTMASTER = Path("/dev/shm/pgha-fatal"), Path("/dev/shm/pgha-postmaster")
+PROBES = Path("/dev/shm/pgha-probes")
+# Recent restarts and crashes, by the process that records them.
+INCIDENTS = {
+    **{name: Path(f"/dev/shm/pgha-incidents-{name}") for name in ("main", "health", "log")},
+    **{name: POOLER / f"incidents-{name}.json" for name in ("pooler", "stand-in")},
+}
 MAIN_PID = RUN / "main.pid"
 STATE_LOCK = RUN / "state.lock"
 HOLD = RUN / "hold.lock"

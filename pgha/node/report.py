@@ -7,7 +7,7 @@ import typing
 from dataclasses import dataclass, field, fields, is_dataclass
 from enum import Enum, StrEnum
 from functools import cache
-from typing import Any, get_args, get_origin, get_type_hints
+from typing import Any, ClassVar, get_args, get_origin, get_type_hints
 
 from pgha.commands.pgpool import Backend
 
@@ -73,7 +73,8 @@ class Data:
 @dataclass(frozen=True)
 class Follower:
     """One line of the primary's pg_stat_replication; lag_bytes: the primary's LSN less its own.
-    lag_s: how long ago the primary had what it has now; None: nothing is under way."""
+    lag_s: how long ago the primary had what it has now; None: nothing is under way.
+    replay_lag_s: the same for what it has replayed; None for a witness, or an older image."""
 
     name: str
     state: str
@@ -81,6 +82,7 @@ class Follower:
     flush_lsn: int
     lag_bytes: int
     lag_s: float | None = None
+    replay_lag_s: float | None = None
 
 
 @dataclass(frozen=True)
@@ -140,6 +142,7 @@ class Activity:
     xid_age: transactions since the oldest one that is not frozen, in `oldest_database`. commits,
     rollbacks, deadlocks: since its statistics began. sessions: of clients, by state. oldest: the
     longest open transaction. blocked: sessions that wait for a lock; `longest_blocked` among them.
+    read_only: the databases whose transactions are read-only by default; "" stands for all.
     """
 
     xid_age: int
@@ -153,6 +156,9 @@ class Activity:
     blocked: int = 0
     longest_blocked: Waiting | None = None
     idle_slots: tuple[IdleSlot, ...] = ()
+    read_only: tuple[str, ...] = ()
+    checksum_failures: int | None = None
+    checksum_failed_at: float | None = None
 
     @property
     def clients(self) -> int:
@@ -201,6 +207,7 @@ class Postgres:
     subscribed: tuple[LogicalSlot, ...] = ()
     password_hints: tuple[tuple[str, str], ...] = ()
     activity: Activity | None = field(default=None, compare=False)
+    replay_paused: bool = False
 
 
 # The error of a part of the probe that took too long.
@@ -272,6 +279,7 @@ class Disk:
     free_bytes: int
     used_bytes: int | None = None
     grows_bytes_s: float | None = None
+    read_only: bool = False
 
 
 @dataclass(frozen=True)
@@ -295,6 +303,7 @@ class Agent:
     disk_hangs: bool = False
     members: tuple[str, ...] = ()
     opening: bool = False
+    disk_error: str = ""
 
 
 @dataclass(frozen=True)
@@ -366,12 +375,15 @@ class Backups:
 class Certificate:
     """By which clients know this node. ends: in seconds since 1970. names: of hosts, and addresses.
     former: when the one before it ends, which Pgpool-II may still have (None: there was none).
-    error: why it is not renewed ("": it is)."""
+    error: why it is not renewed ("": it is). issuer: the CA certificate that expires at `ends`; "":
+    the node's own expires first. supplied: it comes from TLS_FILES."""
 
     ends: float
     names: tuple[str, ...] = ()
     former: float | None = None
     error: str = ""
+    issuer: str = ""
+    supplied: bool = False
 
 
 @dataclass(frozen=True)
@@ -386,11 +398,68 @@ class Mirror:
 
 @dataclass(frozen=True)
 class Monitor:
-    """What the node's monitor says. error: why messages have waited for minutes; "": none has.
-    growth: the disks' paths, each with its bytes a second."""
+    """What the node's monitor says. error: why alerts are not delivered; "": they are.
+    growth: the disks' paths, each with its bytes a second. age_s: of its last check."""
 
     error: str = ""
     growth: tuple[tuple[str, float], ...] = ()
+    heartbeat_error: str = ""
+    age_s: float = field(default=0.0, compare=False)
+
+
+# A check that has had no result for this long counts as failed.
+STALE_S = 90.0
+
+
+@dataclass(frozen=True)
+class Endpoint:
+    """The last probe through a proxy. generation: the primary and the process that it tested.
+
+    PRIMARY_SLOW: a direct connection timed out too. UNTESTED: PostgreSQL refuses the probe's login.
+    """
+
+    PGPOOL: ClassVar = "pgpool"
+    POOLER: ClassVar = "pooler"
+    OK: ClassVar = "ok"
+    FULL: ClassVar = "full"
+    UNTESTED: ClassVar = "untested"
+    TIMEOUT: ClassVar = "timeout"
+    ERROR: ClassVar = "error"
+    PRIMARY_SLOW: ClassVar = "primary-slow"
+
+    name: str
+    result: str
+    error: str = ""
+    generation: str = ""
+
+    @property
+    def is_failing(self) -> bool:
+        return self.result in (self.TIMEOUT, self.ERROR, self.PRIMARY_SLOW)
+
+
+@dataclass(frozen=True)
+class Incident:
+    """Something that happened to a process in the last ten minutes."""
+
+    CRASHED: ClassVar = "crashed"
+    RESTARTED: ClassVar = "restarted"
+    RESUMED: ClassVar = "resumed"
+
+    program: str
+    kind: str
+
+
+@dataclass(frozen=True)
+class Health:
+    """What the health checker found `age_s` ago."""
+
+    age_s: float = field(compare=False)
+    endpoints: tuple[Endpoint, ...] = ()
+    incidents: tuple[Incident, ...] = ()
+
+    def passes(self, name: str) -> bool:
+        failing = any(each.name == name and each.is_failing for each in self.endpoints)
+        return self.age_s <= STALE_S and not failing
 
 
 @dataclass(frozen=True)
@@ -493,7 +562,8 @@ class Report:
     PostgreSQL's version, by its data or else by its image; 0: not known, or an older image.
     auto_failover: as AUTO_FAILOVER; an older image does not tell that it is off.
     pooler_program: None without a pooler, or with an older image. packages_date: when the image's
-    packages were downloaded, in seconds since 1970; None with an older image.
+    packages were downloaded, in seconds since 1970; None with an older image, as is health.
+    checksum_failed_at: when a corrupt page was last found in the current data.
     """
 
     node: str
@@ -536,6 +606,8 @@ class Report:
     auto_failover: bool = True
     pooler_program: PoolerProgram | None = None
     packages_date: float | None = None
+    health: Health | None = None
+    checksum_failed_at: float | None = None
 
 
 def to_json(value: Any) -> Any:

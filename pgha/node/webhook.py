@@ -4,38 +4,38 @@ from __future__ import annotations
 
 import base64
 import http.client
-import json
-import secrets
 import ssl
-from collections.abc import Mapping
 from urllib.parse import unquote, urlsplit
 
+from pgha.commands.receivers import Receiver, Request, is_delivered
+from pgha.layout import PEER_PORT
 from pgha.node.errors import Failed
-from pgha.node.monitoring import read_monitoring
-from pgha.node.state import Node, now
+from pgha.node.state import Node
 
-CALL_S = 10.0
-
-
-def send_test(node: Node) -> str:
-    """Send a message that says no more than that messages arrive. Raises Failed."""
-    url = read_monitoring().notify_url
-    if not url:
-        raise Failed("unset", "it does not know that address yet")
-    text = f"{node.cluster}: This is a test. Messages of {node.node} arrive here."
-    about = {"id": secrets.token_hex(8), "cluster": node.cluster, "kind": "test", "at": now()}
-    call(url, {"text": text, **about})
-    return "sent"
+CALL_S, TEST_S = 10.0, 40.0
+READ_BYTES, SHOWN_CHARACTERS = 4096, 160
 
 
-def call(url: str, document: Mapping[str, object] | None = None) -> None:
-    """POST a document, or GET without one. Raises Failed: "rejected" if the receiver does not want
-    this request, "away" if it takes none.
+def ask_monitor_to_test(node: Node) -> str:
+    """Return the monitor's JSON answer to a request for test alerts. Raises Failed."""
+    connection = http.client.HTTPConnection(node.me.address, PEER_PORT, timeout=TEST_S + CALL_S)
+    try:
+        connection.request("GET", "/test")
+        return connection.getresponse().read().decode()
+    except (OSError, http.client.HTTPException) as error:
+        raise Failed("monitor", f"its monitor is not responding ({error})") from None
+    finally:
+        connection.close()
 
-    A redirect is an error: who follows it turns a POST into a GET, and takes that for success.
+
+def call(receiver: Receiver, request: Request) -> str:
+    """Send a request, and return the answer's status and beginning.
+
+    Raises Failed: "rejected" if the receiver refuses this request, "away" if it accepts none.
+    A redirect is an error: following it would turn a POST into a GET that seems to succeed.
     """
-    parts = urlsplit(url)
-    headers = {"User-Agent": "pgha", **({"Content-Type": "application/json"} if document else {})}
+    parts = urlsplit(request.url)
+    headers = {"User-Agent": "pgha", **request.headers}
     if parts.username is not None:
         login = f"{unquote(parts.username)}:{unquote(parts.password or '')}"
         headers["Authorization"] = f"Basic {base64.b64encode(login.encode()).decode()}"
@@ -43,15 +43,17 @@ def call(url: str, document: Mapping[str, object] | None = None) -> None:
     connection = kind(parts.hostname or "", parts.port, timeout=CALL_S)
     target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
     try:
-        body = json.dumps(document).encode() if document else None
-        connection.request("POST" if document else "GET", target, body, headers)
-        status = connection.getresponse().status
+        connection.request("POST" if request.body else "GET", target, request.body, headers)
+        with connection.getresponse() as response:
+            status, body = response.status, response.read(READ_BYTES).decode(errors="replace")
     except ssl.SSLCertVerificationError:
         raise Failed("away", "its certificate is not trusted") from None
-    except (OSError, http.client.HTTPException) as error:
+    except (OSError, UnicodeError, http.client.HTTPException) as error:
         why = getattr(error, "strerror", None) or type(error).__name__
-        raise Failed("away", f"it cannot be reached ({why})") from None
+        raise Failed("away", f"it is unreachable ({why})") from None
     finally:
         connection.close()
-    if not 200 <= status < 300:
-        raise Failed("rejected" if status in (400, 413) else "away", f"it answers {status}")
+    answer = " ".join((str(status), *receiver.redacted(body).split()))[:SHOWN_CHARACTERS]
+    if not is_delivered(status, body):
+        raise Failed("rejected" if status in (400, 413) else "away", f"it answers {answer}")
+    return answer

@@ -6,6 +6,7 @@ import re
 from urllib.parse import urlsplit
 
 from pgha.commands.base import Secret
+from pgha.commands.receivers import SERVICES, receivers
 from pgha.settings.kinds import Kind, Unfit
 
 
@@ -21,4 +22,12 @@ def _url(text: str) -> Secret:
     return Secret(text)
 
 
+def _urls(text: str) -> Secret:
+    for each in receivers(text):
+        if each.service not in SERVICES or not _url(each.url):
+            raise Unfit(f"a URL with no prefix, or with one of {'+, '.join(SERVICES)}+")
+    return Secret(text)
+
+
+MAYBE_URLS = Kind("https:// or http:// URLs, separated by spaces", _urls, hidden=True)
 MAYBE_URL = Kind("a URL that begins with https:// or http://, or an empty value", _url, hidden=True)

@@ -28,7 +28,7 @@ from pgha.settings.fields import (
 )
 from pgha.settings.kinds import Kind
 from pgha.settings.locales import LOCALES, Locale
-from pgha.settings.monitoring import MAYBE_URL
+from pgha.settings.monitoring import MAYBE_URL, MAYBE_URLS
 
 # The default of DOCKER_HUB_IMAGE_NAME. Nobody owns it on Docker Hub.
 UNOWNED_IMAGE = "pgha/postgres-cluster"
@@ -415,10 +415,10 @@ class Settings:
     )
 
     notify_url: Secret = variable(
-        MAYBE_URL,
+        MAYBE_URLS,
         "",
-        "Where the nodes POST a message when the primary is replaced, the cluster is degraded or"
-        " well again, or a problem needs a person: a webhook of Slack, Mattermost or ntfy.",
+        "Where the nodes send alerts: Slack, Mattermost, Discord, Teams, Telegram, ntfy, PagerDuty"
+        " or any webhook that accepts JSON. Separate several URLs by spaces.",
         opens="Monitoring",
     )
     heartbeat_url: Secret = variable(

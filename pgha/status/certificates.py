@@ -56,7 +56,11 @@ def of_certificates(state: ClusterState, now_s: float) -> Iterator[Problem]:
             why = f": {certificate.error}" if certificate.error else ""
             ends = f"ends on {shown(certificate.ends)}" if certificate.ends else "cannot be read"
             message = f"{name}'s certificate {ends}{why}."
-            yield Problem("certificate-ends", name, message, "inv certificates", is_news=True)
+            if certificate.issuer:
+                message = f"The CA certificate {certificate.issuer} in {name}'s chain {ends}."
+            renew = "renew the certificates in TLS_FILES, then inv apply"
+            remedy = renew if certificate.supplied else "inv certificates"
+            yield Problem("certificate-ends", name, message, remedy, is_news=True)
 
 
 def print_certificates(found: Certificates, console: Console) -> None:

@@ -30,6 +30,7 @@ def of_database(state: ClusterState) -> Iterator[Problem]:
             yield from _of_sessions(node, activity)
             if node is state.primary:
                 yield from _of_wraparound(activity)
+                yield from _of_read_only(activity)
                 yield from _of_slots(state, node, activity)
 
 
@@ -49,8 +50,21 @@ def _of_sessions(node: NodeState, activity: Activity) -> Iterator[Problem]:
         )
         yield Problem("old-transaction", name, message, top)
     if activity.clients >= activity.max_sessions * SESSIONS_SHARE:
-        message = f"{activity.clients} of {activity.max_sessions} connections to {name} are in use."
+        used = min(activity.clients, activity.max_sessions)  # Superusers can take more.
+        message = f"{used} of {activity.max_sessions} connections to {name} are in use."
         yield Problem("connections-low", name, message, top)
+
+
+def _of_read_only(activity: Activity) -> Iterator[Problem]:
+    for name in activity.read_only:
+        from pgha.commands.postgres import quote_identifier  # `status` rarely needs that module.
+
+        target = f"DATABASE {quote_identifier(name)}" if name else "ROLE ALL"
+        reset = f"BEGIN READ WRITE; ALTER {target} RESET default_transaction_read_only; COMMIT"
+        what = f"Database {name}" if name else "Every database"
+        message = f"{what} is read-only: default_transaction_read_only is on."
+        remedy = f"inv psql -c {shlex.quote(reset)}"
+        yield Problem("database-read-only", None, message, remedy, subject=name)
 
 
 def _of_wraparound(activity: Activity) -> Iterator[Problem]:
@@ -75,7 +89,7 @@ def _of_slots(state: ClusterState, primary: NodeState, activity: Activity) -> It
                 f"{size_shown(slot.held_bytes)} of WAL back."
             )
             remedy = f"start its consumer, or SELECT pg_drop_replication_slot('{slot.name}')"
-            yield Problem("slot-abandoned", primary.name, message, remedy)
+            yield Problem("slot-abandoned", primary.name, message, remedy, subject=slot.name)
 
 
 def _lasted(seconds: float) -> str:

@@ -84,6 +84,7 @@ def _node(state: ClusterState, node: NodeState) -> dict[str, Any]:
             "timeline": node.timeline if node.answers else None,
             "lsn": show_lsn(position) if position is not None else None,
             "lag_bytes": follower.lag_bytes if follower else None,
+            "replay_lag_s": follower.replay_lag_s if follower else None,
             "sync_state": follower.sync_state if follower else None,
             "replication": [
                 {

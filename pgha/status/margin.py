@@ -10,7 +10,7 @@ from pgha.status.state import ClusterState
 # These pass by themselves, or say only what somebody has left undone on purpose.
 _NO_PERSON = frozenset(
     {"copying", "image", "unapplied", "unknown-role", "slots-lacking", "archive-gap"}
-    | {"paused", "drained", "rebooting", "swarm-unknown"}
+    | {"paused", "drained", "rebooting", "swarm-unknown", "command-running"}
 )
 
 

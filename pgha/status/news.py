@@ -16,6 +16,7 @@ from pgha.status.candidates import of_candidates
 from pgha.status.database import of_database
 from pgha.status.disks import of_filling_disks
 from pgha.status.drains import not_of_drained, of_drains
+from pgha.status.health import health_warnings
 from pgha.status.poolers import of_poolers
 from pgha.status.problems import of_disks
 from pgha.status.state import ClusterState
@@ -37,6 +38,7 @@ def news(state: ClusterState) -> Iterator[Problem]:
     yield from (p for node in state.nodes for p in of_disks(node, state, grave=False))
     yield from of_filling_disks(state)
     yield from of_database(state)
+    yield from not_of_drained(state, health_warnings(state))
     yield from _of_monitors(state)
     yield from of_kept_wal(state)
     yield from of_backups(state)
@@ -76,10 +78,13 @@ def _of_pgpools(state: ClusterState) -> Iterator[Problem]:
 
 def _of_monitors(state: ClusterState) -> Iterator[Problem]:
     """Once for all nodes: they have the same receiver."""
-    told = (n.report.monitor for n in state.answering if n.report and n.report.monitor)
+    told = [n.report.monitor for n in state.answering if n.report and n.report.monitor]
     if error := next((each.error for each in told if each.error), ""):
         message = f"Messages do not reach NOTIFY_URL: {error}."
         yield Problem("notify-failing", None, message, "inv notify --test")
+    if error := next((each.heartbeat_error for each in told if each.heartbeat_error), ""):
+        message = f"The heartbeat does not reach HEARTBEAT_URL: {error}."
+        yield Problem("heartbeat-failing", None, message, "inv notify --test")
 
 
 def _of_roles(state: ClusterState) -> Iterator[Problem]:
@@ -127,11 +132,11 @@ def _of_subscribers(state: ClusterState) -> Iterator[Problem]:
                 "begin anew."
             )
             remedy = f"SELECT pg_drop_replication_slot('{slot.name}')"
-            yield Problem("slot-lost", primary.name, message, remedy)
+            yield Problem("slot-lost", primary.name, message, remedy, subject=slot.name)
         elif slot.at_risk:
             message = f"The logical slot {slot.name} is about to lose WAL that it has not read."
             remedy = "have its subscriber read on, or raise WAL_KEEP_MAX_MB"
-            yield Problem("slot-behind", primary.name, message, remedy)
+            yield Problem("slot-behind", primary.name, message, remedy, subject=slot.name)
 
 
 def _of_tablespaces(state: ClusterState) -> Iterator[Problem]:

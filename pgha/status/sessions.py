@@ -6,11 +6,14 @@ import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-SESSIONS = """SELECT pid, usename::text, datname::text, application_name, host(client_addr),
+from pgha.layout import HEALTH_CHECK
+
+SESSIONS = f"""SELECT pid, usename::text, datname::text, application_name, host(client_addr),
   coalesce(state, 'starting'), wait_event_type || ': ' || wait_event,
   extract(epoch FROM now() - state_change)::float, extract(epoch FROM now() - xact_start)::float,
-  CASE WHEN wait_event_type = 'Lock' THEN pg_blocking_pids(pid) ELSE '{}' END, query
+  CASE WHEN wait_event_type = 'Lock' THEN pg_blocking_pids(pid) ELSE '{{}}' END, query
 FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()
+  AND (usename, application_name) IS DISTINCT FROM (current_user, '{HEALTH_CHECK}')
 ORDER BY xact_start NULLS LAST, pid"""
 
 # The view comes with the extension. It is made in a transaction that is never committed, so that

@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
+from functools import cached_property
 
 from pgha.layout import LOCAL_HOST, Kind, Topology
 from pgha.node.report import Door, Follower, Report, Role
@@ -214,7 +215,7 @@ class ClusterState:
     def having(self, *roles: Role) -> tuple[NodeState, ...]:
         return tuple(n for n in self.nodes if n.role in roles)
 
-    @property
+    @cached_property
     def primary(self) -> NodeState | None:
         """The node that is the primary; of several that run as one, that of the newest timeline:
         the others were replaced. None where none runs, or two do on one timeline."""

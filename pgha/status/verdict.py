@@ -11,6 +11,7 @@ from pgha.problem import Problem
 from pgha.status import links
 from pgha.status.disks import room_for_a_primary
 from pgha.status.drains import not_of_drained, of_needed
+from pgha.status.health import of_corrupt_data, of_failing_endpoints, of_unwritable_disks
 from pgha.status.mirroring import mirrored, of_mirrors
 from pgha.status.news import news
 from pgha.status.past import from_the_past
@@ -90,7 +91,9 @@ def _of_nodes(state: ClusterState) -> tuple[Verdict, tuple[Problem, ...]]:
             return Verdict.DOWN, (nothing,)
     down = (*_no_primary(state), *_no_quorum(state))
     coming = state.uncounted
+    of_nodes = (*of_all_nodes(state), *of_failing_endpoints(state), *of_corrupt_data(state))
     problems = (
+        *not_of_drained(state, of_unwritable_disks(state)),
         *of_full_disks(state),
         *(of_needed(state) if down else ()),
         *_unseen_primary(state),
@@ -99,7 +102,7 @@ def _of_nodes(state: ClusterState) -> tuple[Verdict, tuple[Problem, ...]]:
         *_overtaken(state),
         *_set_back(state),
         *down,
-        *(p for p in not_of_drained(state, of_all_nodes(state)) if p.node not in coming),
+        *(p for p in not_of_drained(state, of_nodes) if p.node not in coming),
     )
     if down and down[0].code == "stopped":
         return Verdict.DOWN, down  # that each of its nodes is stopped says nothing more

@@ -207,7 +207,7 @@ class RealCluster:
     def fingerprint(self) -> dict[str, Any]:
         """What a refused command must not change."""
         status = self.status()
-        _without(status, "lsn", "flush_lsn", "lag_bytes", "sync_state")
+        _without(status, "lsn", "flush_lsn", "lag_bytes", "replay_lag_s", "sync_state")
         _without(status["backups"], "to", "waiting_segments")  # shipping goes on by itself
         return {
             "containers": self._containers(),

@@ -14,7 +14,7 @@ ROOT = Path(__file__).parents[2]
 PACKAGES = (
     *("api", "tasks", "cluster", "images", "operations", "history", "logs", "checks"),
     *("provision", "hosts.ssh", "hosts", "settings"),
-    *("node.agent", "node.monitor", "status"),
+    *("node.agent", "node.monitor", "node.health", "status"),
     *("node.verbs", "node.upgrade", "node.backup", "node.election", "node.pooler"),
     *("node.postgres", "node.pgpool", "node"),
     "commands",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from contextlib import AbstractContextManager
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -11,6 +12,7 @@ from pgha.cluster.context import Context
 from pgha.cluster.procedures.dsn import published
 from pgha.cluster.procedures.tunnel import Tunnel, listening
 from pgha.commands.base import Command
+from pgha.commands.receivers import PLAIN, Receiver, receivers
 from pgha.errors import Failed, Refused
 from pgha.limits import DOCKER_S
 from pgha.provision.monitoring.grafana import dashboard_file
@@ -56,20 +58,44 @@ def open_dashboard(context: Context, port: int) -> AbstractContextManager[Tunnel
     return listening(context, port, monitored, _port(context))
 
 
-def notify(context: Context, *, dry_run: bool) -> str:
-    """Have the node that sends messages send one now; return its name. Raises Refused, Failed."""
-    if not (context.settings.notify_url and context.settings.notify):
-        why = "NOTIFY is off" if context.settings.notify_url else "NOTIFY_URL is empty"
-        raise Refused(f"{why}: the cluster tells nobody.")
+@dataclass(frozen=True)
+class Delivery:
+    """A test alert or heartbeat. node: its sender. answer: the receiver's, or why there is none."""
+
+    node: str
+    receiver: str
+    ok: bool
+    answer: str
+
+
+def notify(context: Context, *, dry_run: bool) -> tuple[Delivery, ...]:
+    """Have the monitor that sends alerts test every URL. Raises Refused, Failed."""
+    settings = context.settings
+    wanted = receivers(settings.notify_url.reveal())
+    wanted += (Receiver(PLAIN, settings.heartbeat_url.reveal()),) if settings.heartbeat_url else ()
+    if not (wanted and settings.notify):
+        why = "NOTIFY is off" if wanted else "NOTIFY_URL is empty"
+        raise Refused(f"{why}: the cluster sends no alerts.")
     name = _with_monitor(context.access.whole(patient=True)).name
-    if not dry_run:
-        command = Command(("pgha-node", "notify"), user="postgres")
-        said = context.access.reach.container(name).run(command, timeout_s=DOCKER_S, check=False)
-        answer = json.loads(said.stdout)
-        if not answer["ok"]:
-            then = "inv apply" if answer["code"] == "unset" else ""
-            raise Failed(f"{name} could not send to NOTIFY_URL: {answer['error']}.", next=then)
-    return name
+    if dry_run:
+        return tuple(Delivery(name, each.service, True, "not sent") for each in wanted)
+    command = Command(("pgha-node", "notify"), user="postgres")
+    said = context.access.reach.container(name).run(command, timeout_s=DOCKER_S, check=False)
+    answer = json.loads(said.stdout)
+    if "deliveries" not in answer:
+        if answer["ok"]:
+            return (Delivery(name, "URL 1", True, "accepted; this older image tests no more"),)
+        then = {"unset": "inv apply", "monitor": "inv status"}.get(answer["code"], "")
+        raise Failed(f"{name} could not send to NOTIFY_URL: {answer['error']}.", next=then)
+    results = answer["deliveries"]
+    if [each["key"] for each in results] != [each.key for each in wanted]:
+        raise Failed(f"The URLs on {name} differ from those in the env file.", next="inv apply")
+    found = tuple(Delivery(name, each["receiver"], each["ok"], each["answer"]) for each in results)
+    if failed := " and ".join(each.receiver for each in found if not each.ok):
+        details = tuple(f"{each.receiver}: {each.answer}" for each in found)
+        then = "correct the URL in the env file, then inv apply"
+        raise Failed(f"{name} could not send to {failed}.", details=details, next=then)
+    return found
 
 
 def _port(context: Context) -> int:

@@ -8,10 +8,12 @@ from pgha.cluster.choosing import running, with_database
 from pgha.cluster.context import Context
 from pgha.cluster.procedures.sql import login_name
 from pgha.commands import docker
+from pgha.errors import Refused
 from pgha.hosts.ssh.attached import run_attached
 from pgha.hosts.ssh.machines import machine_of
 from pgha.node import paths
 from pgha.settings.topology import Node
+from pgha.status.database import activity_of
 
 
 def psql(
@@ -25,7 +27,15 @@ def psql(
     if not terminal:
         # Else a script goes on after an error, and ends with 0.
         words.append("--set=ON_ERROR_STOP=1")
-    return _run(context, with_database(context.access, node), words, database, terminal)
+    chosen, seen = with_database(context.access, node), context.access.last_seen
+    activity = activity_of(seen.node(chosen.name)) if seen else None
+    full = activity is not None and activity.clients >= activity.max_sessions
+    if full and user in (None, context.settings.postgres_user):
+        # A replication connection runs SQL too, and does not count against max_connections.
+        words.append("--dbname=replication=database application_name=pgha")
+    elif full:
+        raise Refused(f"All connections to {chosen.name} are in use.", next="inv top")
+    return _run(context, chosen, words, database, terminal)
 
 
 def shell(context: Context, node: str, command: str | None) -> int:

@@ -12,14 +12,17 @@ from pgha.cluster.connections import Access
 from pgha.cluster.context import Context
 from pgha.cluster.procedures.swarm import firewall_plan
 from pgha.cluster.repository_guard import before_replacement
-from pgha.operations.execute import Outcome
+from pgha.cluster.verbs import VerbError
+from pgha.operations.execute import Outcome, execute
 from pgha.operations.keeping import Limits
 from pgha.operations.membership import require_undrained
 from pgha.operations.plan import Plan
 from pgha.operations.recovery.rejoin import primary_of, recovery
 from pgha.operations.recovery.replace import is_to_be_made, lost_nodes, replacement, unread
+from pgha.operations.recovery.verify import verification
 from pgha.provision.keys import with_new_keys
 from pgha.provision.shared import read_heritage
+from pgha.status.health import repair_advice
 from pgha.status.state import ClusterState
 
 
@@ -45,6 +48,28 @@ def recover(
     return context.changing.change(
         "recovery", operation, rest=True, dry_run=dry_run, confirm=confirm
     )
+
+
+def verify(context: Context, node: str | None, *, dry_run: bool) -> Outcome:
+    """Verify data pages. It may take hours and changes nothing, so it takes no lock."""
+    access = context.access
+    state = access.whole(patient=True)
+    plan = verification(state, node)
+    try:
+        if dry_run:
+            return Outcome(plan, (), state, 0.0)
+        return execute(plan, state, access.world, context.listener)
+    except VerbError as error:
+        if error.code == "damaged":
+            state = access.whole(patient=True)
+            error.next = repair_advice(state, state.node(error.node))
+            if error.next == f"inv verify --node {error.node}":
+                error.next = "inv restore --in-place --to latest"
+                error.details += (
+                    "No running standby has an intact copy. Restore from a backup, or reindex or "
+                    "drop the damaged relations (see pg_filenode_relation) and verify again.",
+                )
+        raise
 
 
 def site_of_unread(access: Access, state: ClusterState) -> Site:

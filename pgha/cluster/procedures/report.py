@@ -20,6 +20,7 @@ from pgha.cluster.procedures.history import read_history
 from pgha.cluster.procedures.logs import read_logs, start_of
 from pgha.cluster.procedures.status import status
 from pgha.commands.base import Secret
+from pgha.commands.receivers import receivers
 from pgha.errors import PghaError, Refused
 from pgha.limits import REPORT_PART_S
 from pgha.logs.own_messages import OwnMessages
@@ -85,6 +86,7 @@ def _tried(part: Callable[[], str]) -> str:
 def _secrets(context: Context) -> Iterator[str]:
     settings = context.settings
     yield from (each.reveal() for each in vars(settings).values() if isinstance(each, Secret))
+    yield from (each.url for each in receivers(settings.notify_url.reveal()))
     yield from tokens_in(settings.secrets_command)
 
 

@@ -70,14 +70,21 @@ def restore_in_place(
 ) -> Outcome:
     """Bring the cluster back to a moment; make it anew if nothing is left of it."""
     access, said = context.access, context.listener.said
-    found = find(access, target_of(as_text(to), life, accept_loss, said), said, dry_run=dry_run)
-    restore.require_same_major(found, as_text(to))
-    if is_lost(access.whole(patient=True)):
-        return make_anew(context, partial(init, source=found), dry_run, confirm)
-    made = in_place(
-        access, context.changing, found, deletes=deletes, dry_run=dry_run, confirm=confirm
-    )
-    return finished(access, made, dry_run=dry_run)
+    target = target_of(as_text(to), life, accept_loss, said)
+    with _locked(context, dry_run):
+        found = find(access, target, said, dry_run=dry_run)
+        restore.require_same_major(found, as_text(to))
+        if is_lost(access.whole(patient=True)):
+            return make_anew(context, partial(init, source=found), dry_run, confirm)
+        made = in_place(
+            access, context.changing, found, deletes=deletes, dry_run=dry_run, confirm=confirm
+        )
+        return finished(access, made, dry_run=dry_run)
+
+
+def _locked(context: Context, dry_run: bool) -> contextlib.AbstractContextManager[None]:
+    """One lock for all phases, so that colleagues see a restore from its beginning to its end."""
+    return contextlib.nullcontext() if dry_run else context.changing.locked_for_all("restore")
 
 
 def init_from_backup(
@@ -102,7 +109,7 @@ def make_anew(
     nodes_run: bool = False,
 ) -> Outcome:
     """Make nodes with the data of a backup. nodes_run: those of the cluster that has made it."""
-    with advising(nodes_run=nodes_run):
+    with _locked(context, dry_run), advising(nodes_run=nodes_run):
         made = make(context, making, dry_run, confirm)
     return finished(context.access, made, dry_run=dry_run)
 

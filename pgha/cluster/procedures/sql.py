@@ -23,6 +23,7 @@ from pgha.node import paths
 from pgha.operations.create.recovery_target import moment_of
 
 Parameters = Sequence[object] | Mapping[str, object]
+_TOO_MANY_CONNECTIONS = "53300"
 _ANY_ROLE = "SELECT 1 FROM pg_ident_file_mappings WHERE pg_username = 'all'"
 
 
@@ -50,7 +51,14 @@ def run_privileged(
 ) -> list[tuple[Any, ...]]:
     """Run pgha's own SQL in a privileged session. Raises SqlError, Unreachable."""
     user, startup = context.settings.postgres_user, {"options": options(client_encoding="UTF8")}
-    return _rows(_session(context, node, user, "postgres", startup), text, params)
+    try:
+        return _rows(_session(context, node, user, "postgres", startup), text, params)
+    except SqlError as error:
+        if error.sqlstate != _TOO_MANY_CONNECTIONS or params:
+            raise
+    # It does not count against max_connections, and runs SQL that has no parameters.
+    startup["replication"] = "database"
+    return _rows(_session(context, node, user, "postgres", startup), text, ())
 
 
 def login_name(context: Context, role: str | None, node: str | None) -> str:
@@ -123,7 +131,8 @@ def _session(
                 sock=near,
                 ssl_context=False,
                 application_name="pgha sql",
-                startup_params=startup,
+                replication=startup.get("replication"),  # pg8000 accepts it only as a keyword.
+                startup_params={key: startup[key] for key in startup if key != "replication"},
             )
             yield session
             session.close()
@@ -143,4 +152,6 @@ def _session(
 def _refusal(fields: Mapping[str, str]) -> SqlError:
     """Read an error; PostgreSQL 17, "Error and Notice Message Fields"."""
     details = tuple(fields[key] for key in "DH" if key in fields)
-    return SqlError(f"PostgreSQL says: {fields['M']}", sqlstate=fields["C"], details=details)
+    error = SqlError(f"PostgreSQL says: {fields['M']}", sqlstate=fields["C"], details=details)
+    error.next = "inv top" if error.sqlstate == _TOO_MANY_CONNECTIONS else error.next
+    return error

@@ -9,6 +9,7 @@ from pgha.checks.image_age import image_age
 from pgha.checks.verdict import status_with_hosts
 from pgha.cluster.context import Context
 from pgha.cluster.env_source import exposures
+from pgha.cluster.running import running_command
 from pgha.provision.fingerprint import fingerprint
 from pgha.status.certificates import of_certificates
 from pgha.status.document import Status
@@ -32,4 +33,5 @@ def status(context: Context, *, patient: bool) -> Status:
         *of_certificates(seen.state, time.time()),
         *image_age(access.reach, seen.state),
     )
-    return replace(seen, problems=(*seen.problems, *news))
+    # First: the other advice may be wrong while a colleague's command is running.
+    return replace(seen, problems=(*running_command(access), *seen.problems, *news))

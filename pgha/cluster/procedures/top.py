@@ -13,8 +13,8 @@ from pgha.status.sessions import SESSIONS, STATEMENTS, Session, Statement, maske
 _NOT_LOADED = "55000"
 # A commit that is cancelled while it waits for its quorum is told to its client as done.
 _CANCEL = """SELECT pg_cancel_backend(pid) FROM pg_stat_activity
-WHERE pid = %s AND wait_event IS DISTINCT FROM 'SyncRep'"""
-_TERMINATE = "SELECT pg_terminate_backend(%s, 10000)"
+WHERE pid = {pid} AND wait_event IS DISTINCT FROM 'SyncRep'"""
+_TERMINATE = "SELECT pg_terminate_backend({pid}, 10000)"
 
 
 def sessions(context: Context, node: str | None) -> tuple[Session, ...]:
@@ -52,8 +52,8 @@ def cancel(
         raise Refused(
             f"Session {pid} is {found.state}: it runs nothing that could be cancelled.", next=harder
         )
-    text = _TERMINATE if terminate else _CANCEL
-    if not dry_run and run_privileged(context, text, (pid,), node) != [(True,)]:
+    text = (_TERMINATE if terminate else _CANCEL).format(pid=found.pid)
+    if not dry_run and run_privileged(context, text, (), node) != [(True,)]:
         if terminate:
             raise Refused(f"Session {pid} did not end within 10 s.", next="inv top" + at)
         raise Refused(

@@ -54,6 +54,7 @@ from pgha.node.postgres.server import gate
 from pgha.node.postgres.server import server as postgres
 from pgha.node.postgres.transfer import wal_client as courier
 from pgha.node.state import Node
+from pgha.node.supervision.fork import exit_with_thread
 from pgha.node.verbs import tend, verbs
 
 PORT = courier.PORT
@@ -406,6 +407,7 @@ class Agent:
             "why": election.why,
             "needs_copy": election.needs_copy,
             "disk_hangs": self._disk.hangs(),
+            "disk_error": self._disk.error,
             "members": [member.name for member in self._node.nodes],
         }
         text = json.dumps(document)
@@ -445,13 +447,6 @@ def open_socket(address: str) -> socket.socket:
         return found
 
 
-def _end_with_thread(broken: threading.ExceptHookArgs) -> None:
-    """A thread that died leaves an agent that speaks and does nothing: main starts another one."""
-    lines = traceback.format_exception(broken.exc_type, broken.exc_value, broken.exc_traceback)
-    say(f"a thread broke: {''.join(lines)}")
-    os._exit(1)
-
-
 def main(watch: int) -> int:
     """Run until SIGTERM and the container's end; the process's exit code."""
     os.umask(0o077)
@@ -466,6 +461,6 @@ def main(watch: int) -> int:
         agent.ending_since = agent.ending_since or time.monotonic()
 
     signal.signal(signal.SIGTERM, end)
-    threading.excepthook = _end_with_thread
+    threading.excepthook = exit_with_thread
     agent.run()
     return 0

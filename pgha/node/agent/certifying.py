@@ -59,10 +59,9 @@ class Certifying:
                 self._complain(str(error))
 
     def _turn(self, now: float) -> None:
-        stamp = paths.CERTIFICATE.stat().st_mtime
-        if stamp != self._stamp or now >= self._due_at:
+        if _changed_at() != self._stamp or now >= self._due_at:
             self._look()
-            self._stamp, self._due_at = paths.CERTIFICATE.stat().st_mtime, now + EVERY_S
+            self._stamp, self._due_at = _changed_at(), now + EVERY_S
         if self._pgpool_is_due(now):
             self._say("Pgpool-II starts again, with the new certificate")
             verbs.run("close", {"by": "agent", "why": "a new certificate"}, report=False)
@@ -101,6 +100,10 @@ class Certifying:
             return False
         ends = self._told.former or self._told.ends
         return pgpool_process.is_idle() or ends - now < LAST_S
+
+
+def _changed_at() -> float:
+    return max(file.stat().st_mtime for file in (paths.CERTIFICATE, paths.AUTHORITY))
 
 
 def _known() -> Certificate:

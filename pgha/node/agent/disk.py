@@ -6,7 +6,7 @@ primary goes on to answer its agent while no commit ends. A thread of its own ma
 
 from __future__ import annotations
 
-import contextlib
+import errno
 import os
 import threading
 import time
@@ -24,6 +24,7 @@ class Disk:
     """Writes the same few bytes again and again, beside the data: that needs no room."""
 
     def __init__(self) -> None:
+        self.error = ""
         self._since: float | None = None
         self._woke_at = time.monotonic()
 
@@ -45,9 +46,13 @@ class Disk:
         while True:
             self._since = time.monotonic()
             # An empty volume stays empty: by that it is known to be a new one.
-            if data.has_data():
-                with contextlib.suppress(OSError):
+            try:
+                if data.has_data():
                     write()
+                self.error = ""
+            except OSError as error:
+                # A full disk is reported by its free space.
+                self.error = str(error.strerror) if error.errno in (errno.EROFS, errno.EIO) else ""
             self._since = None
             time.sleep(EVERY_S)
 

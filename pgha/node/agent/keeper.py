@@ -27,8 +27,11 @@ from pgha.node.postgres.server import server as postgres
 from pgha.node.postgres.transfer import upstream
 from pgha.node.report import Keeper, Role, to_json
 from pgha.node.state import Node
+from pgha.node.supervision import progress
 
 PAUSE_S, TROUBLED_S, PRUNE_S = 0.1, 1.0, 1.0
+# One turn, apart from the disk and the programs that it waits for.
+TURN_S = 15.0
 # Where nothing has changed the archive is looked at so often.
 CALM_S = 10.0
 # For so long `status` tells of segments that were left out.
@@ -248,6 +251,7 @@ def go_on(turn: Callable[[], float]) -> None:
         if trouble and trouble != said:
             say(trouble)
         said = trouble
+        progress.beat(pause_s + TURN_S)
         time.sleep(pause_s)
 
 

@@ -8,25 +8,23 @@ everything in the safe order.
 from __future__ import annotations
 
 import contextlib
-import gc
 import os
 import pwd
-import select
 import shutil
 import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 from pgha.node import log, paths, process
 from pgha.node.agent import agent, keeper
-from pgha.node.agent.fork import Offspring
 from pgha.node.agent.watchdog import LOOK_S, Vigil, last_sign
 from pgha.node.backup import keeping, worker
 from pgha.node.errors import VerbError
+from pgha.node.health import main as health
 from pgha.node.lock import claim
 from pgha.node.monitoring import read_monitoring
 from pgha.node.postgres.disk import archive
@@ -34,13 +32,13 @@ from pgha.node.postgres.roles import rebuild
 from pgha.node.postgres.server import server as postgres
 from pgha.node.report import Assignment, Role
 from pgha.node.state import Node, read_assignment, read_node
+from pgha.node.supervision.child import Kept, Watched
+from pgha.node.supervision.fork import Offspring
+from pgha.node.supervision.records import Incidents, record_probes, say
 
 SSHD = ("/usr/sbin/sshd", "-D", "-e", "-f", "/etc/ssh/pgha/sshd_config")
 VERB = "/usr/bin/pgha-node"
 
-# A child that has lived for so long is started again at once. Others wait, each time for longer.
-LASTS_S = 10.0
-AGAIN_S = 0.4
 PRUNE_S = 5.0
 # So long after a stall a process that was killed in it is gone.
 WAKES_S = 0.02
@@ -49,74 +47,10 @@ NICE = -20
 MONITOR_NICE = 10
 # `docker stop` gives more than this before it kills (variable of the container's creation).
 SHUTDOWN_S = 100.0
-BACKOFF_S = 5.0
 PIPE_BYTES = 1024 * 1024
 
 
 _AS_POSTGRES: dict[str, Any] = {"user": "postgres", "group": "postgres", "extra_groups": []}
-
-
-def say(text: str) -> None:
-    """A line in the container's log."""
-    print(f"pgha: {text}", file=sys.stderr, flush=True)
-
-
-Child = Offspring | subprocess.Popen[bytes]
-
-
-class Kept:
-    """A child that is started again when it ends; the pauses double up to BACKOFF_S."""
-
-    def __init__(self, title: str, start: Callable[[], Child]) -> None:
-        self.title, self._start = title, start
-        self.child: Child | None = None
-        self._pause_s, self._not_before, self._began = 0.0, 0.0, 0.0
-
-    def tend(self) -> None:
-        """Look once; never waits."""
-        now = time.monotonic()
-        if self.child is not None:
-            status = self.child.poll()
-            if status is None:
-                return
-            say(f"{self.title} ended with {status}")
-            self.child = None
-            longer = min(BACKOFF_S, self._pause_s * 2) or AGAIN_S
-            self._pause_s = 0.0 if now - self._began > LASTS_S else longer
-            self._not_before = now + self._pause_s
-        if now >= self._not_before:
-            self._began = now
-            try:
-                self.child = self._start()
-            except OSError as error:
-                say(f"{self.title} does not start: {error}")
-                self._not_before = now + BACKOFF_S
-
-    @property
-    def ended(self) -> bool:
-        """Whether it has ended, and was not started again yet."""
-        return self.child is not None and self.child.poll() is not None
-
-    def ends_within(self, limit_s: float) -> None:
-        """Wait so long, or until it ends."""
-        if self.child is None or self.ended:
-            time.sleep(limit_s)
-            return
-        handle = os.pidfd_open(self.child.pid)
-        try:
-            select.select([handle], [], [], limit_s)
-        finally:
-            os.close(handle)
-
-    def end(self) -> None:
-        if self.child is not None and self.child.poll() is None:
-            self.child.terminate()
-
-    def rest(self) -> None:
-        """It is not needed now: its end is no fault of its own."""
-        self.end()
-        if self.ended:
-            self.child = None
 
 
 class Main:
@@ -125,19 +59,22 @@ class Main:
     def __init__(self) -> None:
         self.ending = False
         self.log = _make_log()
+        incidents = Incidents(paths.INCIDENTS["main"])
         self.kept = [
             # A process of its own carries the messages: this process may be slow, PostgreSQL's
             # log must not wait for it.
-            Kept("the log", _start_carrier),
-            Kept("sshd", lambda: _start_calmly(SSHD, stdin=subprocess.DEVNULL)),
+            Kept("pgha-log", _start_carrier, incidents),
+            Kept("sshd", lambda: _start_calmly(SSHD, stdin=subprocess.DEVNULL), incidents),
         ]
         self.watch = os.pipe()
         for end in self.watch:
             os.set_blocking(end, False)
-        self.agent = Kept("the agent", self._start_agent)
-        self.keeper = Kept("the keeper of WAL", self._start_keeper)
-        self.backups = Kept("the worker for backups", self._start_worker)
-        self.monitor = Kept("the monitor", _start_monitor)
+        self.agent = Kept("the agent", self._start_agent, incidents)
+        self.keeper = Watched("pgha-keeper", self._keep_wal, incidents)
+        self.backups = Watched("pgha-backup", worker.main, incidents)
+        self.health = Watched("pgha-health", health.main, incidents)
+        # Load balancers wait for it, and its fastest loop waits for no program.
+        self.monitor = Watched("pgha-monitor", _monitor, incidents, waits_for_children=False)
         self._monitored = (0, False)
         self._vigil = Vigil(_now())
         self._pruned = 0.0
@@ -158,8 +95,9 @@ class Main:
             # By what was last known, where it cannot be read: the agent must not go unwatched.
             self._look_after_agent(*self._read[1:])
             self._look_after_wal(*self._read[1:])
-            self._prune(self._read[1])
+            self.health.tend()
             self._look_after_monitor()
+            self._prune(self._read[1])  # Last: it fails on a read-only disk.
         except (VerbError, OSError, ValueError) as error:
             self._say_once(str(error))
 
@@ -189,8 +127,8 @@ class Main:
             return
         # Only now: a log that nobody reads would keep it waiting.
         say(f"the agent was silent for {silent_s:.1f} s")
-        if self.agent.child is not None and not self._vigil.starting(now):
-            self.agent.child.kill()
+        if not self._vigil.starting(now):
+            self.agent.kill_hung()
         if primary:
             self._call("fence", "reason=its agent is silent", "checkpoint_s=0", "kill_after_s=1")
 
@@ -228,24 +166,8 @@ class Main:
         self._vigil.began(_now())
         return started
 
-    def _start_keeper(self) -> Offspring:
-        witness = self._read is not None and self._read[1].kind == "witness"
-        return Offspring(
-            "pgha-keeper",
-            lambda: keeper.main(witness),
-            user="postgres",
-            keeps=2,
-            environment=process.environment(),
-        )
-
-    def _start_worker(self) -> Offspring:
-        return Offspring(
-            "pgha-backup",
-            worker.main,
-            user="postgres",
-            keeps=2,
-            environment=process.environment(),
-        )
+    def _keep_wal(self) -> int:
+        return keeper.main(self._read is not None and self._read[1].kind == "witness")
 
     def _call(self, *words: str) -> None:
         """A verb, waited for: nothing is more urgent now."""
@@ -284,7 +206,7 @@ class Main:
         self._call("shutdown")
         if self.agent.child is not None:
             self.agent.child.kill()
-        for child in (self.monitor, self.backups, self.keeper, *reversed(self.kept)):
+        for child in (self.monitor, self.health, self.backups, self.keeper, *reversed(self.kept)):
             child.end()
 
 
@@ -303,18 +225,12 @@ def _start_carrier() -> Offspring:
     )
 
 
-def _start_monitor() -> Offspring:
-    def work() -> int:
-        # Only here: main and the agent are to stay small. And not at main's urgency.
-        os.setpriority(os.PRIO_PROCESS, 0, MONITOR_NICE)
-        # The collector would touch, and so copy, every page that is shared with main.
-        gc.freeze()
-        from pgha.node.monitor.main import main
+def _monitor() -> int:
+    # Only here: main and the agent are to stay small. And not at main's urgency.
+    os.setpriority(os.PRIO_PROCESS, 0, MONITOR_NICE)
+    from pgha.node.monitor.main import main
 
-        return main()
-
-    environment = process.environment()
-    return Offspring("pgha-monitor", work, user="postgres", keeps=2, environment=environment)
+    return main()
 
 
 def _stamp(file: Path) -> int:
@@ -356,6 +272,10 @@ def make_places() -> None:
         lock.touch()
         os.chown(lock, owner.pw_uid, owner.pw_gid)
         os.chmod(lock, 0o600)
+    # From now on the probes have an age, even if the health checker never starts.
+    record_probes(())
+    with contextlib.suppress(FileNotFoundError):
+        os.chown(paths.PROBES, owner.pw_uid, owner.pw_gid, follow_symlinks=False)
     paths.MAIN_PID.write_text(f"{os.getpid()}\n")
     if paths.BACKUPS.is_dir() and paths.BACKUPS.stat().st_uid == 0:
         # Docker has just made it. All nodes share it, and what it holds stays as it is.

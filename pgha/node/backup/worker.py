@@ -8,7 +8,6 @@ import os
 import sys
 import threading
 import time
-import traceback
 from dataclasses import dataclass, replace
 
 from pgha.node import paths, process, state
@@ -19,8 +18,12 @@ from pgha.node.backup.shipping import AGAIN_S, Shipping
 from pgha.node.errors import VerbError
 from pgha.node.report import BackupRun, Rehearsal, to_json
 from pgha.node.state import Node
+from pgha.node.supervision import progress
+from pgha.node.supervision.fork import exit_with_thread
 
 PAUSE_S = 0.5
+# One round of shipping, apart from the programs that it waits for.
+ROUND_S = 15.0
 # The primary tries three times in it to make the cluster's part of the repository.
 BEGUN_S = 3 * AGAIN_S
 # So often the node that ships reads some of the shipped WAL back.
@@ -71,6 +74,7 @@ class Worker:
         """Until the node has other settings: main starts the next worker with those."""
         made = _settings()
         while self._busy or _settings() == made:
+            progress.beat(ROUND_S)
             if paths.BACKUP_CHANGED.exists():
                 paths.BACKUP_CHANGED.unlink()
                 self._shipping.check_soon()
@@ -179,13 +183,6 @@ class Worker:
                 self._told = text
 
 
-def _end_with_thread(broken: threading.ExceptHookArgs) -> None:
-    """A thread that died leaves a worker that does half its work: main starts another one."""
-    lines = traceback.format_exception(broken.exc_type, broken.exc_value, broken.exc_traceback)
-    say(f"a thread broke: {''.join(lines)}")
-    os._exit(1)
-
-
 def main() -> int:
     """Run until main ends it."""
     os.umask(0o077)
@@ -195,7 +192,7 @@ def main() -> int:
     except VerbError as error:
         say(error.message)
         return 1
-    threading.excepthook = _end_with_thread
+    threading.excepthook = exit_with_thread
     threading.Thread(target=worker.work, daemon=True).start()
     worker.ship()
     return 0

@@ -85,6 +85,15 @@ def is_for(leaf: Certificate, host: str) -> bool:
     return any(name.lower() in (host, f"*.{host.partition('.')[2]}") for name in names)
 
 
+def first_to_expire(chain_pem: bytes, trusted_pem: bytes, now: datetime) -> tuple[datetime, str]:
+    """Return when clients stop trusting a chain, and the CA that expires then; "": the leaf."""
+    chain, trusted = map(x509.load_pem_x509_certificates, (chain_pem, trusted_pem))
+    # If ca.crt has a renewed copy of a CA, clients switch to that.
+    trusted.sort(key=lambda each: each.not_valid_after_utc, reverse=True)
+    first = min(_path(chain, trusted, now), key=lambda each: each.not_valid_after_utc)
+    return first.not_valid_after_utc, "" if first == chain[0] else first.subject.rfc4514_string()
+
+
 def _path(
     chain: Sequence[Certificate], trusted: Sequence[Certificate], now: datetime
 ) -> list[Certificate]:

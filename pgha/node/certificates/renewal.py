@@ -13,6 +13,7 @@ from datetime import UTC, datetime, timedelta
 
 from pgha.commands.base import Secret
 from pgha.node import paths
+from pgha.node.certificates.chain import first_to_expire
 from pgha.node.certificates.making import Issued, Told, issue, read
 from pgha.node.state import read_node, write_durably
 
@@ -36,8 +37,10 @@ def main() -> int:
         new = issue(authority, node.node, node.certificate_names, now)
         write_durably(paths.CERTIFICATE, (new.certificate + new.key.reveal()).encode())
         told, former = read(new.certificate), told.ends.timestamp()
-    document = {"ends": told.ends.timestamp(), "names": sorted(told.names), "former": former}
-    print(json.dumps(document))
+    files = paths.CERTIFICATE.read_bytes(), paths.AUTHORITY.read_bytes()
+    ends, issuer = first_to_expire(*files, now)
+    document = {"ends": ends.timestamp(), "names": sorted(told.names), "former": former}
+    print(json.dumps({**document, "issuer": issuer, "supplied": not key.reveal()}))
     return 0
 
 

@@ -10,26 +10,36 @@ from dataclasses import dataclass
 from pgha.node.monitor.view import View
 from pgha.node.report import Agent, Role
 
-_NO_REPLICA = ("lagging", "catching-up", "not-streaming", "down", "fenced", "wal-unreadable")
+_NO_REPLICA = (
+    "replay-lag",
+    "lagging",
+    "catching-up",
+    "not-streaming",
+    "down",
+    "fenced",
+    "wal-unreadable",
+)
 
 
 @dataclass(frozen=True)
 class Pulse:
-    """What this node is right now. pgpool: its Pgpool-II runs."""
+    """What this node is right now. pgpool: its Pgpool-II is running, and passes its probes."""
 
     agent: Agent
     pgpool: bool
 
 
-def checks(pulse: Pulse, view: View) -> dict[str, bool]:
-    """Return each path with whether it answers 200."""
-    agent, me = pulse.agent, view.me
+def checks(pulse: Pulse, me: str, view: View | None) -> dict[str, bool]:
+    """Return each path with whether it answers 200. view: None just after the monitor's start."""
+    agent = pulse.agent
     leads = agent.leader == me and agent.opened
     follows = agent.leader not in (None, me)
-    keeps_up = not any(p.node == me and p.code in _NO_REPLICA for p in view.status.problems)
+    keeps_up = view is not None and not any(
+        p.node == me and p.code in _NO_REPLICA for p in view.status.problems
+    )
     return {
         "/ready": (leads or follows) and pulse.pgpool,
         "/primary": leads,
-        "/replica": follows and keeps_up and view.own.role is Role.STANDBY,
+        "/replica": follows and keeps_up and view is not None and view.own.role is Role.STANDBY,
         "/health": leads or (follows and keeps_up),
     }

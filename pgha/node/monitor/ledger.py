@@ -14,8 +14,8 @@ KEPT = 100
 @dataclass(frozen=True)
 class Message:
     """number: higher than any that its maker knew; no clock orders messages. at: seconds since
-    1970. topics: each with what people now believe of it; "": all is well. sent: somebody's
-    receiver took it."""
+    1970. topics: each with what people now believe of it; "": all is well. sent: all receivers
+    have it. sent_to: the keys of those that do. covers: the conditions that it reports."""
 
     id: str
     number: int
@@ -26,6 +26,8 @@ class Message:
     remedy: str
     topics: tuple[tuple[str, str], ...]
     sent: bool = False
+    sent_to: tuple[str, ...] = ()
+    covers: tuple[str, ...] = ()
 
 
 Ledger = tuple[Message, ...]
@@ -36,7 +38,9 @@ def merged(*copies: Iterable[Message]) -> Ledger:
     by_id = dict[str, Message]()
     for each in (message for copy in copies for message in copy):
         first = by_id.setdefault(each.id, each)
-        by_id[each.id] = replace(first, sent=first.sent or each.sent)
+        if each != first:
+            sent_to = tuple(sorted({*first.sent_to, *each.sent_to}))
+            by_id[each.id] = replace(first, sent=first.sent or each.sent, sent_to=sent_to)
     ordered = sorted(by_id.values(), key=lambda each: (each.number, each.id))
     last = {topic: (each.id, state) for each in ordered for topic, state in each.topics}
     open_ones = {id for id, state in last.values() if state}
@@ -49,5 +53,13 @@ def believed(ledger: Ledger) -> dict[str, str]:
     return {topic: state for topic, state in last.items() if state}
 
 
-def marked_sent(ledger: Ledger, id: str) -> Ledger:
-    return tuple(replace(each, sent=True) if each.id == id else each for each in ledger)
+def resolved_by(ledger: Ledger, message: Message) -> list[str]:
+    """Return the ids of the earlier messages whose last open topic this one closes."""
+    still_open = dict[str, set[str]]()
+    for each in ledger:
+        closed = {topic for topic, state in each.topics if not state}
+        if each.id == message.id:
+            return [id for id, topics in still_open.items() if topics and topics <= closed]
+        still_open = {id: topics - closed for id, topics in still_open.items()}
+        still_open[each.id] = {topic for topic, state in each.topics if state}
+    return []

@@ -7,10 +7,8 @@ from __future__ import annotations
 
 import contextlib
 import json
-import os
 import threading
 import time
-import traceback
 from dataclasses import replace
 from ipaddress import IPv4Address, IPv4Network
 
@@ -28,12 +26,16 @@ from pgha.node.monitor.view import View, judged, topology_of
 from pgha.node.monitor.web import Answer, Server
 from pgha.node.monitoring import read_monitoring
 from pgha.node.pgpool import process as pgpool
-from pgha.node.report import Monitor, Report, to_json
+from pgha.node.report import Endpoint, Monitor, Report, to_json
 from pgha.node.state import read_node
+from pgha.node.supervision import progress, records
+from pgha.node.supervision.fork import exit_with_thread
 from pgha.node.verbs import probe
 from pgha.status.verdict import Verdict
 
 PULSE_S = 0.25
+# Main restarts a monitor that is idle and has missed one of these.
+PULSE_WITHIN_S, LOOK_WITHIN_S = 1.0, 75.0
 # Looks are so far apart; for a while after the agent's word has changed, less.
 CALM_S, BUSY_S, BUSY_FOR_S = 15.0, 2.0, 30.0
 # For so long the last report stands for a node that the agent hears and whose monitor is late.
@@ -63,6 +65,7 @@ class Watcher:
             Server(("0.0.0.0", port), self._answer, self._admits).start()
         threading.Thread(target=self._feel, daemon=True).start()
         while (self._monitoring.port, self._node.me.address) == (port, address):
+            progress.beat(LOOK_WITHIN_S)
             busy = time.monotonic() - self._changed_at < BUSY_FOR_S
             self._look(0.0 if busy else CALM_S - BUSY_S)
             self._changed.clear()
@@ -72,6 +75,7 @@ class Watcher:
 
     def _feel(self) -> None:
         while True:
+            progress.beat(PULSE_WITHIN_S)
             time.sleep(PULSE_S)
             if (pulse := _pulse()) != self._pulse:
                 self._pulse, self._changed_at = pulse, time.monotonic()
@@ -83,14 +87,14 @@ class Watcher:
             view = self._seen(0.0)  # Reports of different moments may only seem to disagree.
         now, monitoring = time.monotonic(), self._monitoring
         passed_s, self._looked_at = now - self._looked_at, now
-        if monitoring.notify_url:
+        if monitoring.notify_urls:
             message = self._notifier.look(view, self._outbox.ledger, passed_s, monitoring.env)
             self._outbox.take((message,) if message else ())
         with self._rendering:
             self._curves.add(view)
             self._view, self._rendered = view, {}
         self._outbox.looked(view, monitoring)
-        self._tell(Monitor(self._outbox.error, self._curves.growth()))
+        self._tell(Monitor(self._outbox.error, self._curves.growth(), self._outbox.heartbeat_error))
 
     def _seen(self, age_s: float) -> View:
         node, me = self._node, self._node.node
@@ -116,8 +120,9 @@ class Watcher:
 
     def _tell(self, told: Monitor) -> None:
         """For `probe`."""
-        if told != self._told:
-            with contextlib.suppress(OSError):  # The disk is full, which `probe` tells itself.
+        with contextlib.suppress(OSError):  # The disk is full, which `probe` tells itself.
+            paths.MONITORED.touch()
+            if told != self._told:
                 beside = paths.MONITORED.with_suffix(".new")
                 beside.write_text(json.dumps(to_json(told)))
                 beside.replace(paths.MONITORED)
@@ -127,6 +132,12 @@ class Watcher:
         return self._node.name_of(address) is not None
 
     def _word(self, path: str) -> Answer:
+        if path == "/test":
+            found = self._outbox.test(self._node, read_monitoring())
+            failed = "; ".join(str(each["answer"]) for each in found if not each["ok"])
+            # Earlier versions of `notify` read only the first three.
+            result = {"ok": not failed, "code": "away", "error": failed, "deliveries": found}
+            return Answer(200, json.dumps(result).encode(), "application/json")
         own = self._own.word(float(path[1:]) if path[1:].isdecimal() else CALM_S)
         word: Word = replace(own, ledger=self._outbox.ledger)
         return Answer(200, json.dumps(to_json(word)).encode(), "application/json")
@@ -137,9 +148,10 @@ class Watcher:
 
     def _answer(self, target: str) -> Answer:
         path, view = target.partition("?")[0], self._view
+        passes = checks(self._pulse, self._node.node, view).get(path)
         if view is None:
-            return Answer(503, b"The monitor has just started.\n")
-        if (passes := checks(self._pulse, view).get(path)) is not None:
+            return Answer(200 if passes else 503, b"The monitor has just started.\n")
+        if passes is not None:
             text = f"{view.me} is {view.own.role}; the cluster is {view.status.verdict}.\n"
             return Answer(200 if passes else 503, text.encode())
         if path not in ("/", "/metrics"):
@@ -157,17 +169,14 @@ class Watcher:
 
 
 def _pulse() -> Pulse:
-    return Pulse(probe.agent(), pgpool.main() is not None)
-
-
-def _crash(how: threading.ExceptHookArgs) -> None:
-    """A monitor with a dead thread would seem to work; main starts another one."""
-    traceback.print_exception(how.exc_value)
-    os._exit(1)
+    agent = probe.agent()
+    probes = records.probes(agent, 0)
+    passes = probes is not None and probes.passes(Endpoint.PGPOOL)
+    return Pulse(agent, passes and pgpool.main() is not None)
 
 
 def main() -> int:
     """Run in a fork of main."""
-    threading.excepthook = _crash
+    threading.excepthook = exit_with_thread
     Watcher().run()
     return 0

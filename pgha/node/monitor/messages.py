@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
+from itertools import takewhile
 
 from pgha.node.monitor.failovers import Failover
 from pgha.node.monitor.ledger import Ledger, Message, believed
@@ -14,7 +15,7 @@ from pgha.problem import Problem
 from pgha.status.margin import failures_tolerated, needs_a_person, one_more_loss
 from pgha.status.verdict import Verdict
 
-HEALTH = "health"
+HEALTH, OUTAGE = "health", "outage"
 # A failover is told when the nodes have found their places, unless it is old news.
 SETTLES_S, UNSETTLED_S, OLD_NEWS_S = 5.0, 20.0, 600.0
 DEGRADED_S, DOWN_S, PROBLEM_S = 60.0, 20.0, 60.0
@@ -23,13 +24,19 @@ WELL_S, MOST_WELL_S, RECENT_S = 15.0, 1800.0, 3 * 3600.0
 # Short troubles add up, until there was none for so long.
 FORGETS_S = 600.0
 GONE_S = 300.0
-MOST_FAILOVERS = 3
+# After this many recent failovers, one message in MERGED_S reports all further ones.
+MOST_FAILOVERS, MERGED_S = 3, 300.0
 # An operator's command may take a node out for so long before that counts.
 HELD_S = 900.0
 SHOWN = 3
 # A problem that has grown into another one is not gone.
 _MILDER = {"disk-low": "disk-filling", "wraparound-near": "wraparound"}
 _NO_WRITES = (Verdict.DOWN, Verdict.SPLIT_BRAIN)
+# The beginnings of the warnings' codes that stop the heartbeat.
+_UNSAFE = (
+    *("backup-", "no-backup", "no-repository", "rehearsal-"),
+    *("check-", "crash-loop", "pooler-down", "notify-failing"),
+)
 
 
 @dataclass(frozen=True)
@@ -38,6 +45,19 @@ class _Draft:
     text: str
     remedy: str
     topics: tuple[tuple[str, str], ...]
+    covers: tuple[str, ...] = ()
+
+
+@dataclass
+class _Condition:
+    """A fault, a lowered tolerance for failures, or an outage.
+
+    after: the number of the last message before it began, or began again.
+    """
+
+    after: int
+    present_s: float = 0.0
+    absent_s: float = 0.0
 
 
 class Notifier:
@@ -50,18 +70,23 @@ class Notifier:
         self._salt = salt
         self._last: View | None = None
         self._unwell_s = self._down_s = self._well_s = self._held_s = 0.0
+        self._conditions, self._number = dict[str, _Condition](), 0
         self._lasting_s = dict[str, float]()
         self._absent_s = dict[str, float]()
 
     def look(self, view: View, ledger: Ledger, passed_s: float, env: str) -> Message | None:
         """Take a view, `passed_s` after the last one; return the message that is due."""
         self._count(view, believed(ledger), passed_s)
+        self._number = max((each.number for each in ledger), default=0)
         report = view.own.report
         resting = report is None or report.initialising or report.assignment.stopped
         if resting or not view.speaks:
             return None
         draft = next(self._drafts(view, ledger, env), None)
-        return None if draft is None else self._made(view, ledger, draft)
+        if draft is None:
+            return None
+        self._number += 1
+        return self._made(view, draft)
 
     def _count(self, view: View, told: dict[str, str], passed_s: float) -> None:
         """Time counts for a state only if both looks around it saw that state."""
@@ -76,6 +101,7 @@ class Notifier:
             self._unwell_s += counted_s
         elif self._well_s > FORGETS_S or HEALTH in told:
             self._unwell_s = 0.0
+        self._count_conditions(_conditions(last), _conditions(view), passed_s, counted_s)
         now = _waiting(view)
         before = self._lasting_s
         self._lasting_s = {t: before[t] + passed_s if t in before else 0.0 for t in now}
@@ -85,20 +111,63 @@ class Notifier:
         gone = (topic for topic in told if topic != HEALTH and topic not in there)
         self._absent_s = {topic: self._absent_s.get(topic, 0.0) + whole_s for topic in gone}
 
-    def _drafts(self, view: View, ledger: Ledger, env: str) -> Iterator[_Draft]:
-        told, verdict = believed(ledger), view.status.verdict
-        yield from _of_failovers(view, ledger, env)
-        if self._down_s >= DOWN_S and told.get(HEALTH) != "down":
-            yield _of_trouble(view, "down", env)
-        elif verdict is Verdict.HEALTHY:
-            if HEALTH in told and self._well_s >= _patience_s(view, ledger):
+    def _count_conditions(
+        self, before: tuple[str, ...], now: tuple[str, ...], passed_s: float, counted_s: float
+    ) -> None:
+        for name in now:
+            each = self._conditions.setdefault(name, _Condition(self._number))
+            each.absent_s = 0.0
+            if name in before:
+                each.present_s += counted_s
+            else:
+                each.after = self._number
+        for name in self._conditions.keys() - {*now}:
+            each = self._conditions[name]
+            each.absent_s += passed_s
+            # Short episodes add up until they are due; the next one starts from zero.
+            if each.absent_s > FORGETS_S or each.present_s >= DEGRADED_S:
+                del self._conditions[name]
+
+    def _is_reported(self, name: str, ledger: Ledger) -> bool:
+        """A recurring fault is a repeat if the last alert names it. A second outage never is.
+
+        Any alert since it began counts too: in a partition, two nodes may report different faults,
+        and would otherwise take turns without end.
+        """
+        since_healthy = takewhile(lambda each: each.verdict != Verdict.HEALTHY, reversed(ledger))
+        alerts = [each for each in since_healthy if HEALTH in dict(each.topics)]
+        for each in alerts:
+            recent = each.number > self._conditions[name].after
+            if name in each.covers and (recent or (each is alerts[0] and name != OUTAGE)):
+                return True
+        return False
+
+    def _of_health(self, view: View, ledger: Ledger, env: str) -> Iterator[_Draft]:
+        told, verdict = believed(ledger).get(HEALTH), view.status.verdict
+        new = [name for name in _conditions(view) if not self._is_reported(name, ledger)]
+        worse = any(self._conditions[name].present_s >= DEGRADED_S for name in new)
+        unwell = worse or (self._unwell_s >= DEGRADED_S and not told)
+        if verdict is Verdict.HEALTHY:
+            if told and self._well_s >= _patience_s(view, ledger):
                 yield _well_again(view)
-        elif self._unwell_s >= DEGRADED_S and HEALTH not in told:
-            yield _of_trouble(view, "down" if verdict in _NO_WRITES else "degraded", env)
-        elif (told.get(HEALTH), verdict) == ("down", Verdict.DEGRADED) and view.at - _last_on(
-            ledger, HEALTH
-        ).at >= _patience_s(view, ledger):
-            yield _of_trouble(view, "degraded", env, "Writes go on. ")
+        elif verdict in _NO_WRITES:
+            if unwell or (OUTAGE in new and self._down_s >= DOWN_S):
+                yield _of_trouble(view, "down", env, new)
+        elif told == "down":
+            if worse or view.at - _last_on(ledger, HEALTH).at >= _patience_s(view, ledger):
+                draft = _of_trouble(view, "degraded", env, new)
+                yield replace(draft, text=f"Writes have resumed. {draft.text}")
+        elif unwell:
+            yield _of_trouble(view, "degraded", env, new)
+
+    def _drafts(self, view: View, ledger: Ledger, env: str) -> Iterator[_Draft]:
+        told = believed(ledger)
+        if failovers := _unreported_failovers(view, ledger):
+            known = [name for name in _conditions(view) if self._is_reported(name, ledger)]
+            yield _of_failovers(view, failovers, known, env)
+        yield from self._of_health(view, ledger, env)
+        verdict = view.status.verdict
+        still = "" if verdict is Verdict.HEALTHY else f" The cluster is still {verdict}."
         waiting = _waiting(view)
         new = {
             t: p for t, p in waiting.items() if self._lasting_s[t] >= PROBLEM_S and t not in told
@@ -106,15 +175,14 @@ class Notifier:
         if new:
             first = next(iter(new.values()))
             topics = tuple((topic, problem.message) for topic, problem in new.items())
-            yield _Draft("problem", _listed([*new.values()]), first.remedy, topics)
+            yield _Draft("problem", _listed([*new.values()]) + still, first.remedy, topics)
         if gone := [topic for topic, absent_s in self._absent_s.items() if absent_s >= GONE_S]:
             text = f"No longer a problem: {' '.join(told[topic] for topic in gone[:SHOWN])}"
-            yield _Draft("resolved", text, "", tuple((topic, "") for topic in gone))
+            yield _Draft("resolved", text + still, "", tuple((topic, "") for topic in gone))
 
-    def _made(self, view: View, ledger: Ledger, draft: _Draft) -> Message:
+    def _made(self, view: View, draft: _Draft) -> Message:
         """Two nodes that both believe to speak give the same message the same id."""
-        number = 1 + max((each.number for each in ledger), default=0)
-        topics = [topic for topic, _ in draft.topics]
+        number, topics = self._number, [*(topic for topic, _ in draft.topics), *draft.covers]
         # A term has one failover, whatever else its tellers have seen.
         about = topics[0] if draft.kind == "failover" else f"{number} {draft.kind} {topics}"
         arrow = f" → {draft.remedy}" if draft.remedy else ""
@@ -127,16 +195,28 @@ class Notifier:
             view.status.verdict.value,
             draft.remedy,
             draft.topics,
+            covers=draft.covers,
         )
 
 
 def is_safe(view: View) -> bool:
-    """Return whether the heartbeat is due: the cluster is healthy, and so are its backups."""
-    codes = (problem.code for problem in view.status.problems)
-    of_backups = ("backup-", "no-backup", "no-repository", "rehearsal-")
-    return view.status.verdict is Verdict.HEALTHY and not any(
-        c.startswith(of_backups) for c in codes
+    """Return whether the heartbeat is due: clients are served, and backups and checks work."""
+    unsafe = any(problem.code.startswith(_UNSAFE) for problem in view.status.problems)
+    return view.status.verdict is Verdict.HEALTHY and not unsafe
+
+
+def _conditions(view: View) -> tuple[str, ...]:
+    """Name everything that is wrong. A worse state has more names, so that each can be timed."""
+    seen = view.status
+    if seen.verdict is Verdict.HEALTHY:
+        return ()
+    levels = range(failures_tolerated(seen.state) or 0, len(seen.state.nodes) // 2)
+    names = (
+        *(_topic(problem.code, problem) for problem in _faults(view)),
+        *(f"tolerates at most {level}" for level in levels),
+        *((OUTAGE,) if seen.verdict in _NO_WRITES else ()),
     )
+    return tuple(dict.fromkeys(names))
 
 
 def _is_held(view: View) -> bool:
@@ -152,7 +232,7 @@ def _waiting(view: View) -> dict[str, Problem]:
 
 
 def _topic(code: str | None, problem: Problem) -> str:
-    return f"{code} {problem.node or ''}".strip()
+    return " ".join(filter(None, (code, problem.node, problem.subject)))
 
 
 def _last_on(ledger: Ledger, topic: str) -> Message:
@@ -166,38 +246,51 @@ def _patience_s(view: View, ledger: Ledger) -> float:
     return float(min(MOST_WELL_S, WELL_S * 4 ** min(max(0, alarms - 1), 8)))
 
 
-def _of_failovers(view: View, ledger: Ledger, env: str) -> Iterator[_Draft]:
+def _unreported_failovers(view: View, ledger: Ledger) -> list[Failover]:
     topics = {topic for each in ledger for topic, _ in each.topics}
-    recent = sum(m.kind == "failover" and view.at - m.at < RECENT_S for m in ledger)
+    recent = [m.at for m in ledger if m.kind == "failover" and view.at - m.at < RECENT_S]
+    if len(recent) >= MOST_FAILOVERS and view.at - recent[-1] < MERGED_S:
+        return []
     wait_s = UNSETTLED_S if failures_tolerated(view.status.state) is None else SETTLES_S
-    for each in view.failovers:
-        due = each.voted and each.old and wait_s <= view.at - each.at < OLD_NEWS_S
-        if due and f"failover {each.term}" not in topics and recent < MOST_FAILOVERS:
-            yield _of_failover(view, each, env, last=recent == MOST_FAILOVERS - 1)
+    due = (f for f in view.failovers if f.voted and f.old and wait_s <= view.at - f.at < OLD_NEWS_S)
+    return [each for each in due if f"failover {each.term}" not in topics]
 
 
-def _of_failover(view: View, failover: Failover, env: str, *, last: bool) -> _Draft:
-    out = "" if failover.out_s is None else f"; writes stopped for {failover.out_s:.1f} s"
-    lost = datetime.fromtimestamp(failover.at - (failover.out_s or 0.0), UTC)
-    text = f"{failover.old} was lost at {lost:%H:%M:%S} UTC. {failover.new} took over{out}."
-    topics = ((f"failover {failover.term}", ""),)
-    if last:
-        text += " This keeps happening: further failovers of the next hours get no message."
+def _of_failovers(view: View, failovers: list[Failover], known: list[str], env: str) -> _Draft:
+    """known: the conditions that earlier alerts reported. Other faults may be passing ones."""
+    *earlier, last = failovers
+    out = "" if last.out_s is None else f"; writes stopped for {last.out_s:.1f} s"
+    lost = datetime.fromtimestamp(last.at - (last.out_s or 0.0), UTC)
+    text = f"{last.old} was lost at {lost:%H:%M:%S} UTC. {last.new} took over{out}."
+    if earlier:
+        text += f" There were {len(failovers)} failovers since the last alert."
+    topics = tuple((f"failover {each.term}", "") for each in reversed(failovers))
     if view.status.verdict is Verdict.HEALTHY:
         text += " The cluster is healthy."
-        return _Draft("failover", text, typed("inv history", env), topics)
-    text += f" {one_more_loss(view.status.state)}"
-    return _Draft("failover", text, _remedy(view, env), (*topics, (HEALTH, "degraded")))
+        return _Draft("failover", text, typed("inv history", env), (*topics, (HEALTH, "")))
+    if view.status.verdict in _NO_WRITES:
+        down = _of_trouble(view, "down", env, [])
+        return replace(
+            down, kind="failover", text=f"{text} {down.text}", topics=topics + down.topics
+        )
+    others = {_topic(p.code, p): p for p in _faults(view) if p.node != last.old}
+    listed = _listed([problem for name, problem in others.items() if name in known])
+    text = " ".join(filter(None, (text, listed, one_more_loss(view.status.state))))
+    covers = tuple(name for name in _conditions(view) if name in known or name not in others)
+    return _Draft("failover", text, _remedy(view, env), (*topics, (HEALTH, "degraded")), covers)
 
 
-def _of_trouble(view: View, state: str, env: str, first: str = "") -> _Draft:
-    seen = view.status
+def _of_trouble(view: View, state: str, env: str, new: list[str]) -> _Draft:
+    seen, topics = view.status, ((HEALTH, state),)
     if view.has_majority or seen.verdict is Verdict.DEGRADED:
-        text = f"{first}{_listed(_faults(view))} {one_more_loss(seen.state)}"
-        return _Draft(state, text, _remedy(view, env), ((HEALTH, state),))
+        faults = sorted(_faults(view), key=lambda p: _topic(p.code, p) not in new)
+        text = f"{_listed(faults)} {one_more_loss(seen.state)}"
+        return _Draft(state, text, _remedy(view, env), topics, _conditions(view))
     away = ", ".join(node.name for node in seen.state.nodes if not node.answers)
     text = f"{view.me} cannot reach {away}. Unless they serve without it, writes have stopped."
-    return _Draft(state, text, typed("inv status", env), ((HEALTH, state),))
+    own = [p for p in _faults(view) if p.node and seen.state.node(p.node).answers]
+    text = f"{text} {_listed(own)}"
+    return _Draft(state, text, typed("inv status", env), topics, _conditions(view))
 
 
 def _well_again(view: View) -> _Draft:
@@ -216,5 +309,6 @@ def _remedy(view: View, env: str) -> str:
 
 
 def _listed(problems: list[Problem]) -> str:
-    more = f" There are {len(problems) - SHOWN} more problems." if len(problems) > SHOWN else ""
+    rest = ", ".join(_topic(problem.code, problem) for problem in problems[SHOWN:])
+    more = f" Also: {rest}." if rest else ""
     return " ".join(problem.message for problem in problems[:SHOWN]) + more

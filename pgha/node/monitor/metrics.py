@@ -10,6 +10,7 @@ from pgha.node.monitor.view import View
 from pgha.node.report import Report, Role
 from pgha.status import backups
 from pgha.status.database import activity_of
+from pgha.status.health import serves_clients
 from pgha.status.margin import failures_tolerated, needs_a_person
 from pgha.status.verdict import Verdict
 
@@ -23,13 +24,15 @@ HELP = {
     "role": "1 for this node's role.",
     "term": "The highest term that this node knows.",
     "voters_heard": "Nodes that this node's agent hears, itself included.",
-    "accepts_writes": "1 if this node is the primary, and commits get their quorum.",
+    "accepts_writes": "1 on the primary, if commits get their quorum and the proxies pass probes.",
+    "endpoint_up": "1 if the last probe through this node's Pgpool-II or pooler passed.",
     "failovers_total": "Times that this node took over.",
     "failover_last_timestamp_seconds": "When the nodes last elected another primary; 0: never.",
     "outage_seconds_total": "Seconds without writes before this node took over by a vote.",
     "wal_position_bytes": "Where this node's WAL ends.",
     "lag_bytes": "On the primary: WAL that a follower lacks.",
     "lag_seconds": "On the primary: how far a follower is behind; 0 if it lacks nothing.",
+    "replay_lag_seconds": "On the primary: how far a standby's WAL replay is behind.",
     "commits_waiting": "Commits that wait for their quorum.",
     "slot_retained_bytes": "WAL that a replication slot holds back.",
     "slot_active": "1 if a slot is being read.",
@@ -41,9 +44,10 @@ HELP = {
     "disk_free_bytes": "Room that is left on a disk of this node.",
     "disk_used_bytes": "What is used of a disk of this node.",
     "disk_size_bytes": "The size of a disk of this node.",
-    "certificate_end_timestamp_seconds": "When this node's certificate expires.",
+    "certificate_end_timestamp_seconds": "The earliest expiry in this node's certificate chain.",
     "transactions_total": "Transactions of this node's PostgreSQL.",
     "deadlocks_total": "Deadlocks of this node's PostgreSQL.",
+    "checksum_failures_total": "Data pages that failed their checksum on this node.",
     "sessions": "Sessions of clients, by state.",
     "sessions_limit": "Sessions that clients may have at most.",
     "sessions_blocked": "Sessions that wait for a lock.",
@@ -121,7 +125,11 @@ def _of_node(view: View, report: Report) -> Iterator[_Value]:
     yield _Value("term", own.term)
     yield _Value("voters_heard", 1 + len({*report.agent.hears} - {view.me}) if report.agent else 0)
     is_open = own is state.primary and report.postgres is not None and report.postgres.opened
-    yield _Value("accepts_writes", is_open and failures_tolerated(state) is not None)
+    commits = is_open and failures_tolerated(state) is not None
+    yield _Value("accepts_writes", commits and serves_clients(state))
+    if health := report.health:
+        for name in (each.name for each in health.endpoints):
+            yield _Value("endpoint_up", health.passes(name), {"endpoint": name})
     yield _Value("wal_position_bytes", own.position)
     for disk in report.disks:
         sizes = {"free": disk.free_bytes, "used": disk.used_bytes, "size": disk.total_bytes}
@@ -137,6 +145,7 @@ def _of_wal(report: Report) -> Iterator[_Value]:
     yield _Value("commits_waiting", report.postgres.waiting_commits)
     for each in report.postgres.followers:
         yield _Value("lag_bytes", each.lag_bytes, {"of": each.name})
+        yield _Value("replay_lag_seconds", each.replay_lag_s, {"of": each.name})
         # PostgreSQL keeps the last time for a while after a follower has caught up.
         yield _Value(
             "lag_seconds", (each.lag_s or 0.0) if each.lag_bytes else 0.0, {"of": each.name}
@@ -158,6 +167,7 @@ def _of_database(view: View) -> Iterator[_Value]:
     yield _Value("transactions_total", activity.commits, {"outcome": "commit"})
     yield _Value("transactions_total", activity.rollbacks, {"outcome": "rollback"})
     yield _Value("deadlocks_total", activity.deadlocks)
+    yield _Value("checksum_failures_total", activity.checksum_failures)
     for state, count in {**dict.fromkeys(_STATES, 0), **dict(activity.sessions)}.items():
         yield _Value("sessions", count, {"state": state})
     yield _Value("sessions_limit", activity.max_sessions)

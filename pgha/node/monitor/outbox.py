@@ -1,112 +1,188 @@
-"""Keeps this node's copy of the ledger, sends what nobody has sent, and calls the heartbeat."""
+"""Keeps this node's copy of the ledger, delivers pending alerts, and calls the heartbeat."""
 
 from __future__ import annotations
 
 import contextlib
 import json
-import sys
+import math
+import secrets
 import threading
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from concurrent.futures import Future, ThreadPoolExecutor, wait
+from dataclasses import replace
+from functools import partial
 
+from pgha.commands.receivers import PLAIN, Receiver, Request, receivers, requests
 from pgha.node import paths, webhook
 from pgha.node.errors import Failed
-from pgha.node.monitor.ledger import Ledger, Message, marked_sent, merged
+from pgha.node.monitor.ledger import Ledger, Message, merged, resolved_by
 from pgha.node.monitor.messages import is_safe
 from pgha.node.monitor.view import View
 from pgha.node.monitoring import Monitoring
 from pgha.node.report import from_json, to_json
-from pgha.node.state import write_durably
+from pgha.node.state import Node, write_durably
+from pgha.node.supervision.records import say
 from pgha.status.backups import iso
 
 # Another node sends what the speaker has not, each a minute after the one before it: only the
 # speaker's way to the receiver may be cut.
 TURN_S = 60.0
-RETRY_S, FAILING_S, HEARTBEAT_S = 10.0, 300.0, 55.0
+RETRY_S, FAILING_S, HEARTBEAT_S = 10.0, 30.0, 55.0
+HEARTBEAT = "heartbeat"
+
+
+class _Lane:
+    """A thread for one destination, so that a dead receiver or a hung disk delays no other."""
+
+    def __init__(self) -> None:
+        self.thread = ThreadPoolExecutor(1)
+        self._job: Future[None] | None = None
+        self._not_before, self._failing_since = -math.inf, math.inf
+        self._why = ""
+
+    def offer(self, job: Callable[[], None]) -> None:
+        """Start the job, unless the last one is still running or the lane is pausing."""
+        if self._job is not None and self._job.done():
+            self._job.result()  # A defect ends the monitor, and main starts another one.
+            self._job = None
+        if self._job is None and time.monotonic() >= self._not_before:
+            self._job = self.thread.submit(job)
+
+    def pause(self, seconds: float) -> None:
+        self._not_before = time.monotonic() + seconds
+
+    def call(self, receiver: Receiver, batch: Iterable[Request]) -> str:
+        """Return the last answer. Raises Failed."""
+        self._failing_since = min(self._failing_since, time.monotonic())
+        try:
+            answers = [webhook.call(receiver, each) for each in batch]
+        except Failed as error:
+            if error.message != self._why:
+                say(f"monitor: delivery to a {receiver.service} URL failed: {error.message}")
+            self._why = error.message
+            self.pause(RETRY_S)
+            raise
+        self.clear()
+        return answers[-1] if answers else ""
+
+    def clear(self) -> None:
+        self._failing_since, self._why = math.inf, ""
+
+    @property
+    def error(self) -> str:
+        lasted = time.monotonic() - self._failing_since > FAILING_S
+        return (self._why or "the request timed out") if lasted else ""
 
 
 class Outbox:
-    """Its thread wakes after each look, when the other nodes have just said what they sent."""
+    """It acts after each check, when the other nodes have just said what they delivered."""
 
     def __init__(self) -> None:
-        self._lock, self._looked = threading.Lock(), threading.Event()
+        self._lock = threading.Lock()
         self.ledger = self._stored = _read()
-        self._known_since = dict[str, float]()
-        self._due: tuple[View, Monitoring] | None = None
-        self._tried_at = self._beaten_at = float("-inf")
-        self._why = ""
-        threading.Thread(target=self._work, daemon=True).start()
+        self._known_since, self._lanes = dict[str, float](), dict[str, _Lane]()
+        self._receivers: tuple[Receiver, ...] = ()
 
     def take(self, *copies: Iterable[Message]) -> None:
         with self._lock:
-            self.ledger = merged(self.ledger, *copies)
+            keys, ledger = {each.key for each in self._receivers}, merged(self.ledger, *copies)
+            done = (replace(m, sent=True) for m in ledger if keys and keys <= {*m.sent_to})
+            self.ledger = merged(ledger, done)
             waiting = (each.id for each in self.ledger if not each.sent)
             self._known_since = {id: self._known_since.get(id, time.monotonic()) for id in waiting}
 
     def looked(self, view: View, monitoring: Monitoring) -> None:
-        self._due = view, monitoring
-        self._looked.set()
+        self._receivers = receivers(monitoring.notify_urls)
+        for each in self._receivers:
+            self._lane(each.key).offer(partial(self._send, view, each))
+        if not (monitoring.heartbeat_url and view.speaks):
+            self._lane(HEARTBEAT).clear()
+        elif is_safe(view):
+            self._lane(HEARTBEAT).offer(partial(self._beat, monitoring.heartbeat_url))
+        self._lane("disk").offer(self._store)
 
     @property
     def error(self) -> str:
-        """Why a message has waited for minutes; "": none has."""
-        oldest = min(self._known_since.values(), default=time.monotonic())
-        return self._why if time.monotonic() - oldest > FAILING_S else ""
+        """Why alerts are not delivered; "": they are."""
+        found = ((name, self._lane(to.key).error) for name, to in _named(self._receivers).items())
+        return "; ".join(f"{name}: {error}" for name, error in found if error)
 
-    def _work(self) -> None:
-        while self._looked.wait():
-            self._looked.clear()
-            assert self._due is not None
-            view, monitoring = self._due
-            if monitoring.notify_url and time.monotonic() - self._tried_at >= RETRY_S:
-                self._send(view, monitoring.notify_url)
-            if monitoring.heartbeat_url and view.speaks and is_safe(view):
-                self._beat(monitoring.heartbeat_url)
-            self._store()
+    @property
+    def heartbeat_error(self) -> str:
+        return self._lane(HEARTBEAT).error
 
-    def _send(self, view: View, url: str) -> None:
+    def test(self, node: Node, monitoring: Monitoring) -> list[dict[str, object]]:
+        """Send a test alert and a heartbeat in the threads of real ones; return each outcome."""
+        text = f"{node.cluster}: This is a test. Alerts from {node.node} arrive here."
+        message = Message(secrets.token_hex(8), 0, time.time(), "test", text, "", "", ())
+        calls = [
+            (name, to, self._lane(to.key), requests(to, _document(node.cluster, message)))
+            for name, to in _named(receivers(monitoring.notify_urls)).items()
+        ]
+        if url := monitoring.heartbeat_url:
+            calls.append((HEARTBEAT, Receiver(PLAIN, url), self._lane(HEARTBEAT), [Request(url)]))
+        jobs = [lane.thread.submit(lane.call, to, batch) for _, to, lane, batch in calls]
+        wait(jobs, webhook.TEST_S)
+        return [
+            {"receiver": name, "key": to.key, **_outcome(job)}
+            for (name, to, _, _), job in zip(calls, jobs, strict=True)
+        ]
+
+    def _lane(self, key: str) -> _Lane:
+        return self._lanes.get(key) or self._lanes.setdefault(key, _Lane())
+
+    def _send(self, view: View, to: Receiver) -> None:
         turn_s = 0.0 if view.speaks else TURN_S * (1 + view.answering.index(view.me))
-        for each in (each for each in self.ledger if not each.sent):
+        lane, ledger = self._lane(to.key), self.ledger
+        pending = [each for each in ledger if not each.sent and to.key not in each.sent_to]
+        if not pending:
+            lane.clear()
+        for each in pending:
             if time.monotonic() - self._known_since.get(each.id, time.monotonic()) < turn_s:
                 return
+            alert = _document(view.status.state.topology.cluster, each)
             try:
-                webhook.call(url, _document(view, each))
+                lane.call(to, requests(to, alert, resolved_by(ledger, each)))
             except Failed as error:
-                self._failed("NOTIFY_URL", error.message)
-                self._tried_at = time.monotonic()
                 if error.code != "rejected":
                     return
             else:
-                self.take(marked_sent((each,), each.id))
+                self.take((replace(each, sent_to=(to.key,)),))
 
     def _beat(self, url: str) -> None:
-        if time.monotonic() - self._beaten_at >= HEARTBEAT_S:
-            self._beaten_at = time.monotonic()
-            try:
-                webhook.call(url)
-            except Failed as error:
-                _say(f"HEARTBEAT_URL was not called: {error.message}")
-
-    def _failed(self, variable: str, why: str) -> None:
-        if why != self._why:
-            _say(f"a message waits for {variable}: {why}")
-        self._why = why
+        lane = self._lane(HEARTBEAT)
+        with contextlib.suppress(Failed):  # The lane reports it.
+            lane.call(Receiver(PLAIN, url), [Request(url)])
+            lane.pause(HEARTBEAT_S)
 
     def _store(self) -> None:
-        """After sending, since a disk that is full or hangs is what people are to hear of."""
         if (ledger := self.ledger) != self._stored:
             with contextlib.suppress(OSError):  # The other nodes have it.
                 write_durably(paths.MESSAGES, json.dumps(to_json(ledger)).encode())
                 self._stored = ledger
 
 
-def _document(view: View, message: Message) -> dict[str, object]:
+def _named(found: tuple[Receiver, ...]) -> dict[str, Receiver]:
+    return {f"URL {number} ({each.service})": each for number, each in enumerate(found, 1)}
+
+
+def _outcome(job: Future[str]) -> dict[str, object]:
+    try:
+        return {"ok": True, "answer": job.result(0)}
+    except Failed as error:
+        return {"ok": False, "answer": error.message}
+    except TimeoutError:
+        return {"ok": False, "answer": "the request timed out"}
+
+
+def _document(cluster: str, message: Message) -> dict[str, str]:
     return {
         "text": message.text,
         "id": message.id,
-        "cluster": view.status.state.topology.cluster,
+        "cluster": cluster,
         "kind": message.kind,
-        "at": iso(message.at),
+        "at": iso(message.at) or "",
         "verdict": message.verdict,
         "remedy": message.remedy,
     }
@@ -118,7 +194,3 @@ def _read() -> Ledger:
     except (OSError, ValueError):
         return ()
     return found
-
-
-def _say(text: str) -> None:
-    print(f"pgha: monitor: {text}", file=sys.stderr, flush=True)

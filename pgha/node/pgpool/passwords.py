@@ -11,6 +11,7 @@ import os
 import signal
 import time
 from collections.abc import Iterator, Mapping
+from functools import lru_cache
 from pathlib import Path
 
 from pgha.commands import pgpool as commands
@@ -66,6 +67,26 @@ def _encrypted(passwords: Mapping[str, str]) -> dict[str, str]:
         # Its output names the key's file at most; no password is in either stream.
         raise Failed("not-encrypted", f"{error} (status {done.status}).") from None
     return dict(zip(secrets, entries, strict=True))
+
+
+def decrypted(name: str) -> str:
+    """Return the password that Pgpool-II has for a role. Raises Failed."""
+    prefix = commands.passwd_line(name, "AES").rstrip("\n")
+    for line in known()[1].split("\n"):
+        if line.startswith(prefix):
+            return _decrypt(line.removeprefix(prefix))
+    raise Failed("no-password", f"Pgpool-II has no password for {name}.")
+
+
+@lru_cache(maxsize=1)
+def _decrypt(entry: str) -> str:
+    """pg_enc cannot decrypt. These are its parameters (Pgpool-II 4.6, src/utils/ssl_utils.c)."""
+    cipher = ("-aes-256-cbc", "-md", "sha1", "-nosalt", "-pass", f"file:{commands.KEY_FILE}")
+    words = ("openssl", "enc", "-d", "-a", "-A", *cipher)
+    done = process.run(words, timeout_s=ENCRYPT_S, stdin=entry)
+    if done.status:
+        raise Failed("no-password", f"Could not decrypt pool_passwd (status {done.status}).")
+    return done.stdout
 
 
 def drop(name: str) -> None:

@@ -92,6 +92,11 @@ def is_full() -> bool:
     return bool(titles) and not any(title.startswith(_IDLE) for _, title in titles)
 
 
+def free_children() -> frozenset[int]:
+    """Return the processes that are waiting for a client."""
+    return frozenset(pid for pid, title in _titles() if title.startswith(_IDLE))
+
+
 def is_idle() -> bool:
     """Whether none of them serves anybody."""
     return all(title.startswith(_IDLE) for _, title in _titles())

@@ -10,7 +10,16 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from pgha import layout
+
 OTHERS = "*"
+# An alias of `postgres` for probes. It has its own connection, so a probe never waits for
+# applications, nor they for it. `parse` skips its line.
+HEALTH_CHECK = "pgha.health"
+_HEALTH_OPTIONS = (
+    f"application_name='{layout.HEALTH_CHECK}' connect_query='SET pg_stat_statements.track = none'"
+    " pool_size=1 max_db_connections=2 server_lifetime=1"
+)
 # While the agent is away, the primary may move: a session that came to a standby ends before any
 # client has it, and PgBouncer tries the next node. The names are qualified, since this runs with
 # the client's role and the search path that the database's owner has set.
@@ -53,4 +62,5 @@ def render(databases: Databases) -> str:
         f"{name} = {where} connect_query='{_ON_PRIMARY}' {databases.limits.get(name, '')}".rstrip()
         for name in (*sorted(databases.limits.keys() - {OTHERS}), OTHERS)
     )
-    return "".join(f"{line}\n" for line in ("[databases]", *lines))
+    alias = f"{HEALTH_CHECK} = dbname=postgres {where} {_HEALTH_OPTIONS}"
+    return "".join(f"{line}\n" for line in ("[databases]", alias, *lines))

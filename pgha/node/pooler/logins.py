@@ -15,6 +15,7 @@ from pgha.commands import session
 from pgha.node import paths
 from pgha.node.errors import Failed
 from pgha.node.pooler import pooler, users
+from pgha.node.pooler.databases import HEALTH_CHECK
 from pgha.node.postgres import sql
 from pgha.node.state import Node
 from pgha.node.talk import Server, ask
@@ -64,6 +65,8 @@ UNION ALL SELECT 'standby', '', '' WHERE pg_is_in_recovery()"""
 
 def read_access(node: Node, pairs: Sequence[Pair], *, standby_will_do: bool = False) -> Access:
     """Ask this node's PostgreSQL. Raises Failed if it does not answer, or is a standby."""
+    # No database has the alias's name, so every other role that uses it is refused.
+    pairs = [pair for pair in pairs if pair != (HEALTH_CHECK, node.postgres_user)]
     coded = {(_coded(database), _coded(role)): (database, role) for database, role in pairs}
     names = {"databases": ",".join(d for d, _ in coded), "roles": ",".join(r for _, r in coded)}
     rows = [tuple(value or "" for value in row) for row in query(node, _ACCESS.format(**names))]

@@ -1,27 +1,89 @@
-"""What a pooler's container runs: PgBouncer, and beside it its name server and the stand-in."""
+"""Process 1 of a pooler's container. It runs PgBouncer, and a helper with the name server and the
+stand-in. It restarts either if it hangs: nothing inside a container can kill process 1.
+"""
 
 from __future__ import annotations
 
-import os
+import signal
+import subprocess
 import sys
 import threading
+import time
 from typing import NoReturn
 
+from pgha.node import paths, talk
+from pgha.node.errors import Failed
 from pgha.node.pooler import logins, names, pooler, program, stand_in
+from pgha.node.report import Incident
+from pgha.node.supervision import procfs
+from pgha.node.supervision.child import Kept, Watched
+from pgha.node.supervision.fork import exit_with_thread
+from pgha.node.supervision.hangs import Backoff, HangDetector
+from pgha.node.supervision.records import Incidents, say
+
+LOOK_S, CONSOLE_S, HUNG_S, SCAN_S = 0.5, 0.2, 10.0, 5.0
+_FORWARDED = ("SIGHUP", "SIGINT", "SIGQUIT", "SIGTERM", "SIGUSR1", "SIGUSR2")
 
 
 def main(port: int) -> NoReturn:
-    """PgBouncer becomes the main process, and gets the container's signals."""
-    desk = names.listen()
-    logins.forget_barred()
+    """Run until PgBouncer exits. It gets the container's signals."""
     try:
         program.record()
+        for name in ("pooler", "stand-in"):  # Their times may be those of an earlier boot.
+            paths.INCIDENTS[name].unlink(missing_ok=True)
     except OSError as error:  # A full disk must not keep clients out.
-        print(f"pgha: could not record PgBouncer's version: {error}", file=sys.stderr)
-    if os.fork():
-        binary = program.PATCHED if program.PATCHED.exists() else program.PACKAGED
-        if binary == program.PACKAGED:
-            print("pgha: PgBouncer lacks pgha's patch: a failure ends sessions", file=sys.stderr)
-        os.execv(binary, (binary, pooler.CONFIG))
+        say(f"could not record PgBouncer's version: {error}")
+    incidents = Incidents(paths.INCIDENTS["pooler"])
+    helper = Watched("pgha-stand-in", lambda: _help(port), incidents)
+    pgbouncer = Kept("pgbouncer", _start_pgbouncer, incidents)
+
+    def forward(number: int, frame: object) -> None:
+        if isinstance(pgbouncer.child, subprocess.Popen):
+            pgbouncer.child.send_signal(number)
+
+    for name in _FORWARDED:
+        signal.signal(signal.Signals[name], forward)
+    detector, backoff, seen = HangDetector(HUNG_S), Backoff(), 0
+    while True:
+        helper.tend()
+        if pgbouncer.child is None or pgbouncer.was_killed:
+            pgbouncer.tend()
+        pgbouncer.ends_within(LOOK_S)
+        if pgbouncer.child is None or pgbouncer.was_killed:
+            continue
+        if (status := pgbouncer.child.poll()) is not None:
+            sys.exit(status if status >= 0 else 128 - status)
+        # Its timer wakes it three times a second. Under full load it never sleeps, but answers.
+        pid, now = pgbouncer.child.pid, time.monotonic()
+        if seen != (seen := procfs.wakeups(pid)) or _console_answers(port):
+            detector.progressed()
+        elif detector.is_hung(now, procfs.sample(pid)) and backoff.take_turn(now):
+            pgbouncer.kill_hung()
+
+
+def _start_pgbouncer() -> subprocess.Popen[bytes]:
+    logins.forget_barred()
+    binary = program.PATCHED if program.PATCHED.exists() else program.PACKAGED
+    if binary == program.PACKAGED:
+        say("PgBouncer lacks pgha's patch: a failure ends sessions")
+    return subprocess.Popen((binary, pooler.CONFIG))
+
+
+def _console_answers(port: int) -> bool:
+    try:
+        talk.ask(pooler.console(port), "SHOW VERSION", CONSOLE_S)
+    except Failed as error:
+        return error.code == "refused"
+    return True
+
+
+def _help(port: int) -> NoReturn:
+    threading.excepthook = exit_with_thread
+    threading.Thread(target=names.serve, args=(names.listen(),), daemon=True).start()
     threading.Thread(target=stand_in.run, args=(port,), daemon=True).start()
-    names.serve(desk)
+    resumer, incidents = procfs.Resumer(), Incidents(paths.INCIDENTS["stand-in"])
+    while True:
+        time.sleep(SCAN_S)
+        for resumed in set(resumer.resume()):
+            say(f"{resumed} was stopped by a signal; resumed it")
+            incidents.add(resumed, Incident.RESUMED)

@@ -18,6 +18,7 @@ from functools import partial
 from pgha.node.errors import Failed
 from pgha.node.pooler import addresses, login_service, logins, pooler, seeking
 from pgha.node.pooler.rationing import Rationing
+from pgha.node.supervision import progress
 from pgha.node.talk import ask
 
 LOOK_S, SEEK_S = 0.25, 0.1
@@ -153,7 +154,7 @@ def run(port: int) -> None:
             words = SEEK_S, partial(stand_in.seek, host)
             threading.Thread(target=_repeat, args=words, daemon=True).start()
 
-    _repeat(LOOK_S, stand_in.turn, stand_in.ration, seek_all)
+    _repeat(LOOK_S, stand_in.turn, stand_in.ration, seek_all, lambda now: progress.beat(GONE_S))
 
 
 def _repeat(pause_s: float, *turns: Callable[[float], None]) -> None:

@@ -13,6 +13,7 @@ ANSWER_S = 1.0
 # PostgreSQL 17, "PostgreSQL Error Codes": there is no such database, or it takes no connections;
 # there is no such role, or it may not log in.
 GONE, LOCKED_OUT = ("3D000", "55000"), "28000"
+TOO_MANY = "53300"
 
 
 def refusal(node: Node, database: str) -> str | None:

@@ -80,10 +80,12 @@ def sql(
         if database or not error.apart:
             raise
         refusal = knock.refusal(node, HOME)
-        if refusal != "" and refusal not in knock.GONE:
-            raise SqlFailed(error.done, refusal or "") from error
-        if refusal:
+        if refusal == knock.TOO_MANY:
+            values["replication"] = "database"  # It does not count against max_connections.
+        elif refusal in knock.GONE:
             values["dbname"] = ALWAYS_THERE
+        elif refusal != "":
+            raise SqlFailed(error.done, refusal or "") from error
         # Else it has come back meanwhile: a standby may just have replayed that.
     return ask(commands.conninfo(values), text, timeout_s=timeout_s, superuser=True)
 

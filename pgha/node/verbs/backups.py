@@ -79,7 +79,8 @@ def _noted(name: str, do: Callable[[Args], str]) -> Callable[[Args], dict[str, A
         began, did = time.monotonic(), do(args)
         seconds = round(time.monotonic() - began, 3)
         by = args.text("by", "")
-        state.journal({"verb": name, "by": by, "args": {}, "result": did, "seconds": seconds})
+        target = {"target": args.text("target", "")} if name == "stage" else {}
+        state.journal({"verb": name, "by": by, "args": target, "result": did, "seconds": seconds})
         return {"did": did}
 
     return noted

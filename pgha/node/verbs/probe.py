@@ -6,6 +6,7 @@ from __future__ import annotations
 import json
 import os
 import threading
+import time
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
@@ -17,7 +18,7 @@ from pgha.node.backup import keeping
 from pgha.node.errors import VerbError
 from pgha.node.pooler import pooler, program
 from pgha.node.postgres import knock, sql
-from pgha.node.postgres.disk import data, tablespaces, wal, wal_check
+from pgha.node.postgres.disk import checksums, data, tablespaces, wal, wal_check
 from pgha.node.postgres.migrate import follow_server
 from pgha.node.postgres.roles import witness
 from pgha.node.postgres.server import activity, gate, needs, replay, server
@@ -43,6 +44,7 @@ from pgha.node.report import (
     from_json,
 )
 from pgha.node.state import Node, read_assignment, read_node
+from pgha.node.supervision import records
 
 SQL_S = 0.9
 # A segment of WAL is replayed within a second.
@@ -56,9 +58,12 @@ SELECT json_build_object(
  'in_recovery', pg_is_in_recovery(),
  'flush', CASE WHEN NOT pg_is_in_recovery() THEN (pg_current_wal_flush_lsn() - '0/0')::bigint END,
  'replay', (pg_last_wal_replay_lsn() - '0/0')::bigint,
+ 'paused', CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() END,
  'quorum', current_setting('synchronous_standby_names'),
  'followers', (SELECT coalesce(json_agg(json_build_array(application_name, state, sync_state,
-   (coalesce(flush_lsn, '0/0') - '0/0')::bigint, extract(epoch FROM flush_lag))
+   (coalesce(flush_lsn, '0/0') - '0/0')::bigint, extract(epoch FROM flush_lag),
+   CASE WHEN replay_lsn < flush_lsn THEN extract(epoch FROM replay_lag)
+   WHEN replay_lsn IS NOT NULL THEN 0 END)
    ORDER BY application_name), '[]')
    FROM pg_stat_replication WHERE state <> 'backup' AND application_name <> 'pgha'),
  'slots', (SELECT coalesce(json_agg(json_build_array(slot_name, active, coalesce(wal_status, ''),
@@ -111,6 +116,8 @@ def probe(*, offline: bool = False, light: bool = False, limit_s: float = PART_S
         found["postgres"] = Postgres(alive, in_recovery=_by_file() if alive else None, error=late)
     if "wal" in parts and "wal" not in found:
         found["wal"] = Wal(not offline and witness.receiver() is not None, error=late)
+    own_agent = None if offline else agent()
+    doing = found["postgres"].activity if "postgres" in found else None
     return Report(
         node=node.node,
         assignment=_assignment(),
@@ -119,7 +126,7 @@ def probe(*, offline: bool = False, light: bool = False, limit_s: float = PART_S
         postgres=found.get("postgres"),
         wal=found.get("wal"),
         door=found.get("door"),
-        agent=None if offline else agent(),
+        agent=own_agent,
         disks=found.get("disks") or (),
         image=node.image,
         busy=str(found.get("data error", "")) or ("" if offline else lock.busy()),
@@ -153,6 +160,8 @@ def probe(*, offline: bool = False, light: bool = False, limit_s: float = PART_S
         auto_failover=node.auto_failover,
         pooler_program=program.recorded() if node.pooler_port else None,
         packages_date=None if offline else _packages_date(),
+        health=records.health(own_agent, node.pooler_port) if own_agent and not light else None,
+        checksum_failed_at=checksums.failed_at(doing.checksum_failed_at if doing else None),
     )
 
 
@@ -200,6 +209,7 @@ def agent() -> Agent:
             disk_hangs=bool(told["disk_hangs"]),
             members=tuple(told["members"]),
             opening=bool(told["opening"]),
+            disk_error=str(told.get("disk_error", "")),
         )
     except (OSError, ValueError, KeyError, TypeError):
         return Agent(running=False)
@@ -229,9 +239,10 @@ def _monitor() -> Monitor | None:
     """As the monitor has written it."""
     try:
         found = from_json(json.loads(paths.MONITORED.read_text()), Monitor)
+        age_s = time.time() - paths.MONITORED.stat().st_mtime
     except (OSError, ValueError):
         return None
-    return found if isinstance(found, Monitor) else None
+    return replace(found, age_s=age_s) if isinstance(found, Monitor) else None
 
 
 def _rewound(node: Node) -> Copy | None:
@@ -256,7 +267,8 @@ def _disks(node: Node, monitor: Monitor | None) -> tuple[Disk, ...]:
             continue
         blocks = (disk.f_blocks, disk.f_bavail, disk.f_blocks - disk.f_bfree)
         total, free, used = (count * disk.f_frsize for count in blocks)
-        found.append(Disk(place, total, free, used, growth.get(place)))
+        read_only = bool(disk.f_flag & os.ST_RDONLY)
+        found.append(Disk(place, total, free, used, growth.get(place), read_only))
     return tuple(found)
 
 
@@ -337,8 +349,9 @@ def _postgres(node: Node, limit_s: float, light: bool) -> Postgres:
             Follower(
                 *(name, state, sync, flush, max(0, lsn - flush)),
                 lag_s=None if lag_s is None else float(lag_s),
+                replay_lag_s=None if replay_s is None else float(replay_s),
             )
-            for name, state, sync, flush, lag_s in found["followers"]
+            for name, state, sync, flush, lag_s, replay_s in found["followers"]
         ),
         slots=tuple(
             Slot(name, active, status, max(0, lsn - restart) if restart is not None else 0)
@@ -352,6 +365,7 @@ def _postgres(node: Node, limit_s: float, light: bool) -> Postgres:
         strangers=seen.strangers,
         password_hints=seen.hints,
         activity=doing,
+        replay_paused=bool(found["paused"]),
         copies=tuple(
             Copy(node.name_of(address), done or 0, total)
             for address, done, total in found["copies"]

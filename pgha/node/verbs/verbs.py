@@ -21,6 +21,7 @@ from pgha.node.errors import Failed, Refused, VerbError
 from pgha.node.lock import LOCK_S, locked
 from pgha.node.pooler import pooler
 from pgha.node.postgres import sql
+from pgha.node.postgres.disk import checksums
 from pgha.node.postgres.migrate import follow_server
 from pgha.node.postgres.roles import follow as following
 from pgha.node.postgres.roles import lead, members, rebuild, rewind
@@ -132,7 +133,7 @@ def _put_right(args: Args) -> str:
 def _notify(args: Args) -> str:
     from pgha.node import webhook
 
-    return json.dumps({"ok": True, "did": webhook.send_test(state.read_node())}) + "\n"
+    return webhook.ask_monitor_to_test(state.read_node())
 
 
 def _keep(args: Args) -> str:
@@ -388,6 +389,7 @@ VERBS: Mapping[str, Verb] = {
     "promote": Verb(_promote, "term lsn voters", light=True),
     "rewind": Verb(_rewind, "upstream check"),
     "copy": Verb(_copy, "upstream"),
+    "verify": Verb(lambda args: checksums.verify(state.read_node()), locks=False),
     "put_right": Verb(_put_right),
     "keep": Verb(_keep, "wal_keep_max_mb archive_max_mb", light=True),
     "admit": Verb(_admit, "node voice", light=True),

@@ -45,4 +45,4 @@ def changed(has: str | None, gets: str | None) -> Iterator[tuple[str, str, str]]
 
 def _values(text: str | None) -> dict[str, Any]:
     values: dict[str, Any] = json.loads(text or OFF)
-    return values
+    return {**values, "notify_url": values.get("receivers") or values.get("notify_url", "")}

@@ -30,6 +30,12 @@ class Moment:
         return f"{names[self.kind]} {self.value}" if self.kind else "its last commit"
 
     @property
+    def typed(self) -> str:
+        """As `--to` takes it."""
+        prefix = {"name": "point:", "xid": "xid:"}.get(self.kind, "")
+        return exact(self.at) if self.at else prefix + self.value or "latest"
+
+    @property
     def lsn(self) -> int | None:
         return parse_lsn(self.value) if self.kind == "lsn" else None
 

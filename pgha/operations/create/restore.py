@@ -129,6 +129,7 @@ def staged(provision: Provision, name: str, source: Origin, *, quiet: bool) -> S
         "kind": "lsn" if known else source.until.kind,
         "value": show_lsn(source.stop or 0) if known else source.until.value,
         **{"accepts_loss": source.accepts_loss, "quiet": quiet},
+        "target": source.until.typed,
     }
     # Its VOLUME is an empty directory within the node's: see `pgha.node.backup.replay`.
     place = f"{node.volumes.postgres_data}/{paths.RESTORING.name}"

@@ -11,6 +11,7 @@ from typing import Any
 
 from pgha.commands.postgres import quote_identifier
 from pgha.errors import Refused, Usage
+from pgha.layout import HEALTH_CHECK
 
 TEMPLATES = ("template0", "template1")
 SYSTEM = ("postgres", *TEMPLATES)
@@ -144,7 +145,8 @@ def query(*, sizes: bool = False) -> str:
   datname AS name, pg_get_userbyid(datdba) AS owner, oid::int8,
   {"pg_database_size(oid)" if sizes else "NULL"} AS size_bytes,
   (SELECT count(*) FROM pg_stat_activity WHERE datid = d.oid AND pid <> pg_backend_pid()
-    AND backend_type = 'client backend' AND application_name <> 'pgha') AS connections,
+    AND backend_type = 'client backend'
+    AND application_name NOT IN ('pgha', '{HEALTH_CHECK}')) AS connections,
   NOT datallowconn AND datconnlimit = 0 AND datacl IS NULL AS unfinished,
   has_database_privilege('public', oid, 'CONNECT') AS public,
   EXISTS (SELECT FROM pg_replication_slots WHERE datoid = d.oid)

@@ -27,6 +27,7 @@ from pgha.operations.steps import (
 from pgha.settings.topology import Kind
 from pgha.status import links
 from pgha.status.drains import drained, without_drained
+from pgha.status.health import is_corrupt, repair_advice
 from pgha.status.past import from_the_past
 from pgha.status.state import ClusterState, ContainerStatus, NodeState
 
@@ -97,6 +98,11 @@ def _returns(
     # where it must be, and one that could not be read at rest is told to follow. The verb refuses
     # where its WAL does not fit.
     copied = [n for n in data if force or _surely_empty(n)]
+    if copied and is_corrupt(primary):
+        raise Refused(
+            f"Cannot copy {primary.name} to {copied[0].name}: {primary.name} has corrupt pages.",
+            next=repair_advice(state, primary),
+        )
     read = [n for n in data if n.report is not None and n not in copied]
     rewound = [n for n in read if not can_follow(n, primary)]
     # A slot that has lost its WAL is made anew before WAL is asked for. Who does not count yet is

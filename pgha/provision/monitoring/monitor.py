@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 
 from pgha.commands.base import Secret
+from pgha.commands.receivers import receivers
 from pgha.node.monitoring import Monitoring, Place
 from pgha.node.report import to_json
 from pgha.provision.container import Provision
@@ -20,17 +21,21 @@ def monitor_file(provision: Provision) -> Secret:
     # Entries for one role are about PostgreSQL.
     allowed = tuple(str(each.network) for each in settings.allow if each.role is None)
     outside = allowed if settings.allow else ("0.0.0.0/0",)
+    urls = settings.notify_url.reveal() if settings.notify else ""
+    first = next((each.url for each in receivers(urls)), "")
     wanted = Monitoring(
         settings.monitor_port,
-        settings.notify_url.reveal() if settings.notify else "",
+        first,
         settings.heartbeat_url.reveal() if settings.notify else "",
         provision.env,
         topology.swarm,
         tuple(map(_place, topology.nodes)),
         ("127.0.0.0/8", *plain_sources(topology)),
         outside if settings.monitor_publish else (),
+        "" if urls == first else urls,
     )
-    return Secret(json.dumps(to_json(wanted), indent=2) + "\n" if wanted.is_on else OFF)
+    document = {key: value for key, value in to_json(wanted).items() if value or key != "receivers"}
+    return Secret(json.dumps(document, indent=2) + "\n" if wanted.is_on else OFF)
 
 
 def _place(node: Node) -> Place:

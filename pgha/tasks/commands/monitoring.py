@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+from dataclasses import asdict
 
 from invoke.context import Context
 
@@ -26,9 +27,10 @@ def notify(
     yes: bool = False,
     json: bool = False,
 ) -> Work:
-    """Send a test message to NOTIFY_URL.
+    """Test the delivery of alerts and of the heartbeat.
 
-    A node sends it, as it would send an alarm.
+    The monitor that sends real alerts calls each URL of NOTIFY_URL, and HEARTBEAT_URL. Their
+    answers are shown.
     """
 
     def work(session: Session) -> str:
@@ -36,9 +38,12 @@ def notify(
             again = session.printer.caller.again("--test")
             raise Usage("The nodes send their messages by themselves.", next=again)
         with session.cluster() as cluster:
-            node = cluster.notify(dry_run=session.dry_run)
-        title = f"{node} {'would send' if session.dry_run else 'has sent'} a message to NOTIFY_URL."
-        _done(session, title, node=node)
+            found = cluster.test_alerts(dry_run=session.dry_run)
+        node = found[0].node
+        title = f"{node} {'would send' if session.dry_run else 'sent'} a test to each URL."
+        _done(session, title, node=node, deliveries=[asdict(each) for each in found])
+        for each in () if json else found:
+            session.printer.say(f"  {each.receiver}: {each.answer}")
         return node
 
     return work

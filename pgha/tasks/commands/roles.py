@@ -101,3 +101,25 @@ def recovery(
             node=node, force=force, dry_run=how.dry_run, confirm=how.confirm
         )
     )
+
+
+@cluster_task(
+    "verify",
+    group=Group.INSPECT,
+    examples={"verify --node db2 -e prod": "Check the standby's copy before a switchover to it."},
+    help={"node NODE": "Check only this node."},
+)
+def verify(
+    c: Context,
+    env: str | None = None,
+    node: str | None = None,
+    dry_run: bool = False,
+    yes: bool = False,
+    json: bool = False,
+) -> Work:
+    """Check all data pages for corruption.
+
+    Each node reads its data files twice while PostgreSQL keeps running. A node that passes is no
+    longer reported as corrupt by `status`.
+    """
+    return changes(lambda cluster, how: cluster.verify(node, dry_run=how.dry_run))

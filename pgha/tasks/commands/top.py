@@ -16,6 +16,7 @@ from pgha.tasks.terminal import rich_console
 if TYPE_CHECKING:
     from pgha.status import sessions
 
+MANY_IDLE = 10
 NODE = "Those of that standby, and not of the primary."
 
 
@@ -116,7 +117,19 @@ def _sessions(session: Session, found: Sequence[sessions.Session]) -> object:
     _table(session, ("pid", "who", "state", "for", "query"), rows)
     blocked = sum(bool(each.blocked_by) for each in found)
     session.printer.say(f"{len(shown)} at work, {blocked} blocked, {len(found) - len(shown)} idle.")
+    _idle_groups(session, [each for each in found if each not in shown])
     return found
+
+
+def _idle_groups(session: Session, idle: Sequence[sessions.Session]) -> None:
+    """Name the clients with many idle sessions, so that a connection leak can be found."""
+    groups = dict[str, list[int]]()
+    for each in sorted(idle, key=lambda each: -(each.state_s or 0.0)):
+        client = f"{each.user}@{each.database} from {each.client or 'the local socket'}"
+        groups.setdefault(client, []).append(each.pid)
+    for client, pids in groups.items():
+        if len(pids) >= MANY_IDLE:
+            session.printer.say(f"{len(pids)} idle: {client}. PID {pids[0]} has been idle longest.")
 
 
 def _statements(session: Session, found: Sequence[sessions.Statement]) -> object:

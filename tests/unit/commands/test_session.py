@@ -30,7 +30,9 @@ EXEMPT = {
     "cluster/procedures/psql.py": "the user's own SQL",
     "commands/pgbouncer.py": "PgBouncer's console",
     "commands/postgres.py": "builds command lines, whose callers are checked",
+    "node/pooler/main.py": "PgBouncer's console",
     "node/pooler/pooler.py": "PgBouncer's console",
+    "node/postgres/disk/checksums.py": "physical replication, without a database",
     "node/postgres/migrate/follow_server.py": "physical replication, without a database",
     "node/postgres/roles/rebuild.py": "through sql.connection_to",
     "node/postgres/roles/rewind.py": "through sql.connection_to",
@@ -42,6 +44,7 @@ EXEMPT = {
     "node/upgrade/links.py": "with programs.SESSION",
     "node/upgrade/server.py": "through Programs.run_words",
     "status/database.py": "only names a command",
+    "status/health.py": "only names a command",
     "tasks/commands/connect.py": "only names a command",
 }
 # Modules that name such a setting for another purpose than a privileged session.

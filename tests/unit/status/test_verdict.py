@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import re
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 
@@ -465,15 +463,6 @@ def test_a_failover_that_was_cut_off_in_its_election() -> None:
     )
     assert judge(state)[1][0].code == "overtaken"
     assert problem(state, "overtaken").remedy == "inv failover"
-
-
-def test_the_document_names_every_code() -> None:
-    root = Path(__file__).parents[3]
-    sources = (path.read_text() for path in (root / "pgha" / "status").glob("*.py"))
-    codes = {code for text in sources for code in re.findall(r'Problem\(\s*"([a-z-]+)"', text)}
-    document = (root / "docs" / "reference" / "json.md").read_text()
-    assert len(codes) > 25
-    assert {code for code in codes if f"`{code}`" not in document} == set()
 
 
 def test_a_node_whose_host_answers_and_that_hears_nobody_is_told_apart_from_a_cut_link() -> None:

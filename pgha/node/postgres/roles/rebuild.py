@@ -94,6 +94,7 @@ def _roles(node: Node, superuser_password: str, replication_password: str) -> st
 def into_place() -> None:
     """pgdata.incoming becomes pgdata; it carries no configuration."""
     data.clear_configuration(paths.INCOMING_DATA)
+    paths.CHECKSUM_FAILED.unlink(missing_ok=True)
     os.rename(paths.INCOMING_DATA, paths.DATA)
     sync_directory(paths.VOLUME)
 

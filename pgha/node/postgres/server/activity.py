@@ -13,10 +13,14 @@ QUERY = """WITH clients AS (SELECT * FROM pg_stat_activity WHERE backend_type = 
 SELECT (SELECT jsonb_build_object('xid_age', age(datfrozenxid), 'oldest_database', datname)
    FROM pg_database ORDER BY age(datfrozenxid) DESC LIMIT 1)
  || (SELECT jsonb_build_object('commits', sum(xact_commit), 'rollbacks', sum(xact_rollback),
-   'deadlocks', sum(deadlocks)) FROM pg_stat_database)
+   'deadlocks', sum(deadlocks), 'checksum_failures', sum(checksum_failures),
+   'checksum_failed_at', extract(epoch FROM max(checksum_last_failure))) FROM pg_stat_database)
  || jsonb_build_object(
  'sessions', (SELECT coalesce(jsonb_agg(jsonb_build_array(state, n)), '[]') FROM
    (SELECT coalesce(state, 'starting') AS state, count(*) AS n FROM clients GROUP BY 1) s),
+ 'read_only', (SELECT coalesce(jsonb_agg(DISTINCT coalesce(datname, '')), '[]')
+   FROM pg_db_role_setting LEFT JOIN pg_database d ON d.oid = setdatabase, unnest(setconfig) AS c
+   WHERE setrole = 0 AND c ~* '^default_transaction_read_only=(on|[ty1])'),
  'max_sessions', current_setting('max_connections')::int
    - current_setting('superuser_reserved_connections')::int,
  'oldest', (SELECT jsonb_build_object('pid', pid, 'seconds', extract(epoch FROM now() - xact_start))

@@ -95,7 +95,7 @@ def test_a_primary_ends_before_its_next_agent_starts(monkeypatch: pytest.MonkeyP
     os.set_blocking(looking.watch[0], False)
     looking._vigil = Vigil(main._now() - 10.0)
     looking.agent = types.SimpleNamespace(
-        ended=True, child=None, tend=lambda: done.append("an agent starts")
+        ended=True, kill_hung=lambda: None, tend=lambda: done.append("an agent starts")
     )
     looking._call = lambda verb, *_: done.append(verb)
     node = types.SimpleNamespace(election_timeout_s=LIMIT_S, kind="data")

@@ -81,13 +81,14 @@ def test_a_node_that_flaps_for_a_day_makes_few_messages_and_the_last_is_true():
         assert believed(nodes.ledger) == {}
 
 
-def test_a_primary_that_flaps_is_told_three_times():
+def test_a_primary_that_flaps_gets_merged_alerts_that_omit_no_failover():
     nodes = Monitors()
     for term in range(2, 30):
         nodes.failovers += (Failover(term, nodes.at, "node-0", True, "node-1", 1.0),)
         nodes.see(HEALTHY, 60)
-    assert kinds(nodes.ledger) == ["failover"] * 3
-    assert "further failovers" in nodes.ledger[-1].text
+    nodes.see(HEALTHY, 300)
+    assert kinds(nodes.ledger) == ["failover"] * 8
+    assert all("There were 5 failovers" in each.text for each in nodes.ledger[3:])
 
 
 def test_an_operators_command_is_no_alarm_unless_it_lasts():

@@ -67,7 +67,7 @@ def test_only_the_primary_accepts_writes_and_an_idle_follower_has_no_lag():
     ],
 )
 def test_the_checks_go_by_the_agents_present_word(me, agent, pgpool, passes):
-    found = checks(Pulse(agent, pgpool), view_of(HEALTHY, me))
+    found = checks(Pulse(agent, pgpool), me, view_of(HEALTHY, me))
     assert " ".join(path for path in found if found[path]) == passes
 
 

@@ -4,9 +4,11 @@ however busy the machine is."""
 from __future__ import annotations
 
 import contextlib
+import gc
 import os
 import pwd
 import signal
+import threading
 import traceback
 from collections.abc import Callable, Mapping
 from pathlib import Path
@@ -61,6 +63,12 @@ class Offspring:
             os.kill(self.pid, number)
 
 
+def exit_with_thread(broken: threading.ExceptHookArgs) -> None:
+    """For `threading.excepthook`: with a dead thread, a child would only seem to work."""
+    traceback.print_exception(broken.exc_value)
+    os._exit(1)
+
+
 def _live(
     name: str, work: Callable[[], int], user: str, keeps: int, environment: Mapping[str, str]
 ) -> NoReturn:
@@ -77,9 +85,12 @@ def _live(
                 with contextlib.suppress(OSError):  # the one that has listed them is gone
                     os.close(handle)
         owner = pwd.getpwnam(user)
-        os.setgroups([])
-        os.setgid(owner.pw_gid)
-        os.setuid(owner.pw_uid)
+        if os.getuid() != owner.pw_uid:
+            os.setgroups([])
+            os.setgid(owner.pw_gid)
+            os.setuid(owner.pw_uid)
+        # The collector would touch, and so copy, every page that is shared with the parent.
+        gc.freeze()
         os.environ.clear()
         os.environ.update(environment)
         status = work()

@@ -1,0 +1,74 @@
+"""Does a busy machine cause restarts or false alarms? `python -m bench.overload --minutes 20`
+
+Afterwards it measures how long /primary fails when the primary's monitor hangs.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections import Counter
+from pathlib import Path
+from typing import Any
+
+from tests.integration.watched import NODES, PORT, watched_cluster
+
+# Their processes come and go with clients.
+PASSING = ("pgpool ", "postgres ", "psql", "pgbackrest", "sshd-")
+
+
+def lasting(cluster: Any) -> set[tuple[str, str, int]]:
+    found = ((node, *each) for node in NODES for each in cluster.processes(node).items())
+    return {
+        (n, kind, pid) for n, kind, pids in found for pid in pids if not kind.startswith(PASSING)
+    }
+
+
+def overload(cluster: Any, minutes: float, loops: int) -> bool:
+    before = lasting(cluster) & lasting(cluster)
+    seen, end = Counter[str](), time.monotonic() + 60 * minutes
+    busy = [subprocess.Popen(("sh", "-c", "while :; do :; done")) for _ in range(loops)]
+    try:
+        while time.monotonic() < end:
+            status = cluster.inv("status", "--json", check=None).json
+            ready = (f"/ready {cluster.receiver.get(f'{n}:{PORT}', '/ready')[0]}" for n in NODES)
+            seen.update((status["verdict"], *(p["code"] for p in status["problems"]), *ready))
+            time.sleep(10)
+        load = os.getloadavg()[1]
+    finally:
+        for each in busy:
+            each.kill()
+            each.wait()
+    restarted = before - lasting(cluster)
+    alerts = [each["text"] for each in cluster.receiver.calls(path="/alerts")]
+    print(f"load {load:.0f}; observed {dict(seen)}; alerts {alerts}")
+    print(f"restarted: {len(restarted)} of {len(before)} processes {sorted(restarted)}")
+    return not (restarted or alerts or seen["down"])
+
+
+def hung_monitor_s(cluster: Any) -> float:
+    primary = cluster.status()["primary"]
+    os.kill(cluster.processes(primary)["pgha-monitor"][0], signal.SIGSTOP)
+    began = time.monotonic()
+    cluster.answers(primary, "/primary", 200)
+    return time.monotonic() - began
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--minutes", type=float, default=20)
+    parser.add_argument("--loops", type=int, default=12)
+    asked = parser.parse_args()
+    with tempfile.TemporaryDirectory() as place, watched_cluster("overload", Path(place)) as made:
+        passed = overload(made, asked.minutes, asked.loops)
+        print(f"hung monitor: /primary answered again after {hung_monitor_s(made):.1f} s")
+    return 0 if passed else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

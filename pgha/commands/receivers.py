@@ -1,0 +1,146 @@
+"""The receivers of NOTIFY_URL, and the requests that each service expects. Pure.
+
+Apprise 1.9.3 is not used: it cannot resolve a PagerDuty incident, does not return the receiver's
+answer, and does not accept the powerplatform.com URLs of Teams.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import html
+import json
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from urllib.parse import parse_qsl, unquote, urlsplit
+
+PLAIN = "webhook"
+# Each service, and the hosts that identify it. Others need a prefix: `ntfy+https://…`.
+SERVICES = {
+    PLAIN: "",
+    "slack": r"hooks\.slack\.com",
+    "mattermost": "",
+    "discord": r"(.+\.)?discord(app)?\.com",
+    "teams": r".+\.(logic\.azure|powerplatform|webhook\.office)\.com",
+    "telegram": r"api\.telegram\.org",
+    "ntfy": r"ntfy\.sh",
+    "pagerduty": r"events(\.eu)?\.pagerduty\.com",
+}
+# A comma separates URLs too, except in a list of URLs that is a parameter's value.
+_NEXT_URL = re.compile(r",(?=(?:\w+\+)?https?://)")
+_SEVERITY = {"down": "critical", "degraded": "error", "test": "info"}
+_PRIORITY = {"down": "5", "degraded": "4", "failover": "4"}
+
+
+@dataclass(frozen=True)
+class Request:
+    """body: None for a GET."""
+
+    url: str = field(repr=False)
+    body: bytes | None = None
+    headers: Mapping[str, str] = field(default_factory=dict)
+
+
+@dataclass(frozen=True)
+class Receiver:
+    service: str
+    url: str = field(repr=False)
+
+    @property
+    def key(self) -> str:
+        """Identifies it without revealing the URL."""
+        return hashlib.sha256(f"{self.service} {self.url}".encode()).hexdigest()[:12]
+
+    @property
+    def parameters(self) -> dict[str, str]:
+        return dict(parse_qsl(urlsplit(self.url).query))
+
+    @property
+    def routing_key(self) -> str:
+        in_path = re.search(r"/integration/(\w+)/enqueue", self.url)
+        return in_path[1] if in_path else self.parameters.get("routing_key", "")
+
+    def redacted(self, answer: str) -> str:
+        """Remove the URL's secrets from an answer that repeats them."""
+        parts = urlsplit(self.url)
+        pieces = {*re.split(r"[/&=:]", f"{parts.path}/{parts.query}"), parts.password or ""}
+        for piece in sorted({*pieces, *map(unquote, pieces)}, key=len, reverse=True):
+            answer = answer.replace(piece, "***") if len(piece) >= 4 else answer
+        return answer
+
+
+def receivers(text: str) -> tuple[Receiver, ...]:
+    """Split NOTIFY_URL. `ntfy+https://a/b` gives ("ntfy", "https://a/b"). Raises ValueError."""
+    words = re.split(r",?\s+", text.strip()) if text.strip() else []
+    urls = (url for word in words for url in ([word] if "=http" in word else _NEXT_URL.split(word)))
+    return tuple(dict.fromkeys(map(_receiver, urls)))
+
+
+def _receiver(url: str) -> Receiver:
+    if prefixed := re.fullmatch(r"(\w+)\+(.*)", url):
+        return Receiver(prefixed[1], prefixed[2])
+    plain, parts = Receiver(PLAIN, url), urlsplit(url)
+    # ntfy's templates and Discord's Slack-compatible URLs read the plain document.
+    if {"tpl", "template", "x-template"} & {*plain.parameters} or parts.path.endswith("/slack"):
+        return plain
+    named = (name for name, host in SERVICES.items() if re.fullmatch(host, parts.hostname or "?"))
+    found = Receiver(next(named, PLAIN), url)
+    # A URL with the key in its path may belong to a custom event transformer.
+    return plain if found.service == "pagerduty" and "/integration/" in parts.path else found
+
+
+def requests(to: Receiver, alert: Mapping[str, str], resolves: Sequence[str] = ()) -> list[Request]:
+    """Return what delivers an alert. resolves: the ids of earlier alerts that it ends."""
+    text = alert["text"]
+    match to.service:
+        case "slack":
+            return [_json(to.url, {**alert, "text": html.escape(text, quote=False)})]
+        case "discord":
+            body = {"content": _shortened(text, 2000), "allowed_mentions": {"parse": []}}
+            return [_json(to.url, body)]
+        case "teams":
+            block = {"type": "TextBlock", "text": text, "wrap": True}
+            card = {"type": "AdaptiveCard", "version": "1.2", "body": [block]}
+            attached = {"contentType": "application/vnd.microsoft.card.adaptive", "content": card}
+            return [_json(to.url, {**alert, "type": "message", "attachments": [attached]})]
+        case "telegram":
+            return [_json(to.url, {**to.parameters, "text": _shortened(text, 4096)})]
+        case "ntfy":
+            headers = {"Title": alert["cluster"], "Priority": _PRIORITY.get(alert["kind"], "3")}
+            return [Request(to.url, _shortened(text, 4000).encode(), headers)]
+        case "pagerduty":
+            url = urlsplit(to.url)._replace(path="/v2/enqueue", query="").geturl()
+            events = _events(alert, resolves)
+            return [_json(url, {"routing_key": to.routing_key, **event}) for event in events]
+    return [_json(to.url, alert)]
+
+
+def _events(alert: Mapping[str, str], resolves: Sequence[str]) -> Iterator[Mapping[str, object]]:
+    """Each alert has its own key: PagerDuty notifies nobody of an event for an open incident."""
+    if alert["kind"] not in ("healthy", "resolved"):
+        payload = {
+            "summary": _shortened(alert["text"], 1024),
+            "source": alert["cluster"],
+            "severity": _SEVERITY.get(alert["kind"], "warning"),
+            "custom_details": alert,
+        }
+        yield {"event_action": "trigger", "dedup_key": alert["id"], "payload": payload}
+    yield from ({"event_action": "resolve", "dedup_key": each} for each in resolves)
+
+
+def _json(url: str, document: Mapping[str, object]) -> Request:
+    return Request(url, json.dumps(document).encode(), {"Content-Type": "application/json"})
+
+
+def _shortened(text: str, most_bytes: int) -> str:
+    """Cut out the middle, since the remedy is at the end."""
+    raw, half = text.encode(), most_bytes // 2 - 3
+    if len(raw) <= most_bytes:
+        return text
+    return " … ".join(part.decode(errors="ignore") for part in (raw[:half], raw[-half:]))
+
+
+def is_delivered(status: int, body: str) -> bool:
+    """Some services report a failure with status 200; healthchecks.io says `OK (not found)`."""
+    refusal = r'OK \(not found\)|\{\s*"ok"\s*:\s*false|Webhook message delivery failed'
+    return 200 <= status < 300 and not re.match(refusal, body)

@@ -1,0 +1,131 @@
+"""The health checker's loops. It runs on every node, with or without a monitor."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import threading
+import time
+from collections.abc import Callable
+from dataclasses import replace
+
+from pgha.node import hold, paths, process, state
+from pgha.node.errors import Failed, VerbError
+from pgha.node.health import probes
+from pgha.node.pgpool import process as pgpool
+from pgha.node.pooler import logins
+from pgha.node.postgres.disk import checksums, data
+from pgha.node.postgres.server import stillness
+from pgha.node.report import Endpoint, Incident
+from pgha.node.state import Node
+from pgha.node.supervision import procfs, progress, records
+from pgha.node.supervision.fork import exit_with_thread
+from pgha.node.supervision.hangs import Backoff, HangDetector, Sample
+from pgha.node.verbs import probe, verbs
+
+PROBE_EVERY_S, RETRY_S, SCAN_EVERY_S = 15.0, 1.0, 5.0
+# A loop's own work, apart from the programs that it waits for.
+WORK_S = 30.0
+# A password change or a restart passes within this time.
+UNTESTED_FOR_S = 60.0
+IDLE_S, SAMPLE_EVERY_S = 1.0, 0.2
+
+
+class Checker:
+    """Each endpoint has a thread, so that one that hangs does not delay the other's result."""
+
+    def __init__(self) -> None:
+        self._results, self._lock = dict[str, Endpoint | None](), threading.Lock()
+        self._incidents, self._backoff = records.Incidents(paths.INCIDENTS["health"]), Backoff()
+
+    def watch(self, name: str, run: Callable[[Node, str], Endpoint | None]) -> None:
+        found, tested_at = None, time.monotonic()
+        while True:
+            progress.beat(PROBE_EVERY_S + WORK_S)
+            time.sleep(RETRY_S if found and found.is_failing else PROBE_EVERY_S)
+            found = _probed(name, run)
+            if found is None or found.result != Endpoint.UNTESTED:
+                tested_at = time.monotonic()
+            elif time.monotonic() - tested_at < UNTESTED_FOR_S:
+                found = None
+            with self._lock:
+                self._results[name] = found
+                records.record_probes(tuple(filter(None, self._results.values())))
+            progress.beat(WORK_S)
+            if found and (name, found.result) == (Endpoint.PGPOOL, Endpoint.TIMEOUT):
+                self._restart_pgpool()
+
+    def _restart_pgpool(self) -> None:
+        """The agent starts the next one, unless a command holds it."""
+        if _pgpool_is_idle() and not hold.held() and self._backoff.take_turn(time.monotonic()):
+            records.say("Pgpool-II is hung; restarting it")
+            verbs.run("close", {"by": "main", "why": "it is hung"}, report=False)
+            self._incidents.add(pgpool.PROGRAM, Incident.RESTARTED)
+
+    def scan(self) -> None:
+        resumer, read_at = procfs.Resumer(), time.monotonic()
+        while True:
+            progress.beat(2 * SCAN_EVERY_S)
+            time.sleep(SCAN_EVERY_S)
+            for program in set(resumer.resume(_may_resume)):
+                records.say(f"{program} was stopped by a signal; resumed it")
+                self._incidents.add(program, Incident.RESUMED)
+            if time.monotonic() - read_at >= PROBE_EVERY_S:
+                read_at = time.monotonic()
+                progress.beat(WORK_S)
+                _remember_checksum_failures()
+
+
+def _probed(name: str, run: Callable[[Node, str], Endpoint | None]) -> Endpoint | None:
+    """Return None if the endpoint is not expected to serve, or has changed during the probe."""
+    agent, node = probe.agent(), state.read_node()
+    if agent.leader is None or paths.INITIALISING.exists():
+        return None
+    generation = records.generation(name, agent, node.pooler_port)
+    try:
+        found = run(node, agent.leader)
+    except (VerbError, OSError) as error:
+        found = Endpoint(name, Endpoint.UNTESTED, str(error))
+    same = generation == records.generation(name, probe.agent(), node.pooler_port)
+    return replace(found, generation=generation) if found and same else None
+
+
+def _pgpool_is_idle() -> bool:
+    """Return whether its free processes ignore clients, as opposed to waiting for a CPU."""
+    detector = HangDetector(IDLE_S)
+
+    def idle() -> bool:
+        busy = any(procfs.sample(pid).busy for pid in pgpool.free_children())
+        return detector.is_hung(time.monotonic(), Sample(busy, 0.0))
+
+    return process.holds_within(idle, 3 * IDLE_S, SAMPLE_EVERY_S)
+
+
+def _may_resume(program: str) -> bool:
+    """Only the agent resumes a primary: it may have been replaced (docs/safety.md, rule 4)."""
+    if program != "postgres" or data.in_recovery_by_file():
+        return True
+    postmaster = data.pid()
+    return postmaster is not None and not stillness.holds(postmaster)
+
+
+def _remember_checksum_failures() -> None:
+    """PostgreSQL forgets its statistics in a crash, but the damage stays."""
+    # The report itself says if PostgreSQL does not answer, or if the disk accepts no writes.
+    with contextlib.suppress(Failed, OSError):
+        if data.accepting():
+            ((at,),) = logins.query(state.read_node(), checksums.LAST_FAILURE)
+            checksums.note_failure(float(at or 0))
+
+
+def main() -> int:
+    """Run in a fork of main."""
+    os.umask(0o077)
+    process.be_calm()
+    threading.excepthook = exit_with_thread
+    checker = Checker()
+    endpoints = {Endpoint.PGPOOL: probes.through_pgpool, Endpoint.POOLER: probes.through_pooler}
+    for each in endpoints.items():
+        threading.Thread(target=checker.watch, args=each, daemon=True).start()
+    checker.scan()
+    return 0

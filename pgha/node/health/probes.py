@@ -1,0 +1,103 @@
+"""Run a query through this node's Pgpool-II and its pooler, with psql, as an application would."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from functools import partial
+
+from pgha import layout
+from pgha.commands import session
+from pgha.commands.postgres import conninfo
+from pgha.node import process, talk
+from pgha.node.errors import Failed
+from pgha.node.health.diagnosis import Attempt, diagnose
+from pgha.node.pgpool import passwords
+from pgha.node.pgpool import process as pgpool
+from pgha.node.pooler import databases, logins, pooler
+from pgha.node.postgres import sql
+from pgha.node.report import Endpoint
+from pgha.node.state import Node
+
+FIRST_TRY_S, SECOND_TRY_S = 5.0, 10.0
+_HAS_LOGIN_TRIGGER = f"SELECT 1 FROM pg_database WHERE datname = '{sql.HOME}' AND dathasloginevt"
+
+
+def through_pgpool(node: Node, primary: str) -> Endpoint | None:
+    """Return None if it is not running, which the report says already. Raises Failed, OSError."""
+    if pgpool.main() is None:
+        return None
+    if pgpool.is_full():
+        return Endpoint(Endpoint.PGPOOL, Endpoint.FULL)
+    free = pgpool.free_children()
+
+    def is_full() -> bool:
+        return bool(pgpool.children()) and not free & pgpool.free_children()
+
+    attempt = partial(_query, node, "127.0.0.1", node.pgpool_port, sql.HOME)
+    return _probe(node, primary, Endpoint.PGPOOL, attempt, is_full)
+
+
+def through_pooler(node: Node, primary: str) -> Endpoint | None:
+    """As `through_pgpool`; also None while a switchover has paused the pooler."""
+    if not node.pooler_port or pooler.pause() or pooler.runs(node) is False:
+        return None
+    # A pooler accepts no option that disables login triggers, and they must not run as a superuser.
+    if logins.query(node, _HAS_LOGIN_TRIGGER):
+        attempt = partial(_console_query, node)
+    else:
+        host = f"{node.cluster}-{node.node}-pooler"
+        attempt = partial(_query, node, host, node.pooler_port, databases.HEALTH_CHECK)
+    found = _probe(node, primary, Endpoint.POOLER, attempt, partial(_pooler_is_full, node))
+    return None if pooler.pause() else found
+
+
+def _probe(
+    node: Node,
+    primary: str,
+    name: str,
+    attempt: Callable[[float], Attempt],
+    is_full: Callable[[], bool],
+) -> Endpoint:
+    """The control runs between the two tries, so that a fault that has just ended counts for
+    nothing, and again afterwards for one that has just begun."""
+    control = partial(_query, node, node.member(primary).address, node.pgport, sql.HOME)
+    if attempt(FIRST_TRY_S).error:
+        direct = control(FIRST_TRY_S)
+        if (second := attempt(SECOND_TRY_S)).error:
+            direct = direct if direct.error else control(FIRST_TRY_S)
+            return diagnose(name, second, direct, full=is_full())
+    return Endpoint(name, Endpoint.OK)
+
+
+def _query(node: Node, host: str, port: int, database: str, timeout_s: float) -> Attempt:
+    target = {"host": host, "port": str(port), "dbname": database, "user": node.postgres_user}
+    target |= {"application_name": layout.HEALTH_CHECK, "gssencmode": "disable"}
+    done = process.run(
+        ("psql", "-XqAt", "--password", "-d", conninfo(target), "-c", "SELECT 1"),
+        timeout_s=timeout_s,
+        stdin=passwords.decrypted(node.postgres_user) + "\n",
+        env={} if database == databases.HEALTH_CHECK else {"PGOPTIONS": session.options()},
+    )
+    if done.status == 0:
+        return Attempt()
+    reason = " ".join(done.reason.rpartition(" failed: ")[2].split())
+    return Attempt(reason or "psql failed", done.status == process.LATE)
+
+
+def _console_query(node: Node, timeout_s: float) -> Attempt:
+    try:
+        talk.ask(pooler.console(node.pooler_port), "SHOW VERSION", timeout_s)
+    except Failed as error:
+        return Attempt(error.message, error.code == "silent")
+    return Attempt()
+
+
+def _pooler_is_full(node: Node) -> bool:
+    """Its console still answers then. Clients that are logging in belong to no pool yet."""
+    limit = re.search(r"^max_client_conn = (\d+)$", pooler.CONFIG.read_text(), re.MULTILINE)
+    try:
+        clients = sum(pool.clients for pool in pooler.pools(node.pooler_port))
+    except Failed:
+        return False
+    return limit is not None and clients >= 0.9 * int(limit[1])

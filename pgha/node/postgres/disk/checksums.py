@@ -1,0 +1,104 @@
+"""Verify the data pages of a running server, and remember damage until the data is replaced."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import struct
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+from pgha.commands.lsn import SEGMENT_BYTES, parse_lsn
+from pgha.node import paths, process
+from pgha.node.errors import Failed
+from pgha.node.postgres import sql
+from pgha.node.state import Node, write_durably
+
+LAST_FAILURE = "SELECT extract(epoch FROM max(checksum_last_failure)) FROM pg_stat_database"
+PAGE_BYTES, SILENT_S, SHOWN = 8192, 600.0, 5
+# PostgreSQL 17, "Database Page Layout": pd_lsn in two halves, and pd_upper.
+_HEADER = struct.Struct(f"=II6xH{PAGE_BYTES - 16}x")
+_RELATION_FILE = re.compile(r"\d+(_fsm|_vm|_init)?(\.\d+)?")
+_FAILED_FILE = re.compile(r'checksum verification failed in file "(?:\./)?([^"]+)"')
+_END_OF_WAL = """SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn()
+ ELSE pg_current_wal_insert_lsn() END;"""
+
+
+def _time_in(file: Path) -> float:
+    try:
+        return float(file.read_text())
+    except (OSError, ValueError):
+        return 0.0
+
+
+def note_failure(at: float) -> None:
+    if at > _time_in(paths.CHECKSUM_FAILED):
+        write_durably(paths.CHECKSUM_FAILED, str(at).encode())
+
+
+def failed_at(by_statistics: float | None) -> float | None:
+    """Return when damage was last found; None if a later verification found none."""
+    last = max(by_statistics or 0.0, _time_in(paths.CHECKSUM_FAILED))
+    return last if last > _time_in(paths.CHECKSUM_VERIFIED) else None
+
+
+def verify(node: Node) -> str:
+    """Read every page on this node's disk. Raises Failed: "damaged", "verify"."""
+    if sql.sql(node, "SHOW data_checksums;") != ["on"]:
+        raise Failed("verify", "Data checksums are disabled, so its pages cannot be verified.")
+    began = time.time()
+    files = _with_wrong_checksums(node)
+    files.update(with_wrong_headers(paths.DATA, lambda: parse_lsn(sql.sql(node, _END_OF_WAL)[0])))
+    if files:
+        note_failure(time.time())
+        more = f" and {len(files) - SHOWN} more files" if len(files) > SHOWN else ""
+        raise Failed("damaged", f"Found corrupt pages in {', '.join(sorted(files)[:SHOWN])}{more}.")
+    write_durably(paths.CHECKSUM_VERIFIED, str(began).encode())
+    return "all data pages are valid"
+
+
+def _with_wrong_checksums(node: Node) -> set[str]:
+    """A base backup verifies checksums online. This one is discarded on the server."""
+    connection = sql.connection_to(node, node.node, me="pgha", moves_data=True)
+    options = ("--target=blackhole", "--wal-method=none", "--checkpoint=fast", "--no-manifest")
+    words = ("pg_basebackup", "--dbname", connection, "--no-password", "--progress", *options)
+    done = process.run(words, timeout_s=SILENT_S, dies_with_us=True, moves_data=True)
+    files = set(_FAILED_FILE.findall(done.stderr))
+    if done.status and not files:
+        raise Failed("verify", f"Could not read the data: {done.reason}")
+    return files
+
+
+def with_wrong_headers(data: Path, end_of_wal: Callable[[], int]) -> Iterator[str]:
+    """Yield the files with damage that a base backup overlooks.
+
+    It skips pages that seem unused or newer than itself, as most pages of garbage do (PostgreSQL
+    17, src/backend/backup/basebackup.c, verify_page_checksum).
+    """
+    end = end_of_wal()
+    for pattern in ("global/*", "base/*/*", "pg_tblspc/*/*/*/*"):
+        for file in (each for each in data.glob(pattern) if _RELATION_FILE.fullmatch(each.name)):
+            with contextlib.suppress(FileNotFoundError):  # The table was dropped meanwhile.
+                for offset in _suspect_pages(file, end):
+                    # It may have been written meanwhile. The WAL is asked about after the page.
+                    with file.open("rb") as handle:
+                        handle.seek(offset)
+                        page = handle.read(PAGE_BYTES)
+                    if _is_suspect(page, end) and _is_suspect(page, end := end_of_wal()):
+                        yield str(file.relative_to(data))
+                        break
+
+
+def _suspect_pages(file: Path, end: int) -> list[int]:
+    with file.open("rb", buffering=128 * PAGE_BYTES) as handle:
+        pages = enumerate(iter(lambda: handle.read(PAGE_BYTES), b""))
+        return [number * PAGE_BYTES for number, page in pages if _is_suspect(page, end)]
+
+
+def _is_suspect(page: bytes, end: int) -> bool:
+    if len(page) < PAGE_BYTES:
+        return False  # The file is being extended.
+    high, low, upper = _HEADER.unpack(page)
+    # A standby may write a page before it has finished replaying that page's record.
+    return bool(high << 32 | low > end + SEGMENT_BYTES if upper else page.strip(b"\0"))

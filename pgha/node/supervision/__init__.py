@@ -1,0 +1,1 @@
+"""Keeps long-running processes running, in a node's container and in a pooler's."""

@@ -1,0 +1,126 @@
+"""A child process that is restarted when it exits, or when it hangs."""
+
+from __future__ import annotations
+
+import os
+import select
+import subprocess
+import time
+from collections.abc import Callable
+
+from pgha.node import process
+from pgha.node.report import Incident
+from pgha.node.supervision import procfs, progress
+from pgha.node.supervision.fork import Offspring
+from pgha.node.supervision.hangs import Backoff, HangDetector
+from pgha.node.supervision.records import Incidents, say
+
+# A child that has lived for so long is started again at once. Others wait, each time for longer.
+LASTS_S = 10.0
+AGAIN_S, BACKOFF_S = 0.4, 5.0
+GRACE_S = 1.0
+
+Child = Offspring | subprocess.Popen[bytes]
+
+
+class Kept:
+    """A child that is started again when it ends; the pauses double up to BACKOFF_S."""
+
+    def __init__(self, title: str, start: Callable[[], Child], incidents: Incidents) -> None:
+        self.title, self._start, self._incidents = title, start, incidents
+        self.was_killed = False
+        self.child: Child | None = None
+        self._pause_s, self._not_before, self._began = 0.0, 0.0, 0.0
+
+    def tend(self) -> None:
+        """Look once; never waits."""
+        now = time.monotonic()
+        if self.child is not None:
+            status = self.child.poll()
+            if status is None:
+                return
+            say(f"{self.title} ended with {status}")
+            # pgha's own commands restart processes by signals, so only a failure counts.
+            if status > 0:
+                self._incidents.add(self.title, Incident.CRASHED)
+            self.child, self.was_killed = None, False
+            longer = min(BACKOFF_S, self._pause_s * 2) or AGAIN_S
+            self._pause_s = 0.0 if now - self._began > LASTS_S else longer
+            self._not_before = now + self._pause_s
+        if now >= self._not_before:
+            self._began = now
+            try:
+                self.child = self._start()
+            except OSError as error:
+                say(f"{self.title} does not start: {error}")
+                self._not_before = now + BACKOFF_S
+
+    @property
+    def ended(self) -> bool:
+        """Whether it has ended, and was not started again yet."""
+        return self.child is not None and self.child.poll() is not None
+
+    def ends_within(self, limit_s: float) -> None:
+        """Wait so long, or until it ends."""
+        if self.child is None or self.ended:
+            time.sleep(limit_s)
+            return
+        handle = os.pidfd_open(self.child.pid)
+        try:
+            select.select([handle], [], [], limit_s)
+        finally:
+            os.close(handle)
+
+    def kill_hung(self) -> None:
+        """Kill it, and report that. `tend` starts the next one."""
+        if self.child is not None and not self.ended:
+            self.child.kill()
+            self.was_killed = True
+            say(f"{self.title} is hung; restarting it")
+            self._incidents.add(self.title, Incident.RESTARTED)
+
+    def end(self) -> None:
+        if self.child is not None and self.child.poll() is None:
+            self.child.terminate()
+
+    def rest(self) -> None:
+        """It is not needed now: its end is no fault of its own."""
+        self.end()
+        if self.ended:
+            self.child = None
+
+
+class Watched(Kept):
+    """A fork that calls `progress.beat`. program: its process name."""
+
+    def __init__(
+        self,
+        program: str,
+        work: Callable[[], int],
+        incidents: Incidents,
+        *,
+        waits_for_children: bool = True,
+    ) -> None:
+        super().__init__(program, self._fork, incidents)
+        self._work, self._waits_for_children = work, waits_for_children
+        self._deadline = progress.Deadline()
+        self._detector, self._backoff = HangDetector(GRACE_S), Backoff()
+
+    def _fork(self) -> Offspring:
+        def work() -> int:
+            self._deadline.adopt()
+            return self._work()
+
+        self._deadline.set(time.monotonic() + progress.FIRST_BEAT_S)
+        environment = process.environment()
+        return Offspring(self.title, work, user="postgres", keeps=2, environment=environment)
+
+    def tend(self) -> None:
+        super().tend()
+        if self.child is None or not self._deadline.has_passed():
+            self._detector.progressed()
+            return
+        sample = procfs.sample(self.child.pid, waits_for_children=self._waits_for_children)
+        now = time.monotonic()
+        if self._detector.is_hung(now, sample) and self._backoff.take_turn(now):
+            self.kill_hung()

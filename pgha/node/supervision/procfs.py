@@ -1,0 +1,69 @@
+"""Read process states from /proc (proc(5)), and resume processes that were stopped."""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import time
+from collections.abc import Callable, Iterator
+
+from pgha.node.supervision.hangs import Sample
+
+RESUME_AFTER_S = 20.0
+
+
+def _read(path: str) -> str:
+    """Return a file below /proc; "" if its process has exited."""
+    try:
+        with open(f"/proc/{path}", "rb", buffering=0) as file:
+            return file.read(65536).decode(errors="replace")
+    except (FileNotFoundError, ProcessLookupError):
+        return ""
+
+
+def _stat(path: str) -> list[str]:
+    """Return the fields from the state on. A process that has exited has only the state X."""
+    return _read(f"{path}/stat").rpartition(")")[2].split() or ["X"]
+
+
+def sample(pid: int, *, waits_for_children: bool = False) -> Sample:
+    """waits_for_children: it is also busy while it has a child, whose time it limits itself."""
+    try:
+        threads = [f"{pid}/task/{each}" for each in os.listdir(f"/proc/{pid}/task")]
+    except (FileNotFoundError, ProcessLookupError):
+        threads = []
+    busy = any(_stat(thread)[0] in "RD" for thread in threads)
+    if waits_for_children and not busy:
+        children = (child for thread in threads for child in _read(f"{thread}/children").split())
+        busy = any(_stat(child)[0] not in "ZX" for child in children)
+    return Sample(busy, sum(map(int, _stat(str(pid))[11:13])) / os.sysconf("SC_CLK_TCK"))
+
+
+def wakeups(pid: int) -> int:
+    """Return how often the process has gone to sleep. An event loop with a timer keeps doing so."""
+    found = re.search(r"^voluntary_ctxt_switches:\s*(\d+)", _read(f"{pid}/status"), re.MULTILINE)
+    return int(found[1]) if found else 0
+
+
+class Resumer:
+    """Sends SIGCONT to processes that stay stopped. Unlike a restart, that loses nothing."""
+
+    def __init__(self) -> None:
+        self._stopped_since = dict[tuple[int, int], float]()
+
+    def resume(self, allowed: Callable[[str], bool] = lambda program: True) -> Iterator[str]:
+        """Scan the container once, and yield the program of each process that was resumed."""
+        now, pids = time.monotonic(), filter(str.isdigit, os.listdir("/proc"))
+        # A process that ran between two scans has another count of wakeups, and starts over.
+        stopped = ((int(pid), wakeups(int(pid))) for pid in pids if _stat(pid)[0] == "T")
+        self._stopped_since = {each: self._stopped_since.get(each, now) for each in stopped}
+        for (pid, _), since in self._stopped_since.items():
+            program = _read(f"{pid}/comm").strip()
+            if now - since >= RESUME_AFTER_S and allowed(program):
+                try:
+                    # kill(2) permits this signal to root's processes too, within one session.
+                    os.kill(pid, signal.SIGCONT)
+                except (ProcessLookupError, PermissionError):
+                    continue  # It has exited, or belongs to somebody's `docker exec`.
+                yield program

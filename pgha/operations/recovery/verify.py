@@ -1,0 +1,26 @@
+"""`verify`: check the data pages on the nodes' disks. Pure."""
+
+from __future__ import annotations
+
+from pgha.errors import Refused
+from pgha.limits import COPY_S
+from pgha.node.report import Role
+from pgha.operations.conditions import container_runs
+from pgha.operations.plan import Plan, Step, stages, verb
+from pgha.status.state import ClusterState
+
+
+def verification(state: ClusterState, name: str | None) -> Plan:
+    """Plan the check of one node, or of all that run PostgreSQL. Raises Refused."""
+    running = state.having(Role.PRIMARY, Role.STANDBY)
+    nodes = [state.node(name)] if name else running
+    if not nodes or nodes[0] not in running:
+        raise Refused(f"PostgreSQL is not running on {name or 'any node'}.", next="inv status")
+    for node in (node for node in nodes if node.report and node.report.health is None):
+        raise Refused(f"The image of {node.name} is too old.", next="inv build, then inv apply")
+    names, action = [node.name for node in nodes], verb("verify", timeout_s=COPY_S)
+    steps = (
+        Step(f"Read all data pages on {n}", n, container_runs(n), action, container_runs(n))
+        for n in names
+    )
+    return Plan(f"Verify the data checksums on {' and '.join(names)}", stages(tuple(steps)))

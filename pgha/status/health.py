@@ -1,0 +1,154 @@
+"""Problems that only probes and PostgreSQL's statistics reveal, while all processes exist. Pure."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+
+from pgha.layout import Kind
+from pgha.node.report import STALE_S, Endpoint, Incident, Role
+from pgha.problem import Problem
+from pgha.status.backups import shown
+from pgha.status.state import ClusterState, NodeState
+
+REPEATED_CRASHES = 3
+REPLAY_LAG_S = 30.0
+_NAMES = {
+    "pgpool": "Pgpool-II",
+    "pooler": "the pooler",
+    "pgbouncer": "PgBouncer",
+    "postgres": "PostgreSQL",
+}
+
+
+def endpoints_of(node: NodeState) -> tuple[Endpoint, ...]:
+    return node.report.health.endpoints if node.report and node.report.health else ()
+
+
+def serves_clients(state: ClusterState) -> bool:
+    """Return False if every Pgpool-II is failing its probes, or every pooler is."""
+
+    def works(node: NodeState, name: str) -> bool:
+        assert node.report is not None
+        door, health = node.report.door, node.report.health
+        running = (door is None or door.running) if name == Endpoint.PGPOOL else node.report.pooler
+        return running is not False and (health is None or health.passes(name))
+
+    # A pooler goes on while its node is unreachable, and nothing is known about it then.
+    with_data = (node for node in state.nodes if node.kind is Kind.DATA)
+    return any(works(node, Endpoint.PGPOOL) for node in state.answering) and any(
+        not node.answers or works(node, Endpoint.POOLER) for node in with_data
+    )
+
+
+def of_failing_endpoints(state: ClusterState) -> Iterator[Problem]:
+    """Yield the problems that make clients fail."""
+    if state.primary is None:
+        return
+    for node in state.answering:
+        for each in (each for each in endpoints_of(node) if each.is_failing):
+            what = f"Queries through {_NAMES[each.name]} on {node.name}"
+            how = f"fail: {each.error}" if each.result == Endpoint.ERROR else "time out"
+            pooler = f"{state.topology.node(node.name).container}-pooler"
+            remedy = node.typed(f"docker restart {pooler}")
+            if each.result == Endpoint.PRIMARY_SLOW:
+                how, remedy = f"{how}, as do direct ones to {state.primary.name}", "inv top"
+            elif each.name == Endpoint.PGPOOL:
+                remedy = f"inv restart --node {node.name}"
+            code = "pgpool-failing" if each.name == Endpoint.PGPOOL else "pooler-failing"
+            yield Problem(code, node.name, f"{what} {how.rstrip('.')}.", remedy)
+    reports = (node.report for node in state.nodes if node.kind is Kind.DATA)
+    if all(report is not None and report.pooler is False for report in reports):
+        yield Problem("no-pooler", None, "No pooler is running.", "inv start")
+
+
+def of_unwritable_disks(state: ClusterState) -> Iterator[Problem]:
+    """These come first, since no command helps such a node."""
+    for node in state.answering:
+        assert node.report is not None
+        found = [
+            f"{d.path} is on a read-only file system" for d in node.report.disks if d.read_only
+        ]
+        if node.report.agent and node.report.agent.disk_error:
+            found.append(f"writes to the data disk fail ({node.report.agent.disk_error})")
+        if found:
+            remedy = f"repair the file system on {node.host} (see dmesg), then inv recovery"
+            yield Problem("disk-read-only", node.name, f"{node.name}: {found[0]}.", remedy)
+
+
+def is_corrupt(node: NodeState) -> bool:
+    return node.report is not None and node.report.checksum_failed_at is not None
+
+
+def repair_advice(state: ClusterState, node: NodeState) -> str:
+    """Return the commands that replace a corrupt copy with a verified one."""
+    primary, rebuild = state.primary, f"inv recovery --node {node.name} --force"
+    if primary is None or not is_corrupt(primary):
+        return rebuild
+    for other in state.having(Role.STANDBY):
+        if not is_corrupt(other) and other.name not in state.topology.never_primary:
+            verify = f"inv verify --node {other.name}"
+            return f"{verify}, then inv failover --to {other.name}, then {rebuild}"
+    return f"inv verify --node {node.name}"
+
+
+def of_corrupt_data(state: ClusterState) -> Iterator[Problem]:
+    for node in state.answering:
+        if node.report and (at := node.report.checksum_failed_at):
+            message = f"{node.name} has corrupt data: a page failed its checksum at {shown(at)}."
+            yield Problem("checksum-failure", node.name, message, repair_advice(state, node))
+
+
+def health_warnings(state: ClusterState) -> Iterator[Problem]:
+    for node in state.answering:
+        yield from _of_checks(node)
+        yield from _of_incidents(node)
+        yield from _of_replay(state, node)
+
+
+def _of_checks(node: NodeState) -> Iterator[Problem]:
+    assert node.report is not None
+    name, checks = node.name, {"health checker": node.report.health, "monitor": node.report.monitor}
+    for title, check in checks.items():
+        if check is not None and check.age_s > STALE_S:
+            message = f"The {title} on {name} has had no result for {check.age_s:.0f} s."
+            yield Problem("check-stale", name, message, f"inv restart --node {name}", subject=title)
+    for each in endpoints_of(node):
+        if each.result == Endpoint.UNTESTED:
+            message = f"Cannot probe {_NAMES[each.name]} on {name}: {each.error.rstrip('.')}."
+            yield Problem("check-blocked", name, message, "inv doctor", subject=each.name)
+        elif (each.name, each.result) == (Endpoint.POOLER, Endpoint.FULL):
+            message = f"The pooler on {name} has reached its limit of client connections."
+            yield Problem(
+                "pooler-full", name, message, "look for a connection leak in applications"
+            )
+
+
+def _of_incidents(node: NodeState) -> Iterator[Problem]:
+    health, logs = node.report.health if node.report else None, f"inv logs --node {node.name}"
+    for incident, count in Counter(health.incidents if health else ()).items():
+        what = f"{_NAMES.get(incident.program, incident.program)} on {node.name}"
+        often = f"{count} times in the last 10 minutes"
+        if incident.kind != Incident.CRASHED:
+            message = f"{what} hung and was {incident.kind} automatically"
+            message += f", {often}." if count > 1 else "."
+            yield Problem("process-hung", node.name, message, logs, subject=incident.program)
+        elif count >= REPEATED_CRASHES:
+            message = f"{what} has crashed {often}."
+            yield Problem("crash-loop", node.name, message, logs, subject=incident.program)
+
+
+def _of_replay(state: ClusterState, node: NodeState) -> Iterator[Problem]:
+    follower, name = state.follower(node.name), node.name
+    postgres = node.report.postgres if node.report else None
+    if follower is None or postgres is None or (follower.replay_lag_s or 0.0) < REPLAY_LAG_S:
+        return
+    message = f"WAL replay on {name} is {follower.replay_lag_s:.0f} s behind the primary"
+    if postgres.replay_paused:
+        resume = f"inv psql --node {name} -c 'SELECT pg_wal_replay_resume()'"
+        yield Problem("replay-lag", name, f"{message}, and is paused.", resume)
+    elif postgres.replay_bytes_s:
+        yield Problem("replay-lag", name, f"{message}.", "inv status --watch")
+    else:
+        restart = node.typed(f"docker restart {state.topology.node(name).container}")
+        yield Problem("replay-lag", name, f"{message}, and seems to be stuck.", restart)

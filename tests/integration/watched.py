@@ -1,0 +1,107 @@
+"""A cluster with every optional process, a receiver for its alerts, and ways to hang processes."""
+
+import contextlib
+import ctypes
+import os
+import re
+from collections import defaultdict
+from pathlib import Path
+
+from pgha.waiting import wait_until
+from tests.client.engine import docker
+from tests.integration.real_cluster import BECOMES_S, RealCluster
+from tests.integration.receiver import URL, Receiver
+
+PORT = 9630
+NODES = ("node-0", "node-1", "node-2")
+_SEIZE, _INTERRUPT, _DETACH = 0x4206, 0x4207, 17
+_WRITE = """for at; do (timeout 5 psql -Xq -h "${at%:*}" -p "${at#*:}" -U postgres \
+ -c 'INSERT INTO probed DEFAULT VALUES' >/dev/null 2>&1 || echo "$at") & done; wait"""
+
+
+class Watched(RealCluster):
+    def failing_endpoints(self):
+        """Write a row through each Pgpool-II and each pooler; return those that failed."""
+        poolers = [f"{self.container(node)}-pooler:6432" for node in NODES[:2]]
+        password = f"PGPASSWORD={self.settings.postgres_password.reveal()}"
+        words = ("sh", "-c", _WRITE, "sh", *(f"{node}:5432" for node in NODES), *poolers)
+        return docker("exec", "-e", password, self.receiver.name, *words).split()
+
+    def sql(self, text, *more):
+        return self.inv("psql", *more, stdin=f"\\set QUIET\n\\t\n\\a\n{text}").stdout.strip()
+
+    def problem(self, code, naming=""):
+        """Wait until `status` has such a problem; return it with its remedy as printed."""
+
+        def among(status):
+            return [p for p in status["problems"] if p["code"] == code and naming in p["message"]]
+
+        def found():
+            return among(self.look()) and among(self.inv("status", "--json", check=None).json)
+
+        return wait_until(found, timeout_s=BECOMES_S, what=f"status reports {code} {naming}")[0]
+
+    def codes(self):
+        return [each["code"] for each in self.status()["problems"]]
+
+    def answers(self, node, path, status):
+        def found():
+            return self.receiver.get(f"{node}:{PORT}", path)[0] == status
+
+        wait_until(found, timeout_s=BECOMES_S, what=f"{path} answers {status} on {node}")
+
+    def processes(self, node):
+        """Return the host's PIDs of the node and its pooler, by kind of process."""
+        names = docker("ps", "--format", "{{.Names}}", "-f", f"name={self.container(node)}").split()
+        kinds = defaultdict(list)
+        for name in names:
+            for line in docker("top", name, "-o", "pid,comm,args").splitlines()[1:]:
+                pid, program, title = line.split(None, 2)
+                task = re.match(rf"(?:postgres: {self.name}|pgpool): (\w+)", title)
+                kinds[f"{program} {task[1]}" if task else program].append(int(pid))
+        return dict(kinds)
+
+
+@contextlib.contextmanager
+def watched_cluster(name, directory, **settings):
+    urls = {"NOTIFY_URL": f"{URL}/alerts", "HEARTBEAT_URL": f"{URL}/beat"}
+    ports = {"POOLER_PORT": "6432", "MONITOR_PORT": str(PORT)}
+    made = Watched(
+        name, directory, BACKUP_REPO=str(directory / "repo"), **urls, **ports, **settings
+    )
+    with contextlib.ExitStack() as stack:
+        stack.callback(made.tear_down)
+        made.inv("init")
+        made.receiver = Receiver(made)
+        stack.callback(made.receiver.remove)
+        made.sql("CREATE TABLE probed (at timestamptz DEFAULT now())")
+        made.inv("backup")
+        yield made
+
+
+def state_of(pid):
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
+    except (FileNotFoundError, ProcessLookupError):
+        return "X"
+
+
+@contextlib.contextmanager
+def frozen(pids):
+    """Hang processes with ptrace(2), which no SIGCONT ends. Yield a check that all are dead."""
+    ptrace = ctypes.CDLL(None, use_errno=True).ptrace
+    for pid in pids:
+        assert ptrace(_SEIZE, pid, None, None) == ptrace(_INTERRUPT, pid, None, None) == 0
+
+    def were_killed():
+        for pid in pids:  # A parent learns of a death only after the tracer has.
+            with contextlib.suppress(ChildProcessError):
+                os.waitpid(pid, os.WNOHANG)
+        return all(state_of(pid) == "X" for pid in pids)
+
+    try:
+        yield were_killed
+    finally:
+        were_killed()
+        for pid in pids:
+            ptrace(_DETACH, pid, None, None)

@@ -1,0 +1,115 @@
+"""The manual's entry for each problem code of `status`. A test compares them with the source."""
+
+# Each line: codes | meaning | usual remedy.
+DOWN = """
+not-initialised | No node has a container. | `pgha setup`, or `pgha start` if the data still exists
+stopped | The cluster is stopped. | `pgha start`
+no-primary | No node is the primary. | `pgha failover` or `pgha start`
+no-quorum | Commits are waiting until more nodes are back. | `pgha recovery`
+drained-needed | A drained node would restore the majority. | `pgha drain NODE --end`
+split-brain | Several nodes are running as the primary. | `pgha recovery --node` for the older one
+unreachable | This machine reaches no node. The cluster may still be serving. | Check SSH
+following-server | The nodes are standbys of another server. | `pgha init --from … --take-over`
+not-following-server | One of those standbys receives no WAL. | `pgha init --from … --follow`
+"""
+DEGRADED = """
+unknown | No node has responded yet. | Wait
+primary-unseen | The nodes reach the primary, but this command does not. | Wait; check SSH
+overtaken | A failover was interrupted. | `pgha failover`
+set-back | Other nodes have newer data: the primary's disk was rolled back. | `pgha failover`
+other-nodes | The env file lists different nodes from the cluster's. | `pgha apply`
+init-unfinished | Creating the cluster or a node was interrupted. | Run that command again
+upgrading | A major upgrade is in progress. | Wait
+upgrade-unfinished | A major upgrade was interrupted. | `pgha upgrade`
+swarm-managers | Swarm would lose its majority with one more manager. | `pgha apply`
+host-unreachable | The host or its Docker engine is not responding. | Check the host
+container-missing | The node has no container. | `pgha start`
+container-stopped | The node's container is stopped. | `pgha recovery`
+container-paused | The node's container is paused. | `docker unpause`
+node-silent | The container is running, but the node is not responding. | `pgha recovery`
+fenced | A former primary is not a standby yet. | `pgha recovery`
+down | PostgreSQL, or the witness's WAL receiver, is not running. | `pgha recovery`
+not-accepting | PostgreSQL is not accepting connections, or not in time. | Wait
+not-open | The primary is waiting for a majority before it accepts clients. | Wait
+not-streaming | The node is not replicating from the primary. | `pgha recovery`
+catching-up lagging | The node is behind the primary. | Wait
+slot-lost | The primary no longer has WAL that the node needs. | `pgha recovery --node NODE --force`
+wal-unreadable | The witness cannot read its WAL, so a failover cannot use it. | `pgha recovery`
+not-counted | The node has had no vote since a forced failover. | `pgha recovery`
+cluster-role | The replication role or its database was changed. | `pgha recovery`
+door-down door-silent | Pgpool-II is not running, or does not report its state. | `pgha recovery`
+door-astray door-view | Pgpool-II routes to the wrong primary or standbys. | `pgha recovery`
+pgpool-failing | Probes through a Pgpool-II fail or time out. | `pgha restart --node NODE`
+pooler-failing | Probes through a pooler fail or time out. | `docker restart` of the pooler
+no-pooler | No pooler is running. | `pgha start`
+checksum-failure | The node has a corrupt page. | [Rebuild it](../guides/failures.md#corrupt-data)
+disk-low | Under 10 % and under 1 GiB are free, or under 64 MB. | Free disk space
+disk-hangs | Writes to the data disk neither finish nor fail. | Check `dmesg` on the host
+disk-read-only | A file system is read-only, or returns I/O errors. | Repair it; `pgha recovery`
+agent-down | The node's agent is not running. | `docker restart`
+agent-says | The agent cannot bring its node back. | `pgha recovery`
+unheard | The node gets no heartbeats from another one. | Check the network
+"""
+WARNING = """
+process-hung | A process was restarted or resumed in the last 10 minutes. | `pgha logs`
+crash-loop | A process has crashed three times in 10 minutes. | `pgha logs`; check the memory
+check-stale | Probes or the monitor have had no result for 90 s. | `pgha restart --node NODE`
+check-blocked | PostgreSQL has refused the probes' login for a minute. | `pgha doctor`
+database-read-only | A database has `default_transaction_read_only`. | Reset it, or set it per role
+replay-lag | A standby's WAL replay is 30 s behind. | Resume or restart it if it is stuck
+door-full | A Pgpool-II has no free client slot. | Raise `PGPOOL_CLIENTS`, or use the pooler
+pooler-full | A pooler has reached its client limit. | Find the connection leak
+pooler-down | A pooler is not running. | `pgha start`
+connections-low | 80 % of `max_connections` are in use. | `pgha top`
+old-transaction | A transaction has been open for 15 minutes. | `pgha top`
+blocked | A session has waited for a lock for 5 minutes. | `pgha top`
+wraparound wraparound-near | The XID age is 500 million, or 1,500 million. | `VACUUM`
+disk-filling | A disk is 80 % full. | Free disk space
+disk-low | Either under 10 % or under 1 GiB is free. | Free disk space
+wal-room | The primary can keep little WAL for a node that is down. | Free disk space
+archive-stuck | WAL cannot be archived. | Free disk space for `CLUSTER_ARCHIVE`
+tablespace-outside | A tablespace is lost when its container is removed. | Move it to the volume
+slot-abandoned | A replication slot has been inactive for 30 minutes. | Use it or drop it
+slot-behind | A logical slot is near the limit of retained WAL. | Raise `WAL_KEEP_MAX_MB`
+slot-lost | PostgreSQL has invalidated a logical slot. | Drop it, and subscribe again
+no-repository | A cluster on real hosts has no backups. | Set `BACKUP_REPO`
+no-backup backup-failed | There is no backup, or the last one failed. | `pgha backup`
+backup-old | The last one is 8 days old; 26 hours with `BACKUP_SCHEDULE`. | `pgha backup`
+backup-damaged | The last backup has corrupt pages. | `pgha verify`, then `pgha backup --full`
+rehearsal-failed | The last backup could not be restored. | `pgha backup --full`; rehearse again
+backup-stuck | The repository cannot be used. | Repair it, or change `BACKUP_REPO`
+backup-behind | 1 GB of WAL is waiting for upload. | Check the connection to the repository
+backup-gap | WAL since the last backup is lost. | `pgha backup --full`
+notify-failing heartbeat-failing | Delivery has been failing for 30 s. | `pgha notify --test`
+certificate-ends | A certificate of the node's chain expires within 30 days. | Renew it
+default-passwords | A password has its public default. | Change it; `pgha apply`
+other-password | A password in the env file differs from the role's. | Correct it, or `pgha apply`
+env-file-open | Other users can read the env file. | `chmod 600`
+image-old | The image's packages are 60 days old. | `pgha build --fresh`, `pgha apply`
+pooler-vulnerable | PgBouncer may have CVE-2026-107350. | `pgha build --fresh`, `pgha apply`
+pooler-unpatched | PgBouncer is running without pgha's patch. | See [the image](images.md)
+host-lost | The other nodes cannot reach that host either. | `pgha replace`
+never-primary | The primary is listed in `NEVER_PRIMARY`. | `pgha failover`
+drain-unfinished | Starting or ending a drain was interrupted. | Run that command again
+"""
+NOTICE = """
+command-running | Another operator's command holds the cluster's lock. | Wait
+copying | A node is being copied or rewound. | Wait
+paused | Automatic failover is paused. | `pgha resume`
+drained | A node is down for maintenance. | `pgha drain NODE --end`
+rebooting | `reboot` has hosts left. | `pgha reboot`
+image | A container's image differs from its host's, or the other nodes'. | `pgha apply`
+unapplied | The env file has changes that the nodes do not have. | `pgha apply`
+unknown-role | A role created by SQL needs TLS at Pgpool-II. | `pgha user.password`
+slots-lacking | A standby has not synchronized a logical slot yet. | Wait
+archive-gap | The local archive skipped WAL. | Use a faster disk for `CLUSTER_ARCHIVE`
+swarm-unknown | Counting the Swarm's managers timed out. | Run `pgha status` again
+"""
+
+
+def rows() -> list[tuple[str, ...]]:
+    """Return code, effect, meaning and remedy, sorted by code."""
+    groups = {"down": DOWN, "degraded": DEGRADED, "warning": WARNING, "notice": NOTICE}
+    lines = ((effect, line) for effect, text in groups.items() for line in text.strip().split("\n"))
+    split = ((effect, *line.split(" | ")) for effect, line in lines)
+    return sorted((code, effect, *rest) for effect, codes, *rest in split for code in codes.split())
