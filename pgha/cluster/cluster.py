@@ -808,16 +808,25 @@ class Cluster:
         *,
         dry_run: bool = False,
         confirm: Confirm | None = None,
+        accept_no_footer: bool = False,
     ) -> Outcome:
-        """Replace a database's contents by a dump, whole or not at all; its owner gets the objects.
+        """Replace a database's contents with a dump, all or nothing. The notes list any changes.
 
-        file: pg_dump's custom format or SQL, gzipped or not. confirm: asked if the database has
-        objects, which are then kept in a database that the notes name.
+        file: in any format of pg_dump, gzipped or not. confirm: asked if the database has objects,
+        which are then kept in a database that the notes name. accept_no_footer: the file is
+        complete, though it lacks pg_dump's closing comment.
         Raises Usage for what is no dump, Refused, and Failed if the dump has an error.
         """
         from pgha.cluster.procedures.databases.load import load
 
-        return load(self._context, name, file, dry_run=dry_run, confirm=confirm)
+        return load(
+            self._context,
+            name,
+            file,
+            accept_no_footer=accept_no_footer,
+            dry_run=dry_run,
+            confirm=confirm,
+        )
 
     def user_create(
         self,

@@ -19,6 +19,8 @@ PAUSE = CONFIG / "pause.json"
 DRAINS = CONFIG / "drains.json"
 # How far a major upgrade is on this node. It stays afterwards, for `inv upgrade --back`.
 UPGRADE = CONFIG / "upgrade.json"
+# The passwords that Pgpool-II had when that upgrade began.
+UPGRADE_PASSWORDS = CONFIG / "upgrade.passwords"
 JOURNAL = CONFIG / "journal.jsonl"
 POSTGRESQL_CONF = CONFIG / "postgresql.conf"
 # What users set of PostgreSQL's own settings; postgresql.conf includes it.

@@ -23,6 +23,7 @@ from pgha.images.inputs import base_name, image_name
 from pgha.node import paths
 from pgha.settings.load import Settings
 from tests.client.client import docker
+from tests.integration.generated import Server, fingerprint
 from tests.integration.real_cluster import RealCluster
 
 HERE = Path(__file__).parent
@@ -182,3 +183,18 @@ def test_no_test_differs_through_pgpool_that_agrees_directly(suite: Suite) -> No
     if worse:
         report = through.report(worse)
         pytest.fail(f"Only through Pgpool-II differ: {', '.join(worse)}\n{report}", pytrace=False)
+
+
+def test_the_database_that_the_suite_leaves_survives_a_dump_and_a_load(suite, tmp_path):
+    cluster = suite.cluster
+    suite.run(suite.primary.name, cluster.settings.pgport)
+    server = Server(suite.primary.container)
+    server.sql("CREATE DATABASE stock TEMPLATE template0")
+    cluster.inv("db.create", "loaded")
+    cluster.inv("db.dump", "regression", str(tmp_path / "dump"))
+    server.run("pg_restore", "-d", "stock", stdin=(tmp_path / "dump").read_bytes(), check=False)
+    print(cluster.inv("db.load", "loaded", str(tmp_path / "dump")).stderr)
+    # As the load reports, `loaded` takes the place of the superuser, and so is subject to policies.
+    ours, stock = (fingerprint(server, name, privileges=False) for name in ("loaded", "stock"))
+    assert len(stock) > 2000
+    assert ours == stock

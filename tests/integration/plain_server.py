@@ -21,6 +21,9 @@ _SERVE = """set -e
 bin=${3:-$(ls -d /usr/lib/postgresql/*)}/bin
 echo "$2" > /tmp/password
 $bin/initdb -N -D /tmp/data -U boss --pwfile /tmp/password --locale en_US.UTF-8 -A trust
+[ "$4" = 0 ] || PYTHONPATH=/usr/lib/pgha python3 -c "import pathlib
+from pgha.node.postgres.disk.transaction_ids import advance
+advance('$bin', pathlib.Path('/tmp/data'), $4)"
 printf 'local all all trust\\nhost all all all md5\\n' > /tmp/data/pg_hba.conf
 exec $bin/postgres -D /tmp/data -p "$1" -h "$0" -k /tmp -c fsync=off -c wal_level=logical \\
     -c max_replication_slots=2 -c max_prepared_transactions=2
@@ -44,13 +47,13 @@ class PlainServer:
 
 
 @contextmanager
-def plain_server(version: str = IMAGE) -> Iterator[PlainServer]:
+def plain_server(version: str = IMAGE, past_xid: int = 0) -> Iterator[PlainServer]:
     """version: as an entry of OTHER_VERSIONS."""
     server = PlainServer(own_address(), free_port())
     directory = version if version.startswith("/") else ""
     source = ("--volume", f"{directory}:{directory}:ro", IMAGE) if directory else (version,)
     words = ("--network", "host", "--user", "postgres", "--entrypoint", "bash", *source, "-c")
-    values = (server.address, str(server.port), PASSWORD, directory)
+    values = (server.address, str(server.port), PASSWORD, directory, str(past_xid))
     docker("run", "-d", "--name", NAME, *words, _SERVE, *values)
     try:
         wait_until(lambda: server.sql("SELECT 1", check=False), timeout_s=120, what="it answers")

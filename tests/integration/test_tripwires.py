@@ -135,9 +135,8 @@ class TestAsAnotherRole:
     def test_a_dumps_code_gets_neither_the_superuser_nor_a_shell(self, cluster, blog):
         hidden = f"SELECT 'a\\', ' \\! echo shell > {RECORD}\n';"
         for text, error in (
-            (f"SELECT pgha_load.as_superuser('{b'SELECT 1'.hex()}', '00');", "is null"),
-            ("TABLE pgha_load.secret;", "permission denied"),
-            (f"SET standard_conforming_strings = off;\n{hidden}", "restricted"),
+            ("RESET ROLE; TABLE pg_authid;", "permission denied"),
+            (f"SET standard_conforming_strings = off;\n{hidden}", "does not run"),
         ):
             assert error in cluster.inv("db.load", "blog", stdin=text, check=1).stderr
         blog.sql("ALTER ROLE blog NOLOGIN")

@@ -10,15 +10,18 @@ from typing import Any
 from pgha.cluster.changing import Confirm
 from pgha.cluster.connections import Access
 from pgha.cluster.context import Context
-from pgha.cluster.procedures.create import create, make
+from pgha.cluster.procedures.create import make
+from pgha.cluster.procedures.sql import run_privileged
 from pgha.commands import docker
 from pgha.commands.base import Command, Secret, secret
 from pgha.commands.source import source_of
 from pgha.errors import Failed, Refused, Usage
 from pgha.limits import BACKUPS_S, COPY_S
+from pgha.node.postgres.migrate.dump import MOST_XIDS
 from pgha.operations.create import dump, follow_server
 from pgha.operations.create.dump import Elsewhere
 from pgha.operations.create.follow_server import Original, original, sorted_by
+from pgha.operations.create.init import init
 from pgha.operations.execute import Outcome, joined
 from pgha.operations.owner_code import require_no_owner_code
 from pgha.provision.container import HELPER_LABEL
@@ -42,10 +45,27 @@ def init_from(
     found = look_at(access, server, trust_owners)
     begun = None
     if force or not access.whole(patient=True).is_made:
-        begun = create(context, force=force, dry_run=dry_run, confirm=confirm)
+        # The other server may go on using IDs during the copy.
+        past_xid = found.next_xid and found.next_xid + 2 * MOST_XIDS
+        begun = make(context, partial(init, force=force, past_xid=past_xid), dry_run, confirm)
+    else:
+        found = _with_xid_warning(context, found)
     taken = context.changing.change("init", dump.taking(found, server), dry_run=dry_run, hold=False)
     taken = joined(begun, taken) if begun else taken
     return taken if dry_run else verified(access, server, taken, found)
+
+
+def _with_xid_warning(context: Context, found: Elsewhere) -> Elsewhere:
+    """Warn before and after the copy if a running cluster's transaction IDs cannot catch up."""
+    ((ours,),) = run_privileged(context, "SELECT txid_snapshot_xmax(txid_current_snapshot())")
+    if found.next_xid - ours <= MOST_XIDS:
+        return found
+    warning = (
+        f"Warning: transaction IDs fall from {found.next_xid} to {ours}, which stalls consumers "
+        "that order by them. To keep them rising, add --force, which creates the cluster again."
+    )
+    context.listener.said(warning)
+    return replace(found, remarks=(*found.remarks, warning))
 
 
 def follow(

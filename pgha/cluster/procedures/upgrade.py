@@ -11,10 +11,14 @@ from functools import partial
 from pgha.cluster.changing import Confirm, Operation
 from pgha.cluster.context import Context
 from pgha.cluster.procedures.backups import make_backup
+from pgha.cluster.procedures.databases.catalog import on_primary
 from pgha.cluster.procedures.upgrade_rehearsal import ask_primary, owner_code, rehearse, tidied
+from pgha.commands.base import Secret
+from pgha.commands.postgres import quote_literal
 from pgha.errors import Failed, PghaError, Refused
 from pgha.images.inputs import about_testing
-from pgha.limits import BACKUP_S, SETTLES_PAUSE_S
+from pgha.limits import BACKUP_S, SETTLES_PAUSE_S, SQL_S
+from pgha.node.postgres.server.users import SILENT, verifier_of
 from pgha.node.report import Phase, Upgrade
 from pgha.node.state import stamp
 from pgha.operations.backup import run_of
@@ -25,6 +29,7 @@ from pgha.operations.upgrade import back, forward, rehearsal
 from pgha.operations.upgrade.steps import away
 from pgha.provision.container import Provision
 from pgha.status.backups import repository
+from pgha.status.news import of_passwords
 from pgha.status.state import ClusterState
 from pgha.status.upgrade import BACK, FORWARD, Course, course_of
 from pgha.waiting import wait_until
@@ -179,6 +184,7 @@ def _after_failure(context: Context, error: Failed | KeyboardInterrupt) -> Outco
         message = f"The upgrade failed, and so did the way back: {other.message}"
         raise Failed(message, details=(why, *own, *_causes(other)), next=BACK) from other
     message = f"The upgrade failed. PostgreSQL {course.mark.old} serves again; nothing was lost."
+    own += ("Unlogged tables are empty, as after a failover.",) * (state.term > course.mark.term)
     raise Failed(message, details=(why, *own, *away(state, BACK)), next="inv status") from error
 
 
@@ -187,7 +193,20 @@ def _return(context: Context, course: Course, *, dry_run: bool, confirm: Confirm
     whole = _in_turns(context, plan, dry_run=dry_run, confirm=confirm)
     if not dry_run and not course.left_behind:
         _remember(context, whole, f"Return to PostgreSQL {course.mark.old}")
+        if course.opened:
+            _keep_superuser_password(context)
     return whole
+
+
+def _keep_superuser_password(context: Context) -> None:
+    """`apply` may have changed it since the upgrade, and the old data has the one before."""
+    settings = context.settings
+    verifier = quote_literal(verifier_of(settings.postgres_password.reveal()))
+    own = (("POSTGRES_PASSWORD", settings.postgres_user, settings.postgres_password),)
+    if any(of_passwords(state := context.access.whole(patient=True), own)):
+        psql = on_primary(context, state)
+        change = psql.script(Secret(f"{SILENT}ALTER ROLE SESSION_USER PASSWORD {verifier};"))
+        context.access.reach.host(psql.node.name).run(change, timeout_s=SQL_S)
 
 
 def _remember(context: Context, outcome: Outcome, title: str) -> None:

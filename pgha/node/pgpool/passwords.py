@@ -10,7 +10,7 @@ import fcntl
 import os
 import signal
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from functools import lru_cache
 from pathlib import Path
 
@@ -94,6 +94,15 @@ def drop(name: str) -> None:
     with _alone():
         number, text = known()
         _write(commands.without_user(text, name), number + 1)
+
+
+def put_back(earlier: str, *, but: Collection[str]) -> None:
+    """Return to an earlier file, except for these roles."""
+    with _alone():
+        number, text = known()
+        lines = zip(commands.users_in(text), filter(None, text.split("\n")), strict=True)
+        kept = {name: line.rpartition(":")[2] for name, line in lines if name in but}
+        _write(commands.with_users(earlier, kept), number + 1)
 
 
 def known() -> tuple[int, str]:

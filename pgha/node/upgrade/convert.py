@@ -19,7 +19,7 @@ from pgha.commands.lsn import SEGMENT_BYTES, segment_name
 from pgha.node import paths, upgrade_mark
 from pgha.node.backup import lineage
 from pgha.node.errors import Failed, Refused
-from pgha.node.postgres.disk import data
+from pgha.node.postgres.disk import data, transaction_ids
 from pgha.node.report import Phase, Upgrade, from_json, to_json
 from pgha.node.state import Node, write_durably
 from pgha.node.upgrade import dump, facts, links, programs, server
@@ -156,6 +156,8 @@ def _by_dump(mark: Upgrade, old: Programs, new: Programs, user: str) -> None:
     with server.running(old, paths.DATA, user, {}, "-b") as source:
         slots = dump.slots_of(source)
         dump.write(source, _DUMP)
+        (next_xid,) = source.sql("SELECT pg_snapshot_xmax(pg_current_snapshot());")
+    transaction_ids.advance(new.bindir, NEXT, int(next_xid))
     # A subscriber skips what has a lower LSN than it has seen.
     behind = old.control(paths.DATA).checkpoint_lsn + 2 * SEGMENT_BYTES
     new.run("pg_resetwal", f"--next-wal-file={segment_name(1, behind, SEGMENT_BYTES)}", str(NEXT))

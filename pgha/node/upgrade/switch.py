@@ -16,7 +16,7 @@ from pathlib import Path
 from pgha.node import paths, upgrade_mark
 from pgha.node.backup import lineage, restoring
 from pgha.node.errors import Failed, Refused
-from pgha.node.pgpool import pgpool
+from pgha.node.pgpool import passwords, pgpool
 from pgha.node.pooler import pooler
 from pgha.node.postgres.disk import aside, data, tablespaces
 from pgha.node.postgres.roles import witness
@@ -45,6 +45,7 @@ def stop(node: Node, mark: Upgrade, lsn: int | None) -> str:
     """Take the mark, and stop all services. lsn: a standby first replays up to there."""
     if read_assignment().term != mark.term:
         raise Refused("old-term", f"This node is not of term {mark.term} any more.")
+    write_durably(paths.UPGRADE_PASSWORDS, passwords.known()[1].encode())
     upgrade_mark.write(replace(mark, image=node.image))
     if lsn is not None and node.kind != "witness":
         replay.up_to(node, lsn)
@@ -150,6 +151,10 @@ def _turned(node: Node, asked: Upgrade) -> Upgrade:
         return mark
     if mark.opened and not asked.opened and node.node == mark.primary:
         raise Refused("opened", f"PostgreSQL {mark.new} has let clients in meanwhile.")
+    if mark is own and asked.opened and paths.UPGRADE_PASSWORDS.exists():
+        # The old data has the old passwords. The cluster's own roles follow the env file.
+        own_roles = node.postgres_user, node.replication_user
+        passwords.put_back(paths.UPGRADE_PASSWORDS.read_text(), but=own_roles)
     mark = upgrade_mark.with_outcome(mark, node.node)
     turned = replace(mark, phase=Phase.BACK, opened=asked.opened, left=asked.left)
     return upgrade_mark.write(replace(turned, back_stamp=stamp()))

@@ -55,7 +55,8 @@ class Verb:
 
 
 def _initdb(args: Args) -> str:
-    return rebuild.initdb(state.read_node(), args.text("superuser"), args.text("replication"))
+    passwords = args.text("superuser"), args.text("replication")
+    return rebuild.initdb(state.read_node(), *passwords, int(args.text("past_xid", "0")))
 
 
 def _serve(args: Args) -> str:
@@ -362,7 +363,7 @@ def _ports(args: Args) -> str:
 
 VERBS: Mapping[str, Verb] = {
     "probe": Verb(lambda args: "", locks=False),
-    "initdb": Verb(_initdb, "superuser replication"),
+    "initdb": Verb(_initdb, "superuser replication past_xid"),
     "serve": Verb(_serve, "term voters", light=True),
     "revive": Verb(_revive, "term", light=True),
     "follow": Verb(_follow, "upstream term timeout_s replays anew", light=True),

@@ -31,6 +31,7 @@ class Elsewhere:
     unused: tuple[str, ...] = ()
     lacking: tuple[str, ...] = ()
     remarks: tuple[str, ...] = ()
+    next_xid: int = 0
 
 
 def understood(document: Mapping[str, Any], version: int, *, follows: bool = False) -> Elsewhere:
@@ -67,6 +68,7 @@ def understood(document: Mapping[str, Any], version: int, *, follows: bool = Fal
         tuple(each["name"] for each in found if each["name"] in _BUILT_IN and not each["used"]),
         tuple(left_out.by_following(document) if follows else left_out.by_a_dump(document)),
         tuple(left_out.remarks(document)),
+        document.get("next_xid", 0),
     )
 
 

@@ -59,6 +59,7 @@ def init(
     *,
     force: bool = False,
     source: Origin | None = None,
+    past_xid: int = 0,
 ) -> Plan:
     """Plan a new cluster on these hosts. source: the backup that its data come from; None: it
     begins empty.
@@ -92,7 +93,7 @@ def init(
         stages(
             *nodes.stages,
             replay,
-            (made or _initdb(primary, birth), *pgpools_know(provision)),
+            (made or _initdb(primary, birth, past_xid), *pgpools_know(provision)),
             *into_service(state, provision, source.term if source else FIRST_TERM),
         ),
         notes=(*(source.notes if source else ()), *nodes.notes),
@@ -322,13 +323,14 @@ def _prepare(
     )
 
 
-def _initdb(primary: Node, birth: Birth) -> Step:
+def _initdb(primary: Node, birth: Birth, past_xid: int) -> Step:
     return Step(
         f"Make a new database cluster on {primary.name}",
         primary.name,
         container_runs(primary.name),
         verb(
             "initdb",
+            past_xid=past_xid or None,
             timeout_s=INITDB_S,
             secrets={"superuser": birth.superuser, "replication": birth.replication},
         ),

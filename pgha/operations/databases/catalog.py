@@ -18,7 +18,7 @@ SYSTEM = ("postgres", *TEMPLATES)
 # An owner has this comment, and a hash of its verifier, until somebody was told its password. The
 # hash makes the comment void once anybody sets another password.
 UNTOLD = "pgha: nobody was told this password yet "
-IS_GROUP = "rolname ~ '^pgha_(reads|writes)_' AND NOT rolcanlogin"
+IS_GROUP = "rolname ~ '^pgha_(reads|writes|owns)_' AND NOT rolcanlogin"
 
 
 class Right(StrEnum):

@@ -49,8 +49,8 @@ def check(settings: Settings, name: str, owner: str) -> None:
     check_name(name)
     if name == OWN:
         raise Usage(f"PgBouncer reserves the name {OWN}.")
-    if owner.startswith(tuple(right.prefix for right in Right)):
-        raise Usage(f"pgha reserves names like {owner} for the groups of --reads and --writes.")
+    if owner.startswith(tuple(right.prefix for right in Right)) or owner.startswith("pgha_owns_"):
+        raise Usage(f"pgha reserves names like {owner} for its own roles.")
     users.check(settings, owner, None)
 
 

@@ -1,25 +1,29 @@
 """`db.load`: a dump goes into a new database, which takes the name once it is whole. Pure.
 
-No transaction could make a load all or nothing: a script may commit, psql commits when its input
-is cut off, and a transaction has room for only so many tables.
+No transaction could make a load all or nothing: a script may commit, and a transaction can lock
+only so many tables.
 """
 
 from __future__ import annotations
 
 import hashlib
+import json
 import shlex
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 
 from pgha.commands import session
 from pgha.commands.base import Command
 from pgha.commands.postgres import quote_identifier, quote_literal
 from pgha.errors import Refused
-from pgha.node.postgres.server.users import SILENT
+from pgha.node import paths
 from pgha.node.report import Role
 from pgha.operations.databases.catalog import DatabaseEntry
 from pgha.operations.databases.psql import PSQL, Psql, block
 from pgha.operations.databases.rights import grants
 from pgha.operations.plan import Plan, Step, stages
+from pgha.programs.load.job import Job
+from pgha.programs.load.roles import CUSTODIAN_PREFIX
+from pgha.programs.sending import program
 from pgha.status.state import ClusterState
 
 # PostgreSQL 17, "System Catalog Initial Data": what initdb makes has an OID below 16384.
@@ -34,45 +38,14 @@ _SWITCH = f"""{shlex.join(PSQL)} --single-transaction --file=- <&0 &
 while kill -0 $! 2>/dev/null; do {shlex.join(PSQL)} --command="$1" >/dev/null; sleep 0.1; done
 wait $!"""
 
-# SET ROLE in a superuser's session is no boundary: the dump's code could reset it. So the load logs
-# in as a temporary member of the owner, named like the database. That needs neither the owner's
-# password nor an owner who can log in. Signed statements come from `load_filter`. An encoding that
-# only clients can have (above KOI8U, src/include/mb/pg_wchar.h) could swallow their backslashes.
-# The signature is HMAC-SHA-256 (RFC 2104). pgcrypto is not used: the dump may install it elsewhere.
-_CREATE_LOADER = rf"""{SILENT}SET password_encryption = 'scram-sha-256';
-\getenv password PGPASSWORD
-\getenv key LOAD_KEY
-CREATE ROLE :DBNAME LOGIN BYPASSRLS PASSWORD :'password' IN ROLE :owner;
-ALTER ROLE :DBNAME SET event_triggers = off;
-REVOKE ALL ON DATABASE :DBNAME FROM PUBLIC;
-GRANT CONNECT ON DATABASE :DBNAME TO :DBNAME;
-ALTER DATABASE :DBNAME CONNECTION LIMIT -1;
-CREATE SCHEMA pgha_load;
-GRANT USAGE ON SCHEMA pgha_load TO PUBLIC;
-CREATE TABLE pgha_load.secret AS SELECT
-  substr(varbit_send(key # ('x' || repeat('36', 64))::bit(512)), 5) AS inner_key,
-  substr(varbit_send(key # ('x' || repeat('5c', 64))::bit(512)), 5) AS outer_key
-  FROM CAST('x' || encode(:'key', 'hex') AS bit(512)) key;
-CREATE FUNCTION pgha_load.verified(hex text, signature text) RETURNS text RETURN (
-  SELECT convert_from(bytes, pg_client_encoding()) FROM pgha_load.secret, decode(hex, 'hex') bytes
-  WHERE sha256(sha256(outer_key || sha256(inner_key || bytes))) = sha256(decode(signature, 'hex'))
-  AND session_user = current_database() AND (hex ~ '^([0-7].)*$'
-    OR pg_char_to_encoding(pg_client_encoding()) <= pg_char_to_encoding('KOI8U')));
-CREATE FUNCTION pgha_load.as_superuser(text, text) RETURNS void LANGUAGE plpgsql SECURITY DEFINER
-SET standard_conforming_strings = on AS 'BEGIN EXECUTE pgha_load.verified($1, $2); END';"""
-_DROP_LOADER = """ALTER DATABASE :DBNAME CONNECTION LIMIT 0;
-SELECT pg_terminate_backend(pid) FROM pg_stat_activity
-WHERE datname = current_database() AND pid <> pg_backend_pid();
-DROP SCHEMA pgha_load CASCADE;
-REASSIGN OWNED BY :DBNAME TO :owner; DROP OWNED BY :DBNAME; DROP ROLE :DBNAME;"""
-
 
 @dataclass(frozen=True)
 class Format:
-    """How a dump is packed. custom: pg_dump's custom format, else SQL."""
+    """How a dump is packed. kind: `sql`, `custom` or `tar`. utf16: iconv's name, if it is that."""
 
-    custom: bool
-    gzipped: bool
+    kind: str
+    gzipped: bool = False
+    utf16: str = ""
 
 
 def staging_name(name: str) -> str:
@@ -83,9 +56,15 @@ def staging_name(name: str) -> str:
 def drop_staging(name: str, psql: Psql) -> Command:
     """Return the command that drops it and its role, and ends a load that is still running."""
     staging = staging_name(name)
-    return psql.run(
-        f"DROP DATABASE IF EXISTS {staging} WITH (FORCE)", f"DROP ROLE IF EXISTS {staging}"
-    )
+    drop_role = f"""BEGIN IF to_regrole('{staging}') IS NOT NULL THEN
+DROP OWNED BY {staging}; DROP ROLE {staging}; END IF; END"""
+    drops = f"DROP DATABASE IF EXISTS {staging} WITH (FORCE)", block(drop_role)
+    words = (*PSQL, *(f"--command={each}" for each in drops))
+    return psql.program("postgres", "sh", "-c", '"$@" && rm -rf "$0"', _scratch(name), *words)
+
+
+def _scratch(name: str) -> str:
+    return str(paths.VOLUME / staging_name(name))
 
 
 def prepare(found: DatabaseEntry, psql: Psql, *, has_objects: bool) -> Plan:
@@ -112,50 +91,47 @@ def prepare(found: DatabaseEntry, psql: Psql, *, has_objects: bool) -> Plan:
     )
 
 
-def preamble(filter_source: str) -> bytes:
+def preamble(
+    found: DatabaseEntry, psql: Psql, format: Format, tail: str, *, accepts_no_footer: bool
+) -> bytes:
     """Return what the command of `feed` reads before the dump."""
-    return f"{_CREATE_LOADER}\0{_DROP_LOADER}\0{filter_source}\0".encode()
+    job = Job(
+        target=found.name,
+        staging=staging_name(found.name),
+        owner=found.owner,
+        custodian=_custodian(found.owner),
+        locale=found.locale,
+        groups={group: grants(right, group, found.owner) for right, group in found.groups.items()},
+        host=psql.node.address,
+        options=session.options(superuser=False, dumps=True, search_path=None),
+        scratch=_scratch(found.name),
+        accepts_no_footer=accepts_no_footer,
+        tail=tail,
+        **asdict(format),
+    )
+    text = json.dumps(asdict(job)).encode()
+    return len(text).to_bytes(4) + text
 
 
-def feed(found: DatabaseEntry, psql: Psql, format: Format) -> Step:
+def _custodian(owner: str) -> str:
+    """One for each owner, whose member it is."""
+    fits = len((CUSTODIAN_PREFIX + owner).encode()) <= 63
+    return CUSTODIAN_PREFIX + (owner if fits else hashlib.sha256(owner.encode()).hexdigest()[:24])
+
+
+def feed(found: DatabaseEntry, psql: Psql) -> Step:
     """Return the step whose command reads the `preamble` and the dump."""
-    # pg_restore may stop before the end, where gzip has its checksum.
-    restore = "{ pg_restore --no-owner --file=- && cat >/dev/null; }"
-    # At the socket, the login rules of earlier versions admit only the superuser.
-    login = (f"--host={psql.node.address}", f"--username={staging_name(found.name)}")
-    options = f"PGOPTIONS={session.options(superuser=False, dumps=True)}"
-    pipeline = (
-        *(("gzip -dc",) if format.gzipped else ()),
-        *((restore,) if format.custom else ()),
-        'python3 -Ic "$filter" "$1"',
-        shlex.join(("env", options, *PSQL, *login, "--file=-")),
-    )
-    privileged = f'{shlex.join(PSQL)} --set=owner="$1" --single-transaction --file=-'
-    # Nobody reads errors while the dump is sent: many notices would stop it.
-    script = (
-        "set -eo pipefail; read -rd '' create; read -rd '' drop; read -rd '' filter; "
-        "random() { head -c 33 /dev/urandom | base64; }; "
-        "PGPASSWORD=$(random); LOAD_KEY=$(random); export PGPASSWORD LOAD_KEY; "
-        f'{{ {privileged} <<<"$create" && {" | ".join(pipeline)} && {privileged} <<<"$drop"; }}'
-        " 2>&1 >/dev/null | cut -c-400 | tail -n 8 >&2"
-    )
-    # In ASCII, since the dump chooses the session's encoding.
-    owner = "".join(c if c.isascii() and c.isalnum() else f"\\+{ord(c):06x}" for c in found.owner)
-    words = ("bash", "-c", script, "load", f'U&"{owner}"')
-    command = psql.program(staging_name(found.name), *words, stdin=b"", called="pgha db.load")
+    staging, called = staging_name(found.name), "pgha db.load"
+    command = psql.program(staging, *program("load"), stdin=b"", called=called, dumps=True)
     return psql.step(f"Load the dump as {found.owner}", command)
 
 
 def switch(found: DatabaseEntry, aside: str, psql: Psql, state: ClusterState) -> Plan:
     """Plan that the loaded database takes the place of `found`, which is called `aside` then."""
-    name, staging = found.name, staging_name(found.name)
-    rights = "".join(grants(right, group, found.owner) for right, group in found.groups.items())
+    name = found.name
     end = f"SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datid = {found.oid}"
     words = ("PGCLIENTENCODING=UTF8", "bash", "-c", _SWITCH, "switch", end)
     steps = stages(
-        psql.step("Let readers and writers in", psql.script(rights, database=staging))
-        if rights
-        else None,
         psql.step(
             f"End the sessions in {name}, and put the new database in its place",
             psql.program("postgres", *words, stdin=_renames(found, aside)),
@@ -167,7 +143,7 @@ def switch(found: DatabaseEntry, aside: str, psql: Psql, state: ClusterState) ->
         ),
     )
     # People see it only if a step fails.
-    note = f"If inv db.list shows {aside}, the dump is loaded, and that has what {name} had."
+    note = f"If inv db.list shows {aside}, the load succeeded, and {aside} has the old data."
     return Plan(f"Make it the database {name}", steps, notes=(note,))
 
 

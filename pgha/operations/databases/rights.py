@@ -19,24 +19,30 @@ from pgha.operations.databases.psql import Psql, block
 from pgha.operations.plan import Plan, Step, stages
 from pgha.status.state import ClusterState
 
-# On tables, and on sequences. TRUNCATE and setval stay the owner's.
+# On tables, sequences and large objects. TRUNCATE and setval stay the owner's.
 _PRIVILEGES = {
-    Right.READS: ("SELECT", "SELECT"),
-    Right.WRITES: ("SELECT, INSERT, UPDATE, DELETE", "SELECT, USAGE"),
+    Right.READS: ("SELECT", "SELECT", "SELECT"),
+    Right.WRITES: ("SELECT, INSERT, UPDATE, DELETE", "SELECT, USAGE", "SELECT, UPDATE"),
 }
 
 
 def grants(right: Right, group: str, owner: str) -> str:
     """Return the SQL that gives a group its right to all that is in the session's database, and to
     all that the owner makes there later."""
-    (tables, sequences), to = _PRIVILEGES[right], quote_identifier(group)
+    (tables, sequences, large), to = _PRIVILEGES[right], quote_identifier(group)
     later = f"ALTER DEFAULT PRIVILEGES FOR ROLE {quote_identifier(owner)} GRANT"
     now = f"""DECLARE name text; BEGIN
 FOR name IN SELECT nspname FROM pg_namespace WHERE nspname !~ '^(pg_|information_schema$)' LOOP
   EXECUTE format('GRANT USAGE ON SCHEMA %1$I TO %2$I;'
     'GRANT {tables} ON ALL TABLES IN SCHEMA %1$I TO %2$I;'
     'GRANT {sequences} ON ALL SEQUENCES IN SCHEMA %1$I TO %2$I', name, {quote_literal(group)});
-END LOOP; END"""
+END LOOP;
+FOR name IN SELECT oid FROM pg_largeobject_metadata LOOP
+  EXECUTE format('GRANT {large} ON LARGE OBJECT %s TO %I', name, {quote_literal(group)});
+END LOOP;
+IF current_setting('server_version_num')::int >= 180000 THEN
+  EXECUTE {quote_literal(f"{later} {large} ON LARGE OBJECTS TO {to}")};
+END IF; END"""
     return (
         f"{later} USAGE ON SCHEMAS TO {to};\n"
         f"{later} {tables} ON TABLES TO {to};\n{later} {sequences} ON SEQUENCES TO {to};\n"
@@ -72,14 +78,16 @@ def user_with_rights(
         found = catalog.database(database)
         group = found.groups.get(right) or unused_name(right.prefix + database, "", taken)
         taken[group], quoted = None, quote_identifier(group)
+        groups.append(quoted)
+        if right in found.groups:
+            continue  # Granting again would undo what the owner has revoked since.
         text = (
-            ("" if right in found.groups else f"CREATE ROLE {quoted};\n")
-            + f"GRANT CONNECT ON DATABASE {quote_identifier(database)} TO {quoted};\n"
+            f"CREATE ROLE {quoted};\n"
+            f"GRANT CONNECT ON DATABASE {quote_identifier(database)} TO {quoted};\n"
             + grants(right, group, found.owner)
         )
         title = f"Give the group {group} its rights in {database}"
         steps.append(psql.step(title, psql.script(text, database=database)))
-        groups.append(quoted)
     words = ", ".join(f"{right} {database}" for database, right in rights.items())
     join = psql.run(f"GRANT {', '.join(groups)} TO {quote_identifier(name)}")
     plan = users.user_create(psql.settings, name, password)(state)

@@ -122,8 +122,8 @@ def _loss(course: Course) -> str:
     at = course.mark.stamp
     return (
         f"Going back loses everything that was written to PostgreSQL {course.mark.new}, since the "
-        f"upgrade of {at[:4]}-{at[4:6]}-{at[6:8]} {at[9:11]}:{at[11:13]} UTC. Those data are moved "
-        "aside."
+        f"upgrade of {at[:4]}-{at[4:6]}-{at[6:8]} {at[9:11]}:{at[11:13]} UTC. That data is moved "
+        "aside. Roles get back their earlier passwords, and unlogged tables will be empty."
     )
 
 

@@ -211,7 +211,11 @@ def dump(
     group=Group.DATABASES,
     trailing="file",
     examples={"db.load shop shop.dump -e staging": "Replace the contents of shop by a dump."},
-    help={"name": NAME, "file FILE": "The dump. Default: standard input."},
+    help={
+        "name": NAME,
+        "file FILE": "The dump's file or directory. Default: standard input.",
+        "accept_no_footer": "Load a complete file that lacks pg_dump's closing comment.",
+    },
 )
 def load(
     c: Context,
@@ -221,17 +225,22 @@ def load(
     dry_run: bool = False,
     yes: bool = False,
     json: bool = False,
+    accept_no_footer: bool = False,
 ) -> Work:
-    """Load a dump into a database, whole or not at all.
+    """Load a dump into a database, all or nothing.
 
-    It takes pg_dump's custom format or SQL, gzipped or not, from any server. The database's owner
-    gets all objects. If the database has tables, the command asks, and keeps them in a database of
-    another name.
+    It reads every format of pg_dump, gzipped or not, from any server, and lists whatever it leaves
+    out or changes. If the database has tables, the command asks first, and keeps them in a database
+    with another name.
     """
     name = named(name)
     return changes(
         lambda cluster, how: cluster.db_load(
-            name, _file_or(file, sys.stdin), dry_run=how.dry_run, confirm=how.confirm
+            name,
+            _file_or(file, sys.stdin),
+            accept_no_footer=accept_no_footer,
+            dry_run=how.dry_run,
+            confirm=how.confirm,
         )
     )
 

@@ -27,6 +27,7 @@ OWN_SETTINGS = re.compile(
 # Modules that name a client and not the definition, and why that is safe.
 EXEMPT = {
     "cluster/procedures/databases/dump.py": "through Psql.program",
+    "cluster/procedures/databases/dump_file.py": "only names a command",
     "cluster/procedures/psql.py": "the user's own SQL",
     "commands/pgbouncer.py": "PgBouncer's console",
     "commands/postgres.py": "builds command lines, whose callers are checked",
@@ -43,6 +44,8 @@ EXEMPT = {
     "node/upgrade/facts.py": "through Programs.run",
     "node/upgrade/links.py": "with programs.SESSION",
     "node/upgrade/server.py": "through Programs.run_words",
+    "programs/load/roles.py": "only names a command",
+    "programs/load/sources.py": "inherits the environment from Psql.program",
     "status/database.py": "only names a command",
     "status/health.py": "only names a command",
     "tasks/commands/connect.py": "only names a command",
@@ -50,10 +53,10 @@ EXEMPT = {
 # Modules that name such a setting for another purpose than a privileged session.
 OTHER_SETTINGS = {
     "commands/dump.py": "parses settings",
-    "commands/load_filter.py": "the unprivileged session of db.load",
     "node/postgres/migrate/programs.py": "pg_dump of a server that may refuse options",
     "node/postgres/server/needs.py": "exempts the replication role from event triggers",
-    "operations/databases/load.py": "exempts the role that loads from event triggers",
+    "operations/databases/load.py": "the unprivileged session of db.load",
+    **{f"programs/load/{name}.py": "the same" for name in ("loader", "sessions")},
 }
 
 

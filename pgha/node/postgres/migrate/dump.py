@@ -20,13 +20,14 @@ from pgha.node.lock import locked
 from pgha.node.postgres import sql
 from pgha.node.postgres.migrate import copy_record
 from pgha.node.postgres.migrate.copy_record import CopiedDatabase
-from pgha.node.postgres.migrate.other_server import USED
+from pgha.node.postgres.migrate.other_server import NEXT_XID, USED, ask_json
 from pgha.node.postgres.migrate.programs import MARK, Here, OtherDatabase, fingerprint, other_roles
 from pgha.node.postgres.server import needs
 from pgha.node.state import Node
 
 # A database has this name until it is made and marked.
 _INCOMING = "pgha_incoming_copy"
+MOST_XIDS = 5_000_000
 _LOCK = paths.RUN / "take.lock"
 _SORTING = "encoding, datlocprovider, datcollate, datctype, datlocale, daticurules"
 
@@ -84,6 +85,7 @@ class Taking:
             errors = self._here.attempt(dump.database_properties(schema), name)
             self._keep_followers_in(name)
             errors += other.pour(self._here, schema)
+            self._catch_up()
             errors += self._here.attempt(["ANALYZE;"], name)
             self._keep_followers_in(name)
             ours = fingerprint(self._here.schema(name))
@@ -91,6 +93,14 @@ class Taking:
             copy_record.write(replace(record, databases={**record.databases, name: copied}))
             self._here.sql(f"ALTER DATABASE {quote_identifier(name)} RESET {MARK};\n", name)
             return f"copied {name}" + (f", with {len(errors)} errors" if errors else "")
+
+    def _catch_up(self) -> None:
+        """Use up transaction IDs until they exceed the other server's. A running server has no
+        other way, so the command warns of a gap that is too wide."""
+        theirs = ask_json(self._source, f"SELECT {NEXT_XID};\n")
+        loop = f"WHILE txid_current() <= {theirs} LOOP ROLLBACK; END LOOP"
+        text = f"DO $$ BEGIN IF {theirs} - {NEXT_XID} <= {MOST_XIDS} THEN {loop}; END IF; END $$;\n"
+        self._here.sql(text, self._here.any_database())
 
     def _state_of(self, name: str) -> tuple[bool, bool | None]:
         """Whether a database is marked, and has anything in it; None: it is not here."""

@@ -20,10 +20,12 @@ from pgha.node.postgres.disk.data import bindir
 
 ASK_S = 60.0
 APPLICATION = "pgha copy"
+NEXT_XID = "txid_snapshot_xmax(txid_current_snapshot())"
 _IS_PGHA = f"""EXISTS (SELECT FROM pg_settings
    WHERE name = 'config_file' AND setting = '{paths.POSTGRESQL_CONF}')"""
 # A catalog's row as JSON has the columns that this version has; the others are NULL then.
 _SERVER = f"""SELECT json_build_object(
+ 'next_xid', {NEXT_XID},
  'version', current_setting('server_version_num')::int / 10000,
  'superuser', (SELECT rolsuper FROM pg_roles WHERE rolname = current_user),
  'standby', pg_is_in_recovery(),

@@ -12,7 +12,7 @@ from pgha.commands import postgres as commands
 from pgha.node import paths, process
 from pgha.node.errors import Failed, Refused
 from pgha.node.postgres import sql
-from pgha.node.postgres.disk import aside, data, room, tablespaces, wal
+from pgha.node.postgres.disk import aside, data, room, tablespaces, transaction_ids, wal
 from pgha.node.postgres.roles import lead
 from pgha.node.postgres.server import needs
 from pgha.node.postgres.server import server as postgres
@@ -32,9 +32,11 @@ _FRESH = "a fresh cluster"
 # --- a new cluster -------------------------------------------------------------------------------
 
 
-def initdb(node: Node, superuser_password: str, replication_password: str) -> str:
+def initdb(
+    node: Node, superuser_password: str, replication_password: str, past_xid: int = 0
+) -> str:
     """An empty data directory becomes a fresh cluster with its two roles, stopped. Passwords may be
-    verifiers already.
+    verifiers already. past_xid: its transaction IDs begin beyond this one.
 
     The roles are made in single-user mode: no follower exists yet that could confirm a commit, and
     no password is in any log. It is built beside and renamed: half a cluster is never in place.
@@ -56,6 +58,8 @@ def initdb(node: Node, superuser_password: str, replication_password: str) -> st
     done = process.run(words, timeout_s=INITDB_S, dies_with_us=True)
     if done.status != 0:
         raise Failed("initdb", f"initdb failed: {done.reason}")
+    if past_xid:
+        transaction_ids.advance(data.bindir(), paths.INCOMING_DATA, past_xid)
     postgres.write_role_conf(node, None, ())
     words = commands.single_user(
         data.bindir(), str(paths.INCOMING_DATA), str(paths.POSTGRESQL_CONF)

@@ -1,0 +1,107 @@
+"""Opens a dump on the operator's machine: a file, a directory or a pipe."""
+
+from __future__ import annotations
+
+import codecs
+import itertools
+import os
+import tarfile
+import zlib
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import BinaryIO
+
+from pgha.errors import Failed, Usage
+from pgha.operations.databases.load import Format
+
+_PIECE_BYTES = 256 * 1024
+# Policies come last in a dump.
+_TAIL_BYTES = 1024 * 1024
+_FORMATS = "db.load reads pg_dump's plain, custom, tar and directory formats, gzipped or not."
+
+
+@dataclass(frozen=True)
+class Dump:
+    """tail: the end of an uncompressed SQL file."""
+
+    pieces: Iterator[bytes]
+    format: Format
+    size_bytes: int | None = None
+    tail: str = ""
+
+
+@contextmanager
+def opened_dump(file: Path | str | BinaryIO) -> Iterator[Dump]:
+    """Raises Usage. Its pieces raise Failed."""
+    if isinstance(file, Path | str) and os.path.isdir(file):
+        if not os.path.isfile(Path(file, "toc.dat")):
+            raise Usage(f"{file} has no toc.dat, so it is not a dump. {_FORMATS}")
+        yield Dump(_checked(_as_tar(Path(file))), Format("tar"))
+        return
+    try:
+        opened = open(file, "rb") if isinstance(file, Path | str) else nullcontext(file)  # noqa: SIM115
+    except OSError as error:
+        raise Usage(f"{file} cannot be read: {error.strerror}.") from None
+    with opened as source:
+        if source.isatty():
+            raise Usage("A dump is not read from a terminal: name a file, or use a pipe.")
+        pieces, size, tail = _checked(_pieces(source)), None, b""
+        head = next(pieces, b"")
+        if isinstance(file, Path | str) and os.path.isfile(file):
+            size = os.fstat(source.fileno()).st_size
+            if format_of(head) == Format("sql"):
+                tail = os.pread(source.fileno(), _TAIL_BYTES, max(0, size - _TAIL_BYTES))
+        yield Dump(itertools.chain((head,), pieces), format_of(head), size, tail.decode("latin-1"))
+
+
+def format_of(head: bytes) -> Format:
+    """Recognize a dump by its first bytes. Raises Usage."""
+    gzipped = head.startswith(b"\x1f\x8b")
+    try:
+        start = zlib.decompressobj(wbits=31).decompress(head, 4096) if gzipped else head[:4096]
+    except zlib.error:
+        raise Usage("The dump's gzip data is corrupt. Nothing was changed.") from None
+    if not start:
+        raise Usage("The dump is empty. Nothing was changed.")
+    if start.startswith(b"PGDMP"):
+        return Format("custom", gzipped)
+    if start[257:263] in (b"ustar\0", b"ustar ") and b"\0" in start[:257]:
+        return Format("tar", gzipped)
+    for mark, zeros, name in (
+        (codecs.BOM_UTF16_LE, 1, "UTF-16LE"),
+        (codecs.BOM_UTF16_BE, 0, "UTF-16BE"),
+    ):
+        if start.startswith(mark) or (
+            start[zeros:8:2] == bytes(4) and all(start[1 - zeros : 8 : 2])
+        ):
+            if "PGDMP" in start[:12].decode(name, "replace"):
+                raise Usage("A shell's redirection has corrupted this archive. Use pg_dump --file.")
+            return Format("sql", gzipped, name)
+    if b"\0" in start:
+        raise Usage(f"This file is not a dump. {_FORMATS}")
+    return Format("sql", gzipped)
+
+
+def _pieces(file: BinaryIO) -> Iterator[bytes]:
+    return iter(partial(file.read, _PIECE_BYTES), b"")
+
+
+def _as_tar(directory: Path) -> Iterator[bytes]:
+    for entry in (each for each in os.scandir(directory) if each.is_file()):
+        member = tarfile.TarInfo(entry.name)
+        member.size = entry.stat().st_size
+        yield member.tobuf()
+        with open(entry, "rb") as file:
+            yield from _pieces(file)
+        yield bytes(-member.size % tarfile.BLOCKSIZE)
+    yield bytes(2 * tarfile.BLOCKSIZE)
+
+
+def _checked(pieces: Iterator[bytes]) -> Iterator[bytes]:
+    try:
+        yield from filter(None, pieces)
+    except OSError as error:
+        raise Failed(f"The dump cannot be read: {error.strerror}. Nothing was loaded.") from None

@@ -1,0 +1,56 @@
+"""Lets a new, empty server continue another one's transaction IDs, as pg_upgrade does.
+
+Applications store these IDs to order events, so they must never fall.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from pgha.node import process
+from pgha.node.errors import Failed
+
+# The IDs in one file of pg_xact. PostgreSQL creates that file when it assigns the first of them.
+PER_FILE, PER_EPOCH = 2**20, 2**32
+RUN_S = 300.0
+_DATABASES = ("template0", "template1", "postgres")
+
+
+def rounded_up(xid: int) -> int:
+    """Return the next ID that begins a file, but not an epoch: 5 gives 1,048,576."""
+    found = (xid // PER_FILE + 1) * PER_FILE
+    return found if found % PER_EPOCH else found + PER_FILE
+
+
+def advance(bindir: str, data: Path, past: int) -> None:
+    """Move the counter of a stopped server from initdb beyond `past`. Raises Failed."""
+    epoch, xid = divmod(rounded_up(past), PER_EPOCH)
+    # Frozen rows stay visible wherever the counter goes.
+    _in_each_database(bindir, data, "VACUUM FREEZE")
+    ids = (f"--epoch={epoch}", f"--next-transaction-id={xid}", f"--oldest-transaction-id={xid}")
+    _run((f"{bindir}/pg_resetwal", *ids, str(data)))
+    for file in (data / "pg_xact").iterdir():
+        file.unlink()
+    tables = f"UPDATE pg_class SET relfrozenxid = '{xid}' WHERE relfrozenxid <> '0'"
+    _in_each_database(bindir, data, f"{tables}; UPDATE pg_database SET datfrozenxid = '{xid}'")
+
+
+def _in_each_database(bindir: str, data: Path, statement: str) -> None:
+    # With the lowest limits: a standby stops at WAL with higher ones than its own.
+    limits = ("max_connections=5", "max_worker_processes=0", "max_wal_senders=0")
+    settings = (
+        *limits,
+        "max_locks_per_transaction=10",
+        "config_file=/dev/null",
+        "exit_on_error=on",
+    )
+    options = (word for each in settings for word in ("-c", each))
+    words = (f"{bindir}/postgres", "--single", "-D", str(data), *options)
+    for database in _DATABASES:
+        _run((*words, database), f"{statement}\n")
+
+
+def _run(words: tuple[str, ...], stdin: str = "") -> None:
+    done = process.run(words, timeout_s=RUN_S, stdin=stdin, dies_with_us=True)
+    if done.status:
+        raise Failed("initdb", f"Could not set the next transaction ID: {done.reason}")

@@ -1,0 +1,1 @@
+"""`db.load` on the primary: runs a dump in the staging database."""

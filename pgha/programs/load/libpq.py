@@ -1,0 +1,133 @@
+"""The few calls of libpq that a load needs. Every image has that library, and none has a driver."""
+
+from __future__ import annotations
+
+import ctypes
+from collections.abc import Iterable
+from functools import cache
+from typing import Any
+
+_POINTER, _TEXT, _INT = ctypes.c_void_p, ctypes.c_char_p, ctypes.c_int
+_RECEIVER = ctypes.CFUNCTYPE(None, _POINTER, _POINTER)
+# Each function's result and arguments (libpq-fe.h).
+_FUNCTIONS: dict[str, tuple[Any, ...]] = {
+    "PQconnectdb": (_POINTER, _TEXT),
+    "PQstatus": (_INT, _POINTER),
+    "PQfinish": (None, _POINTER),
+    "PQerrorMessage": (_TEXT, _POINTER),
+    "PQtransactionStatus": (_INT, _POINTER),
+    "PQsetNoticeReceiver": (_POINTER, _POINTER, _RECEIVER, _POINTER),
+    "PQexec": (_POINTER, _POINTER, _TEXT),
+    "PQexecParams": (_POINTER, _POINTER, _TEXT, _INT, *[_POINTER] * 4, _INT),
+    "PQgetResult": (_POINTER, _POINTER),
+    "PQputCopyData": (_INT, _POINTER, _TEXT, _INT),
+    "PQputCopyEnd": (_INT, _POINTER, _TEXT),
+    "PQresultStatus": (_INT, _POINTER),
+    "PQresultErrorField": (_TEXT, _POINTER, _INT),
+    "PQntuples": (_INT, _POINTER),
+    "PQnfields": (_INT, _POINTER),
+    "PQgetvalue": (_TEXT, _POINTER, _INT, _INT),
+    "PQclear": (None, _POINTER),
+}
+_BAD_RESPONSE = 5
+Rows = list[tuple[str, ...]]
+
+
+@cache
+def _library() -> Any:
+    library = ctypes.CDLL("libpq.so.5")
+    for name, (result, *arguments) in _FUNCTIONS.items():
+        function = getattr(library, name)
+        function.restype, function.argtypes = result, arguments
+    return library
+
+
+def encoded(text: str) -> bytes:
+    return text.encode(errors="surrogateescape")
+
+
+def decoded(data: bytes | None) -> str:
+    return (data or b"").decode(errors="surrogateescape")
+
+
+class SqlError(Exception):
+    """context: not empty if the error arose inside a function, or in a row of COPY."""
+
+    def __init__(
+        self, message: str, state: str = "", detail: str = "", hint: str = "", context: str = ""
+    ) -> None:
+        self.message, self.state, self.context = message, state, context
+        parts = {"ERROR": message, "DETAIL": detail, "HINT": hint, "CONTEXT": context}
+        lines = (f"{name}:  {' '.join(text.split())[:400]}" for name, text in parts.items() if text)
+        super().__init__("\n".join(lines))
+
+
+class Session:
+    """A connection; the environment has the defaults. Methods raise SqlError.
+
+    notices: the SQLSTATEs of the last statement's warnings.
+    """
+
+    def __init__(self, **parameters: str) -> None:
+        escapes = str.maketrans({"\\": "\\\\", "'": "\\'"})
+        text = " ".join(
+            f"{name}='{value.translate(escapes)}'" for name, value in parameters.items()
+        )
+        self._pq, self.notices = _library(), set[str]()
+        self._connection = self._pq.PQconnectdb(encoded(text))
+        if self._pq.PQstatus(self._connection):
+            raise SqlError(decoded(self._pq.PQerrorMessage(self._connection)))
+        self._receiver = _RECEIVER(lambda _, notice: self.notices.add(self._field(notice, "C")))
+        self._pq.PQsetNoticeReceiver(self._connection, self._receiver, None)
+        # A database without an encoding may hold any bytes.
+        raw = self.value("SHOW server_encoding") == "SQL_ASCII"
+        self.encoding = "SQL_ASCII" if raw else "UTF8"
+        self.run(f"SET client_encoding = {self.encoding}")
+
+    def run(self, statement: str, *values: str) -> Rows:
+        """Run exactly one statement. NULL is returned as ""."""
+        self.notices.clear()
+        array = (_TEXT * len(values))(*map(encoded, values))
+        call = (self._connection, encoded(statement), len(values), None, array, None, None, 0)
+        return self._rows(self._pq.PQexecParams(*call))
+
+    def script(self, text: str) -> None:
+        """Run several statements of our own."""
+        self._rows(self._pq.PQexec(self._connection, encoded(text)))
+
+    def column(self, query: str, *values: str) -> list[str]:
+        return [row[0] for row in self.run(query, *values)]
+
+    def value(self, query: str, *values: str) -> str:
+        return next(iter(self.column(query, *values)), "")
+
+    def send_rows(self, data: Iterable[bytes]) -> None:
+        """Feed the COPY that `run` has started."""
+        for piece in data:
+            if self._pq.PQputCopyData(self._connection, piece, len(piece)) < 0:
+                break  # Its result says why.
+        self._pq.PQputCopyEnd(self._connection, None)
+        self._rows(self._pq.PQgetResult(self._connection))
+        self._pq.PQclear(self._pq.PQgetResult(self._connection))
+
+    @property
+    def in_transaction(self) -> bool:
+        return bool(self._pq.PQtransactionStatus(self._connection))
+
+    def close(self) -> None:
+        self._pq.PQfinish(self._connection)
+        self._connection = None
+
+    def _field(self, result: int, letter: str) -> str:
+        return decoded(self._pq.PQresultErrorField(result, ord(letter)))
+
+    def _rows(self, result: int) -> Rows:
+        pq = self._pq
+        try:
+            if pq.PQresultStatus(result) >= _BAD_RESPONSE:
+                message, *more = (self._field(result, letter) for letter in "MCDHW")
+                raise SqlError(message or decoded(pq.PQerrorMessage(self._connection)), *more)
+            rows, columns = range(pq.PQntuples(result)), range(pq.PQnfields(result))
+            return [tuple(decoded(pq.PQgetvalue(result, r, c)) for c in columns) for r in rows]
+        finally:
+            pq.PQclear(result)

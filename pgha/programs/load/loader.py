@@ -1,0 +1,249 @@
+"""Goes through a script, and hands each statement to the part that deals with it."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter, deque
+from collections.abc import Iterable
+from dataclasses import replace
+
+from . import hazards, sources
+from . import statements as kinds
+from .access import MISSING, Access
+from .extensions import Extensions
+from .job import Job, LoadError, Notes
+from .libpq import SqlError, encoded
+from .roles import missing_roles
+from .script import Script, Statement, parsed
+from .sessions import DENIED, Sessions
+from .statements import head, part, quoted, roles_in, unquoted, with_roles
+
+_INVALID_VALUE = "22023"
+_SETTINGS = """SELECT unnest(setconfig) FROM pg_db_role_setting JOIN pg_database d
+ ON d.oid = setdatabase WHERE datname = current_database()"""
+# With pg_dump's comment, so that no row of a table can pass for a policy.
+_POLICY_IN_TAIL = re.compile(r"Type: POLICY;.* Owner: (.*?)\r?\n--\s+(CREATE POLICY .*)")
+
+
+class Loader:
+    """Methods raise LoadError and SqlError."""
+
+    def __init__(self, job: Job) -> None:
+        self._job, self._notes, self._sessions = job, Notes(), Sessions(job)
+        self._roles, self._access = self._sessions.roles, Access(self._sessions, self._notes)
+        self._extensions = Extensions(job, self._sessions, self._notes)
+        self._encoding, self._authorization = self._sessions.user.encoding, ""
+        self._is_empty, self._missing_roles = True, set[str]()
+        self._extensions.prepare()
+
+    def preview(self, schema: Iterable[Statement]) -> None:
+        """Find missing extensions and roles before any rows are loaded."""
+        roles, extensions, named = replace(self._roles, owners=Counter()), [], set[str]()
+        for statement in schema:
+            if found := kinds.EXTENSION.match(statement.mask):
+                extensions.append(unquoted(part(statement, found, "name")))
+            elif found := kinds.POLICY.match(statement.mask):
+                named.update(roles_in(statement, found))
+            elif (found := kinds.OWNER.match(statement.mask)) and kinds.OUTSIDE.match(found[0]):
+                roles.dump_owner = roles.dump_owner or roles_in(statement, found)[0]
+            elif found:
+                roles.owners.update(roles_in(statement, found))
+        owners = {owner for owner, _ in _POLICY_IN_TAIL.findall(self._job.tail)}
+        for _, text in _POLICY_IN_TAIL.findall(self._job.tail):
+            statement = Statement(
+                text, re.sub(r'"([^"]*)"', lambda m: quoted("x" * len(m[1])), text)
+            )
+            if found := kinds.POLICY.match(statement.mask):
+                named.update({*roles_in(statement, found)} - owners)
+        self._extensions.require(extensions)
+        # Other names need the dump's encoding, and are checked when their policy is due.
+        if missing := [name for name in named if name.isascii() and not roles.grantee(name)]:
+            raise missing_roles(missing)
+
+    def load(self, script: Script) -> None:
+        for statement in script:
+            try:
+                self._take(self._recoded(statement), script)
+            except SqlError as error:
+                raise LoadError(f"line {statement.line}: {error}") from None
+
+    def finish(self) -> list[str]:
+        """Return what was left out or changed."""
+        sessions = self._sessions
+        if sessions.user.in_transaction:
+            raise LoadError("The dump ends within a transaction.")
+        if self._missing_roles:
+            raise missing_roles(self._missing_roles)
+        self._access.apply()
+        hazards.check_transaction_ids(sessions, self._notes)
+        sessions.end_login()
+        prepared = self._extensions.finish()
+        self._access.settle_custody(self._job)
+        hazards.disarm(sessions, self._notes)
+        self._access.carry_over(self._job, prepared)
+        sessions.admin.run("ANALYZE")  # It evaluates expressions as each table's owner.
+        return self._notes.lines()
+
+    def _recoded(self, statement: Statement) -> Statement:
+        """The sessions keep one encoding, so that names from all sources can be compared."""
+        admin = self._sessions.admin
+        if statement.text.isascii() or self._encoding == admin.encoding:
+            return statement
+        data = encoded(statement.text).hex()
+        text = admin.value("SELECT convert_from(decode($1, 'hex'), $2)", data, self._encoding)
+        return replace(parsed(text), line=statement.line)
+
+    def _take(self, statement: Statement, script: Script) -> None:
+        mask = statement.mask
+        if found := kinds.AUTHORIZATION.match(mask):
+            role = part(statement, found, "role")
+            self._authorization = "" if role.upper() in ("DEFAULT", "NONE") else unquoted(role)
+        elif found := kinds.SETTING.match(mask):
+            self._set(statement, found, script)
+        elif kinds.OUTSIDE.match(mask):
+            self._leave_out(statement)
+        elif kinds.OWNER.match(mask) or kinds.PRIVILEGE.match(mask):
+            self._access.defer(statement, self._authorization)
+        elif not (self._is_empty and kinds.CLEANING.match(mask)):
+            if self._is_empty and kinds.DATA.match(mask):
+                self._copy_schema()
+            self._is_empty &= bool(kinds.TRANSACTION.match(mask))
+            self._execute(statement, script)
+
+    def _execute(self, statement: Statement, script: Script) -> None:
+        mask = statement.mask
+        if found := kinds.COPY.match(mask) or kinds.INSERT.match(mask):
+            return self._add_rows(statement, found, script)
+        if self._authorization and mask.startswith("CREATE"):
+            self._roles.owners.update((self._authorization,))
+            if self._authorization != self._job.owner:
+                self._notes.add(f"{self._job.owner} takes the place of", self._authorization)
+        if found := kinds.SCHEMA.match(mask):
+            name = part(statement, found, "name")
+            self._extensions.create_schema(unquoted(name))
+            if role := part(statement, found, "roles"):
+                self._access.defer(parsed(f"ALTER SCHEMA {name} OWNER TO {role}"))
+        elif found := kinds.EXTENSION.match(mask):
+            names = (unquoted(part(statement, found, group)) for group in ("name", "schema"))
+            self._extensions.create(statement, *names)
+        elif found := kinds.POLICY.match(mask) or kinds.USER_MAPPING.match(mask):
+            self._for_roles(statement, found)
+        elif found := kinds.REFRESH.match(mask):
+            self._refresh(statement, part(statement, found, "table"))
+        else:
+            if kinds.RENAMING.match(mask) or kinds.ROLLBACK.match(mask):
+                self._access.apply()
+            optional = kinds.OPTIONAL.match(mask)
+            self._run_or_note(statement, (*MISSING, _INVALID_VALUE) if optional else ())
+        return None
+
+    def _run_or_note(self, statement: Statement, tolerated: tuple[str, ...]) -> bool:
+        try:
+            self._sessions.run(statement)
+        except SqlError as error:
+            if error.state not in tolerated:
+                raise
+            self._notes.add("Left out", f"{head(statement)} ({error.message})")
+            return False
+        return True
+
+    def _add_rows(self, statement: Statement, found: re.Match[str], script: Script) -> None:
+        table, is_copy = part(statement, found, "table"), found.re is kinds.COPY
+        try:
+            if is_copy:
+                self._sessions.copy(statement.text, table, script.rows(), self._encoding)
+            else:
+                self._sessions.run(statement)
+        except SqlError as error:
+            skipped = unquoted(part(statement, found, "schema")) in self._extensions.left_out
+            if not (skipped and error.state in MISSING):
+                raise
+            deque(script.rows() if is_copy else (), 0)
+            self._notes.add("Rows left out with their extension", table)
+
+    def _set(self, statement: Statement, found: re.Match[str], script: Script) -> None:
+        sessions = self._sessions
+        name, value = part(statement, found, "name").lower(), part(statement, found, "value")
+        if name == "client_encoding":
+            query = "SELECT pg_encoding_to_char(pg_char_to_encoding($1))"
+            named = sessions.admin.value(query, unquoted(value))
+            as_it_is = (
+                not named or self._job.utf16 or "SQL_ASCII" in (named, sessions.user.encoding)
+            )
+            self._encoding = sessions.user.encoding if as_it_is else named
+            return
+        # A parameter of another version, or a tablespace that this server does not have.
+        done = self._run_or_note(statement, (*MISSING, _INVALID_VALUE, DENIED, "0A000"))
+        if name == "default_tablespace" and not done:
+            sessions.attempt("RESET default_tablespace")
+        elif name == "standard_conforming_strings":
+            sessions.settings[name] = sessions.user.value(f"SHOW {name}")
+            script.splitter.backslash_escapes = sessions.settings[name] == "off"
+        elif name in ("search_path", "all", ""):
+            sessions.user.run(f"SET client_encoding = {sessions.user.encoding}")
+            sessions.follow_search_path()
+
+    def _for_roles(self, statement: Statement, found: re.Match[str]) -> None:
+        missing = [name for name in roles_in(statement, found) if not self._roles.grantee(name)]
+        if missing and found.re is kinds.POLICY:
+            self._missing_roles.update(missing)
+        elif text := with_roles(statement, found, self._roles.grantee):
+            self._sessions.run(parsed(text))
+        else:
+            self._notes.add("Left out", f"{head(statement)} (the role does not exist)")
+
+    def _refresh(self, statement: Statement, view: str) -> None:
+        """PostgreSQL runs the query as the view's owner, which by now is never a superuser."""
+        self._access.apply()
+        for row_security in ("off", "on"):
+            try:
+                with (
+                    self._sessions.outside_transaction(),
+                    self._sessions.borrowing("MAINTAIN", view),
+                ):
+                    self._sessions.user.run(f"SET row_security = {row_security}")
+                    self._sessions.user.run(statement.text)
+            except SqlError as error:
+                if error.state != DENIED:
+                    raise
+            else:
+                if row_security == "on":
+                    self._notes.add("Refreshed with the rows that policies show to the owner", view)
+                return
+        self._notes.add("Not populated, since the owner may not read their sources", view)
+
+    def _copy_schema(self) -> None:
+        """A dump that begins with rows needs the target's tables."""
+        sessions, encoding, self._is_empty = self._sessions, self._encoding, False
+        path, self._roles.dump_owner = sessions.settings["search_path"], self._job.owner
+        with sources.schema_of(self._job.target) as source, sessions.outside_transaction():
+            self.load(Script(source))
+        sessions.user.run("SELECT pg_catalog.set_config('search_path', $1, false)", path)
+        sessions.follow_search_path()
+        self._encoding = encoding
+        self._notes.add("The dump has only data, which replaces all rows of", self._job.target)
+
+    def _leave_out(self, statement: Statement) -> None:
+        """The target keeps its own properties. List those of the dump that differ."""
+        mask, target = statement.mask, self._sessions.target
+        if (found := kinds.OWNER.match(mask)) and mask.startswith("ALTER DATABASE"):
+            (self._roles.dump_owner,) = roles_in(statement, found)
+        elif found := kinds.DATABASE_SETTING.match(mask):
+            name, value = (part(statement, found, group) for group in ("name", "value"))
+            if _bare(f"{name}={value}") not in map(_bare, target.column(_SETTINGS)):
+                self._notes.add("Database settings left out", unquoted(name))
+        elif mask.startswith("CREATE DATABASE"):
+            options = re.findall(r"\b((?:ENCODING|\w*LOCALE|LC_\w+) = ('[^']*'))", statement.text)
+            differing = (option for option, value in options if value not in self._job.locale)
+            self._notes.add("The source's encoding or locale is not kept", *differing)
+        elif (found := kinds.PRIVILEGE.match(mask)) and found["object"].startswith("DATABASE"):
+            query = "SELECT has_database_privilege($1, current_database(), 'CONNECT')"
+            for role in filter(None, map(self._roles.grantee, roles_in(statement, found))):
+                if found["verb"] == "GRANT" and target.value(query, role) == "f":
+                    self._notes.add(f"Roles that still need CONNECT on {self._job.target}", role)
+        elif not mask.startswith(("DROP DATABASE", "UPDATE")):
+            self._notes.add("Left out", head(statement))
+
+
+def _bare(setting: str) -> str:
+    return re.sub(r"""['"\s]""", "", setting).lower()

@@ -1,0 +1,68 @@
+"""Which role of this cluster stands for each role of the dump. Pure."""
+
+from __future__ import annotations
+
+import shlex
+from collections import Counter
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass, field
+
+from .job import LoadError, listed
+from .statements import quoted
+
+_GROUP_PREFIXES = ("pgha_reads_", "pgha_writes_")
+CUSTODIAN_PREFIX = "pgha_owns_"
+
+
+@dataclass
+class Roles:
+    """privileged: the existing roles that are superusers, or can become one. dump_owner: of the
+    dumped database, if the dump names it. owners: how many objects each role owns in the dump."""
+
+    owner: str
+    custodian: str
+    existing: Collection[str]
+    privileged: Collection[str]
+    groups: Collection[str]
+    dump_owner: str = ""
+    owners: Counter[str] = field(default_factory=Counter)
+
+    @property
+    def acting(self) -> str:
+        """The role that creates the objects."""
+        return self.custodian if self.owner in self.privileged else self.owner
+
+    @property
+    def replaced(self) -> set[str]:
+        """The dump's roles that this database's owner replaces: its application's."""
+        if self.dump_owner == self.owner or (not self.dump_owner and self.owner in self.owners):
+            return set()
+        if self.dump_owner in self.owners:
+            return {self.dump_owner}
+        by_count = (name for name, _ in self.owners.most_common() if not name.startswith("pg_"))
+        return {self.dump_owner, next(by_count, "")} - {"", self.owner}
+
+    def grantee(self, name: str) -> str | None:
+        """Return who gets a role's privileges; None if nobody does."""
+        if not name or name in self.replaced:
+            return self.owner
+        for prefix in (each for each in _GROUP_PREFIXES if name.startswith(each)):
+            name = next((group for group in self.groups if group.startswith(prefix)), name)
+        return name if name == "public" or name in self.existing else None
+
+    def heir(self, name: str) -> str:
+        """Return who gets a role's objects."""
+        if name.startswith(CUSTODIAN_PREFIX):
+            return self.custodian
+        found = self.grantee(name) or self.owner
+        return self.custodian if found in self.privileged else found
+
+
+def missing_roles(names: Iterable[str]) -> LoadError:
+    """Return the error for roles that policies name. Omitting a policy could widen access."""
+    missing = sorted(set(names))
+    create = "; ".join(f"CREATE ROLE {quoted(name)}" for name in missing)
+    return LoadError(
+        f"The dump has row security policies for roles that do not exist here: {listed(missing)}.",
+        f"inv psql -c {shlex.quote(create)}",
+    )

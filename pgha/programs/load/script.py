@@ -1,0 +1,164 @@
+"""Splits an SQL script into statements and COPY data, as psql does (src/fe_utils/psqlscan.l)."""
+
+from __future__ import annotations
+
+import codecs
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from io import BufferedReader
+
+from .job import ACCEPT_FLAG, LoadError
+from .libpq import decoded
+
+_LETTER = r"A-Za-z_\x80-\U0010ffff"
+_TOKEN = re.compile(
+    rf"""--|/\*|[;\\"'()]|(?<![{_LETTER}0-9$])(?:[Ee]'|\$(?:[{_LETTER}][{_LETTER}0-9]*)?\$)"""
+)
+_COMMENT_MARK, _ESCAPED = re.compile(r"/\*|\*/"), re.compile(r"\\.|''|'", re.DOTALL)
+_ROUTINE = re.compile(r"\s*CREATE\s+(?:OR\s+REPLACE\s+)?(?:FUNCTION|PROCEDURE)\b", re.IGNORECASE)
+_BLOCK = re.compile(r"(?<![.$])\b(?:(BEGIN\s+ATOMIC|CASE)|END)\b", re.IGNORECASE)
+_HARMLESS = re.compile(r"\\(?:restrict|unrestrict|encoding|set|unset|q?echo|timing|pset)\s")
+_CONNECT = re.compile(r"\\(?:connect|c)\s")
+_DEPTH = {"-- PostgreSQL database dump": 1, "-- PostgreSQL database dump complete": -1}
+_CLUSTER = "-- PostgreSQL database cluster dump"
+_SEVERAL = "This is a dump of several databases. Dump a single database with pg_dump."
+_CUT_OFF = "The dump is cut off: it ends"
+_IF_COMPLETE = f"If the file is complete, add {ACCEPT_FLAG}."
+
+
+@dataclass(frozen=True)
+class Statement:
+    """text: without comments and semicolon. mask: the same, with each character inside quotes
+    replaced by x, so that no name or literal can pass for a keyword."""
+
+    text: str
+    mask: str
+    line: int = 0
+
+
+class Splitter:
+    """backslash_escapes: standard_conforming_strings is off."""
+
+    def __init__(self) -> None:
+        self._text, self._mask = list[str](), list[str]()
+        self._quote, self.backslash_escapes = "", False
+        self._comments = self._brackets = self._line = 0
+
+    @property
+    def is_between(self) -> bool:
+        return not (self._text or self._comments)
+
+    def take(self, line: str, number: int = 0) -> Iterator[Statement]:
+        """Yield the statements that end in this line. Raises LoadError."""
+        at = 0
+        while at < len(line):
+            self._line = self._line if self._text else number
+            if self._quote or self._comments:
+                at = self._in_quote(line, at) if self._quote else self._in_comment(line, at)
+                continue
+            token = _TOKEN.search(line, at)
+            self._add(line[at : token.start() if token else None])
+            if token is None or token[0] == "--":
+                return self._add("\n" if token else "")
+            at = token.end()
+            if token[0] == "\\":
+                raise LoadError(f"line {number}: db.load does not run this psql command.")
+            if token[0] == "/*":
+                self._comments = 1
+                self._add(" ")
+            elif token[0] == ";" and self._brackets <= 0 and not self._in_body():
+                yield from self._finish()
+            else:
+                self._add(token[0])
+                self._brackets += {"(": 1, ")": -1}.get(token[0], 0)
+                self._quote = "" if token[0] in "();" else token[0]
+        return None
+
+    def _add(self, text: str, mask: str = "") -> None:
+        if text := text if self._text else text.lstrip():
+            self._text.append(text)
+            self._mask.append(mask or text)
+
+    def _finish(self) -> Iterator[Statement]:
+        text, mask = "".join(self._text), "".join(self._mask).rstrip()
+        self._text, self._mask, self._brackets = [], [], 0
+        if text:
+            yield Statement(text[: len(mask)], mask, self._line)
+
+    def _in_body(self) -> bool:
+        """A function's BEGIN ATOMIC … END has semicolons."""
+        if not _ROUTINE.match("".join(self._mask[:8])):
+            return False
+        return sum(1 if opens else -1 for opens in _BLOCK.findall("".join(self._mask))) > 0
+
+    def _in_comment(self, line: str, at: int) -> int:
+        mark = _COMMENT_MARK.search(line, at)
+        self._comments += 0 if mark is None else 1 if mark[0] == "/*" else -1
+        return mark.end() if mark else len(line)
+
+    def _in_quote(self, line: str, at: int) -> int:
+        closing = self._quote.lstrip("Ee")
+        if closing != self._quote or (closing == "'" and self.backslash_escapes):
+            end = next((m.start() for m in _ESCAPED.finditer(line, at) if m[0] == "'"), -1)
+        else:
+            end = line.find(closing, at)
+        inside = line[at : end if end >= 0 else None]
+        self._add(inside, "x" * len(inside))
+        if end < 0:
+            return len(line)
+        self._add(closing)
+        self._quote = ""
+        return end + len(closing)
+
+
+def parsed(text: str) -> Statement:
+    """Return the one statement of a text."""
+    return next(Splitter().take(f"{text};"))
+
+
+class Script:
+    """After a COPY statement, the caller must consume `rows`."""
+
+    def __init__(self, source: BufferedReader, *, accepts_no_footer: bool = False) -> None:
+        self._source, self._lenient = source, accepts_no_footer
+        self.splitter, self._line = Splitter(), 0
+
+    def __iter__(self) -> Iterator[Statement]:
+        """Raises LoadError if the script is truncated, or is not for one database."""
+        depth, databases, statement = 0, set[str](), None
+        for raw in self._source:
+            self._line += 1
+            if self.splitter.is_between:
+                line = decoded(raw.removeprefix(codecs.BOM_UTF8))
+                depth += _DEPTH.get(line.rstrip(), 0)
+                databases |= {line} if _CONNECT.match(line) else set()
+                if line.rstrip() == _CLUSTER or len(databases) > 1:
+                    raise LoadError(_SEVERAL)
+                if _CONNECT.match(line) or _HARMLESS.match(line):
+                    continue
+            else:
+                line = decoded(raw)
+            for statement in self.splitter.take(line, self._line):
+                yield statement
+        for statement in self.splitter.take(";") if self._lenient else ():
+            yield statement
+        if not self.splitter.is_between:
+            raise LoadError(f"{_CUT_OFF} within a statement. {_IF_COMPLETE * (not self._lenient)}")
+        if statement is None:
+            raise LoadError(f"{_CUT_OFF} before its first statement.")
+        if depth > 0 and not self._lenient:
+            raise LoadError(f"{_CUT_OFF} without pg_dump's closing comment. {_IF_COMPLETE}")
+
+    def rows(self) -> Iterator[bytes]:
+        """Yield the data of a COPY in large pieces. Raises LoadError."""
+        while (line := self._source.readline()).rstrip(b"\r\n") != b"\\.":
+            if not line:
+                raise LoadError(f"{_CUT_OFF} within a table's rows.")
+            # With it go the buffered whole lines, up to one that may be the end.
+            ahead = b"\n" + self._source.peek()
+            end = ahead.find(b"\n\\.")
+            piece = line + self._source.read(end if end >= 0 else ahead.rfind(b"\n"))
+            self._line += piece.count(b"\n")
+            yield piece
+        self._line += 1

@@ -1,0 +1,205 @@
+"""The two sessions of a load, and which of them runs a statement.
+
+SET ROLE in a superuser's session is no boundary, since the dump's code could reset it. So the dump
+runs in a login of a temporary member of the owner. The superuser runs only what calls no code.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import secrets
+from collections.abc import Iterable, Iterator
+
+from . import statements as kinds
+from .job import Job, LoadError
+from .libpq import Session, SqlError, encoded
+from .roles import Roles
+from .script import Statement
+from .statements import part, quoted
+
+DENIED = "42501"
+# A standby need not confirm each statement: the rename at the end waits for all of them.
+_QUICK = "SET synchronous_commit = off"
+_PRIVILEGED = """SELECT rolname FROM pg_roles r WHERE EXISTS (SELECT FROM pg_roles s
+ WHERE (s.rolsuper OR s.rolreplication OR s.rolname ~ '^pg_.*_server_')
+ AND pg_has_role(r.oid, s.oid, 'MEMBER'))"""
+# The owner's settings in the target, least specific first.
+_SETTINGS = """INSERT INTO pg_db_role_setting SELECT 0, $1::regrole, ARRAY(SELECT c
+ FROM pg_db_role_setting LEFT JOIN pg_database d ON d.oid = setdatabase, unnest(setconfig) c
+ WHERE (setdatabase = 0 OR datname = $2) AND setrole IN (0, $3::regrole)
+ ORDER BY setrole, setdatabase) || 'event_triggers=off'::text"""
+_BORROWED = """SELECT format('GRANT %s %I TO %I', what, name, $1::text) FROM (
+ SELECT 'USAGE, CREATE ON SCHEMA', nspname FROM pg_namespace
+  WHERE oid >= 16384 AND nspname !~ '^pg_'
+ UNION ALL SELECT 'USAGE ON FOREIGN SERVER', srvname FROM pg_foreign_server
+ UNION ALL SELECT 'CREATE ON TABLESPACE', spcname FROM pg_tablespace WHERE oid >= 16384
+ UNION ALL SELECT 'SET ON PARAMETER', 'session_replication_role') v (what, name)"""
+_CREATED_BY_SUPERUSER = """SELECT format('ALTER %s OWNER TO %I', name, $1::text) FROM (
+ SELECT tableoid, oid, proowner, 'ROUTINE ' || oid::regprocedure FROM pg_proc WHERE oid >= 16384
+ UNION ALL SELECT tableoid, oid, typowner, 'TYPE ' || oid::regtype FROM pg_type
+  WHERE oid >= 16384 AND typtype = 'b' AND typarray <> 0
+ UNION ALL SELECT tableoid, oid, relowner, 'TABLE ' || oid::regclass FROM pg_class
+  WHERE oid >= 16384 AND relkind = 'f') v (class, id, owner, name)
+WHERE pg_get_userbyid(owner) = current_user AND NOT EXISTS (
+ SELECT FROM pg_depend WHERE classid = class AND objid = id AND deptype = 'e')"""
+
+
+class Sessions:
+    """admin: the superuser's. user: the dump's. target: the superuser's, in the old database.
+
+    settings: those of the dump that decide how its statements are read. They follow its SET
+    statements, and not the session, which its code could change.
+    """
+
+    def __init__(self, job: Job) -> None:
+        self._login, self._committed_early = job.staging, False
+        self.admin, self.target = Session(), Session(dbname=job.target)
+        self.admin.script(
+            f"{_QUICK}; SET log_statement = none; SET log_min_error_statement = panic"
+        )
+        names = {*self.admin.column("SELECT rolname FROM pg_roles")}
+        privileged = {*self.admin.column(_PRIVILEGED)}
+        self.roles = Roles(job.owner, job.custodian, names, privileged, {*job.groups})
+        password = secrets.token_hex()
+        self._create_roles(job, password)
+        # At the socket, the login rules of earlier versions admit only the superuser.
+        self.user = Session(host=job.host, user=job.staging, password=password, options=job.options)
+        self.admin.run(f"ALTER ROLE {job.staging} NOLOGIN PASSWORD NULL")
+        self._as_owner = f"SET ROLE {quoted(self.roles.acting)}"
+        self.user.script(f"{_QUICK}; {self._as_owner}")
+        self.settings = {"standard_conforming_strings": "on", "check_function_bodies": "off"}
+        self.follow_search_path()
+
+    def _create_roles(self, job: Job, password: str) -> None:
+        login, acting, custodian = job.staging, quoted(self.roles.acting), quoted(job.custodian)
+        if job.custodian not in self.roles.existing:
+            member = "" if acting == custodian else f"IN ROLE {acting}"
+            self.admin.run(f"CREATE ROLE {custodian} BYPASSRLS {member}")
+        self.admin.script(f"""SET password_encryption = 'scram-sha-256';
+            CREATE ROLE {login} LOGIN BYPASSRLS PASSWORD '{password}' IN ROLE {acting};
+            ALTER DATABASE {login} OWNER TO {acting}; ALTER DATABASE {login} CONNECTION LIMIT -1;
+            REVOKE ALL ON DATABASE {login} FROM PUBLIC""")
+        self.admin.run(_SETTINGS, login, job.target, quoted(job.owner))
+
+    def follow_search_path(self) -> None:
+        path = self.user.value("SHOW search_path")
+        self.settings["search_path"] = path.replace('"$user"', quoted(self.roles.owner))
+
+    def run(self, statement: Statement) -> None:
+        """Run it with the least privileges that suffice. Raises SqlError, LoadError."""
+        if kinds.TRANSACTION.match(statement.mask):
+            if self._committed_early and kinds.ROLLBACK.match(statement.mask):
+                raise LoadError(
+                    f"line {statement.line}: db.load cannot roll this transaction back."
+                )
+            self.user.run(statement.text)
+            self._committed_early &= self.user.in_transaction
+            return
+        try:
+            self.attempt(statement.text)
+        except SqlError as error:
+            if error.state != DENIED or (
+                error.context and not kinds.EXTENSION.match(statement.mask)
+            ):
+                raise
+            with self.outside_transaction():
+                self._run_denied(statement)
+
+    def attempt(self, text: str) -> None:
+        """Run it as the owner. An error leaves the dump's transaction usable."""
+        # A large object's descriptor is used in many statements, which never need a second try.
+        guarded = self.user.in_transaction and not text.startswith("SELECT pg_catalog.lo")
+        if guarded:
+            self.user.run("SAVEPOINT pgha_load")
+        try:
+            self.user.run(text)
+        except SqlError:
+            if guarded:
+                self.user.script("ROLLBACK TO pgha_load; RELEASE pgha_load")
+            raise
+        if guarded:
+            self.user.run("RELEASE pgha_load")
+
+    def _run_denied(self, statement: Statement) -> None:
+        acting = self.roles.acting
+        if kinds.superuser_may_run(statement):
+            self.as_superuser(statement.text)
+            self.run_each(_CREATED_BY_SUPERUSER, acting)
+            return
+        found = kinds.INSERT.match(statement.mask)
+        with self.borrowing("INSERT", part(statement, found, "table") if found else ""):
+            self.user.run(statement.text)
+        self.admin.run(f"REASSIGN OWNED BY {self._login} TO {quoted(acting)}")
+
+    def as_superuser(self, text: str, settings: dict[str, str] | None = None) -> set[str]:
+        """Run a statement that calls no code, with the dump's settings; return its warnings."""
+        changes = {**self.settings, **(settings or {})}.items()
+        calls = (
+            f"set_config('{k}', convert_from('\\x{encoded(v).hex()}', 'UTF8'), true)"
+            for k, v in changes
+        )
+        try:
+            self.admin.script(f"BEGIN; SELECT {', '.join(calls)}")
+            self.admin.run(text)
+            return {*self.admin.notices}
+        finally:
+            self.admin.run("COMMIT")  # After an error, this rolls back.
+
+    def run_each(self, query: str, *values: str) -> None:
+        """Run the statements that a query of our own returns."""
+        for text in self.admin.column(query, *values):
+            self.admin.script(text)
+
+    def copy(self, text: str, table: str, rows: Iterable[bytes], encoding: str) -> None:
+        """Run a COPY past row security. Its table may belong to an extension."""
+        with contextlib.ExitStack() as stack:
+            try:
+                self.attempt(f"DO $pgha$ BEGIN LOCK ONLY {table} IN ROW EXCLUSIVE MODE; END $pgha$")
+            except SqlError as error:
+                if error.state == DENIED:
+                    stack.enter_context(self.outside_transaction())
+                    stack.enter_context(self.borrowing("INSERT", table))
+                elif error.state != "42809":  # A foreign table cannot be locked.
+                    raise
+            self.user.run("RESET ROLE")
+            plain = encoding == self.user.encoding
+            self.user.run(text if plain else f"{text} ENCODING '{encoding}'")
+            self.user.send_rows(rows)
+            self.user.run(self._as_owner)
+
+    @contextlib.contextmanager
+    def borrowing(self, privilege: str, table: str) -> Iterator[None]:
+        """Act as the temporary role, with rights that the owner lacks."""
+        self.run_each(_BORROWED, self._login)
+        if table:
+            self.as_superuser(f"GRANT {privilege} ON {table} TO {self._login}")
+        self.user.run("RESET ROLE")
+        try:
+            yield
+        finally:
+            self.user.run(self._as_owner)
+            if table:
+                self.as_superuser(f"REVOKE {privilege} ON {table} FROM {self._login}")
+
+    @contextlib.contextmanager
+    def outside_transaction(self) -> Iterator[None]:
+        """Commit early, so that the superuser sees the work. The load stays all-or-nothing."""
+        inside = self.user.in_transaction
+        if inside:
+            self.user.run("COMMIT")
+            self._committed_early = True
+        try:
+            yield
+        finally:
+            if inside:
+                self.user.run("BEGIN")
+
+    def end_login(self) -> None:
+        """From now on, none of the dump's code is running."""
+        login = self._login
+        self.user.close()
+        self.admin.run(f"ALTER DATABASE {login} CONNECTION LIMIT 0")
+        self.admin.script(f"""SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity
+            WHERE datname = current_database() AND pid <> pg_backend_pid();
+            REASSIGN OWNED BY {login} TO {quoted(self.roles.acting)};
+            DROP OWNED BY {login}; DROP ROLE {login}; ALTER DATABASE {login} RESET ALL""")

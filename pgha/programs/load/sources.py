@@ -1,0 +1,137 @@
+"""Turns standard input into an SQL script, with gzip, iconv and pg_restore."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import shutil
+import subprocess
+import tarfile
+import tempfile
+from collections.abc import Iterator
+from io import BufferedReader
+from pathlib import Path
+from typing import IO, Any, cast
+
+from .job import Job, LoadError
+
+BUFFER_BYTES = 256 * 1024
+
+
+class Pipeline:
+    """Programs that each read the one before."""
+
+    def __init__(self, stack: contextlib.ExitStack, source: int | None) -> None:
+        self._stack, self._source = stack, source
+        self._programs = list[subprocess.Popen[bytes]]()
+        self._errors = stack.enter_context(tempfile.TemporaryFile())  # noqa: SIM115
+
+    def add(self, *words: str, **how: Any) -> None:
+        started = subprocess.Popen(
+            words, stdin=self._source, stdout=subprocess.PIPE, stderr=self._errors, **how
+        )
+        self._stack.callback(started.kill)
+        self._programs.append(started)
+        self._source = cast(IO[bytes], started.stdout).fileno()
+
+    def reader(self) -> BufferedReader:
+        file = open(self._source or 0, "rb", BUFFER_BYTES, closefd=False)  # noqa: SIM115
+        return cast(BufferedReader, file)
+
+    def require_success(self, *, wait: bool = True) -> None:
+        """Raises LoadError with what the programs said."""
+        failed = wait and any(each.wait() for each in reversed(self._programs))
+        said = os.pread(self._errors.fileno(), 2000, 0).decode(errors="replace").strip()
+        if "unsupported version" in said:
+            said += "\nThe dump is from a newer pg_dump. Dump it again with --format=plain."
+        if failed or (said and not wait):
+            raise LoadError(said or "The dump could not be read.")
+
+
+@contextlib.contextmanager
+def opened(job: Job) -> Iterator[tuple[BufferedReader, BufferedReader | None]]:
+    """Yield the script, and for an archive its schema in advance. Raises LoadError."""
+    with contextlib.ExitStack() as stack:
+        pipeline = Pipeline(stack, 0)
+        try:
+            schema = _unpack(job, pipeline, stack)
+            yield pipeline.reader(), schema
+        except LoadError:
+            pipeline.require_success(wait=False)  # That is why the script ended early.
+            raise
+        pipeline.require_success()
+
+
+@contextlib.contextmanager
+def schema_of(database: str) -> Iterator[BufferedReader]:
+    """Yield the schema of a database of this server."""
+    with contextlib.ExitStack() as stack:
+        pipeline = Pipeline(stack, subprocess.DEVNULL)
+        pipeline.add("pg_dump", "--schema-only", env={**os.environ, "PGDATABASE": database})
+        yield pipeline.reader()
+        pipeline.require_success()
+
+
+def _unpack(job: Job, pipeline: Pipeline, stack: contextlib.ExitStack) -> BufferedReader | None:
+    if job.gzipped:
+        pipeline.add("gzip", "-dc")
+    if job.utf16:
+        pipeline.add("iconv", "-f", job.utf16, "-t", "UTF-8")
+    if job.kind == "sql":
+        return None
+    scratch = Path(job.scratch)
+    scratch.mkdir(mode=0o700)
+    stack.callback(shutil.rmtree, scratch, ignore_errors=True)
+    preview = ("pg_restore", "--create", "--schema-only", f"--file={scratch}/schema")
+    if job.kind == "tar":
+        _extract(pipeline.reader(), scratch / "dump")
+        failed = subprocess.run((*preview, scratch / "dump"), capture_output=True).returncode
+        pipeline.add(*_restore(scratch / "schema"), f"{scratch}/dump")
+    else:
+        failed = _read_contents(pipeline.reader().fileno(), preview, scratch / "head")
+        pipeline.add("cat", f"{scratch}/head", "-")
+        # pg_restore may stop before the end, where gzip has its checksum.
+        pipeline.add("sh", "-c", '"$@" && cat >/dev/null', "sh", *_restore(scratch / "schema"))
+    # The restore itself reports why the preview failed.
+    return None if failed else stack.enter_context((scratch / "schema").open("rb"))
+
+
+def _restore(schema: Path) -> tuple[str, ...]:
+    """--create adds the database's owner and settings, but makes --disable-triggers ineffective."""
+    schema.touch()
+    with schema.open("rb") as lines:
+        has_objects = any(re.match(rb"CREATE (?!DATABASE)", line) for line in lines)
+    return ("pg_restore", "--create" if has_objects else "--disable-triggers", "--file=-")
+
+
+def _read_contents(source: int, preview: tuple[str, ...], head: Path) -> int:
+    """Feed pg_restore until it has the table of contents, and keep what it consumed."""
+    program = subprocess.Popen(preview, stdin=subprocess.PIPE, stderr=subprocess.DEVNULL)
+    assert program.stdin is not None
+    with head.open("wb") as kept, contextlib.suppress(BrokenPipeError), program.stdin:
+        while piece := os.read(source, BUFFER_BYTES):
+            kept.write(piece)
+            program.stdin.write(piece)
+    return program.wait()
+
+
+def _extract(source: BufferedReader, directory: Path) -> None:
+    """Unpack pg_dump's tar format, or a tar file of its directory format. Paths are ignored."""
+    directory.mkdir()
+    try:
+        with tarfile.open(fileobj=source, mode="r|") as archive:
+            while member := archive.next():
+                if member.isfile():
+                    with (directory / Path(member.name).name).open("xb") as file:
+                        shutil.copyfileobj(cast(IO[bytes], archive.extractfile(member)), file)
+                # The tar format's table of contents has another name for a list of large objects.
+                if found := re.fullmatch(r"blobs_(\d+)\.toc", Path(member.name).name):
+                    (directory / f"{found[1]}.dat").hardlink_to(directory / found[0])
+                cast(Any, archive).members.clear()  # Each large object is a member.
+    except (tarfile.TarError, OSError) as error:
+        raise LoadError(f"The tar file could not be unpacked: {error}.") from None
+    while source.read(BUFFER_BYTES):
+        pass
+    if not (directory / "toc.dat").exists():
+        raise LoadError("The tar file has no toc.dat, so it is not a dump by pg_dump.")

@@ -1,0 +1,135 @@
+"""What kind of statement this is, and which roles it names. Pure.
+
+The patterns are matched against a statement's mask.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+
+from .script import Statement
+
+NAME = r"""(?:(?:"x*")+|[^\s"'.,()]+)"""
+_TABLE = rf"(?P<table>(?:(?P<schema>{NAME})\.)?{NAME})"
+_NAMES = rf"{NAME}(?:\s*,\s*{NAME})*"
+
+
+def pattern(text: str) -> re.Pattern[str]:
+    """A space stands for any white space."""
+    return re.compile(text.replace(" ", r"\s+"), re.IGNORECASE | re.DOTALL | re.ASCII)
+
+
+COPY = pattern(rf"COPY {_TABLE}.* FROM stdin\b")
+INSERT = pattern(rf"INSERT INTO {_TABLE}")
+SETTING = pattern(
+    r"(?:RE)?SET (?:SESSION |LOCAL )?(?P<name>[\w.]+)(?:(?:\s*=\s*| TO )(?P<value>.*))?"
+    r"|SELECT pg_catalog\.set_config\("
+)
+AUTHORIZATION = pattern(r"(?:RE)?SET (?:SESSION AUTHORIZATION|ROLE)\b\s*(?:=|TO )?\s*(?P<role>.*)")
+OWNER = pattern(
+    r"ALTER (?!.*(?:,|\s(?:RENAME|COLUMN|ATTRIBUTE|CONSTRAINT))\s*OWNER )"
+    rf"(?P<object>.*\S) OWNER TO (?P<roles>{NAME})$"
+)
+PRIVILEGE = pattern(
+    rf"(?:ALTER DEFAULT PRIVILEGES (?:FOR (?:ROLE|USER) (?P<creators>{_NAMES}))?.*?)?"
+    rf"(?P<verb>GRANT|REVOKE) .*\bON (?P<object>.*\S) (?:TO|FROM) (?:GROUP )?(?P<roles>{_NAMES})"
+)
+POLICY = pattern(
+    rf"(?:CREATE|ALTER) POLICY {NAME} ON {_TABLE}(?: AS \w+)?(?: FOR \w+)? TO (?P<roles>{_NAMES})"
+)
+USER_MAPPING = pattern(rf"CREATE USER MAPPING (?:IF NOT EXISTS )?FOR (?P<roles>{NAME})")
+SCHEMA = pattern(
+    rf"CREATE SCHEMA (?:IF NOT EXISTS )?(?P<name>{NAME})(?: AUTHORIZATION (?P<roles>{NAME}))?$"
+)
+EXTENSION = pattern(
+    rf"CREATE EXTENSION (?:IF NOT EXISTS )?(?P<name>{NAME})(?:.* SCHEMA (?P<schema>{NAME}))?"
+)
+REFRESH = pattern(rf"REFRESH MATERIALIZED VIEW {_TABLE}$")
+ROLLBACK = pattern(r"(?:ROLLBACK|ABORT)\b")
+TRANSACTION = pattern(r"(?:BEGIN|START|COMMIT|END|ROLLBACK|ABORT|SAVEPOINT|RELEASE)\b")
+# What concerns the server, or the database as a whole.
+OUTSIDE = pattern(
+    rf"(?:CREATE|ALTER|DROP|COMMENT ON|SECURITY LABEL FOR {NAME} ON)"
+    r" (?:DATABASE|SUBSCRIPTION|TABLESPACE|ROLE|USER(?! MAPPING))\s"
+    r"|(?:GRANT|REVOKE) (?:(?!.*\bON\s)|.*\bON (?:DATABASE|TABLESPACE|PARAMETER)\s)"
+    r"|UPDATE pg_catalog\.pg_database\s"
+)
+DATABASE_SETTING = pattern(
+    rf"ALTER .*DATABASE {NAME} SET (?P<name>\S+)(?: TO |\s*=\s*)(?P<value>.*)"
+)
+# What `--clean` writes first. It replaces a view that is part of a cycle by one of NULLs.
+CLEANING = pattern(
+    r"DROP\s|ALTER [^(]* DROP\s|SELECT pg_catalog\.lo_unlink\("
+    r"|CREATE OR REPLACE VIEW \S+ AS SELECT NULL::(?!.*\bFROM\s)"
+)
+_TRIGGERS = rf"ALTER TABLE (?:ONLY )?(?:{NAME}\.)?{NAME} (?:DIS|EN)ABLE TRIGGER ALL$"
+_SETVAL = r"SELECT pg_catalog\.setval\((?:'x*')+, -?\d+, (?:true|false)\)$"
+DATA = pattern(rf"COPY\s|INSERT\s|{_TRIGGERS}|{_SETVAL}")
+# After one of these, a name may mean a different object.
+RENAMING = pattern(r"DROP\s|ALTER .*\s(?:RENAME|SET SCHEMA)\s")
+# A load continues without these if their object is missing.
+OPTIONAL = pattern(rf"COMMENT ON|SECURITY LABEL|ALTER (?:PUBLICATION|EVENT TRIGGER)|{_SETVAL}")
+
+_RUNS_NO_CODE = pattern(
+    r"(?:CREATE|ALTER|DROP) (?:EXTENSION|EVENT TRIGGER|SERVER|CAST|USER MAPPING|ACCESS METHOD"
+    r"|FOREIGN DATA WRAPPER|OPERATOR (?:CLASS|FAMILY)|TEXT SEARCH|TRANSFORM"
+    r"|(?:OR REPLACE )?(?:TRUSTED )?(?:PROCEDURAL )?LANGUAGE|PUBLICATION(?!.* WHERE\s*\()"
+    r"|FOREIGN TABLE(?!.*\b(?:DEFAULT|CHECK|GENERATED|PARTITION|INHERITS?|LIKE|TYPE)\b))\s"
+    rf"|CREATE TYPE \S+(?:$| \(\s*INTERNALLENGTH)|COMMENT ON|SECURITY LABEL|{_TRIGGERS}|{_SETVAL}"
+)
+# Parsing a constant of a type outside pg_catalog can run a domain's constraint.
+_ROUTINE = pattern(
+    rf"CREATE (?:OR REPLACE )?(?:FUNCTION|PROCEDURE|AGGREGATE(?!.*\bM?INITCOND))\s(?!.*'::{NAME}\.)"
+)
+_PSEUDO_ROLES = ("public", "current_user", "current_role", "session_user", "user")
+
+
+def superuser_may_run(statement: Statement) -> bool:
+    """Return whether running it calls none of the dump's functions."""
+    return any(each.match(statement.mask) for each in (_RUNS_NO_CODE, _ROUTINE))
+
+
+def part(statement: Statement, found: re.Match[str], group: str) -> str:
+    """Return the text behind a group of a match on the mask; "" if it has not matched."""
+    return statement.text[slice(*found.span(group))] if found.groupdict().get(group) else ""
+
+
+def head(statement: Statement) -> str:
+    """Return its beginning, up to any literal, which could be a password."""
+    return statement.text[: len(re.split(r"E?'|\$\w*\$", statement.mask)[0])].strip()
+
+
+def quoted(name: str) -> str:
+    return '"' + name.replace('"', '""') + '"'
+
+
+def unquoted(name: str) -> str:
+    """`"A""b"` gives `A"b`, `'A'` gives `A`, and `A` gives `a`."""
+    if name[:1] in ("'", '"'):
+        return name[1:-1].replace(2 * name[0], name[0])
+    return "".join(letter.lower() if letter.isascii() else letter for letter in name)
+
+
+def roles_in(statement: Statement, found: re.Match[str], group: str = "roles") -> list[str]:
+    """Return the roles of a list. CURRENT_USER and its like become ""."""
+    if not found.groupdict().get(group):
+        return []
+    spans = (each.span() for each in re.compile(NAME).finditer(statement.mask, *found.span(group)))
+    names = (statement.text[begin:end] for begin, end in spans)
+    return ["" if name.lower() in _PSEUDO_ROLES[1:] else unquoted(name) for name in names]
+
+
+def with_roles(
+    statement: Statement, found: re.Match[str], mapped: Callable[[str], str | None]
+) -> str | None:
+    """Return the text with other roles. Those mapped to None are dropped; None if all are."""
+    text = statement.text
+    for group in ("roles", "creators"):  # From right to left.
+        if names := roles_in(statement, found, group):
+            if not (kept := dict.fromkeys(filter(None, map(mapped, names)))):
+                return None
+            text = (
+                text[: found.start(group)] + ", ".join(map(quoted, kept)) + text[found.end(group) :]
+            )
+    return text

@@ -1,0 +1,25 @@
+"""Returns the command line that runs one of these programs on a host or in a container."""
+
+from __future__ import annotations
+
+import base64
+import io
+import zipfile
+from functools import cache
+from pathlib import Path
+
+_HERE = Path(__file__).parent
+
+
+@cache
+def program(name: str) -> tuple[str, ...]:
+    """Return the words that run a module or package of this folder. Arguments may follow."""
+    files = sorted((_HERE / name).glob("*.py")) or [_HERE / f"{name}.py"]
+    packed = io.BytesIO()
+    with zipfile.ZipFile(packed, "w") as archive:
+        for file in (_HERE / "__init__.py", *files):
+            entry = zipfile.ZipInfo(file.relative_to(_HERE.parent).as_posix())
+            archive.writestr(entry, file.read_bytes(), zipfile.ZIP_DEFLATED)
+    bootstrap = (_HERE / "bootstrap.py").read_text(encoding="utf-8")
+    script = bootstrap.replace('b""', repr(base64.b64encode(packed.getvalue())))
+    return "python3", "-IS", "-c", script, name
