@@ -193,8 +193,9 @@ def test_the_database_that_the_suite_leaves_survives_a_dump_and_a_load(suite, tm
     cluster.inv("db.create", "loaded")
     cluster.inv("db.dump", "regression", str(tmp_path / "dump"))
     server.run("pg_restore", "-d", "stock", stdin=(tmp_path / "dump").read_bytes(), check=False)
-    print(cluster.inv("db.load", "loaded", str(tmp_path / "dump")).stderr)
+    said = cluster.inv("db.load", "loaded", str(tmp_path / "dump")).stderr
     # As the load reports, `loaded` takes the place of the superuser, and so is subject to policies.
     ours, stock = (fingerprint(server, name, privileges=False) for name in ("loaded", "stock"))
     assert len(stock) > 2000
-    assert ours == stock
+    disabled = re.findall(r"Event triggers disabled.*: (\w+)\.", said)
+    assert ours == stock | {f"ALTER EVENT TRIGGER {name} DISABLE;" for name in disabled}

@@ -17,7 +17,7 @@ from .roles import Roles
 from .script import Statement
 from .statements import part, quoted
 
-DENIED = "42501"
+DENIED, _INVALID_DEFINITION = "42501", "42P13"
 # A standby need not confirm each statement: the rename at the end waits for all of them.
 _QUICK = "SET synchronous_commit = off"
 _PRIVILEGED = """SELECT rolname FROM pg_roles r WHERE EXISTS (SELECT FROM pg_roles s
@@ -98,9 +98,11 @@ class Sessions:
         try:
             self.attempt(statement.text)
         except SqlError as error:
-            if error.state != DENIED or (
-                error.context and not kinds.EXTENSION.match(statement.mask)
-            ):
+            # Only a superuser's aggregate may have the state type `internal`.
+            denied = error.state == DENIED or (
+                error.state == _INVALID_DEFINITION and kinds.AGGREGATE.match(statement.mask)
+            )
+            if not denied or (error.context and not kinds.EXTENSION.match(statement.mask)):
                 raise
             with self.outside_transaction():
                 self._run_denied(statement)
