@@ -112,7 +112,7 @@ from concurrent.futures import ThreadPoolExecutor
 def load(session):
     try:
         with session.cursor().copy("COPY items FROM STDIN") as copy:
-            for _ in range(2000):
+            while not other.closed:  # A fixed amount may fit into the sockets' buffers.
                 copy.write_row(("x" * 10000,))
         return "done"
     except psycopg.OperationalError:
