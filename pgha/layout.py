@@ -12,8 +12,6 @@ from pgha.errors import Usage
 
 # The host of all nodes in single mode; no node can have this name.
 LOCAL_HOST = "localhost"
-# The application_name of the nodes' probes.
-HEALTH_CHECK = "pgha health check"
 # Where the nodes' monitors ask one another, on the backend network.
 PEER_PORT = 5438
 

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from pgha.layout import HEALTH_CHECK
+from pgha.commands.probing import HEALTH_CHECK
 
 SESSIONS = f"""SELECT pid, usename::text, datname::text, application_name, host(client_addr),
   coalesce(state, 'starting'), wait_event_type || ': ' || wait_event,

@@ -6,8 +6,7 @@ import re
 from collections.abc import Callable
 from functools import partial
 
-from pgha import layout
-from pgha.commands import session
+from pgha.commands import probing, session
 from pgha.commands.postgres import conninfo
 from pgha.node import process, talk
 from pgha.node.errors import Failed
@@ -72,7 +71,7 @@ def _probe(
 
 def _query(node: Node, host: str, port: int, database: str, timeout_s: float) -> Attempt:
     target = {"host": host, "port": str(port), "dbname": database, "user": node.postgres_user}
-    target |= {"application_name": layout.HEALTH_CHECK, "gssencmode": "disable"}
+    target |= {"application_name": probing.HEALTH_CHECK, "gssencmode": "disable"}
     done = process.run(
         ("psql", "-XqAt", "--password", "-d", conninfo(target), "-c", "SELECT 1"),
         timeout_s=timeout_s,

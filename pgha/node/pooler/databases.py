@@ -10,14 +10,14 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from pgha import layout
+from pgha.commands import probing
 
 OTHERS = "*"
 # An alias of `postgres` for probes. It has its own connection, so a probe never waits for
 # applications, nor they for it. `parse` skips its line.
 HEALTH_CHECK = "pgha.health"
 _HEALTH_OPTIONS = (
-    f"application_name='{layout.HEALTH_CHECK}' connect_query='SET pg_stat_statements.track = none'"
+    f"application_name='{probing.HEALTH_CHECK}' connect_query='SET pg_stat_statements.track = none'"
     " pool_size=1 max_db_connections=2 server_lifetime=1"
 )
 # While the agent is away, the primary may move: a session that came to a standby ends before any

@@ -10,8 +10,8 @@ from enum import StrEnum
 from typing import Any
 
 from pgha.commands.postgres import quote_identifier
+from pgha.commands.probing import HEALTH_CHECK
 from pgha.errors import Refused, Usage
-from pgha.layout import HEALTH_CHECK
 
 TEMPLATES = ("template0", "template1")
 SYSTEM = ("postgres", *TEMPLATES)

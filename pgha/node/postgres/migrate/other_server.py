@@ -9,9 +9,8 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
-from pgha import layout
 from pgha.commands import postgres as commands
-from pgha.commands import session
+from pgha.commands import probing, session
 from pgha.commands.owner_code import OWNER_CODE
 from pgha.commands.source import Source
 from pgha.node import paths, process
@@ -100,7 +99,7 @@ _FILES = f"""SELECT json_build_object(
    AND pid <> pg_backend_pid() AND datname IS NOT NULL
    AND NOT ({_IS_PGHA} AND datname = 'postgres'
      AND (client_addr IS NULL AND application_name ~ '^pgha' OR rolreplication AND NOT rolsuper
-       OR rolsuper AND application_name = '{layout.HEALTH_CHECK}'))));
+       OR rolsuper AND application_name = '{probing.HEALTH_CHECK}'))));
 """
 # A C library other than GNU's tells no version.
 _SORTED = """SELECT json_build_array(current_database(), provider, locale, coalesce(version, ''))
