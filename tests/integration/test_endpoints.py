@@ -109,10 +109,10 @@ def site(tmp_path_factory):
 def test_a_copy_may_wait_for_a_lock_unless_it_is_to_fail_fast(site):
     script = """
 from concurrent.futures import ThreadPoolExecutor
-def load(session):
+def load(session, rows=2000):
     try:
         with session.cursor().copy("COPY items FROM STDIN") as copy:
-            while not other.closed:  # A fixed amount may fit into the sockets' buffers.
+            for _ in range(rows):
                 copy.write_row(("x" * 10000,))
         return "done"
     except psycopg.OperationalError:
@@ -120,8 +120,12 @@ def load(session):
 other, sessions = connect(), [connect(url) for url in sys.argv[1:]]
 other.execute("CREATE TABLE items (x text CHECK (pg_advisory_xact_lock_shared(1) IS NOT NULL))")
 other.execute("SELECT pg_advisory_lock(1)")
-threading.Timer(8, other.close).start()
-print(*ThreadPoolExecutor(9).map(load, sessions))
+patient = ThreadPoolExecutor(9).map(load, sessions[:-1])
+# More than the buffers hold: Linux allows 36 MB on each connection of the path.
+impatient = load(sessions[-1], rows=15000)
+time.sleep(8)
+other.close()
+print(*patient, impatient)
 """
     flags = ((), ("--for", "libpq"), ("--pooler",), ("--fail-fast",))
     urls = [site.inv("dsn", *each).stdout.strip() for each in flags]
