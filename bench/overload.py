@@ -38,12 +38,15 @@ def overload(cluster: Any, minutes: float, loops: int) -> bool:
             status = cluster.inv("status", "--json", check=None).json
             ready = (f"/ready {cluster.receiver.get(f'{n}:{PORT}', '/ready')[0]}" for n in NODES)
             seen.update((status["verdict"], *(p["code"] for p in status["problems"]), *ready))
+            for problem in status["problems"]:
+                print(time.strftime("%T"), problem["message"], flush=True)
             time.sleep(10)
         load = os.getloadavg()[1]
     finally:
         for each in busy:
             each.kill()
             each.wait()
+    print(cluster.inv("history").stdout)
     restarted = before - lasting(cluster)
     alerts = [each["text"] for each in cluster.receiver.calls(path="/alerts")]
     print(f"load {load:.0f}; observed {dict(seen)}; alerts {alerts}")

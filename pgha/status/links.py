@@ -124,14 +124,16 @@ def alive_unseen(state: ClusterState) -> tuple[str, ...]:
 def busy(state: ClusterState) -> tuple[str, ...]:
     """Return the nodes whose report timed out, wholly or in part, while their agent is running.
 
-    A dead or frozen node sends no heartbeats, so it is not among them.
+    A dead or frozen node sends no heartbeats, so it is not among them. A primary that has just
+    missed its own agent's check is: it will soon respond again or be replaced.
     """
 
     def shows_life(name: str) -> bool:
         node = state.node(name)
         return node.answers or (node.may_be_busy and is_heard(state, name))
 
-    return tuple(filter(shows_life, alive_unseen(state)))
+    stalled = (name for name, _ in _untold_leaders(state) if state.node(name).is_untold)
+    return tuple(dict.fromkeys((*filter(shows_life, alive_unseen(state)), *stalled)))
 
 
 def may_yet_answer(state: ClusterState, name: str) -> bool:

@@ -17,7 +17,9 @@ from pgha.node.postgres.sql import SqlFailed
 from pgha.node.state import Node
 
 EVERY_S = 1.0
-ANSWER_S = 1.0
+# A slow answer is an answer. If each attempt gave up sooner, a server whose logins are merely slow
+# would stay silent until the others replaced it.
+ANSWER_S = 4.0
 # Silent for longer than this: it does not serve (or is busy; others wait for long before they act).
 SILENT_S = 2.5
 # PostgreSQL 17, "PostgreSQL Error Codes": cannot_connect_now.

@@ -80,6 +80,13 @@ def test_a_node_that_is_only_slow_does_not_make_the_cluster_degraded(part):
     assert "Waiting for node-" in err.getvalue()
 
 
+def test_a_primary_that_missed_one_check_of_its_agent_is_down_only_if_that_lasts(monkeypatch):
+    stalled = status_of(speechless(opened=False))
+    assert look([stalled], Terminal(), [stalled, SEEN])[0] == 0
+    monkeypatch.setattr(status, "BUSY_S", 0.01)
+    assert look([stalled], Terminal(), itertools.repeat(stalled))[0] == 5
+
+
 @pytest.mark.parametrize("part", SLOW)
 def test_a_node_that_stays_slow_is_reported(part, monkeypatch):
     monkeypatch.setattr(status, "BUSY_S", 0.01)
