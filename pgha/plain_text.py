@@ -30,7 +30,7 @@ def decoded(data: bytes) -> str:
     try:
         return data.decode(codec)
     except UnicodeDecodeError as error:
-        found = "another encoding, such as Latin-1" if codec == "utf-8" else "broken off"
+        found = "another encoding, such as Latin-1" if codec == "utf-8" else "truncated"
         raise NoText(found, data.count(b"\n", 0, error.start)) from None
 
 
@@ -44,11 +44,11 @@ def slip(text: str) -> str:
     """What is perhaps not meant in a value, as the end of a sentence; "" where nothing is."""
     if text != text.strip():
         where = "begins" if text[0].isspace() else "ends"
-        return f"{where} with white space (`echo` on Windows adds a space), which is a part of it"
+        return f"{where} with whitespace, which counts as part of it (Windows `echo` adds a space)"
     if re.search(r"[\x00-\x08\x0b-\x1f\x7f]", text):
-        return "has a control character in it (of an arrow key, perhaps), which is a part of it"
+        return "contains a control character (an arrow key, perhaps), which counts as part of it"
     if re.match("[“”„‟‘’‚‛«»]", text):
-        return "begins with a typographic quote, which is a part of it"
+        return "begins with a typographic quote, which counts as part of it"
     return ""
 
 

@@ -105,7 +105,7 @@ def names_of(module: str) -> Callable[[str], Any]:
         for home in () if inside else MOVED[module]:
             found = importlib.import_module(home)
             if hasattr(found, name):
-                _warn(f"{module}.{name} is {home}.{name} now", 3)
+                _warn(f"{module}.{name} has moved to {home}.{name}", 3)
                 return getattr(found, name)
         raise AttributeError(f"module {module!r} has no attribute {name!r}")
 

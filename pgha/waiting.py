@@ -58,7 +58,7 @@ class Deadline:
     @property
     def missed(self) -> str:
         """The end of a sentence about what was not done in time."""
-        return f"was not done within {self.timeout_s:g} s"
+        return f"timed out after {self.timeout_s:g} s"
 
     def share(self, part: float, *, most_s: float) -> Deadline:
         """A nearer deadline: a part of what is left, so that something remains for another way."""
@@ -99,10 +99,10 @@ class Patience(Deadline):
     @property
     def missed(self) -> str:
         if self._over.is_set():
-            return "was cut off"
+            return "was interrupted"
         if self.spent_s >= self.timeout_s:
             return super().missed
-        return f"said nothing for {self.silence_s:g} s"
+        return f"timed out after {self.silence_s:g} s without output"
 
 
 def wait_until(
@@ -110,7 +110,7 @@ def wait_until(
 ) -> T:
     """Ask until the answer is true (as `bool` sees it), and return it.
 
-    what: the end of the sentence «It did not become true that …».
+    what: the end of the sentence "Timed out after N s waiting until …".
     Nobody answering (Unreachable) counts as "not yet": what starts is not there at first.
 
     Raises Failed with what was last seen; every other error of the condition comes out as it is.
@@ -128,7 +128,7 @@ def wait_until(
             seen = f"{answer!r}"
         if deadline.passed:
             raise Failed(
-                f"Within {timeout_s:g} s it did not become true that {what}.",
+                f"Timed out after {timeout_s:g} s waiting until {what}.",
                 details=(f"Last seen: {seen}",),
             )
         time.sleep(min(pause_s, deadline.left_s))
@@ -177,7 +177,7 @@ def at_once(
             stop()
             _await(finished, begun - len(answers))
         raise
-    late = f"did not answer within {timeout_s:g} s."
+    late = f"timed out after {timeout_s:g} s."
 
     def unreachable(key: K) -> Late:
         # Of a key with several parts, the last one is the name.

@@ -90,7 +90,7 @@ class Changing:
                         return self._carried_out(command, now, state)
                 if not now.loses:
                     raise Refused(
-                        "The cluster changed while you were being asked. Nothing was done.",
+                        "The cluster changed while waiting for confirmation. Nothing was done.",
                         next="inv status",
                     )
                 plan = now  # something else may be lost now: that is another question
@@ -191,9 +191,9 @@ class Changing:
             state, plan = self._planned(command, undo, False)
             self._carried_out(command, plan, state)
         except PghaError as other:
-            error.details = (*error.details, f"It could not be taken back: {other.message}")
+            error.details = (*error.details, f"The rollback failed: {other.message}")
         else:
-            error.message = f"The new settings do not work, and were taken back: {error.message}"
+            error.message = f"The new settings failed and were rolled back: {error.message}"
 
     def _put_back(self, command: str, back: Back, error: PghaError) -> None:
         """Tell in the error what became of the node."""
@@ -215,13 +215,13 @@ class Changing:
         except PghaError as other:
             error.details = (
                 *error.details,
-                f"{name} did not get back what it had: {other.message}",
+                f"Could not roll back {name}: {other.message}",
             )
             return
         if plan.stages:
             error.details = (*told, *error.details)
             error.message = (
-                f"{name} did not come back with its new settings, and has its earlier ones again: "
+                f"{name} did not come back up with the new settings and was rolled back: "
                 f"{error.message}"
             )
 
@@ -266,7 +266,7 @@ class Changing:
         for host in self._hosts_of_lock or self._access.reach.hosts():
             if host.lock_lost:
                 raise Failed(
-                    f"This command lost its lock on {host.name}: another command may be at work.",
+                    f"This command lost its lock on {host.name}: another command may be running.",
                     next="inv status",
                 )
 

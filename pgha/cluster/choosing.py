@@ -20,7 +20,7 @@ def running(access: Access, name: str | None) -> Node:
     """The same, of a node whose container runs."""
     node = named_or_primary(access, name)
     if name is not None and access.whole().node(name).container in NOT_RUNNING:
-        raise Refused(f"The container of {name} does not run.", next="inv status")
+        raise Refused(f"The container of {name} is not running.", next="inv status")
     return node
 
 
@@ -28,5 +28,5 @@ def with_database(access: Access, name: str | None) -> Node:
     """The same, of a node that has PostgreSQL."""
     if name is not None and not access.topology.node(name).carries_data:
         others = ", ".join(each.name for each in access.topology.data_nodes)
-        raise Refused(f"{name} is the witness, and has no database. These have one: {others}.")
+        raise Refused(f"{name} is the witness and has no database. Data nodes: {others}.")
     return running(access, name)

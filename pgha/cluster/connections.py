@@ -167,7 +167,7 @@ class Access:
         if self._ask is None or not names or not self.can_ask_for_sudo:
             return False
         self.credentials.sudo_asked = True
-        question = f"sudo's password on {', '.join(names)}: "
+        question = f"sudo password on {', '.join(names)}: "
         self.credentials.sudo = secret(self._ask(question))
         return bool(self.credentials.sudo)
 

@@ -96,7 +96,7 @@ class Source:
         if not exists(path):
             if not named:
                 return NOTHING
-            raise Usage(f"There is no {shown}, which POSTGRESQL_CONF names.")
+            raise Usage(f"POSTGRESQL_CONF refers to {shown}, which does not exist.")
         found = server_settings.parse(file_text(path, shown), shown)
         if mistakes := tuple(shortfalls(found, settings, topology(settings))):
             raise usage(mistakes, shown)
@@ -144,13 +144,13 @@ class Source:
         for name in names:
             if name in self.environ and name not in shell_of(self.environ):
                 raise Refused(
-                    f"SECRETS_COMMAND prints the default as {name}, and pgha cannot write to where "
-                    "that comes from; nothing was changed.",
-                    next="store another password there, then inv passwords",
+                    f"SECRETS_COMMAND returns the default password for {name}, and pgha cannot "
+                    "write to your secret store; nothing was changed.",
+                    next="put a new password in the secret store, then inv passwords",
                 )
             if name in self.environ:
                 raise Refused(
-                    f"{name} is set to the default in the environment, which would win over a new "
+                    f"{name} is set to the default in the environment, which would override a new "
                     "password in the file; nothing was changed.",
                     next=f"unset {name}",
                 )
@@ -163,7 +163,7 @@ class Source:
         """What `write` does, or would do."""
         file = _from_here(self.own)
         if not values:
-            return f"{file} stays as it is: no password is still the default."
+            return f"{file} is unchanged: it has no default passwords to replace."
         verb = "would get" if dry_run else "has"
         return f"{file} {verb} new passwords: {', '.join(values)}."
 
@@ -184,7 +184,7 @@ def exposures(settings: Settings, source: Source | None) -> Iterator[Problem]:
     if public := default_passwords(settings):
         yield Problem("default-passwords", None, public, "inv passwords")
     if source is not None and source.open_to_others:
-        message = f"{source.shown} holds passwords, and other users of this machine can read it."
+        message = f"{source.shown} contains passwords and is readable by other local users."
         remedy = f"chmod 600 {shlex.quote(_from_here(source.path))}"
         yield Problem("env-file-open", None, message, remedy)
 

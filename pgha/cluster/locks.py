@@ -60,7 +60,7 @@ def _enter(held: contextlib.ExitStack, host: Host, cluster: str, note: Note, ima
             # As before anybody looked: an operator may be at work.
             freed = False
             told = (why.message, *why.details)[-1]
-            error.details += (f"Whether its holder may use Docker could not be found out: {told}",)
+            error.details += (f"Could not check whether the lock holder has Docker access: {told}",)
         if not freed and not isinstance(error, Barred):
             raise
     held.enter_context(host.lock(cluster, note, wary=freed))

@@ -117,10 +117,10 @@ def _containers(
     host = reach.host(node)
     told = host.run(docker.ps({CLUSTER_LABEL: topology.cluster}), timeout_s=timeout_s, check=False)
     if told.status == NOT_FOUND:
-        raise Unreachable(f"There is no docker program on {host.name}.", next="inv setup")
+        raise Unreachable(f"Docker is not installed on {host.name}.", next="inv setup")
     if told.status != 0:
         why = " ".join(told.stderr.split())
-        raise Unreachable(f"No Docker engine answers on {host.name}{f': {why}' if why else '.'}")
+        raise Unreachable(f"Docker is not responding on {host.name}{f': {why}' if why else '.'}")
     return {line.name: line for line in parse_ps(told.stdout)}
 
 
@@ -172,7 +172,7 @@ def at_rest(reach: Reach, provision: Provision, seen: NodeState) -> NodeState:
     except PghaError as error:
         return replace(seen, error=error.in_full)
     except (ValueError, KeyError):
-        return replace(seen, error=f"{node.name}'s volumes hold no files of a node.")
+        return replace(seen, error=f"The volumes of {node.name} contain no node files.")
     if not report.node:
         # Directories without a node's files: nobody knows what it has promised.
         return replace(seen, error=report.busy)

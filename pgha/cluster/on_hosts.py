@@ -113,8 +113,8 @@ def _given_up(host: Host, swarm: SwarmInfo | str) -> str:
     if parse_own_state(told.stdout) != "down":
         return ""
     return (
-        f"Docker's Swarm lists {host.name} as down, though its engine runs. The engine joins again"
-        f" after systemctl restart docker, on {host.name}."
+        f"Docker Swarm lists {host.name} as down, although Docker is running there. To rejoin the "
+        f"Swarm, run systemctl restart docker on {host.name}."
     )
 
 
@@ -123,7 +123,7 @@ def _of_worker(name: str, swarm: SwarmInfo | str) -> str:
     if isinstance(swarm, str) or swarm.state != "active" or swarm.manager:
         return ""
     managers = " or ".join(sorted(swarm.remotes.values()))
-    return f"{name} is a worker: its Swarm starts nothing until its managers answer ({managers})."
+    return f"Swarm worker {name} cannot start containers until its managers respond ({managers})."
 
 
 def _swarm(host: Host) -> SwarmInfo | str:
@@ -131,10 +131,8 @@ def _swarm(host: Host) -> SwarmInfo | str:
     try:
         told = host.run(docker.info(), timeout_s=SWARM_S, check=False)
     except Unreachable:
-        return (
-            f"{host.name}'s Swarm does not answer: it may have lost the majority of its managers."
-        )
+        return f"Swarm is not responding on {host.name}: its managers may have lost quorum."
     engine = parse_info(told.stdout) if told.status == 0 else None
     if engine is None:
-        return f"No Docker engine answers on {host.name}."
+        return f"Docker is not responding on {host.name}."
     return engine.swarm

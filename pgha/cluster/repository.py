@@ -76,7 +76,7 @@ def ship_newest(access: Access, state: ClusterState, primary: str) -> tuple[int,
     node = replace(state.node(primary), report=answer.report)
     postgres, limit, failures = answer.report.postgres, Deadline(BACKUPS_S), 0
     if postgres is None or postgres.lsn is None or not node.timeline:
-        raise Failed(f"{primary} does not tell how far it is.", next="inv status")
+        raise Failed(f"{primary} did not report its WAL position.", next="inv status")
     end = postgres.lsn // SEGMENT_BYTES * SEGMENT_BYTES
     name = next(iter(shippers(state)), primary)
     while not limit.passed:
@@ -91,7 +91,7 @@ def ship_newest(access: Access, state: ClusterState, primary: str) -> tuple[int,
             if failures == TRIES:
                 raise
         time.sleep(LOOK_S)
-    raise Failed("The newest WAL does not come to the repository.", next="inv status")
+    raise Failed("The latest WAL did not reach the repository.", next="inv status")
 
 
 def ship_unfinished(access: Access, state: ClusterState) -> tuple[int, int] | None:
@@ -113,7 +113,7 @@ def present(access: Access, state: ClusterState) -> tuple[Backups | None, Mappin
     if not access.settings.backup_repo:
         raise Refused("BACKUP_REPO is empty: this cluster has no backups.")
     if state.answering and not names:
-        raise Refused("No node that answers knows a repository of backups.", next="inv apply")
+        raise Refused("No reachable node has a backup repository configured.", next="inv apply")
     seen = told.repository(state)
     if seen is None:
         return None, {}
@@ -149,8 +149,8 @@ def read(access: Access, state: ClusterState, **asked: object) -> Mapping[str, A
     image = earlier_image(access.topology.cluster, major)
     if image_of(access.reach.host(node.name), image) is None:
         raise Refused(
-            f"That moment is of PostgreSQL {major}, and {node.host} has no image {image}.",
-            next=f"write POSTGRES_VERSION={major} into the file, then inv build, and restore again",
+            f"The recovery target needs PostgreSQL {major}, but {node.host} has no image {image}.",
+            next=f"set POSTGRES_VERSION={major} in the env file, then inv build, and restore again",
         )
     document = _read(access, node, image, asked)
     return {"found": {**document["found"], "major": major}} if "found" in document else document
@@ -198,7 +198,7 @@ def listing(access: Access, *, life: str = "", verify: bool = False) -> Listing:
             raise
         return listing_of(document)
     if life and life not in (each.life for each in found.lives):
-        raise Refused(f"The repository has no life {life} of {cluster}.", next="inv backups")
+        raise Refused(f"No backup history (--life) {life} found for {cluster}.", next="inv backups")
     if row is None or life:
         return found
     said = replace(found.row, error=row.error, waiting=row.waiting, rehearsal=row.rehearsal)
@@ -208,9 +208,9 @@ def listing(access: Access, *, life: str = "", verify: bool = False) -> Listing:
 def _verify(access: Access, state: ClusterState, row: Backups | None) -> None:
     """One node reads and lists the faults; each of the others repairs what it has."""
     if row is None:
-        raise Refused("--verify needs a node that runs, and none answers.", next="inv status")
+        raise Refused("--verify needs a running node, but none is responding.", next="inv status")
     if row.life is None:
-        raise Refused("The nodes' image is too old to read WAL back.", next="inv apply")
+        raise Refused("The nodes' image is too old to verify archived WAL.", next="inv apply")
     first, *others = shippers(state)
     ship(access, first, verify=True)
     for name in (*others, first):
@@ -224,12 +224,12 @@ def _understood(answer: Result, node: str) -> Mapping[str, Any]:
     except ValueError as error:
         said = [line for line in answer.stderr.splitlines() if line and "--help" not in line]
         raise Failed(
-            f"{node} does not tell of backups." if node else "The repository cannot be read.",
+            f"{node} did not report its backups." if node else "The repository cannot be read.",
             next="inv status" if node else "inv doctor",
             details=tuple(said[-1:]),
         ) from error
     if document.get("code") == "usage":
-        raise OldImage("The hosts' image is of an earlier version of pgha.", next="inv build")
+        raise OldImage("The hosts' image is from an older version of pgha.", next="inv build")
     if not document.get("ok", True):
         why = f"{node}: {document['error']}" if node else f"{document['error'].rstrip('.')}."
         raise Failed(why, next="inv status" if node else "inv doctor")

@@ -47,5 +47,5 @@ def _work(node: NodeState, replayed: int) -> str:
     if report.busy.startswith("rewind "):
         return f"Waiting for {node.name}, which is being rewound."
     if node.replayed > replayed > 0:
-        return f"Waiting for {node.name}, which replays WAL."
+        return f"Waiting for {node.name}, which is replaying WAL."
     return ""

@@ -109,7 +109,7 @@ class _Post:
 def _turn(line: _Line, node: str, timeout_s: float | None) -> Iterator[None]:
     """One at a time. None: however long it takes. Raises Unreachable."""
     if not line.lock.acquire(timeout=-1 if timeout_s is None else max(timeout_s, 0.0)):
-        raise Unreachable(f"{node} has not answered an earlier question yet.")
+        raise Unreachable(f"{node} has not responded to an earlier request yet.")
     try:
         yield
     finally:
@@ -282,7 +282,7 @@ class Nodes:
         result = container.run(command, timeout_s=timeout_s, check=False)
         if not result.stdout.strip():
             raise CommandFailed(
-                f"{node}: `pgha-node {verb}` ended with status {result.status} and no answer.",
+                f"{node}: `pgha-node {verb}` exited with code {result.status} and no output.",
                 status=result.status,
                 stderr=result.stderr,
                 details=tuple(result.stderr.strip().splitlines()[-3:]),
@@ -303,7 +303,7 @@ def _understood(node: str, verb: str, line: str, status: int | None) -> Answer:
         document = json.loads(line)
         report = from_json(document["report"]) if document.get("report") is not None else None
     except (ValueError, KeyError, TypeError) as error:
-        raise Failed(f"{node}: `pgha-node {verb}` gave an answer that is no report.") from error
+        raise Failed(f"{node}: `pgha-node {verb}` returned an invalid report.") from error
     if document.get("ok") and report is not None:
         return Answer(str(document.get("did", "")), report)
     refused = (document.get("exit") if status is None else status) == Refused.exit_code
@@ -331,9 +331,9 @@ NEXT = {
     "waiting": "inv status",
     "busy": "inv status",
     "usage": "inv build",
-    "start": "if its log names a setting, correct that in your file and type inv apply",
+    "start": "if the node's log names a setting, correct it in your file and run inv apply",
 }
-OLDER = "If {node} was made from an older image, replace its container (docs/guides/changes.md)."
+OLDER = "If {node} uses an older image, replace its container (docs/guides/changes.md)."
 
 
 class VerbError(Failed):
@@ -352,7 +352,7 @@ class VerbError(Failed):
         refused: bool = False,
     ) -> None:
         self.code = str(document.get("code") or "failed")
-        sentence = str(document.get("error") or "it failed and gave no reason")
+        sentence = str(document.get("error") or "failed without an error message")
         older = self.code == "usage"  # our own words are right for an image of our version
         super().__init__(
             f"{node}: {sentence}",

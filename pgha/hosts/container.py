@@ -201,7 +201,7 @@ class Container:
             engine = self._host.answer(docker.version(), deadline)
             if engine.status != 0:
                 raise Unreachable(
-                    f"Docker does not answer on {self._host.name}.",
+                    f"Docker is not responding on {self._host.name}.",
                     details=last_lines(engine.stderr),
                 )
             raise NotRunning(f"There is no container {self.name} on {self._host.name}.")
@@ -213,7 +213,7 @@ class Container:
         """Where its SSH server is published on the host."""
         port = self._look(deadline).ssh_port
         if port is None:
-            raise Unreachable(f"The container {self.name} publishes no port for SSH.")
+            raise Unreachable(f"The container {self.name} has no published SSH port.")
         return port
 
     def _ask_keys(self, deadline: Deadline) -> ContainerKeys:
@@ -223,7 +223,7 @@ class Container:
         answer = self._host.answer(command, deadline)
         keys = parse_keys(answer.stdout) if answer.status == 0 else None
         if keys is None:
-            raise Unreachable(f"The container {self.name} has no keys for SSH yet.")
+            raise Unreachable(f"The container {self.name} has no SSH keys yet.")
         self._keys = keys
         self._cache.store(keys)
         return keys

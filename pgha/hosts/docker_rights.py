@@ -22,11 +22,11 @@ _BY_SUDO = (
     " | grep -Eq 'NOPASSWD:[^:]*/docker( [*])?(,|$)'; then"
 )
 _MAY_NOT = (
-    'echo "user $(id -un) may not use Docker: he is not in its group, and sudo wants a password'
+    'echo "user $(id -un) cannot use Docker: not in the docker group, and sudo needs a password'
     f' (SUDO_PASSWORD)" >&2; exit {FORBIDDEN}'
 )
 _WRONG = (
-    'echo "user $(id -un) may not use Docker: he is not in its group, and sudo does not take the'
+    'echo "user $(id -un) cannot use Docker: not in the docker group, and sudo rejected the'
     f' password (SUDO_PASSWORD)" >&2; exit {FORBIDDEN}'
 )
 _WITHOUT = f'{_AS_HIMSELF} exec "$@"; fi; {_BY_SUDO} exec sudo -n "$@"; fi; {_MAY_NOT}'
@@ -55,7 +55,7 @@ class Permitted(Command):
     def when_late(self) -> str:
         """What to say if it does not end in time. After a wrong password PAM waits for some seconds
         (pam_unix(8), `nodelay`)."""
-        late = "The host is busy, or SUDO_PASSWORD is wrong: sudo takes long over that."
+        late = "The host is busy, or SUDO_PASSWORD is wrong (sudo is slow to reject a password)."
         return late if self.password else ""
 
     @property

@@ -19,11 +19,11 @@ def ask_engine(host: Host, *, timeout_s: float) -> EngineInfo:
     """Raises NoEngine where its `docker` program or its engine is not there, else Unreachable."""
     told = host.run(docker.info(), timeout_s=timeout_s, check=False)
     if told.status == NOT_FOUND:
-        raise NoEngine("There is no docker program.", next="inv setup")
+        raise NoEngine("Docker is not installed.", next="inv setup")
     engine = parse_info(told.stdout) if told.status == 0 else None
     if engine is None:
         why = " ".join(told.stderr.split())
-        raise NoEngine(f"No Docker engine answers{f': {why}' if why else '.'}", next="docker info")
+        raise NoEngine(f"Docker is not responding{f': {why}' if why else '.'}", next="docker info")
     return engine
 
 
@@ -33,7 +33,7 @@ def engine_of(host: Host) -> EngineInfo:
         return ask_engine(host, timeout_s=ENGINE_S)
     except NoEngine as error:
         raise Refused(
-            f"No Docker engine answers on {host.name}.",
+            f"Docker is not responding on {host.name}.",
             next=error.next,
             details=(error.message,),
         ) from error

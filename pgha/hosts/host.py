@@ -136,7 +136,7 @@ class Kept:
     def use(self, deadline: Deadline, action: Callable[[Wire, Deadline], T]) -> T:
         """Do something short with a connection. Raises Unreachable, or what the action raises."""
         if not self._lock.acquire(timeout=deadline.left_s):
-            raise Late(f"{self._name} did not answer within {deadline}.")
+            raise Late(f"Timed out after {deadline} waiting for {self._name}.")
         try:
             for wire in tuple(self._wires):
                 try:
@@ -249,11 +249,11 @@ def judge(place: str, command: Command, result: Result) -> None:
     """Raise CommandFailed unless the command ended with status 0."""
     if result.status == 0:
         return
-    how = f"ended with status {result.status}" if result.status > 0 else "was killed"
+    how = f"exited with code {result.status}" if result.status > 0 else "was killed"
     if result.status == NOT_FOUND:
-        how = "did not run: a program is missing there"
+        how = "failed: command not found"
     raise CommandFailed(
-        f"On {place} «{brief(command)}» {how}.",
+        f"On {place}, `{brief(command)}` {how}.",
         status=result.status,
         stderr=result.stderr,
         details=last_lines(result.stderr or result.stdout),
@@ -263,7 +263,7 @@ def judge(place: str, command: Command, result: Result) -> None:
 def overdue(place: str, command: Command, deadline: Deadline, said: str) -> Late:
     """The error for a command that was ended at its deadline."""
     return Late(
-        f"On {place} «{brief(command)}» {deadline.missed}.",
+        f"On {place}, `{brief(command)}` {deadline.missed}.",
         details=last_lines(said),
     )
 
@@ -291,4 +291,4 @@ def text_of_bytes(data: bytes) -> str:
 def ended_early(name: str, command: Command, result: Result) -> Unreachable:
     """The error where a program takes no more. Raises CommandFailed where its status tells why."""
     judge(name, command, result)
-    return Unreachable(f"On {name} «{brief(command)}» ended before it had read everything.")
+    return Unreachable(f"On {name}, `{brief(command)}` exited before reading all its input.")

@@ -34,9 +34,9 @@ def located(node: Node, told: str | PghaError) -> Node:
     assert node.outside is not None
     name = node.outside.address
     if isinstance(told, PghaError):
-        why = f"{node.host} does not tell the address of {name}: {told.message}"
+        why = f"Could not get the address of {name} on {node.host}: {told.message}"
     elif name in (found := dict(reversed(_LINE.findall(told)))):
         return replace(node, outside=replace(node.outside, address=found[name], unknown=""))
     else:
-        why = f"{node.host} has no {name} with an IPv4 address, only {', '.join(sorted(found))}."
+        why = f"{node.host} has no IPv4 interface {name}. Available: {', '.join(sorted(found))}."
     return replace(node, outside=replace(node.outside, unknown=why))

@@ -48,7 +48,7 @@ class LocalHost(Host):
         except Overdue as late:
             raise overdue(self.name, command, deadline, late.stderr) from None
         except OSError as error:
-            raise Unreachable(f"«{brief(command)}» cannot be started: {error.strerror}.") from None
+            raise Unreachable(f"Could not start `{brief(command)}`: {error.strerror}.") from None
         return Result(*ended, deadline.spent_s)
 
     def stream(self, command: Command, deadline: Deadline) -> Stream:

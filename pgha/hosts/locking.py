@@ -54,10 +54,10 @@ operators() {
     [ "$user" = root ] || case " $(id -G "$user") " in *" $group "*) ;; *) return 1 ;; esac
 }
 [ -e "$1" ] || [ -L "$1" ] || (umask 0; set -C; : > "$1") 2>/dev/null
-[ -e "$1" ] || [ -L "$1" ] || barred 'cannot be made'
+[ -e "$1" ] || [ -L "$1" ] || barred 'cannot be created'
 [ -f "$1" ] && [ ! -L "$1" ] || barred 'is not a regular file'
 [ "$3" = trusting ] || [ -O "$1" ] || operators "$1" 2>/dev/null ||
-    barred "belongs to a user who may not use Docker"
+    barred "belongs to a user without Docker access"
 [ -r "$1" ] || barred 'cannot be read'
 exec 9< "$1"
 flock -n 9 || { flock -sn 9 && flock -u 9 && sleep 1 9<&- && flock -n 9; }
@@ -66,7 +66,7 @@ case $? in
 1) printf 'held %s\\n' "$(head -n 1 "$1")"; exit 0 ;;
 *) exit 1 ;;
 esac
-[ "$1" -ef /proc/self/fd/9 ] || barred 'was replaced in between'
+[ "$1" -ef /proc/self/fd/9 ] || barred 'was replaced concurrently'
 printf '%s\\n' "$note" | dd of="$1" conv=nocreat 2>/dev/null || printf '%s\\n' "$note" > "$1"
 echo locked
 timeout 1 true 2>/dev/null 9<&- || exec cat
@@ -165,15 +165,15 @@ def locked_error(
             )
         who, since = str(document["owner"]), f" since {document['since']}"
     except (ValueError, KeyError, TypeError, AttributeError):
-        who, since = "Somebody else", ""
-    return Locked(f"{who} is at work on {cluster}{since} (lock on {host}).", next="inv status")
+        who, since = "another operator", ""
+    return Locked(f"{cluster} is locked by {who}{since} (lock on {host}).", next="inv status")
 
 
 def barred_error(cluster: str, why: str, host: str = "") -> Barred:
     """why: the end of a sentence about the file. host: "" for this machine."""
     path, where = path_of(cluster), f" on {host}" if host else ""
     return Barred(
-        f"The lock's file {path}{where} {why}.", next=f"ls -ld {os.path.dirname(path)} {path}"
+        f"The lock file {path}{where} {why}.", next=f"ls -ld {os.path.dirname(path)} {path}"
     )
 
 
@@ -186,14 +186,14 @@ def lock_here(cluster: str, host: str, note: Note, *, wary: bool = True) -> Iter
     try:
         owner = os.fstat(descriptor).st_uid
         if wary and not _is_operator(owner):
-            raise barred_error(cluster, "belongs to a user who may not use Docker")
+            raise barred_error(cluster, "belongs to a user without Docker access")
         if not _takes(descriptor, fcntl.LOCK_EX) and not note_here(cluster):
             time.sleep(1.0)  # It is only shared, by a `status` that is reading the note.
         if not _takes(descriptor, fcntl.LOCK_EX):
             held = os.pread(descriptor, _NOTE_BYTES, 0).decode("utf-8", "replace")
             raise locked_error(cluster, host, held, note)
         if not _is_at(path, descriptor):
-            raise barred_error(cluster, "was replaced in between")
+            raise barred_error(cluster, "was replaced concurrently")
         # Read-only where another user's umask made the file: the lock holds without a note.
         with contextlib.suppress(OSError):
             os.ftruncate(descriptor, 0)
@@ -248,5 +248,5 @@ def _opened(cluster: str) -> int:
 def _regular(cluster: str, descriptor: int) -> int:
     if not stat.S_ISREG(os.fstat(descriptor).st_mode):
         os.close(descriptor)
-        raise barred_error(cluster, "is no file")
+        raise barred_error(cluster, "is not a regular file")
     return descriptor

@@ -52,7 +52,7 @@ class Overdue(Exception):
     """The deadline passed; the program was killed. Has what it had printed until then."""
 
     def __init__(self, stdout: str, stderr: str) -> None:
-        super().__init__("the deadline passed")
+        super().__init__("timed out")
         self.stdout, self.stderr = stdout, stderr
 
 

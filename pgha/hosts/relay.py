@@ -93,8 +93,8 @@ class Spool:
                 unwritten = unwritten[self._file.write(unwritten) :]
         except OSError as error:
             raise Failed(
-                f"{_place() or tempfile.gettempdir()} on this machine cannot take what is to be "
-                f"sent: {error.strerror}. TMPDIR names another directory.",
+                f"Could not buffer the transfer in {_place() or tempfile.gettempdir()} on this "
+                f"machine: {error.strerror}. Set TMPDIR to use a different directory.",
             ) from None
         with self._changed:
             self._size += len(data)
@@ -150,7 +150,7 @@ class _Leg:
     @contextlib.contextmanager
     def awaiting(self, limit_s: float, what: str) -> Iterator[None]:
         """Within, the host has so long. what: the end of the sentence about a host that failed."""
-        self._awaited = (time.monotonic() + limit_s, f"{what} for {limit_s:g} s")
+        self._awaited = (time.monotonic() + limit_s, f"timed out after {limit_s:g} s {what}")
         try:
             yield
         except PghaError as error:
@@ -216,7 +216,7 @@ class _Relay:
             stream.eof()
             limit_s = self._silence.working_s
             while True:
-                with leg.awaiting(limit_s, "sent nothing"):
+                with leg.awaiting(limit_s, "without sending data"):
                     piece = stream.read()
                 if not self._feeding:
                     return
@@ -224,7 +224,7 @@ class _Relay:
                     break
                 self._spool.add(piece)
                 limit_s = self._silence.moving_s
-            with leg.awaiting(self._silence.moving_s, "did not come to an end"):
+            with leg.awaiting(self._silence.moving_s, "while finishing the transfer"):
                 result = stream.end()
                 judge(leg.host.name, leg.command, result)
         except PghaError as error:
@@ -241,13 +241,13 @@ class _Relay:
         try:
             stream = leg.open()
             while piece := self._spool.read(sent):
-                with leg.awaiting(self._silence.moving_s, "took nothing"):
+                with leg.awaiting(self._silence.moving_s, "without accepting data"):
                     stream.write(piece)
                 sent += len(piece)
                 moved(name, sent, self._spool.total)
             # That it was the last piece may have turned out afterwards.
             moved(name, sent, self._spool.total)
-            with leg.awaiting(self._silence.working_s, "did not say that it has it all"):
+            with leg.awaiting(self._silence.working_s, "without confirming the transfer"):
                 result = stream.end()
                 judge(name, leg.command, result)
         except PghaError as error:
@@ -266,5 +266,5 @@ class _Relay:
 
     def _stop(self, legs: list[_Leg]) -> None:
         """We are interrupted: nobody goes on."""
-        self._spool.fail(Unreachable("It was cut off."))
+        self._spool.fail(Unreachable("The transfer was interrupted."))
         at_once({leg: leg.stop for leg in legs}, timeout_s=_STOP_S)

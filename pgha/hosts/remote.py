@@ -76,7 +76,7 @@ class SshHost(Host):
             if answer.startswith("barred"):
                 raise barred_error(cluster, answer.removeprefix("barred").strip(), self.name)
             if answer != "locked":
-                raise Failed(f"The lock on {self.name} cannot be taken.", details=(answer,))
+                raise Failed(f"Could not acquire the lock on {self.name}.", details=(answer,))
             self._hold = hold
             threading.Thread(target=hold.keep, daemon=True).start()
             yield

@@ -46,8 +46,8 @@ def require_our_kind(host: str, architecture: str, suite: str) -> None:
     if _LINUX.get(ours.lower(), ours) == _LINUX.get(theirs.lower(), theirs):
         return
     raise Refused(
-        f"{host} is {theirs} and this machine is {ours}: a base that is made here does not run "
-        f"there. Name an image of Debian 13 or later in BASE_IMAGE, which {host} can pull.",
+        f"{host} is {theirs} and this machine is {ours}, so a base image built here cannot run "
+        f"there. Set BASE_IMAGE to a Debian 13 or later image that {host} can pull.",
         next=f"add BASE_IMAGE=debian:{suite} to the env file, then inv build",
     )
 
@@ -84,11 +84,11 @@ def base_there_command(root: Root, name: str, suite: str, *, any_age: bool = Fal
 
 def make_base_there(host: Host, root: Root, name: str, suite: str, report: Report) -> None:
     """Have the host make Debian's `suite` as the image `name`. Raises Failed."""
-    report(f"Make {name} with mmdebstrap on {host.name}")
+    report(f"Build {name} with mmdebstrap on {host.name}")
     try:
         _mmdebstrap(host, suite, partial(base_there_command, root, name, suite), report)
     except Failed as failure:
-        failure.details += (f"BASE_IMAGE=debian:{suite} in the env file pulls a base instead.",)
+        failure.details += (f"To pull one instead, set BASE_IMAGE=debian:{suite} in the env file.",)
         raise
 
 
@@ -108,12 +108,12 @@ def make_base(
     tool = tool_here()
     if tool is None:
         raise Refused(
-            "Nothing on this machine can make a Debian base: install the package mmdebstrap, or "
-            "name an image of Debian 13 or later in BASE_IMAGE.",
+            "This machine has no tool to build a Debian base image. Install mmdebstrap, or set "
+            "BASE_IMAGE to a Debian 13 or later image.",
             next="apt-get install mmdebstrap",
-            details=("inv setup installs it on a host, which then makes the base itself.",),
+            details=("inv setup installs mmdebstrap on a host, which then builds the base image.",),
         )
-    report(f"Make {name} with {tool}")
+    report(f"Build {name} with {tool}")
     with tempfile.TemporaryDirectory(prefix="pgha-base-") as place:
         archive = f"{place}/base.tar"
         if tool == "mmdebstrap":
@@ -146,12 +146,12 @@ def _mmdebstrap(local: Host, suite: str, command: Callable[..., Command], report
             raise
         # Its status does not tell an expired Release file from other failures. Signatures are
         # still checked; what is given up is the notice that a mirror stands still.
-        report("Once more, with a Release file of any age")
+        report("Retry, accepting an expired Release file")
         run_watched(local, command(any_age=True), report, what, BASE_S)
 
 
 def _failure(suite: str) -> str:
-    return f"A base of Debian {suite} could not be made"
+    return f"Could not build the Debian {suite} base image"
 
 
 def mmdebstrap_command(

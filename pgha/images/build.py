@@ -211,7 +211,7 @@ class _Work:
         first, *others = (self.failed[host] for host in without)
         message, details = first.message, first.details
         if others:
-            message = f"The image {name} did not come to {named(without)}."
+            message = f"The image {name} could not be delivered to {named(without)}."
             lines = [line for e in (first, *others) for line in (e.message, *e.details)]
             details = tuple(dict.fromkeys(lines))
         there = [each.host for each in self._having]
@@ -242,7 +242,7 @@ class _Work:
         for command in step.commands():
             try:
                 limit = image.patience(self.settings, self.over)
-                run_watched(host, command, self.listener.said, "It could not be done", limit)
+                run_watched(host, command, self.listener.said, "The command failed", limit)
             except Failed as failure:
                 raise self._explained(step, command, failure) from failure
         self._answered(step, time.monotonic() - begun)
@@ -299,11 +299,11 @@ class _Work:
         lines, name = differing(ids), image_name(self.settings)
         if not lines:
             return
-        why = "Another build may have replaced it in between."
+        why = "Another build may have replaced the image in the meantime."
         if is_pulled(self.settings):
-            why = "Its tag was moved in between: set DOCKER_HUB_IMAGE_VERSION to a fixed tag."
+            why = "The tag changed between pulls. Set DOCKER_HUB_IMAGE_VERSION to a fixed tag."
         raise Failed(
-            f"The hosts have different images {name}.", next="inv build", details=(*lines, why)
+            f"The image {name} differs between hosts.", next="inv build", details=(*lines, why)
         )
 
     def _host(self, step: Step) -> HostImages:

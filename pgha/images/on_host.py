@@ -142,7 +142,7 @@ def build(
 def _existing(host: Host, name: str) -> ImageInfo:
     image = image_of(host, name)
     if image is None:
-        raise Failed(f"{host.name} has no image {name}, though making it reported no error.")
+        raise Failed(f"{host.name} has no image {name}, although creating it reported no error.")
     return image
 
 
@@ -220,8 +220,8 @@ def ensure_base(
             run_watched(host, docker.pull(name), report, failed, patience(settings))
         except Failed as failure:
             raise Failed(
-                f"BASE_IMAGE={name} is not on {host.name} and could not be pulled. Name another "
-                "one, or leave BASE_IMAGE empty to have a base made.",
+                f"BASE_IMAGE={name} is not on {host.name} and could not be pulled. Choose a "
+                "different image, or leave BASE_IMAGE empty to build a base image.",
                 details=told(failure),
             ) from failure
     elif maker is not None:

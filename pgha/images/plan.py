@@ -56,7 +56,7 @@ def living(seen: tuple[HostImages, ...]) -> tuple[HostImages, ...]:
     if len(kinds) > 1:
         told = " and ".join(f"{host} is {kind}" for kind, host in kinds.items())
         # PostgreSQL 17, "Log-Shipping Standby Servers", "Planning".
-        raise Refused(f"{told}: nodes that replicate from one another must be of one architecture.")
+        raise Refused(f"{told}, but replication requires the same CPU architecture on all nodes.")
     return found
 
 
@@ -106,8 +106,8 @@ def build_plan(given: Delivery, making: tuple[Command, ...], settings: Settings)
     name, source, targets = image_name(settings), given.source, given.targets
     if not given.make and not targets and not given.unnamed:
         return Plan(f"The image {name} is up to date.")
-    make = _step(f"Make the image {name} on {source.host}", source, *making)
-    title = f"Make the image {name}" if given.make else f"Bring the image {name} to every host"
+    make = _step(f"Build the image {name} on {source.host}", source, *making)
+    title = f"Build the image {name}" if given.make else f"Copy the image {name} to every host"
     sends_base = given.make and making[0].words[0] == "mmdebstrap" and source.host != LOCAL_HOST
     return Plan(
         title,
@@ -116,31 +116,31 @@ def build_plan(given: Delivery, making: tuple[Command, ...], settings: Settings)
             tuple(_naming(h, source, name) for h in given.unnamed),
             *(_ways(name, source, targets, settings) if targets else ()),
         ),
-        notes=(f"A base is made on this machine, for {source.host}.",) if sends_base else (),
+        notes=(f"The base image for {source.host} is built locally.",) if sends_base else (),
     )
 
 
 def _naming(host: HostImages, source: HostImages, name: str) -> Step:
     assert source.image is not None
-    return _step(f"Name it on {host.host}", host, docker.image_tag(source.image.id, name))
+    return _step(f"Tag the image on {host.host}", host, docker.image_tag(source.image.id, name))
 
 
 def _ways(
     name: str, source: HostImages, targets: tuple[HostImages, ...], settings: Settings
 ) -> tuple[Stage, ...]:
     if settings.image_distribution is ImageDistribution.SSH:
-        read = _step(f"Read it on {source.host}", source, docker.save(name))
-        loads = (_step(f"Load it on {t.host}", t, docker.load()) for t in targets)
+        read = _step(f"Export the image on {source.host}", source, docker.save(name))
+        loads = (_step(f"Load the image on {t.host}", t, docker.load()) for t in targets)
         return ((read, *loads),)
     there = in_registry(settings)
     push = _step(
-        f"Push it from {source.host} to {registry(settings)}",
+        f"Push the image from {source.host} to {registry(settings)}",
         source,
         docker.image_tag(name, there),
         docker.push(there),
     )
     pulls = (
-        _step(f"Pull it on {t.host}", t, docker.pull(there), docker.image_tag(there, name))
+        _step(f"Pull the image on {t.host}", t, docker.pull(there), docker.image_tag(there, name))
         for t in targets
     )
     return ((push,), tuple(pulls))
@@ -159,8 +159,8 @@ def about_pulling(settings: Settings) -> tuple[str, ...]:
     if not settings.docker_hub_image:
         return ()
     return (
-        f"The image is built, not pulled: nobody owns the name {settings.docker_hub_image_name} "
-        "on Docker Hub. To pull one, set DOCKER_HUB_IMAGE_NAME.",
+        f"The image is built, not pulled, because the name {settings.docker_hub_image_name} is "
+        "unclaimed on Docker Hub. To pull an image, set DOCKER_HUB_IMAGE_NAME.",
     )
 
 
@@ -202,10 +202,10 @@ def about_registry(host: HostImages, settings: Settings) -> tuple[str, ...]:
     """
     where = registry(settings)
     if host.engine is not None and consents(host.engine, settings):
-        why = f"{host.host}'s engine may speak plain HTTP with it: curl http://{where}/v2/"
+        why = f"Docker on {host.host} allows HTTP for this registry. Try: curl http://{where}/v2/"
     else:
         why = (
-            f"{host.host}'s engine speaks only HTTPS with it. If the registry speaks plain HTTP, "
+            f"Docker on {host.host} requires HTTPS for this registry. To use plain HTTP, "
             f'each host needs {{"insecure-registries": ["{where}"]}} in /etc/docker/daemon.json, '
             "and then: systemctl reload docker"
         )

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from pgha.cluster.context import Context
     from pgha.status.state import ClusterState
 
-ROUNDS = "These changes take several rounds over the nodes; the steps are those of the first."
+ROUNDS = "These changes need several passes over the nodes. Only the first pass is shown."
 
 
 def apply(context: Context, *, dry_run: bool, confirm: Confirm | None) -> Outcome:
@@ -85,7 +85,7 @@ class Applying:
                 with after(whole.done):
                     whole = joined(whole, self._next_round())
         if self._goes_on:
-            raise Failed("The nodes still need a restart for their settings.", next="inv doctor")
+            raise Failed("The nodes still have settings pending a restart.", next="inv doctor")
         return replace(whole, plan=replace(whole.plan, loses=first.plan.loses))
 
     def _next_round(self) -> Outcome:
@@ -105,8 +105,8 @@ class Applying:
         if state.primary and any(p.now.image != p.now.newest for p in pairs.values()):
             require_sorting(reach, provision, state.primary.name)
         work = replace(work, loses=risks.loses(state, provision, pairs, work, self._doubts))
-        title = "Make the cluster what its files say"
-        return (title if work.turns else "The cluster is what its files say"), work
+        title = "Apply the configuration"
+        return (title if work.turns else "The cluster matches its configuration"), work
 
 
 def _require_right(mistakes: tuple[str, ...]) -> None:

@@ -33,7 +33,7 @@ _KINDS = {"due": "due", "full": "full", "incremental": "incr", "incr": "incr"}
 def make_backup(context: Context, kind: str, *, dry_run: bool) -> Outcome:
     """Have a node make a backup. Raises Usage for an unknown kind, Failed if the backup fails."""
     if kind not in _KINDS:
-        raise Usage(f"A backup is 'full', 'incremental' or 'due'; {kind!r} is none of them.")
+        raise Usage(f"Invalid backup type {kind!r}. Use 'full', 'incremental' or 'due'.")
     access, changing, listener = context.access, context.changing, context.listener
     request, configured = secrets.token_hex(8), bool(access.settings.backup_repo)
     begun = changing.change(
@@ -44,7 +44,7 @@ def make_backup(context: Context, kind: str, *, dry_run: bool) -> Outcome:
     )
     if dry_run:
         return begun
-    outcome, run = _done(access, listener, begun, request, "Copy {} to the repository")
+    outcome, run = _done(access, listener, begun, request, "Back up {} to the repository")
     sizes = f"{size_shown(run.total_bytes or 0)}, {size_shown(run.done_bytes)} in the repository"
     _open_range(access)
     return _noted(outcome, f"The backup {run.label} is complete: {sizes}.")
@@ -69,8 +69,8 @@ def try_backup(context: Context, *, dry_run: bool) -> Outcome:
     )
     if dry_run:
         return begun
-    outcome, run = _done(access, listener, begun, request, "Restore the newest backup on {}")
-    return _noted(outcome, f"The backup {run.label} can be restored, and every table be read.")
+    outcome, run = _done(access, listener, begun, request, "Test-restore the latest backup on {}")
+    return _noted(outcome, f"The backup {run.label} can be restored, and all tables are readable.")
 
 
 def list_backups(context: Context, life: str | None, *, verify: bool) -> Listing:
@@ -83,7 +83,7 @@ def public_key(context: Context) -> str:
     """Return the key that an SFTP server has to let in. Raises Usage."""
     key = login(context.settings)
     if key is None:
-        raise Usage("Only a BACKUP_REPO that begins with sftp:// has a key.")
+        raise Usage("An SSH key is used only when BACKUP_REPO starts with sftp://.")
     return key.public
 
 
@@ -123,4 +123,4 @@ def _waited_for(access: Access, listener: Listener, name: str, request: str) -> 
         elif silent.passed:
             break
         time.sleep(LOOK_S)
-    raise Failed(f"{name} does not tell what became of its backup.", next="inv backups")
+    raise Failed(f"{name} did not report the result of its backup.", next="inv backups")

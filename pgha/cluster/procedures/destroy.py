@@ -65,10 +65,8 @@ def _look(context: Context, data: bool) -> Removal:
 def backups_note(settings: Settings) -> str:
     """Say that the backups stay, and who can read them."""
     if settings.backup_key.reveal():
-        return "The backups stay in BACKUP_REPO. They can be read only with BACKUP_KEY."
-    return (
-        "The backups stay in BACKUP_REPO. They are not encrypted: anyone with access can read them."
-    )
+        return "The backups remain in BACKUP_REPO. They can be read only with BACKUP_KEY."
+    return "The backups remain in BACKUP_REPO, unencrypted: anyone with access can read them."
 
 
 def _planned(context: Context, removal: Removal, state: ClusterState) -> Plan:
@@ -84,7 +82,7 @@ def _planned(context: Context, removal: Removal, state: ClusterState) -> Plan:
         notes += (backups_note(settings),)
     if removal.data:
         swarm = ", the image and the Swarm" if context.access.topology.swarm else " and the image"
-        notes += (f"The env file{swarm} stay.",)
+        notes += (f"The env file{swarm} are kept.",)
     loses, to_type = removal.question(state)
     title = f"Destroy the cluster {cluster}{' with its data' if removal.data else ''}"
     return Plan(title, found, loses, notes, to_type=to_type)
@@ -114,14 +112,14 @@ def _firewall(context: Context, removal: Removal) -> Plan:
 
 def _ship(context: Context, state: ClusterState, primary: str) -> None:
     """Find out while the cluster still serves whether the repository takes WAL. Raises Refused."""
-    context.listener.said("Ship the newest WAL to the repository")
+    context.listener.said("Upload the latest WAL to the repository")
     try:
         ship_newest(context.access, state, primary)
     except Failed as error:
         raise Refused(
-            "The repository does not take the newest WAL; nothing was changed.",
+            "Could not upload the latest WAL to the repository; nothing was changed.",
             next="inv status",
-            details=(error.message, "To do without that WAL: inv stop, then this command again."),
+            details=(error.message, "To skip that WAL: inv stop, then run this command again."),
         ) from error
 
 
@@ -145,7 +143,7 @@ def _units(context: Context, removal: Removal, *, dry_run: bool) -> Outcome:
 
 
 def _remove(context: Context, removal: Removal, state: ClusterState) -> Outcome:
-    plan = Plan("Remove what the hosts have of it", removal.stages())
+    plan = Plan("Remove the cluster from its hosts", removal.stages())
     plan = plan.within(context.settings.compose_http_timeout)
     try:
         return execute(plan, state, context.access.world, context.changing.guarded())
@@ -162,7 +160,7 @@ def _require_gone(context: Context, data: bool, known: Removal | None) -> None:
         left = _look(context, data)
     if left.hindrances:
         raise Failed(
-            "A part of the cluster may be left, and its networks are. Go on when all hosts answer.",
+            "The cluster's networks remain, and other parts may too. Retry when all hosts respond.",
             next=AGAIN,
             details=left.hindrances,
         )
@@ -181,4 +179,4 @@ def _forget(context: Context, data: bool) -> None:
         try:
             file.unlink(missing_ok=True)
         except OSError as error:
-            raise Failed(f"The cluster is gone, but {file} stays: {error.strerror}.") from error
+            raise Failed(f"Removed the cluster, but not {file}: {error.strerror}.") from error

@@ -37,14 +37,14 @@ class UrlOptions:
         """Raise Usage for flags that conflict, and Refused if the cluster lacks a setting."""
         one_form(dict.fromkeys(FORMS, ""), form)
         if self.pooler and self.read:
-            raise Usage("--pooler: the pooler leads to the primary, and --read to a standby.")
+            raise Usage("--pooler conflicts with --read: the pooler connects only to the primary.")
         if self.pooler and (self.direct or not settings.pooler_port):
-            why = "--direct is another way" if self.direct else "POOLER_PORT=0: there is no pooler"
+            why = "conflicts with --direct" if self.direct else "disabled by POOLER_PORT=0"
             raise Usage(f"--pooler: {why}.")
         if self.fail_fast and form in VERIFYING and form != "libpq":
             raise Usage(f"--fail-fast needs libpq or pgjdbc, so it conflicts with --for {form}.")
         if self.ca_path is not None and (not self.ca_path or self.ca_path.startswith("-")):
-            raise Usage("--ca-path takes a file's path, such as /etc/ssl/db.crt.")
+            raise Usage("--ca-path must be a file path, such as /etc/ssl/db.crt.")
         if self.ca_path and settings.tls is Tls.OFF:
             raise Usage("--ca-path needs TLS, but this cluster has TLS=off.")
         if self.proxy is not None and self.inside:
@@ -163,5 +163,5 @@ def _warn(door: Door, form: str, tell: Tell | None) -> None:
 def one_form(found: Mapping[str, str], form: str) -> str:
     """Pick one of `all_forms`. Raises Usage."""
     if form not in found:
-        raise Usage(f"--for takes one of {', '.join(found)}; {form!r} is none of them.")
+        raise Usage(f"Invalid --for value {form!r}. Use one of: {', '.join(found)}.")
     return found[form]

@@ -30,7 +30,8 @@ def import_env(
     """Write env/INTO.env below `root`. Raises Usage; Occupied if another file is there."""
     if into is not None and not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,99}", into):
         raise Usage(
-            "--into takes the NAME of an env/NAME.env: letters, digits, and inner '-', '_', '.'."
+            "--into must be a NAME for env/NAME.env: letters, digits, '-', '_' and '.', starting "
+            "with a letter or digit."
         )
     # A file's name need not be text.
     shown = str(file).encode(errors="backslashreplace").decode()

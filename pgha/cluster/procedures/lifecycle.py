@@ -18,7 +18,7 @@ from pgha.provision.applied import Applied, as_applied, read_applied
 from pgha.provision.fingerprint import fingerprint
 from pgha.status.state import NOT_RUNNING, ClusterState
 
-_UNAPPLIED = "The cluster runs with its earlier settings. To use the edited ones: inv apply"
+_UNAPPLIED = "The cluster is running with its previous settings. To apply your edits: inv apply"
 
 
 def start(context: Context, *, dry_run: bool) -> Outcome:

@@ -41,9 +41,7 @@ def start_of(since: str | datetime, now: datetime) -> datetime:
     short = re.fullmatch(r"(?i)(\d+(\.\d+)? ?(s|m|h|d|w|(sec|min|hour|day|week)[a-z]*) ?)+", text)
     found = time_of(f"{text} ago" if short else text, now)
     if found is None:
-        raise Usage(
-            f"{text!r} is no time: write one such as 10m, 2h, 3d or '2026-12-21 10:30:00Z'."
-        )
+        raise Usage(f"Invalid time {text!r}. Examples: 10m, 2h, 3d, '2026-12-21 10:30:00Z'.")
     return max(found, _EPOCH)  # Docker takes no earlier one.
 
 
@@ -52,7 +50,7 @@ def _pattern(grep: str | None) -> re.Pattern[str] | None:
         return re.compile(grep, re.IGNORECASE) if grep else None
     except re.error as error:
         raise Usage(
-            f"{grep!r} is no regular expression ({error.msg}): put \\ before a sign such as ( or [."
+            f"Invalid regular expression {grep!r}: {error.msg}. Escape a literal ( or [ with \\."
         ) from None
 
 

@@ -62,7 +62,7 @@ class Others:
 
         made = turns(self.now, self.moves, ground)
         told = merged((*changes(self.now, will_be), *found))
-        return "Make the cluster's nodes those of its file", Work(told, tuple(made))
+        return "Update cluster membership to match the env file", Work(told, tuple(made))
 
     def _settings(self) -> tuple[Change, ...]:
         """What will differ besides, once the nodes are those of the file."""
@@ -117,9 +117,9 @@ def other_members(access: Access) -> Others | None:
     found = course(used, will_be, waits=waits, first=first, behind=behind)
     if found is None:
         wide.close()
-        lines = (f"{name} counts {', '.join(each.names)}." for name, each in lists.items())
+        lines = (f"{name} lists {', '.join(each.names)}." for name, each in lists.items())
         raise Refused(
-            "The nodes do not agree on who they are; nothing was changed.",
+            "The nodes disagree about cluster membership; nothing was changed.",
             next="inv status",
             details=tuple(lines),
         )
@@ -155,7 +155,7 @@ def _told(access: Access, name: str) -> tuple[Electorate, tuple[Node, ...]]:
         )
         return Electorate(counted, bool(document["quorum_commit"])), joining
     except (ValueError, KeyError) as error:
-        raise Failed(f"{name} does not tell whom it counts: {error}", next="inv doctor") from error
+        raise Failed(f"Could not read {name}'s member list: {error}", next="inv doctor") from error
 
 
 def _unnamed(access: Access, member: Mapping[str, str]) -> Node:
@@ -183,9 +183,9 @@ def require_a_way(settings: Settings, state: ClusterState, gone: tuple[str, ...]
         silent = not state.node(name).answers and name not in dict(settings.leaving_ssh)
         if silent and is_heard(state, name):
             raise Refused(
-                f"{name} is to leave and still runs, but its host does not answer by that name. "
-                "Nothing was changed.",
-                details=(f"Say how SSH reaches it: LEAVING_SSH={name}=[USER@]HOST[:PORT].",),
+                f"Cannot remove {name}: it is still running, but its host is unreachable under "
+                "that name. Nothing was changed.",
+                details=(f"Specify its SSH address: LEAVING_SSH={name}=[USER@]HOST[:PORT].",),
                 next="add that line to the env file, then inv apply",
             )
 

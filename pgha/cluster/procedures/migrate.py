@@ -113,7 +113,7 @@ def server_of(uri: str, password: Secret | str | None) -> Secret:
         found = source_of(uri)
     except ValueError as error:
         raise Usage(
-            f"--from takes postgresql://USER@HOST:PORT/ or backup:CLUSTER, and {error}."
+            f"Invalid --from: {error}. Use postgresql://USER@HOST:PORT/ or backup:CLUSTER."
         ) from error
     given = secret(password).reveal() if password else found.password
     return Secret(replace(found, password=given).whole)
@@ -150,7 +150,7 @@ def _seen(access: Access, server: Secret, trust_owners: bool, *more: str) -> dic
         document: dict[str, Any] = json.loads(answer.stdout)
     except ValueError as error:
         raise Failed(
-            f"{home} cannot look at the other server: {answer.stderr.strip()}", next="inv build"
+            f"{home} cannot inspect the source server: {answer.stderr.strip()}", next="inv build"
         ) from error
     if not document.get("ok", True):
         raise Refused(f"{document['error']} Nothing was changed.")
@@ -182,11 +182,11 @@ def _asked(
     access: Access, server: Secret, outcome: Outcome, verb: str, found: Elsewhere
 ) -> dict[str, Any]:
     """Return the primary's answer to `rows` or `compare`. Raises Failed."""
-    what = "The cluster's data cannot be compared with the other server's"
+    what = "Cannot compare the cluster's data with the source server"
     # On a busy machine the last look of a command may have come without the primary's answer.
     primary = outcome.state.primary or access.whole(patient=True).primary
     if primary is None:
-        raise Failed(f"{what}: it has no primary.", next="inv status")
+        raise Failed(f"{what}: the cluster has no primary.", next="inv status")
     words = ("pgha-node", verb, f"names={json.dumps(list(found.databases))}")
     container = access.reach.container(primary.name)
     answer = container.run(Command(words, _told(server), "postgres"), timeout_s=COPY_S, check=False)

@@ -84,7 +84,7 @@ def notify(context: Context, *, dry_run: bool) -> tuple[Delivery, ...]:
     answer = json.loads(said.stdout)
     if "deliveries" not in answer:
         if answer["ok"]:
-            return (Delivery(name, "URL 1", True, "accepted; this older image tests no more"),)
+            return (Delivery(name, "URL 1", True, "accepted; the older image tests only this URL"),)
         then = {"unset": "inv apply", "monitor": "inv status"}.get(answer["code"], "")
         raise Failed(f"{name} could not send to NOTIFY_URL: {answer['error']}.", next=then)
     results = answer["deliveries"]
@@ -101,7 +101,7 @@ def notify(context: Context, *, dry_run: bool) -> tuple[Delivery, ...]:
 def _port(context: Context) -> int:
     if not context.settings.monitor_port:
         raise Refused(
-            "MONITOR_PORT is 0: the nodes serve no metrics and no page.",
+            "MONITOR_PORT is 0, so metrics and the dashboard are disabled.",
             next="set MONITOR_PORT=9630, then inv apply",
         )
     return context.settings.monitor_port
@@ -111,7 +111,7 @@ def _with_monitor(state: ClusterState) -> NodeState:
     """Raises Refused if no node has one."""
     found = [node for node in state.answering if node.report and node.report.monitor]
     if not found and state.answering:
-        raise Refused("The nodes run no monitor yet.", next="inv build, then inv apply")
+        raise Refused("No node is running the monitor yet.", next="inv build, then inv apply")
     if not found:
-        raise Refused("No node answers.", next="inv status")
+        raise Refused("No node is responding.", next="inv status")
     return next((node for node in found if node is state.primary), found[0])

@@ -52,12 +52,12 @@ class NewFiles:
 def new(name: str, hosts: Sequence[str], root: Path | None, *, dry_run: bool) -> NewFiles:
     """Write env/NAME.env below `root`. Raises Usage; Refused if it is there with other hosts."""
     if isinstance(hosts, str):
-        raise TypeError("hosts is a list of hosts, not one text.")
+        raise TypeError("hosts must be a list of hosts, not a string.")
     name, root = name.removesuffix(".env"), (root or Path.cwd()).absolute()
     if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,99}", name):
         raise Usage(
-            "The first word is the NAME of env/NAME.env, such as prod: letters, digits, and inner "
-            "'-', '_', '.'. The hosts follow it."
+            "The first argument must be the NAME for env/NAME.env, such as prod, followed by the "
+            "hosts. Use letters, digits, '-', '_' and '.', starting with a letter or digit."
         )
     wanted, path = new_file.read_hosts(hosts), root / "env" / f"{name}.env"
     # .gitignore first: at no time could git take the passwords.
@@ -103,10 +103,10 @@ def _same_hosts(path: Path, wanted: tuple[Destination, ...]) -> Settings:
     ways = destinations(settings)
     found = () if settings.mode is Mode.SINGLE else tuple(ways[n] for n in topology(settings).names)
     if found != wanted:
-        hosts = " ".join(map(str, found)) or "this machine alone"
+        hosts = " ".join(map(str, found)) or "this machine only"
         raise Refused(
-            f"env/{path.name} is there already, for {hosts}; nothing was changed.",
-            details=("Choose another name for another cluster, or edit that file.",),
+            f"env/{path.name} already exists for {hosts}; nothing was changed.",
+            details=("Choose a different name for a new cluster, or edit that file.",),
         )
     return settings
 
@@ -119,7 +119,7 @@ def _taken(root: Path, *, here: bool) -> tuple[new_file.Taken, list[str]]:
         try:
             other = _settings_in(path)
         except Usage:
-            unasked.append(f"env/{path.name} cannot be read, so its subnets were not compared.")
+            unasked.append(f"Could not read env/{path.name} to check for subnet conflicts.")
             continue
         names.append(other.compose_project_name)
         directories += (each for node in used_volumes(other).values() for each in node.values())
@@ -127,7 +127,7 @@ def _taken(root: Path, *, here: bool) -> tuple[new_file.Taken, list[str]]:
     try:
         subnets += _dockers_subnets() if here else ()
     except PghaError:
-        unasked.append("Docker does not answer here, so its networks were not compared yet.")
+        unasked.append("Docker is not responding, so its subnets were not checked for conflicts.")
     return new_file.Taken(names, directories, subnets), unasked
 
 
@@ -146,9 +146,9 @@ def _about_the_project(root: Path, path: Path, *, secret: bool) -> Iterator[str]
     if secret and gitignore is not None and not ignores(gitignore, f"env/{path.name}"):
         yield f".gitignore does not cover env/{path.name}, which holds passwords: add /env/*.env"
     if tasks is not None and "pgha" not in tasks:
-        yield "tasks.py stays as it is. For `inv`, add pgha.tasks.namespace to its collection."
+        yield "tasks.py was not changed. For `inv`, add pgha.tasks.namespace to its collection."
     if os.path.exists(root / "env" / "pyvenv.cfg"):
-        yield f"env/ is a virtual environment too: who deletes that deletes {path.name}."
+        yield f"env/ is also a virtual environment: deleting it would delete {path.name}."
 
 
 def _text(path: Path) -> str | None:

@@ -73,7 +73,7 @@ def prune(
         execute(plan, unseen(access.topology), access.world, context.changing.guarded())
         still = {(each.host, each.name) for each in _look(access)[1].found}
         if left := [f"{e.name} on {e.host}" for e in due if (e.host, e.name) in still]:
-            raise Failed("Not all could be removed.", next=AGAIN, details=tuple(left))
+            raise Failed("Some items could not be removed.", next=AGAIN, details=tuple(left))
     return replace(seen, removed=due)
 
 
@@ -89,7 +89,7 @@ def moment(age: str | timedelta) -> datetime:
             if found := time_of(f"{age} ago", now):
                 return found
     raise Usage(
-        f"{str(age)!r} is no age: write one such as 90min, 12h, 30d or 2w.",
+        f"Invalid age {str(age)!r}. Examples: 90min, 12h, 30d, 2w.",
         next="inv prune --older-than 30d",
     )
 
@@ -110,10 +110,10 @@ def _look(access: Access) -> tuple[tuple[Inventory, ...], Pruned]:
 def _unseen(access: Access, hosts: tuple[Inventory, ...]) -> Iterator[str]:
     for host in hosts:
         if host.unread:
-            yield f"{host.host} has no image with which to look at its directories: inv build"
+            yield f"{host.host} is missing the image needed to inspect its directories: inv build"
         for node in nodes_on(host, access.provision):
             if why := next(objections(host, node, access.provision), ""):
-                yield f"The directories of {node.name} were left out. {why}"
+                yield f"The directories of {node.name} were skipped. {why}"
 
 
 def _leftovers(access: Access, found: Inventory) -> tuple[Leftover, ...]:

@@ -64,11 +64,11 @@ def cancel_reboot(context: Context, *, dry_run: bool) -> Outcome:
 def _require_hosts(access: Access) -> None:
     if not access.topology.swarm:
         raise Refused(
-            "All nodes are on this machine, so they cannot reboot in turn. Nothing was changed.",
+            "A rolling reboot is impossible with all nodes on this machine. Nothing was changed.",
             next="inv stop, reboot this machine, then inv start",
         )
     if held_here(access.topology) is not None:
-        raise Refused("A reboot would end this block's lock: call it outside `locked`.")
+        raise Refused("A reboot would release the cluster lock. Call it outside `locked`.")
 
 
 def _look_at_hosts(access: Access) -> dict[str, str]:
@@ -76,7 +76,7 @@ def _look_at_hosts(access: Access) -> dict[str, str]:
     for seen in look_at_units(access.reach, access.topology):
         if not seen.booted:
             raise Refused(
-                f"{seen.host} is not run by systemd. No host was rebooted.",
+                f"{seen.host} is not running systemd. No host was rebooted.",
                 details=("Drain each node, and reboot its host yourself.",),
                 next=f"inv drain {seen.host}",
             )
@@ -93,7 +93,7 @@ def _root(access: Access, name: str) -> Root:
         root = root_on(host, access.credentials.sudo)
     if root is None:
         raise Refused(
-            f"Only root can reboot {host.name}, and pgha is not root there.",
+            f"Rebooting {host.name} requires root privileges, which pgha does not have there.",
             details=("Log in as root there (SSH configuration), or set SUDO_PASSWORD.",),
             next=AGAIN,
         )
@@ -136,10 +136,10 @@ def _awaited_boot(access: Access, name: str, *, but: str) -> str:
         return "" if boot == but else boot
 
     try:
-        what = f"{name} is back from its reboot"
+        what = f"{name} has rebooted"
         return wait_until(another, timeout_s=REBOOT_S, what=what, pause_s=REBOOT_PAUSE_S)
     except Failed as error:
-        error.next = f"look at the console of {name}, then inv reboot"
+        error.next = f"check the console of {name}, then inv reboot"
         raise
 
 
@@ -152,5 +152,5 @@ def _await_node(access: Access, name: str) -> None:
             raise Unreachable(node.silence)
         return True
 
-    what = f"Docker on {name} has the node's container"
+    what = f"Docker on {name} lists the node's container"
     wait_until(is_there, timeout_s=REBOOT_S, what=what, pause_s=REBOOT_PAUSE_S)

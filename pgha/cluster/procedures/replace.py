@@ -59,7 +59,7 @@ def replace_host(
     ways = settings.leaving_ssh
     old = member or next((node for node, way in ways if old in (str(way), way.host)), old)
     if not member and old not in dict(ways):
-        title = f"{old} is not in the cluster, and {name} is: nothing to do."
+        title = f"{name} is already in the cluster and {old} is not: nothing to do."
         return Outcome(Plan(title), (), unseen(context.access.topology), 0.0)
     after = _edited(context, source, edits)
     found = preparation(after, thorough=bool(edits))
@@ -90,7 +90,7 @@ def _source(context: Context) -> Source:
             next="to rebuild a node: inv recovery --force --node NODE",
         )
     if context.source is None or context.source.path != context.source.own:
-        raise Usage("replace edits the cluster's env file, and these settings have none.")
+        raise Usage("replace must edit the cluster's env file, but no env file is in use.")
     return context.source
 
 
@@ -132,7 +132,7 @@ def _published(context: Context, site: Site, name: str) -> dict[str, str]:
         raise Refused(
             f"PUBLISH lists {was} for the old host, and {name} has "
             f"{' and '.join(best) or 'no address of that kind'}. Nothing was changed.",
-            details=(f"Write {name}'s interface in its place, and run this command again.",),
+            details=(f"Replace that address with {name}'s interface, and run this command again.",),
         )
     return {"PUBLISH": ",".join((*settings.publish[:index], *best, *settings.publish[index + 1 :]))}
 
@@ -147,7 +147,7 @@ def _outline(
         *[f"Set {shown} in {_source(context).shown}"] * bool(edits),
         f"Create the node {name} from the primary, and apply the env file",
         f"Install the systemd unit on {name}",
-        *[f"Remove {old} from the cluster and the Swarm; its data stays"] * (old != name),
+        *[f"Remove {old} from the cluster and the Swarm; keep its data"] * (old != name),
     )
     later = (Step(title, name, anything(), Run(()), anything()) for title in titles)
     node = context.located().topology.node(name)
@@ -172,7 +172,7 @@ def _parts(
     if edits:
         source = _source(context)
         rewrite(source.own, source.with_values(edits))
-        context.listener.said(f"{source.shown} now names {name} instead of {old}.")
+        context.listener.said(f"{source.shown} now lists {name} instead of {old}.")
     if old != name:
         yield partial(apply, context, dry_run=False, confirm=confirm)
         yield partial(retire, context, old)

@@ -51,7 +51,7 @@ def write_report(
     start, name = start_of(since, now), f"pgha-report-{cluster}-{now:%Y%m%dT%H%M%SZ}.txt"
     path = Path(to or ".", name) if os.path.isdir(to or ".") else Path(to or name)
     if os.path.lexists(path):
-        raise Refused(f"{path} is there already; nothing was changed.", next="inv report")
+        raise Refused(f"{path} already exists; nothing was changed.", next="inv report")
     allowlist = None if include_data else OwnMessages(_names(context))
     redactor = Redactor(_secrets(context), allowlist)
     sections, missing = list[str](), dict[str, str]()
@@ -64,7 +64,7 @@ def write_report(
         sections.append(f"===== {title} =====\n{text}\n")
     head = (
         f"pgha {__version__}, Python {platform.python_version()}, {platform.platform()}\n"
-        f"Cluster {cluster}, {now:%Y-%m-%d %H:%M:%SZ}. {HIDDEN} stands for what was removed.\n"
+        f"Cluster {cluster}, {now:%Y-%m-%d %H:%M:%SZ}. {HIDDEN} marks redacted content.\n"
     )
     if include_data:
         head += "Written with --include-data: it may contain statements and users' data.\n"

@@ -118,7 +118,7 @@ def target_of(to: str, life: str | None, accepts_loss: bool, tell: Tell) -> Targ
     """Read the flags, and say how a time was read. Raises Usage; Refused for the future."""
     until = moment_of(to)
     if until.at is not None and until.at.timestamp() > time.time():
-        raise Refused(f"{to} lies in the future.")
+        raise Refused(f"The recovery target {to} is in the future.")
     if said := read_as(to, until):
         tell(said)
     return Target(until, life or "", accepts_loss)
@@ -146,7 +146,7 @@ def find(access: Access, target: Target, tell: Tell, *, dry_run: bool) -> Origin
     present, end = repository.stanza_of(cluster, row), None
     ours = not target.life or lineage.stanza_of(cluster, target.life) == present
     if row is None and target.until == LATEST:
-        tell("No node tells of its WAL: what was written last may not be in the repository.")
+        tell("No node reported its WAL position, so the repository may be missing recent writes.")
     if row is not None and ours and not dry_run:
         end = _ship_newest(access, state, row, target, tell)
     timeline, lsn = end or (0, 0)
@@ -155,7 +155,7 @@ def find(access: Access, target: Target, tell: Tell, *, dry_run: bool) -> Origin
     if dry_run and ours and _may_be_unshipped(state, target.until):
         with contextlib.suppress(Refused):
             return ask(target)
-        tell(f"The repository lacks {target.until}: the restore would ship the newest WAL first.")
+        tell(f"The repository is missing {target.until}; a restore would upload new WAL first.")
         return replace(ask(replace(target, until=LATEST)), until=target.until)
     return ask(target, timeline=timeline, end=lsn and show_lsn(lsn))
 
@@ -201,7 +201,7 @@ def _ship_newest(
     try:
         if state.primary is None:
             return repository.ship_unfinished(access, state)
-        tell("The newest WAL goes to the repository first.")
+        tell("Uploading the latest WAL to the repository first.")
         return repository.ship_newest(access, state, state.primary.name)
     except Failed as error:
         # Such nodes tell no range if the stanza has another database's backups.
@@ -209,11 +209,11 @@ def _ship_newest(
         needs_it = target.until.kind in ("", "time") and not has_it
         if (needs_it and not target.accepts_loss) or foreign:
             raise Refused(
-                "The newest WAL is not in the repository, which takes none; nothing was changed.",
+                "Could not upload the latest WAL to the repository; nothing was changed.",
                 next="inv backups",
-                details=(error.message, f"An earlier time works, or latest {restore.ACCEPT}."),
+                details=(error.message, f"Restore to an earlier time, or latest {restore.ACCEPT}."),
             ) from error
-        tell(f"The newest WAL is not in the repository: {error.message}")
+        tell(f"The latest WAL is not in the repository: {error.message}")
         return None
 
 
@@ -271,9 +271,9 @@ def finished(access: Access, outcome: Outcome, *notes: str, dry_run: bool) -> Ou
     if not dry_run and state.primary is not None and state.primary.report is not None:
         name, last = state.primary.name, state.primary.report.restored_to
         first.append(
-            f"The last transaction in it is from {exact(datetime.fromisoformat(last))}."
+            f"The last restored transaction is from {exact(datetime.fromisoformat(last))}."
             if last
-            else "No transaction came after the backup."
+            else "No transactions were replayed after the backup."
         )
         read = Command(("cat", str(paths.RESTORE_NOTES)), user="postgres")
         said = access.reach.container(name).run(read, timeout_s=DOCKER_S, check=False)
@@ -282,6 +282,6 @@ def finished(access: Access, outcome: Outcome, *notes: str, dry_run: bool) -> Ou
             repository.ship_newest(access, state, name)
             repository.ship(access, name)  # the others began behind a segment that was full
         except PghaError as error:
-            first.append(f"Its own WAL is not in the repository yet: {error.message}")
+            first.append(f"The cluster's new WAL is not in the repository yet: {error.message}")
     plan = replace(outcome.plan, notes=(*first, *notes, *outcome.plan.notes))
     return replace(outcome, plan=plan)

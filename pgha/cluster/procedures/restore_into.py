@@ -67,7 +67,7 @@ def restore_into(
     major = origin.major or access.settings.postgres_version
     if settings.postgres_version != major:
         raise Refused(
-            f"That moment is of PostgreSQL {major}, and {file.shown} has POSTGRES_VERSION="
+            f"The recovery target needs PostgreSQL {major}, but {file.shown} has POSTGRES_VERSION="
             f"{settings.postgres_version}. Nothing was changed.",
             details=(ANOTHER_NAME,),
         )
@@ -85,7 +85,7 @@ def restore_into(
     copy = context.beside(settings, file)
     with _advising(file.flag, command), contextlib.closing(copy.access):
         made = make_anew(copy, making, dry_run, confirm, nodes_run=True)
-    told = (*made.plan.notes, f"Its env file is {file.path}.")
+    told = (*made.plan.notes, f"The copy's env file is {file.path}.")
     notes = tuple(for_copy(note, file.flag) for note in told)
     return replace(made, plan=replace(made.plan, notes=notes))
 
@@ -93,14 +93,14 @@ def restore_into(
 def _env_files(access: Access, source: Source | None, name: str) -> tuple[Source, Source]:
     """Return the original's env file and the copy's, which need not exist. Raises Usage."""
     if source is None:
-        raise Usage("These settings came from no file: there is none to make another one from.")
+        raise Usage("Cannot create the copy's env file: the source cluster has no env file.")
     try:
         PREFIX.read(name)
     except Unfit as error:
-        raise Usage(f"--into {shlex.quote(name)}: {PREFIX.expected} was expected.") from error
+        raise Usage(f"Invalid --into {shlex.quote(name)}: expected {PREFIX.expected}.") from error
     file = source.beside(name)
     if file.path == source.own or name == access.settings.compose_project_name:
-        raise Usage(f"{name} is this cluster itself: --into takes another name.")
+        raise Usage(f"--into needs a different name: {name} is the source cluster.")
     return source, file
 
 
@@ -125,12 +125,12 @@ def _new_env_file(access: Access, source: Source, name: str, major: int) -> byte
         values["POSTGRESQL_CONF"] = str(named)
     if clash := sorted(values.keys() & source.environ.keys() - shell_of(source.environ).keys()):
         raise Refused(
-            f"SECRETS_COMMAND prints {', '.join(clash)}, which would win over the copy's file.",
-            details=(f"Move that to {source.shown}, and restore again.",),
+            f"SECRETS_COMMAND prints {', '.join(clash)}, which would override the copy's env file.",
+            details=(f"Move those settings to {source.shown}, and restore again.",),
         )
     if clash := sorted(values.keys() & source.environ.keys()):
         raise Refused(
-            f"{', '.join(clash)} in the environment would win over the new cluster's file.",
+            f"{', '.join(clash)} in the environment would override the copy's env file.",
             next=f"unset {' '.join(clash)}",
         )
     return source.with_values(values)
@@ -167,7 +167,7 @@ def _advising(env: str, command: str) -> Iterator[None]:
         elif isinstance(error, Failed) and error.next in ("", "inv status", "inv init"):
             # `status` would advise `init`, which makes an empty cluster.
             error.next, error.again = command, ()
-            error.details += ("The copy is not finished: remove the cause, and restore again.",)
+            error.details += ("The copy is incomplete. Fix the cause and restore again.",)
         else:
             error.next = for_copy(error.next, env)
         error.message = for_copy(error.message, env)

@@ -176,12 +176,12 @@ def _foreseen(context: Context, plan: Plan, systems: Sequence[System]) -> Outcom
         plans.append(build_image(context, fresh=False, dry_run=True).plan)
         plans.append(create(context, force=False, dry_run=True, confirm=None).plan)
     else:
-        waiting.append(f"Bring the image {access.provision.image} to every host, as build does")
-        waiting.append(f"Make the cluster {topology.cluster}, as init does; start it if it exists")
+        waiting.append(f"Copy the image {access.provision.image} to every host, as build does")
+        waiting.append(f"Create the cluster {topology.cluster} as init does; start it if it exists")
     if exists and not plans[-1].stages:
         plans.append(units_part(context, systems, dry_run=True).plan)
     elif taking := _taking_units(systems):
-        waiting.append(f"Install the units that are lacking on {named(taking)}")
+        waiting.append(f"Install the missing systemd units on {named(taking)}")
     later = (Step(title, topology.home, anything(), Run(()), anything()) for title in waiting)
     whole = _as_one(access, (*plans, Plan("", stages(*later))), systems)
     if not whole.stages:
@@ -194,15 +194,15 @@ def _as_one(access: Access, plans: Sequence[Plan], systems: Sequence[System]) ->
     notes = [note for plan in plans if plan.stages for note in plan.notes]
     if unbooted := [s.host for s in systems if not s.booted]:
         notes.append(
-            f"systemd does not run on {named(unbooted)}, so nothing starts there at boot. After a "
-            "reboot, type: inv start"
+            f"systemd is not running on {named(unbooted)}, so nodes there do not start at boot. "
+            "After a reboot, run: inv start"
         )
     if any(s.booted and not takes_units(s) for s in systems):
-        notes.append("With a user's own Docker engine, nothing starts at boot. Then run: inv start")
+        notes.append("With per-user Docker, nodes do not start at boot. After a reboot: inv start")
     elif any(s.booted and s.root is None and s.host == LOCAL_HOST for s in systems):
         notes.append(
-            "Without root, units were neither checked nor installed. For the nodes to start at "
-            "boot, type this at a terminal, or with SUDO_PASSWORD: inv units"
+            "Without root, systemd units were not checked or installed. To start the nodes at "
+            "boot, run this in a terminal or with SUDO_PASSWORD set: inv units"
         )
     nothing = f"The cluster {access.topology.cluster} is set up and healthy: nothing to do."
     return Plan(_title(access) if found else nothing, found, notes=tuple(notes))
@@ -245,14 +245,14 @@ def _install(context: Context, plan: Plan, systems: Sequence[System]) -> Outcome
         raise
     if newcomers := [s.user for s in systems if s.engine is None and lacks_group(s)]:
         raise Failed(
-            f"Docker runs, and {newcomers[0]} may use it from the next login on. Log in again, or "
-            "open a shell with newgrp docker."
+            f"Docker is running, but {newcomers[0]} has no access to it until the next login. Log "
+            "in again, or open a shell with newgrp docker."
         )
     limit = Deadline(DOCKER_S)
     while silent := [s for s in _systems(access) if s.engine is None]:
         if limit.passed:
             raise Failed(
-                f"No Docker engine answers on {named([s.host for s in silent])}.",
+                f"Docker is not responding on {named([s.host for s in silent])}.",
                 details=tuple(f"{s.host}: {s.silence}" for s in silent),
             )
         time.sleep(SETTLES_PAUSE_S)

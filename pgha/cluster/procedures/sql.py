@@ -103,7 +103,7 @@ def restore_point(context: Context, name: str) -> str:
 def _numbered(text: str, params: Parameters) -> tuple[str, list[object]]:
     """Return the text with `$1`, `$2`, … and their values. Raises TypeError, ValueError."""
     if isinstance(params, str | bytes):
-        raise TypeError("params is a sequence of values or a mapping, as in (name,).")
+        raise TypeError("params must be a sequence or a mapping, such as (name,).")
     style = "pyformat" if isinstance(params, Mapping) else "format"
     try:
         text, values = dbapi.convert_paramstyle(style, text, params)
@@ -141,7 +141,7 @@ def _session(
         except (dbapi.InterfaceError, OSError) as error:
             hang_up(near)
             raise Unreachable(
-                f"The session on {node.name} ended early: whether it committed is not known.",
+                f"Lost the session on {node.name}. The transaction may or may not have committed.",
                 next="inv status",
                 details=(str(error), *ended.result().splitlines()),
             ) from None
@@ -152,6 +152,6 @@ def _session(
 def _refusal(fields: Mapping[str, str]) -> SqlError:
     """Read an error; PostgreSQL 17, "Error and Notice Message Fields"."""
     details = tuple(fields[key] for key in "DH" if key in fields)
-    error = SqlError(f"PostgreSQL says: {fields['M']}", sqlstate=fields["C"], details=details)
+    error = SqlError(f"PostgreSQL error: {fields['M']}", sqlstate=fields["C"], details=details)
     error.next = "inv top" if error.sqlstate == _TOO_MANY_CONNECTIONS else error.next
     return error

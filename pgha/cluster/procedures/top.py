@@ -33,7 +33,7 @@ def statements(context: Context, limit: int) -> tuple[Statement, ...]:
             raise
         raise Refused(
             "PostgreSQL has not loaded pg_stat_statements. If you set shared_preload_libraries, "
-            "name it there too.",
+            "add it to that list.",
             next="inv apply",
         ) from None
     return tuple(replace(s, query=masked(s.query)) for s in (Statement(*row) for row in rows))
@@ -46,19 +46,20 @@ def cancel(
     at = f" --node {node}" if node else ""
     found = next((each for each in sessions(context, node) if each.pid == pid), None)
     if found is None:
-        raise Refused(f"No client has the session {pid} there.", next="inv top" + at)
+        raise Refused(f"No client session with PID {pid} on that node.", next="inv top" + at)
     harder = f"inv cancel {pid} --terminate" + at
     if not terminate and found.state != "active":
         raise Refused(
-            f"Session {pid} is {found.state}: it runs nothing that could be cancelled.", next=harder
+            f"Session {pid} is {found.state}, so there is no query to cancel.", next=harder
         )
     text = (_TERMINATE if terminate else _CANCEL).format(pid=found.pid)
     if not dry_run and run_privileged(context, text, (), node) != [(True,)]:
         if terminate:
-            raise Refused(f"Session {pid} did not end within 10 s.", next="inv top" + at)
+            raise Refused(f"Session {pid} did not terminate within 10 s.", next="inv top" + at)
         raise Refused(
-            f"Session {pid} has ended, or its commit waits for a majority of the nodes. Cancelled, "
-            "that would be told as done, though a failover could lose it.",
+            f"Session {pid} has ended, or its commit is waiting for a quorum. Cancelling that "
+            "wait would report success to the client, although a failover could still lose the "
+            "commit.",
             next="inv status",
         )
     return found

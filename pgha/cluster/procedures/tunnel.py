@@ -46,13 +46,13 @@ def listening(
 ) -> Iterator[Tunnel]:
     """Listen until the block ends. Raises Refused if the port is taken, or no node is chosen."""
     if not 0 <= port < 65536:
-        raise Usage(f"A port is a number from 1 to 65535; {port} is none.")
+        raise Usage(f"Invalid port {port}. Use a number from 1 to 65535.")
     first = chosen()
     try:
         listener = socket.create_server((LOOPBACK, port))
     except OSError as error:
         why = os.strerror(error.errno or 0)
-        raise Refused(f"Port {port} of this machine cannot be used: {why}.") from None
+        raise Refused(f"Cannot listen on local port {port}: {why}.") from None
     sessions = _Sessions(context, chosen, far_port)
     with listener:
         threading.Thread(target=sessions.accept, args=(listener,), daemon=True).start()
@@ -91,7 +91,7 @@ class _Sessions:
                 failure = error.message
         self._clients.discard(client)
         if failure:
-            self._context.listener.said(f"A client of the tunnel was not served: {failure}")
+            self._context.listener.said(f"Could not forward a tunnel connection: {failure}")
 
     def _opened(self) -> Stream:
         access = self._context.access

@@ -60,7 +60,7 @@ def upgrade(
     else:
         whole = _return(context, course, dry_run=dry_run, confirm=confirm)
         if not dry_run:
-            context.listener.said(f"PostgreSQL {course.mark.old} serves again.")
+            context.listener.said(f"PostgreSQL {course.mark.old} is available again.")
             with after(whole.done):
                 whole = _joined(whole, anew())
     return replace(whole, seconds=time.monotonic() - begun)
@@ -71,18 +71,16 @@ def undo_upgrade(context: Context, *, dry_run: bool, confirm: Confirm | None) ->
     state = _look(context)
     course = course_of(state)
     if course is None:
-        return Outcome(
-            Plan("No node knows of an upgrade that could be taken back."), (), state, 0.0
-        )
+        return Outcome(Plan("No node reports an upgrade to roll back."), (), state, 0.0)
     whole = _return(context, course, dry_run=dry_run, confirm=confirm)
     if dry_run:
         return whole
     old, backs_up = course.mark.old, course.opened and context.settings.backup_repo
     return _noted(
         whole,
-        f"The cluster runs PostgreSQL {old} again. To stay there, write POSTGRES_VERSION={old} and "
-        "its EXTRA_PACKAGES into the file, then: inv build",
-        *(("Make a new backup: inv backup --full",) if backs_up else ()),
+        f"The cluster is running PostgreSQL {old} again. To stay on it, set "
+        f"POSTGRES_VERSION={old} and the matching EXTRA_PACKAGES in the env file, then: inv build",
+        *(("Take a new backup: inv backup --full",) if backs_up else ()),
         *away(whole.state, BACK),
     )
 
@@ -108,7 +106,7 @@ def _anew(
             state = context.changing.settled()
             old = rehearsal.present_major(state, new)
             if old == new:
-                return Outcome(Plan(f"The cluster runs PostgreSQL {new} already."), (), state, 0.0)
+                return Outcome(Plan(f"The cluster is already on PostgreSQL {new}."), (), state, 0.0)
             rehearsal.require_ready(state, provision)
             if not trust_owners:
                 require_no_owner_code(owner_code(context, state))
@@ -138,7 +136,7 @@ def _planned(state: ClusterState, provision: Provision, mark: Upgrade, rehearses
     plan = rehearsal.rehearsal(state, provision, mark.old, by_dump=not mark.shared)
     if not rehearses:
         then = forward.switch(state, provision, mark)
-        note = "Then the other standbys are copied, statistics are gathered, and a backup is made."
+        note = "Then pgha rebuilds the other standbys, gathers statistics and takes a backup."
         plan = Plan(then.title, (*plan.stages, *then.stages), notes=(note,))
     return Outcome(plan, (), state, 0.0)
 
@@ -173,7 +171,7 @@ def _after_failure(context: Context, error: Failed | KeyboardInterrupt) -> Outco
     if not course.goes_back:
         if isinstance(error, KeyboardInterrupt):
             raise error
-        context.listener.said(f"{error.message} The upgrade goes on.")
+        context.listener.said(f"{error.message} The upgrade continues.")
         return _finish(context, course, dry_run=False)
     why = error.message if isinstance(error, Failed) else "Interrupted."
     own = _causes(error) if isinstance(error, Failed) else ()
@@ -181,9 +179,9 @@ def _after_failure(context: Context, error: Failed | KeyboardInterrupt) -> Outco
     try:
         state = _return(context, course, dry_run=False, confirm=None).state
     except PghaError as other:
-        message = f"The upgrade failed, and so did the way back: {other.message}"
+        message = f"The upgrade failed, and so did the rollback: {other.message}"
         raise Failed(message, details=(why, *own, *_causes(other)), next=BACK) from other
-    message = f"The upgrade failed. PostgreSQL {course.mark.old} serves again; nothing was lost."
+    message = f"The upgrade failed. Rolled back to PostgreSQL {course.mark.old}; nothing was lost."
     own += ("Unlogged tables are empty, as after a failover.",) * (state.term > course.mark.term)
     raise Failed(message, details=(why, *own, *away(state, BACK)), next="inv status") from error
 
@@ -229,7 +227,7 @@ def _in_turns(
             with after(whole.done):
                 last = turn(dry_run=False)
             whole = _joined(whole, last)
-    raise Failed("The nodes do not come to follow a primary.", next="inv status")
+    raise Failed("The nodes did not resume replication from a primary.", next="inv status")
 
 
 def _finish(context: Context, course: Course, *, dry_run: bool) -> Outcome:
@@ -237,8 +235,8 @@ def _finish(context: Context, course: Course, *, dry_run: bool) -> Outcome:
     mark, change = course.mark, partial(context.changing.change, "upgrade", hold=False)
     if context.settings.postgres_version != mark.new:
         raise Refused(
-            f"{course.unfinished} POSTGRES_VERSION is another one. Nothing was changed.",
-            next=f"write POSTGRES_VERSION={mark.new} into the file, then {FORWARD}, or {BACK}",
+            f"{course.unfinished} POSTGRES_VERSION is not {mark.new}. Nothing was changed.",
+            next=f"set POSTGRES_VERSION={mark.new} in the env file, then {FORWARD}, or {BACK}",
         )
     plan = partial(forward.go_on, provision=context.access.provision)
     if dry_run:
@@ -257,8 +255,8 @@ def _finish(context: Context, course: Course, *, dry_run: bool) -> Outcome:
     pooled = any(node.pooler for node in whole.state.nodes)
     return _noted(
         whole,
-        f"The cluster runs PostgreSQL {mark.new}. The old data are in aside/{mark.stamp} of each "
-        f"node, for {BACK}, until inv prune deletes them.",
+        f"The cluster is running PostgreSQL {mark.new}. Each node keeps the old data in "
+        f"aside/{mark.stamp} for {BACK}, until inv prune deletes it.",
         *(ask_primary(context, primary.name, "extensions")["notes"] if primary else ()),
         *(("The poolers still run the old image. To replace them: inv apply",) if pooled else ()),
         *away(whole.state, FORWARD),
@@ -273,7 +271,7 @@ def _unfinished(mark: Upgrade) -> Iterator[None]:
     except (Failed, Refused) as error:
         first = error.next not in ("", "inv status", FORWARD)
         raise Failed(
-            f"The cluster has PostgreSQL {mark.new}, but its upgrade is not finished.",
+            f"The cluster is on PostgreSQL {mark.new}, but its upgrade is not finished.",
             details=(error.message.replace(" Nothing was changed.", ""), *_causes(error)),
             next=f"{error.next}, then {FORWARD}" if first else FORWARD,
         ) from error
@@ -291,7 +289,7 @@ def _await_backups(context: Context) -> ClusterState:
         state = context.access.whole(patient=True)
         return None if any((run := run_of(n)) and run.running for n in state.nodes) else state
 
-    found = wait_until(calm, timeout_s=BACKUP_S, what="no backup runs", pause_s=SETTLES_PAUSE_S)
+    found = wait_until(calm, timeout_s=BACKUP_S, what="backups finish", pause_s=SETTLES_PAUSE_S)
     assert found is not None
     return found
 

@@ -38,7 +38,7 @@ def rehearse(context: Context, state: ClusterState, old: int, *, by_dump: bool) 
     if without := [
         n.name for n in state.nodes if not image_of(reach.host(n.name), provision.image)
     ]:
-        message = f"{', '.join(without)}: the image {provision.image} is not there."
+        message = f"{', '.join(without)}: the image {provision.image} is missing."
         raise Refused(f"{message} Nothing was changed.", next="inv build")
     facts: Facts = from_json(ask_primary(context, primary, "facts"), Facts)
     against_dump = tuple(planning.against_dump(state, facts))

@@ -79,11 +79,10 @@ def renew_own_passwords(context: Context, *, dry_run: bool) -> Outcome:
     """Replace default passwords in the env file, then give the nodes the file's."""
     source = context.source
     if source is None:
-        raise Usage("These settings came from no file: there is none to write new passwords into.")
+        raise Usage("Cannot save new passwords: no env file is in use.")
     if shell := " ".join(name for name in _OWN if name in source.overridden):
         raise Refused(
-            f"Your shell has another {shell} than {source.shown}, and would win over it. "
-            "Nothing was changed.",
+            f"Your shell overrides {shell} from {source.shown}. Nothing was changed.",
             next=f"unset {shell}",
         )
     settings, values = source.renewed(context.settings)

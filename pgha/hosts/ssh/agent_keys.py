@@ -38,7 +38,7 @@ class Agent:
         try:
             self._protocol._connect(self._connected(limit))  # type: ignore[attr-defined]
         except TimeoutError:
-            self._fails(f"The agent did not say within {limit} which keys it has.")
+            self._fails(f"Timed out after {limit} waiting for the SSH agent to list its keys.")
         except (OSError, paramiko.SSHException):
             self.close()
         for key in self._protocol.get_keys():
@@ -57,11 +57,11 @@ class Agent:
                 return key.sign_ssh_data(data, algorithm)
         except TimeoutError:
             self._fails(
-                f"The agent did not sign with {name} within {limit}: it waits for a touch, or for "
-                "somebody's consent."
+                f"Timed out after {limit} waiting for the SSH agent to sign with {name}. It may "
+                "need a confirmation or a touch of the security key."
             )
         except (OSError, paramiko.SSHException):
-            self._fails(f"The agent does not sign with {name}.")
+            self._fails(f"The SSH agent could not sign with {name}.")
         self._approvals.deny(self._server, key.blob, self.hints[-1])
         return None
 

@@ -31,7 +31,7 @@ def run_attached(
     if machine.local:
         return _status(subprocess.call(command.words))
     if shutil.which("ssh") is None:
-        raise Refused("This needs the program ssh.", next="apt-get install openssh-client")
+        raise Refused("This command needs the ssh client.", next="apt-get install openssh-client")
     ours = at_a_terminal(command) if terminal else permitted(command, credentials.sudo)
     ssh, *way = ssh_words(machine)
     options = ("-t" if terminal else "-T", "-o", "LogLevel=ERROR")

@@ -130,14 +130,14 @@ class SshChannel:
 
     def _cut(self, command: Command) -> Unreachable:
         return Unreachable(
-            f"The connection to {self._name} was lost while «{brief(command)}» ran;"
-            " whether it was done is not known."
+            f"The connection to {self._name} was lost while running `{brief(command)}`. The "
+            "command may or may not have completed."
         )
 
     def _not_run(self, command: Command, complaints: str) -> Unreachable:
         """An account that may not run commands (nologin(8)), or only one of its server's choice."""
         return Unreachable(
-            f"{self._name} let us in, and its login shell did not run «{brief(command)}».",
+            f"Logged in to {self._name}, but the login shell did not run `{brief(command)}`.",
             details=last_lines(f"{self._head.noise}\n{complaints}"),
         )
 
@@ -210,7 +210,7 @@ class LineSession:
 
     def _over(self) -> Unreachable:
         return Unreachable(
-            f"On {self._name} «{brief(self._command)}» ended, or the connection to it did.",
+            f"On {self._name}, `{brief(self._command)}` exited or the connection was lost.",
             details=last_lines(self._said()),
         )
 
@@ -284,7 +284,7 @@ class SshStream:
         status = self._channel.exit_status
         if status < 0 and not self._channel.get_transport().is_active():
             raise Unreachable(
-                f"The connection to {self._name} was lost while «{brief(self._command)}» ran."
+                f"The connection to {self._name} was lost while running `{brief(self._command)}`."
             )
         said, complaints = text_of_bytes(self._said), text_of_bytes(self._complaints)
         return Result(status, said, complaints, time.monotonic() - self._begun)

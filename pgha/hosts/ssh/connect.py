@@ -119,9 +119,9 @@ class _Wire:
         except paramiko.ChannelException as refusal:
             # Nobody listens at that port; or it is one session more than sshd's MaxSessions.
             kind_of = Unreachable if dest_addr else FullWire
-            raise kind_of(f"{self._name} refuses a channel: {refusal.text}.") from None
+            raise kind_of(f"{self._name} refused an SSH channel: {refusal.text}.") from None
         except (paramiko.SSHException, EOFError, OSError):
-            raise LostWire(f"The connection to {self._name} is lost.") from None
+            raise LostWire(f"The connection to {self._name} was lost.") from None
 
     def _end_group(self, pid: int) -> None:
         """Give a process group GRACE_S to end; as far as the server is still heard."""
@@ -231,7 +231,7 @@ def _keys(container: str, keys: ContainerKeys) -> tuple[paramiko.PKey, paramiko.
         public = paramiko.Ed25519Key(data=base64.b64decode(keys.host_key.split()[1]))
         return public, paramiko.Ed25519Key.from_private_key(io.StringIO(keys.private.reveal()))
     except (paramiko.SSHException, ValueError):
-        raise Unreachable(f"The keys of {container} cannot be read.") from None
+        raise Unreachable(f"Could not read the SSH keys of {container}.") from None
 
 
 def _prepare(

@@ -35,7 +35,7 @@ def parse(text: str, file: Path) -> Stored:
     try:
         whole = json.loads(text)
     except ValueError as error:
-        raise ValueError(f"it is no JSON ({error})") from None
+        raise ValueError(f"it is not valid JSON ({error})") from None
     driver = whole.get("Driver") if isinstance(whole, dict) else None
     if not isinstance(driver, dict):
         raise ValueError("it has no Driver")
@@ -46,7 +46,7 @@ def parse(text: str, file: Path) -> Stored:
         raise ValueError("its Driver has no IPAddress")
     port = driver.get("SSHPort") or 22
     if not isinstance(port, int) or isinstance(port, bool) or not 0 < port < 65536:
-        raise ValueError("its SSHPort is no port")
+        raise ValueError("its SSHPort is not a valid port")
     key = _text(driver, "SSHKeyPath")
     if not key:
         # The generic driver leaves it empty where it was given no key.
@@ -64,7 +64,7 @@ def _text(driver: dict[str, object], name: str) -> str:
     if value is None:
         return ""
     if not isinstance(value, str):
-        raise ValueError(f"its {name} is no text")
+        raise ValueError(f"its {name} is not a string")
     return value
 
 

@@ -31,23 +31,23 @@ def objection(shown: bytes, authorities: frozenset[bytes], name: str, now_s: flo
     try:
         certificate = load_ssh_public_identity(line)
         if not isinstance(certificate, SSHCertificate):
-            return "It shows no certificate."
+            return "The host presented no certificate."
         signer = certificate.signature_key()
         certificate.verify_cert_signature()
     except (ValueError, InvalidSignature, UnsupportedAlgorithm):
-        return "Its certificate is broken, or signed in a way that we do not know."
+        return "The host certificate is invalid or uses an unsupported signature algorithm."
     public = signer.public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH)
     names = [each.decode("utf-8", "replace").lower() for each in certificate.valid_principals]
     if base64.b64decode(public.split()[1]) not in authorities:
-        return "Its certificate is of another authority."
+        return "The host certificate is signed by an untrusted CA."
     if isinstance(signer, RSAPublicKey) and _signed_by_sha1(shown, signer):
-        return "Its certificate is signed by way of SHA-1, which is no proof any more."
+        return "The host certificate is signed with SHA-1, which is no longer secure."
     if certificate.type is not SSHCertificateType.HOST or certificate.critical_options:
-        return "Its certificate is not one for a server."
+        return "The certificate is not usable as a host certificate."
     if not certificate.valid_after <= now_s < certificate.valid_before:
-        return "Its certificate has ended, or is not valid yet."
+        return "The host certificate has expired or is not yet valid."
     if names and not any(fnmatchcase(name.lower(), pattern) for pattern in names):
-        return f"Its certificate is for {', '.join(names)}."
+        return f"The host certificate is valid only for {', '.join(names)}."
     return ""
 
 

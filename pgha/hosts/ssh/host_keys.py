@@ -137,38 +137,38 @@ def explained(
         return _changed(error, name) if error.changed else _unknown(error, name, look)
     if isinstance(error, paramiko.BadHostKeyException):
         # A container's: its engine has told us the key.
-        return Unreachable(f"The host key of {name} is not the one that its engine says.")
+        return Unreachable(f"The host key of {name} does not match the key read through Docker.")
     if isinstance(error, TimeoutError) or limit.passed:
         # An agent may have taken the time.
-        message = f"{name} did not answer within {limit}."
+        message = f"The connection to {name} timed out after {limit}."
         return Late(message, next=look, details=_hints(error))
     if isinstance(error, paramiko.AuthenticationException):
         return _shut(error, name, dials, look)
     if isinstance(error, OSError):
-        return Unreachable(f"{name} cannot be reached: {_reason(error)}.", next=look)
+        return Unreachable(f"{name} is unreachable: {_reason(error)}.", next=look)
     if isinstance(error, paramiko.ssh_exception.IncompatiblePeer):
         # Paramiko's words name the kind of algorithm: kex, cipher, MAC or host key.
-        return Unreachable(f"{name} offers no algorithm that we know: {error}.", next=look)
+        return Unreachable(f"{name} offers no supported SSH algorithm: {error}.", next=look)
     # Paramiko has no words for an end that it notices while it writes.
     ended = isinstance(error, EOFError)
-    answer = "it ended the connection" if ended else str(error)
+    answer = "it closed the connection" if ended else str(error)
     # OpenSSH 9.8 and later (sshd_config(5), PerSourcePenalties).
     turned_away = (
         " After failed logins, OpenSSH refuses connections from the same address for a while."
         if ended or "banner" in answer
         else ""
     )
-    message = f"{name} does not answer as an SSH server: {answer}.{turned_away}"
+    message = f"The SSH handshake with {name} failed: {answer}.{turned_away}"
     return Unreachable(message, next=look)
 
 
 def _unknown(error: WrongKey, name: str, look: str) -> Unreachable:
     hop, entry = error.dial.hop, error.dial.entry
-    file = hop.known_hosts[0] if hop and hop.known_hosts else "what its engine says"
+    file = hop.known_hosts[0] if hop and hop.known_hosts else "the keys read through Docker"
     return Unreachable(
         f"The host key of {name} ({hop.known_as if hop else entry}) is not in {file}.",
         next=look,
-        details=(*_shown(error), "Compare it with the host's own key before you accept it."),
+        details=(*_shown(error), "Verify the fingerprint on the host before accepting it."),
     )
 
 
@@ -178,7 +178,7 @@ def _changed(error: WrongKey, name: str) -> Unreachable:
     entry = hop.known_as
     file = next(each for each in hop.known_hosts if _knows(each, entry))
     return Unreachable(
-        f"The host key of {name} ({entry}) is not the one in {file}.",
+        f"The host key of {name} ({entry}) does not match the one in {file}.",
         next=f"ssh-keygen -l -F '{entry}' -f {shlex.quote(str(file))}",
         details=_shown(error),
     )
@@ -186,7 +186,7 @@ def _changed(error: WrongKey, name: str) -> Unreachable:
 
 def _shown(error: WrongKey) -> tuple[str, ...]:
     why = (error.objection,) if error.objection else ()
-    return (f"It shows {error.fingerprint}.", *why)
+    return (f"The host presented the key {error.fingerprint}.", *why)
 
 
 def _knows(file: Path, entry: str) -> bool:
@@ -203,11 +203,11 @@ def _shut(error: Exception, name: str, dials: list[Dial], look: str) -> Unreacha
     from pgha.hosts.ssh.sign_on import NoKeyFits
 
     dial = next((each for each in reversed(dials) if not each.signed_on), dials[0])
-    via = "" if dial is dials[0] else f", at {dial.entry} on the way"
+    via = "" if dial is dials[0] else f" at jump host {dial.entry}"
     if isinstance(error, NoKeyFits) and error.missing:
-        message = f"{name} cannot be reached: No such file or directory: {error.missing}."
+        message = f"Cannot connect to {name}: No such file or directory: {error.missing}."
         return Unreachable(message, next=look, details=_hints(error))
-    message = f"{name} refuses our keys for user {dial.user}{via}."
+    message = f"SSH key authentication to {name} failed for user {dial.user}{via}."
     return Unreachable(message, next=look, details=_hints(error))
 
 

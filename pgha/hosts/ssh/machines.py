@@ -149,7 +149,7 @@ def hops(name: str | Jump, ask: Ask, here: Here, known_hosts: Path | None) -> tu
             return tuple(found)
         *before, jump = hop.jumps
         through = tuple(before)
-    raise ValueError(f"ProxyJump leads from host to host without end, by way of {jump.name}")
+    raise ValueError(f"ProxyJump forms a loop through {jump.name}")
 
 
 def here() -> Here:
@@ -191,14 +191,14 @@ def _ask(machine: Machine, question: Command, deadline: Deadline) -> Answer:
         status, stdout, stderr = run_here(question.words, b"", deadline, None)
     except Overdue:
         # A `Match exec` that does not end, say.
-        message = f"ssh did not say within {deadline} what {machine.name} is."
+        message = f"ssh timed out after {deadline} reading the configuration for {machine.name}."
         raise Unreachable(message, next=question.quoted) from None
     except OSError as error:
         raise Unreachable(f"ssh cannot be started: {error.strerror}.") from None
     if status != 0:
-        said = stderr.strip().splitlines() or [f"status {status}"]
+        said = stderr.strip().splitlines() or [f"exit code {status}"]
         raise Unreachable(
-            f"ssh cannot say what {machine.name} is: {said[0].rstrip('.')}.",
+            f"ssh could not read the configuration for {machine.name}: {said[0].rstrip('.')}.",
             next=question.quoted,
             details=tuple(said[1:]),
         )

@@ -216,5 +216,5 @@ def _percent(text: str, tokens: Mapping[str, str]) -> str:
 
 def _known(name: str, values: Mapping[str, str]) -> str:
     if name not in values:
-        raise ValueError(f"{name!r} stands for nothing")
+        raise ValueError(f"unknown token or variable {name!r}")
     return values[name]

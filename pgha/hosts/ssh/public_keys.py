@@ -27,7 +27,7 @@ def texts(data: bytes, most: int | None = None) -> tuple[bytes, ...]:
     while data and len(found) != most:
         end = 4 + int.from_bytes(data[:4], "big")
         if len(data) < end:
-            raise ValueError("a key is cut off")
+            raise ValueError("truncated key")
         found.append(data[4:end])
         data = data[end:]
     return tuple(found)

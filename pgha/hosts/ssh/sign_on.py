@@ -29,7 +29,7 @@ class NoKeyFits(paramiko.AuthenticationException):
     """
 
     def __init__(self, hints: tuple[str, ...], missing: Path | None) -> None:
-        super().__init__("no key is accepted")
+        super().__init__("no key was accepted")
         self.hints, self.missing = hints, missing
 
 
@@ -56,10 +56,10 @@ class SignOn:
                 try:
                     if not transport.auth_publickey(self._hop.user, key):
                         return []
-                    self._hints.append(f"{self._hop.address} wants more than a key.")
+                    self._hints.append(f"{self._hop.address} requires additional authentication.")
                     break
                 except paramiko.BadAuthenticationType:
-                    self._hints.append(f"{self._hop.address} accepts no keys at all.")
+                    self._hints.append(f"{self._hop.address} does not allow key authentication.")
                     break
                 except paramiko.AuthenticationException:
                     # Too many keys were wrong, or the connection is lost.
@@ -97,13 +97,13 @@ class SignOn:
             self._hints.append(f"{file} cannot be read: {error.strerror}.")
         except (paramiko.PasswordRequiredException, TypeError):
             self._hints.append(
-                f"{file} has a passphrase, and the agent lacks the key: add it with ssh-add."
+                f"{file} has a passphrase and is not in the SSH agent. Add it with ssh-add."
             )
         except (paramiko.SSHException, UnknownKeyType, UnsupportedAlgorithm, ValueError):
             if passphrase and locked(file):
-                self._hints.append(f"The passphrase that was given is not that of {file}.")
+                self._hints.append(f"Incorrect passphrase for {file}.")
             elif file not in self._hop.optional and file.suffix != ".pub":
-                self._hints.append(f"{file} is no key that we can use.")
+                self._hints.append(f"{file} is not a supported private key.")
         return None
 
 

@@ -27,7 +27,7 @@ def unlock(settings: Settings, topology: Topology, credentials: Credentials, ask
         return
     for file in dict.fromkeys(_locked(settings, topology)):
         if file not in credentials.by_file:
-            credentials.by_file[file] = secret(ask(f"Passphrase of {file}: "))
+            credentials.by_file[file] = secret(ask(f"Passphrase for {file}: "))
 
 
 def _locked(settings: Settings, topology: Topology) -> Iterator[Path]:

@@ -45,7 +45,7 @@ def ask(context: Context, psql: Psql, text: str, database: str = "postgres") -> 
     result = host.answer(command, Deadline(SQL_S))
     if result.status:
         raise Failed(
-            f"PostgreSQL on {psql.node.name} did not answer a query in {database}.",
+            f"A query failed in database {database} on {psql.node.name}.",
             next="inv status",
             details=last_lines(result.stderr),
         )

@@ -82,7 +82,7 @@ def create(
             return planned
         if not has_url or name not in catalog.databases or (rewrites and kept is None):
             raise _no_url(wanted, file)
-        note = f"The password in {file.path} is kept." if kept else f"{file.path} stays as it is."
+        note = f"The password in {file.path} is kept." if kept else f"{file.path} is unchanged."
         return replace(planned, notes=(*planned.notes, note))
 
     with nullcontext() if dry_run else context.changing.locked_for_all("db.create"):
@@ -122,9 +122,9 @@ def _with_password(name: str, owner: str, new_password: bool) -> Wanted:
 
 def _no_url(wanted: Wanted, file: DotenvFile) -> Refused:
     error = Refused(
-        f"The role {wanted.owner} exists and nobody can read its password back, so {file.path} "
-        f"cannot get {KEY}. Nothing was changed.",
-        details=("--new-password sets another one, and the old one stops working.",),
+        f"Cannot write {KEY} to {file.path}: the role {wanted.owner} already exists and its "
+        "password cannot be retrieved. Nothing was changed.",
+        details=("--new-password sets a new password; the old one stops working.",),
     )
     error.again = ("--new-password",)
     return error
@@ -140,7 +140,7 @@ def _written(file: DotenvFile, url: Secret | None, authority: Path | None) -> Pa
             return None
         file.set(url)
     except Refused as error:
-        raise Failed(f"The database is there, but {error.message}", next=AGAIN) from None
+        raise Failed(f"The database exists, but {error.message}", next=AGAIN) from None
     return file.path
 
 
@@ -150,8 +150,8 @@ def _marked_as_told(context: Context, psql: Psql, made: CreatedDatabase) -> Crea
         context.access.reach.host(psql.node.name).run(told(made.owner, psql), timeout_s=SQL_S)
     except PghaError:
         note = (
-            f"The URL works, but {psql.node.name} could not note that you have it: the same "
-            "command again may set another password."
+            f"The URL works, but {psql.node.name} could not record that you received it. Running "
+            "this command again may reset the password."
         )
         plan = replace(made.outcome.plan, notes=(*made.outcome.plan.notes, note))
         return replace(made, outcome=replace(made.outcome, plan=plan))

@@ -90,7 +90,7 @@ class DotenvFile:
         try:
             was = target.stat() if target.exists() else None
             if was and not (stat.S_ISREG(was.st_mode) and os.access(target, os.W_OK)):
-                why = "it is read-only" if stat.S_ISREG(was.st_mode) else "it is no regular file"
+                why = "it is read-only" if stat.S_ISREG(was.st_mode) else "it is not a regular file"
                 raise Refused(f"{self.path} cannot be written: {why}.")
             handle, name = tempfile.mkstemp(prefix=".pgha-", dir=target.parent)
             os.close(handle)

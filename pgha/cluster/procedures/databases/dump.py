@@ -44,7 +44,7 @@ def dump(context: Context, name: str, file: Path | str | BinaryIO, *, force: boo
 def _write(context: Context, name: str, file: BinaryIO) -> tuple[int, float]:
     """Return the bytes and the seconds."""
     if file.isatty():
-        raise Usage("A dump is binary, and is not written to a terminal: name a file, or a pipe.")
+        raise Usage("Cannot write a binary dump to a terminal. Specify a file or use a pipe.")
     psql, listener = on_primary(context), context.listener
     read_catalog(context, psql).database(name)
     called, node = f"pgha db.dump {secrets.token_hex(4)}", psql.node.name
@@ -52,7 +52,7 @@ def _write(context: Context, name: str, file: BinaryIO) -> tuple[int, float]:
     step = psql.step(f"Run pg_dump on {node}", command)
     # Docker does not end a program with its client, and this one holds locks.
     end = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = "
-    remains = f"pg_dump may still run on {node}, as «{called}»."
+    remains = f"pg_dump may still be running on {node} (application_name '{called}')."
     listener.planned(Plan(f"Dump the database {name}", stages(step)))
     listener.started(step)
     meter = Meter(listener, name, None)
@@ -66,7 +66,7 @@ def _write(context: Context, name: str, file: BinaryIO) -> tuple[int, float]:
         if (result := stream.end()).status:
             details = last_lines(result.stderr)
             raise Failed(
-                f"pg_dump failed on {node}: no dump was made.", next=AGAIN, details=details
+                f"pg_dump failed on {node}: no dump was created.", next=AGAIN, details=details
             )
     meter.end()
     listener.finished(StepDone(step, meter.seconds))
@@ -116,6 +116,6 @@ def whole_file(path: Path, *, force: bool) -> Iterator[BinaryIO]:
 
 def _require_free(path: Path, *, force: bool) -> None:
     if path.exists() and not force:
-        error = Refused(f"{path} is there already, and stays as it is.")
+        error = Refused(f"{path} already exists and was not overwritten.")
         error.again = ("--force",)
         raise error

@@ -47,7 +47,7 @@ def opened_dump(file: Path | str | BinaryIO) -> Iterator[Dump]:
         raise Usage(f"{file} cannot be read: {error.strerror}.") from None
     with opened as source:
         if source.isatty():
-            raise Usage("A dump is not read from a terminal: name a file, or use a pipe.")
+            raise Usage("Cannot read a dump from a terminal. Specify a file or use a pipe.")
         pieces, size, tail = _checked(_pieces(source)), None, b""
         head = next(pieces, b"")
         if isinstance(file, Path | str) and os.path.isfile(file):
@@ -78,7 +78,7 @@ def format_of(head: bytes) -> Format:
             start[zeros:8:2] == bytes(4) and all(start[1 - zeros : 8 : 2])
         ):
             if "PGDMP" in start[:12].decode(name, "replace"):
-                raise Usage("A shell's redirection has corrupted this archive. Use pg_dump --file.")
+                raise Usage("Shell redirection has corrupted this archive. Use pg_dump --file.")
             return Format("sql", gzipped, name)
     if b"\0" in start:
         raise Usage(f"This file is not a dump. {_FORMATS}")

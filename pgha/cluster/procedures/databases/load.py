@@ -114,7 +114,7 @@ def _feed(
             judge(step.node, step.commands()[0], stream.end())
     except CommandFailed as error:
         why, _, remedy = error.stderr.partition(f"\n{NEXT}")
-        message = f"The dump could not be loaded, and {name} is as it was."
+        message = f"The dump could not be loaded, and {name} is unchanged."
         failure = Failed(message, details=last_lines(why), next=remedy.strip())
         failure.again = (ACCEPT_FLAG,) if ACCEPT_FLAG in why else None
         raise failure from None
@@ -132,7 +132,7 @@ def _keep_or_drop(context: Context, target: _Target) -> tuple[str, ...]:
     psql, aside = target.psql, target.aside
     if _has_objects(context, psql, aside):
         return (
-            f"What {target.found.name} had is now the database {aside}. "
+            f"The previous contents of {target.found.name} are now in the database {aside}. "
             f"To delete it: inv db.delete {shlex.quote(aside)}",
         )
     drop = psql.run(f"DROP DATABASE {quote_identifier(aside)} WITH (FORCE)")
