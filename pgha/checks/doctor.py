@@ -69,12 +69,12 @@ def _host(facts: Facts, host: HostFacts) -> Iterator[Problem]:
         yield _unseen("reach", host.name, host.vitals)
     else:
         if not facts.single:
-            yield fine("reach", host.name, f"It answers, as user {host.vitals.user}.")
+            yield fine("reach", host.name, f"Reachable as user {host.vitals.user}.")
         yield from _memory(host.name, host.vitals)
         yield from _disks(host.name, host.vitals)
     yield from _docker(host)
     if host.engine is not None and not isinstance(host.engine, PghaError) and not host.image_id:
-        yield wrong("image", host.name, f"There is no image {facts.image}.", "inv build")
+        yield wrong("image", host.name, f"Image {facts.image} is missing.", "inv build")
 
 
 def _docker(host: HostFacts) -> Iterator[Problem]:
@@ -86,12 +86,12 @@ def _docker(host: HostFacts) -> Iterator[Problem]:
         return
     told = f"Docker {engine.version}, {engine.storage_driver}"
     if engine.too_old:
-        message = f"{told}: older than {engine.too_old}, before which nothing was tried."
-        remedy = f"Install Docker {engine.too_old} or later there."
+        message = f"{told}: versions older than {engine.too_old} are untested."
+        remedy = f"Install Docker {engine.too_old} or later on this host."
         yield wrong("docker", host.name, message, remedy)
     elif engine.storage_driver == "vfs":
-        message = f"{told}: every container is a copy of its whole image."
-        yield warning("docker", host.name, message, "Have Docker use overlay2 there.")
+        message = f"{told}: this storage driver copies the whole image for every container."
+        yield warning("docker", host.name, message, "Switch Docker to the overlay2 storage driver.")
     else:
         yield fine("docker", host.name, f"{told}.")
 
@@ -102,18 +102,18 @@ def _memory(name: str, vitals: Vitals) -> Iterator[Problem]:
         yield warning(
             "memory",
             name,
-            "vm.overcommit_memory is 1: nothing is refused until the kernel kills somebody.",
-            "sysctl -w vm.overcommit_memory=2 (or 0), and in /etc/sysctl.d",
+            "vm.overcommit_memory is 1, so running out of memory triggers the OOM killer.",
+            "sysctl -w vm.overcommit_memory=2 (or 0), and persist it in /etc/sysctl.d",
         )
     if vitals.swap_bytes and vitals.swappiness > _SWAPPINESS:
         yield warning(
             "memory",
             name,
-            f"There is swap, and vm.swappiness is {vitals.swappiness}: a database that is swapped "
-            "out answers late, and looks dead.",
-            f"sysctl -w vm.swappiness={_SWAPPINESS}, and in /etc/sysctl.d",
+            f"Swap is enabled and vm.swappiness is {vitals.swappiness}. A database that is swapped "
+            "out responds slowly and can appear to be down.",
+            f"sysctl -w vm.swappiness={_SWAPPINESS}, and persist it in /etc/sysctl.d",
         )
-    yield fine("memory", name, f"{total} MB, {free} MB of them available.")
+    yield fine("memory", name, f"{total} MB total, {free} MB available.")
 
 
 def _disks(name: str, vitals: Vitals) -> Iterator[Problem]:
@@ -128,14 +128,14 @@ def _disks(name: str, vitals: Vitals) -> Iterator[Problem]:
 def _disk(name: str, disk: Disk) -> Problem:
     told = f"{disk.path}: {disk.kind}, {disk.free_bytes // MEGABYTE} MB free"
     if disk.kind in _VOLATILE:
-        lost = f"{told}: it is gone when the host restarts."
-        return wrong("disk", name, lost, "Name a directory on a disk in *_VOLUME_*.")
+        lost = f"{told}. Data on this file system is lost when the host restarts."
+        return wrong("disk", name, lost, "Set *_VOLUME_* to a directory on persistent storage.")
     low = disk.free_bytes < DISK_WARNING_SHARE * disk.total_bytes
     if low or disk.free_bytes < DISK_WARNING_BYTES:
-        return warning("disk", name, f"{told}: little is left.", "Make room, or give it more.")
+        return warning("disk", name, f"{told}. Disk space is low.", "Free up or add disk space.")
     if disk.kind in _DOUBTFUL:
-        message = f"{told}: whether what is synced there is safe is for you to know."
-        return warning("disk", name, message, "Prefer ext4 or xfs on a disk of the host's own.")
+        message = f"{told}. Check that fsync is durable on this file system."
+        return warning("disk", name, message, "Prefer ext4 or xfs on a local disk.")
     return fine("disk", name, f"{told}.")
 
 
@@ -156,7 +156,7 @@ def _clocks(facts: Facts) -> Iterator[Problem]:
             yield warning(
                 "clock",
                 host.name,
-                "Its clock is not synchronised.",
+                "The clock is not synchronised.",
                 "timedatectl set-ntp true (or chrony)",
             )
     if len(told) < 2:
@@ -165,8 +165,8 @@ def _clocks(facts: Facts) -> Iterator[Problem]:
     apart = [(h, h.offset_s - middle) for h in told]
     far = [(h, s) for h, s in apart if abs(s) - h.uncertain_s > CLOCK_WARNING_S]
     for host, seconds in far:
-        how = f"{abs(seconds):.1f} s {'ahead of' if seconds > 0 else 'behind'} the others'"
-        yield warning("clock", host.name, f"Its clock is {how}.", "timedatectl status")
+        how = f"{abs(seconds):.1f} s {'ahead of' if seconds > 0 else 'behind'} the other hosts"
+        yield warning("clock", host.name, f"The clock is {how}.", "timedatectl status")
     if not far:
         most = max(abs(s) + h.uncertain_s for h, s in apart)
         yield fine("clock", None, f"The hosts' clocks differ by {most:.2f} s at most.")
@@ -195,8 +195,8 @@ def _networks(facts: Facts) -> Iterator[Problem]:
     yield from (wrong("networks", None, each.message, each.remedy) for each in managers)
     # Without the image the hosts' routes are not seen.
     if not (facts.networks or managers) and all(host.image_id for host in facts.hosts):
-        message = "Swarm is in order, or can be made, and the hosts reach one another at its ports."
-        yield fine("networks", None, "Nothing else has their subnets." if facts.single else message)
+        message = "Swarm is healthy or can be created, and its ports are open between the hosts."
+        yield fine("networks", None, "No subnet conflicts found." if facts.single else message)
 
 
 def _passwords(facts: Facts) -> Iterator[Problem]:
@@ -214,13 +214,13 @@ def _node(facts: Facts, node: NodeFacts) -> Iterator[Problem]:
     if not node.exists:
         return
     if isinstance(host.vitals, Vitals) and host.vitals.systemd and node.name not in host.units:
-        message = f"Nothing starts it when {host.name} starts."
+        message = f"The node will not start automatically when {host.name} boots."
         yield warning("units", node.name, message, "inv units")
     if node.name in host.units_off and node.held is not None:
-        message = "Its systemd unit is off: nothing starts the container again if it dies."
+        message = "The systemd unit is off, so the container will not be restarted if it exits."
         yield warning("units", node.name, message, "inv units")
     if node.pgpool and not is_ours(node.pgpool):
-        message = f"Its Pgpool-II is {node.pgpool}, with faults that applications meet."
+        message = f"Pgpool-II {node.pgpool} has known bugs that affect applications."
         yield warning("image", node.name, message, "PGPOOL_SUITE=auto, inv build, then inv apply")
     if isinstance(node.held, PghaError):
         yield _unseen("configuration", node.name, node.held, "inv status")
@@ -232,11 +232,11 @@ def _node(facts: Facts, node: NodeFacts) -> Iterator[Problem]:
 def _configuration(name: str, held: Held, wanted: Mapping[str, str]) -> Problem:
     files = drifted(held, wanted)
     if not files:
-        return fine("configuration", name, "Its files are what the settings make of them.")
+        return fine("configuration", name, "The configuration files match the settings.")
     return warning(
         "configuration",
         name,
-        f"These files are not what the settings make of them: {', '.join(files)}.",
+        f"These files do not match the settings: {', '.join(files)}.",
         "inv apply --dry-run",
     )
 
@@ -245,53 +245,53 @@ def _keys(facts: Facts, name: str, held: Held) -> Iterator[Problem]:
     written = [held.written_s[path] for path in KEYS if path in held.written_s]
     missing = [path for path in KEYS if path not in held.written_s]
     if missing:
-        message = f"These keys are not there: {', '.join(missing)}."
+        message = f"These keys are missing: {', '.join(missing)}."
         yield wrong("keys", name, message, "inv status")
     if not written:
         return
     days = int((facts.now_s - min(written)) // DAY_S)
     if days > KEY_WARNING_DAYS:
-        message = f"Its oldest key is {days} days old."
-        yield warning("keys", name, message, "Plan to renew it (docs/reference/doctor.md).")
+        message = f"The oldest key is {days} days old."
+        yield warning("keys", name, message, "Plan to rotate it (docs/reference/doctor.md).")
     else:
-        yield fine("keys", name, f"Its oldest key is {days} days old.")
+        yield fine("keys", name, f"The oldest key is {days} days old.")
 
 
 def _outside(facts: Facts) -> Iterator[Problem]:
     for name, silent in facts.outside.items():
         if silent:
-            message = f"From here, nobody answers at {'; '.join(silent)}."
-            remedy = "inv apply, if PUBLISH is new; else let the firewalls pass these ports"
+            message = f"Unreachable from this machine: {'; '.join(silent)}."
+            remedy = "inv apply, if PUBLISH is new; otherwise open these ports in the firewalls"
             yield wrong("publish", name, message, remedy)
         else:
-            yield fine("publish", name, "Its published ports answer from here.")
+            yield fine("publish", name, "The published ports are reachable from this machine.")
 
 
 def _letters(facts: Facts) -> Iterator[Problem]:
     if facts.ascii_only:
         message = (
-            "Full-text search and pg_trgm know letters of ASCII alone in "
-            f"{', '.join(facts.ascii_only)}: words with others are not found."
+            "Full-text search and pg_trgm recognise only ASCII letters in "
+            f"{', '.join(facts.ascii_only)}, so words with other letters are not found."
         )
-        remedy = "Copy them into new databases (docs/guides/upgrading.md)."
+        remedy = "Copy the data into new databases (docs/guides/upgrading.md)."
         yield warning("letters", None, message, remedy)
 
 
 def _sorting(facts: Facts) -> Iterator[Problem]:
     if facts.mis_sorted:
         message = (
-            "These databases were made with another C library or ICU, and their indexes may miss "
+            "Collation version mismatch (C library or ICU). Indexes in these databases may miss "
             f"rows: {', '.join(facts.mis_sorted)}."
         )
-        yield wrong("sorting", None, message, "Make their indexes anew (docs/reference/images.md).")
+        yield wrong("sorting", None, message, "Rebuild their indexes (docs/reference/images.md).")
 
 
 def _cluster(facts: Facts) -> Iterator[Problem]:
     if not facts.exists:
-        again = "inv start, where its directories are still there"
-        yield fine("cluster", None, f"There is none yet: inv init makes it ({again}).")
+        again = "inv start, if its data directories still exist"
+        yield fine("cluster", None, f"No cluster yet: inv init creates one (or {again}).")
     elif facts.verdict == "healthy":
-        yield fine("cluster", None, "It is healthy.")
+        yield fine("cluster", None, "The cluster is healthy.")
     elif facts.verdict:
         told, first = warning if facts.verdict == "degraded" else wrong, facts.problems[0]
-        yield told("cluster", None, f"It is {facts.verdict}: {first.message}", first.remedy)
+        yield told("cluster", None, f"Cluster is {facts.verdict}: {first.message}", first.remedy)

@@ -166,7 +166,7 @@ def _exposure(
     hosts = topology.hosts if provision.settings.swarm_firewall else ()
     seen = _tried(lambda: look_at_firewalls(reach, topology.cluster, hosts, sudo, wanted=True))
     if isinstance(seen, PghaError):
-        yield warning("firewall", None, f"It could not be checked: {seen.message}", "inv doctor")
+        yield warning("firewall", None, f"The check could not run: {seen.message}", "inv doctor")
     else:
         yield from of_firewall(site, provision, seen)
 
@@ -214,7 +214,7 @@ def _vitals(host: Host, nodes: tuple[Node, ...]) -> Vitals:
     try:
         return parse_vitals(answer.stdout)
     except ValueError as error:
-        raise Failed(f"It does not say how it is: {error}.") from error
+        raise Failed(f"Could not parse the host's system information: {error}.") from error
 
 
 def _units(host: Host, nodes: tuple[Node, ...], question: str) -> frozenset[str]:

@@ -34,10 +34,10 @@ class Checkup:
         """One sentence."""
         bad, doubtful = self.count(Level.WRONG), self.count(Level.WARNING)
         if not bad and not doubtful:
-            return f"{self.cluster}: all {len(self.findings)} checks are fine."
-        told = [f"{bad} wrong"] if bad else []
-        told += [f"{doubtful} to look at"] if doubtful else []
-        return f"{self.cluster}: {' and '.join(told)} of {len(self.findings)} checks."
+            return f"{self.cluster}: all {len(self.findings)} checks passed."
+        told = [f"{bad} failed"] if bad else []
+        told += [f"{doubtful} with warnings"] if doubtful else []
+        return f"{self.cluster}: {' and '.join(told)} out of {len(self.findings)} checks."
 
     def as_dict(self) -> dict[str, Any]:
         """The document of `doctor --json`."""

@@ -109,17 +109,17 @@ def of_firewall(
     if not provision.settings.swarm_firewall:
         message = (
             "Swarm listens on every interface. Unless your own firewall closes ports 2377, 7946 and"
-            " 4789, strangers can inject packets into the cluster's networks."
+            " 4789, outsiders can inject packets into the cluster's networks."
         )
         yield warning("firewall", None, message, "SWARM_FIREWALL=on, then inv apply")
         return
     names = Names(provision.topology.cluster)
     for host in site.hosts if knows_members(site, provision) else ():
         if seen[host.name].matches(rules_text(site, provision, host), names):
-            state = "is loaded" if seen[host.name].loaded else "is installed (loaded: needs root)"
-            yield fine("firewall", host.name, f"The table that closes Swarm's ports {state}.")
+            state = "is loaded" if seen[host.name].loaded else "exists (need root to see if loaded)"
+            yield fine("firewall", host.name, f"The nftables table for Swarm's ports {state}.")
         elif host.engine and host.engine.swarm.state != "inactive":
-            message = "The table that closes Swarm's ports is missing or out of date."
+            message = "The nftables table that closes Swarm's ports is missing or out of date."
             yield wrong("firewall", host.name, message, "inv apply")
 
 

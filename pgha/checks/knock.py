@@ -40,7 +40,7 @@ def look_at_ports(reach: Reach, provision: Provision, site: Site, *, bare: bool 
     answers = at_once({b.host: job(b) for b in bells}, timeout_s=PORTS_S + HELPER_S + 1)
     for host, answer in answers.items():
         if not isinstance(answer, PortFacts):
-            answer.message = f"{host}'s ports could not be looked at: {answer.message}"
+            answer.message = f"Could not check the ports of {host}: {answer.message}"
             raise answer
     found = {host: answer for host, answer in answers.items() if isinstance(answer, PortFacts)}
     return Site(tuple(replace(h, ports=found.get(h.name)) for h in site.hosts))
@@ -81,5 +81,5 @@ def _knock(
         )
     except (ValueError, KeyError, TypeError) as error:
         raise CommandFailed(
-            f"The look at {bell.host}'s ports told something else than was expected.", status=0
+            f"The port check on {bell.host} returned unexpected output.", status=0
         ) from error

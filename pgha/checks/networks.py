@@ -48,7 +48,7 @@ def of_mtu(site: Site, provision: Provision) -> Iterator[Problem]:
 
 def _no_esp(host: str) -> str:
     # Docker says so in its log alone, and sends nothing between the hosts.
-    return f"{host}'s kernel has no ESP (CONFIG_INET_ESP), which BACKEND_ENCRYPTION=on needs."
+    return f"{host}'s kernel is missing ESP (CONFIG_INET_ESP), required by BACKEND_ENCRYPTION=on."
 
 
 def _of_network(facts: HostFacts, provision: Provision, name: str, subnet: str) -> Iterator[str]:
@@ -60,7 +60,7 @@ def _of_network(facts: HostFacts, provision: Provision, name: str, subnet: str) 
         others = (IPv4Network(s, strict=False) for s in network.subnets if ":" not in s)
         if network is not ours and any(wanted.overlaps(other) for other in others):
             taken = f"the network {network.name} ({' and '.join(network.subnets)})"
-            whose = ", Swarm's own," if network.name == "ingress" else ""
+            whose = ", used by Swarm," if network.name == "ingress" else ""
             yield f"{subnet} ({name}) overlaps with {taken}{whose} on {facts.name}."
     if ours is not None:
         return  # its own route is among the host's routes
@@ -68,7 +68,7 @@ def _of_network(facts: HostFacts, provision: Provision, name: str, subnet: str) 
     for route in facts.routes:
         destination, interface = route.split()
         if destination not in named and wanted.overlaps(ipaddress.ip_network(destination)):
-            taken = f"{facts.name}'s route to {destination} by {interface}"
+            taken = f"{facts.name}'s route to {destination} via {interface}"
             yield f"{subnet} ({name}) overlaps with {taken}."
 
 
@@ -82,8 +82,8 @@ def _of_ours(
     driver = "overlay" if topology.swarm else "bridge"
     encrypted = provision.settings.backend_encryption and name == topology.backend_network
     if network.driver != driver:
-        yield f"The network {name} exists on {facts.name} as a {network.driver}, not as {driver}."
+        yield f"The network {name} on {facts.name} uses the {network.driver} driver, not {driver}."
     elif topology.swarm and not network.attachable:
-        yield f"The network {name} exists, but not --attachable: containers cannot join it."
+        yield f"The network {name} was created without --attachable, so containers cannot join it."
     elif topology.swarm and encrypted and not network.encrypted:
-        yield f"The network {name} exists without encryption, and BACKEND_ENCRYPTION is on."
+        yield f"The network {name} exists without encryption, but BACKEND_ENCRYPTION is on."

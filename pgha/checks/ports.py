@@ -63,8 +63,8 @@ def port_obstacles(site: Site, provision: Provision) -> Iterator[str]:
             missing = _missing(facts[other.host], facts[bell.host], bell)
             if other is not bell and missing:
                 yield (
-                    f"{other.host} does not reach {_listed(missing)} of {bell.host} "
-                    f"({bell.address}): open it in the firewalls between them."
+                    f"{other.host} cannot reach {_listed(missing)} on {bell.host} "
+                    f"({bell.address}). Allow this traffic in the firewalls between them."
                 )
 
 
@@ -81,13 +81,13 @@ def _in_use(host: HostFacts, bell: Doorbell) -> Iterator[str]:
     taken = tuple(port for port in listening if port in host.ports.taken)
     if taken:
         yield (
-            f"{_listed(taken)} of {bell.host} is in use, though that is in no Swarm: an engine "
-            f"that has left one can keep them until systemctl restart docker, on {bell.host}."
+            f"{bell.host} is not in a Swarm, but is using {_listed(taken)}. Docker can hold ports "
+            f"after leaving a Swarm. To release them, run systemctl restart docker on {bell.host}."
         )
     if data in host.ports.taken:
         yield (
-            f"{data} of {bell.host} is in use, though that is in no Swarm: by a program, or by "
-            "networks that outlived a Swarm which it has left. A boot ends these, or, on "
+            f"{bell.host} is not in a Swarm, but has {data} in use, either by a program or by "
+            "networks left over from an earlier Swarm. To remove such networks, reboot, or run on "
             f"{bell.host} as root: {FREE_THE_DATA_PORT}"
         )
 

@@ -88,7 +88,7 @@ def foreign_directories(facts: HostFacts, node: Node, ours: str) -> Iterator[str
         where = in_words(tuple(path for path, owner in owners.items() if owner == theirs))
         yield (
             f"{node.name}: the cluster {theirs} has its files on {facts.name} in {where}. Give "
-            f"{ours} another VOLUME_ROOT; if you mean that cluster, write "
+            f"{ours} a different VOLUME_ROOT or, if you meant that cluster, set "
             f"COMPOSE_PROJECT_NAME={theirs}."
         )
 
@@ -132,12 +132,12 @@ def _of_host(facts: HostFacts, provision: Provision) -> Iterator[str]:
         return
     if facts.engine is not None and facts.engine.too_old:
         needed = facts.engine.too_old
-        yield f"{facts.name} has Docker {facts.engine.version}; {needed} or later is needed."
+        yield f"{facts.name} has Docker {facts.engine.version}; {needed} or later is required."
     if not facts.image:
         yield f"{facts.name} has no image {provision.image}: inv build"
     elif not facts.locale:
         name = provision.libc_locale
-        yield f"The image on {facts.name} has no locale {name}: LOCALES={name}, and inv build"
+        yield f"The image on {facts.name} has no locale {name}: set LOCALES={name}, then inv build"
 
 
 def _of_node(
@@ -150,7 +150,7 @@ def _of_node(
     if node.container not in dict(facts.containers):
         for door, why in facts.not_offered:
             if door in provision.doors(node):
-                yield f"{node.name} cannot offer {door} on {facts.name}: {why}."
+                yield f"{node.name} cannot publish {door} on {facts.name}: {why}."
 
 
 def _of_container(
@@ -160,18 +160,18 @@ def _of_container(
     if owner is None:
         return
     if owner != provision.topology.cluster:
-        yield f"A container {node.container} that is not ours exists on {facts.name}."
+        yield f"Container {node.container} on {facts.name} does not belong to this cluster."
     elif cut_off(Site((facts,)), node):
         runs = state.node(node.name).container not in NOT_RUNNING
         if force and runs and may_have_served(state, Site((facts,)), node):
             yield (
-                f"{node.name} runs, and may have served clients although its init was cut off (inv "
-                "init completes it): inv stop"
+                f"{node.name} is running and may have served clients, although its init was "
+                "interrupted (inv init completes it). Stop it first: inv stop"
             )
     elif state.node(node.name).container not in NOT_RUNNING:
-        yield f"{node.name}'s container runs{': inv stop' if force else '.'}"
+        yield f"{node.name}'s container is running{': inv stop' if force else '.'}"
     elif not force:
-        yield f"{node.name}'s container exists, stopped, on {facts.name}."
+        yield f"{node.name}'s container already exists on {facts.name} (stopped)."
 
 
 def _of_strangers(facts: HostFacts, node: Node) -> Iterator[str]:
@@ -182,8 +182,8 @@ def _of_strangers(facts: HostFacts, node: Node) -> Iterator[str]:
             name for name, used in facts.in_use if used == path or used.startswith(f"{path}/")
         ):
             yield (
-                f"{node.name}: the container {name} runs on {facts.name} and uses {path}. A "
-                "cluster needs a VOLUME_ROOT of its own."
+                f"{node.name}: {path} on {facts.name} is in use by running container {name}. Each "
+                "cluster needs its own VOLUME_ROOT."
             )
 
 
@@ -201,6 +201,6 @@ def _of_volumes(facts: HostFacts, node: Node, force: bool) -> Iterator[str]:
         if volume.free_bytes < wanted:
             megabytes = volume.free_bytes // (1024 * 1024)
             yield (
-                f"{node.name}: {megabytes} MB are free at {volume.path} on {facts.name}, "
-                f"{wanted // (1024 * 1024)} MB are needed."
+                f"{node.name}: {volume.path} on {facts.name} has {megabytes} MB of free space, "
+                f"but needs {wanted // (1024 * 1024)} MB."
             )

@@ -17,9 +17,9 @@ def exposed(settings: Settings) -> Iterator[str]:
         return
     if public := public_passwords(settings):
         names = ", ".join(public)
-        yield f"With PUBLISH strangers could log in, by the default of {names} (inv passwords)."
+        yield f"With PUBLISH, anyone could log in using the default {names} (inv passwords)."
     if settings.tls is Tls.OFF:
-        yield "PUBLISH needs encrypted connections: TLS=on, or required, in the env file."
+        yield "PUBLISH requires encrypted connections. Set TLS=on or TLS=required in the env file."
 
 
 def without_address(nodes: Iterable[Node]) -> tuple[str, ...]:
@@ -37,6 +37,6 @@ def open_to_the_internet(provision: Provision) -> tuple[str, ...]:
     if not public or (allow and all(entry.network.prefixlen > 1 for entry in allow)):
         return ()
     return (
-        f"OPEN TO THE INTERNET: anybody who reaches {', '.join(public)} can try to log in. Limit "
+        f"OPEN TO THE INTERNET: anyone who can reach {', '.join(public)} can try to log in. Limit "
         "ALLOW to your application's addresses, or PUBLISH on the private interface.",
     )

@@ -20,7 +20,7 @@ _PLACE = (
     *("repo1-type", "repo1-path", "repo1-s3-bucket", "repo1-s3-endpoint", "repo1-storage-port"),
     *("repo1-sftp-host", "repo1-sftp-host-port", "repo1-sftp-host-user"),
 )
-_NEW_PLACE = "or name a new, empty place in BACKUP_REPO"
+_NEW_PLACE = "or set BACKUP_REPO to a new, empty location"
 
 
 @dataclass(frozen=True)
@@ -87,17 +87,17 @@ def of_sharing(directory: str, sharing: Sharing) -> Problem:
         return wrong(
             CHECK,
             None,
-            f"The hosts do not share BACKUP_REPO: {directory} on {' and '.join(apart)} is another "
-            f"directory than on {writer}.",
+            f"The hosts do not share BACKUP_REPO: {directory} on {' and '.join(apart)} is not the "
+            f"same directory as on {writer}.",
             f"Mount the same storage at {directory} on every host, or use s3:// or sftp://.",
         )
-    unknown = "Whether the hosts share BACKUP_REPO is not known"
+    unknown = "Could not verify that the hosts share BACKUP_REPO"
     if blind := [name for name, view in views.items() if view.error]:
         why = views[blind[0]].error.rstrip(".")
         return warning(CHECK, None, f"{unknown}: on {blind[0]}, {why}.", "inv doctor")
     if sharing.unwritable:
         told = f"{unknown}: {writer} cannot write to {directory} ({sharing.unwritable})."
-        return warning(CHECK, None, told, "Make it writable; no backup can be made until then.")
+        return warning(CHECK, None, told, "Make it writable; no backup can be taken until then.")
     return fine(CHECK, None, f"{', '.join(views)} share {directory}.")
 
 
@@ -106,27 +106,27 @@ def of_key(provision: Provision, trial: KeyTrial) -> Problem:
     settings, cluster = provision.settings, provision.topology.cluster
     place = settings.backup_repo
     if trial.error:
-        told = f"BACKUP_KEY could not be tried: {place} cannot be read: {trial.error.rstrip('.')}."
+        told = f"Cannot verify BACKUP_KEY because {place} is unreadable: {trial.error.rstrip('.')}."
         return warning(CHECK, None, told, _access(provision))
     backups = f"{cluster}'s backups in {place}"
-    earlier = f"Write the earlier BACKUP_KEY into the env file, {_NEW_PLACE}."
+    earlier = f"Restore the previous BACKUP_KEY in the env file, {_NEW_PLACE}."
     if "plain" in trial.unopened:
         told = f"BACKUP_KEY is set, but {backups} are not encrypted."
-        return wrong(CHECK, None, told, f"Empty BACKUP_KEY in the env file, {_NEW_PLACE}.")
+        return wrong(CHECK, None, told, f"Clear BACKUP_KEY in the env file, {_NEW_PLACE}.")
     if trial.unopened and not settings.backup_key:
         return wrong(CHECK, None, f"BACKUP_KEY is empty, but {backups} are encrypted.", earlier)
     if trial.unopened:
-        return wrong(CHECK, None, f"BACKUP_KEY does not open {backups}.", earlier)
+        return wrong(CHECK, None, f"BACKUP_KEY cannot decrypt {backups}.", earlier)
     if "opens" not in trial.stanzas.values():
-        return fine(CHECK, None, f"{place} has nothing of {cluster} yet.")
-    return fine(CHECK, None, f"{backups} can be opened.")
+        return fine(CHECK, None, f"{place} has no backups of {cluster} yet.")
+    return fine(CHECK, None, f"{backups} are readable.")
 
 
 def _access(provision: Provision) -> str:
     """Say what makes an unreadable repository readable."""
     if provision.settings.backup_repo.startswith("sftp://"):
-        return "Check that the server runs, and lets in the key that inv backups --key prints."
-    return "Check the storage, and the BACKUP_ variables of the env file."
+        return "Check that the server is running and accepts the key from inv backups --key."
+    return "Check the storage and the BACKUP_* variables in the env file."
 
 
 def require_shared(found: Problem) -> tuple[str, ...]:
@@ -153,9 +153,9 @@ def require_key(
     kept = tuple(_kept(provision, name) for name in others[:1] if _KEY in had[name])
     if trial.error and others:
         raise Refused(
-            f"BACKUP_KEY is not the key that {others[0]} has, and the repository does not tell "
-            "whether it has backups under that one. Nothing was changed.",
-            next=f"Write the earlier BACKUP_KEY into the env file. For a new place: {found.remedy}",
+            f"BACKUP_KEY differs from the key on {others[0]}, and the repository could not be "
+            "checked for backups that use that node's key. Nothing was changed.",
+            next=f"Restore the old BACKUP_KEY in the env file. For a new location: {found.remedy}",
             details=(found.message, *kept),
         )
     # Nodes that have this very key and place lose nothing by it: other changes may go on.

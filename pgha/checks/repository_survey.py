@@ -119,7 +119,7 @@ def _first_line(stream: Stream, asked: str) -> dict[str, Any]:
     while not said.endswith(b"\n"):
         piece = stream.read()
         if not piece:
-            return _failure(stream.end()) or {"error": "the helper container said nothing"}
+            return _failure(stream.end()) or {"error": "the helper container produced no output"}
         said += piece
     return dict(json.loads(said))
 
@@ -158,4 +158,4 @@ def _failure(done: Result) -> dict[str, Any]:
     if not done.status:
         return {}
     said = last_lines(done.stderr)
-    return {"error": said[-1] if said else f"the helper container ended with {done.status}"}
+    return {"error": said[-1] if said else f"the helper container exited with code {done.status}"}

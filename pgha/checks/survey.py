@@ -69,7 +69,7 @@ def survey_networks(reach: Reach, provision: Provision) -> Site:
         host = reach.host(node.name)
         engine = ask_engine(host, timeout_s=DOCKER_S)
         if topology.swarm and trouble(node.host, engine.swarm):
-            return HostFacts(node.host, error="its engine cannot tell of networks.")
+            return HostFacts(node.host, error="Docker cannot list the networks on this host.")
         listed = _swarm_nodes(host) if engine.swarm.manager else ()
         containers = [n.container for n in topology.nodes if n.host == node.host]
         facts = HostFacts(
@@ -190,7 +190,7 @@ def _directories(
         not_offered = tuple(document.get("not_offered", {}).items())
     except (ValueError, KeyError, TypeError) as error:
         raise CommandFailed(
-            f"The survey of {node.host} told something else than was expected.", status=0
+            f"The host check on {node.host} returned unexpected output.", status=0
         ) from error
     volumes = _with_clusters(host, provision, volumes)
     facts = replace(facts, volumes=volumes, routes=routes, addresses=addresses, esp=esp)

@@ -123,7 +123,7 @@ def swarm_obstacles(site: Site, provision: Provision) -> tuple[str, ...]:
         names = " or ".join(h.engine.name for h in members if h.engine)
         managers = ", ".join(sorted({a for h in members for a in _swarm(h).remotes.values()}))
         return (
-            f"No host of the cluster is a manager of its Swarm: docker node promote {names}, on a "
+            f"None of the cluster's hosts is a Swarm manager. Run docker node promote {names} on a "
             f"manager ({managers}).",
         )
     if head is not None:
@@ -134,7 +134,7 @@ def swarm_obstacles(site: Site, provision: Provision) -> tuple[str, ...]:
     found += _of_addresses(known, provision, joining)
     if not members and len(known.hosts) == len(site.hosts) and not free_pool(site, provision):
         found.append(
-            "No subnet is free for a new Swarm's own networks: make it by hand, with docker swarm "
+            "No subnet is free for a new Swarm's networks. Create the Swarm with docker swarm "
             "init --default-addr-pool."
         )
     return tuple(found)
@@ -155,18 +155,18 @@ def trouble(host: str, swarm: SwarmInfo) -> str:
     because = f" ({said})" if said else ""
     match swarm.state:
         case "locked":
-            return f"{host}'s Swarm is locked: docker swarm unlock, on {host}."
+            return f"{host}'s Swarm is locked. Run docker swarm unlock on {host}."
         case "pending":
             return (
-                f"{host} looks for its Swarm's managers{because}: start those, or docker swarm "
-                f"leave, on {host}."
+                f"{host} is waiting for its Swarm managers{because}. Start them, or run docker "
+                f"swarm leave on {host}."
             )
         case "error":
-            return f"{host}'s Swarm does not work{because}: docker swarm leave, on {host}."
+            return f"{host}'s Swarm is in an error state{because}. Run docker swarm leave there."
         case "active" if swarm.manager and said:
             return (
-                f"{host}'s Swarm has lost the majority of its managers{because}: start them, or "
-                f"docker swarm init --force-new-cluster, on {host}."
+                f"{host}'s Swarm has lost the majority of its managers{because}. Start them, or "
+                f"run docker swarm init --force-new-cluster on {host}."
             )
     return ""
 
@@ -177,11 +177,11 @@ def _of_members(head: HostFacts, others: list[HostFacts]) -> Iterator[str]:
         node = listed.get(_swarm(host).node)
         if node is None:
             yield (
-                f"{host.name} is in another Swarm than {head.name}: docker swarm leave, on one of "
-                "them."
+                f"{host.name} and {head.name} are in different Swarms. Run docker swarm leave on "
+                "one of them."
             )
         elif why := _unfit(node):
-            yield f"{host.name} is {why} in its Swarm: docker node ls, on {head.name}."
+            yield f"{host.name} is {why} in its Swarm. Run docker node ls on {head.name}."
 
 
 def _unfit(node: SwarmNode) -> str:
@@ -194,18 +194,18 @@ def _unfit(node: SwarmNode) -> str:
 
 def _live_restore(host: str) -> str:
     return (
-        f"{host}'s engine has live-restore on, which Swarm does not allow: "
+        f"Docker on {host} has live-restore enabled, which Swarm does not support. Set "
         f'"live-restore": false in '
-        f"/etc/docker/daemon.json, and systemctl reload docker, on {host}."
+        f"/etc/docker/daemon.json, then run systemctl reload docker on {host}."
     )
 
 
 def _firewall(host: str) -> str:
     # Docker's manual, "Docker with nftables": overlay networks still need iptables.
     return (
-        f"{host}'s engine has nftables as its firewall backend, which Swarm does not allow: "
-        f'"firewall-backend": "iptables" in /etc/docker/daemon.json, and systemctl restart docker, '
-        f"on {host}."
+        f"Docker on {host} uses the nftables firewall backend, which Swarm does not support. Set "
+        f'"firewall-backend": "iptables" in /etc/docker/daemon.json, then run systemctl restart '
+        f"docker on {host}."
     )
 
 
@@ -219,13 +219,13 @@ def _of_addresses(site: Site, provision: Provision, joining: list[HostFacts]) ->
         shown = ", ".join(f"{a.ip} ({name})" for name, a in own_addresses(host)) or "none"
         if wanted:
             yield (
-                f"{host.name} has no address, or several, for SWARM_INTERFACE={wanted}: it has "
+                f"SWARM_INTERFACE={wanted} must match exactly one address of {host.name}. It has "
                 f"{shown}."
             )
         else:
             yield (
-                f"{host.name} has several addresses, {shown}: set SWARM_INTERFACE to the interface "
-                "or the subnet at which hosts reach one another."
+                f"{host.name} has several addresses: {shown}. Set SWARM_INTERFACE to the interface "
+                "or subnet that the hosts use to reach each other."
                 if shown != "none"
                 else f"{host.name} has no address at which other hosts could reach it."
             )

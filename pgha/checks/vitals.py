@@ -74,7 +74,7 @@ def parse_vitals(text: str) -> Vitals:
             disks=tuple(_disks(value for key, _, value in lines if key == "disk")),
         )
     except KeyError as error:
-        raise ValueError(f"nothing is said of {error}") from error
+        raise ValueError(f"{error} is missing") from error
 
 
 def _disks(values: Iterator[str]) -> Iterator[Disk]:

@@ -24,7 +24,7 @@ def as_table(value: object) -> Table:
     if value is None:
         return {}
     if not isinstance(value, dict):
-        raise TypeError(f"docker's answer has {type(value).__name__} where a table belongs")
+        raise TypeError(f"expected an object in Docker's output, got {type(value).__name__}")
     return value
 
 
@@ -46,7 +46,7 @@ def items(document: Table, key: str) -> list[object]:
     """A list in it; absent or null, it is empty."""
     found = value(document, key) or []
     if not isinstance(found, list):
-        raise TypeError(f"docker's answer has no list in {key}")
+        raise TypeError(f"expected a list for {key} in Docker's output")
     return found
 
 
@@ -78,7 +78,7 @@ def number(document: Table, key: str) -> int:
     """A whole number in it; absent or null, it is 0."""
     found = value(document, key) or 0
     if not isinstance(found, int):
-        raise TypeError(f"docker's answer has no number in {key}")
+        raise TypeError(f"expected a number for {key} in Docker's output")
     return found
 
 

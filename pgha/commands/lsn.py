@@ -28,7 +28,7 @@ def segment_name(timeline: int, lsn: int, segment_bytes: int) -> str:
 def segment_start(name: str, segment_bytes: int) -> tuple[int, int]:
     """A segment's file name → (timeline, LSN of its first byte). Raises ValueError."""
     if len(name) < 24:
-        raise ValueError(f"{name} is no WAL segment")
+        raise ValueError(f"{name} is not a valid WAL segment name")
     timeline, high, low = (int(name[i : i + 8], 16) for i in (0, 8, 16))
     return timeline, high * 0x100000000 + low * segment_bytes
 

@@ -146,7 +146,7 @@ def parse_node_info(output: str, names: Mapping[int, str]) -> tuple[Backend, ...
     for index, line in enumerate(output.splitlines()):
         fields = line.split()
         if len(fields) < 8:
-            raise ValueError(f"not a line of pcp_node_info: {line!r}")
+            raise ValueError(f"unexpected output from pcp_node_info: {line!r}")
         name = names.get(index, fields[0])
         backends.append(Backend(name, status.get(fields[2], "unused"), fields[6]))
     return tuple(backends)
@@ -248,9 +248,9 @@ def name_problem(name: str) -> str:
     """Why Pgpool-II cannot know a role by this name, as a sentence; empty: it can."""
     size = len(name.encode())
     if not name or any(ord(letter) < 32 or ord(letter) == 127 for letter in name):
-        return "A role's name must not be empty, nor have control characters."
+        return "A role name must not be empty or contain control characters."
     if size > MAX_USER_BYTES:
-        return f"The role's name has {size} bytes; PostgreSQL takes {MAX_USER_BYTES}."
+        return f"The role name is {size} bytes long; PostgreSQL allows at most {MAX_USER_BYTES}."
     return ""
 
 
@@ -258,10 +258,10 @@ def password_problem(password: Secret) -> str:
     """Why a password would not work through Pgpool-II, as a sentence; empty: it does."""
     text = password.reveal()
     if not text or "\0" in text or "\n" in text or "\r" in text:
-        return "A password must not be empty, nor have line breaks or zero bytes."
+        return "A password must not be empty or contain line breaks or NUL bytes."
     size = len(prepared(text))
     if size > MAX_PASSWORD_BYTES:
-        return f"The password has {size} bytes in UTF-8; Pgpool-II takes {MAX_PASSWORD_BYTES}."
+        return f"The password is {size} bytes in UTF-8; Pgpool-II's limit is {MAX_PASSWORD_BYTES}."
     return ""
 
 

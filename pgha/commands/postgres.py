@@ -26,16 +26,16 @@ CLEAN_STATES = ("shut down", "shut down in recovery")
 def quote_identifier(name: str) -> str:
     """A name as SQL takes it. Raises ValueError for what PostgreSQL would refuse or cut off."""
     if not name or "\0" in name:
-        raise ValueError("A name must not be empty nor hold a zero byte.")
+        raise ValueError("A name must not be empty or contain a NUL byte.")
     if len(name.encode()) > 63:
-        raise ValueError("A name has at most 63 bytes.")
+        raise ValueError("A name must not be longer than 63 bytes.")
     return '"' + name.replace('"', '""') + '"'
 
 
 def quote_literal(text: str) -> str:
     """A text as SQL takes it, whatever standard_conforming_strings says."""
     if "\0" in text:
-        raise ValueError("A text must not hold a zero byte.")
+        raise ValueError("A string must not contain a NUL byte.")
     doubled = text.replace("'", "''")
     if "\\" not in doubled:
         return f"'{doubled}'"
@@ -45,7 +45,7 @@ def quote_literal(text: str) -> str:
 def quote_setting(text: str) -> str:
     """A value as a configuration file takes it (PostgreSQL 17, "Setting Parameters")."""
     if "\n" in text or "\0" in text:
-        raise ValueError("A setting is one line.")
+        raise ValueError("A setting must be a single line.")
     return "'" + text.replace("\\", "\\\\").replace("'", "''") + "'"
 
 
@@ -206,7 +206,7 @@ def parse_controldata(text: str) -> ControlData:
             limits=limits_of_standbys.of_the_primary(text),
         )
     except KeyError as error:
-        raise ValueError(f"pg_controldata says nothing of {error}") from error
+        raise ValueError(f"pg_controldata did not report {error}") from error
 
 
 # --- timelines -----------------------------------------------------------------------------------
@@ -549,5 +549,5 @@ def pgpass_line(host: str, port: int | str, database: str, user: str, password: 
     """
     fields = [host, str(port), database, user, password]
     if any(c in field for field in fields for c in "\n\r\0"):
-        raise ValueError("A password file holds one line a password.")
+        raise ValueError("A password file entry must not contain line breaks.")
     return ":".join(f.replace("\\", "\\\\").replace(":", "\\:") for f in fields) + "\n"

@@ -45,12 +45,12 @@ def saslprep(text: str) -> str:
     if not mapped:
         raise ValueError("The password is empty.")
     if any(test(c) for test in _PROHIBITED for c in mapped):
-        raise ValueError("The password has a character that SASLprep prohibits.")
+        raise ValueError("The password contains a character that SASLprep prohibits.")
     if any(map(stringprep.in_table_d1, mapped)) and (
         any(map(stringprep.in_table_d2, mapped))
         or not (stringprep.in_table_d1(mapped[0]) and stringprep.in_table_d1(mapped[-1]))
     ):
-        raise ValueError("The password mixes directions of writing.")
+        raise ValueError("The password mixes left-to-right and right-to-left text.")
     return unicodedata.normalize("NFKC", mapped)
 
 
@@ -79,7 +79,7 @@ def verifier(password: str, salt: bytes, iterations: int = ITERATIONS) -> str:
     if not password:
         raise ValueError("The password is empty.")
     if "\0" in password:
-        raise ValueError("A password must not hold a zero byte.")
+        raise ValueError("A password must not contain a NUL byte.")
     salted = hashlib.pbkdf2_hmac("sha256", prepared(password), salt, iterations)
     client_key = hmac.digest(salted, b"Client Key", "sha256")
     server_key = hmac.digest(salted, b"Server Key", "sha256")

@@ -100,9 +100,9 @@ def source_of(text: str) -> Source:
 
 def _require_other_machine(host: str | None) -> None:
     if not host:
-        raise ValueError("it names no host")
+        raise ValueError("it does not specify a host")
     if host in ("localhost", "::1") or host.startswith("127."):
         raise ValueError(
-            f"{host} would be the node's own container: name an address that other "
-            "machines reach the server by"
+            f"{host} would refer to the node's own container; use an address at which other "
+            "machines can reach the server"
         )

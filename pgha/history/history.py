@@ -82,20 +82,20 @@ def _notes(
     for record in records:
         name = record.node
         if record.error:
-            yield f"{name}'s record is missing, with what only {name} wrote down: {record.error}"
+            yield f"{name}'s journal is unavailable, so some events may be missing: {record.error}"
         if bad[name]:
             lines = "1 line" if bad[name] == 1 else f"{bad[name]} lines"
-            yield f"{name}'s record has {lines} that cannot be read."
+            yield f"{name}'s journal has {lines} that cannot be read."
         if record.cut:
-            yield f"{name}'s record is too long: its oldest events are left out."
+            yield f"{name}'s journal is too long, so its oldest events are omitted."
         if record.ahead_s is not None and abs(record.ahead_s) > CLOCK_S:
             way = "ahead of" if record.ahead_s > 0 else "behind"
             yield (
                 f"{name}'s clock is {abs(record.ahead_s):.0f} s {way} this machine's; times are "
-                "shown as each node wrote them."
+                "shown as each node recorded them."
             )
     if times_go_back(events, clocks):
-        yield "Some times go back, as the nodes' clocks differed: the order is that of the terms."
+        yield "Clock skew between nodes put some times out of order. Events are sorted by term."
 
 
 # --- one node's journal -------------------------------------------------------------------------
@@ -180,7 +180,7 @@ def _followed(
     cause = "copied" if copied else "rewound" if rewound else "followed"
     upstream = entry.text("upstream")
     words = [e.result for e in data if e.rewound or e.verb == "copy"]
-    text = "; ".join((f"{entry.node} was brought back as a follower of {upstream}", *words))
+    text = "; ".join((f"{entry.node} was brought back to replicate from {upstream}", *words))
     yield Event(
         Kind.RECOVERY, entry, text, (entry.node, upstream), entry.by, entry.term, cause, to=upstream
     )
@@ -221,17 +221,17 @@ def _of_agent(entry: Entry) -> Event | None:
     event = Event(Kind.LOST, entry, told, (node,), None, entry.term or entry.known_term, why)
     if entry.event == "lost":
         leader = entry.text("leader") or "the primary"
-        text = f"{leader} was not heard any more{f': {why}' if why else ''}"
+        text = f"{leader} became unreachable{f': {why}' if why else ''}"
         return replace(event, text=told or text, nodes=(node, leader))
     if entry.event == "disk-full":
-        return replace(event, text=f"PostgreSQL ended while {_DISK_FULL}", cause=_DISK_FULL)
+        return replace(event, text="PostgreSQL exited with a full data disk", cause=_DISK_FULL)
     if entry.event == "applied":
         return replace(event, kind=Kind.APPLIED, text=entry.text("text"), by=entry.by, nodes=())
     if entry.event == "elected":
-        text = f"{node} was elected for term {entry.term} and did not take over"
+        text = f"{node} was elected for term {entry.term} but did not take over"
         return replace(event, kind=Kind.ELECTED, text=text, by=entry.by, to=node)
     if entry.event == "opened":
-        text = f"{node} serves again in term {entry.term}"
+        text = f"{node} resumed serving clients in term {entry.term}"
         cause = entry.text("cause")
         return replace(
             event,
@@ -245,14 +245,14 @@ def _of_agent(entry: Entry) -> Event | None:
         text = f"{node} stepped down{f': {why}' if why else ''}"
         return replace(event, kind=Kind.STEPPED_DOWN, text=told or text, from_=node)
     if entry.event == "went-on":
-        text = f"{node} was asleep, and goes on"
+        text = f"{node} resumed after being suspended"
         return replace(event, kind=Kind.WENT_ON, text=told or text)
     if entry.event == "passed-over":
-        text = f"{node} came back and found another primary, of term {entry.term}"
+        text = f"{node} came back and found a different primary, in term {entry.term}"
         return replace(event, kind=Kind.PASSED_OVER, text=told or text)
     if entry.event == "rejoined":
         how, upstream = entry.text("how"), entry.text("upstream")
-        text = f"{node} follows {upstream or 'the primary'} again{f' ({how})' if how else ''}"
+        text = f"{node} resumed following {upstream or 'the primary'}{f' ({how})' if how else ''}"
         nodes = tuple(n for n in (node, upstream) if n)
         return replace(
             event, kind=Kind.REJOINED, text=told or text, cause=how, nodes=nodes, to=upstream
@@ -276,7 +276,7 @@ def _joined(events: Sequence[Event], clocks: Clocks) -> list[Event]:
         others.append(replace(group[0], text=text, nodes=_nodes(group)))
     for group in _groups([e for e in events if e.kind is Kind.ENDED], clocks, TOGETHER_S):
         names = ", ".join(_nodes(group))
-        text = f"containers ended, by docker stop or with their host: {names}"
+        text = f"containers were stopped by docker stop or a host shutdown: {names}"
         others.append(replace(group[0], text=text, nodes=_nodes(group)))
     for group in _groups([e for e in events if e.kind is Kind.LOST], clocks, TOGETHER_S):
         who = ", ".join(sorted({e.entry.node for e in group}))

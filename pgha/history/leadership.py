@@ -151,7 +151,7 @@ def _event(
         made = next((e for e in entries if e.node == this.node and e.verb == "initdb"), None)
         if made is None or this.served is None:
             return None  # the record begins later: who became primary, and how, is not known
-        text = f"the cluster was made, with {this.node} as its primary"
+        text = f"the cluster was created, with {this.node} as its primary"
         event = Event(Kind.INIT, this.served, text, (this.node,), made.by, this.term)
         return replace(event, to=this.node, timeline=this.term, takes_over=True)
     # Of two calls the first has stopped it; the record has the second one's answer too.
@@ -213,7 +213,7 @@ def _cause(this: Leadership, fence: Entry | None, lost: list[Entry], recorded: b
 
 def _text(this: Leadership, old: str | None, cause: str, again: bool) -> str:
     if again:
-        text = f"{this.node} leads again, in term {this.term}"
+        text = f"{this.node} became the primary again, in term {this.term}"
     elif old is None:
         text = f"{this.node} became the primary"
     else:
@@ -221,7 +221,7 @@ def _text(this: Leadership, old: str | None, cause: str, again: bool) -> str:
     text += f": {cause}" if cause else ""
     by_agent = this.promoted is not None and this.promoted.by.who is Who.AGENT
     if by_agent and this.opened is None:
-        text += "; no majority is known to have held its first commit"
+        text += "; its first commit is not known to have reached a majority"
     return text
 
 

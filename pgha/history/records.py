@@ -39,7 +39,7 @@ def read_records(reach: Reach, provision: Provision) -> tuple[Record, ...]:
     )
     if all(record.error for record in records):
         raise Refused(
-            f"No node of {provision.topology.cluster} has a record that can be read.",
+            f"No node of {provision.topology.cluster} has a readable event journal.",
             next="inv status",
             details=tuple(f"{r.node}: {r.error}" for r in records),
         )
@@ -74,10 +74,10 @@ def _record(node: str, result: Result, asked_at: float, told_at: float) -> Recor
     try:
         told: dict[str, Any] = json.loads(head)
         if not told.get("ok"):
-            raise Unreachable(str(told.get("error") or "It refused without a reason."))
+            raise Unreachable(str(told.get("error") or "The node refused without giving a reason."))
         now = datetime.fromisoformat(told["now"])
     except (ValueError, KeyError, TypeError, AttributeError) as error:
-        raise Unreachable(f"«{' '.join(_VERB)}» told nothing of a journal.") from error
+        raise Unreachable(f"`{' '.join(_VERB)}` did not return a journal.") from error
     record = Record(node, tuple(filter(None, rest.split("\n"))), cut=bool(told.get("cut")))
     # What the question and the answer took on their way is no clock's fault: the nearest that it
     # can have been.

@@ -23,7 +23,7 @@ STYLES = {
     Kind.FENCED: "yellow",
     Kind.ENDED: "yellow",
 }
-HEADERS = ("time (UTC)", "event", "timeline", "LSN", "writes out", "asked by", "what")
+HEADERS = ("time (UTC)", "event", "timeline", "LSN", "downtime", "asked by", "what")
 # What a terminal that is too narrow goes without, in this order; `--json` always has it.
 FIRST_TO_GO = ("LSN", "timeline", "asked by")
 # The sentence is folded; it needs this much to be read.
@@ -36,7 +36,7 @@ UNKNOWN = "?"
 def print_history(history: History, console: Console) -> None:
     """Print the whole answer."""
     if not history.events:
-        console.print(f"{history.cluster}: the nodes' records have no events.", soft_wrap=True)
+        console.print(f"{history.cluster}: no events have been recorded.", soft_wrap=True)
     else:
         console.print(_table(history.events, console.width), soft_wrap=not console.is_terminal)
     for note in history.notes:
@@ -55,7 +55,7 @@ def _table(events: Sequence[Event], columns: int) -> Table:
     for name in names:
         table.add_column(
             name,
-            justify="right" if name in ("timeline", "writes out") else "left",
+            justify="right" if name in ("timeline", "downtime") else "left",
             no_wrap=name != "what",
             overflow="fold",
         )
@@ -75,7 +75,7 @@ def row(event: Event) -> dict[str, str]:
         "event": event.kind.value,
         "timeline": "" if event.timeline is None else str(event.timeline),
         "LSN": show_lsn(event.lsn) if event.lsn is not None else UNKNOWN if moved else "",
-        "writes out": _out(event, UNKNOWN if moved else ""),
+        "downtime": _out(event, UNKNOWN if moved else ""),
         "asked by": asked_by(event),
         "what": event.text + _again(event),
     }

@@ -26,7 +26,7 @@ def save(etc: str, name: str, lines: Iterable[bytes], most_bytes: int) -> None:
     directory = f"{etc}/{LOGS}"
     packed = _packed(lines, most_bytes)
     if shutil.disk_usage(etc).free - len(packed) < SPARE_BYTES:
-        sys.exit("Its disk is too full to keep the log.")
+        sys.exit("Not enough disk space to save the log.")
     os.makedirs(directory, mode=0o700, exist_ok=True)
     # One that is cut off stays as NAME.new, counts below, and goes in its turn.
     with open(os.open(f"{directory}/{name}.new", os.O_WRONLY | os.O_CREAT, 0o600), "wb") as file:

@@ -58,7 +58,7 @@ class Logs:
     def remarks(self) -> tuple[str, ...]:
         """Return what is missing and the notes, as sentences."""
         return (
-            *(f"Not all of {n}'s log can be read: {why}" for n, why in self.missing),
+            *(f"Could not read all of {n}'s log: {why}" for n, why in self.missing),
             *self.notes,
         )
 

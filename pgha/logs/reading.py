@@ -123,7 +123,7 @@ class NodeLog:
             return []
         ahead_s = float(said) - min(max(float(said), asked_at), time.time())
         way = f"{abs(ahead_s):.1f} s {'ahead of' if ahead_s > 0 else 'behind'} this machine's"
-        note = f"{self.name}'s clock is {way}, and so are the times of its lines."
+        note = f"{self.name}'s clock is {way}, and so are its log timestamps."
         return [note] if abs(ahead_s) > CLOCK_S else []
 
 
@@ -170,7 +170,7 @@ def _poll(
         while not ended.is_set():
             found = log.read()
             if away and not log.away:
-                found = replace(found, notes=(*found.notes, f"{log.name} can be read again."))
+                found = replace(found, notes=(*found.notes, f"{log.name} is reachable again."))
             news.put((log.name, replace(found, missing=()) if away and log.away else found))
             away = log.away
             ended.wait(LOG_POLL_S)

@@ -40,13 +40,13 @@ class PemFile:
         try:
             return {x509.load_pem_x509_certificate(block.text.encode()): block for block in found}
         except _UNREADABLE as error:
-            raise self.refusal("a certificate in it cannot be read") from error
+            raise self.refusal("the file contains an unreadable certificate") from error
 
 
 def authority_text(ca: PemFile) -> str:
     """Return ca.crt as nodes and clients get it: without any key. Raises Usage."""
     if not ca.certificates():
-        raise ca.refusal("it has no certificate")
+        raise ca.refusal("the file contains no certificate")
     return pem.written(ca.text, [block for block in ca.blocks() if block.is_certificate])
 
 
@@ -57,11 +57,11 @@ def tried(crt: PemFile, key: PemFile, ca: PemFile) -> Issued:
     """
     private, public = _key(key)
     if not crt.certificates():
-        raise crt.refusal("it has no certificate")
+        raise crt.refusal("the file contains no certificate")
     known = crt.certificates() | key.certificates()
     leaf = next((each for each in known if _has_key(each, public)), None)
     if leaf is None:
-        raise crt.refusal("its key belongs to another certificate")
+        raise crt.refusal("the certificate does not match the private key")
     if fault := chain.unusable(leaf):
         raise crt.refusal(fault)
     sent, trusted = chain.ordered(leaf, [*known]), ca.certificates()
@@ -69,7 +69,7 @@ def tried(crt: PemFile, key: PemFile, ca: PemFile) -> Issued:
     roots = "".join(block.text for block in trusted.values())
     if said := handshake.complaint(text, Secret(private.text), roots):
         fault = chain.explained(sent, [*trusted], datetime.now(UTC))
-        raise crt.refusal(fault or f'it does not work with ca.crt, OpenSSL says "{said}"')
+        raise crt.refusal(fault or f'verification with ca.crt failed, OpenSSL reports "{said}"')
     return Issued(text, Secret(pem.written(key.text, [private])))
 
 
@@ -81,7 +81,7 @@ def require_name(crt: PemFile, issued: Issued, hosts: Sequence[str], of: str) ->
     leaf = x509.load_pem_x509_certificate(issued.certificate.encode())
     if not any(chain.is_for(leaf, host) for host in hosts):
         raise crt.refusal(
-            f"it has none of the names of {of} ({', '.join(hosts)}), so sslmode=verify-full fails"
+            f"it is not valid for {of} ({', '.join(hosts)}), so sslmode=verify-full would fail"
         )
 
 
@@ -89,16 +89,16 @@ def _key(file: PemFile) -> tuple[pem.Block, PublicKeyTypes]:
     """The first one, as OpenSSL takes it, and its public half."""
     block = next((each for each in file.blocks() if each.is_key), None)
     if block is None:
-        raise file.refusal("it has no private key")
+        raise file.refusal("the file contains no private key")
     if block.is_encrypted:
         raise Usage(
-            f"{file.path}: the key has a passphrase, which nobody types when a node starts.",
-            next=f"put the key there as `openssl pkey -in {file.path}` prints it",
+            f"{file.path}: the key has a passphrase, which cannot be entered when a node starts.",
+            next=f"replace the key with the output of `openssl pkey -in {file.path}`",
         )
     try:
         return block, serialization.load_pem_private_key(block.text.encode(), None).public_key()
     except _UNREADABLE as error:
-        raise file.refusal("the key cannot be read: it is damaged, or of a rare kind") from error
+        raise file.refusal("the key is damaged or of an unsupported type") from error
 
 
 def _has_key(certificate: x509.Certificate, key: PublicKeyTypes) -> bool:

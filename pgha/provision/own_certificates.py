@@ -53,7 +53,7 @@ def own_certificates(
         # Without TLS_NAMES, clients may know the node by a name that we were never told.
         if settings.tls_names:
             known_as = names_of(topology, topology.node(name))
-            require_name(crt, found[name], known_as, "the node and of TLS_NAMES")
+            require_name(crt, found[name], known_as, "the node's names or any of TLS_NAMES")
         if settings.public_name:
             require_name(crt, found[name], (settings.public_name,), "PUBLIC_NAME")
     return found
@@ -71,4 +71,4 @@ def _read(file: Path) -> PemFile:
     try:
         return PemFile(file, pem.decoded(file.read_bytes()))
     except OSError as error:
-        raise Usage(f"{file}, for TLS_FILES: {(error.strerror or str(error)).lower()}.") from error
+        raise Usage(f"{file} (TLS_FILES): {(error.strerror or str(error)).lower()}.") from error

@@ -70,7 +70,7 @@ if test "$huge" = on && each=$(value shared_memory_size_in_huge_pages data 2> /d
     fi
     if test "$pages" -lt $((each * nodes)); then
         echo "53200 FATAL:  huge_pages = on needs $((each * nodes)) huge pages on $host, which" \
-            "has $pages; raise vm.nr_hugepages there, or write try" >&2
+            "has $pages; raise vm.nr_hugepages there, or set huge_pages = try" >&2
         exit 0
     fi
 fi
@@ -85,9 +85,9 @@ boot() {
         > /dev/null 2>&1
     then
         "$bin/psql" -XAtq -w -h 127.0.0.1 -d postgres -c '' > said 2>&1 ||
-            sed -E '1!d; s/^.* failed: (FATAL: +)?//; s/^/FATAL:  nobody can log in: /' said > login
+            sed -E '1!d; s/^.* failed: (FATAL: +)?//; s/^/FATAL:  all logins fail: /' said > login
     else
-        echo 'FATAL:  PostgreSQL does not start' > login
+        echo 'FATAL:  PostgreSQL failed to start' > login
     fi
     "$bin/pg_ctl" -D data -m immediate stop > /dev/null 2>&1
     sed -E 's/^\[(postmaster|startup)\] //; /^\[/d' log > told
@@ -211,7 +211,7 @@ def _ask(host: Host, provision: Provision, trial: Trial) -> tuple[Finding, ...]:
         return _ask(host, provision, replace(trial, container=None))
     if answer.status != 0:
         raise CommandFailed(
-            f"PostgreSQL's settings could not be tried on {trial.node.host}.",
+            f"Could not validate the PostgreSQL settings on {trial.node.host}.",
             status=answer.status,
             details=tuple(answer.stderr.splitlines()[-10:]),
         )

@@ -36,21 +36,21 @@ def shortfalls(server: ServerSettings, settings: Settings, topology: Topology) -
         (
             "max_connections",
             connections,
-            f"the Pgpool-II of {pools} nodes has clients to serve; PGPOOL_CLIENTS in the env file"
-            " says how many",
+            f"Pgpool-II on {pools} nodes needs connections for its clients (see PGPOOL_CLIENTS in"
+            " the env file)",
         ),
-        ("max_wal_senders", senders, "the nodes replicate by these"),
-        ("max_replication_slots", senders, "the nodes replicate by these"),
+        ("max_wal_senders", senders, "the nodes need them for replication"),
+        ("max_replication_slots", senders, "the nodes need them for replication"),
         ("superuser_reserved_connections", RESERVED, "the nodes' own sessions need them"),
     ):
         if server.number(name, least) < least:
-            text = f"{name} = {server.values[name]}: {least} or more was expected: {why}"
+            text = f"{name} = {server.values[name]}: must be at least {least}, because {why}"
             yield Mistake(server.lines.get(name), text)
     feedback, level = (server.values.get(n, "") for n in ("hot_standby_feedback", "wal_level"))
     if is_off(feedback) and level.strip().lower() == "logical":
         text = (
-            f"hot_standby_feedback = {feedback}: on was expected: with wal_level = logical,"
-            " standbys keep by it what their copies of logical slots need"
+            f"hot_standby_feedback = {feedback}: must be on with wal_level = logical, to retain"
+            " the rows that the standbys' copies of logical slots need"
         )
         yield Mistake(server.lines.get("hot_standby_feedback"), text)
     if settings.tls is not Tls.OFF:

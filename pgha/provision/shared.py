@@ -65,7 +65,7 @@ def read_heritage(reach: Reach, topology: Topology, name: str) -> Heritage:
     except ValueError as error:
         why = str(error) if answer.status == 0 else answer.stderr.strip().rpartition("\n")[2]
         raise Failed(
-            f"{name} does not tell what a node that is made anew has to know: {why}.",
+            f"Could not read from {name} the configuration needed to create a node: {why}.",
             next="inv doctor",
         ) from error
 
@@ -96,9 +96,9 @@ def heritage_of(files: Mapping[str, str], topology: Topology) -> Heritage:
     node = json.loads(files[NODE])
     lacking = sorted({*topology.names} - ({*nodes} & {*hosts}))
     if lacking:
-        raise ValueError(f"it has no keys of {' and '.join(lacking)}")
+        raise ValueError(f"it has no keys for {' and '.join(lacking)}")
     if connections is None or not isinstance(node, dict):
-        raise ValueError("its files are not as `init` made them")
+        raise ValueError("its files are not in the format that `init` writes")
     return Heritage(
         Birth(
             stamp="",

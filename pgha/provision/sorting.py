@@ -52,7 +52,7 @@ def icu(locale):
     status, version, text = c_int(0), (c_uint8 * 4)(), create_string_buffer(20)
     collator = c_void_p(make(locale.encode(), byref(status)))
     if status.value > 0:
-        sys.exit(f"ICU does not know {locale}: error {status.value}")
+        sys.exit(f"ICU does not support locale {locale}: error {status.value}")
     library["ucol_getVersion_" + number](collator, version)
     common["u_versionToString_" + number](version, text)
     return text.value.decode()
@@ -112,8 +112,8 @@ def harmed(offered: Mapping[Sorted, str]) -> Iterator[str]:
         if version not in (each.recorded, each.actual):
             library = LIBRARIES[each.provider]
             yield (
-                f"{each.database} sorts by {library} {each.recorded} ({each.locale}), and the new "
-                f"image has {version}."
+                f"{each.database} uses collation version {each.recorded} of {library} "
+                f"({each.locale}), but the new image has {version}."
             )
 
 
@@ -139,8 +139,8 @@ def require_sorting(reach: Reach, provision: Provision, primary: str) -> None:
     libraries' one. Nothing is changed."""
     if lines := sorted_otherwise(reach, provision, primary):
         raise Refused(
-            "With the new image some databases would sort texts in another order than their "
-            "indexes have: queries would miss rows. Nothing was changed.",
-            next="see docs/reference/images.md, «Libraries that sort»",
+            "The new image has different collation versions, so the sort order would no longer "
+            "match some databases' indexes and queries would miss rows. Nothing was changed.",
+            next="see docs/reference/images.md on collation versions",
             details=lines,
         )

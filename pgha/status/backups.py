@@ -62,26 +62,26 @@ def of_backups(state: ClusterState) -> Iterator[Problem]:
     found = repository(state)
     if found is None:
         if state.topology.swarm and state.is_made:
-            message = "There are no backups: a mistaken DELETE reaches every node."
+            message = "Backups are not configured. An accidental DELETE replicates to every node."
             yield Problem("no-repository", None, message, "set BACKUP_REPO, then inv apply")
         return
     if found.error:
-        message = f"The repository of backups cannot be used: {found.error}."
+        message = f"The backup repository cannot be used: {found.error}."
         yield Problem("backup-stuck", None, message, "inv backups")
     if found.waiting >= MANY:
-        message = f"{found.waiting * 16} MB of WAL wait for the repository of backups."
+        message = f"{found.waiting * 16} MB of WAL is waiting for upload to the backup repository."
         yield Problem("backup-behind", None, message, "inv backups")
     # Once a later backup has begun a new range, nothing is left to do about them.
     if found.gaps and found.restores_from is None:
         message = (
-            f"{found.gaps} segments of WAL are missing or damaged in the repository, and no node "
-            "has them: no later time can be restored."
+            f"{found.gaps} WAL segments are missing or damaged in the repository, and no node "
+            "has them. Point-in-time recovery past the gap is not possible."
         )
         yield Problem("backup-gap", None, message, "inv backup --full")
     if found.bad_pages:
         message = (
-            "The last backup has met pages with a wrong checksum: the disk of the node that it was "
-            "made of is damaged, and so is the backup. The log of that node names the files."
+            "The last backup found pages with checksum failures. Both the backup and the disk of "
+            "the node it was taken from are corrupt. That node's log lists the affected files."
         )
         yield Problem("backup-damaged", None, message, "inv backups")
     yield from _of_runs(state)
@@ -90,7 +90,7 @@ def of_backups(state: ClusterState) -> Iterator[Problem]:
     if found.newest is None:
         yield Problem("no-backup", None, "There is no backup yet.", "inv backup")
     elif found.checked_at - found.newest > (LATE_S if _scheduled(state) else OLD_S):
-        message = f"The last backup is from {shown(found.newest)}."
+        message = f"The last backup was taken at {shown(found.newest)}."
         yield Problem("backup-old", None, message, "inv backup")
 
 
@@ -104,7 +104,7 @@ def _scheduled(state: ClusterState) -> bool:
 def _of_runs(state: ClusterState) -> Iterator[Problem]:
     tried = rehearsal(state)
     if tried is not None and tried.error:
-        message = f"The backup {tried.label} could not be restored to try it: {tried.error}."
+        message = f"The test restore of backup {tried.label} failed: {tried.error}."
         yield Problem("rehearsal-failed", None, message, "inv restore --rehearse")
     for node in state.answering:
         run = node.report.backups.run if node.report and node.report.backups else None
@@ -124,11 +124,11 @@ def in_a_line(found: Backups) -> str:
         return ""
     text = f"Last backup: {shown(found.newest)}"
     if found.rehearsal is not None and not found.rehearsal.error:
-        text += f", last tried {shown(found.rehearsal.at)}"
+        text += f", last test restore {shown(found.rehearsal.at)}"
     if found.restores_from is None or found.shipped_to is None:
         return f"{text}."
     span = f"{shown(found.restores_from)} to {shown(found.shipped_to)}"
-    return f"{text}. Any second from {span} can be restored."
+    return f"{text}. Point-in-time recovery is possible from {span}."
 
 
 def as_dict(found: Backups | None) -> dict[str, Any] | None:

@@ -19,7 +19,7 @@ def of_candidates(state: ClusterState) -> Iterator[Problem]:
     yield from _of_pause(state)
     topology, primary = state.topology, state.primary
     if primary is not None and primary.name in topology.never_primary:
-        message = f"{primary.name} is the primary, though NEVER_PRIMARY names it."
+        message = f"{primary.name} is the primary, although it is listed in NEVER_PRIMARY."
         yield Problem("never-primary", primary.name, message, "inv failover")
     for node in state.answering if topology.prefer or topology.never_primary else ():
         if node.report and not node.report.knows_maintenance:

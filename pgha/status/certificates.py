@@ -54,7 +54,7 @@ def of_certificates(state: ClusterState, now_s: float) -> Iterator[Problem]:
     for name, certificate in told(state):
         if certificate.ends - now_s < SOON_S:
             why = f": {certificate.error}" if certificate.error else ""
-            ends = f"ends on {shown(certificate.ends)}" if certificate.ends else "cannot be read"
+            ends = f"expires {shown(certificate.ends)}" if certificate.ends else "cannot be read"
             message = f"{name}'s certificate {ends}{why}."
             if certificate.issuer:
                 message = f"The CA certificate {certificate.issuer} in {name}'s chain {ends}."
@@ -68,7 +68,7 @@ def print_certificates(found: Certificates, console: Console) -> None:
     from rich.table import Table
 
     table = Table(box=None, pad_edge=False, header_style="bold")
-    for head in ("node", "valid until", "for"):
+    for head in ("node", "valid until", "valid for"):
         table.add_column(head)
     for name, each in found.nodes:
         table.add_row(name, shown(each.ends), " ".join(each.names))

@@ -38,7 +38,7 @@ def _of_sessions(node: NodeState, activity: Activity) -> Iterator[Problem]:
     name = node.name
     top = "inv top" if node.role is Role.PRIMARY else f"inv top --node {name}"
     if (blocked := activity.longest_blocked) and blocked.seconds >= BLOCKED_S:
-        behind = f" of session {blocked.behind}" if blocked.behind else ""
+        behind = f" held by session {blocked.behind}" if blocked.behind else ""
         message = (
             f"Session {blocked.pid} on {name} has waited {_lasted(blocked.seconds)} for a lock"
         )
@@ -46,7 +46,7 @@ def _of_sessions(node: NodeState, activity: Activity) -> Iterator[Problem]:
     if (oldest := activity.oldest) and oldest.seconds >= OLD_TRANSACTION_S:
         message = (
             f"Session {oldest.pid} on {name} has had a transaction open for "
-            f"{_lasted(oldest.seconds)}: vacuum cannot remove what it may still see."
+            f"{_lasted(oldest.seconds)}. VACUUM cannot remove rows still visible to it."
         )
         yield Problem("old-transaction", name, message, top)
     if activity.clients >= activity.max_sessions * SESSIONS_SHARE:
@@ -71,8 +71,8 @@ def _of_wraparound(activity: Activity) -> Iterator[Problem]:
     if activity.xid_age >= XID_WARNING:
         database = activity.oldest_database
         message = (
-            f"The database {database} has rows that are {activity.xid_age // 1_000_000:,} million "
-            "transactions old: at 2,100 million PostgreSQL stops writes."
+            f"Database {database} has a transaction ID age of {activity.xid_age // 1_000_000:,} "
+            "million. At 2,100 million, PostgreSQL stops accepting writes to prevent wraparound."
         )
         code = "wraparound-near" if activity.xid_age >= XID_URGENT else "wraparound"
         remedy = f"inv psql --database {shlex.quote(database)} -c VACUUM"
@@ -85,8 +85,8 @@ def _of_slots(state: ClusterState, primary: NodeState, activity: Activity) -> It
     for slot in activity.idle_slots:
         if slot.name not in ours and slot.idle_s >= ABANDONED_S:
             message = (
-                f"Nobody has read the slot {slot.name} for {_lasted(slot.idle_s)}, and it holds "
-                f"{size_shown(slot.held_bytes)} of WAL back."
+                f"Replication slot {slot.name} has been idle for {_lasted(slot.idle_s)} and is "
+                f"retaining {size_shown(slot.held_bytes)} of WAL."
             )
             remedy = f"start its consumer, or SELECT pg_drop_replication_slot('{slot.name}')"
             yield Problem("slot-abandoned", primary.name, message, remedy, subject=slot.name)

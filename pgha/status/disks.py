@@ -12,7 +12,7 @@ from pgha.problem import Problem
 from pgha.shown import size_shown
 from pgha.status.state import ClusterState, NodeState
 
-MAKE_ROOM = "remove what you no longer need of {}, or enlarge that disk"
+MAKE_ROOM = "delete files you no longer need from {}, or enlarge the disk"
 # Little room: less than this share free, or less than this much.
 DISK_WARNING_SHARE = 0.10
 DISK_WARNING_BYTES = 1024 * 1024 * 1024
@@ -38,9 +38,9 @@ def time_left(disk: Disk) -> str:
     if growth <= 0 or (days := disk.free_bytes / growth / DAY_S) > 365:
         return ""
     if days * 24 < 2:
-        return " At this rate it is full within two hours."
+        return " At this rate it will be full within two hours."
     left = f"{days:.0f} days" if days >= 2 else f"{days * 24:.0f} hours"
-    return f" At this rate it is full in about {left}."
+    return f" At this rate it will be full in about {left}."
 
 
 def of_filling_disks(state: ClusterState) -> Iterator[Problem]:
@@ -50,8 +50,8 @@ def of_filling_disks(state: ClusterState) -> Iterator[Problem]:
         disk = max((d for d in disks if not limits_passed(d)), key=used_share, default=None)
         if disk is not None and used_share(disk) >= FILLING_SHARE:
             message = (
-                f"{node.name}: the disk at {disk.path} is {used_share(disk) * 100:.0f} % full, and "
-                f"{size_shown(disk.free_bytes)} are free.{time_left(disk)}"
+                f"{node.name}: the disk at {disk.path} is {used_share(disk) * 100:.0f} % full ("
+                f"{size_shown(disk.free_bytes)} free).{time_left(disk)}"
             )
             yield Problem("disk-filling", node.name, message, make_room(state, node, disk))
 

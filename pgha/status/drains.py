@@ -53,10 +53,10 @@ def end_drain(name: str) -> str:
 
 
 def described(drain: Drain) -> str:
-    """Return "db2 is drained since 2026-12-21 10:30 UTC, by ann@desk: new kernel."."""
+    """Return "db2 was drained at 2026-12-21 10:30 UTC by ann@desk: new kernel."."""
     since = f"{datetime.fromtimestamp(drain.since, UTC):%Y-%m-%d %H:%M} UTC"
     why = f": {drain.reason.rstrip('.')}" if drain.reason else ""
-    return f"{drain.node} is drained since {since}, by {drain.by}{why}."
+    return f"{drain.node} was drained at {since} by {drain.by}{why}."
 
 
 def without_drained(state: ClusterState) -> ClusterState:
@@ -102,7 +102,7 @@ def of_drains(state: ClusterState) -> Iterator[Problem]:
             remedy = "inv reboot" if name in left else end_drain(name)
             yield Problem("drained", name, described(drain), remedy)
         else:
-            message = f"{drain.by} has begun to drain {name}, but it takes part."
+            message = f"{drain.by} started draining {name}, but the node is still in service."
             yield Problem(
                 "drain-unfinished", name, message, f"{end_drain(name)}, or inv drain {name}"
             )
@@ -117,10 +117,10 @@ def _of_outdated_lists(state: ClusterState) -> Iterator[Problem]:
     earlier = {drain.node for each in outdated_lists(state).values() for drain in each.nodes}
     ended = earlier - {drain.node for drain in drains_of(state).nodes}
     for name in (each for each in state.topology.names if each in ended):
-        message = f"Not every node knows that the drain of {name} has ended."
+        message = f"Some nodes have not recorded that the drain of {name} has ended."
         yield Problem("drain-unfinished", name, message, end_drain(name))
     if reboot_lingers(state):
-        message = "Not every node knows that the rolling reboot has ended."
+        message = "Some nodes have not recorded that the rolling reboot has ended."
         yield Problem("rebooting", None, message, "inv reboot --cancel")
 
 

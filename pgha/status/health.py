@@ -48,11 +48,11 @@ def of_failing_endpoints(state: ClusterState) -> Iterator[Problem]:
     for node in state.answering:
         for each in (each for each in endpoints_of(node) if each.is_failing):
             what = f"Queries through {_NAMES[each.name]} on {node.name}"
-            how = f"fail: {each.error}" if each.result == Endpoint.ERROR else "time out"
+            how = f"failed: {each.error}" if each.result == Endpoint.ERROR else "timed out"
             pooler = f"{state.topology.node(node.name).container}-pooler"
             remedy = node.typed(f"docker restart {pooler}")
             if each.result == Endpoint.PRIMARY_SLOW:
-                how, remedy = f"{how}, as do direct ones to {state.primary.name}", "inv top"
+                how, remedy = f"{how}, as did direct queries to {state.primary.name}", "inv top"
             elif each.name == Endpoint.PGPOOL:
                 remedy = f"inv restart --node {node.name}"
             code = "pgpool-failing" if each.name == Endpoint.PGPOOL else "pooler-failing"
@@ -70,7 +70,7 @@ def of_unwritable_disks(state: ClusterState) -> Iterator[Problem]:
             f"{d.path} is on a read-only file system" for d in node.report.disks if d.read_only
         ]
         if node.report.agent and node.report.agent.disk_error:
-            found.append(f"writes to the data disk fail ({node.report.agent.disk_error})")
+            found.append(f"writes to the data disk are failing ({node.report.agent.disk_error})")
         if found:
             remedy = f"repair the file system on {node.host} (see dmesg), then inv recovery"
             yield Problem("disk-read-only", node.name, f"{node.name}: {found[0]}.", remedy)
@@ -111,7 +111,7 @@ def _of_checks(node: NodeState) -> Iterator[Problem]:
     name, checks = node.name, {"health checker": node.report.health, "monitor": node.report.monitor}
     for title, check in checks.items():
         if check is not None and check.age_s > STALE_S:
-            message = f"The {title} on {name} has had no result for {check.age_s:.0f} s."
+            message = f"The {title} on {name} has produced no result for {check.age_s:.0f} s."
             yield Problem("check-stale", name, message, f"inv restart --node {name}", subject=title)
     for each in endpoints_of(node):
         if each.result == Endpoint.UNTESTED:

@@ -37,10 +37,10 @@ class Lag:
         if self.takes_s is None:
             return ""
         if self.takes_s == float("inf"):
-            return ", and makes no progress just now"
+            return ", and is not making progress"
         minutes, seconds = divmod(max(1, round(self.takes_s)), 60)
         took = f"{minutes} min {seconds:02d} s" if minutes else f"{seconds} s"
-        return f", which takes about {took}"
+        return f" (about {took} to catch up)"
 
 
 def to_receive(follower: Follower) -> Lag:

@@ -104,8 +104,8 @@ def without_primary(state: ClusterState) -> str:
     if name is None:
         return "there is no primary"
     if name == speechless_primary(state):
-        return f"{name} is the primary and lets clients in, but did not tell its state in time"
-    return f"{name}, which the other nodes hear as the primary, does not answer from here"
+        return f"{name} is the primary and accepts connections, but its status check timed out"
+    return f"{name} is not responding to this machine, but the other nodes see it as the primary"
 
 
 def is_heard(state: ClusterState, name: str) -> bool:
@@ -186,13 +186,13 @@ def cut_off(state: ClusterState, name: str) -> bool:
 def cut_from_primary(state: ClusterState, name: str) -> str:
     """A sentence for who wanted to bring back a node that is cut off."""
     primary = state.primary.name if state.primary else "the primary"
-    return f"{name} does not reach {primary}: the network between them is cut.{mended(state)}"
+    return f"{name} cannot reach {primary}. Check the network between them.{mended(state)}"
 
 
 def mended(state: ClusterState) -> str:
     """What is to be said where a link was lost a moment ago."""
     # A round of Docker's NetworkDB for the networks, and one for the addresses in them: 30 s each.
-    return " Docker fixes that within a minute of a lost link." if state.topology.swarm else ""
+    return " Docker recovers from a lost link within a minute." if state.topology.swarm else ""
 
 
 def remedy(state: ClusterState, name: str) -> str:

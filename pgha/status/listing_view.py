@@ -24,15 +24,15 @@ def print_listing(listing: Listing, console: Console) -> None:
         say(_backups(listing.backups))
         say()
     if damaged := [b.label for b in listing.backups if b.failed]:
-        say(f"Pages with a wrong checksum were met by {', '.join(damaged)}.")
+        say(f"These backups contain pages with checksum failures: {', '.join(damaged)}.")
     if listing.row.gaps:
-        last = f", the last one {listing.faults[-1]}" if listing.faults else ""
-        say(f"Segments of WAL that are missing or damaged: {listing.row.gaps}{last}.")
+        last = f", most recently {listing.faults[-1]}" if listing.faults else ""
+        say(f"Missing or damaged WAL segments: {listing.row.gaps}{last}.")
     if listing.row.error:
-        say(f"The repository takes no WAL: {listing.row.error}", markup=False)
+        say(f"Cannot upload WAL to the repository: {listing.row.error}", markup=False)
     say(in_a_line(listing.row) or "There is no backup yet.")
     if len(listing.lives) > 1 and not any(life.present for life in listing.lives):
-        say("Several lives may be the cluster: --life shows one, and chooses it for a restore.")
+        say("Several backup histories match this cluster. Use --life to show or restore one.")
 
 
 def _lives(lives: tuple[Summary, ...]) -> Table:
@@ -41,14 +41,14 @@ def _lives(lives: tuple[Summary, ...]) -> Table:
         table.add_column(head, overflow="fold")
     for life in lives:
         commit = shown(life.last_commit) if life.last_commit else ""
-        present = "present" if life.present else ""
+        present = "current" if life.present else ""
         table.add_row(life.life, shown(life.began), life.parent or "init", commit, present)
     return table
 
 
 def _backups(backups: tuple[Backup, ...]) -> Table:
     table = Table(box=None, pad_edge=False, header_style="bold")
-    for head in ("backup", "kind", "complete", "took", "database", "stored"):
+    for head in ("backup", "kind", "completed", "took", "database", "stored"):
         number = head in ("took", "database", "stored")
         # A label that is cut short names no backup.
         table.add_column(head, justify="right" if number else "left", overflow="fold")

@@ -34,14 +34,14 @@ def one_more_loss(state: ClusterState) -> str:
         return ""
     if tolerated:
         lost = "one node is" if tolerated == 1 else f"{tolerated} nodes are"
-        return f"Writes go on if any {lost} lost."
+        return f"Writes continue if any {lost} lost."
     if state.topology.quorum_commit and not _spare_voters(state):
-        return "One more loss stops writes."
+        return "Writes will stop if one more node is lost."
     if not _standbys(state):
         return f"If {state.primary.name} is lost, no standby can take over."
     if not _elects(state) and state.topology.quorum_commit:
-        return f"If {state.primary.name} is lost, writes stop until somebody types a failover."
-    return f"If {state.primary.name} is lost, writes stop until somebody forces a failover."
+        return f"If {state.primary.name} is lost, writes stop until you run a manual failover."
+    return f"If {state.primary.name} is lost, writes stop until you force a failover."
 
 
 def _elects(state: ClusterState) -> bool:

@@ -27,12 +27,12 @@ def of_mirrors(state: ClusterState) -> Iterator[Problem]:
         node = state.node(each.name)
         mirror = node.report.mirror if node.report else None
         if mirror is not None and mirror.copy is not None:
-            message = f"{node.name} has copied {size_shown(mirror.copy.done_bytes)} of {server}."
+            message = f"{node.name} has copied {size_shown(mirror.copy.done_bytes)} from {server}."
             yield Problem("copying", node.name, message, "inv status --watch")
         elif not _is_ready(node, mirror):
-            message = f"{node.name} gets no WAL from {server}. Its slot there, if any, keeps it."
+            message = f"{node.name} is not streaming from {server}. Its slot, if any, retains WAL."
             yield Problem("not-following-server", node.name, message, FOLLOW)
-    message = f"The nodes are standbys of {server}, and serve nobody yet."
+    message = f"The nodes are standbys of {server} and are not serving clients yet."
     yield Problem("following-server", None, message, TAKE_OVER)
 
 

@@ -51,7 +51,7 @@ def unapplied(state: ClusterState, fingerprint: str) -> Iterator[Problem]:
     told = [n.name for n in state.nodes if n.report and n.report.settings not in ("", fingerprint)]
     if told:
         who = "The nodes do" if len(told) == len(state.nodes) else f"{' and '.join(told)} may"
-        message = f"{who} not have the present settings yet."
+        message = f"{who} not have the current settings yet."
         yield Problem("unapplied", None, message, "inv apply --dry-run")
 
 
@@ -61,8 +61,8 @@ def of_passwords(state: ClusterState, own: Iterable[tuple[str, str, Secret]]) ->
     hints = dict(report.postgres.password_hints if report and report.postgres else ())
     for variable, role, password in own:
         if hints.get(role) and not scram.fits_hint(hints[role], password.reveal()):
-            message = f"{variable} is not the password that {role} has in the cluster."
-            remedy = "write the cluster's password into the file, or set the file's by inv apply"
+            message = f"{variable} does not match the password of role {role} in the cluster."
+            remedy = "correct the password in the env file, or change the role's with inv apply"
             yield Problem("other-password", None, message, remedy)
 
 
@@ -70,7 +70,7 @@ def _of_pgpools(state: ClusterState) -> Iterator[Problem]:
     for node in state.nodes:
         if node.report and node.report.door and node.report.door.full:
             message = (
-                f"Pgpool-II on {node.name} serves as many clients as it can: new ones have to wait."
+                f"Pgpool-II on {node.name} has reached its connection limit. New clients must wait."
             )
             remedy = "raise PGPOOL_CLIENTS, or use a connection pool (docs/reference/pgpool.md)"
             yield Problem("door-full", node.name, message, remedy)
@@ -80,10 +80,10 @@ def _of_monitors(state: ClusterState) -> Iterator[Problem]:
     """Once for all nodes: they have the same receiver."""
     told = [n.report.monitor for n in state.answering if n.report and n.report.monitor]
     if error := next((each.error for each in told if each.error), ""):
-        message = f"Messages do not reach NOTIFY_URL: {error}."
+        message = f"Cannot send notifications to NOTIFY_URL: {error}."
         yield Problem("notify-failing", None, message, "inv notify --test")
     if error := next((each.heartbeat_error for each in told if each.heartbeat_error), ""):
-        message = f"The heartbeat does not reach HEARTBEAT_URL: {error}."
+        message = f"Cannot send the heartbeat to HEARTBEAT_URL: {error}."
         yield Problem("heartbeat-failing", None, message, "inv notify --test")
 
 
@@ -99,10 +99,10 @@ def _of_roles(state: ClusterState) -> Iterator[Problem]:
         return
     several = len(names) > 1
     shown = ", ".join(names[:SHOWN]) + (" and more" if len(names) > SHOWN else "")
-    way = "there only over TLS" if over_tls else "at PostgreSQL's own port only"
+    way = "through Pgpool-II only over TLS" if over_tls else "only on the PostgreSQL port"
     message = (
-        f"Pgpool-II does not know the {'passwords' if several else 'password'} of {shown}, made by "
-        f"SQL: {'they' if several else 'it'} can log in {way}."
+        f"Pgpool-II does not have the {'passwords' if several else 'password'} of {shown} (created "
+        f"with SQL), so {'these roles' if several else 'this role'} can log in {way}."
     )
     remedy = "inv user.passwords" if several else f"inv user.password {shlex.quote(names[0])}"
     yield Problem("unknown-role", None, message, remedy)
@@ -116,7 +116,7 @@ def _of_slots(state: ClusterState) -> Iterator[Problem]:
             message = (
                 f"{node.name} has no usable copy of these logical slots yet: {', '.join(slots)}."
             )
-            remedy = "wait until their subscribers have read on (docs/reference/postgresql.md)"
+            remedy = "wait for the subscribers to advance them (docs/reference/postgresql.md)"
             yield Problem("slots-lacking", node.name, message, remedy)
 
 
@@ -128,14 +128,14 @@ def _of_subscribers(state: ClusterState) -> Iterator[Problem]:
     for slot in primary.report.postgres.subscribed:
         if slot.invalid:
             message = (
-                f"The logical slot {slot.name} is lost ({slot.invalid}): its subscriber has to "
-                "begin anew."
+                f"Logical replication slot {slot.name} was invalidated ({slot.invalid}). Its "
+                "subscriber must be resynchronised from scratch."
             )
             remedy = f"SELECT pg_drop_replication_slot('{slot.name}')"
             yield Problem("slot-lost", primary.name, message, remedy, subject=slot.name)
         elif slot.at_risk:
-            message = f"The logical slot {slot.name} is about to lose WAL that it has not read."
-            remedy = "have its subscriber read on, or raise WAL_KEEP_MAX_MB"
+            message = f"Logical replication slot {slot.name} is about to lose unconsumed WAL."
+            remedy = "let its subscriber catch up, or raise WAL_KEEP_MAX_MB"
             yield Problem("slot-behind", primary.name, message, remedy, subject=slot.name)
 
 
@@ -144,8 +144,8 @@ def _of_tablespaces(state: ClusterState) -> Iterator[Problem]:
     for node in state.nodes:
         for place in node.report.tablespaces_outside if node.report else ():
             message = (
-                f"{node.name}: the tablespace in {place} is on no volume, and is lost when the "
-                "container is removed."
+                f"{node.name}: the tablespace in {place} is not on a volume and will be lost when "
+                "the container is removed."
             )
             remedy = f"ALTER TABLE ALL IN TABLESPACE … SET TABLESPACE …, to one in {paths.VOLUME}"
             yield Problem("tablespace-outside", node.name, message, remedy)

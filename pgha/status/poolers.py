@@ -12,5 +12,5 @@ def of_poolers(state: ClusterState) -> Iterator[Problem]:
     """Their clients connect to the other nodes' poolers."""
     for node in state.answering:
         if node.report and node.report.pooler is False:
-            message = f"{node.name}'s pooler does not answer."
+            message = f"{node.name}'s pooler is not responding."
             yield Problem("pooler-down", node.name, message, "inv start")

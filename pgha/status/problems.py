@@ -44,7 +44,7 @@ def of_all_nodes(state: ClusterState) -> Iterator[Problem]:
 def _of_container(state: ClusterState, node: NodeState) -> Iterator[Problem]:
     status, name = node.container, node.name
     if status is ContainerStatus.UNKNOWN:
-        message = f"{node.host} does not answer: {node.error or 'the reason is not known'}"
+        message = f"{node.host} is unreachable: {node.error or 'reason unknown'}"
         yield Problem("host-unreachable", name, message, node.next or node.typed("docker info"))
     elif status is ContainerStatus.MISSING:
         yield Problem(
@@ -58,7 +58,7 @@ def _of_container(state: ClusterState, node: NodeState) -> Iterator[Problem]:
         remedy = node.typed(f"docker unpause {state.topology.node(name).container}")
         yield Problem("container-paused", name, message, remedy)
     elif node.report is None:
-        message = f"{name} does not answer: {node.error or 'the reason is not known'}"
+        message = f"{name} is not responding: {node.error or 'reason unknown'}"
         # Its machine is busy where others hear it, and may be where nobody answers. Else `recovery`
         # asks with more patience before it says that it is lost.
         alive = links.is_heard(state, name) or not state.answering
@@ -76,17 +76,17 @@ def _of_role(state: ClusterState, node: NodeState) -> Iterator[Problem]:
         reason = (agent.why.rstrip(".") if agent is not None else "") or reason
         whole = agent is not None and agent.needs_copy
         remedy = _bring_back(state, name, whole=whole) if state.primary else instead(state)
-        message = f"{name} is fenced ({reason}): it serves no client until it is a standby again."
+        message = f"{name} is fenced ({reason}) and rejects clients until it rejoins as a standby."
         yield Problem("fenced", name, message, remedy)
     elif node.role is Role.DOWN:
-        what = "receives no WAL" if node.kind is Kind.WITNESS else "runs no PostgreSQL"
+        what = "is not receiving WAL" if node.kind is Kind.WITNESS else "is not running PostgreSQL"
         error = report.wal.error if report.wal else report.postgres.error if report.postgres else ""
         whole = report.agent is not None and report.agent.needs_copy
         remedy = _bring_back(state, name, whole=whole) if state.primary else instead(state)
         yield Problem("down", name, f"{name} {what}{because(error)}.", remedy)
     elif node.role is Role.UNKNOWN:
         error = report.postgres.error if report.postgres else ""
-        message = f"PostgreSQL on {name} takes no connection{because(error)}."
+        message = f"PostgreSQL on {name} is not accepting connections{because(error)}."
         role = node.locked_out
         if name == links.speechless_primary(state) and not role:
             return  # told of the whole cluster
@@ -103,13 +103,13 @@ def _of_unreadable_wal(state: ClusterState, node: NodeState) -> Iterator[Problem
     # Also for an older image, which does not tell the fault and cannot move its WAL aside.
     remedy = "inv build, then inv apply"
     if wal.fault == WalFault.VERSION:
-        why = "its pg_waldump is of another major version of PostgreSQL than the cluster"
+        why = "its pg_waldump does not match the cluster's PostgreSQL major version"
     elif wal.fault == WalFault.PROGRAM:
         remove = node.typed(f"docker rm --force {state.topology.node(name).container}")
         remedy = f"{remove}, then inv start"
     elif wal.fault == WalFault.FILES:
         remedy = _bring_back(state, name) if state.primary else instead(state)
-    message = f"{name} cannot read its WAL, so a failover cannot count on it{because(why)}."
+    message = f"{name} cannot read its WAL, so a failover cannot rely on it{because(why)}."
     yield Problem("wal-unreadable", name, message, remedy)
 
 
@@ -151,14 +151,14 @@ def _of_replication(state: ClusterState, node: NodeState) -> Iterator[Problem]:
         return
     follower = state.follower(name)
     if name in state.late_standbys:
-        message = f"{name} streams from {primary.name}, but did not tell its state in time."
+        message = f"{name} is streaming from {primary.name}, but its status check timed out."
         yield Problem("not-accepting", name, message, "inv status --watch")
     elif node.role in (Role.STANDBY, Role.WITNESS) and not state.streams(name):
         if follower is not None and follower.state == "catchup":
-            message = f"{name} catches up: {_size(follower.lag_bytes)} behind {primary.name}."
+            message = f"{name} is catching up: {_size(follower.lag_bytes)} behind {primary.name}."
             yield Problem("catching-up", name, message, "inv status --watch")
         else:
-            message = f"{name} does not stream from {primary.name}."
+            message = f"{name} is not streaming from {primary.name}."
             yield Problem("not-streaming", name, message, _bring_back(state, name))
     elif follower is not None and (lag := to_receive(follower)).is_over(LAG_WARNING_S):
         message = f"{name} is {_size(follower.lag_bytes)} behind {primary.name}{lag.time}."
@@ -178,20 +178,20 @@ def _of_primary(state: ClusterState, node: NodeState) -> Iterator[Problem]:
     for slot in report.postgres.slots:
         if slot.name in others and slot.wal_status == "lost":
             behind = others[slot.name]
-            message = f"{node.name} no longer has the WAL that {behind} lacks."
+            message = f"{node.name} no longer has the WAL that {behind} needs."
             # A witness has no data that would have to be copied.
             whole = state.topology.node(behind).carries_data
             yield Problem("slot-lost", behind, message, _bring_back(state, behind, whole=whole))
     for fault in report.postgres.faults:
-        message = f"{fault} No node could follow the next primary."
+        message = f"{fault} No node would be able to replicate from a new primary."
         yield Problem("cluster-role", node.name, message, "inv recovery")
     if report.postgres.accepting and not report.postgres.opened:
-        message = f"{node.name} lets no client in yet: no majority has stored its first commit."
+        message = f"{node.name} rejects clients until a majority has stored its first commit."
         yield Problem("not-open", node.name, message, "inv status --watch")
     voters = report.assignment.voters
     left_out = [n for n in state.topology.names if voters and n not in voters]
     for name in left_out:
-        message = f"{name} has not counted for the quorum since a forced failover."
+        message = f"{name} has been excluded from the quorum since a forced failover."
         yield Problem("not-counted", name, message, _bring_back(state, name))
 
 
@@ -203,28 +203,28 @@ def _of_pgpool(state: ClusterState, node: NodeState) -> Iterator[Problem]:
     cut = links.cut_off(state, node.name)
     remedy = links.remedy(state, node.name) if cut else "inv recovery"
     if not pgpool.running:
-        message = f"Pgpool-II on {node.name} does not run{because(pgpool.error)}."
+        message = f"Pgpool-II on {node.name} is not running{because(pgpool.error)}."
         yield Problem("door-down", node.name, message, remedy)
     elif pgpool.error and not pgpool.backends:
-        message = f"Pgpool-II on {node.name} does not tell its state: {pgpool.error}"
+        message = f"Pgpool-II on {node.name} did not report its state: {pgpool.error}"
         yield Problem("door-silent", node.name, message, remedy)
     elif pgpool.primary != primary.name:
         leads_to = pgpool.primary or "no node"
-        message = f"Pgpool-II on {node.name} sends clients to {leads_to}, not to {primary.name}."
+        message = f"Pgpool-II on {node.name} routes clients to {leads_to}, not to {primary.name}."
         yield Problem("door-astray", node.name, message, remedy)
     else:
         wrong = state.misplaced(pgpool, state.attached)
         if wrong:
             names = " and ".join(wrong)
             message = (
-                f"Pgpool-II on {node.name} uses {names} and should not, or the other way round."
+                f"Pgpool-II on {node.name} has the wrong status (attached or detached) for {names}."
             )
             yield Problem("door-view", node.name, message, remedy)
 
 
 def _of_hanging_disk(node: NodeState) -> Iterator[Problem]:
     if node.report is not None and node.report.agent is not None and node.report.agent.disk_hangs:
-        message = f"Writes to {node.name}'s data disk hang: they neither end nor fail."
+        message = f"Writes to {node.name}'s data disk are hanging without returning an error."
         yield Problem("disk-hangs", node.name, message, node.typed("dmesg | tail"))
 
 
@@ -238,7 +238,7 @@ def of_full_disks(state: ClusterState) -> Iterator[Problem]:
 
 
 def _free(disk: Disk) -> str:
-    return f"{_size(disk.free_bytes)} are free of {_size(disk.total_bytes)} at {disk.path}"
+    return f"{_size(disk.free_bytes)} of {_size(disk.total_bytes)} free at {disk.path}"
 
 
 def of_disks(
@@ -249,7 +249,7 @@ def of_disks(
     for disk in node.report.disks if node.report else ():
         if limits_passed(disk) == (2 if grave else 1) and disk != full_disk(node):
             message = f"{node.name}: {_free(disk)}.{time_left(disk)}"
-            remedy = make_room(state, node, disk) if state else MAKE_ROOM.format("aside/ there")
+            remedy = make_room(state, node, disk) if state else MAKE_ROOM.format("its aside/")
             yield Problem("disk-low", node.name, message, remedy)
 
 
@@ -257,11 +257,11 @@ def _of_links(state: ClusterState, node: NodeState) -> Iterator[Problem]:
     """Who does not hear the others cannot vote for them in time, nor follow them."""
     name, remedy = node.name, links.remedy(state, node.name)
     if links.left_out(state, name):
-        message = f"{name}'s agent hears nobody, though its host answers: its networks are cut off."
+        message = f"{name} gets no heartbeats: its host is up, but its networks are partitioned."
         yield Problem("unheard", name, message + links.mended(state), remedy)
         return
     for other in links.unheard(state, name):
-        message = f"{name}'s agent does not hear {other}'s: the network between them is cut."
+        message = f"{name} gets no heartbeats from {other}. Check the network between them."
         yield Problem("unheard", name, message + links.mended(state), remedy)
 
 
@@ -272,7 +272,7 @@ def _of_agent(state: ClusterState, node: NodeState) -> Iterator[Problem]:
         return
     agent, name = report.agent, node.name
     if not agent.running:
-        message = f"{name}'s agent does not run: it takes no part in a failover."
+        message = f"{name}'s agent is not running, so the node cannot take part in a failover."
         remedy = node.typed(f"docker restart {state.topology.node(name).container}")
         yield Problem("agent-down", name, message, remedy)
     elif agent.why and node.role is not Role.FENCED:
@@ -300,11 +300,11 @@ def of_images(state: ClusterState) -> Iterator[Problem]:
     for node in state.nodes:
         name = node.name
         if node.outdated:
-            message = f"{name}'s container is made from another image than its host has now."
+            message = f"{name}'s container is not using the current image on its host."
             yield Problem("image", name, message, "inv apply")
         elif node in current and node.image_id != usual:
             has, others = short_id(node.image_id), short_id(usual)
-            message = f"{name}'s container is made from image {has}, the others' from {others}."
+            message = f"{name}'s container uses image {has}, but the other nodes use {others}."
             yield Problem("image", name, message, "inv build")
 
 

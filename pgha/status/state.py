@@ -23,7 +23,7 @@ class ContainerStatus(StrEnum):
 
 
 # What helps where a node's `locked_out` names a role.
-LET_IN = "ALTER ROLE … RENAME TO {role}, or ALTER ROLE {role} LOGIN, as another superuser at PGPORT"
+LET_IN = "ALTER ROLE … RENAME TO {role}, or ALTER ROLE {role} LOGIN, as another superuser on PGPORT"
 # What `start` starts.
 NOT_RUNNING = (ContainerStatus.STOPPED, ContainerStatus.MISSING)
 

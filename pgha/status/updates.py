@@ -24,7 +24,7 @@ def of_image_age(dates: Mapping[str, float], now: float) -> Iterator[Problem]:
     if names := [name for name, age in days.items() if age > OLD_DAYS]:
         message = (
             f"The image on {', '.join(names)} is {int(max(days.values()))} days old, and probably "
-            "lacks security updates."
+            "is missing security updates."
         )
         yield Problem("image-old", None, message, UPDATE)
 

@@ -60,7 +60,7 @@ class Course:
     def unfinished(self) -> str:
         """Say so."""
         if self.goes_back:
-            return f"The upgrade to PostgreSQL {self.mark.new} was cut off, or is being taken back."
+            return f"The upgrade to PostgreSQL {self.mark.new} was interrupted or is rolling back."
         return f"The upgrade to PostgreSQL {self.mark.new} is not finished."
 
     def having(self, *phases: Phase) -> tuple[str, ...]:
@@ -89,7 +89,7 @@ def of_upgrade(state: ClusterState) -> Iterator[Problem]:
         return
     agents = (node.report.agent for node in state.answering if node.report)
     if any(agent is not None and agent.held for agent in agents):
-        message = f"A command is at work on the upgrade to PostgreSQL {course.mark.new}."
+        message = f"The upgrade to PostgreSQL {course.mark.new} is in progress."
         yield Problem("upgrading", None, message, "inv status --watch")
     else:
         yield Problem("upgrade-unfinished", None, course.unfinished, course.remedy)

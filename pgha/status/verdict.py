@@ -58,7 +58,7 @@ def is_unreachable(state: ClusterState) -> bool:
 def judge(state: ClusterState) -> tuple[Verdict, tuple[Problem, ...]]:
     """The verdict and every problem, the gravest first."""
     if nothing_known(state):
-        message = "No node has answered yet: whether clients are served is not known."
+        message = "No node has responded yet, so it is unknown whether clients are being served."
         first = (Problem("unknown", None, message, "inv status --watch"),)
         return Verdict.DEGRADED, (*first, *of_all_nodes(state))
     if mirrored(state):
@@ -86,7 +86,7 @@ def _of_nodes(state: ClusterState) -> tuple[Verdict, tuple[Problem, ...]]:
         unknown = any(n.container is ContainerStatus.UNKNOWN for n in state.nodes)
         if not unknown:
             # What the volumes hold is not read here: `init` refuses where they hold something.
-            remedy = "inv init, or inv start where a cluster's directories are still there"
+            remedy = "inv init, or inv start if the cluster's data directories still exist"
             nothing = Problem("not-initialised", None, "No node has a container.", remedy)
             return Verdict.DOWN, (nothing,)
     down = (*_no_primary(state), *_no_quorum(state))
@@ -115,7 +115,7 @@ def _of_nodes(state: ClusterState) -> tuple[Verdict, tuple[Problem, ...]]:
 
 def _split_brain(state: ClusterState, primaries: tuple[NodeState, ...]) -> Problem:
     told = ", ".join(f"{n.name} on timeline {n.timeline}" for n in primaries)
-    message = f"{len(primaries)} nodes run as a primary: {told}."
+    message = f"{len(primaries)} nodes are running as primary: {told}."
     if state.primary is None:
         return Problem("split-brain", None, message, "inv stop")
     older = next(n for n in primaries if n is not state.primary)
@@ -141,11 +141,11 @@ def _no_primary(state: ClusterState) -> Iterator[Problem]:
         unknown = next(n for n in state.nodes if n.container is ContainerStatus.UNKNOWN)
         yield Problem("unreachable", None, message, unknown.next or unknown.typed("docker info"))
     elif state.having(Role.STANDBY):
-        message = "There is no primary: nothing can be written."
+        message = "There is no primary, so the cluster cannot accept writes."
         yield Problem("no-primary", None, message, instead(state))
     else:
         remedy = room_for_a_primary(state) or "inv start"
-        yield Problem("no-primary", None, "No node serves as the primary.", remedy)
+        yield Problem("no-primary", None, "No node is running as the primary.", remedy)
 
 
 def _members(state: ClusterState) -> Iterator[Problem]:
@@ -154,9 +154,9 @@ def _members(state: ClusterState) -> Iterator[Problem]:
         yield Problem(
             "other-nodes",
             node.name,
-            f"{node.name} counts {', '.join(node.report.members)}, and the settings name "
+            f"{node.name}'s member list is {', '.join(node.report.members)}, but the settings list "
             f"{', '.join(state.topology.names)}.",
-            "inv apply, or name the same nodes again (MASTER_NODE, STANDBY_…_NODE, WITNESS_NODE)",
+            "inv apply, or revert the node list (MASTER_NODE, STANDBY_…_NODE, WITNESS_NODE)",
         )
 
 
@@ -169,13 +169,13 @@ def _initialising(state: ClusterState) -> Iterator[Problem]:
     if late and len(names) == len(state.answering):
         # They may have made the cluster long ago, and add this node to it.
         return
-    who, takes = " and ".join(names), "takes" if len(names) == 1 else "take"
+    who = " and ".join(names)
     anew = state.half_replaced(names[0])
     command = f"inv recovery --node {names[0]}" if anew else "inv init"
     yield Problem(
         "init-unfinished",
         names[0],
-        f"`{command.partition(' --')[0]}` is not finished: {who} {takes} no part in a failover "
+        f"`{command.partition(' --')[0]}` has not finished: {who} cannot take part in a failover "
         "yet.",
         command if state.primary or not anew else instead(state),
     )
@@ -188,7 +188,7 @@ def _overtaken(state: ClusterState) -> Iterator[Problem]:
             "overtaken",
             primary.name,
             f"{primary.name} is the primary of term {primary.timeline}, but a failover to term "
-            f"{state.term} was begun and not finished.",
+            f"{state.term} was started and did not finish.",
             "inv failover",
         )
 
@@ -206,15 +206,15 @@ def _no_quorum(state: ClusterState) -> Iterator[Problem]:
         yield Problem(
             "no-quorum",
             name,
-            f"{name} waits for {_followers(short.wanted)} on disk: writes stand still until "
+            f"{name} needs {_followers(short.wanted)} to disk. Writes are blocked until "
             f"{_come_back(short.lacking, short.away)}.",
             _bring_back(state, short.away[0]),
         )
 
 
 def _followers(count: int) -> str:
-    have = "1 follower that has" if count == 1 else f"{count} followers that have"
-    return f"{have} its commits"
+    nodes = "1 other node" if count == 1 else f"{count} other nodes"
+    return f"{nodes} to flush its commits"
 
 
 def _come_back(count: int, away: Sequence[str]) -> str:

@@ -23,26 +23,26 @@ def of_kept_wal(state: ClusterState) -> Iterator[Problem]:
             yield from _of_room(node.name, report.keeper, report.wal_keep_max_bytes or 0)
         for copy in report.postgres.copies if report.postgres else ():
             whole = f" of {_size(copy.total_bytes)}" if copy.total_bytes else ""
-            who = copy.node or "Somebody"
-            message = f"{who} is copying {node.name}: {_size(copy.done_bytes)}{whole} are done."
+            who = copy.node or "A client"
+            message = f"{who} is copying {node.name}: {_size(copy.done_bytes)}{whole} done."
             yield Problem("copying", copy.node, message, "inv status --watch")
         if (rewound := report.rewound) is not None:
             message = (
                 f"{node.name} is being rewound: {_size(rewound.done_bytes)} of "
-                f"{_size(rewound.total_bytes or 0)} are done."
+                f"{_size(rewound.total_bytes or 0)} done."
             )
             yield Problem("copying", node.name, message, "inv status --watch")
 
 
 def _of_archive(name: str, keeper: Keeper) -> Iterator[Problem]:
     if keeper.error:
-        message = f"The archive of {name} takes no WAL: {keeper.error}."
-        yield Problem("archive-stuck", name, message, "make room for CLUSTER_ARCHIVE")
+        message = f"WAL archiving is failing on {name}: {keeper.error}."
+        yield Problem("archive-stuck", name, message, "free up disk space for CLUSTER_ARCHIVE")
     if keeper.left_out:
         message = (
-            f"The archive of {name} lacks {keeper.left_out * SEGMENT_MB} MB of WAL of the last "
-            "hour, which was written faster than the archive could take it: a node that has to be "
-            "rewound to before that gap may need a new copy instead."
+            f"The archive of {name} is missing {keeper.left_out * SEGMENT_MB} MB of WAL from the "
+            "last hour, because WAL was written faster than it could be archived. A node that must "
+            "be rewound to before that gap may need a full copy instead."
         )
         yield Problem("archive-gap", name, message, "give CLUSTER_ARCHIVE a faster disk")
 
@@ -52,10 +52,10 @@ def _of_room(name: str, keeper: Keeper, wanted_bytes: int) -> Iterator[Problem]:
     keeps = keeper.keeps_bytes
     if keeps is not None and keeps < (wanted_bytes or LEAST_BYTES):
         message = (
-            f"{name} keeps {_size(keeps)} of WAL at most for a node that is away: its disk has no "
-            "room for more."
+            f"{name} is low on disk space and can retain at most {_size(keeps)} of WAL for a node "
+            "that is down."
         )
-        yield Problem("wal-room", name, message, "make room on the disk of its data")
+        yield Problem("wal-room", name, message, "free up space on the node's data disk")
 
 
 def _size(size_bytes: int) -> str:

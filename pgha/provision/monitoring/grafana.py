@@ -11,16 +11,16 @@ _ON_THE_PRIMARY = 'and on (node) pgha_role{$, role="primary"} == 1'
 
 # Title, query with `$` for the cluster's label, legend, unit.
 _STATS = (
-    ("Verdict", "max by (verdict) (pgha_verdict{$} == 1)", "{{verdict}}", "name"),
+    ("Cluster health", "max by (verdict) (pgha_verdict{$} == 1)", "{{verdict}}", "name"),
     ("Primary", 'pgha_role{$, role="primary"} == 1', "{{node}}", "name"),
-    ("Nodes to spare", "max(pgha_failures_tolerated{$})", "", "none"),
+    ("Failures tolerated", "max(pgha_failures_tolerated{$})", "", "none"),
     ("Problems", "max(pgha_problems_needing_a_person{$})", "", "none"),
     ("Last backup", "max(pgha_backup_last_timestamp_seconds{$}) * 1000", "", "dateTimeFromNow"),
     ("Restorable to", "max(pgha_restorable_to_timestamp_seconds{$}) * 1000", "", "dateTimeFromNow"),
 )
 _CURVES = (
     (
-        "Transactions a second",
+        "Transactions per second",
         f"sum by (outcome) (rate(pgha_transactions_total{{$}}[1m]) {_ON_THE_PRIMARY})",
         *("{{outcome}}", "ops"),
     ),
@@ -28,14 +28,14 @@ _CURVES = (
     ("Replication lag", "max by (of) (pgha_lag_bytes{$})", "{{of}}", "bytes"),
     ("Accepts writes", "pgha_accepts_writes{$}", "{{node}}", "none"),
     (
-        "Disks",
+        "Disk usage",
         "max by (node) (pgha_disk_used_bytes{$}"
         " / (pgha_disk_used_bytes{$} + pgha_disk_free_bytes{$}))",
         *("{{node}}", "percentunit"),
     ),
     ("WAL held by slots", "max by (slot) (pgha_slot_retained_bytes{$})", "{{slot}}", "bytes"),
     ("Oldest transaction", "pgha_oldest_transaction_seconds{$}", "{{node}}", "s"),
-    ("Age of transaction IDs", "max(pgha_xid_age{$})", "oldest", "short"),
+    ("Transaction ID age", "max(pgha_xid_age{$})", "oldest", "short"),
 )
 
 
