@@ -26,7 +26,7 @@ def write(document: str) -> str:
     try:
         new: Drains = from_json(json.loads(document), Drains)
     except ValueError as error:
-        raise Failed("usage", f"document= is no list of drained nodes: {error}.") from error
+        raise Failed("usage", f"Invalid list of drained nodes in document=: {error}.") from error
     with only_writer():
         if new.serial >= read().serial:
             write_durably(paths.DRAINS, document.encode())
@@ -36,4 +36,4 @@ def write(document: str) -> str:
 def wake() -> str:
     """Undo `halt` without a primary to follow: the agent goes on as after a restart."""
     change(lambda told: replace(told, stopped=False, doors=True, reason="its drain has ended"))
-    return "takes part again"
+    return "is active again"

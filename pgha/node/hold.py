@@ -41,14 +41,14 @@ def take(reason: str) -> str:
         fcntl.flock(lock, fcntl.LOCK_SH)
         _mine.locks.append(lock)
     _write(_mine.locks[0], reason)
-    return "the agent leaves the cluster to this command"
+    return "the agent is on hold during this command"
 
 
 def release() -> str:
     """The agent goes on. Nothing happens where this session holds nothing."""
     while _mine.locks:
         os.close(_mine.locks.pop())
-    return "the agent goes on"
+    return "the agent has resumed"
 
 
 def renew() -> None:

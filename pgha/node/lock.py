@@ -36,7 +36,7 @@ def locked(verb: str, timeout_s: float = LOCK_S, file: Path = paths.LOCK) -> Ite
                 break
             except OSError as error:
                 if time.monotonic() >= end:
-                    raise Refused("busy", f"Another verb is at work here: {busy(file)}.") from error
+                    raise Refused("busy", f"Another operation is running: {busy(file)}.") from error
                 progress.still_waiting()
                 time.sleep(0.01)
         # A disk of Docker's own that is full takes no note; the lock holds without.
@@ -58,7 +58,7 @@ def busy(file: Path = paths.LOCK) -> str:
             try:
                 fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
             except OSError:
-                return lock.read().decode("utf-8", "replace").strip() or "a verb"
+                return lock.read().decode("utf-8", "replace").strip() or "an operation"
     except OSError:
         return ""
     return ""

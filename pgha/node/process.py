@@ -107,7 +107,7 @@ def run(
                 child.kill()
                 raise
     except subprocess.TimeoutExpired:
-        what = "read and wrote nothing for" if moves_data else "did not end within"
+        what = "read and wrote nothing for" if moves_data else "timed out after"
         return Done(LATE, "", f"{Path(words[0]).name} {what} {timeout_s:g} s")
     except OSError as error:
         return Done(127, "", f"{words[0]}: {error.strerror}")
@@ -299,7 +299,7 @@ def wait_until(
         if found is not None:
             return found
         if time.monotonic() >= end:
-            raise Failed(code, f"{what} within {timeout_s:g} s: {seen}")
+            raise Failed(code, f"Timed out after {timeout_s:g} s waiting until {what}: {seen}")
         time.sleep(pause_s)
 
 

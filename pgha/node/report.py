@@ -661,4 +661,4 @@ def _build(value: Any, kind: Any) -> Any:
         return float(value)
     if isinstance(value, kind) and not (kind is int and isinstance(value, bool)):
         return value
-    raise TypeError(f"{value!r} where {kind.__name__} was expected")
+    raise TypeError(f"expected type {kind.__name__}, got {value!r}")

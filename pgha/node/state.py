@@ -111,7 +111,7 @@ class Node:
         for member in self.nodes:
             if member.name == name:
                 return member
-        raise Failed("unknown-node", f"{name} is no node of {self.cluster}.")
+        raise Failed("unknown-node", f"{name} is not a node of {self.cluster}.")
 
     def name_of(self, address: str | None) -> str | None:
         """The node that has an address."""
@@ -132,7 +132,7 @@ def node_from_json(text: str) -> Node:
     """Raises ValueError where something is missing or of another type."""
     node = from_json(json.loads(text), Node)
     if not isinstance(node, Node):
-        raise ValueError("not a node.json")
+        raise ValueError("not a valid node.json")
     return node
 
 
@@ -141,7 +141,7 @@ def read_node(file: Path = paths.NODE) -> Node:
     try:
         return node_from_json(file.read_text())
     except (OSError, ValueError) as error:
-        raise Failed("unprepared", f"This node does not know its cluster: {error}.") from error
+        raise Failed("unprepared", f"Could not read this node's configuration: {error}.") from error
 
 
 def read_assignment(file: Path = paths.STATE) -> Assignment:
@@ -154,15 +154,15 @@ def read_assignment(file: Path = paths.STATE) -> Assignment:
     except FileNotFoundError:
         return Assignment()
     except (OSError, UnicodeDecodeError) as error:
-        raise Failed("state", f"The assignment cannot be read: {error}.") from error
+        raise Failed("state", f"Could not read this node's role assignment: {error}.") from error
     try:
         document = json.loads(text)
         # The defaults are those of a node that was never told anything: never guessed.
         if not isinstance(document, dict) or not {"term", "role"} <= document.keys():
-            raise ValueError("it lacks a term or a role")
+            raise ValueError("the term or role is missing")
         found = from_json(document, Assignment)
     except ValueError as error:
-        raise Failed("state", f"{file} holds no assignment: {error}.") from error
+        raise Failed("state", f"{file} is not a valid role assignment: {error}.") from error
     assert isinstance(found, Assignment)
     return found
 
@@ -197,7 +197,7 @@ def sync_directory(directory: Path) -> None:
 def write_assignment(assignment: Assignment, file: Path = paths.STATE) -> Assignment:
     """Durable before anybody is told. Raises Failed("old-term") rather than lower the term."""
     if assignment.term < read_assignment(file).term:
-        raise Failed("old-term", "A term never goes down.")
+        raise Failed("old-term", "The election term cannot be decreased.")
     dated = replace(assignment, since=now())
     write_durably(file, json.dumps(to_json(dated)).encode() + b"\n")
     return dated
@@ -217,7 +217,7 @@ def try_change(how: Callable[[Assignment], Assignment]) -> str:
     try:
         change(how)
     except OSError as error:
-        return f"nothing could be written down ({error.strerror})"
+        return f"could not save the node's state ({error.strerror})"
     return ""
 
 

@@ -44,7 +44,7 @@ def ask(server: Server, text: str, timeout_s: float) -> list[tuple[str | None, .
             session.sendall(GOODBYE)
             return rows
     except (FileNotFoundError, ConnectionRefusedError) as error:
-        raise Failed("absent", f"Nobody listens at {server.path.name}") from error
+        raise Failed("absent", f"No process is listening on {server.path.name}") from error
     except OSError as error:
         raise Failed("silent", f"{server.path.name}: {error.strerror or error}") from error
 
@@ -59,7 +59,7 @@ def _answer(server: Server, answers: Iterator[tuple[bytes, bytes]]) -> list[tupl
             rows.append(tuple(_values(body)))
         if kind == b"Z":
             return rows
-    raise Failed("silent", f"{server.path.name}: it ended in the middle of an answer")
+    raise Failed("silent", f"{server.path.name}: the connection closed during the response")
 
 
 def greeting(user: str, database: str, **more: str) -> bytes:

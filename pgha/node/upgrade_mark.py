@@ -24,7 +24,7 @@ def parse(document: str) -> Upgrade:
     try:
         found: Upgrade = from_json(json.loads(document), Upgrade)
     except ValueError as error:
-        raise Failed("upgrade", f"The mark of an upgrade cannot be read: {error}.") from error
+        raise Failed("upgrade", f"Could not read the upgrade state file: {error}.") from error
     return found
 
 

@@ -55,5 +55,5 @@ def call(receiver: Receiver, request: Request) -> str:
         connection.close()
     answer = " ".join((str(status), *receiver.redacted(body).split()))[:SHOWN_CHARACTERS]
     if not is_delivered(status, body):
-        raise Failed("rejected" if status in (400, 413) else "away", f"it answers {answer}")
+        raise Failed("rejected" if status in (400, 413) else "away", f"it responded with {answer}")
     return answer

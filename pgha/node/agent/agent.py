@@ -99,7 +99,7 @@ def call(order: Do) -> Result:
     try:
         _, answer = verbs.run(order.verb, {**values, "by": "agent", "why": order.why}, report=False)
     except Exception as error:  # a fault of ours must end neither the loop nor the thread
-        say(f"{order.verb} broke: {traceback.format_exc()}")
+        say(f"{order.verb} failed with an exception: {traceback.format_exc()}")
         return Result(False, "fault", str(error))
     result = Result(
         bool(answer["ok"]),
@@ -172,10 +172,10 @@ class Agent:
         try:
             gate.admit_balancing(self._node)
         except (VerbError, OSError) as error:
-            say(f"the gate stays as it is: {error}")
+            say(f"could not update the client access rules: {error}")
         # The agent before this one may have opened the gate, and died before it said so.
         postgres.reload()
-        say(f"{self._node.node} takes part, as process {os.getpid()}")
+        say(f"agent started on {self._node.node} with PID {os.getpid()}")
         next_tick = time.monotonic()
         if self._waking.begin():
             self._election.stood_still(time.monotonic(), 0.0)
@@ -194,7 +194,7 @@ class Agent:
                 self._saw_at = turned
             local = self._seen
             if self._disk.hangs():
-                self._once("disk", "the disk of the data takes no writes")
+                self._once("disk", "the data disk is not writable")
             self._revive(local)
             self._hear(local)
             self._finish(local)
@@ -227,7 +227,7 @@ class Agent:
         and nobody is blamed for silence meanwhile."""
         asleep_s, now = self._waking.turn(), time.monotonic()
         if asleep_s:
-            say(f"{self._node.node} was asleep for {asleep_s:.1f} s")
+            say(f"{self._node.node} was suspended for {asleep_s:.1f} s")
             self._saw_at, self._woke_at = min(now, self._saw_at + asleep_s), now
             for part in (self._election, self._pulse, self._disk):
                 part.stood_still(now, asleep_s)
@@ -254,9 +254,9 @@ class Agent:
     def _be_blind(self, why: str, now: float) -> None:
         """Nothing is said or done for a node that cannot be seen; the others take it for dead after
         the election timeout, and so its primary ends by then."""
-        self._once("sight", f"cannot see this node: {why}")
+        self._once("sight", f"cannot read this node's state: {why}")
         if now - self._saw_at > self._node.election_timeout_s and self._quit_primary():
-            say(f"{self._node.node} steps down: its agent cannot see it")
+            say(f"{self._node.node} is stepping down: its agent cannot read its state")
         self._drop_all()
         with contextlib.suppress(OSError):
             os.read(self._woken, 4096)
@@ -276,7 +276,7 @@ class Agent:
         why = "one of its processes was killed"
         if disk_is_full():
             # An event of its own, since the start may fail and another node take over.
-            why = "PostgreSQL ended while the disk of its data was full"
+            why = "PostgreSQL exited while the data disk was full"
             self._act([Say("disk-full", why, {"term": local.term})])
         order = Do("revive", {"term": local.term}, why)
         self._workers[order.door].do(order)
@@ -291,7 +291,7 @@ class Agent:
         return leader.name if leader is not None else None
 
     def _learned(self, other: str) -> None:
-        say(f"Pgpool-II knows the roles that {other}'s knows")
+        say(f"copied Pgpool-II's roles from {other}")
 
     def _hear(self, local: Local) -> None:
         for _ in range(64):
@@ -440,7 +440,7 @@ def open_socket(address: str) -> socket.socket:
             found.bind((address, PORT))
         except OSError as error:
             found.close()
-            say(f"{address}:{PORT} cannot be had: {error.strerror}")
+            say(f"could not bind to {address}:{PORT}: {error.strerror}")
             time.sleep(1.0)
             continue
         found.setblocking(False)

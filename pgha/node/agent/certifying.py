@@ -63,13 +63,13 @@ class Certifying:
             self._look()
             self._stamp, self._due_at = _changed_at(), now + EVERY_S
         if self._pgpool_is_due(now):
-            self._say("Pgpool-II starts again, with the new certificate")
+            self._say("restarting Pgpool-II to load the new certificate")
             verbs.run("close", {"by": "agent", "why": "a new certificate"}, report=False)
 
     def _look(self) -> None:
         done = process.run(_PROGRAM, timeout_s=READS_S)
         if done.status:
-            raise Failed("certificate", f"The certificate cannot be renewed: {done.reason}")
+            raise Failed("certificate", f"Could not renew the certificate: {done.reason}")
         told = from_json(json.loads(done.stdout), Certificate)
         if told.former is not None:
             self._say("this node has a new certificate")

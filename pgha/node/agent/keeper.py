@@ -71,17 +71,17 @@ class Account:
         elif now - self._last_at > TOLD_S:
             self._left_out = 0
         if self._unsaid and now - self._said_at >= SAY_S:
-            why = error or "it takes WAL more slowly than that is written"
+            why = error or "WAL is written faster than it can be archived"
             say(f"not archived: {len(self._unsaid)} segments up to {self._unsaid[-1]} ({why})")
             self._unsaid, self._said_at = [], now
         if error and error != self._error:
-            say(f"the archive takes no WAL: {error}")
+            say(f"WAL archiving failed: {error}")
         self._error = error
         self._write()
 
     def keeps(self, keeps_bytes: int) -> None:
         """How much WAL is kept at most for who is away."""
-        say(f"keeps {keeps_bytes >> 20} MB of WAL at most for nodes that are away")
+        say(f"retaining at most {keeps_bytes >> 20} MB of WAL for disconnected nodes")
         self._keeps = keeps_bytes
         self._write()
 

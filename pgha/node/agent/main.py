@@ -126,11 +126,11 @@ class Main:
         if silent_s is None:
             return
         # Only now: a log that nobody reads would keep it waiting.
-        say(f"the agent was silent for {silent_s:.1f} s")
+        say(f"the agent did not respond for {silent_s:.1f} s")
         if not self._vigil.starting(now):
             self.agent.kill_hung()
         if primary:
-            self._call("fence", "reason=its agent is silent", "checkpoint_s=0", "kill_after_s=1")
+            self._call("fence", "reason=its agent is hung", "checkpoint_s=0", "kill_after_s=1")
 
     def _look_after_wal(self, node: Node, assignment: Assignment) -> None:
         """Only a primary archives, and one that is being fenced does not any more."""
@@ -182,7 +182,7 @@ class Main:
                 **_AS_POSTGRES,
             )
         except (OSError, subprocess.TimeoutExpired) as error:
-            say(f"{words[0]} did not end: {error}")
+            say(f"{words[0]} did not finish: {error}")
 
     def _prune(self, node: Node) -> None:
         now = time.monotonic()
@@ -283,7 +283,7 @@ def make_places() -> None:
             os.chown(paths.BACKUPS, owner.pw_uid, owner.pw_gid)
             os.chmod(paths.BACKUPS, 0o700)
         except OSError as error:
-            say(f"{paths.BACKUPS} cannot be given to postgres: {error.strerror}")
+            say(f"could not change the owner of {paths.BACKUPS} to postgres: {error.strerror}")
     try:
         link = Path(read_node().pgdata)
     except VerbError as error:

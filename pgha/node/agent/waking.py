@@ -69,13 +69,13 @@ class Waking:
         elif election.may_go_on(now, local):
             self._held_since = None
             stillness.end(server)
-            text = f"{self._node} was asleep for {slept} and goes on: nobody took over meanwhile"
+            text = f"{self._node} was suspended for {slept} and resumed; no other node took over"
             return Say("went-on", text, {"slept_s": round(self._slept_s, 1)})
         elif now - since > WAKES * self._timeout_s:
             self._held_since = None
             postgres.quit_primary()
-            why = f"it was asleep for {slept}, and no majority says that it still leads"
-            return Say("stepped-down", f"{self._node} steps down: {why}", {"why": why})
+            why = f"it was suspended for {slept}, and no majority confirms it as the primary"
+            return Say("stepped-down", f"{self._node} is stepping down: {why}", {"why": why})
         return None
 
 

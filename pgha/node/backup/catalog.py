@@ -95,7 +95,7 @@ def parse(text: str) -> Catalog:
             last=max((found["max"] or "" for found in stanza["archive"]), default=""),
         )
     except (KeyError, IndexError, TypeError, AttributeError) as error:
-        raise ValueError(f"pgBackRest says nothing of {error}") from error
+        raise ValueError(f"pgBackRest's output is missing {error}") from error
 
 
 def _raise(message: str) -> None:

@@ -71,7 +71,7 @@ def remark(answer: Answer, asked: Question) -> str:
     if at is None:
         return ""
     if life.mark and life.mark.before and at < life.mark.at:
-        return f"At that time {life.stanza} had not begun: it has only what it was restored from."
+        return f"Backup history {life.stanza} began after that time: it has only its initial data."
     if at > (life.complete or 0.0) and not (asked.current and life.stanza == asked.present):
         return f"The WAL of {life.stanza} in the repository ends before that time."
     return ""

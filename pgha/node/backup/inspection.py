@@ -157,7 +157,7 @@ def main() -> None:
     """Do what the next line of standard input asks for, within its `limit_s`."""
     asked = json.loads(sys.stdin.readline())
     for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT, signal.SIGALRM):
-        signal.signal(number, lambda *_: sys.exit("It did not end in time, or was interrupted."))
+        signal.signal(number, lambda *_: sys.exit("Timed out or was interrupted."))
     signal.alarm(int(asked["limit_s"]))
     if asked["do"] == "keys":
         _say(keys(asked["cluster"], asked["config"], asked["login"]))

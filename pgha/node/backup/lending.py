@@ -52,9 +52,9 @@ def refusal(node: Node, role: Role, connection: str) -> str:
     """
     address = connection.partition(" ")[0]
     if not node.backups:
-        return f"{node.node} has no repository of backups."
+        return f"{node.node} has no backup repository."
     if role is not Role.PRIMARY:
         return f"{node.node} is not the primary."
     if not any(each.address == address and each.kind == "data" for each in node.others):
-        return f"{address or 'The caller'} is no standby of {node.node}."
+        return f"{address or 'The caller'} is not a standby of {node.node}."
     return ""

@@ -76,7 +76,7 @@ def _found(
     """Other lives are read only if they can matter: one of them may be damaged."""
     stanzas = survey.stanzas_of(there, cluster)
     if asked.chosen and asked.chosen not in stanzas:
-        raise Refused("no-life", "The repository has no such life.")
+        raise Refused("no-life", "The repository has no such backup history (--life).")
     if only := asked.chosen or (asked.present if asked.at is None else ""):
         stanzas = [stanza for stanza in stanzas if stanza == only]
     found = _read(there, stanzas, asked, end, place)

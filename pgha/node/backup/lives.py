@@ -146,10 +146,11 @@ def meant(lives: Sequence[Life], present: str, at: float | None) -> Life:
         found = living(lives, at) or found
     if len(found) > 1:
         raise Refused(
-            "which-life", f"{len(found)} lives of this cluster ran side by side, as after a drill."
+            "which-life",
+            f"This cluster has {len(found)} parallel backup histories, as after a restore drill.",
         )
     if not found:
-        raise Refused("no-backup", "There is no backup that could be restored.")
+        raise Refused("no-backup", "There is no restorable backup.")
     return found[0]
 
 

@@ -27,9 +27,9 @@ def ask_for(node: Node, request: str, full: bool | None) -> str:
     """Have this node's worker make a backup; it is under way when this returns. request: by which
     the caller knows it again. full: None: whatever is due. Raises Refused."""
     if node.kind == "witness" or data.pid() is None:
-        raise Refused("no-data", "No PostgreSQL runs here that could be backed up.")
+        raise Refused("no-data", "Cannot take a backup: PostgreSQL is not running on this node.")
     leave(node, request, full=full)
-    return "a backup begins"
+    return "backup started"
 
 
 @dataclass(frozen=True)
@@ -47,7 +47,7 @@ def leave(node: Node, request: str, *, full: bool | None = None, rehearse: bool 
     if not node.backups:
         raise Refused("no-repository", "This cluster has no repository: BACKUP_REPO is empty.")
     if paths.BACKUP_WANTED.exists():
-        raise Refused("busy", f"{node.node} is at work for a backup already.")
+        raise Refused("busy", f"A backup job is already running on {node.node}.")
     wanted = Request(request, full, rehearse)
     write_durably(paths.BACKUP_WANTED, json.dumps(vars(wanted)).encode())
 

@@ -105,13 +105,13 @@ def _subscriptions(database: Database) -> Iterator[str]:
             yield _detached(what, enabled == "true", back)
         if tables := [_table(schema, table) for of, schema, table in unsynced if of == oid]:
             yield (
-                f"{what} had not finished copying {_listed(tables, len(tables))}. Once it is on, "
-                f"empty what is named here and run: {alter} REFRESH PUBLICATION;"
+                f"{what} had not finished copying {_listed(tables, len(tables))}. After enabling "
+                f"it, truncate those tables and run: {alter} REFRESH PUBLICATION;"
             )
 
 
 def _detached(what: str, was_on: bool, back: str) -> str:
-    state = "is switched off and detached" if was_on else "was off, and is now detached"
+    state = "is disabled and detached" if was_on else "was already disabled and is now detached"
     return (
         f"{what} {state} from its slot. A slot serves one subscriber, so undo this only if the "
         f"original is gone: {back}"
@@ -142,8 +142,8 @@ def _extensions(database: Database) -> Iterator[str]:
         else:
             # Its owner's constraints and triggers would run with the superuser's rights.
             yield (
-                f"the jobs of {scheduler.title or product} are still on, because no superuser owns "
-                f"their table. As its owner, run: UPDATE {table} SET {scheduler.switch} = "
+                f"the jobs of {scheduler.title or product} are still enabled, because no superuser "
+                f"owns their table. As its owner, run: UPDATE {table} SET {scheduler.switch} = "
                 f"{scheduler.off};"
             )
 
@@ -159,9 +159,9 @@ def _jobs(database: Database, scheduler: Scheduler, table: str) -> Iterator[str]
     names = [identifier(label) if label else f"number {number}" for number, label in jobs]
     keys = ", ".join(literal(number) for number, _ in jobs)
     yield (
-        f"{_count(len(jobs), f'{scheduler.title or scheduler.product} job')} switched off: "
-        f"{_listed(names, len(names))}. To undo it: UPDATE {table} SET {switch} = {scheduler.on} "
-        f"WHERE {key} IN ({keys});"
+        f"{_count(len(jobs), f'{scheduler.title or scheduler.product} job')} disabled: "
+        f"{_listed(names, len(names))}. To undo this, run: UPDATE {table} SET {switch} = "
+        f"{scheduler.on} WHERE {key} IN ({keys});"
     )
 
 
@@ -183,8 +183,8 @@ def _workers(home: Database) -> Iterator[str]:
     names = {name.strip(' "').rpartition("/")[2].removesuffix(".so") for name in loaded.split(",")}
     for name in (name for name in WORKERS if name in names):
         yield (
-            f"{name} is still on, and may act by itself: to stop it, take it out of the copy's "
-            "shared_preload_libraries."
+            f"{name} is still enabled and may run automatically. To stop it, remove it from the "
+            "copy's shared_preload_libraries."
         )
 
 
@@ -198,8 +198,8 @@ def remarks(sql: Sql) -> tuple[str, ...]:
     for database in found:
         if not database.valid:
             said.append(
-                f"Database {database} is invalid, because DROP DATABASE had begun: restore an "
-                "earlier moment to get it back."
+                f"Database {database} is invalid, because DROP DATABASE had started. Restore to an "
+                "earlier point in time to recover it."
             )
             continue
         with opened(database, home):
@@ -218,8 +218,8 @@ def _unlogged(database: Database) -> Iterator[str]:
         if found:
             total, names = int(found[0][2]), [_table(schema, name) for schema, name, _ in found]
             yield (
-                f"{_count(total, f'unlogged {noun}')} {fate}, because no backup holds what is "
-                f"unlogged: {_listed(names, total)}."
+                f"{_count(total, f'unlogged {noun}')} {fate}, because backups do not include "
+                f"unlogged data: {_listed(names, total)}."
             )
 
 
@@ -227,9 +227,9 @@ def _prepared(database: Database) -> Iterator[str]:
     rest = "FROM pg_prepared_xacts WHERE database = current_database() ORDER BY prepared"
     if names := [literal(name) for (name,) in database.select(("gid",), rest)]:
         yield (
-            f"{_count(len(names), 'prepared transaction')} left open: {_listed(names, len(names))}."
-            " Each holds its locks and keeps VACUUM back until COMMIT PREPARED or ROLLBACK "
-            "PREPARED."
+            f"{_count(len(names), 'prepared transaction')} left open: "
+            f"{_listed(names, len(names))}. Each keeps its locks and holds back VACUUM until "
+            "COMMIT PREPARED or ROLLBACK PREPARED."
         )
 
 

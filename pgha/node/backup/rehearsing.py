@@ -32,9 +32,9 @@ LIMIT_S = 7 * 86_400.0
 def ask_for(node: Node, request: str) -> str:
     """Have the witness's worker try the newest backup. Raises Refused."""
     if node.kind != "witness":
-        raise Refused("not-witness", f"{node.node} is no witness.")
+        raise Refused("not-witness", f"{node.node} is not a witness.")
     making.leave(node, request, rehearse=True)
-    return "a rehearsal begins"
+    return "restore rehearsal started"
 
 
 def rehearse(node: Node, stanza: str) -> Rehearsal:
@@ -100,8 +100,8 @@ def _require_room(node: Node, backup: Backup) -> None:
     if backup.size_bytes > free // 2:
         raise Failed(
             "no-room",
-            f"A rehearsal takes {backup.size_bytes >> 20} MB of CLUSTER_ARCHIVE's disk, and "
-            f"{free >> 20} MB are free, half of which stay for WAL",
+            f"A restore rehearsal needs {backup.size_bytes >> 20} MB on the CLUSTER_ARCHIVE disk; "
+            f"{free >> 20} MB are free, half of which is reserved for WAL",
         )
 
 
@@ -132,4 +132,4 @@ def _check(server: private_server.PrivateServer, program: str, *words: str) -> N
     command = session.privileged(*server.nice, f"{server.bindir}/{program}", *words)
     done = process.run(command, timeout_s=LIMIT_S)
     if done.status != 0:
-        raise Failed("rehearsal", f"The data are damaged: {done.reason}")
+        raise Failed("rehearsal", f"The restored data is corrupt: {done.reason}")

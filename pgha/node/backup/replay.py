@@ -92,7 +92,7 @@ class Replay:
         if done.status == 0:
             data.clear_configuration(DATA)
             return True
-        why = f"The backup {backup.label} cannot be unpacked: {repository.reason(done)}."
+        why = f"Could not extract backup {backup.label}: {repository.reason(done)}."
         self.passed_over.append(why)
         older = tuple(other for other in self.life.backups if other.stop < backup.stop)
         if not older or done.status in _OUR_DISK:
@@ -110,7 +110,7 @@ class Replay:
             elif self._finds_damage(found):
                 return False
             else:
-                why = next(iter(_ERROR.findall(self.server.said)), "it has ended")
+                why = next(iter(_ERROR.findall(self.server.said)), "it exited")
                 raise Failed("restore", f"PostgreSQL cannot replay the WAL: {why}.")
         return True
 
@@ -165,7 +165,7 @@ class Replay:
         history = wal.history_of(DATA / "pg_wal", self.term)
         timeline = route.legs_to(self.life, found)[-1].timeline
         if not history or history[-1][0] != timeline or history[-1][1] <= found.stop:
-            raise Failed("restore", f"The replay has not reached {show_lsn(found.stop)}.")
+            raise Failed("restore", f"WAL replay did not reach {show_lsn(found.stop)}.")
         for number, place in tablespaces.of(DATA).items():
             if place in self.links:
                 tablespaces.link(DATA, number, _stand_in(place))

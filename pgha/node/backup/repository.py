@@ -30,22 +30,22 @@ def server(node: Node, name: str = "") -> Server:
 
 def look(stanza: str) -> Catalog:
     """The backups that there are. Raises Failed: "key", "repository"."""
-    said = _run("The repository of backups", commands.info(stanza), ASK_S)
+    said = _run("The backup repository", commands.info(stanza), ASK_S)
     try:
         return catalog.parse(said)
     except catalog.WrongKey as error:
         raise Failed(
             "key",
-            f"BACKUP_KEY does not open the backups of {stanza}: they were made with another key, or"
-            " with none",
+            f"BACKUP_KEY cannot decrypt the backups of {stanza}: they use a different key or are "
+            "not encrypted",
         ) from error
     except ValueError as error:
-        raise Failed("repository", f"The backups of {stanza} cannot be read: {error}") from error
+        raise Failed("repository", f"Could not read the backups of {stanza}: {error}") from error
 
 
 def stanzas() -> list[str]:
     """List the stanzas of all clusters. Raises Failed("repository")."""
-    return _run("The repository of backups", commands.stanzas(), ASK_S).split()
+    return _run("The backup repository", commands.stanzas(), ASK_S).split()
 
 
 def listing(stanza: str, path: str) -> str:
@@ -126,7 +126,7 @@ def _bytes(words: tuple[str, ...], stdin: bytes = b"") -> subprocess.CompletedPr
             words, input=stdin, capture_output=True, timeout=PUSH_S, env=process.environment()
         )
     except subprocess.TimeoutExpired as error:
-        raise Failed("repository", f"{words[-1]} did not come within {PUSH_S:g} s") from error
+        raise Failed("repository", f"Timed out after {PUSH_S:g} s on {words[-1]}") from error
 
 
 def reason(done: process.Done) -> str:

@@ -29,7 +29,7 @@ from pgha.node.state import Node, change, stamp, write_durably
 # The cluster is down meanwhile.
 SHIP_REST_S = 20.0
 _STAGED, _UNSHIPPED = "staged.json", "unshipped"
-_NO_UNDO = "The repository has not taken the last WAL from before the restore."
+_NO_UNDO = "The last WAL from before the restore was not uploaded to the repository."
 
 
 @dataclass(frozen=True)
@@ -63,7 +63,7 @@ def stage(node: Node, wanted: Wanted, superuser_password: str, *, silences: bool
         _mark_finished(made.term)
         done = process.run(("sync", "--file-system", str(DATA)), timeout_s=rebuild.SYNC_S)
         if done.status != 0:
-            raise Failed("restore", f"The data cannot be made durable: {done.reason}")
+            raise Failed("restore", f"Could not sync the data to disk: {done.reason}")
         at = found.last_commit
         last = datetime.fromtimestamp(at, UTC).isoformat(sep=" ") if at else ""
         parent = route.legs_to(made.life, found)[-1].stanza
@@ -117,7 +117,7 @@ def swap(node: Node, term: int, mark: Mark | None) -> str:
     tablespaces.into_place(places, paths.INCOMING_DATA, old_data)
     rebuild.into_place()
     shutil.rmtree(paths.RESTORING)
-    return "has the restored data" + (f"; the old ones are in {old_data}" if old_data else "")
+    return "installed the restored data" + (f"; the old data is in {old_data}" if old_data else "")
 
 
 def _staged(term: int) -> Staged:
@@ -126,7 +126,7 @@ def _staged(term: int) -> Staged:
         from_json(json.loads(file.read_text()), Staged) if file.exists() else None
     )
     if found is None or found.term != term:
-        raise Refused("not-staged", "The restored data are gone, or are those of another restore.")
+        raise Refused("not-staged", "The restored data is missing or is from a different restore.")
     return found
 
 
@@ -141,14 +141,14 @@ def retire(node: Node, *, deletes: bool = False) -> str:
         for place in tablespaces.of(paths.DATA).values():
             shutil.rmtree(place, ignore_errors=True)
         shutil.rmtree(paths.DATA)
-    return f"its archive is in {moved}" if moved else "its archive is empty"
+    return f"moved its WAL archive to {moved}" if moved else "its WAL archive is empty"
 
 
 def ship_rest() -> str:
     """Ship what a primary wrote until it stopped, so that a restore can be undone. A repository
     that takes nothing is no reason to stay down: the journal and the restore's notes say so."""
     if process.run(("pgha-node", "ship_last"), timeout_s=SHIP_REST_S).status == 0:
-        return "shipped the last WAL"
+        return "uploaded the latest WAL"
     if paths.RESTORING.is_dir():
         (paths.RESTORING / _UNSHIPPED).touch()
-    return "the repository has not taken the last WAL"
+    return "could not upload the latest WAL to the repository"

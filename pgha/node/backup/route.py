@@ -70,7 +70,7 @@ def route(life: Life, wal: Wal, kind: str, value: str) -> Route:
     Raises Refused: "no-backup", "outside", "not-there", "lost" (nothing before a fault is left).
     """
     if not life.backups:
-        raise Refused("no-backup", "There is no backup that could be restored.")
+        raise Refused("no-backup", "There is no restorable backup.")
     if kind == "time":
         return _to_time(life, wal, datetime.fromisoformat(value).timestamp())
     if kind in ("xid", "name"):
@@ -81,8 +81,8 @@ def route(life: Life, wal: Wal, kind: str, value: str) -> Route:
     if not first - 1 <= lsn <= life.end:
         raise Refused(
             "not-there",
-            f"LSN {show_lsn(lsn)} cannot be restored: any from {show_lsn(first)} to "
-            f"{show_lsn(life.end)} can be.",
+            f"Cannot restore to LSN {show_lsn(lsn)}. The restorable range is {show_lsn(first)} to "
+            f"{show_lsn(life.end)}.",
         )
     return to_lsn(life, wal, min(lsn, life.end - 1))
 
@@ -98,7 +98,7 @@ def to_lsn(life: Life, wal: Wal, lsn: int) -> Route:
         if isinstance(found, Route):
             return replace(found, lost=lost)
         lost, lsn = lineage.segment_at(life.legs, found).name, found - 1
-    raise Refused("lost", f"The segment {lost} of WAL is missing or damaged: no backup is whole.")
+    raise Refused("lost", f"WAL segment {lost} is missing or corrupt, so no backup is complete.")
 
 
 def _last_stop(wal: Wal, backup: Backup, lsn: int) -> Route | int:
@@ -120,7 +120,7 @@ def _last_stop(wal: Wal, backup: Backup, lsn: int) -> Route | int:
 def _to_time(life: Life, wal: Wal, at: float) -> Route:
     backup = next((b for b in reversed(life.backups) if b.complete <= at), None)
     if backup is None:
-        raise Refused("outside", "No backup is as old as that.")
+        raise Refused("outside", "The recovery target is before the oldest backup.")
     later = (b.stop for b in life.backups if b.began > at + 1)
     last = floor(next(later, life.end - 1))
     lsn, seen = backup.last, 0.0
@@ -180,7 +180,7 @@ def _search(life: Life, wal: Wal, kind: str, name: str) -> Route:
                 found = to_lsn(life, wal, record.lsn)
                 return replace(found, lost=found.lost or unread) if kind == "name" else found
     what = "restore point" if kind == "name" else "transaction"
-    unless = f", unless it is in {unread}, which is missing or damaged" if unread else ""
+    unless = f", unless it is in {unread}, which is missing or corrupt" if unread else ""
     raise Refused(
         "not-there", f"There is no {what} {name} in the WAL after the oldest backup{unless}."
     )
@@ -203,6 +203,6 @@ def files(life: Life, found: Route) -> Iterator[tuple[str, Segment]]:
 def loss(lost: str, moment: str) -> str:
     """Return the sentences about a route that ends too early."""
     return (
-        f"The segment {lost} of WAL is missing or damaged in the repository. The last moment that "
-        f"can be restored is {moment}."
+        f"WAL segment {lost} is missing or corrupt in the repository. The latest restorable point "
+        f"is {moment}."
     )

@@ -141,7 +141,7 @@ class Shipping:
         self.told = replace(self.told, life=stanza)
         if not self._store.catalog(stanza).known:
             if self.place is not None:
-                gone = "it has nothing of this cluster any more"
+                gone = "it no longer contains any data of this cluster"
                 self.told = Backups(time.time(), self.told.ships, gone, life=stanza)
             self.place = None
             if read_assignment().role is not Role.PRIMARY:

@@ -34,7 +34,7 @@ def life(there: Store, stanza: str, end: End | None = None) -> Life:
     """Read a life. end: where its log ends, if that is known. Raises Failed."""
     found = there.catalog(stanza)
     if not found.known:
-        raise Failed("repository", f"The repository lacks backup/{stanza}/backup.info.")
+        raise Failed("repository", f"The repository is missing backup/{stanza}/backup.info.")
     said = store.shipped(stanza)
     newest = max(found.last, said.segment)
     if end is not None:

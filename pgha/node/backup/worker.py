@@ -110,7 +110,7 @@ class Worker:
         try:
             audit.turn(self._node, *found)
         except (VerbError, OSError) as error:
-            say(f"shipped WAL cannot be read back: {error}")
+            say(f"could not read back uploaded WAL: {error}")
         self._shipping.check_soon()
 
     def _due(self, seen: Around) -> Request | None:
@@ -135,15 +135,15 @@ class Worker:
     def _do(self, wanted: Request, primary: str) -> None:
         stanza, began = self._stanza(wanted), time.time()
         if stanza is None:
-            why = self._shipping.told.error or "The primary has not begun to use the repository"
+            why = self._shipping.told.error or "The primary is not using the repository yet"
             self._run, did = BackupRun(wanted.request, running=False, error=why), ""
         elif wanted.rehearse:
             self._rehearsal = found = rehearsing.rehearse(self._node, stanza)
             self._run = BackupRun(wanted.request, False, found.label, found.error)
-            did = f"restored {found.label} and read it"
+            did = f"restored and checked {found.label}"
         else:
             self._run = making.make(self._node, stanza, primary, wanted, self._tell_run)
-            did = f"made the backup {self._run.label}"
+            did = f"took the backup {self._run.label}"
         if self._run.error:
             self._again = catalog.again_from(began, time.time())
         elif not wanted.rehearse:

@@ -41,13 +41,13 @@ def unusable(leaf: Certificate) -> str:
     """Return a fault that locks clients out even if a handshake on this machine succeeds."""
     key = leaf.public_key()
     if isinstance(key, ec.EllipticCurvePublicKey) and key.curve.name not in _CURVES:
-        return f"its key is on the curve {key.curve.name}; clients take P-256, P-384 and P-521"
+        return f"its key uses the curve {key.curve.name}; clients support P-256, P-384 and P-521"
     if isinstance(key, ed448.Ed448PublicKey):
-        return "its key is Ed448, which many clients do not take; they take RSA and P-256"
+        return "its key is Ed448, which many clients do not support; use RSA or P-256"
     if name := _WITHOUT_HASH.get(leaf.signature_algorithm_oid):
         return (
-            f"it is signed with {name}, with which libpq's channel binding fails;"
-            " its issuer needs an RSA or ECDSA key"
+            f"it is signed with {name}, which breaks libpq's channel binding; its issuer needs an "
+            "RSA or ECDSA key"
         )
     return ""
 
@@ -62,7 +62,7 @@ def explained(chain: Sequence[Certificate], trusted: Sequence[Certificate], now:
     faults = (
         *(f"it {fault}" for fault in (*_of_any(leaf, now), *_of_server(leaf))),
         *(
-            f"its authority {each.subject.rfc4514_string()} {fault}"
+            f"its CA {each.subject.rfc4514_string()} {fault}"
             for each in authorities
             for fault in (*_of_any(each, now), *_of_authority(each))
         ),
@@ -112,15 +112,13 @@ def _gap(top: Certificate, trusted: Sequence[Certificate]) -> str:
     """Why a path that ends at `top` does not reach a root of ca.crt."""
     name, issuer = top.subject.rfc4514_string(), top.issuer.rfc4514_string()
     if _issues(top, top):
-        return (
-            "" if top in trusted else f"ca.crt has not signed it: its root {name} is not in ca.crt"
-        )
+        return "" if top in trusted else f"it is not trusted: its root CA {name} is not in ca.crt"
     if top in trusted:
         return (
             f"ca.crt has the intermediate {name}, but not its issuer {issuer};"
             " libpq needs the root there"
         )
-    return f"ca.crt has not signed it: the authority {issuer} is neither in this file nor in ca.crt"
+    return f"it is not trusted: its CA {issuer} is neither in this file nor in ca.crt"
 
 
 def _namesake(path: Sequence[Certificate]) -> str:
@@ -130,7 +128,7 @@ def _namesake(path: Sequence[Certificate]) -> str:
             child.verify_directly_issued_by(parent)
         except InvalidSignature:
             name = parent.subject.rfc4514_string()
-            return f"ca.crt has not signed it: the authority {name} that did has another key"
+            return f"it is not trusted: a signature does not match the key of the CA {name}"
         except (UnsupportedAlgorithm, ValueError, TypeError):
             continue
     return ""
@@ -138,40 +136,40 @@ def _namesake(path: Sequence[Certificate]) -> str:
 
 def _of_any(certificate: Certificate, now: datetime) -> Iterator[str]:
     if certificate.not_valid_after_utc < now:
-        yield f"ended on {certificate.not_valid_after_utc:%Y-%m-%d}"
+        yield f"expired on {certificate.not_valid_after_utc:%Y-%m-%d}"
     if certificate.not_valid_before_utc > now:
         yield f"is not valid before {certificate.not_valid_before_utc:%Y-%m-%d %H:%M:%S} UTC"
     with suppress(UnsupportedAlgorithm, ValueError):
         key = certificate.public_key()
         if isinstance(key, rsa.RSAPublicKey) and key.key_size < _LEAST_RSA_BITS:
-            yield f"has an RSA key of {key.key_size} bits; OpenSSL wants {_LEAST_RSA_BITS} or more"
+            yield f"has a {key.key_size}-bit RSA key; OpenSSL requires {_LEAST_RSA_BITS} or more"
         digest = certificate.signature_hash_algorithm
         # Nobody checks a root's signature.
         if digest and digest.name in _WEAK_HASHES and not _issues(certificate, certificate):
-            yield f"is signed with {digest.name.upper()}; OpenSSL wants SHA-256 or better"
+            yield f"is signed with {digest.name.upper()}; OpenSSL requires SHA-256 or stronger"
 
 
 def _of_server(leaf: Certificate) -> Iterator[str]:
     yield from _of_purpose(leaf)
     usage = _extension(leaf, x509.KeyUsage)
     if usage and not usage.digital_signature:
-        yield "is not for servers: its keyUsage lacks digitalSignature"
+        yield "is not valid for servers: its keyUsage is missing digitalSignature"
 
 
 def _of_authority(authority: Certificate) -> Iterator[str]:
     constraints = _extension(authority, x509.BasicConstraints)
     if not (constraints.ca if constraints else _issues(authority, authority)):
-        yield "may not sign certificates: its basicConstraints lack CA:TRUE"
+        yield "cannot sign certificates: its basicConstraints are missing CA:TRUE"
     usage = _extension(authority, x509.KeyUsage)
     if usage and not usage.key_cert_sign:
-        yield "may not sign certificates: its keyUsage lacks keyCertSign"
+        yield "cannot sign certificates: its keyUsage is missing keyCertSign"
     yield from _of_purpose(authority)
 
 
 def _of_purpose(certificate: Certificate) -> Iterator[str]:
     purposes = _extension(certificate, x509.ExtendedKeyUsage)
     if purposes and ExtendedKeyUsageOID.SERVER_AUTH not in purposes:
-        yield "is not for servers: its extendedKeyUsage lacks serverAuth"
+        yield "is not valid for servers: its extendedKeyUsage is missing serverAuth"
 
 
 def _extension(certificate: Certificate, kind: type[_Extension]) -> _Extension | None:

@@ -145,7 +145,7 @@ def _read_key(key: Secret) -> EllipticCurvePrivateKey:
 
     found = serialization.load_pem_private_key(key.reveal().encode(), None)
     if not isinstance(found, EllipticCurvePrivateKey):
-        raise ValueError("The authority's key is of another kind than ours.")
+        raise ValueError("The CA's key is not of the type that pgha generates.")
     return found
 
 

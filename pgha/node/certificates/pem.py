@@ -58,9 +58,9 @@ def blocks(text: str) -> tuple[Block, ...]:
     """
     found = _BLOCK.findall(text)
     if len(found) != text.count(_BEGIN):
-        raise ValueError("it is cut off: a BEGIN line has no END line")
+        raise ValueError("it is truncated: a BEGIN line has no END line")
     if not found:
-        raise ValueError("it is no PEM file (openssl converts DER and PKCS #12)")
+        raise ValueError("it is not a PEM file (convert DER or PKCS #12 with openssl)")
     return tuple(Block(label, "".join(_ESCAPED.sub("", body).split())) for label, body in found)
 
 

@@ -183,7 +183,7 @@ class Ballot:
             self._phase, self._since, self._sent_at = Phase.STANDING, now, NEVER
             self._grants, self._denied = {}, set()
             self._votes.promise(self.config.me, self._term)
-            self._outage.caused(f"{', '.join(sorted(self._yes))} did not hear a primary")
+            self._outage.caused(f"{', '.join(sorted(self._yes))} got no heartbeats from a primary")
 
     def _lost(self, now: float) -> bool:
         left = len(self.config.names) - len(self._denied)
@@ -231,7 +231,7 @@ class Ballot:
         if self._phase is Phase.WINNING:
             return Would(term, local.term, False, f"it was elected in term {self._term}")
         if self._phase is Phase.STANDING:
-            return Would(term, local.term, False, f"it stands itself in term {self._term}")
+            return Would(term, local.term, False, f"it is a candidate in term {self._term}")
         return self._votes.asked(now, local, sender, term)
 
     def answered(self, sender: str, answer: Would) -> None:
@@ -268,13 +268,13 @@ class Ballot:
                 still = self._phase is Phase.STANDING and term == self._term
                 if still and not self._votes.refusal(now, local, candidate, term):
                     self._votes.writes(now, candidate)
-                    return Do("vote", {"term": term, "for": candidate}, "it stands itself")
+                    return Do("vote", {"term": term, "for": candidate}, "it is a candidate")
             elif not self._votes.refusal(now, local, candidate, term):
                 # Who gives its word away does not stand in the same breath.
                 self.give_up()
                 self.wait(now)
                 self._votes.writes(now, candidate)
-                return Do("vote", {"term": term, "for": candidate}, f"{candidate} asks for it")
+                return Do("vote", {"term": term, "for": candidate}, f"requested by {candidate}")
         return self._steps[0] if self._phase is Phase.WINNING else None
 
     def voted(self, now: float, local: Local, did: Do, result: Result) -> Send | None:
@@ -309,11 +309,11 @@ class Ballot:
         end = self._grants[best]
         steps = []
         if local.server is Server.NONE:
-            steps.append(Do("stand_by", {}, "the vote is won"))
+            steps.append(Do("stand_by", {}, "it won the election"))
         if end > mine:
             steps.append(Do("fetch", {"source": best}, f"{best} has more WAL"))
         lsn = end[1] if end[1] else None
-        steps.append(Do("promote", {"term": self._term, "lsn": lsn}, "the vote is won"))
+        steps.append(Do("promote", {"term": self._term, "lsn": lsn}, "it won the election"))
         self._steps = steps
         voters = sorted(self._grants)
         text = (

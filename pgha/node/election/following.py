@@ -81,11 +81,11 @@ class Rejoining:
         if local.role is Role.PRIMARY:
             if not self._pauses.ready("fence", now):
                 return None
-            text = f"{leader.name} took over in term {leader.term} while this node did not serve"
+            text = f"{leader.name} took over in term {leader.term} while this node was unavailable"
             out.append(Say("passed-over", text, {"term": leader.term, "leader": leader.name}))
             return fence(f"replaced by {leader.name}")
         if self._left_out(leader):
-            self._trouble.why = f"{leader.name} was made the primary without it"
+            self._trouble.why = f"{leader.name} was promoted without this node"
             return None
         if passed_over and self.config.data and not self.config.auto_recovery:
             self._trouble.why = f"replaced by {leader.name}, and AUTO_RECOVERY is off"
@@ -95,7 +95,7 @@ class Rejoining:
         if self._rewind_from == target:
             if not self._pauses.ready("rewind", now):
                 return None
-            return Do("rewind", {"upstream": leader.name}, f"its WAL is apart from {leader.name}'s")
+            return Do("rewind", {"upstream": leader.name}, f"its WAL diverged from {leader.name}'s")
         args = {"upstream": leader.name, "term": leader.term, "timeout_s": FOLLOW_S}
         return Do("follow", args, f"{leader.name} is the primary of term {leader.term}")
 
@@ -110,10 +110,10 @@ class Rejoining:
             if (local.left_out_by, local.left_out_in) == (leader.name, leader.term):
                 return None
             args = {"primary": leader.name, "term": leader.term}
-            return Do("stand_aside", args, f"{leader.name} was made the primary without it")
+            return Do("stand_aside", args, f"{leader.name} was promoted without this node")
         if local.left_out_by and leader.term >= local.left_out_in:
             return Do(
-                "stand_aside", {"primary": "", "term": leader.term}, f"{leader.name} counts it"
+                "stand_aside", {"primary": "", "term": leader.term}, f"{leader.name} readmitted it"
             )
         return None
 
@@ -141,7 +141,7 @@ class Rejoining:
             return None
         standby = local.role is Role.STANDBY and local.rest is Rest.STANDBY
         if standby or (local.role is Role.WITNESS and local.upstream is not None):
-            return Do("tend", {}, "what should run does not")
+            return Do("tend", {}, "a required process is not running")
         return None
 
     # --- what became of it -----------------------------------------------------------------------
@@ -156,7 +156,7 @@ class Rejoining:
             self._trouble.over()
             # Who has hours to replay before it can stream is told again and again: no news.
             if (how, target) != ("followed", self._told):
-                text = f"{self.config.me} follows {target[0]} in term {target[1]}"
+                text = f"{self.config.me} is following {target[0]} in term {target[1]}"
                 out.append(Say("rejoined", text, {"how": how, "upstream": target[0]}))
             self._told = target
         elif result.code in ("diverged", "rewinding") and self.config.data:

@@ -111,9 +111,9 @@ class Hearing:
         if leader is None or leader.alive_at == NEVER:
             return None
         text = {
-            "silent": f"{leader.name} was not heard for {now - leader.alive_at:.1f} s",
-            "dead": f"{leader.name} says that its PostgreSQL does not serve",
-        }.get(why, f"{leader.name} recovers for too long")
+            "silent": f"no heartbeat from {leader.name} for {now - leader.alive_at:.1f} s",
+            "dead": f"{leader.name} reports that its PostgreSQL is unavailable",
+        }.get(why, f"{leader.name} has been in recovery for too long")
         self.leader = replace(leader, alive_at=NEVER)
         return Say("lost", text, {"leader": leader.name, "term": leader.term, "why": why})
 

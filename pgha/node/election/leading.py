@@ -76,7 +76,7 @@ class Tenure:
         why = "" if local.idle else self._must_fence(now, local)
         if why and self._pauses.ready("fence", now):
             fields = {"term": local.term, "why": why}
-            out.append(Say("stepped-down", f"{self.config.me} steps down: {why}", fields))
+            out.append(Say("stepped-down", f"{self.config.me} is stepping down: {why}", fields))
             return fence(why)
         if why or local.role is not Role.PRIMARY or local.stopped:
             return None
@@ -91,14 +91,14 @@ class Tenure:
                 return ""
             self._unfenced_since = self._unfenced_since or now
             late = now - self._unfenced_since > UNFENCED_S
-            return "a fence was cut off" if late else ""
+            return "fencing was interrupted" if late else ""
         self._unfenced_since = None
         peers, fellows = self._hearing.peers, self._hearing.fellows(local)
         if not local.held:
             # Also of one that does not count: an operator may have gone on without this node.
             for name, peer in peers.items():
                 if peer.beat is not None and peer.beat.term > local.term:
-                    return f"{name} is of term {peer.beat.term}"
+                    return f"{name} is in term {peer.beat.term}"
         # Who is held still answers nobody meanwhile, and has more time.
         woke_at = self._woke_at + (WAKES - 1.0) * self.config.election_timeout_s * self._still
         since = max(now if self._lead_since is None else self._lead_since, woke_at)
@@ -106,7 +106,7 @@ class Tenure:
         silent = [name for name in fellows if now - max(peers[name].acked_at, since) > limit_s]
         # Those that are not heard may elect another one: only if they are a majority by themselves.
         if len(silent) >= self._hearing.majority(local):
-            return "no majority heard"
+            return "it cannot reach a majority"
         return ""
 
     def stood_still(self, now: float, still_s: float) -> None:
@@ -144,7 +144,7 @@ class Tenure:
             return
         told = self._outage.opened(now)
         fields = {"term": local.term, "to": self.config.me, "asked_by": "vote", **told}
-        out.append(Say("opened", f"{self.config.me} is open in term {local.term}", fields))
+        out.append(Say("opened", f"{self.config.me} accepts writes in term {local.term}", fields))
 
     # --- again, in its own term ------------------------------------------------------------------
 
@@ -180,7 +180,7 @@ class Tenure:
         if not self._pauses.ready("resume", now):
             return None
         if not local.fit:
-            self._trouble.why = "its disk is full, or takes no writes"
+            self._trouble.why = "its disk is full or not writable"
             return None
         peers, timeout_s = self._hearing.peers, self.config.election_timeout_s
         # Of late, and not as it was before: what happened meanwhile we may have slept through.
@@ -196,11 +196,11 @@ class Tenure:
         if now - self._down_since < grace:
             return None
         self._outage.lasts()
-        self._outage.caused("it was down, and serves its term again")
+        self._outage.caused("it was down, and resumed as the primary in the same term")
         if local.rest is Rest.PRIMARY and local.server is Server.NONE:
-            why = f"{' and '.join(here)} know of no later term"
+            why = f"{' and '.join(here)} reported no later term"
             return Do("serve", {"term": local.term}, why)
-        return Do("promote", {"term": local.term}, "its promotion was cut off")
+        return Do("promote", {"term": local.term}, "its promotion was interrupted")
 
     def resumed(self, now: float, did: Do, result: Result) -> None:
         """`serve` or `promote` in its own term ended (or a winner's step that came too late)."""

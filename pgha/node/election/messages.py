@@ -113,10 +113,10 @@ def from_document(document: Mapping[str, Any]) -> Message:
             values["role"] = Role(values["role"])
         wrong = [name for name, value in values.items() if not _fits(known[name], value)]
         if wrong:
-            raise ValueError(f"not of their type: {', '.join(wrong)}")
+            raise ValueError(f"fields of the wrong type: {', '.join(wrong)}")
         return kind(**values)
     except (KeyError, TypeError) as error:
-        raise ValueError(f"no message of an agent: {error}") from error
+        raise ValueError(f"invalid agent message: {error}") from error
 
 
 def _fits(kind: str, value: object) -> bool:

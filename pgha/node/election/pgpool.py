@@ -73,7 +73,7 @@ class Pgpool:
         if wish is None:
             if not local.door:
                 return None
-            return Do("close", {}, "no primary is heard, or it does not answer", door=True)
+            return Do("close", {}, "the primary is unreachable or not responding", door=True)
         if wish is LEAVE or (local.door and self._leads_to == wish):
             return None
         args = {"primary": wish.primary, "up": ",".join(wish.up)}

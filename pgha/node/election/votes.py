@@ -23,23 +23,23 @@ class Votes:
         if local.idle or local.stopped:
             return "it is stopped"
         if local.held:
-            return "an operator's command is at work"
+            return "an operator's command is in progress"
         if local.paused:
             return "automatic failover is paused"
         if local.leads:
             return "it is the primary"
         if local.left_out_by:
-            return f"{local.left_out_by} was made the primary without it"
+            return f"{local.left_out_by} was promoted without it"
         leader = self._hearing.leader
         if self._hearing.hears_leader(now, local):
             assert leader is not None
-            return f"it hears {leader.name}"
+            return f"it gets heartbeats from {leader.name}"
         if self._hearing.just_started(now):
-            return "it has just started: a primary that lives would be heard by then"
+            return "it has just started and is still waiting for a primary's heartbeat"
         if term < local.term:
-            return f"it is of term {local.term}"
+            return f"it is in term {local.term}"
         if term == local.term and local.voted_for != sender:
-            return f"it voted for {local.voted_for or 'nobody'} in term {term}"
+            return f"it voted for {local.voted_for or 'no node'} in term {term}"
         if term == local.term and local.upstream is not None:
             return f"it followed {local.upstream} in term {term}"
         return ""

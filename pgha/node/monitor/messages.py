@@ -177,7 +177,7 @@ class Notifier:
             topics = tuple((topic, problem.message) for topic, problem in new.items())
             yield _Draft("problem", _listed([*new.values()]) + still, first.remedy, topics)
         if gone := [topic for topic, absent_s in self._absent_s.items() if absent_s >= GONE_S]:
-            text = f"No longer a problem: {' '.join(told[topic] for topic in gone[:SHOWN])}"
+            text = f"Resolved: {' '.join(told[topic] for topic in gone[:SHOWN])}"
             yield _Draft("resolved", text + still, "", tuple((topic, "") for topic in gone))
 
     def _made(self, view: View, draft: _Draft) -> Message:
@@ -261,7 +261,7 @@ def _of_failovers(view: View, failovers: list[Failover], known: list[str], env: 
     *earlier, last = failovers
     out = "" if last.out_s is None else f"; writes stopped for {last.out_s:.1f} s"
     lost = datetime.fromtimestamp(last.at - (last.out_s or 0.0), UTC)
-    text = f"{last.old} was lost at {lost:%H:%M:%S} UTC. {last.new} took over{out}."
+    text = f"Primary {last.old} was lost at {lost:%H:%M:%S} UTC. {last.new} took over{out}."
     if earlier:
         text += f" There were {len(failovers)} failovers since the last alert."
     topics = tuple((f"failover {each.term}", "") for each in reversed(failovers))
@@ -287,14 +287,14 @@ def _of_trouble(view: View, state: str, env: str, new: list[str]) -> _Draft:
         text = f"{_listed(faults)} {one_more_loss(seen.state)}"
         return _Draft(state, text, _remedy(view, env), topics, _conditions(view))
     away = ", ".join(node.name for node in seen.state.nodes if not node.answers)
-    text = f"{view.me} cannot reach {away}. Unless they serve without it, writes have stopped."
+    text = f"{view.me} cannot reach {away}. Writes have stopped unless a primary is up there."
     own = [p for p in _faults(view) if p.node and seen.state.node(p.node).answers]
     text = f"{text} {_listed(own)}"
     return _Draft(state, text, typed("inv status", env), topics, _conditions(view))
 
 
 def _well_again(view: View) -> _Draft:
-    text = f"The cluster is well again, and {view.status.primary} is the primary."
+    text = f"The cluster has recovered, and {view.status.primary} is the primary."
     return _Draft("healthy", text, "", ((HEALTH, ""),))
 
 

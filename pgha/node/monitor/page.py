@@ -23,7 +23,7 @@ WIDTH, HEIGHT = 600, 100
 POINTS = 150
 LEAST_SPAN_S = 300.0
 SHOWN_FAILOVERS = 8
-_FAILOVERS = "Failovers <small>(dashed in the curves)</small>"
+_FAILOVERS = "Failovers <small>(dashed lines in the graphs)</small>"
 
 _STYLE = """
 :root{color-scheme:light dark;--page:#f5f6f8;--card:#fff;--ink:#1c2128;--soft:#59636e;
@@ -76,7 +76,7 @@ class _Curve:
 
 
 _CURVES = (
-    _Curve("Transactions a second", lambda s: s.transactions_s, lambda v: f"{v:,.0f}", 10),
+    _Curve("Transactions per second", lambda s: s.transactions_s, lambda v: f"{v:,.0f}", 10),
     _Curve("Replication lag", lambda s: s.lag_bytes, lambda v: size_shown(int(v)), 1024 * 1024),
     _Curve("Sessions", lambda s: s.sessions, lambda v: f"{v:,.0f}", 10),
     _Curve("Fullest disk", lambda s: s.disk_share, lambda v: f"{v * 100:.0f} %", 1),
@@ -94,11 +94,11 @@ def page(view: View, samples: Sequence[Sample]) -> str:
         f"<title>{cluster}: {verdict}</title><style>{_STYLE}</style>",
         f'<h1>{cluster} is <span class="{verdict}">{verdict}</span></h1>',
         f"<p>{escape(one_more_loss(seen.state))}</p>",
-        f"<p><small>As {escape(view.me)} saw it at {backups.shown(view.at)}.</small></p>",
+        f"<p><small>As seen from {escape(view.me)} at {backups.shown(view.at)}.</small></p>",
         *_section("Problems", "list problems", _problems(view)),
         *_section("Nodes", "cards", (_node(seen.state, node) for node in seen.state.nodes)),
         *_section("Backups", "cards", _backups(seen.state)),
-        *_section("The last hours", "cards curves", (_curve(c, view, samples) for c in _CURVES)),
+        *_section("Recent activity", "cards curves", (_curve(c, view, samples) for c in _CURVES)),
         *_section(_FAILOVERS, "list", map(_failover, view.failovers[::-1][:SHOWN_FAILOVERS])),
     )
     return "\n".join(parts) + "</html>\n"
@@ -118,13 +118,13 @@ def _problems(view: View) -> Iterator[str]:
 def _node(state: ClusterState, node: NodeState) -> str:
     follower, role = state.follower(node.name), node.role.value
     if not node.answers:
-        detail = "does not answer"
+        detail = "unreachable"
     elif node is state.primary:
-        detail = f"leads, on timeline {node.timeline}"
+        detail = f"on timeline {node.timeline}"
     elif follower is not None and state.streams(node.name):
-        detail = f"streams, {size_shown(follower.lag_bytes)} behind"
+        detail = f"streaming, {size_shown(follower.lag_bytes)} behind"
     else:
-        detail = "does not stream"
+        detail = "not streaming"
     head = f'<b>{escape(node.name)}</b><b class="{role}">{role}</b>'
     return f'<p class="ends">{head}</p><p class="soft">{detail}</p>'
 
@@ -132,19 +132,19 @@ def _node(state: ClusterState, node: NodeState) -> str:
 def _backups(state: ClusterState) -> Iterator[str]:
     found = backups.repository(state)
     if found is None or found.newest is None:
-        yield "There is no backup yet." if found else "There is no repository of backups."
+        yield "There is no backup yet." if found else "There is no backup repository."
         return
     times = {"Last backup": found.newest}
     if found.restores_from is not None and found.shipped_to is not None:
         times |= {"Restorable from": found.restores_from, "Restorable to": found.shipped_to}
     if found.rehearsal is not None and not found.rehearsal.error:
-        times["Last restore tried"] = found.rehearsal.at
+        times["Last test restore"] = found.rehearsal.at
     for title, at in times.items():
         yield f'<p class="soft">{title}</p><p>{backups.shown(at)}</p>'
 
 
 def _failover(each: Failover) -> str:
-    how = "was elected" if each.voted else "took over at an operator's command"
+    how = "was elected" if each.voted else "was promoted by an operator"
     old = f" in place of {each.old}" if each.old else ""
     out = "" if each.out_s is None else f"; writes stopped for {each.out_s:.1f} s"
     text = escape(f"{each.new} {how}{old}{out}.")

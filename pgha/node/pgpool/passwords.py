@@ -168,7 +168,7 @@ def _alone() -> Iterator[None]:
 
     try:
         if not process.holds_within(taken, LOCK_S):
-            raise Failed("busy", "Somebody else is changing Pgpool-II's passwords.")
+            raise Failed("busy", "Another process is changing Pgpool-II's passwords.")
         yield
     finally:
         os.close(handle)

@@ -127,10 +127,10 @@ def steer(primary: str, up: Sequence[str]) -> tuple[Backend, ...]:
             return now
         if _overtaken(word, primary) or not still_wanted(primary):
             stop()
-            raise Failed("overtaken", f"{primary} is not the primary any more.")
+            raise Failed("overtaken", f"{primary} is no longer the primary.")
         if time.monotonic() >= end:
             stop()
-            raise Failed("not-steered", f"Pgpool-II does not switch to {primary}: {_said(now)}.")
+            raise Failed("not-steered", f"Pgpool-II did not switch to {primary}: {_said(now)}.")
         if fresh and _leads_to(now, primary) and _attached(now) < wanted:
             _attach(index, sorted(wanted - _attached(now)))
             fresh = False  # where that did not do, its main process hangs
@@ -213,7 +213,7 @@ def _wait_for_answer(started: subprocess.Popen[bytes]) -> tuple[Backend, ...]:
         look,
         timeout_s=START_S,
         code="pgpool-silent",
-        what="Pgpool-II did not answer",
+        what="Pgpool-II responds",
         pause_s=0.005,
     )
 
@@ -289,7 +289,7 @@ def _settings() -> dict[str, str]:
     try:
         return commands.parse_config(_CONFIG.read_text())
     except OSError as error:
-        raise Failed("no-configuration", f"{_CONFIG} cannot be read: {error.strerror}.") from error
+        raise Failed("no-configuration", f"Could not read {_CONFIG}: {error.strerror}.") from error
 
 
 def _pcp_port() -> int:
@@ -324,4 +324,4 @@ def _leads_to(seen: Sequence[Backend], primary: str) -> bool:
 
 
 def _said(seen: Sequence[Backend]) -> str:
-    return ", ".join(f"{b.name} {b.status} as {b.role}" for b in seen) or "it does not answer"
+    return ", ".join(f"{b.name} {b.status} as {b.role}" for b in seen) or "no response"

@@ -62,7 +62,7 @@ class _Direction:
         try:
             return self._aead.decrypt(next(self._nonces), record, None)
         except InvalidTag:
-            raise OSError("it does not know the poolers' key") from None
+            raise OSError("it does not have the poolers' key") from None
 
 
 class _Session:
@@ -98,7 +98,7 @@ class _Session:
         found = bytearray()
         while len(found) < size:
             if not (part := self._connection.recv(size - len(found))):
-                raise OSError("it ended the session")
+                raise OSError("it closed the connection")
             found += part
         return bytes(found)
 
@@ -115,7 +115,7 @@ def fetch(address: tuple[str, int], key: str, pairs: Sequence[Pair]) -> Access:
             told = session.receive()
     except OSError as error:
         code = "absent" if isinstance(error, ConnectionRefusedError) else "silent"
-        raise Failed(code, f"{address[0]} does not say who may log in: {error}") from error
+        raise Failed(code, f"could not fetch login roles from {address[0]}: {error}") from error
     refused = [(database, role) for database, role in told["refused"]]
     return Access(told["verifiers"], told["databases"], refused, told["schemas"])
 

@@ -65,7 +65,7 @@ def _start_pgbouncer() -> subprocess.Popen[bytes]:
     logins.forget_barred()
     binary = program.PATCHED if program.PATCHED.exists() else program.PACKAGED
     if binary == program.PACKAGED:
-        say("PgBouncer lacks pgha's patch: a failure ends sessions")
+        say("PgBouncer is missing pgha's patch, so a failure disconnects clients")
     return subprocess.Popen((binary, pooler.CONFIG))
 
 

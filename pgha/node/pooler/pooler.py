@@ -153,11 +153,11 @@ def hold(node: Node, wait_s: float, leaves: str = "") -> str:
         ask(console(node.pooler_port), "PAUSE", wait_s)
     except Failed as error:
         # It goes on waiting by itself. One that does not run has no clients either.
-        return f"the pooler's clients wait ({error.message})"
+        return f"the pooler is pausing its clients ({error.message})"
     finally:
         # The agent may have let them go before the pooler heard us: then nobody would again.
         _mark(leaves)
-    return "the pooler's clients wait"
+    return "the pooler's clients are paused"
 
 
 def _mark(leaves: str) -> None:

@@ -74,7 +74,7 @@ class StandIn:
                 return
             pooler.begin_search()
             self._to_reload = True
-            print("pgha: the node's agent is away; looking for the primary", file=sys.stderr)
+            print("pgha: the node's agent is down; looking for the primary", file=sys.stderr)
         if self._to_reload:
             pooler.reload(self._port)
         if waiting:
@@ -99,7 +99,7 @@ class StandIn:
                 return
             if pooler.end_search(host):
                 self._to_reload = True
-                print(f"pgha: the node's agent is away; {host} leads", file=sys.stderr)
+                print(f"pgha: the node's agent is down; {host} is the primary", file=sys.stderr)
             self._term, self._found_at = term, now
             if self._to_reload:
                 pooler.reload(self._port)
@@ -133,7 +133,7 @@ class StandIn:
                 continue
             self._answered = host
             return found
-        raise Failed("silent", "no primary says who may log in; the last passwords stay")
+        raise Failed("silent", "could not fetch login roles from a primary; keeping old passwords")
 
     def _is_connected(self) -> bool:
         """A primary that stops or becomes a standby ends all its sessions."""

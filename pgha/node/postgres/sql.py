@@ -31,7 +31,7 @@ class SqlFailed(Failed):
         self.apart = done.status == 2
         self.sqlstate = refusal or commands.sqlstate(done.stderr)
         what = f"SQLSTATE {self.sqlstate}" if self.sqlstate else done.reason
-        super().__init__("sql", f"PostgreSQL said no: {what}.")
+        super().__init__("sql", f"The query failed: {what}.")
 
 
 def connection_to(node: Node, name: str, *, me: str = "", moves_data: bool = False) -> str:

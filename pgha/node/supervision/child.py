@@ -39,7 +39,7 @@ class Kept:
             status = self.child.poll()
             if status is None:
                 return
-            say(f"{self.title} ended with {status}")
+            say(f"{self.title} exited with code {status}")
             # pgha's own commands restart processes by signals, so only a failure counts.
             if status > 0:
                 self._incidents.add(self.title, Incident.CRASHED)
@@ -52,7 +52,7 @@ class Kept:
             try:
                 self.child = self._start()
             except OSError as error:
-                say(f"{self.title} does not start: {error}")
+                say(f"{self.title} failed to start: {error}")
                 self._not_before = now + BACKOFF_S
 
     @property

@@ -61,7 +61,7 @@ def export(node: Node, *, by_dump: bool) -> str:
     else:
         links.write_schema(live, found.superuser, _SCHEMA)
     _note(Rehearsed(time.monotonic() - began if by_dump else 0.0))
-    return "has exported its programs and its " + ("data" if by_dump else "schema")
+    return "exported its binaries and its " + ("data" if by_dump else "schema")
 
 
 def _note(result: Rehearsed) -> None:
@@ -90,7 +90,7 @@ def rehearse(node: Node, old: int, new: int, *, by_dump: bool) -> str:
         shutil.rmtree(directory, ignore_errors=True)
     _initdb(node, ours, NEXT, found.superuser)
     _sync(ours)
-    return "has rehearsed"
+    return "rehearsed the upgrade"
 
 
 def _try(node: Node, found: Facts, old: Programs, new: Programs, *, by_dump: bool) -> float:
@@ -144,7 +144,7 @@ def convert() -> str:
             made.sql("\n".join(map(setting_of_all_roles, found.of_all_roles)))
     _sync(new)
     write_durably(WHOLE, mark.stamp.encode())
-    return f"has data of PostgreSQL {mark.new} beside its own"
+    return f"has PostgreSQL {mark.new} data alongside its old data"
 
 
 def _begin(mark: Upgrade, new: Programs) -> None:

@@ -83,4 +83,4 @@ def analyze(node: Node, major: int) -> str:
     login = (f"--port={node.pgport}", f"--username={node.postgres_user}", "--all")
     for how in (("--analyze-in-stages", "--missing-stats-only"), ("--analyze-only",)):
         programs.of_image(major).run("vacuumdb", *login, *how)
-    return "has statistics of all tables"
+    return "analyzed all tables"

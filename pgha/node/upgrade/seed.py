@@ -85,6 +85,6 @@ def unpack(mark: Upgrade, seed: Mapping[str, Any]) -> str:
     places = (str(NEXT), *seed["places"].values())
     synced = process.run(("sync", "--file-system", *places), timeout_s=LONG_S)
     if synced.status != 0:
-        raise Failed("upgrade", f"The new data cannot be made durable: {synced.reason}")
+        raise Failed("upgrade", f"Could not sync the new data to disk: {synced.reason}")
     write_durably(WHOLE, mark.stamp.encode())
-    return f"has data of PostgreSQL {mark.new} beside its own"
+    return f"has PostgreSQL {mark.new} data alongside its old data"

@@ -37,14 +37,14 @@ def require(*phases: Phase) -> Upgrade:
     """Return the mark. Raises Refused("upgrade") unless it is in one of these phases."""
     mark = upgrade_mark.read()
     if mark is None or mark.phase not in phases:
-        raise Refused("upgrade", f"Its upgrade is not {' or '.join(phases)}.")
+        raise Refused("upgrade", f"This node's upgrade is not in the phase {' or '.join(phases)}.")
     return mark
 
 
 def stop(node: Node, mark: Upgrade, lsn: int | None) -> str:
     """Take the mark, and stop all services. lsn: a standby first replays up to there."""
     if read_assignment().term != mark.term:
-        raise Refused("old-term", f"This node is not of term {mark.term} any more.")
+        raise Refused("old-term", f"This node is no longer in term {mark.term}.")
     write_durably(paths.UPGRADE_PASSWORDS, passwords.known()[1].encode())
     upgrade_mark.write(replace(mark, image=node.image))
     if lsn is not None and node.kind != "witness":
@@ -57,7 +57,7 @@ def _halt(node: Node, reason: str) -> str:
     pgpool.stop()
     if node.kind == "witness":
         witness.stop()
-        return "takes no more WAL"
+        return "stopped receiving WAL"
     return f"PostgreSQL: {postgres.stop(STOP_S, slots.logical_senders(node), CONSUMER_S)}"
 
 
@@ -132,9 +132,9 @@ def advance(phase: Phase) -> str:
 def tidy() -> str:
     """Remove what a rehearsal or an upgrade has worked with."""
     if upgrade_mark.holds_back():
-        raise Refused("upgrading", "An upgrade is not finished.")
+        raise Refused("upgrading", "An upgrade is still in progress.")
     shutil.rmtree(WORK, ignore_errors=True)
-    return "keeps no files of an upgrade"
+    return "has no upgrade files left"
 
 
 # --- back ----------------------------------------------------------------------------------------
@@ -150,7 +150,7 @@ def _turned(node: Node, asked: Upgrade) -> Upgrade:
     if mark is own and mark.phase in (Phase.BACK, Phase.RETURNED):
         return mark
     if mark.opened and not asked.opened and node.node == mark.primary:
-        raise Refused("opened", f"PostgreSQL {mark.new} has let clients in meanwhile.")
+        raise Refused("opened", f"PostgreSQL {mark.new} has already accepted clients.")
     if mark is own and asked.opened and paths.UPGRADE_PASSWORDS.exists():
         # The old data has the old passwords. The cluster's own roles follow the env file.
         own_roles = node.postgres_user, node.replication_user
@@ -172,7 +172,7 @@ def undo(node: Node, asked: Upgrade) -> str:
     """Give a node without a container its old data and WAL again, unless they are spoiled."""
     mark, archive = _turned(node, asked), Path(node.archive)
     if mark.phase is Phase.RETURNED:
-        return "has returned already"
+        return "was already rolled back"
     if mark.served:
         aside.move_all(archive, mark.back_stamp)
         mark = upgrade_mark.write(replace(mark, served=False))
@@ -191,7 +191,7 @@ def undo(node: Node, asked: Upgrade) -> str:
         role = Role.WITNESS if node.kind == "witness" else Role.STANDBY
         _assign(node, mark.image, role, mark.primary)
     upgrade_mark.write(replace(mark, phase=Phase.RETURNED))
-    return f"is of PostgreSQL {mark.old} again" + ", and needs a copy" * mark.spoiled
+    return f"rolled back to PostgreSQL {mark.old}" + ", and needs a new copy" * mark.spoiled
 
 
 def _undo_data(mark: Upgrade) -> None:
@@ -236,7 +236,7 @@ def lead(node: Node, term: int) -> str:
     by = programs.of_image(mark.old)
     server.begin_term(by, paths.DATA, term, life if mark.opened else None, {})
     change(lambda a: replace(a, role=Role.PRIMARY, led=term))
-    return f"its old data are the primary's of term {term}"
+    return f"is the primary of term {term}, with its old data"
 
 
 def release() -> str:
@@ -246,4 +246,4 @@ def release() -> str:
         change(lambda a: replace(a, doors=True, reason="its upgrade was taken back"))
         paths.UPGRADE.unlink()
         sync_directory(paths.UPGRADE.parent)
-    return "takes part again"
+    return "is active again"

@@ -19,7 +19,7 @@ class Args:
     def text(self, key: str, default: str | None = None) -> str:
         value = self._values.pop(key, default)
         if not isinstance(value, str):
-            raise Failed("usage", f"{key}= is missing or is no text.")
+            raise Failed("usage", f"{key}= is missing or is not a string.")
         return value
 
     def number(self, key: str, default: float | None = None) -> float:
@@ -27,12 +27,12 @@ class Args:
         try:
             return float(value)
         except (TypeError, ValueError) as error:
-            raise Failed("usage", f"{key}= is missing or is no number.") from error
+            raise Failed("usage", f"{key}= is missing or is not a number.") from error
 
     def term(self) -> int:
         value = self.number("term")
         if value != int(value) or not 0 < value < 0xFFFFFFFF:
-            raise Failed("usage", "term= is a whole number from 1 on.")
+            raise Failed("usage", "term= must be a positive integer.")
         return int(value)
 
     def lsn(self, key: str) -> int | None:
@@ -42,7 +42,7 @@ class Args:
         try:
             return int(value) if isinstance(value, int) else parse_lsn(str(value))
         except ValueError as error:
-            raise Failed("usage", f"{key}= is no LSN.") from error
+            raise Failed("usage", f"{key}= is not a valid LSN.") from error
 
     def names(self, key: str) -> tuple[str, ...]:
         value = self._values.pop(key, "")
@@ -52,7 +52,7 @@ class Args:
     def table(self, key: str) -> Mapping[str, Any]:
         value = self._values.pop(key, None)
         if not isinstance(value, dict):
-            raise Failed("usage", f"{key}= is missing or is no JSON object.")
+            raise Failed("usage", f"{key}= is missing or is not a JSON object.")
         return value
 
     def flag(self, key: str, default: bool = False) -> bool:

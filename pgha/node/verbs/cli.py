@@ -73,7 +73,7 @@ def arguments(words: Sequence[str]) -> dict[str, str]:
     for word in words:
         key, equals, value = word.partition("=")
         if not equals or not key:
-            raise Failed("usage", f"{word!r} is no key=value.")
+            raise Failed("usage", f"{word!r} is not in the form key=value.")
         found[key] = value
     return found
 
@@ -92,9 +92,9 @@ def _stdin_values() -> dict[str, Any]:
     try:
         values = json.loads(text)
     except ValueError as error:
-        raise Failed("usage", "Standard input holds no JSON.") from error
+        raise Failed("usage", "Standard input is not valid JSON.") from error
     if not isinstance(values, dict):
-        raise Failed("usage", "Standard input holds no JSON object.")
+        raise Failed("usage", "Standard input is not a JSON object.")
     return values
 
 

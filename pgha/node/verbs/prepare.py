@@ -26,7 +26,7 @@ def prepare(document: Mapping[str, Any]) -> str:
         for entry in _list(document, "directories"):
             path = Path(entry["path"])
             if path.is_symlink():
-                raise Failed("prepare", f"{path} is a link: it could lead anywhere.")
+                raise Failed("prepare", f"{path} must not be a symbolic link.")
             path.mkdir(parents=True, exist_ok=True)
             _own(path, entry)
             # Root makes it when it moves things there; whose volume it is goes on with it.
@@ -45,8 +45,8 @@ def prepare(document: Mapping[str, Any]) -> str:
     except OSError as error:
         raise Failed("prepare", f"{error.filename}: {error.strerror}") from error
     except (KeyError, TypeError, ValueError) as error:
-        raise Failed("prepare", f"The document does not fit: {error}") from error
-    return "prepared" + (f"; what was there is in {', '.join(moved)}" if moved else "")
+        raise Failed("prepare", f"The node's setup document is invalid: {error}") from error
+    return "prepared" + (f"; moved the previous contents to {', '.join(moved)}" if moved else "")
 
 
 def _aside(document: Mapping[str, Any]) -> list[str]:
@@ -81,4 +81,4 @@ def complete() -> str:
     """Take the mark of an `init` that is under way from this node's configuration."""
     paths.MIRROR.unlink(missing_ok=True)
     paths.INITIALISING.unlink(missing_ok=True)
-    return "the node is complete"
+    return "the node is initialized"

@@ -108,7 +108,7 @@ def probe(*, offline: bool = False, light: bool = False, limit_s: float = PART_S
         parts["door"] = lambda: Door(running=False) if offline else _pgpool(limit_s - PART_S)
     found = _at_once(parts, REST_S if offline else limit_s)
     if "data" in parts and "data" not in found:
-        found.setdefault("data error", "its data did not answer in time")
+        found.setdefault("data error", "reading its data directory timed out")
     # A part that hangs or fails tells at least what the process list tells.
     late = str(found.get("postgres error") or found.get("wal error") or LATE)
     if "postgres" in parts and "postgres" not in found:
@@ -311,7 +311,7 @@ def _postgres(node: Node, limit_s: float, light: bool) -> Postgres:
         return Postgres(
             running=True,
             in_recovery=_by_file(),
-            error="it takes no connections yet",
+            error="it is not accepting connections yet",
             recovers_at=server.reads_segment(),
         )
     # Only a primary's are looked at: there they can be put right.
@@ -325,9 +325,7 @@ def _postgres(node: Node, limit_s: float, light: bool) -> Postgres:
         system, found = lines[0].split("|"), json.loads("".join(lines[1:]))
     except SqlFailed as error:
         out = node.postgres_user if error.sqlstate == knock.LOCKED_OUT else ""
-        why = (
-            f"the role {out}, as which the cluster works, is gone or may not log in" if out else ""
-        )
+        why = f"the cluster's superuser role {out} does not exist or cannot log in" if out else ""
         return Postgres(
             running=True, in_recovery=_by_file(), error=why or error.message, locked_out=out
         )

@@ -15,9 +15,9 @@ def answer(line: str | bytes, *, only: Collection[str] = ()) -> dict[str, Any]:
         request = json.loads(line)
         verb, values = str(request["verb"]), dict(request.get("args") or {})
     except (ValueError, KeyError, TypeError):
-        return _refusal("A line is no request.")
+        return _refusal("The line is not a valid request.")
     if only and verb not in only:
-        return _refusal(f"Only {', '.join(only)} are answered here.")
+        return _refusal(f"Only these requests are supported here: {', '.join(only)}.")
     code, told = verbs.run(verb, values)
     return {**told, "exit": code}
 

@@ -77,7 +77,7 @@ def tend(node: Node) -> str:
         did.append("started pg_receivewal")
     if not did and replicates_otherwise(node, assignment):
         _connect_anew(node, assignment)
-        did.append("connected to the primary anew")
+        did.append("reconnected to the primary")
     return ", ".join(did) or "nothing is missing"
 
 

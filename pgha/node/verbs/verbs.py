@@ -105,7 +105,7 @@ def _close(args: Args) -> str:
     from pgha.node.pgpool import pgpool
 
     pgpool.close()
-    return "Pgpool-II is stopped until a primary is heard"
+    return "Pgpool-II is stopped until a primary is reachable"
 
 
 def _fetch(args: Args) -> str:
@@ -128,7 +128,7 @@ def _put_right(args: Args) -> str:
     node = state.read_node()
     if not sql.runs_as_primary(node):
         raise Refused("not-primary", "Only a primary can change roles and databases.")
-    return needs.check(node) or "the cluster's own role and database are as they must be"
+    return needs.check(node) or "the cluster's own role and database are configured correctly"
 
 
 def _notify(args: Args) -> str:
@@ -205,7 +205,7 @@ def _passwords(args: Args) -> Mapping[str, str]:
     """A JSON object: role → password."""
     found = json.loads(args.text("roles"))
     if not isinstance(found, dict) or not all(isinstance(each, str) for each in found.values()):
-        raise Failed("usage", "roles= is a JSON object of names and passwords.")
+        raise Failed("usage", "roles= must be a JSON object of names and passwords.")
     return found
 
 
@@ -225,7 +225,7 @@ def _pgpool_user_set(args: Args) -> str:
 
     name = args.text("name")
     pgpool_roles.put({name: args.text("password")})
-    return f"Pgpool-II knows {name}"
+    return f"Pgpool-II has the role {name}"
 
 
 def _pgpool_users_set(args: Args) -> str:
@@ -233,7 +233,7 @@ def _pgpool_users_set(args: Args) -> str:
 
     passwords = _passwords(args)
     pgpool_roles.put(passwords)
-    return f"Pgpool-II knows {len(passwords)} roles"
+    return f"Pgpool-II has passwords for {len(passwords)} roles"
 
 
 def _pgpool_user_drop(args: Args) -> str:
@@ -241,7 +241,7 @@ def _pgpool_user_drop(args: Args) -> str:
 
     name = args.text("name")
     pgpool_roles.drop(name)
-    return f"Pgpool-II does not know {name}"
+    return f"Pgpool-II no longer has the role {name}"
 
 
 def _backup(args: Args) -> str:
@@ -465,7 +465,7 @@ def run(name: str, values: Mapping[str, Any], *, report: bool = True) -> tuple[i
     true afterwards, which the node's own agent does not need."""
     verb = VERBS.get(name)
     if verb is None:
-        return 1, {"ok": False, "code": "usage", "error": f"There is no verb {name}."}
+        return 1, {"ok": False, "code": "usage", "error": f"Unknown node operation {name}."}
     args = Args(values)
     by, why = args.text("by", ""), args.text("why", "")
     offline, reported = args.flag("offline"), args.text("report", "")

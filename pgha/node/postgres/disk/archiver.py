@@ -141,5 +141,5 @@ def copy_durably(source: Path, target: Path) -> None:
                 raise
             shutil.copyfileobj(read, written, 1024 * 1024)
         if written.tell() < os.fstat(read.fileno()).st_size:
-            raise OSError(errno.EIO, "a segment was copied in part")
+            raise OSError(errno.EIO, "a WAL segment was only partly copied")
         os.fsync(written.fileno())

@@ -75,7 +75,7 @@ def control(timeout_s: float = CONTROLDATA_S) -> commands.ControlData | None:
         env={"LC_ALL": "C"},
     )
     if done.status not in (0, 1) and has_data():
-        raise Failed("control", f"pg_control could not be read: {done.reason}.")
+        raise Failed("control", f"Could not read pg_control: {done.reason}.")
     try:
         return commands.parse_controldata(done.stdout) if done.status == 0 else None
     except ValueError:
@@ -85,14 +85,14 @@ def control(timeout_s: float = CONTROLDATA_S) -> commands.ControlData | None:
 def need_control() -> commands.ControlData:
     found = control()
     if found is None:
-        raise Refused("no-data", "This node has no data directory that could be read.")
+        raise Refused("no-data", "This node has no readable data directory.")
     return found
 
 
 def require_whole() -> None:
     """Raises Refused("rewinding") where a rewind was cut off."""
     if paths.REWINDING.exists():
-        raise Refused("rewinding", "A rewind was cut off here: rewind or copy again first.")
+        raise Refused("rewinding", "A rewind was interrupted. Rewind or copy the node again first.")
 
 
 def become_standby_at_start() -> None:

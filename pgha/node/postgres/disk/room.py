@@ -77,6 +77,6 @@ def shortage(coming_bytes: int | None, free_bytes: int) -> str:
         return ""
     lacking = coming_bytes + SPARE_BYTES - free_bytes
     return (
-        f"{coming_bytes / GIB:.1f} GB come, and {free_bytes / GIB:.1f} GB are free. Make room for "
-        f"{lacking / GIB:.1f} GB more on the disk of its data, or give it a larger one."
+        f"the data is {coming_bytes / GIB:.1f} GB, and {free_bytes / GIB:.1f} GB are free. Free "
+        f"another {lacking / GIB:.1f} GB on its data disk, or use a larger disk."
     )

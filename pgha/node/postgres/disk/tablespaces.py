@@ -33,8 +33,8 @@ def require_there() -> None:
     if gone:
         raise Refused(
             "no-data",
-            f"The directory of a tablespace is gone, {' and '.join(gone)}: only a new copy has its "
-            "rows.",
+            f"Missing tablespace directory {' and '.join(gone)}. Only a new copy can restore its "
+            "data.",
         )
 
 

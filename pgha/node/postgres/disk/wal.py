@@ -251,7 +251,7 @@ def end_at_rest(control: commands.ControlData) -> End:
         if before is not None:
             return End(parent, min(before, left_at), history[:-1])
     if end_in_files is None:
-        raise Failed("wal", "The end of this node's WAL cannot be found in pg_wal.")
+        raise Failed("wal", "Could not find the end of this node's WAL in pg_wal.")
     return End(control.timeline, end_in_files, history)
 
 
@@ -298,7 +298,7 @@ def chain(directory: Path, end: End, start: int) -> list[tuple[str, Path]]:
     for at in range(begin, end.lsn + (1 if end.lsn % SEGMENT_BYTES else 0), SEGMENT_BYTES):
         there = next((by_timeline[t][at] for t in allowed if at in by_timeline[t]), None)
         if there is None:
-            raise Failed("wal-gone", "A segment that is asked for is no longer here.")
+            raise Failed("wal-gone", "A requested WAL segment has already been removed.")
         found.append((there.name[:24], there))
     return found
 

@@ -63,7 +63,7 @@ def _look(node: Node, running: bool) -> Wal:
         whole = complete_record(archive)
         if whole and not wal.reads_record(wal.log_of(archive, whole.timeline), whole.lsn):
             # Without an end and an error, `failover` does not ask for its vote.
-            why = f"pg_waldump does not find the record at {show_lsn(whole.lsn)}"
+            why = f"pg_waldump could not find the record at {show_lsn(whole.lsn)}"
             return Wal(running, unreadable=why, fault=_fault(whole))
         return unchecked(node, running)
     except (Failed, OSError) as error:

@@ -63,14 +63,14 @@ class Taking:
                 needs.put_right(self._node)
             errors = list(dict.fromkeys((*record.role_errors, *warnings, *errors)))
             copy_record.write(replace(record, roles=roles, pending=[], role_errors=errors))
-            return "made the roles that were not here"
+            return "created the missing roles"
 
     def database(self, name: str) -> str:
         """One of them, with its owner, rights and settings. Raises Failed, Refused("busy")."""
         with locked("take", 1.0, _LOCK):
             marked, used = self._state_of(name)
             if used and not marked:
-                return f"{name} is there already, and stays as it is"
+                return f"{name} already exists and was not changed"
             began, record = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime()), copy_record.read()
             other = OtherDatabase(self._source, name)
             schema, earlier = other.schema(), record.databases.get(name)

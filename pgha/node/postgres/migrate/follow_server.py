@@ -47,8 +47,8 @@ class Diverged(Failed):
     """The copy has WAL that the other server lost in a failover."""
 
     def __init__(self) -> None:
-        what = "The copy has WAL that the other server lost in a failover"
-        super().__init__("diverged", f"{what}: this command with --follow copies it anew.")
+        what = "The copy has WAL that the source server lost in a failover"
+        super().__init__("diverged", f"{what}. Rerun this command with --follow to copy it again.")
 
 
 def told(node: Node) -> Mirror | None:
@@ -70,7 +70,7 @@ def mirror(node: Node, source: Source) -> str:
     """
     lead.require_data_node(node)
     if data.has_data() and (told(node) is None or not data.in_recovery_by_file()):
-        raise Refused("has-data", "The data here are no standby's of the other server.")
+        raise Refused("has-data", "This node's data is not a standby of the source server.")
     _remember(Mirror(source.address))
     _keep_agent_out()
     reason = f"follows {source.address}"
@@ -102,14 +102,14 @@ def leave(node: Node, source: Source) -> str:
     """
     found = told(node)
     if found is None:
-        raise Refused("no-mirror", "This node follows no other server.")
+        raise Refused("no-mirror", "This node is not replicating from an external server.")
     if not found.left:
         _wait_for(node, _position(source))
         _remember(replace(found, left=True))
     postgres.stop(STUCK_S)
     _drop_slot(node, source)
     _PASSWORD.unlink(missing_ok=True)
-    return f"follows {source.address} no more"
+    return f"stopped replicating from {source.address}"
 
 
 def take_over(node: Node, term: int, superuser_password: str) -> str:
@@ -117,7 +117,7 @@ def take_over(node: Node, term: int, superuser_password: str) -> str:
     superuser. PostgreSQL is stopped afterwards. Raises Refused("no-mirror"), Failed."""
     found = told(node)
     if found is None or not found.left:
-        raise Refused("no-mirror", "This node has no copy that has left another server.")
+        raise Refused("no-mirror", "This node has no copy that was detached from a source server.")
     _keep_agent_out()
     postgres.stop(STUCK_S)
     _start({})
@@ -133,7 +133,7 @@ def take_over(node: Node, term: int, superuser_password: str) -> str:
     finally:
         postgres.stop(STUCK_S)
     if timeline != term:
-        raise Failed("timeline", f"PostgreSQL took timeline {timeline}, not {term}.")
+        raise Failed("timeline", f"PostgreSQL selected timeline {timeline}, not {term}.")
     return f"took over from {found.server}, on timeline {term}"
 
 
@@ -164,7 +164,7 @@ def _copy(node: Node, source: Source) -> None:
     (size,) = ask(source, "SELECT sum(pg_tablespace_size(oid)) FROM pg_tablespace;\n")
     disk = os.statvfs(paths.VOLUME)
     if lack := room.shortage(int(size), disk.f_bavail * disk.f_frsize):
-        raise Refused("no-room", f"{node.node} cannot hold a copy of {source.address}: {lack}")
+        raise Refused("no-room", f"{node.node} has no space to copy {source.address}: {lack}")
     _drop_slot(node, source)
     # pg_basebackup would make it after its checkpoint: another node's may have removed WAL by then.
     ask(source, commands.slots_sql((_slot(node),)))
@@ -185,7 +185,7 @@ def _copy(node: Node, source: Source) -> None:
     if done.status != 0:
         shutil.rmtree(paths.INCOMING_DATA, ignore_errors=True)
         _drop_slot(node, source)
-        raise Failed("copy", f"{source.address} cannot be copied: {done.reason}")
+        raise Failed("copy", f"Could not copy {source.address}: {done.reason}")
     rebuild.into_place()
 
 
@@ -275,7 +275,7 @@ def _wait_for(node: Node, position: WalPosition) -> None:
         if now != before:
             before, since = now, time.monotonic()
         elif time.monotonic() - since > limit_s:
-            what = f"PostgreSQL has replayed nothing of the other server's for {limit_s:g} s"
-            raise Failed("mirror", f"{what}; the container's log says why.")
+            what = f"PostgreSQL has replayed no WAL from the source server for {limit_s:g} s"
+            raise Failed("mirror", f"{what}. See the container's log.")
         time.sleep(LOOK_S)
-    raise Failed("mirror", "PostgreSQL has ended; the container's log says why.")
+    raise Failed("mirror", "PostgreSQL exited. See the container's log.")

@@ -120,7 +120,7 @@ class NoAnswer(Failed):
     def __init__(self, done: process.Done) -> None:
         # PostgreSQL 17, "psql", "Exit Status".
         self.reason, self.apart = done.reason, done.status == 2
-        super().__init__("source", f"The other server does not answer as it should: {done.reason}.")
+        super().__init__("source", f"A request to the source server failed: {done.reason}.")
 
 
 def login(source: Source) -> dict[str, str]:

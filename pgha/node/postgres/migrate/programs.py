@@ -51,7 +51,7 @@ class Here:
         """Run SQL, and return the answer. Raises Failed."""
         words = (*commands.psql(bindir(), self.at(database)), "-v", "VERBOSITY=terse")
         env = {"PGOPTIONS": _OPTIONS}
-        return _run("PostgreSQL said no", words, env, session.statements() + text).stdout
+        return _run("The query failed", words, env, session.statements() + text).stdout
 
     def value(self, text: str, database: str = "") -> Any:
         """Return the one JSON value of an answer; database "": any. Raises Failed."""
@@ -69,18 +69,18 @@ class Here:
             file.write_bytes("\n".join(sent).encode(errors="surrogateescape"))
             goes_on = ("-X", "-q", "-w", "-v", "VERBOSITY=terse", "-f", str(file))
             words = (f"{bindir()}/psql", *goes_on, "-d", self.at(database))
-            done = _run("PostgreSQL said no", words, {"PGOPTIONS": _IN_BULK})
+            done = _run("The query failed", words, {"PGOPTIONS": _IN_BULK})
         return dump.errors_of_psql(sent, done.stderr)
 
     def schema(self, name: str) -> list[str]:
         """Return the statements that define a database."""
         words = (f"{bindir()}/pg_dump", *_DUMP, *_SCHEMA, "--dbname", self.at(name))
-        return _script(f"{name} cannot be read", words, {"PGOPTIONS": _OPTIONS})[0]
+        return _script(f"Could not read {name}", words, {"PGOPTIONS": _OPTIONS})[0]
 
     def roles(self, *, passwords: bool) -> list[str]:
         """Return the statements that define the roles, as `other_roles` writes them."""
         words = (*_dump_roles(self.any_database(), passwords), "--dbname", self.at(""))
-        found, _ = _script("The roles cannot be read", words, {"PGOPTIONS": _OPTIONS})
+        found, _ = _script("Could not read the roles", words, {"PGOPTIONS": _OPTIONS})
         return _portable(found, *self.value(_GLOBALS))
 
     def at(self, database: str) -> str:
@@ -117,7 +117,7 @@ class OtherDatabase:
         return [*errors, *self._restore(here, "--section=data", "--section=post-data")]
 
     def _script(self, *options: str) -> tuple[list[str], list[str]]:
-        return _script(f"{self._name} cannot be read", (*self._dump, *options), self._env)
+        return _script(f"Could not read {self._name}", (*self._dump, *options), self._env)
 
     def _restore(self, here: Here, *sections: str) -> list[str]:
         """Both programs die with this one."""
@@ -148,7 +148,7 @@ class OtherDatabase:
         if read.status or not came_to_the_end:
             # Who reads is killed by the end of who writes, and not the other way round.
             why = (read if read.status > 0 else wrote).reason
-            raise Failed("copy", f"{self._name} cannot be copied: {why}.")
+            raise Failed("copy", f"Could not copy {self._name}: {why}.")
         return [*dump.warnings_of_dump(read.stderr), *dump.errors_of_restore(wrote.stderr)]
 
 
@@ -158,7 +158,7 @@ def other_roles(source: Source, *, passwords: bool) -> tuple[list[str], list[str
     passwords: the server shows them to us.
     """
     words = (*_dump_roles(source.first_database, passwords), "--dbname", source.uri)
-    found, warnings = _script("Its roles cannot be read", words, other_server.login(source))
+    found, warnings = _script("Could not read its roles", words, other_server.login(source))
     return _portable(found, *other_server.ask_json(source, _GLOBALS)), warnings
 
 

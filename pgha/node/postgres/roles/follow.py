@@ -38,11 +38,11 @@ def vote(node: Node, term: int, candidate: str) -> str:
     node.member(candidate)
     before = read_assignment()
     if node.kind != "witness" and sql.runs_as_primary(node):
-        raise Refused("primary", "A running primary does not vote: fence it first.")
+        raise Refused("primary", "A running primary cannot vote. Fence it first.")
     if before.term > term:
-        raise Refused("old-term", f"This node knows of term {before.term}, later than {term}.")
+        raise Refused("old-term", f"This node is already in term {before.term}, later than {term}.")
     if before.term == term and (before.voted_for != candidate or before.upstream is not None):
-        said = f"voted for {before.voted_for}" if before.voted_for else "took part already"
+        said = f"voted for {before.voted_for}" if before.voted_for else "already participated"
         raise Refused("voted", f"This node {said} in term {term}.")
     if node.kind != "witness":
         data.require_whole()
@@ -81,7 +81,7 @@ def stand_aside(node: Node, primary: str, term: int) -> str:
     if primary:
         node.member(primary)
     change(lambda a: replace(a, left_out_by=primary, left_out_in=term if primary else 0))
-    return f"stands aside: {primary} was made the primary without it" if primary else "counts again"
+    return f"cannot vote: {primary} was promoted without it" if primary else "can vote again"
 
 
 def follow(
@@ -102,9 +102,9 @@ def follow(
     """
     before = read_assignment()
     if before.term > term:
-        raise Refused("old-term", f"This node knows of term {before.term}, later than {term}.")
+        raise Refused("old-term", f"This node is already in term {before.term}, later than {term}.")
     if source == node.node:
-        raise Refused("unknown-node", "A node does not follow itself.")
+        raise Refused("unknown-node", "A node cannot replicate from itself.")
     node.member(source)
     role = Role.WITNESS if node.kind == "witness" else Role.STANDBY
     wait_s = BUSY_S if timeout_s > BUSY_S else 0.0
@@ -140,7 +140,7 @@ def follow(
     if streams_from(node, source) and follower(before) == before:
         gate.open_to_readers(node)
         _drop_own_slots(node)
-        return f"streams from {source}"
+        return f"is streaming from {source}"
     end, theirs = _check(node, source, before, term, wait_s)
     if upstream.cannot_send(end, theirs):
         if data.pid() is None:
@@ -162,9 +162,9 @@ def follow(
     except Failed:
         if data.pid() is None or not may_replay:
             raise
-        return f"does not stream from {source} yet: it may have much to replay before"
+        return f"is not streaming from {source} yet; it may have a lot of WAL to replay first"
     _drop_own_slots(node)
-    return f"streams from {source}"
+    return f"is streaming from {source}"
 
 
 def _skip_numbers(mine: int, theirs: upstream.Upstream) -> None:
@@ -191,12 +191,12 @@ def _check(
     """Refuse what must not follow; nothing durable is changed yet. A receiver from another node is
     ended first: a log that still grows cannot be compared. Both logs, as they were compared."""
     if sql.runs_as_primary(node):
-        raise Refused("primary", "PostgreSQL runs here as a primary: fence it first.")
+        raise Refused("primary", "This node is running as a primary. Fence it first.")
     data.require_whole()
     theirs = upstream.look(node, source, term, wait_s=wait_s)
     control = data.need_control()
     if control.system_identifier != theirs.system_identifier:
-        raise Refused("other-cluster", f"{source} is another cluster's: its identifier differs.")
+        raise Refused("other-cluster", f"{source} has a different cluster's system identifier.")
     runs, end = data.pid() is not None, None
     if runs and before.upstream != source:
         end = disconnect(node)
@@ -227,9 +227,9 @@ def stand_by(node: Node) -> str:
     Raises Refused: "primary", "rewinding", "no-data".
     """
     if node.kind == "witness":
-        raise Refused("witness", f"{node.node} is the witness: it has no database.")
+        raise Refused("witness", f"{node.node} is the witness and has no database.")
     if sql.runs_as_primary(node):
-        raise Refused("primary", "PostgreSQL runs here as a primary: fence it first.")
+        raise Refused("primary", "This node is running as a primary. Fence it first.")
     data.require_whole()
     data.need_control()
     disconnect(node)
@@ -239,23 +239,23 @@ def stand_by(node: Node) -> str:
         fetch.complete(node, (other.name for other in node.others))
     postgres.start_standby()
     if data.accepting():
-        return "stands by"
+        return "is running as a standby"
     fetch.remember(wal.end_on_disk(node))
-    return "stands by, and takes no connections yet"
+    return "is running as a standby, but not accepting connections yet"
 
 
 def _wait_streaming(node: Node, source: str, timeout_s: float) -> None:
     def look() -> tuple[bool | None, str]:
         if data.pid() is None:
-            raise postgres.exited("before it began to stream", "not-streaming")
+            raise postgres.exited("before it started streaming", "not-streaming")
         if not data.accepting():
-            return None, f"it replays WAL, and follows {source} by itself after that"
+            return None, f"it is replaying WAL and will then follow {source} automatically"
         if streams_from(node, source):
             return True, ""
-        return None, "its WAL receiver does not stream"
+        return None, "its WAL receiver is not streaming"
 
     process.wait_until(
-        look, timeout_s=timeout_s, code="not-streaming", what="It did not stream", pause_s=0.03
+        look, timeout_s=timeout_s, code="not-streaming", what="the node is streaming", pause_s=0.03
     )
 
 

@@ -30,7 +30,7 @@ WORD_S = 0.2
 
 def require_data_node(node: Node) -> None:
     if node.kind == "witness":
-        raise Refused("witness", f"{node.node} is the witness: it has no database.")
+        raise Refused("witness", f"{node.node} is the witness and has no database.")
 
 
 def slots_sql(node: Node) -> str:
@@ -48,11 +48,11 @@ def serve(node: Node, term: int, voters: tuple[str, ...] = ()) -> str:
     assignment = read_assignment()
     if assignment.term > term:
         raise Refused(
-            "passed-over", f"This node knows of term {assignment.term}, later than {term}."
+            "passed-over", f"This node has seen term {assignment.term}, later than {term}."
         )
     running = data.pid() is not None
     if running and not sql.runs_as_primary(node):
-        raise Refused("not-primary", "PostgreSQL runs here as a standby.")
+        raise Refused("not-primary", "This node is running as a standby.")
     if not running:
         _require_own_log(term)
         require_newest(node)
@@ -80,7 +80,7 @@ def serve(node: Node, term: int, voters: tuple[str, ...] = ()) -> str:
     # Also where an earlier call did not wait for the end of a long recovery.
     postgres.start()
     needs.ensure(node, sql.sql(node, slots_sql(node) + needs.look_sql(node)))
-    return f"serves as the primary of term {term}" if not running else "served already"
+    return f"is the primary in term {term}" if not running else "was already the primary"
 
 
 def _require_own_log(term: int) -> None:
@@ -88,7 +88,7 @@ def _require_own_log(term: int) -> None:
     data.require_whole()
     control = data.need_control()
     if not control.was_primary or (paths.DATA / "backup_label").exists():
-        raise Refused("not-primary", f"Its data was no primary's last: {control.state}.")
+        raise Refused("not-primary", f"This node did not last run as a primary: {control.state}.")
     if control.timeline > term:
         raise Refused("passed-over", f"Its data is on timeline {control.timeline}.")
 
@@ -102,19 +102,19 @@ def revive(node: Node, term: int) -> str:
     require_data_node(node)
     told = read_assignment()
     if (told.role, told.term, told.stopped) != (Role.PRIMARY, term, False):
-        raise Refused("not-primary", f"This node is no primary of term {term}.")
+        raise Refused("not-primary", f"This node is not the primary of term {term}.")
     if data.pid() is None:
         _require_own_log(term)
         gate.close()
         postgres.launch()
-    return f"recovers as the primary of term {term}"
+    return f"is recovering as the primary of term {term}"
 
 
 def admit(node: Node, name: str, voice: bool = True) -> str:
     """On the primary: `name` has its slot and, where it has a `voice`, counts for the quorum."""
     member = node.member(name)
     if not sql.runs_as_primary(node):
-        raise Refused("not-primary", "Only a primary admits others.")
+        raise Refused("not-primary", "Only the primary can admit other nodes.")
 
     def with_it(a: Assignment) -> Assignment:
         if not voice or not a.voters or name in a.voters:
@@ -125,7 +125,7 @@ def admit(node: Node, name: str, voice: bool = True) -> str:
     if postgres.write_role_conf(node, None, voters):
         postgres.reload()
     sql.sql(node, slots_sql(node))
-    return f"{member.name} has its slot{' and its voice' if voice else ''}"
+    return f"{member.name} has a replication slot{' and is a voter' if voice else ''}"
 
 
 def confirm(node: Node, term: int, wait_s: float = 0.5) -> str:
@@ -136,7 +136,7 @@ def confirm(node: Node, term: int, wait_s: float = 0.5) -> str:
     """
     assignment = read_assignment()
     if (assignment.role, assignment.term) != (Role.PRIMARY, term) or data.pid() is None:
-        raise Refused("not-primary", f"This node is no primary of term {term}.")
+        raise Refused("not-primary", f"This node is not the primary of term {term}.")
     names = assignment.voters or tuple(m.name for m in node.nodes)
     others = ", ".join(commands.quote_literal(name) for name in names if name != node.node)
     needed = len(names) // 2 if node.quorum_commit else 0
@@ -148,7 +148,7 @@ def confirm(node: Node, term: int, wait_s: float = 0.5) -> str:
     lines = sql.sql(node, text, timeout_s=5.0)
     lsn, recovery = lines[-1].split("|")
     if recovery != "f":
-        raise Refused("not-primary", "PostgreSQL runs here as a standby.")
+        raise Refused("not-primary", "This node is running as a standby.")
     if needed and others:
         have = (
             "SELECT FROM pg_stat_replication WHERE state = 'streaming'"
@@ -165,22 +165,22 @@ def confirm(node: Node, term: int, wait_s: float = 0.5) -> str:
         )
         if lines != ["t"]:
             needs.check(node)
-            raise Failed("waiting", f"No majority has a commit of term {term} yet.")
+            raise Failed("waiting", f"No commit of term {term} has reached a majority yet.")
     gate.open_to_all(term)
-    return f"a majority has a commit of term {term}; clients are let in"
+    return f"a commit of term {term} reached a majority; accepting clients"
 
 
 def finish_segment(node: Node) -> str:
     """What was written so far is in finished segments, so that it can be archived. The commit that
     this makes is later than all that. Raises Refused("not-primary")."""
     if not sql.runs_as_primary(node):
-        raise Refused("not-primary", "PostgreSQL runs here as no primary.")
+        raise Refused("not-primary", "This node is not running as a primary.")
     text = (
         "SET synchronous_commit = local;\n"
         "SELECT pg_logical_emit_message(true, 'pgha', 'a backup ends here');\n"
         "SELECT pg_switch_wal();\n"
     )
-    return f"a segment ends at {sql.sql(node, text)[-1]}"
+    return f"switched WAL segments at {sql.sql(node, text)[-1]}"
 
 
 # --- promotion -----------------------------------------------------------------------------------
@@ -198,7 +198,7 @@ def promote(node: Node, term: int, lsn: int | None, voters: tuple[str, ...] = ()
     require_data_node(node)
     assignment = read_assignment()
     if assignment.term > term:
-        raise Refused("old-term", f"This node knows of term {assignment.term}, later than {term}.")
+        raise Refused("old-term", f"This node has seen term {assignment.term}, later than {term}.")
     if assignment.term == term and assignment.voted_for not in (None, node.node):
         raise Refused("voted", f"This node voted for {assignment.voted_for} in term {term}.")
     if data.pid() is None:
@@ -213,8 +213,8 @@ def promote(node: Node, term: int, lsn: int | None, voters: tuple[str, ...] = ()
         if not in_recovery:
             if timeline == term and assignment.role is Role.PRIMARY:
                 sql.sql(node, slots_sql(node))
-                return f"was promoted to term {term} already"
-            what = f"PostgreSQL runs here as a primary of timeline {timeline}."
+                return f"was already promoted to term {term}"
+            what = f"This node is running as a primary on timeline {timeline}."
             raise Refused("not-standby", what)
         if lsn is not None and replayed < lsn:
             _replay_all(node, lsn)
@@ -251,7 +251,7 @@ def promote(node: Node, term: int, lsn: int | None, voters: tuple[str, ...] = ()
     taken = promotes(node, barrier=new_quorum)
     paths.INITIALISING.unlink(missing_ok=True)  # in use, whatever became of its `init`
     if taken != term:
-        raise Failed("timeline", f"PostgreSQL took timeline {taken}, not {term}.")
+        raise Failed("timeline", f"PostgreSQL selected timeline {taken}, not {term}.")
     return f"promoted to term {term}, timeline {taken}"
 
 
@@ -260,7 +260,7 @@ def _start_standby(assignment: Assignment) -> None:
     PostgreSQL. Raises Refused("not-standby")."""
     mine = assignment.role in (Role.STANDBY, Role.PRIMARY) and not assignment.stopped
     if not (mine and data.has_data() and data.in_recovery_by_file()):
-        raise Refused("not-standby", "PostgreSQL does not run here.")
+        raise Refused("not-standby", "PostgreSQL is not running on this node.")
     postgres.start_standby()
 
 
@@ -299,7 +299,7 @@ def _recover_all(lsn: int | None) -> int:
 
     # PostgreSQL would end rather than be promoted.
     if not process.holds_within(consistent, CONSISTENT_S, 0.1):
-        what = "Its data lack WAL that they need to be consistent."
+        what = "This node is missing WAL that it needs to reach a consistent state."
         raise Refused("inconsistent", what)
     return end.timeline
 
@@ -311,10 +311,10 @@ def _reserve_numbers(node: Node, timeline: int, term: int) -> None:
     in pg_wal, where followers fetch every number's file from, and in the archive.
     """
     if term <= timeline:
-        raise Refused("old-term", f"It is on timeline {timeline} already.")
+        raise Refused("old-term", f"This node is already on timeline {timeline}.")
     pg_wal, archive = paths.DATA / "pg_wal", Path(node.archive)
     if (pg_wal / commands.history_name(term)).exists():
-        raise Refused("timeline-taken", f"Timeline {term} was begun before: take a later term.")
+        raise Refused("timeline-taken", f"Timeline {term} already exists. Use a later term.")
     numbers = range(timeline + 1, term)
     placeholders.lay(pg_wal, timeline, numbers)
     # PostgreSQL looks into pg_wal where the archive has none: a full one keeps nobody from being
@@ -363,7 +363,7 @@ def _end_recovery(node: Node, before: str, after: str = "") -> int:
     )
     lines = sql.sql(node, text, timeout_s=PROMOTE_S + 10, replication=True)
     if lines[-2] != "f":
-        raise Failed("promote", f"It is still in recovery after {PROMOTE_S:g} s.")
+        raise Failed("promote", f"PostgreSQL is still in recovery after {PROMOTE_S:g} s.")
     needs.ensure(node, lines)
     return int(lines[-1].split("|")[1])
 
@@ -377,11 +377,11 @@ def checkpoint(node: Node, timeout_s: float, *, standby: bool = False) -> str:
     try:
         recovers = data.in_recovery_by_file
         if not data.accepting() or (not standby and (recovers() or sql.in_recovery(node))):
-            return "made no checkpoint: no primary serves here"
+            return "skipped the checkpoint: this node is not a running primary"
         sql.sql(node, "CHECKPOINT;", timeout_s=timeout_s)
     except SqlFailed as error:
-        return f"made no checkpoint: {error.message}"
-    return "made a checkpoint"
+        return f"the checkpoint failed: {error.message}"
+    return "completed a checkpoint"
 
 
 def fence(
@@ -406,7 +406,7 @@ def fence(
     if node.kind == "witness":
         witness.stop()
         change(lambda a: replace(a, upstream=None, reason=reason))
-        return "takes no more WAL"
+        return "stopped receiving WAL"
     if checkpoint_s > 0 and not written:
         checkpoint(node, checkpoint_s)
     # A disk that takes no word, or is slow to, must not keep one that was passed over running.
@@ -444,7 +444,7 @@ def fence(
     try:
         end = wal.end_at_rest(data.need_control())
     except (Failed, Refused):
-        return f"fenced ({how}); where its WAL ends cannot be told"
+        return f"fenced ({how}); its last WAL position is unknown"
     change(lambda a: replace(a, position=end.lsn, ended_on=end.timeline))
     return f"fenced ({how}) at {show_lsn(end.lsn)}"
 
@@ -459,7 +459,7 @@ def halt(node: Node, reason: str) -> str:
         paths.INITIALISING.unlink(missing_ok=True)
     if node.kind == "witness":
         witness.stop()
-        return "; ".join(filter(None, ("takes no more WAL", unsaid)))
+        return "; ".join(filter(None, ("stopped receiving WAL", unsaid)))
     if sql.runs_as_primary(node):
         with contextlib.suppress(SqlFailed):
             sql.sql(node, "CHECKPOINT;", timeout_s=60.0)

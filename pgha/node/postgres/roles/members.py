@@ -33,18 +33,18 @@ def members_from_json(text: str) -> tuple[Member, ...]:
     try:
         return tuple(Member(**entry) for entry in json.loads(text))
     except (TypeError, ValueError) as error:
-        raise Failed("usage", f"nodes= is no list of nodes: {error}.") from error
+        raise Failed("usage", f"nodes= is not a valid list of nodes: {error}.") from error
 
 
 def expect(node: Node, coming: Member) -> str:
     """On the primary: WAL is kept for a node that is about to join, and that nobody counts yet."""
     if not sql.runs_as_primary(node):
-        raise Refused("not-primary", "Only a primary keeps WAL for others.")
+        raise Refused("not-primary", "Only the primary retains WAL for other nodes.")
     others = tuple(member for member in node.joining if member.name != coming.name)
     # First: a slot that nobody knows of would keep WAL for ever.
     _write(replace(node, joining=(*others, coming)))
     sql.sql(node, commands.slots_sql((coming.slot,)))
-    return f"keeps WAL for {coming.name}"
+    return f"is retaining WAL for {coming.name}"
 
 
 def count(
@@ -59,7 +59,7 @@ def count(
     coming = tuple(m for m in node.joining if m.name in joining and m.name not in names)
     after = replace(node, nodes=members, quorum_commit=quorum_commit, joining=coming)
     if node.node not in names:
-        raise Refused("unknown-node", f"{node.node} is not among the nodes that it is to count.")
+        raise Refused("unknown-node", f"{node.node} is missing from its own new member list.")
     if not paths.INITIALISING.exists():
         _require_one_step(node, names)
     leads = node.kind != "witness" and sql.runs_as_primary(node)
@@ -72,7 +72,7 @@ def count(
     if node.kind != "witness":
         _tell_postgres(after, leads)
     _renew_agent(names)
-    return f"counts {', '.join(member.name for member in members)}"
+    return f"its members are {', '.join(member.name for member in members)}"
 
 
 def _require_one_step(node: Node, names: set[str]) -> None:
@@ -81,7 +81,7 @@ def _require_one_step(node: Node, names: set[str]) -> None:
         if known and len(known ^ names) > 1:
             raise Refused(
                 "two-changes",
-                f"{node.node} counts {', '.join(sorted(known))}: one node at a time comes or goes.",
+                f"{node.node} has members {', '.join(sorted(known))}. Add or remove one at a time.",
             )
 
 
@@ -148,7 +148,7 @@ def _come_into_force(node: Node, before: str, wanted: str) -> None:
     """Raises Failed("quorum") where PostgreSQL does not take it."""
     # A new session has what the main process has; that told all others before it made this one.
     if not process.holds_within(lambda: _in_force(node) == wanted, IN_FORCE_S, 0.05):
-        raise Failed("quorum", f"PostgreSQL does not take its quorum: {wanted}.")
+        raise Failed("quorum", f"PostgreSQL did not apply the quorum setting: {wanted}.")
     if wanted and before in ("", wanted):
         # Sessions wait once the checkpointer has read it, which it does before a checkpoint
         # (PostgreSQL 17, src/backend/postmaster/checkpointer.c).
@@ -164,4 +164,4 @@ def _renew_agent(names: set[str]) -> None:
         if process.is_named(pid, "pgha-agent"):
             os.kill(pid, signal.SIGKILL)
     if not process.holds_within(lambda: set(_agents_list()) == names, AGENT_S, 0.05):
-        raise Failed("agent", f"No agent came that counts these nodes within {AGENT_S:g} s.")
+        raise Failed("agent", f"The agent did not load the new member list within {AGENT_S:g} s.")

@@ -35,8 +35,8 @@ def require_newest(node: Node) -> None:
         if timeline == end.timeline and lsn > end.lsn:
             raise Refused(
                 "set-back",
-                f"{node.node}'s data are from an earlier time: its WAL of term {timeline} ends at "
-                f"{show_lsn(end.lsn)}, and {name} has it up to {show_lsn(lsn)}.",
+                f"{node.node}'s data is out of date: its WAL of term {timeline} ends at "
+                f"{show_lsn(end.lsn)}, but {name} has it up to {show_lsn(lsn)}.",
             )
 
 
@@ -72,6 +72,6 @@ def _end_of(node: Node, name: str) -> tuple[int, int]:
             header = json.loads(line)
             timeline, lsn = int(header["timeline"]), int(header["lsn"])
         except (ValueError, KeyError, TypeError) as error:
-            raise Failed("source", f"{name} does not say where its WAL ends.") from error
+            raise Failed("source", f"{name} did not report its WAL position.") from error
         coming.verify()
         return timeline, lsn

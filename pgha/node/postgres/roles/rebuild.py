@@ -72,7 +72,7 @@ def initdb(
     )
     # Single-user mode ends with 0 after an error as well: ask for the result.
     if done.status != 0 or "pgha-roles-made" not in done.stdout:
-        raise Failed("initdb", "The first roles could not be made.")
+        raise Failed("initdb", "Could not create the initial roles.")
     change(lambda a: replace(a, role=Role.FENCED, reason=_FRESH, position=None))
     into_place()
     return _FRESH
@@ -114,7 +114,7 @@ def copy(node: Node, source: str) -> str:
     """
     lead.require_data_node(node)
     if sql.runs_as_primary(node):
-        raise Refused("primary", "PostgreSQL runs here as a primary: fence it first.")
+        raise Refused("primary", "This node is running as a primary. Fence it first.")
     # A primary's timeline does not change; should it end as one, the backup fails.
     theirs = upstream.look(node, source)
     shutil.rmtree(paths.INCOMING_DATA, ignore_errors=True)
@@ -158,7 +158,7 @@ def _require_room(node: Node, source: str) -> None:
     if lack:
         where = f" Old data that was moved aside is in {paths.VOLUME / aside.NAME}."
         raise Refused(
-            "no-room", f"{node.node} cannot hold a copy of {source}: {lack}{where * aside_is_used}"
+            "no-room", f"{node.node} has no space to copy {source}: {lack}{where * aside_is_used}"
         )
 
 
@@ -186,7 +186,7 @@ def _receive(node: Node, theirs: upstream.Upstream, places: Mapping[str, Path]) 
     copied = (paths.INCOMING_DATA, *map(tablespaces.incoming, places.values()))
     synced = process.run(("sync", "--file-system", *map(str, copied)), timeout_s=SYNC_S)
     if synced.status != 0:
-        raise Failed("copy", f"The copy cannot be made durable: {synced.reason}")
+        raise Failed("copy", f"Could not sync the copy to disk: {synced.reason}")
 
 
 def _require_source(node: Node, source: str) -> None:
@@ -195,10 +195,10 @@ def _require_source(node: Node, source: str) -> None:
     try:
         upstream.look(node, source)
     except Failed as error:
-        kept = "has the data that it had before" if data.has_data() else "has no data yet"
+        kept = "still has its previous data" if data.has_data() else "has no data yet"
         raise Failed(
             "source-lost",
-            f"The copy was cut off, because {source} does not answer as a primary any more. "
+            f"The copy was interrupted, because {source} no longer responds as a primary. "
             f"{node.node} {kept}.",
         ) from error
 
@@ -222,7 +222,7 @@ def _carry_over(node: Node, copied_to: int | None, theirs: upstream.Upstream) ->
     starts again, and once it does not run there is nothing to be carried over.
     """
     if copied_to is None:
-        raise Failed("copy", "pg_basebackup did not say where its WAL ends.")
+        raise Failed("copy", "pg_basebackup did not report its WAL end point.")
     try:
         end = wal.own_end(node)
         if end is None or end.lsn <= copied_to:
@@ -235,5 +235,5 @@ def _carry_over(node: Node, copied_to: int | None, theirs: upstream.Upstream) ->
     except (Failed, OSError) as error:
         why = error.message if isinstance(error, Failed) else str(error)
         raise Failed(
-            "copy", f"WAL that this node has acknowledged cannot be kept: {why}"
+            "copy", f"Could not preserve WAL that this node acknowledged: {why}"
         ) from error

@@ -36,11 +36,11 @@ def rewind(node: Node, source: str, check_only: bool) -> str:
     """
     lead.require_data_node(node)
     if sql.runs_as_primary(node):
-        raise Refused("primary", "PostgreSQL runs here as a primary: fence it first.")
+        raise Refused("primary", "This node is running as a primary. Fence it first.")
     theirs = upstream.look(node, source)
     control = data.need_control()
     if control.system_identifier != theirs.system_identifier:
-        raise Refused("cannot-rewind", f"{source} is another cluster's.")
+        raise Refused("cannot-rewind", f"{source} belongs to a different cluster.")
     tablespaces.require_there()
     if not check_only:
         tablespaces.make_room(upstream.tablespaces_of(node, source))
@@ -52,12 +52,12 @@ def rewind(node: Node, source: str, check_only: bool) -> str:
         return "no rewind is required"
     apart = _require_possible(control, upstream.divergence(end, theirs))
     if apart // SEGMENT_BYTES * SEGMENT_BYTES < theirs.oldest:
-        why = f"{source} no longer has the WAL from where the logs part."
+        why = f"{source} no longer has the WAL from the point of divergence."
         raise Refused("cannot-rewind", why)
     if check_only:
         if control.clean and data.pid() is None and (why := _dry_run(node, source)):
             raise Refused("cannot-rewind", why)
-        return f"pg_rewind can work: the logs are one up to {show_lsn(apart)}"
+        return f"a rewind is possible: the WAL diverged at {show_lsn(apart)}"
     change(lambda a: replace(a, role=Role.FENCED, upstream=None, reason=f"rewinds to {source}"))
     postgres.stop()
     _recover(node)
@@ -68,7 +68,7 @@ def rewind(node: Node, source: str, check_only: bool) -> str:
     shutil.rmtree(paths.REWOUND_WAL, ignore_errors=True)
     _mark(_boot(), theirs.timeline, theirs.lsn)
     _rewind(node, theirs)
-    return f"rewound to {source}, which it had left at {show_lsn(apart)}{kept}"
+    return f"rewound to {source}, from which it had diverged at {show_lsn(apart)}{kept}"
 
 
 def _go_on(
@@ -86,7 +86,7 @@ def _go_on(
     # copy of that log's primary, and may follow whoever came after it.
     state, timeline, _ = _marked()
     if state not in (_boot(), _DURABLE):
-        why = "The machine went down during a rewind: what that wrote may be torn."
+        why = "The host went down during a rewind, so files may be partly written."
         raise Refused("cannot-rewind", why)
     # What it writes there. Before, the target's state is that of a clean shutdown.
     whole = control.state == "in archive recovery"
@@ -94,20 +94,20 @@ def _go_on(
         control.timeline, control.minimum_lsn, theirs.history, theirs.timeline
     )
     if timeline != theirs.timeline and not goes_on:
-        why = f"It was half-way rewound to timeline {timeline}, and {theirs.name} has another one."
+        why = f"It was partly rewound to timeline {timeline}, but {theirs.name} is on another."
         raise Refused("cannot-rewind", why)
     if check_only:
-        return "a rewind that was cut off can be gone on with"
+        return "the interrupted rewind can be resumed"
     if not whole:
         _rewind(node, theirs)
-        return f"rewound to {theirs.name}, after a try that was cut off"
+        return f"rewound to {theirs.name}, after an interrupted attempt"
     synced = process.run(("sync", "--file-system", str(paths.DATA)), timeout_s=SYNC_S)
     if synced.status != 0:
         if synced.status == 1:
             _mark_again(_LOST)
-        raise Failed("rewind", f"What was rewound cannot be made durable: {synced.reason}")
+        raise Failed("rewind", f"Could not sync the rewound data to disk: {synced.reason}")
     _finish(node, theirs)
-    return "completed a rewind that was cut off at its end"
+    return "completed a rewind that was interrupted in its last step"
 
 
 def _rewind(node: Node, theirs: upstream.Upstream) -> None:
@@ -128,7 +128,7 @@ def _rewind(node: Node, theirs: upstream.Upstream) -> None:
             _mark_again(_LOST)
         raise Failed("rewind", f"pg_rewind failed: {done.reason}")
     if clean:
-        why = f"pg_rewind sees no difference, but {theirs.name} has another log."
+        why = f"pg_rewind found no divergence, but the WAL of {theirs.name} differs."
         raise Refused("cannot-rewind", why)
     _finish(node, theirs)
 
@@ -216,9 +216,9 @@ def _keep_common_wal(theirs: upstream.Upstream) -> None:
 def _require_possible(control: commands.ControlData, apart: int | None) -> int:
     """What can be known without pg_rewind; where the logs part."""
     if not control.checksums:
-        raise Refused("cannot-rewind", "The data has no checksums: changed pages are not known.")
+        raise Refused("cannot-rewind", "Data checksums are disabled, so changed pages are unknown.")
     if apart is None:
-        raise Refused("cannot-rewind", "The two logs have no timeline in common.")
+        raise Refused("cannot-rewind", "The two nodes have no timeline in common.")
     return apart
 
 
@@ -232,7 +232,7 @@ def _recover(node: Node) -> None:
     control = data.need_control()
     if not control.consistent or (paths.DATA / "backup_label").exists():
         # Without its source's WAL it would come up all the same, and be corrupt.
-        raise Refused("cannot-rewind", "These data were copied, and never came to be consistent.")
+        raise Refused("cannot-rewind", "This copy of the data never reached a consistent state.")
     if control.state == "shut down":
         return
     paths.POSTMASTER_PID.unlink(missing_ok=True)
@@ -240,7 +240,7 @@ def _recover(node: Node) -> None:
     done = postgres.single_user("", timeout_s=SILENT_S)
     data.become_standby_at_start()
     if done.status != 0 or not data.need_control().clean:
-        raise Failed("rewind", f"Crash recovery did not work: {done.reason}")
+        raise Failed("rewind", f"Crash recovery failed: {done.reason}")
 
 
 def _words(node: Node, source: str, *, dry_run: bool) -> tuple[str, ...]:
@@ -265,7 +265,7 @@ def _words(node: Node, source: str, *, dry_run: bool) -> tuple[str, ...]:
 def _dry_run(node: Node, source: str) -> str:
     """Why pg_rewind does not work now; nothing where it would."""
     done = process.run(_words(node, source, dry_run=True), timeout_s=SILENT_S, moves_data=True)
-    return f"pg_rewind cannot work: {done.reason}" if done.status != 0 else ""
+    return f"pg_rewind cannot be used: {done.reason}" if done.status != 0 else ""
 
 
 def _keep_own_wal(node: Node, end: End, apart: int, source: str) -> str:
@@ -296,6 +296,6 @@ def _keep_own_wal(node: Node, end: End, apart: int, source: str) -> str:
         # Copies: it is tried again, and each would take more of what room there is.
         shutil.rmtree(directory, ignore_errors=True)
         raise Failed(
-            "disk", f"WAL that only this node has cannot be kept: {error.strerror}."
+            "disk", f"Could not preserve WAL that only this node has: {error.strerror}."
         ) from error
-    return f"; WAL that only it had is kept in {directory}"
+    return f"; its diverged WAL is saved in {directory}"

@@ -115,7 +115,7 @@ def stop() -> None:
         if process.holds_within(gone, limit_s):
             paths.RECEIVER_PID.unlink(missing_ok=True)
             return
-    raise Failed("stop", "pg_receivewal does not end.")
+    raise Failed("stop", "pg_receivewal did not stop.")
 
 
 def sync_files(directory: Path) -> None:
@@ -265,7 +265,7 @@ def follow(
     """
     source = primary.name
     if again and receiver() is not None and streams(node, source):
-        return f"receives WAL from {source}"
+        return f"is receiving WAL from {source}"
     stop()
     end = voted or wal.end_of_witness(node)
     moved = make_way(node, primary, end)
@@ -283,7 +283,7 @@ def follow(
                 started = time.monotonic()
                 enter(Path(node.archive), primary)
                 start(node, source)
-            return None, "pg_receivewal ended; the container's log says why"
+            return None, "pg_receivewal exited; see the container's log"
         # A file of the new timeline says first that it streams. Asking the primary costs a login,
         # just while the receiver, the doors and the clients want the processors.
         if not known and not _has_begun(node, primary.timeline):
@@ -291,6 +291,6 @@ def follow(
         return (True, "") if streams(node, source) else (None, "not streaming yet")
 
     process.wait_until(
-        look, timeout_s=timeout_s, code="not-streaming", what="No WAL came", pause_s=0.01
+        look, timeout_s=timeout_s, code="not-streaming", what="WAL is received", pause_s=0.01
     )
-    return f"receives WAL from {source}" + (f"; {moved}" if moved else "")
+    return f"is receiving WAL from {source}" + (f"; {moved}" if moved else "")

@@ -37,7 +37,7 @@ def open_to_all(term: int) -> None:
     with only_writer():
         told = read_assignment()
         if (told.role, told.term) != (Role.PRIMARY, term):
-            raise Refused("not-primary", f"This node is no primary of term {term}.")
+            raise Refused("not-primary", f"This node is not the primary of term {term}.")
         _write(_lets_in())
     postgres.reload()
 

@@ -88,20 +88,20 @@ def read(node: Node, lines: Sequence[str]) -> Found:
 
 def _of_home(open_to_all: bool | None) -> tuple[str, ...]:
     if open_to_all is None:
-        return (f"The database {HOME} is gone.",)
-    return () if open_to_all else (f"The database {HOME} takes no connections, or only some.",)
+        return (f"The database {HOME} does not exist.",)
+    return () if open_to_all else (f"The database {HOME} refuses or limits connections.",)
 
 
 def _of_role(name: str, role: dict[str, Any] | None) -> tuple[str, ...]:
     if role is None:
-        return (f"The role {name} is gone.",)
+        return (f"The role {name} does not exist.",)
     found = (
-        (role["replicates"], f"The role {name} may not log in, or not replicate."),
-        (not role["limited"], f"The role {name} is limited, in connections or in time."),
+        (role["replicates"], f"The role {name} is missing LOGIN or REPLICATION."),
+        (not role["limited"], f"The role {name} has a connection limit or an expiry date."),
         # Where the database is gone, that is said.
-        (role["enters"] is not False and role["reads"], f"The role {name} lacks rights."),
+        (role["enters"] is not False and role["reads"], f"The role {name} is missing privileges."),
         (not role["triggers"], f"The role {name} is not exempt from login triggers."),
-        (_opens(role["verifier"], password_of(name)), f"The role {name} has another password."),
+        (_opens(role["verifier"], password_of(name)), f"The role {name} has the wrong password."),
     )
     return tuple(sentence for holds, sentence in found if not holds)
 

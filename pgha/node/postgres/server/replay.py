@@ -52,8 +52,8 @@ def up_to(node: Node, lsn: int, passed: Callable[[int], None] = lambda lsn: None
         if patience.is_over(replayed):
             raise Failed(
                 "replay",
-                f"WAL replay has stood at {show_lsn(replayed)} for {SILENT_S:g} s, and must reach"
-                f" {show_lsn(lsn)}. See the container's log.",
+                f"WAL replay has been stuck at {show_lsn(replayed)} for {SILENT_S:g} s, and must "
+                f"reach {show_lsn(lsn)}. See the container's log.",
             )
 
 

@@ -103,7 +103,7 @@ def end_orphans() -> None:
         return
     process.kill(_on_the_data(), DIES_S)
     if _on_the_data():
-        raise Failed("replay", "Processes of a PostgreSQL that was killed do not end.")
+        raise Failed("replay", "Processes of a killed PostgreSQL server have not exited.")
 
 
 def _on_the_data() -> frozenset[int]:
@@ -167,7 +167,7 @@ def start(timeout_s: float = START_S) -> None:
     if pid() is None:
         raise exited()
     if not ended:
-        raise Failed("start", f"PostgreSQL takes no connections after {timeout_s:g} s.")
+        raise Failed("start", f"PostgreSQL is not accepting connections after {timeout_s:g} s.")
 
 
 def stop(
@@ -202,7 +202,7 @@ def stop(
                 process.send(child, signal.SIGKILL)
         if process.holds_within(lambda: not titles(), IMMEDIATE_STOP_S):
             return "killed"
-    raise Failed("stop", "PostgreSQL does not end.")
+    raise Failed("stop", "PostgreSQL did not stop.")
 
 
 def _ends_within(fast_s: float, logical: frozenset[int], consumer_s: float) -> bool:

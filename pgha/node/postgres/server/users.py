@@ -41,7 +41,7 @@ def create(node: Node, name: str, password: str) -> str:
         )
     except SqlFailed as error:
         if error.sqlstate == DUPLICATE_OBJECT:
-            raise Refused("exists", f"There is a role {name} already.") from error
+            raise Refused("exists", f"The role {name} already exists.") from error
         raise _other(error, name) from error
     return f"created the role {name}"
 
@@ -57,7 +57,7 @@ def set_password(node: Node, name: str, password: str) -> str:
         )
     except SqlFailed as error:
         if error.sqlstate == UNDEFINED_OBJECT:
-            raise Refused("missing", f"There is no role {name}.") from error
+            raise Refused("missing", f"The role {name} does not exist.") from error
         raise _other(error, name) from error
     return f"changed the password of {name}"
 
@@ -99,7 +99,7 @@ def set_passwords(node: Node, wanted: Mapping[str, str]) -> str:
             " ON rolname = name AND rolpassword = it;"
         )
         _run(node, f"BEGIN;\n{''.join(changes)}COMMIT;", check)
-    return f"changed the passwords of {len(new)} roles; {len(wanted) - len(new)} had theirs"
+    return f"changed the passwords of {len(new)} roles; {len(wanted) - len(new)} were unchanged"
 
 
 def delete(node: Node, name: str) -> str:
@@ -115,7 +115,7 @@ def delete(node: Node, name: str) -> str:
         )
     except SqlFailed as error:
         if error.sqlstate == UNDEFINED_OBJECT:
-            raise Refused("missing", f"There is no role {name}.") from error
+            raise Refused("missing", f"The role {name} does not exist.") from error
         if error.sqlstate == DEPENDENT_OBJECTS:
             raise Refused("owns", _owned(node, name)) from error
         raise _other(error, name) from error
@@ -132,11 +132,11 @@ def check(node: Node, name: str, expect: str) -> str:
     there = sql.sql(node, f"SELECT 1 FROM pg_roles WHERE rolname = {literal};") == ["1"]
     if expect == "absent":
         if there:
-            raise Refused("exists", f"There is a role {name} already.")
+            raise Refused("exists", f"The role {name} already exists.")
         return f"there is no role {name} yet"
     _not_ours(node, name)
     if not there:
-        raise Refused("missing", f"There is no role {name}.")
+        raise Refused("missing", f"The role {name} does not exist.")
     depends = (
         "SELECT EXISTS (SELECT FROM pg_shdepend WHERE refclassid = 'pg_authid'::regclass"
         f" AND refobjid = (SELECT oid FROM pg_roles WHERE rolname = {literal}));"
@@ -148,7 +148,7 @@ def check(node: Node, name: str, expect: str) -> str:
 
 def _not_ours(node: Node, name: str) -> None:
     if name in (node.postgres_user, node.replication_user):
-        raise Refused("reserved", f"{name} is the cluster's own: it cannot be deleted.")
+        raise Refused("reserved", f"The cluster needs the role {name}, so it cannot be deleted.")
 
 
 def _stored(name: str, verifier: str) -> str:
@@ -162,12 +162,12 @@ def _stored(name: str, verifier: str) -> str:
 def _run(node: Node, statement: str, check: str) -> None:
     """A statement, and a question to the catalog that must answer yes afterwards."""
     if sql.sql(node, f"{SILENT}{statement}\n{check}\n", timeout_s=SQL_S) != ["t"]:
-        raise Failed("not-done", "The catalog does not say afterwards what it should.")
+        raise Failed("not-done", "The statement ran, but the catalog does not show the change.")
 
 
 def _name(node: Node, name: str) -> str:
     if not sql.runs_as_primary(node):
-        raise Refused("not-primary", "Only the primary changes roles.")
+        raise Refused("not-primary", "Roles can only be changed on the primary.")
     try:
         return quote_identifier(name)
     except ValueError as error:
@@ -218,7 +218,7 @@ def _owned(node: Node, name: str) -> str:
                 database=database,
             )
     except SqlFailed:
-        return f"{name} owns objects or has rights on some; they could not be listed."
+        return f"{name} owns or has privileges on objects that could not be listed."
     unique = list(dict.fromkeys(found))
     shown, more = unique[:MAX_OBJECTS], len(unique) > MAX_OBJECTS
-    return f"{name} owns or has rights on: {', '.join(shown)}{' and more' if more else ''}."
+    return f"{name} owns or has privileges on: {', '.join(shown)}{' and more' if more else ''}."

@@ -52,5 +52,5 @@ def keep(wal_keep_max_mb: int, archive_max_mb: int) -> str:
     text = with_limits(paths.NODE.read_text(), wal_keep_max_mb, archive_max_mb)
     write_durably(paths.NODE, text.encode())
     postgres.reload()
-    kept = f"{wal_keep_max_mb} MB of WAL" if wal_keep_max_mb else "as much WAL as the disk takes"
-    return f"keeps {kept} for nodes that are away, and {archive_max_mb} MB in its archive"
+    kept = f"{wal_keep_max_mb} MB of WAL" if wal_keep_max_mb else "as much WAL as fits on disk"
+    return f"retains {kept} for disconnected nodes, and {archive_max_mb} MB in its archive"

@@ -131,7 +131,7 @@ def fetch(node: Node, source: str) -> str:
     its bytes.
     """
     if not data.in_recovery_by_file() or sql.runs_as_primary(node):
-        raise Refused("not-standby", "Only a standby fetches WAL.")
+        raise Refused("not-standby", "Only a standby can fetch WAL.")
     mine = disconnect(node) or wal.end_on_disk(node)
     if mine is None:
         raise Refused("no-data", "This node has no WAL.")
@@ -145,8 +145,8 @@ def fetch(node: Node, source: str) -> str:
         postgres.start_standby()
     archive.drop_incoming(Path(node.archive))
     if theirs is None:
-        return f"{source} has nothing beyond {show_lsn(mine.lsn)}"
-    return f"fetched from {source} and {how} up to {show_lsn(theirs.lsn)}"
+        return f"{source} has no WAL beyond {show_lsn(mine.lsn)}"
+    return f"fetched WAL from {source} and {how} it up to {show_lsn(theirs.lsn)}"
 
 
 def _bring(node: Node, mine: End, source: str, take: Callable[[Part], None]) -> End | None:
@@ -283,20 +283,20 @@ def _receive(
         files = [(str(f["name"]), int(f["bytes"])) for f in header["files"]]
         up_to = int(header.get("up_to", theirs.lsn))
     except (ValueError, KeyError, TypeError) as error:
-        raise Failed("source", f"{source} does not hand out its WAL.") from error
+        raise Failed("source", f"Could not fetch WAL from {source}.") from error
     if (theirs.timeline, theirs.lsn) <= (mine.timeline, mine.lsn):
         verify()
         return None
     if not is_beginning_of(mine.timeline, mine.lsn, theirs.history, theirs.timeline):
         raise Refused("diverged", f"This node's WAL has diverged from {source}'s.")
     if not files:
-        raise Failed("wal-gone", f"{source} no longer has the WAL that this node lacks.")
+        raise Failed("wal-gone", f"{source} no longer has the WAL that this node needs.")
     if up_to < theirs.lsn and up_to <= mine.lsn:
-        raise Failed("source", f"{source} hands out nothing of what this node lacks.")
+        raise Failed("source", f"{source} sent none of the WAL that this node needs.")
     segments: list[Path] = []
     for name, size in files:
         if not (commands.is_segment(name) or name.endswith(".history")) or "/" in name:
-            raise Failed("source", f"{source} sent a file that is no WAL.")
+            raise Failed("source", f"{source} sent a file that is not a WAL file.")
         beside = incoming / (name + ".new")
         with beside.open("wb") as target:
             _copy(stream, target, size)
@@ -348,6 +348,6 @@ def _copy(source: IO[bytes], target: IO[bytes], size: int) -> None:
     while left:
         part = source.read(min(CHUNK_BYTES, left))
         if not part:
-            raise Failed("source", "The stream of WAL ended too early.")
+            raise Failed("source", "The WAL stream ended unexpectedly.")
         target.write(part)
         left -= len(part)

@@ -76,5 +76,5 @@ def _first_answer(node: Node, mine: End, sources: Iterable[str], incoming: Path)
                 return part
     raise Refused(
         "cannot-rewind",
-        f"No node that answers has the WAL from {show_lsn(mine.lsn)} on, which a replay needs.",
+        f"No reachable node has the WAL needed for replay, starting at {show_lsn(mine.lsn)}.",
     )

@@ -64,14 +64,14 @@ def look(node: Node, name: str, expected: int = 1, *, wait_s: float = 0.0) -> Up
         identifier, timeline, lsn = lines[0].split("|")[:3]
         recovery, oldest = lines[1].split("|")
         if recovery != "f":
-            raise Failed("upstream", f"{name} is in recovery: it is no primary.")
+            raise Failed("upstream", f"{name} is in recovery, so it is not a primary.")
         history: commands.History = ()
         if int(timeline) > 1:
             asked = int(timeline) == expected and len(lines) > 2
             rest = lines[2:] if asked else _wait_for(connection, _history_of(int(timeline)), wait_s)
             history = commands.parse_history("\n".join(rest))
     except SqlFailed as error:
-        raise Failed("upstream", f"{name} does not answer as a primary. {error.message}") from error
+        raise Failed("upstream", f"{name} is unavailable as a primary. {error.message}") from error
     begin = segment_start("00000001" + oldest, SEGMENT_BYTES)[1] if oldest else 0
     return Upstream(name, identifier, int(timeline), parse_lsn(lsn), history, begin)
 

@@ -140,19 +140,19 @@ def ask(
         stream.flush()
         if encrypts:
             if stream.read(1) != ENCRYPTS:
-                raise OSError("it does not encrypt what it hands out")
+                raise OSError("it does not encrypt its transfers")
             session = encrypted(session)
             stream = session.makefile("rwb")
     except OSError as error:
-        raise Failed("no-courier", f"The agent of {source} does not answer: {error}.") from error
+        raise Failed("no-courier", f"The agent of {source} is unreachable: {error}.") from error
     signing = Signing(cast(IO[bytes], stream), secret, nonce)
 
     def verify() -> None:
         if not hmac.compare_digest(stream.read(MAC_BYTES), signing.digest()):
-            raise Failed("source", f"What came is not from {source}.")
+            raise Failed("source", f"The response did not come from {source}.")
 
     with session, stream:
         try:
             yield Coming(cast(IO[bytes], signing), verify)
         except OSError as error:
-            raise Failed("source", f"{source} stopped handing out its WAL: {error}.") from error
+            raise Failed("source", f"{source} stopped sending WAL: {error}.") from error
