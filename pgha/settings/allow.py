@@ -57,15 +57,15 @@ def _entry(word: str) -> Allowed:
 def _role(text: str) -> str:
     in_quotes = _QUOTED.fullmatch(text)
     if not in_quotes and '"' in text:
-        raise Unfit('a whole name in double quotes, such as "my role"@10.1.0.7,')
+        raise Unfit('the entire name in double quotes, such as "my role"@10.1.0.7')
     name = in_quotes[1].replace('""', '"') if in_quotes else text
     if not name or text in _ANYBODY:
-        raise Unfit("a role's name before '@', or the network alone for every role,")
+        raise Unfit("a role name before '@', or only a network to allow every role")
     if len(name.encode()) > MAX_USER_BYTES or not name.isprintable():
-        raise Unfit(f"a role's name of {MAX_USER_BYTES} bytes at most, without control characters,")
+        raise Unfit(f"a role name of at most {MAX_USER_BYTES} bytes, without control characters")
     # PostgreSQL 17, "The pg_hba.conf File": that begins a regular expression, in quotes too.
     if name.startswith("/"):
-        raise Unfit("a role's name that does not begin with '/'")
+        raise Unfit("a role name that does not begin with '/'")
     return name
 
 
@@ -75,15 +75,15 @@ def _network(text: str) -> IPv4Network:
     except ValueError:
         given = None
     if given is None:
-        raise Unfit(f"an IPv4 address or a network such as 10.1.0.0/24, and not {text!r},")
+        raise Unfit(f"an IPv4 address or a network such as 10.1.0.0/24, not {text!r}")
     if given.ip != given.network.network_address:
-        raise Unfit(f"the network {given.network} or the address {given.ip}, and not {text},")
+        raise Unfit(f"the network {given.network} or the address {given.ip}, not {text}")
     if given.ip.is_unspecified and given.network.num_addresses == 1:
-        raise Unfit(f"{EVERYWHERE} for every address, and not {text},")
+        raise Unfit(f"{EVERYWHERE} for every address, not {text}")
     if given.network.subnet_of(LOOPBACK):
         raise Unfit(
-            "the address of Docker's gateway, from which the host's own clients come "
-            f"(docs/reference/security.md), and not {text},"
+            "the address of Docker's gateway, from which the host's own clients connect"
+            f" (docs/reference/security.md), not {text}"
         )
     return given.network
 

@@ -59,7 +59,7 @@ REPOSITORY = Kind(
 SCHEDULE = pattern(r"(([01]\d|2[0-3]):[0-5]\d)?", "a time such as 02:30, or an empty value")
 MAYBE_ENDPOINT = pattern(
     r"([A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?(:\d{1,5})?)?",
-    "a host's name, perhaps with a port, or an empty value",
+    "a host name with an optional port, or an empty value",
 )
 REGION = pattern(r"[a-z0-9-]{1,63}", "a region such as us-east-1")
 MAYBE_FINGERPRINT = pattern(

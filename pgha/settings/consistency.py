@@ -57,13 +57,13 @@ def _ports(settings: Settings) -> Iterator[Clash]:
     ports = {name: getattr(settings, name.lower()) for name in PORTS}
     for one, other in combinations(PORTS, 2):
         if ports[one] == ports[other] != 0:
-            yield Clash((one, other), "two different ports were expected")
+            yield Clash((one, other), "the ports must be different")
     if settings.monitor_port or settings.notify_url or settings.heartbeat_url:
         for name in (name for name in PORTS if ports[name] == PEER_PORT):
-            yield Clash((name,), "a port other than that of the nodes' monitors was expected")
+            yield Clash((name,), "this port is reserved for the nodes' monitors")
     if settings.monitor_publish and not (settings.monitor_port and settings.publish):
         lacking = "PUBLISH" if settings.monitor_port else "MONITOR_PORT"
-        yield Clash(("MONITOR_PUBLISH", lacking), "both or only the second were expected")
+        yield Clash(("MONITOR_PUBLISH", lacking), f"MONITOR_PUBLISH requires {lacking}")
 
 
 def addresses(settings: Settings) -> dict[str, IPv4Address]:
@@ -84,10 +84,10 @@ def _published(settings: Settings) -> Iterator[Clash]:
     """Where clients outside Docker connect."""
     given, nodes = len(settings.publish), len(births(settings))
     if given > 1 and given != nodes:
-        yield Clash(("PUBLISH",), f"one address, or {nodes}, one for each node, were expected")
+        yield Clash(("PUBLISH",), f"expected one address, or one for each of the {nodes} nodes")
     elif given == 1 and settings.mode is Mode.HA and not _on_every_host(next(outsides(settings))):
         wanted = f"{ANYWHERE}, an interface, or an address for each host"
-        yield Clash(("MODE", "PUBLISH"), f"{wanted} was expected")
+        yield Clash(("MODE", "PUBLISH"), f"expected {wanted}")
     if settings.public_name and not settings.publish:
         yield Clash(("PUBLIC_NAME", "PUBLISH"), "PUBLIC_NAME requires PUBLISH")
     elif settings.public_name and any(outside.shift for outside in outsides(settings)):
@@ -103,7 +103,7 @@ def _published(settings: Settings) -> Iterator[Clash]:
     if not apart or any(port > MOST_PORT for _, port in ports):
         yield Clash(
             ("PUBLISH", *used),
-            f"ports with room for all nodes were expected, each {PORTS_APART} above the last",
+            f"ports collide or exceed {MOST_PORT} with an offset of {PORTS_APART} per node",
         )
 
 
@@ -112,22 +112,22 @@ def _networks(settings: Settings) -> Iterator[Clash]:
     if backend.overlaps(frontend):
         yield Clash(
             ("POSTGRES_BACKEND_SUBNET", "POSTGRES_FRONTEND_SUBNET"),
-            "two subnets that do not overlap were expected",
+            "the subnets must not overlap",
         )
     found = addresses(settings)
     # Docker gives the first address after the network's own to the gateway.
     taken = (backend[0], backend[1], backend[-1])
     for name, address in found.items():
         if address not in backend:
-            expected = "an address inside the subnet was expected"
+            expected = "the address must be inside the subnet"
         elif address in taken:
-            expected = "an address other than the subnet's first two and its last was expected"
+            expected = "the first two addresses and the last address of the subnet are reserved"
         else:
             continue
         yield Clash((name, "POSTGRES_BACKEND_SUBNET"), expected)
     for one, other in combinations(found, 2):
         if found[one] == found[other]:
-            yield Clash((one, other), "two different addresses were expected")
+            yield Clash((one, other), "the addresses must be different")
 
 
 def _names(settings: Settings) -> Iterator[Clash]:
@@ -135,7 +135,7 @@ def _names(settings: Settings) -> Iterator[Clash]:
     found = {**node_names(settings), "PGPOOL_ALIAS": settings.pgpool_alias}
     for one, other in combinations(found, 2):
         if found[one].casefold() == found[other].casefold():
-            yield Clash((one, other), "two different names were expected")
+            yield Clash((one, other), "the names must be different")
 
 
 def _candidates(settings: Settings) -> Iterator[Clash]:
@@ -144,15 +144,13 @@ def _candidates(settings: Settings) -> Iterator[Clash]:
     never = set(settings.never_primary)
     for key, names in (("PREFER", settings.prefer), ("NEVER_PRIMARY", settings.never_primary)):
         if not set(names) <= set(with_data) or len(set(names)) < len(names):
-            yield Clash(
-                (key,), f"nodes with data ({', '.join(with_data)}), each once, were expected"
-            )
+            yield Clash((key,), f"expected data nodes ({', '.join(with_data)}), no duplicates")
     if never & set(settings.prefer):
-        yield Clash(("PREFER", "NEVER_PRIMARY"), "different nodes were expected")
+        yield Clash(("PREFER", "NEVER_PRIMARY"), "a node cannot be in both lists")
     if settings.master_node in never:
-        yield Clash(("MASTER_NODE", "NEVER_PRIMARY"), "different nodes were expected")
+        yield Clash(("MASTER_NODE", "NEVER_PRIMARY"), "MASTER_NODE cannot be in NEVER_PRIMARY")
     elif never and len(set(with_data) - never) < 2 <= len(set(with_data)):
-        yield Clash(("NEVER_PRIMARY",), "a list that leaves two nodes to lead was expected")
+        yield Clash(("NEVER_PRIMARY",), "at least two nodes must be able to become the primary")
 
 
 def _hosts(settings: Settings) -> Iterator[Clash]:
@@ -165,7 +163,7 @@ def _hosts(settings: Settings) -> Iterator[Clash]:
     for (one, node), (other, second) in combinations(found.items(), 2):
         # `_names` tells of equal names.
         if node.casefold() != second.casefold() and ways[node].server == ways[second].server:
-            yield Clash((one, other), "two different hosts were expected")
+            yield Clash((one, other), "the hosts must be different")
 
 
 def _network_names(settings: Settings) -> Iterator[Clash]:
@@ -174,27 +172,27 @@ def _network_names(settings: Settings) -> Iterator[Clash]:
     if settings.mode is Mode.HA and ("." in project or len(project) > _MOST_IN_A_SWARM):
         yield Clash(
             ("MODE", "COMPOSE_PROJECT_NAME"),
-            f"a Swarm's name (without '.', {_MOST_IN_A_SWARM} characters at most) was expected",
+            f"Docker Swarm requires a name of at most {_MOST_IN_A_SWARM} characters, without '.'",
         )
 
 
 def _users(settings: Settings) -> Iterator[Clash]:
     if settings.postgres_user == settings.replication_user:
-        yield Clash(("POSTGRES_USER", "REPLICATION_USER"), "two different users were expected")
+        yield Clash(("POSTGRES_USER", "REPLICATION_USER"), "the users must be different")
 
 
 def _passwords(settings: Settings) -> Iterator[Clash]:
     """Those that Pgpool-II is told as well."""
     for name in ("POSTGRES_PASSWORD", "REPLICATION_PASSWORD"):
         if password_problem(getattr(settings, name.lower())):
-            yield Clash((name,), f"a password of {MAX_PASSWORD_BYTES} bytes at most was expected")
+            yield Clash((name,), f"the password must not exceed {MAX_PASSWORD_BYTES} bytes")
 
 
 def _container_directories(settings: Settings) -> Iterator[Clash]:
     if nested(settings.pgdata, settings.cluster_archive):
         yield Clash(
             ("PGDATA", "CLUSTER_ARCHIVE"),
-            "two different directories, neither inside the other, were expected",
+            "the directories must be different and not nested",
         )
 
 
@@ -208,7 +206,7 @@ def _host_directories(settings: Settings) -> Iterator[Clash]:
             if nested(paths[one], paths[other]):
                 yield Clash(
                     (one, other),
-                    "two different directories, neither inside the other, were expected",
+                    "the directories must be different and not nested",
                 )
 
 
@@ -219,13 +217,11 @@ def _locale(settings: Settings) -> Iterator[Clash]:
         return
     if settings.postgres_locale == "PG_UNICODE_FAST":
         if settings.postgres_version < 18:
-            yield Clash(
-                ("POSTGRES_LOCALE", "POSTGRES_VERSION"), "PostgreSQL 18 or newer was expected"
-            )
+            yield Clash(("POSTGRES_LOCALE", "POSTGRES_VERSION"), "requires PostgreSQL 18 or later")
     elif settings.postgres_locale not in ("C", "C.UTF-8"):
         yield Clash(
             ("POSTGRES_LOCALE", "POSTGRES_LOCALE_PROVIDER"),
-            "C, C.UTF-8 or PG_UNICODE_FAST was expected, or the provider libc or icu",
+            "expected C, C.UTF-8 or PG_UNICODE_FAST, or the provider libc or icu",
         )
 
 
@@ -250,7 +246,7 @@ def _backups(settings: Settings) -> Iterator[Clash]:
             if nested(found.path, path):
                 yield Clash(
                     ("BACKUP_REPO", name),
-                    "two different directories, neither inside the other, were expected",
+                    "the directories must be different and not nested",
                 )
 
 

@@ -62,6 +62,6 @@ MAYBE_DESTINATION = Kind(
     lambda text: parse_destination(text) if text else Destination(),
 )
 DESTINATIONS = Kind(
-    "NODE=[USER@]HOST[:PORT] such as db3=ops@db3:2222 with ',' between them, or an empty value",
+    "comma-separated NODE=[USER@]HOST[:PORT] such as db3=ops@db3:2222, or an empty value",
     _by_node,
 )

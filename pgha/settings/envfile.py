@@ -31,7 +31,7 @@ _CONTROL = dict(zip("abfnrtv", "\a\b\f\n\r\t\v", strict=True))
 # A `$` that stands for itself, in an `Assignment.value`. `import-env` once wrote it into files.
 _DOLLAR = "${:-$}"
 
-_LITERALLY = "in single quotes a $ stands for itself"
+_LITERALLY = "use single quotes for a literal $"
 _BARE = f"write ${{NAME}} for the value of NAME; {_LITERALLY}"
 
 
@@ -59,7 +59,7 @@ class BadLine:
     """A line that is no assignment. What it holds may be a secret, and is not kept."""
 
     line: int
-    why: str = "a line NAME=value was expected"
+    why: str = "expected NAME=value"
 
 
 class Doubt(ValueError):
@@ -118,8 +118,8 @@ def _statement(text: str, at: int, line: int) -> tuple[Assignment | BadLine, re.
         except Doubt as doubt:
             return Assignment(name, escaped(quoted[0][1:-1]), line, str(doubt)), end
     if quoted is None or _NEWLINE.search(quoted[0]):
-        return BadLine(line, "the end of the quote was expected on this line"), whole
-    return BadLine(line, "only a comment was expected behind the closing quote"), whole
+        return BadLine(line, "missing closing quote"), whole
+    return BadLine(line, "only a comment may follow the closing quote"), whole
 
 
 def _unquoted(quoted: re.Match[str]) -> str:
@@ -129,25 +129,25 @@ def _unquoted(quoted: re.Match[str]) -> str:
         return re.sub(r"\\(.)", _escape, quoted["double"], flags=re.DOTALL)
     if re.search(r"\$\{[^}:]*(:-[^}]*)?\}", text.replace(_DOLLAR, "")):
         raise Doubt(
-            "in single quotes ${…} stands for itself; write it in double quotes, as ${…} for the "
-            "value, or as \\${…} for the sign itself"
+            "${…} is not expanded in single quotes; use double quotes, with ${…} for the value or"
+            " \\${…} for the literal text"
         )
     if "\\\\" in text:
-        raise Doubt("two backslashes in single quotes are two; write it in double quotes")
+        raise Doubt("two backslashes in single quotes are ambiguous; use double quotes")
     return re.sub(r"\$\{:-\$\}|\$", lambda _: _DOLLAR, text.replace("\\'", "'"))
 
 
 def _note(quoted: re.Match[str]) -> str:
     escapes = re.findall(r"\\\$\{|\\.", quoted["double"] or "", flags=re.DOTALL)
     if "\\$" in escapes:
-        return "\\$ in double quotes is a $, as for Docker Compose; it once kept its backslash"
+        return "\\$ in double quotes means $, as in Docker Compose; pgha used to keep the backslash"
     return ""
 
 
 def _escape(match: re.Match[str]) -> str:
     sign = match[1]
     if sign in "'0":
-        raise Doubt(f"\\{sign} in double quotes is unclear; write {sign}, or \\\\{sign} for both")
+        raise Doubt(f"\\{sign} in double quotes is ambiguous; write {sign}, or \\\\{sign} for both")
     if sign == "$":
         return _DOLLAR
     return sign if sign in '"\\' else _CONTROL.get(sign, match[0])
@@ -176,7 +176,7 @@ def interpolate(value: str, known: Mapping[str, str | None], defaults: Mapping[s
         pieces.append(piece)
         length += len(piece)
         if length > MOST_LENGTH:
-            raise TooMuch(f"a value of {MOST_LENGTH:,} characters at most was expected")
+            raise TooMuch(f"the value exceeds {MOST_LENGTH:,} characters")
     return "".join(pieces)
 
 
@@ -194,7 +194,7 @@ def _pieces(
             yield _resolved(text[dollar:end], known, defaults)
             at = end + 1
         elif re.match(r"[$A-Za-z_]", text[dollar + 1 : dollar + 2]):
-            raise Doubt(f"Docker Compose would replace a $ in it; {_BARE}")
+            raise Doubt(f"Docker Compose would expand a $ in this value; {_BARE}")
         else:
             yield "$"
             at = dollar + 1
@@ -210,12 +210,12 @@ def _closing(text: str, at: int) -> int:
         if match[0] == "${":
             depth += 1
             if depth > MOST_DEPTH:
-                raise TooMuch(f"{MOST_DEPTH} levels of ${{…}} at most were expected")
+                raise TooMuch(f"${{…}} is nested more than {MOST_DEPTH} levels deep")
         elif match[0] == "}":
             depth -= 1
             if not depth:
                 return match.start()
-    raise Doubt(f"the end of a ${{…}} in it was expected; {_LITERALLY}")
+    raise Doubt(f"unterminated ${{…}}; {_LITERALLY}")
 
 
 def _resolved(text: str, known: Mapping[str, str | None], defaults: Mapping[str, str]) -> str:
@@ -235,7 +235,7 @@ def _resolved(text: str, known: Mapping[str, str | None], defaults: Mapping[str,
     if mark.endswith("-"):
         other = interpolate(word, known, defaults)
         if value is None and defaults.get(name, other) != other:
-            raise Doubt(f"{name} is not set above it, and has a default of its own: set it there")
+            raise Doubt(f"{name} is unset and has a different default; set it above this line")
         return other
     if mark or name not in defaults:
         raise Undefined(name)

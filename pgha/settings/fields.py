@@ -43,7 +43,7 @@ def ssh(text: str) -> Destination:
 
 def more_node(text: str = "", *, opens: str = "") -> str:
     """STANDBY_n_NODE."""
-    text = text or "One more standby, as STANDBY_2_NODE."
+    text = text or "Another standby; see STANDBY_2_NODE."
     return variable(kinds.MAYBE_HOST_NAME, "", text, opens=opens)
 
 

@@ -131,8 +131,8 @@ def _told(each: Assignment, known: Mapping[str, str | None], defaults: Mapping[s
     if each.tab and BY_NAME[each.name].kind.hidden:
         # Elsewhere nobody can mean what Docker Compose reads: no port has a comment in it.
         raise Doubt(
-            "Docker Compose takes its comment for a part of it; put the value in quotes, or the "
-            "comment on a line of its own"
+            "Docker Compose would read the comment as part of the value; quote the value, or put"
+            " the comment on a line of its own"
         )
     return interpolate(each.value or "", known, defaults)
 
@@ -151,7 +151,7 @@ def value_of(variable: Variable, text: str | None) -> tuple[object | None, str]:
     try:
         text.encode()
     except UnicodeEncodeError:
-        return None, "text in UTF-8"
+        return None, "valid UTF-8"
     try:
         return variable.kind.read(text), ""
     except Unfit as unfit:

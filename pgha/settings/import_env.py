@@ -92,46 +92,46 @@ class Imported:
 
     def _heading(self) -> Iterator[str]:
         # No path and no time: the same file gives the same text, whenever and wherever it is read.
-        yield f"Imported from {self.source}, a file of db_ctl.sh, by `inv import-env`."
+        yield f"Imported from {self.source}, a db_ctl.sh file, by `inv import-env`."
         yield ""
-        yield 'A line such as "# PGPORT=5433" shows a default; without its "# " it sets it.'
-        yield "Variables of the process environment win over this file."
+        yield 'A line such as "# PGPORT=5433" shows a default; uncomment it to set the variable.'
+        yield "Environment variables override this file."
         if self.unknown:
             yield ""
-            yield f"Not variables of pgha, and left out ({self.source}'s line in brackets):"
+            yield f"Skipped unknown variables (with their line numbers in {self.source}):"
             yield from (f"  {each.name} ({each.line})" for each in self.unknown)
 
     def notes(self) -> Iterator[str]:
         """What is worth knowing before the file is used, a sentence each."""
         for each in self.unknown:
-            found = f"Line {each.line}: {each.name} is not a variable of pgha, and is left out"
+            found = f"Line {each.line}: {each.name} is not a pgha variable and was skipped"
             yield f"{found}{each.meant}" if each.meant else f"{found}."
         for odd in self.odd:
             yield (
-                f"Line {odd.line}: {odd.name} is what db_ctl.sh took, which splits its file at"
-                " white space and knows no quotes, $ or comments; a shell would read it otherwise."
+                f"Line {odd.line}: {odd.name} was read as db_ctl.sh reads it: split at whitespace,"
+                " with no handling of quotes, $ or comments. A shell would read it differently."
             )
         for name, line, final in self.twice:
-            yield f"Line {final}: {name} is set in line {line} too; the last line counts."
+            yield f"Line {final}: {name} is also set on line {line}; the last value is used."
         for line in self.passed:
-            yield f"Line {line}: db_ctl.sh took nothing from it, and nor do we; a shell might."
+            yield f"Line {line}: ignored, as in db_ctl.sh. A shell might interpret it."
         if self.settings.secrets_command:
-            yield "SECRETS_COMMAND was not run. Read it first: every command on this file runs it."
+            yield "SECRETS_COMMAND was not run. Review it: every command using this file runs it."
         yield from self._about_mode()
         if len(births(self.settings)) == 2:
             yield (
                 "There is no WITNESS_NODE: two nodes replicate asynchronously (SYNCHRONOUS_MODE),"
-                " and a silent host is not replaced without an operator."
+                " and failover from an unreachable host is not automatic."
             )
         if self.settings.docker_hub_image and self.settings.docker_hub_image_name == UNOWNED_IMAGE:
             yield (
                 "DOCKER_HUB_IMAGE=true pulls nothing unless DOCKER_HUB_IMAGE_NAME is set: `inv"
-                " build` makes pgha's image, which is not db_ctl.sh's."
+                " build` builds pgha's image, which differs from the db_ctl.sh image."
             )
         elif self.settings.docker_hub_image:
             yield (
                 f"DOCKER_HUB_IMAGE=true pulls {self.settings.docker_hub_image_name}, which is not"
-                " db_ctl.sh's image; with DOCKER_HUB_IMAGE=false `inv build` makes one."
+                " db_ctl.sh's image; with DOCKER_HUB_IMAGE=false `inv build` builds one."
             )
 
     def _about_mode(self) -> Iterator[str]:
@@ -141,7 +141,7 @@ class Imported:
         if settings.mode is Mode.HA:
             yield (
                 f"MODE=ha: {settings.master_node} and {settings.standby_node} are two Docker hosts,"
-                " as docker-machine's names in db_ctl.sh are. --single is for one machine."
+                " like db_ctl.sh's docker-machine names. Use --single for one machine."
             )
         else:
             yield "MODE=single: all nodes are on this machine, in the directories of *_VOLUME_*."
@@ -167,7 +167,7 @@ def imported(text: str, *, source: str, single: bool = False) -> Imported:
     settings, mistakes = judged(tuple(assignments), (), {})
     if passed and not ours:
         # Another file than was meant, a program perhaps.
-        mistakes.append(Mistake(passed[0], "one NAME=value was expected, and there is none"))
+        mistakes.append(Mistake(passed[0], "the file sets no pgha variable (NAME=value)"))
     if mistakes:
         raise usage(mistakes, source)
 

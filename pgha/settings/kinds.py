@@ -113,12 +113,13 @@ _TAKEN_PORTS = {
 def _service_port(text: str) -> int:
     port = PORT.read(text)
     if port in _TAKEN_PORTS:
-        raise Unfit(f"a port other than that of {_TAKEN_PORTS[port]}")
+        raise Unfit(f"a port that is not reserved for {_TAKEN_PORTS[port]}")
     return port
 
 
 SERVICE_PORT = Kind(
-    "{} other than {}, {} and {}".format(PORT.expected, *_TAKEN_PORTS), _service_port
+    "{} except {}, {}, {} and, with monitoring, 5438".format(PORT.expected, *_TAKEN_PORTS),
+    _service_port,
 )
 
 
@@ -130,7 +131,7 @@ POOLER_PORT = Kind(
 def _address(text: str) -> IPv4Address:
     address = IPv4Address(text)
     if address.is_loopback or address.is_multicast or address.is_unspecified:
-        raise Unfit("an address that a container can have")
+        raise Unfit("a valid container address")
     return address
 
 
@@ -143,7 +144,7 @@ def _subnet(text: str) -> IPv4Network:
     if not 8 <= subnet.prefixlen <= 29:
         raise Unfit("a subnet from /8 to /29")
     if subnet.is_loopback or subnet.is_multicast or subnet.is_link_local or subnet.is_unspecified:
-        raise Unfit("a subnet that containers can have")
+        raise Unfit("a valid container subnet")
     return subnet
 
 
@@ -178,7 +179,7 @@ def _own_address(text: str) -> str:
         return _interface(text)
     address = IPv4Address(text)
     if address.is_multicast:
-        raise Unfit("an address that a host can have")
+        raise Unfit("a valid host address")
     return str(address)
 
 
@@ -200,16 +201,16 @@ def _dns_name(text: str) -> str:
 
 DNS_NAME = Kind("a DNS name such as db.example.com, or an empty value", _dns_name)
 OWN_ADDRESSES = Kind(
-    "IPv4 addresses or interfaces of the hosts such as 192.168.56.11 or eth1 with ',' between them,"
-    " or an empty value",
+    "comma-separated host IPv4 addresses or interfaces such as 192.168.56.11 or eth1, or an empty"
+    " value",
     _several(_own_address),
 )
 KNOWN_AS = Kind(
-    "names or IPv4 addresses such as db.example.com with ',' between them, or an empty value",
+    "comma-separated names or IPv4 addresses such as db.example.com, or an empty value",
     _several(_known_as),
 )
 NETWORKS = Kind(
-    "IPv4 addresses or networks such as 203.0.113.7 with ',' between them, or an empty value",
+    "comma-separated IPv4 addresses or networks such as 203.0.113.7, or an empty value",
     lambda text: tuple(map(IPv4Network, text.replace(",", " ").split())),
 )
 SUBNET = Kind("an IPv4 subnet such as 10.0.0.0/24", _subnet)
@@ -219,7 +220,7 @@ def _host_name(text: str) -> str:
     # It becomes a part of a container's name, its host name, a network alias, and a word of ssh
     # and docker: what all of them take. A label of DNS has 63 bytes at most.
     if len(text) > 63:
-        raise Unfit("a name of 63 characters at most")
+        raise Unfit("a name of at most 63 characters")
     if not re.fullmatch(r"[A-Za-z0-9]([A-Za-z0-9_.-]*[A-Za-z0-9])?", text) or ".." in text:
         raise Unfit
     # By the name pgha nodes connect to one another for what is to count for no quorum.
@@ -236,9 +237,9 @@ def _maybe(read: Callable[[str], str]) -> Callable[[str], str]:
     return lambda text: read(text) if text else text
 
 
-HOST_NAME = Kind("a host's name (letters, digits and inner '-', '_', '.'; 63 at most)", _host_name)
+HOST_NAME = Kind("a host name (up to 63 letters, digits and inner '-', '_', '.')", _host_name)
 MAYBE_HOST_NAME = Kind(f"{HOST_NAME.expected}, or an empty value", _maybe(_host_name))
-NODE_NAMES = Kind("names of nodes with ',' between them, or an empty value", _several(_host_name))
+NODE_NAMES = Kind("comma-separated node names, or an empty value", _several(_host_name))
 
 
 def pattern(regex: str, expected: str) -> Kind[str]:
@@ -256,20 +257,20 @@ def pattern(regex: str, expected: str) -> Kind[str]:
 # The rules of Docker for the names of containers and networks, of which it is the beginning.
 PREFIX = pattern(
     r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}",
-    "a name (a letter or digit, then letters, digits, '-', '_', '.'; 63 at most)",
+    "a name (a letter or digit, then letters, digits, '-', '_', '.'; up to 63 characters)",
 )
 REGISTRY_HOST = pattern(
-    r"[A-Za-z0-9]([A-Za-z0-9.-]{0,251}[A-Za-z0-9])?", "a host's name or IPv4 address"
+    r"[A-Za-z0-9]([A-Za-z0-9.-]{0,251}[A-Za-z0-9])?", "a host name or IPv4 address"
 )
-IMAGE_TAG = pattern(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}", "an image's tag such as latest")
+IMAGE_TAG = pattern(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}", "an image tag such as latest")
 _IMAGE_PATH = r"[a-z0-9]+(?:[._-]+[a-z0-9]+)*(?:/[a-z0-9]+(?:[._-]+[a-z0-9]+)*)*"
 _IMAGE_NAME = rf"(?:[A-Za-z0-9][A-Za-z0-9.-]*(?::[0-9]{{1,5}})?/)?{_IMAGE_PATH}"
-IMAGE_NAME = pattern(_IMAGE_NAME, "an image's name without a tag, such as pgha/postgres-cluster")
+IMAGE_NAME = pattern(_IMAGE_NAME, "an image name without a tag, such as pgha/postgres-cluster")
 MAYBE_IMAGE = pattern(
     rf"(?:{_IMAGE_NAME}(?::[A-Za-z0-9_][A-Za-z0-9_.-]{{0,127}})?(?:@sha256:[0-9a-f]{{64}})?)?",
     "an image such as debian:trixie-slim, or an empty value",
 )
-LOCALE = pattern(r"[A-Za-z0-9][A-Za-z0-9_.@-]{0,62}", "a locale's name such as C.UTF-8")
+LOCALE = pattern(r"[A-Za-z0-9][A-Za-z0-9_.@-]{0,62}", "a locale name such as C.UTF-8")
 
 
 def _printable(text: str) -> bool:
@@ -298,10 +299,10 @@ _SYSTEM = frozenset(
 def _host_directory(text: str) -> str:
     # `docker run -v` and `--mount` split at these, and have no way to quote them.
     if any(mark in text for mark in ":,") or not _printable(text):
-        raise Unfit("a path without ':', ',' and control characters")
+        raise Unfit("a path without ':', ',' or control characters")
     path = _directory(text)
     if path in _SYSTEM:
-        raise Unfit("a directory of its own, none of the system's")
+        raise Unfit("a dedicated directory, not a system directory")
     return path
 
 
@@ -327,10 +328,10 @@ def _container_directory(text: str) -> str:
         raise Unfit("a path of letters, digits and '_', '.', '/', '+', '@', '-'")
     path = _directory(text)
     if path == "/":
-        raise Unfit("a directory of its own")
+        raise Unfit("a dedicated directory")
     for reserved in RESERVED_DIRECTORIES:
         if nested(path, reserved):
-            raise Unfit(f"a directory apart from {reserved} (which the container needs)")
+            raise Unfit(f"a directory that does not overlap {reserved} (reserved)")
     return path
 
 
@@ -344,31 +345,31 @@ def _maybe_file(text: str) -> str:
     return text
 
 
-MAYBE_FILE = Kind("a file's path, or an empty value", _maybe_file)
+MAYBE_FILE = Kind("a file path, or an empty value", _maybe_file)
 MAYBE_COMMAND = pattern(r"[^\x00]*", "a shell command, or an empty value")
 
 
 def _user(text: str) -> str:
     if not text:
-        raise Unfit("a user's name")
+        raise Unfit("a user name")
     # PostgreSQL cuts longer names off silently (NAMEDATALEN).
     if len(text.encode()) > 63:
-        raise Unfit("a user's name of 63 bytes at most")
+        raise Unfit("a user name of at most 63 bytes")
     if text.startswith(("-", "pg_")):
-        raise Unfit("a user's name that does not begin with '-' or 'pg_'")
+        raise Unfit("a user name that does not begin with '-' or 'pg_'")
     # Pgpool-II's pool_passwd and pcp.conf are lines of `name:password`, '#' begins a comment.
     if ":" in text or text.startswith("#") or not _printable(text) or text != text.strip():
-        raise Unfit("a user's name without ':', a leading '#', outer spaces and control characters")
+        raise Unfit("a user name without ':', a leading '#', outer spaces or control characters")
     return text
 
 
 def _role(text: str) -> str:
     # PostgreSQL 17, "CREATE ROLE": neither can be a role's name.
     if text in ("public", "none"):
-        raise Unfit("a user's name that PostgreSQL does not reserve")
+        raise Unfit("a user name that PostgreSQL does not reserve")
     # They stand in configuration files of PostgreSQL and Pgpool-II, which quote differently.
     if any(mark in text for mark in "'\"\\"):
-        raise Unfit("a user's name without quotes and backslashes")
+        raise Unfit("a user name without quotes or backslashes")
     return _user(text)
 
 
@@ -384,9 +385,9 @@ def _maybe_password(text: str) -> Secret:
     return _password(text) if text else Secret("")
 
 
-USER = Kind("a user's name", _user)
-ROLE = Kind("a user's name", _role)
-PASSWORD = Kind("a password, not empty, on one line", _password, hidden=True)
+USER = Kind("a user name", _user)
+ROLE = Kind("a user name", _role)
+PASSWORD = Kind("a non-empty password on one line", _password, hidden=True)
 MAYBE_PASSWORD = Kind("a password on one line, or an empty value", _maybe_password, hidden=True)
 
 
@@ -409,8 +410,8 @@ def _packages(text: str) -> tuple[str, ...]:
     for name in names:
         # Debian Policy, "Package", and a version, if one is asked for.
         if not re.fullmatch(r"[a-z0-9][a-z0-9+.-]+(=[A-Za-z0-9.+:~-]+)?", name, re.ASCII):
-            raise Unfit(f"names of Debian packages ({name!r} is none)")
+            raise Unfit(f"Debian package names ({name!r} is not valid)")
     return names
 
 
-PACKAGES = Kind("names of Debian packages such as postgresql-17-pgvector, or nothing", _packages)
+PACKAGES = Kind("Debian packages such as postgresql-17-pgvector, or an empty value", _packages)

@@ -82,7 +82,7 @@ def judged(
             wrong.add(each.name)
             value = each.kind.read(default_of(each, str(values.get("VOLUME_ROOT"))))
         if expected:
-            sentence = f"{mask.shown(each.name)}: {expected} was expected"
+            sentence = f"{mask.shown(each.name)}: expected {expected}"
             mistakes.append(Mistake(given[each.name].line, sentence))
         values[each.name] = value
     settings = Settings(**{name.lower(): value for name, value in values.items()})  # type: ignore[arg-type]
@@ -94,7 +94,7 @@ def judged(
     if isinstance(environ, Overrides):
         # A name that is misspelt in the vault must not make a cluster with a public password.
         missing = (name for name in public_passwords(settings) if name not in {*environ, *wrong})
-        lacks = f"{COMMAND} prints no {{}}, and the default is not taken in its place"
+        lacks = f"{COMMAND} did not print {{}}, and the default password is not used as a fallback"
         mistakes += (Mistake(given[COMMAND].line, lacks.format(name)) for name in missing)
     return settings, mistakes
 
@@ -102,11 +102,11 @@ def judged(
 def _unclear(each: Assignment, why: Undefined | Doubt, lines: Mapping[str, int], mask: Mask) -> str:
     if isinstance(why, Doubt):
         return f"{mask.shown(each.name)}: {why}"
-    name, nothing = str(why.args[0]), "names nothing that is set above it or in the environment"
+    name, nothing = str(why.args[0]), "is not set above this line or in the environment"
     # A ${…} that is not closed at once may hold anything, a password too.
     if BY_NAME[each.name].masked or not re.fullmatch(r"[A-Za-z_]\w*", name):
-        return f"{mask.shown(each.name)}: a ${{…}} in it {nothing}"
-    below = f" (line {lines[name]} is below it)" if name in lines else ""
+        return f"{mask.shown(each.name)}: a variable in ${{…}} {nothing}"
+    below = f" (it is set on line {lines[name]})" if name in lines else ""
     return f"{mask.shown(each.name)}: ${{{name}}} {nothing}{below}"
 
 
@@ -118,17 +118,15 @@ def _misread(
     for each in assignments:
         known = each.name in BY_NAME
         if known and each.value is None:
-            mistakes.append(Mistake(each.line, f"{each.name}: {each.name}=value was expected"))
+            mistakes.append(Mistake(each.line, f"{each.name}: expected {each.name}=value"))
         elif not known and each.value is not None and re.fullmatch(r"[A-Za-z_]\w*", each.name):
-            text = f"{each.name} is not a variable of pgha{near(each.name)}"
+            text = f"{each.name} is not a pgha variable{near(each.name)}"
             mistakes.append(Mistake(each.line, text))
         elif not known:
             # It may be the second line of a password: it is not shown.
-            mistakes.append(Mistake(each.line, "a line NAME=value was expected"))
+            mistakes.append(Mistake(each.line, "expected NAME=value"))
     slips = (name for name in sorted(environ) if name not in BY_NAME and looks_ours(name))
-    return mistakes + [
-        Mistake(0, f"{name} is not a variable of pgha{near(name)}") for name in slips
-    ]
+    return mistakes + [Mistake(0, f"{name} is not a pgha variable{near(name)}") for name in slips]
 
 
 def load(
@@ -182,7 +180,7 @@ def find(env: str | None, *, environ: Mapping[str, str], cwd: Path) -> tuple[Pat
     if chosen == "default":
         return _built_in(), "the package's env/default.env"
     said = " (PGHA_ENV)" if env is None else ""
-    what = f"file {candidates[0]}" if chosen else "env file without a name"
+    what = f"file {candidates[0]}" if chosen else "env file with an empty name"
     raise Usage(f"There is no {what}{said}.", details=_choices(cwd))
 
 
@@ -209,8 +207,8 @@ def _built_in() -> Path:
 def _choices(cwd: Path) -> tuple[str, ...]:
     names = sorted({path.stem for path in cwd.glob("env/*.env")} | {"default"})
     return (
-        f"env files there are: {', '.join(names)}",
-        "choose one by -e NAME (env/NAME.env), by -e path/to/file, or by PGHA_ENV",
+        f"available env files: {', '.join(names)}",
+        "choose one with -e NAME (env/NAME.env), -e path/to/file, or PGHA_ENV",
     )
 
 
@@ -225,9 +223,9 @@ def file_text(path: Path, shown: str, details: tuple[str, ...] = ()) -> str:
         why = error.strerror or type(error).__name__
         raise Usage(f"{shown} cannot be read: {why}.", details=details) from None
     if len(data) > _MAX_BYTES:
-        raise Usage(f"{shown} is too large for a file of settings.", details=details)
+        raise Usage(f"{shown} is too large for a settings file.", details=details)
     try:
         return decoded(data)
     except NoText as no_text:
-        mistake = f"text in UTF-8 was expected, and this is {no_text}"
+        mistake = f"expected UTF-8 text, but this is {no_text}"
         raise usage([Mistake(no_text.at + 1, mistake)], shown) from None

@@ -52,10 +52,10 @@ class Locale:
 def _read(word: str) -> Locale:
     found = _SHAPE.fullmatch(word)
     if found is None:
-        raise Unfit("locales in UTF-8, such as 'de_DE.UTF-8 fr_FR.UTF-8'")
+        raise Unfit("UTF-8 locales, such as 'de_DE.UTF-8 fr_FR.UTF-8'")
     place, variant = found[1], found[2] or ""
     if f"{place}{variant}" not in _KNOWN:
-        raise Unfit(f"locales that Debian has ({word} is none)")
+        raise Unfit(f"locales that Debian supports, not {word}")
     return Locale(f"{place}.UTF-8{variant}", f"{place}{variant}")
 
 

@@ -127,8 +127,8 @@ def usage(mistakes: Iterable[Mistake], source: str) -> Usage:
     beside: dict[int | None, str] = {0: "the environment", PRINTED: f"the output of {COMMAND}"}
     ordered = sorted(mistakes, key=lambda each: (each.line in beside, each.line or 0))
     where = dict.fromkeys(beside.get(each.line, source) for each in ordered)
-    count = "One mistake" if len(ordered) == 1 else f"{len(ordered)} mistakes"
+    count = "One error" if len(ordered) == 1 else f"{len(ordered)} errors"
     return Usage(
-        f"{count} in {' and in '.join(where)}; nothing was contacted.",
+        f"{count} in {' and in '.join(where)}; no host was contacted.",
         details=tuple(f"{place(each.line, source)}: {each.text}" for each in ordered),
     )

@@ -16,9 +16,9 @@ def _url(text: str) -> Secret:
         if parts.scheme not in ("http", "https") or not parts.hostname or parts.port == 0:
             raise Unfit
         if not re.fullmatch(r"[!-~]+", text):
-            raise Unfit("a URL with %20 and its like for spaces and letters beyond ASCII")
+            raise Unfit("a URL with spaces and non-ASCII characters percent-encoded (%20)")
         if parts.hostname in ("localhost", "127.0.0.1", "::1"):
-            raise Unfit("a URL that the nodes reach; in their containers localhost is they")
+            raise Unfit("a URL that the nodes can reach (localhost is the node's own container)")
     return Secret(text)
 
 

@@ -20,9 +20,9 @@ POOL = IPv4Network("10.48.0.0/13")
 PASSWORDS = ("POSTGRES_PASSWORD", "REPLICATION_PASSWORD", "PCP_PASSWORD")
 _ALIAS = BY_NAME["PGPOOL_ALIAS"].default
 _COMMENTS = {
-    "POSTGRES_PASSWORD": "Keep these out of git, or replace them by SECRETS_COMMAND.",
-    "VOLUME_ROOT": "No other cluster on these hosts may have this directory or these subnets.",
-    "ALLOW": "With PUBLISH: every role but the superuser may connect from these networks.",
+    "POSTGRES_PASSWORD": "Keep these out of git, or replace them with SECRETS_COMMAND.",
+    "VOLUME_ROOT": "No other cluster on these hosts may use this directory or these subnets.",
+    "ALLOW": "With PUBLISH: every role except the superuser may connect from these networks.",
 }
 
 
@@ -50,19 +50,16 @@ def read_hosts(words: Sequence[str]) -> tuple[Destination, ...]:
     """Read the hosts of the command line. Raises Usage."""
     if len(words) == 1:
         raise Usage(
-            "One host is too few: each node needs its own, and three survive the loss of one. "
-            "Name no host to have all nodes on this machine."
+            "One host is not enough: each node needs its own host, and it takes three to survive a"
+            " host failure. Omit the host to run all nodes on this machine."
         )
     if len(words) > len(BIRTHS):
-        raise Usage(
-            f"{len(words)} hosts are too many: a cluster has six nodes with data and a witness "
-            "at most."
-        )
+        raise Usage(f"Too many hosts ({len(words)}): the limit is six data nodes and a witness.")
     hosts = tuple(read_host(word, number) for number, word in enumerate(words, 1))
     servers = [(host.server[0], host.port or 22) for host in hosts]
     for index, host in enumerate(hosts):
         if servers[index] in servers[:index]:
-            raise Usage(f"{host} is named twice: each node needs a host of its own.")
+            raise Usage(f"{host} is listed twice: each node needs a host of its own.")
     return hosts
 
 
@@ -74,23 +71,23 @@ def read_host(word: str, number: int) -> Destination:
         # `user:password@host`
         shown = "" if re.search(r":.*@", word) else f" ({word!r})"
         raise Usage(
-            f"Host {number}{shown} is no [USER@]HOST[:PORT], such as db1, ops@10.1.0.12, db3:2222 "
-            "or [fd00::1]."
+            f"Host {number}{shown} is not a valid [USER@]HOST[:PORT], such as db1, ops@10.1.0.12,"
+            " db3:2222 or [fd00::1]."
         ) from None
 
 
 def remarks(count: int) -> Iterator[str]:
     """Say what a cluster on so many hosts cannot do."""
     if count == 0:
-        yield "All three nodes are on this machine: they do not survive its loss."
+        yield "All three nodes are on this machine, so it is a single point of failure."
     elif count == 2:
         yield (
-            "Two hosts have no majority without each other: if the primary's host dies, no standby "
-            "takes over by itself, and a failover can lose the last commits. A small third host, "
-            "as the witness, mends both."
+            "With two hosts, neither has a majority alone. If the primary's host fails, failover is"
+            " not automatic and can lose the latest commits. A small third host as the witness"
+            " solves both problems."
         )
     elif count % 2 == 0:
-        yield f"{count} nodes survive no more failures than {count - 1}: prefer an odd number."
+        yield f"{count} nodes tolerate no more failures than {count - 1}: prefer an odd number."
 
 
 def values(
@@ -142,8 +139,8 @@ def _subnets(hosts: Sequence[Destination], taken: Taken, chance: Random) -> list
     free = [each for each in POOL.subnets(new_prefix=23) if not any(map(each.overlaps, used))]
     if not free:
         raise Refused(
-            f"No two subnets of {POOL} are free beside those of the other env files and of Docker; "
-            "nothing was written."
+            f"Could not find two subnets in {POOL} that are unused by Docker and other env files;"
+            " nothing was written."
         )
     return list(chance.choice(free).subnets())
 
@@ -171,7 +168,7 @@ def may_be_a_node(name: str) -> bool:
 
 def text(found: Mapping[str, str], *, masked: bool = False) -> str:
     """Return the env file. masked: without its passwords."""
-    lines = ["# `pgha config` lists all settings. After a change here, type `pgha apply`."]
+    lines = ["# `pgha config` lists all settings. After editing this file, run `pgha apply`."]
     for name, value in found.items():
         if name in ("POSTGRES_PASSWORD", "VOLUME_ROOT", "POOLER_PORT"):
             lines.append("")

@@ -39,7 +39,7 @@ def place(target: Path, text: str, *, stamp: str, force: bool, dry_run: bool) ->
                 target.chmod(0o600)
             return Placed(changed=False)
         if there and not force:
-            raise Occupied(f"{target} is there already, with other contents; nothing was changed.")
+            raise Occupied(f"{target} already exists with other contents; nothing was changed.")
         aside = target.with_name(f"{target.name}.{stamp}") if there else None
         if not dry_run:
             _write(target, text.encode(), aside)
@@ -99,7 +99,7 @@ def rewrite(target: Path, data: bytes) -> None:
         owner = target.stat() if target.exists() else None
         if owner is not None and os.geteuid() not in (0, owner.st_uid):
             raise Refused(
-                f"{target} is another user's, and stays as it is.", next=f"ls -l {target}"
+                f"{target} belongs to another user and was not changed.", next=f"ls -l {target}"
             )
         if owner is not None and target.read_bytes() == data:
             target.chmod(0o600)

@@ -33,8 +33,8 @@ def remarks(text: str, *, source: str, environ: Mapping[str, str]) -> Iterator[s
         final = last[each.name]
         if each.name not in environ and each.value != final.value:
             yield (
-                f"{source}:{final.line}: {each.name} is set in line {each.line} too, to another "
-                "value; the last line counts."
+                f"{source}:{final.line}: {each.name} has a different value on line {each.line}; the"
+                " last value is used."
             )
     for each in last.values():
         if each.note and each.name not in environ:
@@ -42,8 +42,8 @@ def remarks(text: str, *, source: str, environ: Mapping[str, str]) -> Iterator[s
         masked = each.name in BY_NAME and BY_NAME[each.name].masked
         if each.cut and masked and each.name not in environ:
             yield (
-                f"{source}:{each.line}: {each.name} is cut at ' #', which starts a comment. "
-                "Put the value in quotes."
+                f"{source}:{each.line}: {each.name} is truncated at ' #', which starts a comment."
+                " Put the value in quotes."
             )
     if isinstance(environ, Overrides):
         yield from environ.warnings
@@ -53,11 +53,11 @@ def remarks(text: str, *, source: str, environ: Mapping[str, str]) -> Iterator[s
             yield f"{place(by.line, source)}: {name} {found}."
         if by.line and by.value and BY_NAME[name].kind.hidden and _FETCHES.fullmatch(by.value):
             where = place(by.line, source)
-            yield f"{where}: {name} is taken as it stands: no command or vault is asked."
+            yield f"{where}: {name} is used literally; no command or vault lookup is run."
         if by.value and BY_NAME[name].kind.hidden and _MISSING.fullmatch(by.value):
             yield (
-                f"{place(by.line, source)}: {name} looks like a placeholder for a missing value "
-                "(such as null), and is used as it stands. Check the lookup that produced it."
+                f"{place(by.line, source)}: {name} looks like a placeholder for a missing value"
+                " (such as null), and is used literally. Check the lookup that produced it."
             )
         if by.line == PRINTED and name in last:
             yield f"{source}:{last[name].line}: {name} comes from {COMMAND}; this line is not used."
@@ -68,7 +68,7 @@ def remarks(text: str, *, source: str, environ: Mapping[str, str]) -> Iterator[s
         if value != theirs[name].value:
             won, lost = Mask(given).shown(name), Mask(theirs).shown(name)
             over = COMMAND if theirs[name].line == PRINTED else source
-            yield f"{won} comes from the environment, and wins over {over}: {lost}."
+            yield f"{won} comes from the environment and overrides {over}: {lost}."
 
 
 def public_passwords(settings: Settings) -> tuple[str, ...]:
@@ -89,4 +89,4 @@ def default_passwords(settings: Settings) -> str:
         return ""
     *others, last = names
     named = f"{', '.join(others)} and {last} are" if others else f"{last} is"
-    return f"{named} still the default, which everybody can read."
+    return f"{named} still the default, which is publicly known."

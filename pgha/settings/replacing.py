@@ -35,7 +35,7 @@ def new_name(settings: Settings, host: Destination) -> str:
 def edits(settings: Settings, old: str, host: Destination) -> dict[str, str]:
     """Return the variables that put `host` in the place of the node `old`. Raises Usage."""
     if other := node_at(settings, host):
-        raise Usage(f"{host} is already the host of {other}. Name a host outside the cluster.")
+        raise Usage(f"{host} is already the host of {other}. Specify a host outside the cluster.")
     birth = births(settings)[topology(settings).names.index(old)]
     name, way = new_name(settings, host), destinations(settings)[old]
     found = {f"{birth}_NODE": name, **_other_address(settings, birth)}
@@ -72,6 +72,6 @@ def left_to_do(settings: Settings, old: str, new: Node) -> Iterator[str]:
     if new.outside and settings.public_name:
         yield f"In DNS, point {old}'s A record of {settings.public_name} to {new.public_host}."
     if settings.monitor_publish and new.carries_data:
-        yield "Write each proxy's files again, and restart it: inv proxy --write DIR"
+        yield "Regenerate each proxy's files, and restart it: inv proxy --write DIR"
     if settings.monitor_port:
         yield f"If Prometheus scrapes {old}, point it to {new.name}."

@@ -27,17 +27,17 @@ def parse_roles(text: str) -> dict[str, Secret]:
             continue
         name, password = _split(line)
         if not name or not password:
-            wrong.append(f"line {number} is no name with a password")
+            wrong.append(f"line {number}: expected a role name and a password")
         elif found.setdefault(name, password) != password:
-            wrong.append(f"line {number} has another password for a role that was named before")
+            wrong.append(f"line {number} repeats a role with a different password")
     if wrong:
         more = (f"and {len(wrong) - MOST_TOLD} more",) if len(wrong) > MOST_TOLD else ()
         raise Usage(
-            "The list of roles cannot be used; nothing was changed.",
+            "The list of roles is invalid; nothing was changed.",
             details=(*wrong[:MOST_TOLD], *more),
         )
     if not found:
-        raise Usage("The list names no role. Write a name and a password on each line.")
+        raise Usage("The list contains no roles. Write a name and a password on each line.")
     return {name: Secret(password) for name, password in found.items()}
 
 

@@ -51,7 +51,7 @@ def with_secrets(
     except Unusable as why:
         place = f"{source}:{given.line}" if given.line else f"the {ENVIRONMENT}"
         raise Usage(
-            f"{COMMAND} of {place} {why}; nothing was contacted.",
+            f"{COMMAND} in {place} {why}; no host was contacted.",
             details=(f"It runs in {cwd}, and must print lines such as POSTGRES_PASSWORD=….",),
         ) from None
 
@@ -64,13 +64,13 @@ def variables_in(output: bytes) -> tuple[dict[str, str], tuple[str, ...]]:
     try:
         text = decoded(output)
     except NoText:
-        raise Unusable("printed something that is no text in UTF-8") from None
+        raise Unusable("printed invalid UTF-8") from None
     found, others, warnings = dict[str, str](), dict[str, int](), list[str]()
     for key, value, original, error in parse_stream(io.StringIO(text)):
         # A statement begins with the blank lines above it.
         line = original.line + re.split(r"\S", original.string, maxsplit=1)[0].count("\n")
         if error or (key is not None and value is None):
-            raise Unusable(f"printed something else than NAME=value in line {line}")
+            raise Unusable(f"printed something other than NAME=value on line {line}")
         if key is None or key == COMMAND:
             continue
         if key in BY_NAME:
@@ -79,7 +79,7 @@ def variables_in(output: bytes) -> tuple[dict[str, str], tuple[str, ...]]:
         else:
             others[key] = line
     if not found:
-        raise Unusable("printed no variable of pgha" if text.strip() else "printed nothing")
+        raise Unusable("printed no pgha variable" if text.strip() else "printed nothing")
     # `echo BACKUP_KEY=$(pass …)` ends with 0 though pass has failed.
     if empty := [name for name, value in found.items() if BY_NAME[name].kind.hidden and not value]:
         raise Unusable(f"printed an empty {' and '.join(empty)}")
@@ -95,7 +95,7 @@ def _shortened(name: str, value: str, statement: str) -> Iterator[str]:
         return
     advice = "Have the command print the value in quotes."
     if raw.strip() != value:
-        yield f"{name} is cut at ' #', which starts a comment. {advice}"
+        yield f"{name} is truncated at ' #', which starts a comment. {advice}"
     elif raw != value and BY_NAME[name].masked:
         yield f"{name} is read without the white space around it. {advice}"
 
@@ -112,8 +112,8 @@ def _misspelt(key: str, line: int, found: Mapping[str, str]) -> Iterator[str]:
             # `POSTGRES_PASSWORD:abc=` is a name to the parser.
             shown = key if slips or re.fullmatch(r"[A-Z_]+", key) else "the name"
             yield (
-                f"{shown} in line {line} is not a variable of pgha, and is ignored; "
-                f"did you mean {known[each]}?"
+                f"{shown} in line {line} is not a pgha variable, and is ignored; did you mean"
+                f" {known[each]}?"
             )
 
 

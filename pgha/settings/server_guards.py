@@ -74,17 +74,17 @@ class Guard:
     fits: Callable[[str], bool] = _never
 
 
-_FILES = "pgha writes this file, and closes PostgreSQL to clients by it where it must"
-_SOCKET = "the nodes' own sessions need this socket as it is"
-_ROLE = "it follows from the node's role, which may change at any time"
-_SLOTS = "wal_level = logical has pgha set it, as it follows from who is a standby now"
-_WAL_KEPT = "WAL_KEEP_MAX_MB in the env file sets it"
-_ARCHIVE = "pgha archives WAL itself; ARCHIVE_MAX_MB in the env file says how much"
-_TARGET = "a follower must take all WAL, or it could not become the primary"
-_LOG = "the container's log has all messages (docker logs); LOG_MAX_MB in the env file limits it"
-_DAMAGE = "it hides damage, which would reach all copies; SET it in the one session that repairs"
-_CRASH = "only on is safe: a node that crashed could not be trusted with acknowledged writes"
-_QUERY = "with -1 a query on a standby could hold up a failover for as long as it runs"
+_FILES = "pgha manages this file and uses it to block clients when necessary"
+_SOCKET = "pgha's internal sessions depend on this socket"
+_ROLE = "pgha sets it based on the node's role, which can change at any time"
+_SLOTS = "with wal_level = logical, pgha sets it based on the current standbys"
+_WAL_KEPT = "use WAL_KEEP_MAX_MB in the env file instead"
+_ARCHIVE = "pgha manages WAL archiving; ARCHIVE_MAX_MB in the env file sets the archive size"
+_TARGET = "a standby must replay all WAL to be able to become the primary"
+_LOG = "all messages go to the container log (docker logs), limited by LOG_MAX_MB in the env file"
+_DAMAGE = "it hides corruption, which would reach all copies; SET it only in a repair session"
+_CRASH = "must be on, or a crash could lose or corrupt acknowledged writes"
+_QUERY = "with -1 a query on a standby could delay a failover for as long as it runs"
 
 # With these pgha reckons; `pgha.provision.server_limits` has the least values.
 NUMBERS = (
@@ -95,46 +95,45 @@ NUMBERS = (
 
 GUARDS: dict[str, Guard] = {
     # Where a node is, and who comes in.
-    "port": Guard("PGPORT in the env file sets it"),
-    "listen_addresses": Guard("the nodes and their clients need all addresses of the container"),
+    "port": Guard("use PGPORT in the env file instead"),
+    "listen_addresses": Guard("PostgreSQL must listen on all of the container's addresses"),
     "unix_socket_directories": Guard(_SOCKET),
     "unix_socket_group": Guard(_SOCKET),
     "unix_socket_permissions": Guard(_SOCKET),
-    "cluster_name": Guard("COMPOSE_PROJECT_NAME in the env file sets it"),
-    "data_directory": Guard("PGDATA in the env file sets it"),
+    "cluster_name": Guard("use COMPOSE_PROJECT_NAME in the env file instead"),
+    "data_directory": Guard("use PGDATA in the env file instead"),
     "config_file": Guard(_FILES),
     "hba_file": Guard(_FILES),
     "ident_file": Guard(_FILES),
-    "external_pid_file": Guard("the nodes find PostgreSQL by the file in its data directory"),
+    "external_pid_file": Guard("pgha uses the PID file in the data directory"),
     "allow_alter_system": Guard(
-        "only off is safe: ALTER SYSTEM would win over the quorum's settings", is_off
+        "must be off, or ALTER SYSTEM could override the quorum settings", is_off
     ),
     "password_encryption": Guard(
-        "only scram-sha-256 works: clients log in by it alone", _is("scram-sha-256")
+        "must be scram-sha-256, the only method clients log in with", _is("scram-sha-256")
     ),
     # Acknowledged writes.
     "fsync": Guard(_CRASH, is_on),
     "full_page_writes": Guard(_CRASH, is_on),
     "data_sync_retry": Guard(
-        "only off is safe: what the disk refused once may be lost although a retry works", is_off
+        "must be off: data can be lost after a failed fsync, even if a retry succeeds", is_off
     ),
     "synchronous_commit": Guard(
-        "SYNCHRONOUS_MODE in the env file sets it; a session may SET it for writes that may be"
-        " lost",
+        "use SYNCHRONOUS_MODE in the env file; a session may SET it for writes that may be lost",
         _is("on"),
     ),
     "synchronous_standby_names": Guard("SYNCHRONOUS_MODE in the env file sets the quorum"),
     "restart_after_crash": Guard(
-        "only off is safe: the nodes start PostgreSQL again, and let clients in when a majority has"
-        " their writes",
+        "must be off: pgha restarts PostgreSQL itself, and admits clients once a majority of nodes"
+        " has their writes",
         is_off,
     ),
     "ignore_checksum_failure": Guard(_DAMAGE, is_off),
     "ignore_invalid_pages": Guard(_DAMAGE, is_off),
     "zero_damaged_pages": Guard(_DAMAGE, is_off),
     # Replication.
-    "wal_level": Guard("replica or logical was expected", _is("replica", "logical")),
-    "hot_standby": Guard("only on works: the nodes ask a standby how far it is", is_on),
+    "wal_level": Guard("expected replica or logical", _is("replica", "logical")),
+    "hot_standby": Guard("must be on: pgha queries standbys for their WAL position", is_on),
     "primary_conninfo": Guard(_ROLE),
     "primary_slot_name": Guard(_ROLE),
     "restore_command": Guard(_ROLE),
@@ -157,22 +156,20 @@ GUARDS: dict[str, Guard] = {
     "archive_command": Guard(_ARCHIVE),
     "archive_library": Guard(_ARCHIVE),
     "archive_cleanup_command": Guard(_ARCHIVE),
-    "archive_timeout": Guard(
-        "followers get each write at once, not by whole files of the archive", _is_zero
-    ),
+    "archive_timeout": Guard("standbys stream WAL and do not wait for archived segments", _is_zero),
     "wal_receiver_status_interval": Guard(
-        "with 0 commits would wait for a word that followers do not send", _is_not_zero
+        "with 0, commits would wait for status updates that standbys do not send", _is_not_zero
     ),
     "wal_sender_timeout": Guard(
-        "with 0 a follower that hangs would hold up a planned failover", _is_not_zero
+        "with 0, an unresponsive standby would block a switchover", _is_not_zero
     ),
     "max_standby_archive_delay": Guard(_QUERY, _has_an_end),
     "max_standby_streaming_delay": Guard(_QUERY, _has_an_end),
-    "update_process_title": Guard("only on works: by the title the nodes see a replay move", is_on),
+    "update_process_title": Guard("must be on: pgha tracks WAL replay by the process title", is_on),
     # The log.
     "logging_collector": Guard(_LOG, is_off),
     "log_destination": Guard(_LOG, _is("stderr")),
-    **dict.fromkeys(NUMBERS, Guard("a whole number was expected", _is_number)),
+    **dict.fromkeys(NUMBERS, Guard("expected an integer", _is_number)),
 }
 
 
@@ -194,19 +191,19 @@ def _is_not(*words: str) -> Callable[[str], bool]:
 
 
 _CERTIFICATE = Guard(
-    "clients verify the certificate that pgha gives each node; TLS_FILES in the env file names"
-    " your own",
+    "clients verify the certificate that pgha gives each node; to use your own, set TLS_FILES in"
+    " the env file",
     lambda value: value == str(CERTIFICATE),
 )
-_OLD_PROTOCOL = "TLSv1.2 or TLSv1.3 was expected: older versions would undo TLS"
+_OLD_PROTOCOL = "expected TLSv1.2 or TLSv1.3; older versions are insecure"
 _CIPHERS = Guard(
-    "ciphers without encryption or authentication, and @SECLEVEL=0, would undo TLS",
+    "ciphers without encryption or authentication, and @SECLEVEL=0, are insecure",
     _adds_no_null_cipher,
 )
 
 # These hold unless the env file says TLS=off.
 TLS_GUARDS: dict[str, Guard] = {
-    "ssl": Guard("TLS in the env file sets it; TLS=off ends encryption", is_on),
+    "ssl": Guard("use TLS in the env file instead; TLS=off disables encryption", is_on),
     "ssl_cert_file": _CERTIFICATE,
     "ssl_key_file": _CERTIFICATE,
     "ssl_passphrase_command": Guard("with TLS the nodes' keys have no passphrase", _is("")),

@@ -77,19 +77,19 @@ def _setting(line: str) -> tuple[str, str]:
     """A line's name and value. Raises ValueError with what was expected; it shows no value."""
     match = _NAME.match(line)
     if match is None:
-        raise ValueError("a line name = value was expected")
+        raise ValueError("expected name = value")
     name = match["name"].lower()
     if name in _INCLUDES:
-        raise ValueError(f"{name}: all settings were expected in this one file")
+        raise ValueError(f"{name}: includes are not supported; put all settings in this file")
     value = _VALUE.match(line, match.end())
     if value is None:
         if line.startswith("'", match.end()):
-            raise ValueError(f"{name}: the end of the quote was expected on this line")
-        raise ValueError(f"{name}: a value was expected, in straight single quotes or plain")
+            raise ValueError(f"{name}: missing closing quote")
+        raise ValueError(f"{name}: expected a value, unquoted or in straight single quotes")
     if not _END.fullmatch(line, value.end()):
         raise ValueError(
-            f"{name}: only a comment was expected behind the value; a value with spaces, commas or"
-            " other signs needs single quotes around it"
+            f"{name}: only a comment may follow the value; use single quotes around a value with"
+            " spaces, commas or special characters"
         )
     return name, value["bare"] if value["quoted"] is None else _unquoted(name, value["quoted"])
 
@@ -108,7 +108,7 @@ def _unquoted(name: str, text: str) -> str:
     try:
         value = _ESCAPE.sub(plain, text.encode()).decode()
     except UnicodeDecodeError:
-        raise ValueError(f"{name}: text in UTF-8 was expected") from None
+        raise ValueError(f"{name}: the value is not valid UTF-8") from None
     if "\n" in value or "\0" in value:
-        raise ValueError(f"{name}: a value of one line was expected")
+        raise ValueError(f"{name}: the value must not contain a newline or NUL")
     return value

@@ -86,8 +86,8 @@ class Settings:
     compose_project_name: str = variable(
         kinds.PREFIX,
         "postgres-cluster",
-        "The cluster's name. The names of its containers and networks begin with it, so several"
-        " clusters can share hosts. In ha mode without '.', 54 characters at most.",
+        "The cluster's name. It prefixes container and network names, so several clusters can"
+        " share hosts. In ha mode: at most 54 characters, without '.'.",
     )
     master_node: str = variable(
         kinds.HOST_NAME,
@@ -98,25 +98,24 @@ class Settings:
     standby_node: str = variable(
         kinds.HOST_NAME,
         "node-1",
-        "The node on which `init` makes the standby. In ha mode the host's name. For more standbys"
-        " see STANDBY_2_NODE, below.",
+        "The node on which `init` creates the standby. In ha mode, the host's name. For more"
+        " standbys see STANDBY_2_NODE, below.",
     )
     witness_node: str = variable(
         kinds.MAYBE_HOST_NAME,
         "",
-        "The witness: a node that votes and keeps the newest WAL, but has no database. Empty: no "
-        "witness.",
+        "The witness: a voting node that stores recent WAL but no database. Empty: no witness.",
     )
     master_ssh: Destination = ssh(
-        "How SSH reaches MASTER_NODE's host; the SSH configuration says the rest. Empty: by the"
-        " node's name. Not used in single mode."
+        "The SSH destination of MASTER_NODE's host; other options come from the SSH configuration."
+        " Empty: the node's name. Not used in single mode."
     )
-    standby_ssh: Destination = ssh("How SSH reaches STANDBY_NODE's host, as MASTER_SSH.")
-    witness_ssh: Destination = ssh("How SSH reaches WITNESS_NODE's host, as MASTER_SSH.")
+    standby_ssh: Destination = ssh("The SSH destination of STANDBY_NODE; see MASTER_SSH.")
+    witness_ssh: Destination = ssh("The SSH destination of WITNESS_NODE; see MASTER_SSH.")
     leaving_ssh: tuple[tuple[str, Destination], ...] = variable(
         DESTINATIONS,
         "",
-        "How `apply` reaches the hosts of nodes that it removes, if not by their names.",
+        "The SSH destinations of nodes that `apply` removes, if they differ from the node names.",
     )
 
     postgres_user: str = variable(
@@ -138,8 +137,8 @@ class Settings:
     secrets_command: str = variable(
         kinds.MAYBE_COMMAND,
         "",
-        "A shell command that prints lines of NAME=value, such as `sops -d secrets.env`. They win"
-        " over the env file, which then needs no password. If it fails, pgha's command fails.",
+        "A shell command that prints NAME=value lines, such as `sops -d secrets.env`. They"
+        " override the env file, which then needs no password. If it fails, pgha's command fails.",
         masked=True,  # It may hold a vault's token.
     )
 
@@ -157,13 +156,13 @@ class Settings:
     pooler_port: int = variable(
         kinds.POOLER_PORT,
         "0",
-        "PgBouncer's port, in a container beside each node with data; applications connect to"
-        " PGPOOL_ALIAS-pooler. 0: there is none.",
+        "PgBouncer's port, in a container next to each data node; applications connect to"
+        " PGPOOL_ALIAS-pooler. 0: disabled.",
     )
     pgpool_alias: str = variable(
         kinds.HOST_NAME,
         "db",
-        "The name to which applications connect on the frontend network; every node answers to it.",
+        "The DNS name that applications use on the frontend network. All nodes share it.",
     )
     postgres_backend_subnet: IPv4Network = variable(
         kinds.SUBNET,
@@ -177,8 +176,8 @@ class Settings:
     master_ip: IPv4Address = variable(
         kinds.ADDRESS,
         "10.0.0.11",
-        "MASTER_NODE's address on the backend network. The defaults of all"
-        " these addresses move with POSTGRES_BACKEND_SUBNET.",
+        "MASTER_NODE's address on the backend network. The defaults of all node addresses follow"
+        " POSTGRES_BACKEND_SUBNET.",
     )
     standby_ip: IPv4Address = variable(
         kinds.ADDRESS, "10.0.0.12", "STANDBY_NODE's address on the backend network."
@@ -196,21 +195,20 @@ class Settings:
     tls_names: tuple[str, ...] = variable(
         kinds.KNOWN_AS,
         "",
-        "More host names and IP addresses for the nodes' certificates: those to which clients "
-        "connect.",
+        "Additional host names and IP addresses that clients use, for the nodes' certificates.",
     )
     tls_files: str = variable(
         kinds.MAYBE_FILE,
         "",
-        "A directory of this machine with certificates of your own: ca.crt, and for each node"
-        " NODE.crt and NODE.key, or all.crt and all.key. Empty: pgha makes and renews them.",
+        "A directory on this machine with your own certificates: ca.crt, and for each node"
+        " NODE.crt and NODE.key, or all.crt and all.key. Empty: pgha creates and renews them.",
     )
     publish: tuple[str, ...] = variable(
         kinds.OWN_ADDRESSES,
         "",
-        "The hosts' addresses at which clients outside Docker reach PGPOOL_PORT and PGPORT: one "
-        "for each node, in the order of the nodes here, or one for all (0.0.0.0: every address). "
-        "Empty: only containers on the cluster's networks connect.",
+        "The host addresses on which PGPOOL_PORT, PGPORT and POOLER_PORT (if set) are published:"
+        " one per node, in the order of the nodes here, or one for all (0.0.0.0: every address)."
+        " Empty: only containers on the cluster's networks can connect.",
     )
     public_name: str = variable(
         kinds.DNS_NAME,
@@ -221,21 +219,21 @@ class Settings:
     allow: tuple[Allowed, ...] = variable(
         ALLOW,
         "",
-        "Who may connect to the ports of PUBLISH. NETWORK lets every role but POSTGRES_USER in from"
-        " there, ROLE@NETWORK that role alone. Empty: every role from every address.",
+        "Who may connect to the published ports. NETWORK allows every role except POSTGRES_USER;"
+        " ROLE@NETWORK allows only that role. Empty: every role from every address.",
     )
     backend_encryption: bool = variable(
         kinds.ON_OFF,
         "off",
-        "on: IPsec encrypts the backend network between the hosts; firewalls must let IP protocol"
-        " 50 pass. Not used in single mode.",
+        "on: IPsec encrypts the backend network between the hosts; firewalls must allow IP"
+        " protocol 50. Not used in single mode.",
     )
     swarm_interface: str = variable(
         kinds.INTERFACE,
         "",
-        "The network over which the hosts reach one another: an interface's name that is the same"
-        " on every host, or a subnet. Empty: the private network that they share, else their"
-        " public addresses. Not used in single mode.",
+        "The network over which the hosts reach one another: an interface name that is the same on"
+        " every host, or a subnet. Empty: the private network that they share, else their public"
+        " addresses. Not used in single mode.",
     )
     swarm_firewall: bool = variable(
         kinds.ON_OFF,
@@ -246,8 +244,8 @@ class Settings:
     swarm_allow: tuple[IPv4Network, ...] = variable(
         kinds.NETWORKS,
         "",
-        "With SWARM_FIREWALL: more addresses that may reach Swarm's ports, such as a host that is"
-        " about to join over a public network.",
+        "With SWARM_FIREWALL: additional addresses that may reach Swarm's ports, such as a host"
+        " that is about to join over a public network.",
     )
 
     synchronous_mode: SynchronousMode = variable(
@@ -260,49 +258,49 @@ class Settings:
     auto_failover: bool = variable(
         kinds.ON_OFF,
         "on",
-        "Whether the nodes elect a new primary themselves when the old one is gone.",
+        "Whether the nodes automatically elect a new primary when the current one fails.",
     )
     prefer: tuple[str, ...] = variable(
         kinds.NODE_NAMES,
         "",
-        "The nodes that should take over first, in this order. The others come after them. It does"
-        " not move a primary that works.",
+        "The preferred failover candidates, in order; unlisted nodes come last. A healthy primary"
+        " is not moved.",
     )
     never_primary: tuple[str, ...] = variable(
         kinds.NODE_NAMES,
         "",
-        "Standbys that vote but never take over, unless you type `failover --force`.",
+        "Standbys that vote but are never promoted, except by `failover --force`.",
     )
     auto_recovery: bool = variable(
         kinds.ON_OFF,
         "on",
-        "Whether a former primary rejoins as a standby by itself, unless it needs a new copy of "
-        "the data. off: it stays fenced until `recovery`.",
+        "Whether a former primary rejoins as a standby automatically, unless it needs a new copy"
+        " of the data. off: it stays fenced until `recovery`.",
     )
     election_timeout: float = variable(
         kinds.seconds(1.0, 60),
         "1.5",
-        "How long a primary may be silent before the others vote, in seconds.",
+        "How long the primary may be unresponsive before an election starts, in seconds.",
     )
     read_balance: bool = variable(
         kinds.ON_OFF,
         "off",
-        "on: Pgpool-II sends reads to standbys too. They can show a commit that is not acknowledged"
-        " yet, and that a failover undoes.",
+        "on: Pgpool-II sends reads to standbys too. These reads can see an unacknowledged commit"
+        " that a failover later discards.",
     )
 
     pgpool_clients: int = variable(
         kinds.whole(1, 1000, "a number of clients", or_zero=True),
         "0",
-        "How many clients the Pgpool-II of each node serves at a time; one more waits until another"
-        " one leaves. 0: what the memory allows, 100 at most (with MODE=single: for all nodes"
-        " together). PostgreSQL's max_connections has room for all of them.",
+        "The maximum number of concurrent clients of each node's Pgpool-II; further clients are"
+        " queued. 0: based on memory, at most 100 (with MODE=single, across all nodes)."
+        " PostgreSQL's max_connections is sized for all of them.",
     )
 
     postgres_version: int = variable(
         kinds.whole(17, 99, "a major version"),
         "17",
-        "PostgreSQL's major version. The image's base, or APT_SOURCE, must have it.",
+        "PostgreSQL's major version. The base image or APT_SOURCE must provide it.",
         opens="PostgreSQL",
     )
     pgdata: str = variable(
@@ -311,35 +309,36 @@ class Settings:
     cluster_archive: str = variable(
         kinds.CONTAINER_DIRECTORY,
         "/var/lib/postgresql/archive",
-        "Archived WAL, in containers; on the witness the WAL that it keeps.",
+        "The WAL archive directory, in containers. The witness stores its WAL here.",
     )
     archive_max_mb: int = variable(
         kinds.whole(32, 99_999_999, "a number of megabytes"),
         "1024",
-        "The most WAL that CLUSTER_ARCHIVE keeps, in MB. Older WAL is removed, but never the "
-        "newest 64 MB. The witness keeps more if an absent node may still need it.",
+        "The maximum size of CLUSTER_ARCHIVE, in MB. Older WAL is removed, but never the newest 64"
+        " MB. The witness keeps more if an offline node may still need it.",
     )
     wal_keep_max_mb: int = variable(
         kinds.whole(32, 99_999_999, "a number of megabytes", or_zero=True),
         "0",
-        "The most WAL that a primary keeps for absent nodes, in MB; 0: as much as fits while a "
-        "tenth of the disk stays free. A node that falls further behind needs `recovery -f`. WAL "
-        "for a copy in progress is kept beyond this limit.",
+        "The maximum WAL that a primary retains for offline nodes, in MB; 0: as much as fits while"
+        " 10% of the disk stays free. A node that falls further behind needs `recovery -f`. WAL"
+        " for a copy in progress is kept beyond this limit.",
     )
     postgres_locale_provider: LocaleProvider = variable(
         kinds.choice(LocaleProvider),
         "builtin",
-        "The locale provider, which decides how text sorts. builtin: PostgreSQL's own, so that no"
-        " update of the image's libraries can break an index.",
+        "The locale provider, which determines collation. builtin: PostgreSQL's own, so that no"
+        " update of the image's libraries can corrupt an index.",
     )
     postgres_locale: str = variable(
-        kinds.LOCALE, "C.UTF-8", "The locale of new databases, as its provider calls it."
+        kinds.LOCALE, "C.UTF-8", "The locale of new databases, in the provider's notation."
     )
     memory_mb: int = variable(
         kinds.whole(128, 99_999_999, "a number of megabytes", or_zero=True),
         "0",
-        "The memory for which PostgreSQL and Pgpool-II are sized, in MB, for all nodes with data on"
-        " a host together; 0: what the host has.",
+        "The memory that PostgreSQL and Pgpool-II are sized for, in MB, for all of this cluster's"
+        " data nodes on one host. 0: the host's memory, divided equally among its clusters at"
+        " `init`. Existing clusters are not resized.",
     )
     shm_size_mb: int = variable(
         kinds.whole(64, 99_999_999, "a number of megabytes"),
@@ -349,35 +348,34 @@ class Settings:
     postgresql_conf: str = variable(
         kinds.MAYBE_FILE,
         "",
-        "A file with PostgreSQL's own settings (work_mem, shared_preload_libraries and so on), in"
-        " the syntax of postgresql.conf. The path is relative to the env file. Empty: "
-        "NAME.postgresql.conf beside NAME.env, if there is one.",
+        "A file with PostgreSQL settings (work_mem, shared_preload_libraries and so on), in the"
+        " syntax of postgresql.conf. The path is relative to the env file. Empty:"
+        " NAME.postgresql.conf beside NAME.env, if there is one.",
     )
 
     backup_repo: str = variable(
         backups.REPOSITORY,
         "",
-        "Where backups and WAL go. A directory on the hosts, which must be the same storage on all"
-        " of them (NFS, for example); s3://BUCKET/PATH; or sftp://USER@HOST:PORT/PATH. Empty: there"
-        " are no backups.",
+        "The repository for backups and WAL: a directory on the hosts, which must be the same"
+        " storage on all of them (NFS, for example); s3://BUCKET/PATH; or"
+        " sftp://USER@HOST:PORT/PATH. Empty: backups are disabled.",
         opens="Backups",
     )
     backup_keep: int = variable(
         kinds.whole(1, 9999, "a number of days"),
         "14",
-        "The retention in days: point-in-time recovery reaches any second that far back. Older "
-        "backups are removed.",
+        "The retention period for point-in-time recovery, in days. Older backups are removed.",
     )
     backup_schedule: str = variable(
         backups.SCHEDULE,
         "",
-        "The time of the daily backup, in UTC. Empty: only `inv backup` makes one.",
+        "The time of the daily backup, in UTC. Empty: only `inv backup` takes one.",
     )
     backup_rehearse: int = variable(
         kinds.whole(1, 999, "a number of days", or_zero=True),
         "0",
-        "The days between restore tests, in which the witness restores the newest backup and "
-        "reads every table. 0: only `inv restore --rehearse` tests it.",
+        "The number of days between restore tests, in which the witness restores the newest backup"
+        " and reads every table. 0: only `inv restore --rehearse` tests it.",
     )
     backup_key: Secret = variable(
         kinds.MAYBE_PASSWORD,
@@ -424,19 +422,19 @@ class Settings:
     heartbeat_url: Secret = variable(
         MAYBE_URL,
         "",
-        "What the cluster calls each minute while it is healthy and backed up, for a service that"
-        " alarms you when the calls end.",
+        "A URL that the cluster calls every minute while it is healthy and backed up, for a"
+        " service that alerts you when the calls stop.",
     )
     notify: bool = variable(
         kinds.ON_OFF,
         "on",
-        "off: the nodes call neither URL, wherever those are set. A restored copy begins so.",
+        "off: disable NOTIFY_URL and HEARTBEAT_URL. A restored copy starts with this set to off.",
     )
     monitor_port: int = variable(
         kinds.POOLER_PORT,
         "0",
-        "The port at which each node serves its page, /metrics, and checks for load balancers, to"
-        " containers on the cluster's networks. 0: there is none.",
+        "The port on which each node serves the dashboard, /metrics, and load balancer health"
+        " checks to containers on the cluster's networks. 0: disabled.",
     )
     monitor_publish: bool = variable(
         kinds.ON_OFF,
@@ -464,7 +462,7 @@ class Settings:
     update_check: bool = variable(
         kinds.ON_OFF,
         "on",
-        "Whether doctor asks the package mirror for pending security updates.",
+        "Whether doctor checks the package mirror for pending security updates.",
     )
     image_distribution: ImageDistribution = variable(
         kinds.choice(ImageDistribution),
@@ -480,13 +478,13 @@ class Settings:
         kinds.PORT, "5000", "The registry's port. Not used in single mode."
     )
     base_image: str = variable(
-        kinds.MAYBE_IMAGE, "", "The Debian image to build on. Empty: `build` makes one."
+        kinds.MAYBE_IMAGE, "", "The Debian image to build on. Empty: `build` creates one."
     )
     apt_source: str = variable(
         kinds.MAYBE_APT_SOURCE,
         "",
-        "One more source of packages, as a line of sources.list: for a PostgreSQL version that the"
-        " base does not have.",
+        "An additional APT source, as a sources.list line, for a PostgreSQL version that the base"
+        " image does not provide.",
     )
     apt_source_key: str = variable(
         kinds.MAYBE_FILE,
@@ -509,21 +507,21 @@ class Settings:
     locales: tuple[Locale, ...] = variable(
         LOCALES,
         "",
-        "More locales for databases that are restored here, separated by spaces; the image always"
-        " has C.UTF-8 and en_US.UTF-8.",
+        "Additional locales for databases that are restored here, separated by spaces; the image"
+        " always has C.UTF-8 and en_US.UTF-8.",
     )
     extra_packages: tuple[str, ...] = variable(
         kinds.PACKAGES,
         "",
-        "More Debian packages for the image, separated by spaces: extensions such as"
+        "Additional Debian packages for the image, separated by spaces: extensions such as"
         " postgresql-17-pgvector.",
     )
 
     compose_http_timeout: int = variable(
         kinds.whole(1, 86_400, "a number of seconds"),
         "300",
-        "The time limit of a Docker command that creates something, in seconds. For one that "
-        "builds or transfers an image, the limit is on the time without output.",
+        "The timeout for Docker commands that create something, in seconds. For image builds and"
+        " transfers, it limits the time without output.",
         opens="Docker and SSH",
     )
     stop_timeout: int = variable(
@@ -536,39 +534,38 @@ class Settings:
     log_max_mb: int = variable(
         kinds.whole(1, 99_999_999, "a number of megabytes"),
         "50",
-        "The most that Docker keeps of a container's log, in MB, in four files together; the "
-        "oldest goes first.",
+        "The maximum total size of a container's four log files, in MB; the oldest is removed"
+        " first.",
     )
     machine_storage_path: str = variable(
         kinds.MAYBE_FILE,
         "",
-        "docker-machine's store, where hosts are looked for first. Empty: ~/.docker/machine.",
+        "docker-machine's store, which is searched for hosts first. Empty: ~/.docker/machine.",
     )
     ssh_config: str = variable(
         kinds.MAYBE_FILE,
         "",
-        "The only SSH configuration to read. Empty: what `ssh` reads by itself (~/.ssh/config and"
-        " the whole system's).",
+        "The only SSH configuration file to read. Empty: ~/.ssh/config and the system-wide file.",
     )
     ssh_known_hosts: str = variable(
         kinds.MAYBE_FILE,
         "",
-        "The hosts' known keys. Empty: as the SSH configuration says, or ~/.ssh/known_hosts.",
+        "The known_hosts file. Empty: as set in the SSH configuration, or ~/.ssh/known_hosts.",
     )
     ssh_connect_timeout: float = variable(
-        kinds.seconds(0.1, 3600), "5", "How long connecting to a host may take, in seconds."
+        kinds.seconds(0.1, 3600), "5", "The SSH connection timeout, in seconds."
     )
     ssh_passphrase: Secret = variable(
         kinds.MAYBE_PASSWORD,
         "",
-        "The passphrase of SSH keys that have one and are in no agent; better in the process's"
-        " environment than in a file. Empty: you are asked for it, if there is a terminal.",
+        "The passphrase for encrypted SSH keys that are not in an agent. Prefer setting it in the"
+        " environment. Empty: prompt for it, if there is a terminal.",
     )
     sudo_password: Secret = variable(
         kinds.MAYBE_PASSWORD,
         "",
-        "The password for sudo on the hosts, if the user is not in Docker's group and sudo asks "
-        "for one. Empty: you are asked for it, if there is a terminal.",
+        "The password for sudo on the hosts, if the user is not in the docker group and sudo asks"
+        " for one. Empty: prompt for it, if there is a terminal.",
     )
     debug: bool = variable(
         kinds.ONE_ZERO, "0", "1: show every command that is run, with secrets masked."
@@ -577,11 +574,11 @@ class Settings:
     volume_root: str = variable(
         kinds.HOST_DIRECTORY,
         "/data/docker/postgres-cluster",
-        "The parent of all directories below, on every host, unless they are set one by one.",
+        "The parent of all directories below, on every host, unless they are set individually.",
         opens="Directories on the hosts",
     )
     master_volume_etc_pgpool: str = volume(
-        "master/etc/pgpool2", "MASTER_NODE: Pgpool-II's configuration, and the node's own."
+        "master/etc/pgpool2", "MASTER_NODE: the Pgpool-II and node configuration."
     )
     master_volume_etc_ssh: str = volume("master/etc/ssh", "MASTER_NODE: its SSH server's keys.")
     master_volume_root_ssh: str = volume("master/root/ssh", "MASTER_NODE: the operator's keys.")
@@ -593,7 +590,7 @@ class Settings:
     )
     master_volume_postgres_data: str = volume("master/postgresql/data", "MASTER_NODE: the data.")
     standby_volume_etc_pgpool: str = volume(
-        "standby/etc/pgpool2", "STANDBY_NODE: Pgpool-II's configuration, and the node's own."
+        "standby/etc/pgpool2", "STANDBY_NODE: the Pgpool-II and node configuration."
     )
     standby_volume_etc_ssh: str = volume("standby/etc/ssh", "STANDBY_NODE: its SSH server's keys.")
     standby_volume_root_ssh: str = volume("standby/root/ssh", "STANDBY_NODE: the operator's keys.")
@@ -605,7 +602,7 @@ class Settings:
     )
     standby_volume_postgres_data: str = volume("standby/postgresql/data", "STANDBY_NODE: the data.")
     witness_volume_etc_pgpool: str = volume(
-        "witness/etc/pgpool2", "WITNESS_NODE: Pgpool-II's configuration, and the node's own."
+        "witness/etc/pgpool2", "WITNESS_NODE: the Pgpool-II and node configuration."
     )
     witness_volume_etc_ssh: str = volume("witness/etc/ssh", "WITNESS_NODE: its SSH server's keys.")
     witness_volume_root_ssh: str = volume("witness/root/ssh", "WITNESS_NODE: the operator's keys.")
@@ -617,12 +614,11 @@ class Settings:
     )
 
     standby_2_node: str = more_node(
-        "A third node with data, on which `init` makes another standby. In ha mode the host's name."
-        " Empty: there is none. Each number has an address and directories of its own, so any"
-        " number may be left out.",
+        "A third data node, on which `init` creates another standby. In ha mode, the host's name."
+        " Empty: none. Each number has its own address and directories, so numbers may be skipped.",
         opens="More standbys",
     )
-    standby_2_ssh: Destination = ssh("How SSH reaches STANDBY_2_NODE's host, as MASTER_SSH.")
+    standby_2_ssh: Destination = ssh("The SSH destination of STANDBY_2_NODE; see MASTER_SSH.")
     standby_2_ip: IPv4Address = more_ip(2, "STANDBY_2_NODE's address on the backend network.")
     standby_2_volume_etc_pgpool: str = more_volume(
         2, "etc/pgpool2", "STANDBY_2_NODE: its directories, as for STANDBY_NODE."
@@ -634,7 +630,7 @@ class Settings:
     standby_2_volume_postgres_data: str = more_volume(2, "postgresql/data")
 
     standby_3_node: str = more_node()
-    standby_3_ssh: Destination = ssh("How SSH reaches STANDBY_3_NODE's host, as MASTER_SSH.")
+    standby_3_ssh: Destination = ssh("The SSH destination of STANDBY_3_NODE; see MASTER_SSH.")
     standby_3_ip: IPv4Address = more_ip(3)
     standby_3_volume_etc_pgpool: str = more_volume(3, "etc/pgpool2")
     standby_3_volume_etc_ssh: str = more_volume(3, "etc/ssh")
@@ -644,7 +640,7 @@ class Settings:
     standby_3_volume_postgres_data: str = more_volume(3, "postgresql/data")
 
     standby_4_node: str = more_node()
-    standby_4_ssh: Destination = ssh("How SSH reaches STANDBY_4_NODE's host, as MASTER_SSH.")
+    standby_4_ssh: Destination = ssh("The SSH destination of STANDBY_4_NODE; see MASTER_SSH.")
     standby_4_ip: IPv4Address = more_ip(4)
     standby_4_volume_etc_pgpool: str = more_volume(4, "etc/pgpool2")
     standby_4_volume_etc_ssh: str = more_volume(4, "etc/ssh")
@@ -654,7 +650,7 @@ class Settings:
     standby_4_volume_postgres_data: str = more_volume(4, "postgresql/data")
 
     standby_5_node: str = more_node()
-    standby_5_ssh: Destination = ssh("How SSH reaches STANDBY_5_NODE's host, as MASTER_SSH.")
+    standby_5_ssh: Destination = ssh("The SSH destination of STANDBY_5_NODE; see MASTER_SSH.")
     standby_5_ip: IPv4Address = more_ip(5)
     standby_5_volume_etc_pgpool: str = more_volume(5, "etc/pgpool2")
     standby_5_volume_etc_ssh: str = more_volume(5, "etc/ssh")

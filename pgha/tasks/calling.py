@@ -83,13 +83,13 @@ def _meant(
     fallback = os.environ.get("PGHA_ENV") or project.env
     if named and (named != [fallback or "default"]):
         raise Usage(
-            f"The command line names {' and '.join(named)}, and {invocation.called_as or 'a task'} "
-            "has no -e of its own; it was not run.",
+            f"The command line selects {' and '.join(named)}, but"
+            f" {invocation.called_as or 'a task'} has no -e of its own and was not run.",
             next=f"{invocation.again()} -e {named[0]}" if is_typed else "",
         )
     if not fallback and not named and project.require_env:
         raise Usage(
-            f"{project.file} requires that every command names its cluster.",
+            f"{project.file} requires every command to specify its cluster with -e.",
             next=f"{invocation.again()} -e NAME" if is_typed else "",
         )
     return None if os.environ.get("PGHA_ENV") else project.env
@@ -125,15 +125,15 @@ def _mind_the_command_line(context: Context, invocation: Invocation) -> None:
     fabric = sys.modules.get("fabric")
     if fabric is not None and isinstance(context, fabric.Connection):
         raise Usage(
-            f"{invocation.called_as} is about a whole cluster, whose hosts it finds by itself: "
-            "it does not run once for each host of -H.",
+            f"{invocation.called_as} operates on the whole cluster and finds its hosts"
+            " automatically. It cannot be used with -H.",
             next=invocation.again(),
         )
     lacks_env = "env" in invocation.flags and invocation.env is None
     typed_e = any(re.fullmatch(r"-[A-Za-z]*e[A-Za-z]*", word) for word in sys.argv[1:])
     if lacks_env and typed_e and context.config.get("run", {}).get("echo"):
         raise Usage(
-            "Before the command's name `-e` switches on Invoke's echo, and names no environment: "
-            "put it after the command's name.",
+            "Put `-e` after the command name. Before it, `-e` enables Invoke's echo option instead"
+            " of selecting an env file.",
             next=f"{invocation.again()} -e NAME",
         )

@@ -15,7 +15,7 @@ from pgha.plain_text import visible
 def print_changes(changes: Sequence[Change], console: Console) -> None:
     """One line a change, with what it costs clients."""
     table = Table(box=None, pad_edge=False, header_style="bold")
-    for head in ("change", "now", "will be", "costs"):
+    for head in ("change", "current", "new", "impact"):
         table.add_column(head, overflow="fold")
     for change in changes:
         words = (change.name, change.now, change.will_be, change.price or change.cost.words)

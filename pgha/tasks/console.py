@@ -142,7 +142,9 @@ class Printer:
 
         def show(status: StatusLike) -> None:
             view = Text.from_ansi(self._status_text(status))
-            foot = Text(time.strftime("%H:%M:%S, every second; Ctrl-C ends it"), style="dim")
+            foot = Text(
+                time.strftime("%H:%M:%S, refreshed every second; Ctrl-C to quit"), style="dim"
+            )
             live.update(Group(view, Text(), foot), refresh=True)
 
         live.start()
@@ -218,11 +220,11 @@ class Printer:
         error = PghaError("Interrupted: nothing was changed.")
         if done or running:
             error = PghaError(
-                "Interrupted: the same command again finishes the work.",
+                "Interrupted: run the same command again to finish.",
                 next=self.caller.again(),
                 details=(
-                    *(f"Done before: {title}." for title in done),
-                    *(f"Cut off: {title}." for title in running),
+                    *(f"Already done: {title}." for title in done),
+                    *(f"Interrupted: {title}." for title in running),
                 ),
             )
         elif self.caller.task == "status":
@@ -232,7 +234,7 @@ class Printer:
     def unexpected(self, kept_in: str, error: Exception) -> None:
         """An error that should not be: a defect of ours, whose traceback is in a file."""
         where = f"; please report it with {kept_in}" if kept_in else "; please report it"
-        self.error(PghaError(f"A defect of pgha ({type(error).__name__}){where}."))
+        self.error(PghaError(f"Internal error in pgha ({type(error).__name__}){where}."))
         if os.environ.get("DEBUG") == "1":
             import traceback
 
@@ -252,13 +254,13 @@ class Printer:
         yes = self.caller.again("--yes")
         if not (sys.stdin and sys.stdin.isatty() and self.err.isatty()):
             raise Refused(
-                f"{sentence(plan.loses)} Nothing was changed: there is no terminal to ask at, and "
-                "--yes was not given.",
+                f"{sentence(plan.loses)} Nothing was changed: confirmation requires a terminal or"
+                " --yes.",
                 next=yes,
             )
         self.say(f"{plan.title}.")
         self.say(sentence(plan.loses), RED)
-        question = f"To go on, type {plan.to_type}: " if plan.to_type else "Go on? [y/N] "
+        question = f"To continue, type {plan.to_type}: " if plan.to_type else "Continue? [y/N] "
         print(question, end="", file=self.err, flush=True)
         answer = sys.stdin.readline().strip()
         if plan.to_type and answer != plan.to_type:
@@ -328,7 +330,7 @@ def plan_lines(plan: Plan, state: ClusterState, caller: Caller) -> Iterator[str]
             yield f"{number:3}. {stage[0].title}"
             yield from _command_lines(stage[0], state, "       ")
             continue
-        yield f"{number:3}. at the same time:"
+        yield f"{number:3}. in parallel:"
         for step in stage:
             yield f"     - {step.title}"
             yield from _command_lines(step, state, "         ")

@@ -122,7 +122,7 @@ def _refuse_a_second(machine: invoke_parser.ParseMachine, token: str) -> None:
         return
     flag = context.flags[token]
     if flag.takes_value and flag.kind is not list and flag.raw_value is not None:
-        sentence = f"{context.name} takes {token} once."
+        sentence = f"{context.name} accepts {token} only once."
         raise wrong_usage(sentence, f"{program_name()} --help {context.name}", context)
 
 
@@ -157,9 +157,7 @@ def _check(result: invoke_parser.ParseResult) -> None:
         return
     for name in FOREIGN:
         if name in result[0].args and result[0].args[name].got_value:
-            sentence = (
-                f"{ours[-1].name} takes no --{name}: that is Invoke's own, and goes before it."
-            )
+            sentence = f"--{name} is an Invoke flag and must come before {ours[-1].name}."
             raise wrong_usage(sentence, f"{program_name()} --help {ours[-1].name}", ours[-1])
     _check_environments(ours)
     _do_each(ours, result[0])
@@ -178,7 +176,7 @@ def _do_each(ours: list[ParserContext], core: ParserContext) -> None:
     known = "no-dedupe" in core.args
     if _others_in_call or not known:
         raise wrong_usage(
-            f"{again.name} was typed twice, and Invoke would run it only once.",
+            f"{again.name} was given twice, but Invoke would run it only once.",
             f"{program_name()} --no-dedupe …" if known else "",
             again,
         )

@@ -13,17 +13,17 @@ from pgha.settings.role_list import parse_roles
 MAX_BYTES = 65_536
 MAX_LIST_BYTES = 16 * 1024 * 1024
 
-NOT_UTF_8 = "The password is not UTF-8 text."
+NOT_UTF_8 = "The password is not valid UTF-8."
 
 
 def named(name: str) -> str:
     """The role's name, as given. Raises Usage where it is a flag that Invoke took for a name."""
     if name.startswith("-"):
-        raise Usage(f"A name does not begin with «-»: {name} would be a flag.")
+        raise Usage(f"Invalid name '{name}': it must not begin with '-'.")
     if not name:
         raise Usage("The name is empty.")
     if not _is_text(name):
-        raise Usage("The name is no text in UTF-8.")
+        raise Usage("The name is not valid UTF-8.")
     return name
 
 
@@ -33,7 +33,7 @@ def secret_from(argument: str | None, file: str | None, *, dry_run: bool) -> Sec
     A dry run needs none: its commands do not show it.
     """
     if argument is not None and file is not None:
-        raise Usage("The password was given twice: as an argument and by --password-file.")
+        raise Usage("The password was given twice: as an argument and with --password-file.")
     if argument is not None:
         return _checked(argument)
     if file is not None and not (file == "-" and at_a_terminal()):
@@ -42,7 +42,7 @@ def secret_from(argument: str | None, file: str | None, *, dry_run: bool) -> Sec
         return Secret("not asked for in a dry run")
     if not at_a_terminal():
         raise Usage(
-            "No password was given, and there is no terminal to ask at.",
+            "No password was given, and there is no terminal to prompt for one.",
             details=(
                 "--password-file FILE reads it from a file, --password-file - from standard input",
             ),
@@ -54,9 +54,9 @@ def _checked(password: str) -> Secret:
     if not password:
         raise Usage("The password is empty.")
     if not _is_text(password):
-        raise Usage("The password is no text in UTF-8.")
+        raise Usage("The password is not valid UTF-8.")
     if "\0" in password:
-        raise Usage("The password holds a NUL character, which PostgreSQL cannot take.")
+        raise Usage("The password contains a NUL character, which PostgreSQL does not accept.")
     return _minded(password)
 
 
@@ -101,11 +101,11 @@ def _typed(text: str) -> str:
 
 def _asked() -> str:
     try:
-        first, second = _typed("Password: "), _typed("The same password again: ")
+        first, second = _typed("Password: "), _typed("Repeat the password: ")
     except EOFError:
         raise Usage("No password was given.") from None
     if first != second:
-        raise Usage("The two passwords differ; nothing was changed.")
+        raise Usage("The passwords do not match; nothing was changed.")
     return first
 
 
@@ -118,19 +118,19 @@ def roles_from(file: str | None, *, dry_run: bool) -> dict[str, Secret]:
         return parse_roles(_text(file, "list of roles", MAX_LIST_BYTES))
     if not at_a_terminal():
         raise Usage(
-            "No list of roles was given, and there is no terminal to ask at.",
-            details=("--file FILE reads «name password» lines, --file - from standard input",),
+            "No list of roles was given, and there is no terminal to prompt for one.",
+            details=("--file FILE reads 'name password' lines, --file - from standard input",),
         )
     found: dict[str, Secret] = {}
     while name := _role():
         found[named(name)] = Secret("not asked for in a dry run") if dry_run else _checked(_asked())
     if not found:
-        raise Usage("No role was named.")
+        raise Usage("No role was given.")
     return found
 
 
 def _role() -> str:
-    print("Role (Enter ends the list): ", end="", file=sys.stderr, flush=True)
+    print("Role (leave empty to finish): ", end="", file=sys.stderr, flush=True)
     return sys.stdin.readline().removesuffix("\n")
 
 
@@ -153,7 +153,7 @@ def _text(file: str, what: str, most: int) -> str:
         why = error.strerror or type(error).__name__
         raise Usage(f"The {what} {file} cannot be read: {why}.") from None
     except NoText as no_text:
-        raise Usage(f"The {what} {file} is no text in UTF-8, but {no_text}.") from None
+        raise Usage(f"The {what} {file} is not valid UTF-8: it is {no_text}.") from None
     if len(data) > most:
-        raise Usage(f"The {what} {file} holds more than {most} bytes.")
+        raise Usage(f"The {what} {file} is larger than {most} bytes.")
     return text

@@ -22,7 +22,7 @@ from pgha.tasks.usage import WrongUsage
 # their short names: `-e` and `-f` are ours, behind the command.
 SHOWN = ("complete", "dry", "help", "list", "print-completion-script", "version")
 FLAGS = (
-    ("-h, --help [COMMAND]", "Show this help, or a command's."),
+    ("-h, --help [COMMAND]", "Show this help, or help for a command."),
     ("-l, --list", "List the commands."),
     ("-V, --version", "Show pgha's version."),
     ("--print-completion-script SHELL", "Print tab completion for bash, zsh or fish."),

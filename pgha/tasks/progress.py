@@ -108,7 +108,7 @@ class Progress(Listener):
             if result is None:
                 self._line(f"    {place}$ {command.shown}")
             elif result.status:
-                self._line(f"    {place}: {command.words[0]} ended with {result.status}")
+                self._line(f"    {place}: {command.words[0]} exited with code {result.status}")
 
     def close(self, *, failed: bool = False) -> None:
         """End the animation. failed: what was running is marked as failed."""

@@ -34,7 +34,7 @@ def project_of(config: Config, root: Path) -> Project:
             try:
                 whole = yaml.safe_load((root / name).read_bytes())  # type: ignore[no-untyped-call]
             except (OSError, yaml.YAMLError) as error:
-                why = error.strerror if isinstance(error, OSError) else "it is no YAML"
+                why = error.strerror if isinstance(error, OSError) else "invalid YAML"
                 raise Usage(f"{root / name} cannot be read: {why}.") from None
             if isinstance(whole, dict) and "pgha" in whole:
                 return _checked(name, whole["pgha"])
@@ -44,5 +44,7 @@ def project_of(config: Config, root: Path) -> Project:
 def _checked(file: str, section: Any) -> Project:
     given = dict(section) if hasattr(section, "keys") else {"": section}
     if section is not None and not all(isinstance(v, _KEYS.get(k, ())) for k, v in given.items()):
-        raise Usage(f"{file}: under `pgha:` only `env: NAME` and `require_env: true` may stand.")
+        raise Usage(
+            f"{file}: the `pgha:` section accepts only `env: NAME` and `require_env: true`."
+        )
     return Project(file, given.get("env"), given.get("require_env", False))

@@ -31,8 +31,8 @@ if TYPE_CHECKING:
     from pgha.tasks.console import Printer
 
 HELP = {
-    "env NAME": "The cluster: env/NAME.env, or a path. Default: PGHA_ENV, else that of"
-    " invoke.yaml, else env/default.env.",
+    "env NAME": "The cluster: env/NAME.env, or a path. Default: PGHA_ENV, then the setting in"
+    " invoke.yaml, then env/default.env.",
     "dry-run": "Print the plan with its commands, and change nothing.",
     "yes": "Do not ask for confirmation, even if data may be lost.",
     "json": "Print one JSON document on standard output, and nothing else.",

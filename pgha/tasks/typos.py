@@ -39,4 +39,4 @@ def unknown_flag(word: str, owner: str, flags: Iterable[str], *, repeat: bool = 
 
 def extra_word(word: str, command: str, known: Iterable[str]) -> str:
     """Return the sentence for a word too many after a command, without that word."""
-    return f"{command} got a word that is no flag, value or command." + did_you_mean(word, known)
+    return f"{command} got an unexpected argument." + did_you_mean(word, known)

@@ -80,7 +80,7 @@ def as_usage(error: ParseError) -> ParseError:
         return wrong_usage(sentence, f"{program} --help {context.name}", context)
     first = sys.argv[1].split("=")[0] if len(sys.argv) > 1 else ""
     if any(first in flags for flags in grammar().values()):
-        sentence = f"{first} goes after the command's name."
+        sentence = f"{first} must come after the command name."
         return wrong_usage(sentence, f"{program} {_command_first(sys.argv[1:])}", context)
     return wrong_usage(sentence, f"{program} --list", context)
 

@@ -12,7 +12,7 @@ from pgha.tasks.task import Group, cluster_task
     "apply",
     group=Group.OPERATE,
     examples={
-        "apply --dry-run -e prod": "Show what differs, and what changing it costs clients.",
+        "apply --dry-run -e prod": "Show pending changes and their impact on clients.",
         "apply -e prod": "Make the changes.",
     },
 )
@@ -26,7 +26,7 @@ def apply(
     """Apply the env file's changes to the running cluster.
 
     Changes settings, passwords, nodes and the image, one node at a time, the primary last.
-    --dry-run shows each change and what it costs.
+    --dry-run shows each change and its impact on clients.
     """
     return changes(lambda cluster, how: cluster.apply(dry_run=how.dry_run, confirm=how.confirm))
 

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from pgha.cluster.cluster import Cluster
     from pgha.operations.execute import Outcome
 
-LIFE = "Restore from another life of the cluster; `backups` lists them."
+LIFE = "Restore from another life (backup history); `backups` lists them."
 ACCEPT_LOSS = "If WAL is missing or damaged, restore up to the gap."
 
 
@@ -23,11 +23,11 @@ ACCEPT_LOSS = "If WAL is missing or damaged, restore up to the gap."
     "backup",
     group=Group.BACKUPS,
     examples={
-        "backup -e prod": "Make the backup that is due.",
-        "backup --full -e prod": "Make a full backup.",
+        "backup -e prod": "Take the backup that is due.",
+        "backup --full -e prod": "Take a full backup.",
     },
     help={
-        "full": "Make a full backup, even if an incremental one would do.",
+        "full": "Take a full backup, even if an incremental one would do.",
         "incremental": "Copy only what changed, even if a full backup is due.",
     },
 )
@@ -40,13 +40,13 @@ def backup(
     yes: bool = False,
     json: bool = False,
 ) -> Work:
-    """Make a backup now, from a standby if there is one.
+    """Take a backup now, from a standby if there is one.
 
-    The backup is full if the last full one is older than a week, else incremental. Ctrl-C ends only
-    this command: the node finishes the backup.
+    The backup is full if the last full one is older than a week, otherwise incremental. Ctrl-C
+    stops only this command; the node finishes the backup.
     """
     if full and incremental:
-        raise Usage("A backup is full or incremental: use one of the two flags.")
+        raise Usage("--full and --incremental cannot be used together.")
     kind = "full" if full else "incr" if incremental else "due"
     return changes(lambda cluster, how: cluster.backup(kind, dry_run=how.dry_run))
 
@@ -56,24 +56,24 @@ def backup(
     group=Group.BACKUPS,
     examples={
         "restore --to '10 minutes ago' --into before -e prod": (
-            "Look at earlier data in a second cluster; its commands take -e before."
+            "Restore into a second cluster, which you then select with -e before."
         ),
         "restore --to '2026-12-21 10:30:00Z' --in-place -e prod": (
-            "Take this cluster back to that time."
+            "Roll this cluster back to that time."
         ),
         "restore --rehearse -e prod": "Test the newest backup.",
     },
     help={
         "to TARGET": "A time with its zone, such as '2026-12-21 10:30:00Z', or '10 minutes ago'; "
         "or latest, an LSN, xid:NUMBER or point:NAME.",
-        "into NAME": "The new cluster's name; its commands then take -e NAME.",
+        "into NAME": "The new cluster's name; select it later with -e NAME.",
         "replace": "With --into: stop the earlier copy of that name, move its data aside, and "
         "restore again.",
         "rehearse": "Test that the newest backup can be restored; nothing changes.",
-        "in-place": "Restore this cluster itself, and move its present data aside.",
+        "in-place": "Restore this cluster itself, and move its current data aside.",
         "life ID": LIFE,
         "accept-loss": ACCEPT_LOSS,
-        "delete-old-data": "With --in-place: delete the present data if there is no room for both.",
+        "delete-old-data": "With --in-place: delete the current data if disk space is too low.",
     },
 )
 def restore(
@@ -91,10 +91,10 @@ def restore(
     yes: bool = False,
     json: bool = False,
 ) -> Work:
-    """Restore the data of an earlier point in time.
+    """Restore the data to an earlier point in time.
 
-    Point-in-time recovery from the backups. --into makes a new cluster beside this one, with its
-    own containers, networks, directories and backups; this cluster does not change. --in-place
+    Point-in-time recovery from the backups. --into creates a new cluster alongside this one, with
+    its own containers, networks, directories and backups; this cluster does not change. --in-place
     replaces this cluster's data.
     """
     if rehearse and not (
@@ -102,15 +102,13 @@ def restore(
     ):
         return changes(lambda cluster, how: cluster.rehearse(dry_run=how.dry_run))
     if rehearse:
-        raise Usage("--rehearse tries the newest backup, and takes no other flag of a restore.")
+        raise Usage("--rehearse tests the latest backup and accepts no other restore flags.")
     if not to or (into is None) != in_place:
-        raise Usage(
-            "Say which time (--to), and what the new cluster is called (--into), or --in-place."
-        )
+        raise Usage("Specify a recovery target with --to, and either --into NAME or --in-place.")
     if in_place and replace:
-        raise Usage("--replace is for a copy that --into made, and does not go with --in-place.")
+        raise Usage("--replace requires --into and cannot be used with --in-place.")
     if delete_old_data and not in_place:
-        raise Usage("--delete-old-data makes room for --in-place; a copy deletes nothing.")
+        raise Usage("--delete-old-data requires --in-place.")
 
     def work(cluster: Cluster, how: How) -> Outcome:
         method = (
@@ -132,7 +130,7 @@ def restore(
     },
     help={
         "key": "Print the public key to authorize on the SFTP server; contacts no host.",
-        "life ID": "List the backups of that life instead of the present one.",
+        "life ID": "List the backups of this life instead of the current one.",
         "verify": "Read all archived WAL, and repair it from the nodes; exit code 1 if damage "
         "remains.",
     },
@@ -147,13 +145,13 @@ def backups(
 ) -> Work:
     """List the backups and the time span that they cover.
 
-    You can restore any second between the two times in the last line. The command works even if no
-    node is left.
+    You can restore to any second between the two times in the last line. The command works even if
+    all nodes are lost.
 
-    A life is the cluster's history from an `init` or a restore until the next one.
+    A life is a backup history: it runs from one `init`, restore or major upgrade to the next.
     """
     if sum((key, bool(life), verify)) > 1:
-        raise Usage("Use one of --key, --life and --verify.")
+        raise Usage("Use only one of --key, --life and --verify.")
     return _key if key else partial(_backups, life=life, verify=verify)
 
 
@@ -169,6 +167,6 @@ def _backups(session: Session, *, life: str | None, verify: bool) -> Ended:
         found = cluster.backups(life=life, verify=verify)
     session.printer.backups(found)
     if verify and not session.printer.caller.as_json:
-        read = "Some WAL stays damaged: no node has it." if found.faults else "All WAL can be read."
+        read = "No node has a copy of the damaged WAL." if found.faults else "All WAL is readable."
         session.printer.say(read)
     return Ended(found, Failed.exit_code if verify and found.faults else 0)

@@ -15,18 +15,15 @@ from pgha.tasks.task import Group, cluster_task
         "certificates -e prod": "Show when each certificate expires.",
         "certificates --authority -e prod": "Print the certificate for a client's sslrootcert.",
     },
-    help={
-        "authority": "Print the certificate authority's certificate, with which clients verify the"
-        " nodes."
-    },
+    help={"authority": "Print the CA certificate, which clients use to verify the nodes."},
 )
 def certificates(
     c: Context, env: str | None = None, authority: bool = False, json: bool = False
 ) -> Work:
     """List the nodes' TLS certificates and when they expire.
 
-    The nodes renew them by themselves. The certificate authority's certificate is also kept beside
-    the env file, for clients that use sslmode=verify-full.
+    The nodes renew them automatically. The CA certificate is also stored next to the env file, for
+    clients that use sslmode=verify-full.
     """
 
     def work(session: Session) -> object:

@@ -20,10 +20,10 @@ if TYPE_CHECKING:
     "destroy",
     group=Group.CLEAN_UP,
     examples={
-        "destroy -e prod": "Remove containers, units and networks; the data stay.",
+        "destroy -e prod": "Remove containers, units and networks, but keep the data.",
         "destroy --data -e prod": "Delete the data too.",
     },
-    help={"data": "Delete the nodes' directories too, after you have typed the cluster's name."},
+    help={"data": "Also delete the nodes' directories; confirm by typing the cluster's name."},
 )
 def destroy(
     c: Context,
@@ -35,9 +35,9 @@ def destroy(
 ) -> Work:
     """Remove the cluster from its hosts.
 
-    Asks before it ends a running cluster, and ships the newest WAL to BACKUP_REPO first. Without
+    Asks before stopping a running cluster, and uploads the latest WAL to BACKUP_REPO first. Without
     --data, `setup` brings the same cluster back. The backups, the env file, the image and the Swarm
-    always stay, and so does a network that another container is on.
+    are always kept, as is any network that another container uses.
     """
     return changes(
         lambda cluster, how: cluster.destroy(data=data, dry_run=how.dry_run, confirm=how.confirm)
@@ -48,10 +48,10 @@ def destroy(
     "prune",
     group=Group.CLEAN_UP,
     examples={
-        "prune -e prod": "Show what old data and images take.",
-        "prune --older-than 30d -e prod": "Delete those that are older than 30 days.",
+        "prune -e prod": "Show the disk space used by old data and images.",
+        "prune --older-than 30d -e prod": "Delete old data and images older than 30 days.",
     },
-    help={"older-than AGE": "Delete what is older than this: 90min, 12h, 30d, 2w; 0d for all."},
+    help={"older-than AGE": "Delete items older than this: 90min, 12h, 30d, 2w; 0d for all."},
 )
 def prune(
     c: Context,
@@ -61,10 +61,10 @@ def prune(
     yes: bool = False,
     json: bool = False,
 ) -> Work:
-    """Show or delete what was moved aside, and old images.
+    """Show or delete moved-aside data and old images.
 
-    Without --older-than it only lists them. It keeps an image that has a name or a container, and
-    the files of a node whose restore or recovery is not finished.
+    Without --older-than it only lists them. It keeps images that are tagged or used by a container,
+    and the files of a node whose restore or recovery is not finished.
     """
 
     def work(session: Session) -> Ended:
@@ -88,13 +88,11 @@ def _show(session: Session, pruned: Pruned, older_than: str | None) -> None:
     if pruned.found:
         _table(session, pruned)
     if not pruned.found:
-        last = "Found nothing that was moved aside, and no old image."
+        last = "Found no moved-aside data and no old images."
     elif older_than is None:
-        last = (
-            f"In all: {total(pruned.found)}. To delete the older ones: inv prune --older-than 30d"
-        )
+        last = f"Total: {total(pruned.found)}. To delete older items: inv prune --older-than 30d"
     elif not pruned.removed:
-        last = f"Nothing that may be deleted is older than {older_than}."
+        last = f"No deletable items are older than {older_than}."
     elif session.dry_run:
         last = f"This would free {total(pruned.removed)}. Nothing was changed."
     else:
@@ -110,7 +108,7 @@ def _table(session: Session, pruned: Pruned) -> None:
     from pgha.operations.cleanup.prune import IMAGE
 
     table = Table(box=None, pad_edge=False, header_style="bold")
-    for head in ("host", "since (UTC)", "size", "what", ""):
+    for head in ("host", "since (UTC)", "size", "item", ""):
         table.add_column(head, overflow="fold", justify="right" if head == "size" else "left")
     gone = "would be deleted" if session.dry_run else "deleted"
     for each in pruned.found:

@@ -14,12 +14,12 @@ from pgha.tasks.task import Group, cluster_task
     "config",
     group=Group.SETUP,
     examples={"config --changed -e prod": "Show what the file and the environment set."},
-    help={"changed": "Leave out the settings that nobody has set."},
+    help={"changed": "Show only the settings that are set explicitly."},
 )
 def config(c: Context, changed: bool = False, env: str | None = None, json: bool = False) -> Work:
     """Show each setting in effect, and where it came from.
 
-    Secrets are shown as ***. No host is contacted: `apply --dry-run` compares with the nodes.
+    Secrets are shown as ***. No host is contacted. Use `apply --dry-run` to compare with the nodes.
     """
 
     def work(session: Session) -> object:

@@ -12,7 +12,7 @@ from pgha.tasks.interrupts import Interrupted
 from pgha.tasks.session import Ended, Session, Work
 from pgha.tasks.task import Group, cluster_task
 
-NODE = "That node, and not the primary."
+NODE = "Connect to this node instead of the primary."
 
 
 @cluster_task(
@@ -21,12 +21,12 @@ NODE = "That node, and not the primary."
     trailing="database",
     examples={
         "psql shop -e prod": "Open psql in the database shop.",
-        "psql shop --user shop -e prod": "The same as its owner, who then owns what you create.",
+        "psql shop --user shop -e prod": "Log in as the role shop, so it owns what you create.",
         "psql -c 'SELECT now()' --node db2 -e prod": "Run one statement on a standby.",
     },
     help={
-        "database NAME": "The database; postgres if you name none.",
-        "command SQL": "Run this and end, as psql's -c does.",
+        "database NAME": "The database. Default: postgres.",
+        "command SQL": "Run this SQL and exit, like psql -c.",
         "user ROLE": "Log in as this role instead of the superuser. No password is needed.",
         "node NODE": NODE,
     },
@@ -41,8 +41,8 @@ def psql(
 ) -> Work:
     """Open psql on the primary, as the superuser or another role.
 
-    Without a terminal it reads SQL from standard input, and stops at the first error. Once psql
-    runs, the exit code is its own.
+    Without a terminal it reads SQL from standard input, and stops at the first error. Once psql has
+    started, its exit code is passed through.
     """
 
     def work(session: Session) -> Ended:
@@ -57,13 +57,13 @@ def psql(
 @cluster_task(
     "shell",
     group=Group.CONNECT,
-    examples={"shell db1 -e prod": "Look around in db1's container."},
-    help={"node": "The node.", "command LINE": "Run this and end, as bash's -c does."},
+    examples={"shell db1 -e prod": "Open a shell in db1's container."},
+    help={"node": "The node.", "command LINE": "Run this command and exit, like bash -c."},
 )
 def shell(c: Context, node: str, command: str | None = None, env: str | None = None) -> Work:
     """Open bash in a node's container, as the user postgres.
 
-    Once bash runs, the exit code is its own.
+    Once bash has started, its exit code is passed through.
     """
 
     def work(session: Session) -> Ended:
@@ -78,8 +78,8 @@ def shell(c: Context, node: str, command: str | None = None, env: str | None = N
 @cluster_task(
     "tunnel",
     group=Group.CONNECT,
-    examples={"tunnel --port 15432 -e prod": "Let a program of this machine reach the primary."},
-    help={"port PORT": "The port of 127.0.0.1; a free one if you name none.", "node NODE": NODE},
+    examples={"tunnel --port 15432 -e prod": "Forward local port 15432 to the primary."},
+    help={"port PORT": "The port on 127.0.0.1. Default: any free port.", "node NODE": NODE},
 )
 def tunnel(
     c: Context,
@@ -88,10 +88,10 @@ def tunnel(
     env: str | None = None,
     json: bool = False,
 ) -> Work:
-    """Lead a local port to PostgreSQL over SSH, until Ctrl-C.
+    """Forward a local port to PostgreSQL over SSH, until Ctrl-C.
 
     No port has to be published. Clients log in with their passwords. Each new connection goes to
-    the node that is the primary then.
+    the current primary.
     """
     if not (str(port).isascii() and str(port).isdecimal()):
         raise Usage("--port takes a number, such as 15432.")
@@ -105,7 +105,7 @@ def tunnel(
                     session.printer.document({"ok": True, "url": url, **vars(opened)})
                 else:
                     session.printer.text("url", url)
-                    session.printer.say(f"This leads to {opened.node} now. Ctrl-C ends it.")
+                    session.printer.say(f"Forwarding to {opened.node}. Press Ctrl-C to stop.")
                 threading.Event().wait()
             except Interrupted:
                 session.printer.quieten()
@@ -116,4 +116,4 @@ def tunnel(
 
 def _refuse_dry_run(session: Session) -> None:
     if session.dry_run:
-        raise Usage("A session has no dry run; nothing was run.")
+        raise Usage("This command does not support dry runs. Nothing was run.")

@@ -32,9 +32,9 @@ NAME = "The database's name."
         "owner ROLE": "The owner. Default: a role with the database's name.",
         "write FILE": "Set DATABASE_URL in this dotenv file instead of printing it, and put the "
         "CA file beside it.",
-        "new-password": "Give an owner that exists a new password. Its old one stops working.",
-        "direct": "The URL leads to the primary itself, not through Pgpool-II.",
-        "pooler": "The URL leads through PgBouncer.",
+        "new-password": "Give an existing owner a new password. The old password stops working.",
+        "direct": "The URL connects directly to the primary, bypassing Pgpool-II.",
+        "pooler": "The URL connects through PgBouncer.",
         "inside": "The URL is for a container on the cluster's network, even if PUBLISH is set.",
         **URL_HELP,
     },
@@ -59,12 +59,12 @@ def create(
 ) -> Work:
     """Create a database and its owner, and print the URL.
 
-    The owner gets a random password, which is shown only this once. No other application's role
-    may connect. A role that exists keeps its password.
+    The owner gets a random password, which is shown only once. No other application's role may
+    connect. An existing role keeps its password.
     """
     name, owner = named(name), None if owner is None else named(owner)
     if write is not None and (not write or write.startswith("-")):
-        raise Usage("--write takes a file's name, such as .env.")
+        raise Usage("--write takes a file name, such as .env.")
 
     def work(session: Session) -> CreatedDatabase:
         told = list[str]()
@@ -105,7 +105,7 @@ def _print_created(made: CreatedDatabase, session: Session) -> None:
     url = made.url.reveal() if made.url and not made.written else None
     snippet = made.snippet.reveal() if made.snippet else None
     if url and sys.stdout is None:
-        raise Failed("There is no standard output for the URL.", next=printer.caller.again())
+        raise Failed("Cannot print the URL: stdout is closed.", next=printer.caller.again())
     if session.dry_run:
         printer.plan(made.outcome)
     elif printer.caller.as_json:
@@ -116,7 +116,7 @@ def _print_created(made: CreatedDatabase, session: Session) -> None:
     else:
         printer.outcome(made.outcome)
         if url:
-            printer.say(f"Keep this{'' if snippet else ' URL'}: its password is shown only now.")
+            printer.say(f"Save this{'' if snippet else ' URL'}: its password is shown only once.")
             printer.text("url", snippet or f"DATABASE_URL={url}")
         elif made.written:
             printer.say(f"DATABASE_URL is set in {made.written}.")
@@ -140,7 +140,7 @@ def list_(c: Context, env: str | None = None, json: bool = False) -> Work:
 @cluster_task(
     "db.delete",
     group=Group.DATABASES,
-    examples={"db.delete shop -e prod": "Ask, then delete the database shop."},
+    examples={"db.delete shop -e prod": "Delete the database shop after confirmation."},
     help={"name": NAME},
 )
 def delete(
@@ -153,7 +153,7 @@ def delete(
 ) -> Work:
     """Delete a database with all its data.
 
-    It asks first, and ends the database's sessions. The owner stays.
+    Asks for confirmation, and terminates the database's sessions. The owner role is kept.
     """
     name = named(name)
     return changes(
@@ -165,11 +165,11 @@ def delete(
     "db.dump",
     group=Group.DATABASES,
     trailing="file",
-    examples={"db.dump shop shop.dump -e prod": "Write the database shop into a file."},
+    examples={"db.dump shop shop.dump -e prod": "Dump the database shop to a file."},
     help={
         "name": NAME,
         "file FILE": "The file. Default: standard output.",
-        "force": "Replace the file if it exists, once the new dump is whole.",
+        "force": "Replace the file if it exists, once the new dump is complete.",
     },
 )
 def dump(
@@ -180,10 +180,9 @@ def dump(
     env: str | None = None,
     json: bool = False,
 ) -> Work:
-    """Write a database into a file or a pipe.
+    """Dump a database to a file or a pipe.
 
-    The format is pg_dump's custom one. A file appears only when it is whole, and only you can read
-    it.
+    Uses pg_dump's custom format. The file appears only when complete, and only you can read it.
     """
     name = named(name)
     if json and file in (None, "-"):
@@ -191,7 +190,7 @@ def dump(
 
     def work(session: Session) -> object:
         if session.dry_run:
-            raise Usage("A dump has no dry run; nothing was run.")
+            raise Usage("db.dump does not support dry runs. Nothing was run.")
         with session.cluster() as cluster:
             made = cluster.db_dump(name, _file_or(file, sys.stdout), force=force)
         session.printer.quieten()
@@ -210,11 +209,11 @@ def dump(
     "db.load",
     group=Group.DATABASES,
     trailing="file",
-    examples={"db.load shop shop.dump -e staging": "Replace the contents of shop by a dump."},
+    examples={"db.load shop shop.dump -e staging": "Replace the contents of shop with a dump."},
     help={
         "name": NAME,
         "file FILE": "The dump's file or directory. Default: standard input.",
-        "accept_no_footer": "Load a complete file that lacks pg_dump's closing comment.",
+        "accept_no_footer": "Load a complete file that is missing pg_dump's closing comment.",
     },
 )
 def load(
@@ -229,9 +228,9 @@ def load(
 ) -> Work:
     """Load a dump into a database, all or nothing.
 
-    It reads every format of pg_dump, gzipped or not, from any server, and lists whatever it leaves
-    out or changes. If the database has tables, the command asks first, and keeps them in a database
-    with another name.
+    It reads every pg_dump format, gzipped or not, from any server, and lists whatever it skips or
+    changes. If the database has tables, the command asks first, and keeps them in a database with
+    another name.
     """
     name = named(name)
     return changes(
@@ -248,8 +247,8 @@ def load(
 def _file_or(file: str | None, standard: TextIO | None) -> str | BinaryIO:
     if file is not None and file != "-":
         if not file or file.startswith("-"):
-            raise Usage(f"«{file}» is no file's name; write ./ before one that begins with «-».")
+            raise Usage(f"Invalid file name '{file}'. If it begins with '-', prefix it with ./")
         return file
     if standard is None:
-        raise Usage("Name a file for the dump: the standard stream is closed.")
+        raise Usage("Specify a dump file, because standard input or output is closed.")
     return standard.buffer

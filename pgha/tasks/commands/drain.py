@@ -13,13 +13,13 @@ from pgha.tasks.task import Group, cluster_task
     "drain",
     group=Group.OPERATE,
     examples={
-        "drain db2 --reason 'new disk' -e prod": "Take db2 out.",
-        "drain db2 --end -e prod": "Bring it back.",
+        "drain db2 --reason 'new disk' -e prod": "Take db2 out of service.",
+        "drain db2 --end -e prod": "Return db2 to service.",
     },
     help={
-        "node": "The node to take out, or to bring back.",
-        "reason TEXT": "What `status` tells your colleagues.",
-        "end": "Bring the node back.",
+        "node": "The node to take out of service or return to service.",
+        "reason TEXT": "A note for other operators, shown by `status`.",
+        "end": "Return the node to service.",
     },
 )
 def drain(
@@ -34,11 +34,11 @@ def drain(
 ) -> Work:
     """Take a node out for maintenance, or bring it back.
 
-    Moves the primary away, and stops the node's services until --end, also over reboots. No alarm
-    goes out. It refuses if writes would stop.
+    Switches over if the node is the primary, and stops its services until --end, even across
+    reboots. No alert is sent. Refuses if the cluster would stop accepting writes.
     """
     if end and reason:
-        raise Usage("--reason does not go with --end.")
+        raise Usage("--reason cannot be used with --end.")
     if end:
         return changes(lambda cluster, how: cluster.end_drain(node, dry_run=how.dry_run))
     return changes(
@@ -51,8 +51,8 @@ def drain(
 @cluster_task(
     "reboot",
     group=Group.OPERATE,
-    examples={"reboot -e prod": "Reboot every host, such as for a new kernel."},
-    help={"cancel": "Leave the hosts alone that an interrupted run has not rebooted."},
+    examples={"reboot -e prod": "Reboot every host, for example after a kernel update."},
+    help={"cancel": "Cancel an interrupted reboot, skipping the remaining hosts."},
 )
 def reboot(
     c: Context,
@@ -64,8 +64,8 @@ def reboot(
 ) -> Work:
     """Reboot the hosts one by one, the primary's last.
 
-    Each node is drained for its turn, so there is one switchover. It needs systemd, and root or
-    sudo. It asks first. Typed again after an interruption, it goes on with the hosts that are left.
+    Drains each node in turn, with a single switchover. Requires systemd, and root or sudo. Asks for
+    confirmation. If interrupted, run it again to continue with the remaining hosts.
     """
     if cancel:
         return changes(lambda cluster, how: cluster.cancel_reboot(dry_run=how.dry_run))

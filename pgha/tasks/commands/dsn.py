@@ -16,8 +16,8 @@ URL_HELP = {
     "sqlalchemy, django, rails, service (for pg_service.conf) or env.",
     "proxy HOST": "Connect through the HAProxy of the proxy command, at HOST or HOST:PORT.",
     "ca-path PATH": "The path of the CA file on the application's machine.",
-    "fail-fast": "Give up a silent host after 1 s. This can end healthy sessions, and needs libpq "
-    "or pgjdbc.",
+    "fail-fast": "Time out on an unresponsive host after 1 s. This can drop healthy sessions, and"
+    " requires libpq or pgjdbc.",
 }
 
 
@@ -27,14 +27,14 @@ URL_HELP = {
     trailing="database",
     examples={
         "dsn shop --user shop -e prod": "Print a URL for any driver.",
-        "dsn shop --user reports --read -e prod": "Print one for reads on a standby.",
+        "dsn shop --user reports --read -e prod": "Print a URL for reads on a standby.",
         "dsn --for django --pooler -e prod": "Print Django's settings for PgBouncer.",
     },
     help={
         **URL_HELP,
         "user ROLE": "The role. Default: POSTGRES_USER.",
         "database NAME": "The database. Default: postgres.",
-        "direct": "Connect to the primary itself, not through Pgpool-II.",
+        "direct": "Connect directly to the primary, bypassing Pgpool-II.",
         "pooler": "Connect through PgBouncer, at POOLER_PORT.",
         "inside": "Print it for a container on the cluster's network, even if PUBLISH is set.",
         "read": "Connect directly to a standby, or to the primary if there is none.",
@@ -57,8 +57,8 @@ def dsn(
 ) -> Work:
     """Print a connection string for applications.
 
-    It has no password. --for adds a driver's timeouts and certificate verification. --json prints
-    every format.
+    The password is not included. --for adds a driver's timeouts and certificate verification.
+    --json prints every format.
     """
 
     def work(session: Session) -> str:
@@ -83,7 +83,9 @@ def dsn(
         if isinstance(found, str):
             printer.text(for_, chosen := found)
             if user is None and database != "postgres":
-                printer.say("This is for the superuser; --user names the application's role.")
+                printer.say(
+                    "This connects as the superuser. Use --user for the application's role."
+                )
         else:
             chosen = one_form(found, for_)
             printer.document(found)

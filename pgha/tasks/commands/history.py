@@ -14,9 +14,9 @@ from pgha.tasks.task import Group, cluster_task
 def history(c: Context, env: str | None = None, json: bool = False) -> Work:
     """Show past failovers and other events.
 
-    For each failover it shows the cause, timeline and LSN, how long writes stopped, and whether the
-    nodes' vote or an operator began it. It reads the journals of all nodes, also of stopped ones,
-    and names any that is missing.
+    For each failover it shows the cause, timeline and LSN, how long writes stopped, and whether it
+    was automatic or manual. It reads the journals of all nodes, including stopped ones, and reports
+    any that are missing.
     """
     return _work
 

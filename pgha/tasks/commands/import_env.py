@@ -26,7 +26,7 @@ if TYPE_CHECKING:
         "file": "db_ctl.sh's file, such as etc/env.sh.",
         "into NAME": "Write env/NAME.env. Default: the file's COMPOSE_PROJECT_NAME, else imported.",
         "single": "Write MODE=single, for one machine. Default: MODE=ha, a host for each node.",
-        "force": "Move an existing env/NAME.env aside, with a time stamp; nothing is deleted.",
+        "force": "Move an existing env/NAME.env aside, with a timestamp; nothing is deleted.",
         "dry-run": "Print the file with its passwords masked, and write nothing.",
     },
 )
@@ -42,12 +42,12 @@ def import_env(
 ) -> Work:
     """Convert db_ctl.sh's env.sh into an env file.
 
-    Runs nothing in FILE and contacts no host. It reads each value as db_ctl.sh did, and names the
-    lines that a shell would read differently. It names and leaves out variables that pgha does not
-    have.
+    Runs nothing in FILE and contacts no host. It reads each value as db_ctl.sh did, and reports the
+    lines that a shell would read differently. It reports and skips variables that pgha does not
+    support.
     """
     if file.startswith("-"):
-        raise Usage(f"A file does not begin with «-»: {file} would be a flag.")
+        raise Usage(f"Invalid file name '{file}': it must not begin with '-'.")
 
     def work(session: Session) -> ImportedFile:
         from pgha.cluster.cluster import Cluster
@@ -63,7 +63,7 @@ def import_env(
                 cwd=session.root,
             )
         except Occupied as occupied:
-            occupied.details = ("-f moves it aside; --into NAME writes another one.",)
+            occupied.details = ("Use -f to move it aside, or --into NAME to write another file.",)
             occupied.next = session.printer.caller.again("-f")
             raise
         _show(session, made.found, made.placed, made.path)
@@ -103,9 +103,9 @@ def _show(session: Session, found: Imported, placed: Placed, target: Path) -> No
 
 def _title(placed: Placed, target: Path, *, dry_run: bool) -> str:
     if not placed.changed:
-        return f"{target} is there already, as it should be."
+        return f"{target} is already up to date."
     if dry_run:
-        aside = f", and what is there moved to {placed.aside}" if placed.aside else ""
-        return f"{target} would be written{aside}. Nothing was changed."
-    aside = f", and what was there moved to {placed.aside}" if placed.aside else ""
-    return f"{target} is written{aside}."
+        aside = f" and move the existing file to {placed.aside}" if placed.aside else ""
+        return f"Would write {target}{aside}. Nothing was changed."
+    aside = f" and moved the previous file to {placed.aside}" if placed.aside else ""
+    return f"Wrote {target}{aside}."

@@ -23,7 +23,7 @@ BACKUP = "backup:"
     group=Group.SETUP,
     examples={
         "setup -e prod": "Install Docker, build the image, create the cluster and its units.",
-        "setup --dry-run -e prod": "Check the hosts, and show what is lacking.",
+        "setup --dry-run -e prod": "Check the hosts, and show what is missing.",
     },
 )
 def setup(
@@ -33,11 +33,11 @@ def setup(
     yes: bool = False,
     json: bool = False,
 ) -> Work:
-    """Take bare hosts to a healthy cluster that starts at boot.
+    """Turn fresh hosts into a cluster that starts at boot.
 
     Checks every host, and asks before it installs Docker from the packages of Debian or Ubuntu;
-    that needs root or sudo. Then it does what is lacking of `build`, `init` and `units`. A cluster
-    that exists is started if it is stopped, and never changed: `apply` does that.
+    that needs root or sudo. Then it runs `build`, `init` and `units` as needed. An existing cluster
+    is started if it is stopped, but never changed; use `apply` for changes.
     """
     return changes(lambda cluster, how: cluster.setup(dry_run=how.dry_run, confirm=how.confirm))
 
@@ -49,7 +49,7 @@ def setup(
         "build -e prod": "Build the image if it is out of date.",
         "build --fresh -e prod": "Get the newest packages; apply then installs them.",
     },
-    help={"fresh": "Build it again, with the newest packages."},
+    help={"fresh": "Rebuild the image with the latest packages."},
 )
 def build(
     c: Context,
@@ -61,9 +61,9 @@ def build(
 ) -> Work:
     """Build the Docker image and copy it to every host.
 
-    An image that is up to date stays as it is, unless you give --fresh. With DOCKER_HUB_IMAGE=true
-    and a DOCKER_HUB_IMAGE_NAME of your own, the image is pulled instead. Running nodes keep their
-    image until `apply`.
+    An up-to-date image is not rebuilt unless you use --fresh. With DOCKER_HUB_IMAGE=true and a
+    DOCKER_HUB_IMAGE_NAME of your own, the image is pulled instead. Running nodes keep their image
+    until `apply`.
     """
     return changes(lambda cluster, how: cluster.build(fresh=fresh, dry_run=how.dry_run))
 
@@ -74,19 +74,19 @@ def build(
     examples={
         "init -e prod": "Create an empty cluster.",
         "init --from postgresql://admin@old:5432/ --password-file pw -e prod": (
-            "Create it with a copy of another server."
+            "Create a cluster from a copy of another server."
         ),
     },
     help={
-        "force": "Move an earlier cluster's data and configuration aside, with a time stamp; "
-        "nothing is deleted. Refused while a node runs.",
+        "force": "Move an earlier cluster's data and configuration aside, with a timestamp;"
+        " nothing is deleted. Refused while a node is running.",
         "from SOURCE": "Copy the roles and databases of the server postgresql://USER@HOST:PORT/. "
         "With backup:CLUSTER, restore that cluster's backups from BACKUP_REPO.",
-        "follow": "Make the nodes standbys of that server, while its applications keep running.",
-        "take-over": "After --follow: get that server's last writes, and promote this cluster.",
-        "password-file FILE": "Read that server's password from this file (-: standard input).",
-        "life ID": "With backup:CLUSTER: the life to restore, if several ran side by side (see "
-        "`backups`).",
+        "follow": "Replicate from the source server while its applications keep running.",
+        "take-over": "After --follow: catch up with the source server, and promote this cluster.",
+        "password-file FILE": "Read the source's password from this file (-: standard input).",
+        "life ID": "With backup:CLUSTER: the life (backup history) to restore, if several overlap"
+        " (see `backups`).",
         "accept-loss": "With backup:CLUSTER: if WAL is damaged, restore up to the damage.",
         "trust-owners": "Continue although constraints, indexes or generated columns may "
         "run code of other roles as the superuser.",
@@ -110,19 +110,19 @@ def init(
     """Create the cluster and start it.
 
     Creates networks, data directories, replication and Pgpool-II. It checks every host first, and
-    changes nothing if something is in the way.
+    changes nothing if a check fails.
     """
     no_server = from_ is None or from_.startswith(BACKUP)
     if no_server and password_file is not None:
-        raise Usage("--password-file is the password of the server that --from names.")
+        raise Usage("--password-file needs a server: --from postgresql://USER@HOST:PORT/.")
     if no_server and (follow or take_over):
         raise Usage("--follow and --take-over need a server: --from postgresql://USER@HOST:PORT/.")
     if no_server and trust_owners:
         raise Usage("--trust-owners needs a server: --from postgresql://USER@HOST:PORT/.")
     if take_over and (follow or force):
-        raise Usage("--take-over comes after --follow, in a command of its own and without -f.")
+        raise Usage("Run --take-over as a separate command after --follow, and without -f.")
     if (life or accept_loss) and not (from_ or "").startswith(BACKUP):
-        raise Usage("--life and --accept-loss go with --from backup:CLUSTER.")
+        raise Usage("--life and --accept-loss require --from backup:CLUSTER.")
     if from_ == BACKUP:
         raise Usage("--from backup:CLUSTER needs the other cluster's COMPOSE_PROJECT_NAME.")
 
@@ -165,14 +165,14 @@ def start(
 ) -> Work:
     """Start a stopped cluster.
 
-    The node that was the primary last starts first. The command refuses if the nodes cannot tell
-    for certain which one that was.
+    The most recent primary starts first. The command refuses if the nodes cannot determine which
+    node that was.
     """
     return changes(lambda cluster, how: cluster.start(dry_run=how.dry_run))
 
 
 @cluster_task(
-    "stop", group=Group.OPERATE, examples={"stop -e prod": "Stop every node; the data stay."}
+    "stop", group=Group.OPERATE, examples={"stop -e prod": "Stop every node; the data is kept."}
 )
 def stop(
     c: Context,

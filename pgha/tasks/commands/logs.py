@@ -14,7 +14,7 @@ from pgha.tasks.task import Group, cluster_task
 if TYPE_CHECKING:
     from pgha.logs.messages import Logs
 
-SINCE = "From when on: 10m, 2h, 3d, or a time with its zone."
+SINCE = "Start time: an age (10m, 2h, 3d) or a timestamp with time zone."
 
 
 @cluster_task(
@@ -27,9 +27,9 @@ SINCE = "From when on: 10m, 2h, 3d, or a time with its zone."
     },
     help={
         "since TIME": f"{SINCE} Default: 1h, with --follow 1m.",
-        "follow": "Go on with what comes, until Ctrl-C.",
-        "node NODE": "Only that node and its pooler.",
-        "grep PATTERN": "Only messages that match this regular expression, in any case.",
+        "follow": "Keep printing new messages, until Ctrl-C.",
+        "node NODE": "Show only this node and its pooler.",
+        "grep PATTERN": "Show only messages that match this regular expression, ignoring case.",
     },
 )
 def logs(
@@ -41,11 +41,11 @@ def logs(
     env: str | None = None,
     json: bool = False,
 ) -> Work:
-    """Show the logs of all nodes, in order of time.
+    """Show the logs of all nodes, in chronological order.
 
-    Each line has its time in UTC, its node and its part, such as postgres, pgpool or agent. Stopped
-    and removed containers are read too. A node that cannot be read is named; the exit code is 1
-    only if that leaves nothing.
+    Each line shows the time in UTC, the node and the component, such as postgres, pgpool or agent.
+    Stopped and removed containers are read too. Unreadable nodes are reported; the exit code is 1
+    only if no logs could be read.
     """
 
     def once(session: Session) -> object:
@@ -56,7 +56,7 @@ def logs(
         if not found.messages and asked == {name for name, _ in found.missing}:
             return Ended(found, 1)
         if not found.messages and not json:
-            session.printer.say("No message was found. --since 7d looks further back.")
+            session.printer.say("No messages found. Try a longer period, such as --since 7d.")
         return found
 
     def following(session: Session) -> None:
@@ -84,11 +84,11 @@ def _print(session: Session, found: Logs) -> None:
 @cluster_task(
     "report",
     group=Group.INSPECT,
-    examples={"report -e prod": "Write a file to send with a question."},
+    examples={"report -e prod": "Write a diagnostic file for a support request."},
     help={
-        "to FILE": "The file, or its folder. Default: pgha-report-CLUSTER-TIME.txt, here.",
-        "since TIME": f"For the logs. {SINCE} Default: 1d.",
-        "include-data": "Keep statements and unknown messages too. They may contain users' data.",
+        "to FILE": "The output file or directory. Default: ./pgha-report-CLUSTER-TIME.txt.",
+        "since TIME": f"Limits the logs. {SINCE} Default: 1d.",
+        "include-data": "Include statements and unknown messages, which may contain user data.",
     },
 )
 def report(
@@ -101,24 +101,26 @@ def report(
 ) -> Work:
     """Write one file for support, without secrets.
 
-    It has the version, the settings, what status, doctor, history and backups say, and the last
-    logs. Only text that is known to be free of users' data is kept; names and addresses stay.
-    A part that cannot be had is named in the file.
+    Contains the version, the settings, recent logs, and the output of status, doctor, history and
+    backups. Only text known to be free of user data is included; names and addresses are not
+    masked. The file lists any section that could not be collected.
     """
 
     def work(session: Session) -> object:
         with session.cluster() as cluster:
-            session.printer.aside("Asking the nodes…")
+            session.printer.aside("Querying the nodes…")
             written = cluster.report(to, since=since or "1d", include_data=include_data)
         if json:
             missing = [{"part": part, "error": why} for part, why in written.missing.items()]
             session.printer.document({"ok": True, "file": str(written.path), "missing": missing})
             return written
         for part, why in written.missing.items():
-            session.printer.say(f"Without {part}: {why}")
+            session.printer.say(f"Could not collect {part}: {why}")
         session.printer.text("file", str(written.path))
-        kept = "users' data, names and addresses" if include_data else "names and addresses"
-        session.printer.say(f"Secrets are out, {kept} are in: read it before you send it.")
+        kept = "user data, names and addresses" if include_data else "names and addresses"
+        session.printer.say(
+            f"The report omits secrets but contains {kept}. Review it before sharing."
+        )
         return written
 
     return work

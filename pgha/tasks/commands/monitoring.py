@@ -16,7 +16,7 @@ from pgha.tasks.task import Group, cluster_task
 @cluster_task(
     "notify",
     group=Group.INSPECT,
-    examples={"notify --test -e prod": "See whether messages arrive."},
+    examples={"notify --test -e prod": "Check that alerts are delivered."},
     help={"test": "Send a test message."},
 )
 def notify(
@@ -29,14 +29,14 @@ def notify(
 ) -> Work:
     """Test the delivery of alerts and of the heartbeat.
 
-    The monitor that sends real alerts calls each URL of NOTIFY_URL, and HEARTBEAT_URL. Their
-    answers are shown.
+    The monitor that sends real alerts calls each URL in NOTIFY_URL, and HEARTBEAT_URL. Their
+    responses are shown.
     """
 
     def work(session: Session) -> str:
         if not test:
             again = session.printer.caller.again("--test")
-            raise Usage("The nodes send their messages by themselves.", next=again)
+            raise Usage("Alerts are sent automatically. Use --test to send a test.", next=again)
         with session.cluster() as cluster:
             found = cluster.test_alerts(dry_run=session.dry_run)
         node = found[0].node
@@ -53,7 +53,7 @@ def notify(
     "monitoring",
     group=Group.INSPECT,
     examples={"monitoring -e prod": "Write the three files into monitoring/."},
-    help={"into DIRECTORY": "Where the files go; monitoring/ if you name none."},
+    help={"into DIRECTORY": "The output directory. Default: monitoring/."},
 )
 def monitoring(
     c: Context,
@@ -65,20 +65,20 @@ def monitoring(
 ) -> Work:
     """Write files for Prometheus and Grafana.
 
-    A scrape configuration, alert rules that name their remedy, and a dashboard. A file that you
-    have changed is moved aside.
+    Writes a scrape configuration, alert rules with suggested fixes, and a dashboard. Any file that
+    you have edited is moved aside.
     """
 
     def work(session: Session) -> object:
         with session.cluster() as cluster:
             files = cluster.monitoring(into or session.root / "monitoring", dry_run=session.dry_run)
         names = [str(file) for file in files]
-        title = f"These {'would be' if session.dry_run else 'are'} written: {', '.join(names)}."
+        title = f"{'Would write' if session.dry_run else 'Wrote'} {', '.join(names)}."
         _done(session, title, files=names)
         if not json and not cluster.settings.monitor_publish:
             network = cluster.topology.frontend_network
             session.printer.say(
-                f"Prometheus must be on the network {network}, or set MONITOR_PUBLISH."
+                f"Attach Prometheus to the network {network}, or set MONITOR_PUBLISH."
             )
         return files
 
@@ -88,13 +88,13 @@ def monitoring(
 @cluster_task(
     "dashboard",
     group=Group.INSPECT,
-    examples={"dashboard -e prod": "Open the cluster's page in your browser."},
-    help={"port PORT": "The port of 127.0.0.1; a free one if you name none."},
+    examples={"dashboard -e prod": "Open the dashboard in your browser."},
+    help={"port PORT": "The port on 127.0.0.1. Default: any free port."},
 )
 def dashboard(c: Context, port: str = "0", env: str | None = None, json: bool = False) -> Work:
-    """Open the cluster's web page over SSH, until Ctrl-C.
+    """Open the cluster's dashboard over SSH, until Ctrl-C.
 
-    It shows the nodes, problems with their commands, backups, and curves of the last hours.
+    It shows the nodes, problems with suggested commands, backups, and graphs of recent hours.
     """
     if not (str(port).isascii() and str(port).isdecimal()):
         raise Usage("--port takes a number, such as 8080.")
@@ -104,7 +104,7 @@ def dashboard(c: Context, port: str = "0", env: str | None = None, json: bool = 
             url = f"http://{opened.host}:{opened.port}/"
             try:
                 session.printer.text("url", url)
-                session.printer.aside("Ctrl-C ends it.")
+                session.printer.aside("Press Ctrl-C to stop.")
                 if session.printer.out.isatty():
                     _browse(url)
                 threading.Event().wait()

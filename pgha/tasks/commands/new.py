@@ -24,7 +24,7 @@ if TYPE_CHECKING:
         "new prod db1 ops@10.1.0.12 db3:2222": "Write env/prod.env; db3 is the witness.",
     },
     help={
-        "name": "Write env/NAME.env; other commands take it as -e NAME.",
+        "name": "Write env/NAME.env; other commands select it with -e NAME.",
         "host": "A host: [USER@]HOST[:PORT]. Two to seven, or none for this machine.",
         "dry-run": "Print the file with its passwords masked, and write nothing.",
     },
@@ -39,9 +39,9 @@ def new(
 ) -> Work:
     """Write the env file of a new cluster.
 
-    It has random passwords, and a name, directories and subnets of its own. The first host gets the
-    primary; of three or more the last gets the witness. Adds tasks.py and .gitignore if they are
-    missing. Overwrites nothing, and contacts no host.
+    Generates random passwords and a unique name, directories and subnets. The first host runs the
+    primary; with three or more hosts, the last runs the witness. Adds tasks.py and .gitignore if
+    they are missing. Overwrites nothing, and contacts no host.
     """
 
     def work(session: Session) -> NewFiles:
@@ -85,5 +85,5 @@ def _title(made: NewFiles, *, dry_run: bool) -> str:
     if made.path in made.written:
         said = f"{verb} {file} for the cluster {made.cluster}{beside and f', with {beside}'}."
     else:
-        said = f"{file} is there already, for these hosts.{beside and f' {verb} {beside}.'}"
+        said = f"{file} already exists for these hosts.{beside and f' {verb} {beside}.'}"
     return f"{said} Nothing was changed." if dry_run or not made.written else said

@@ -13,8 +13,8 @@ from pgha.tasks.task import Group, cluster_task
     group=Group.FAILOVER,
     examples={"pause --for 2h --reason 'new switch' -e prod": "No failover for two hours."},
     help={
-        "for TIME": "How long, such as 30m or 2h; 7 days at most. Default: 1h.",
-        "reason TEXT": "What `status` tells your colleagues.",
+        "for TIME": "The duration, such as 30m or 2h; at most 7 days. Default: 1h.",
+        "reason TEXT": "A note for other operators, shown by `status`.",
     },
 )
 def pause(
@@ -26,10 +26,10 @@ def pause(
     yes: bool = False,
     json: bool = False,
 ) -> Work:
-    """Switch automatic failover off for a while.
+    """Pause automatic failover for a limited time.
 
-    The pause outlasts restarts, and ends by itself or with `resume`. `failover` still works, and a
-    primary that loses its majority still stops. Typed again, it counts from then.
+    The pause survives restarts, and ends automatically or with `resume`. `failover` still works,
+    and a primary that loses its majority still stops. Running the command again resets the timer.
     """
     return changes(lambda cluster, how: cluster.pause(for_, reason=reason, dry_run=how.dry_run))
 
@@ -42,8 +42,8 @@ def resume(
     yes: bool = False,
     json: bool = False,
 ) -> Work:
-    """End a pause of automatic failover.
+    """Resume automatic failover.
 
-    If there is no primary, the nodes elect one then.
+    If there is no primary, the nodes then elect one.
     """
     return changes(lambda cluster, how: cluster.resume(dry_run=how.dry_run))

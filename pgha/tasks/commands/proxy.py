@@ -25,7 +25,7 @@ if TYPE_CHECKING:
         "proxy shop --user shop --address db -e prod": "Print the URL for a Compose project.",
     },
     help={
-        "write DIRECTORY": "Where the files go. Default: proxy/.",
+        "write DIRECTORY": "The output directory. Default: proxy/.",
         "address HOST": "Where applications reach the proxy, with an optional :PORT. "
         "Default: 127.0.0.1:7432.",
         "user ROLE": "The role in the URL. Default: POSTGRES_USER.",
@@ -47,9 +47,9 @@ def proxy(
 ) -> Work:
     """Write an HAProxy configuration with one address.
 
-    Run it on each application machine. It routes to the primary and closes sessions to a lost one,
-    so drivers need neither a host list nor timeouts. The next two ports lead to the standbys and to
-    the poolers.
+    Run HAProxy on each application machine. It routes to the primary and closes sessions to a
+    failed primary, so drivers need neither a host list nor timeouts. The next two ports route to
+    the standbys and to the poolers.
     """
     if write is not None and (not write or write.startswith("-")):
         raise Usage("--write takes a directory, such as proxy.")

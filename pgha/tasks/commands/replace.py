@@ -26,10 +26,10 @@ def replace(
     yes: bool = False,
     json: bool = False,
 ) -> Work:
-    """Replace a host, dead or alive, with a bare one.
+    """Replace a host, working or failed, with a fresh one.
 
     Sets the new host up, edits the env file and applies it, and removes the old host from the
-    Swarm. It ends with the URLs, DNS records and proxy files that you must update.
+    Swarm. Finally, it lists the URLs, DNS records and proxy files that you must update.
     """
     return changes(
         lambda cluster, how: cluster.replace(old, new, dry_run=how.dry_run, confirm=how.confirm)

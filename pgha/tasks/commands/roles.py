@@ -7,9 +7,7 @@ from invoke.context import Context
 from pgha.tasks.session import Work, changes
 from pgha.tasks.task import Group, cluster_task
 
-ACCEPT_LOSS = (
-    "Go on even if acknowledged writes may be lost; it first says how much, if known, and asks."
-)
+ACCEPT_LOSS = "Allow the loss of acknowledged writes. Shows the amount, if known, and asks first."
 
 
 @cluster_task(
@@ -35,9 +33,9 @@ def failover(
 ) -> Work:
     """Make a standby the primary (switchover or failover).
 
-    If the primary is running, this is a switchover: nothing is lost, and the old primary streams as
-    a standby when the command returns. If it is gone, the standby is promoted once it has every
-    acknowledged write that the other nodes know of.
+    If the primary is running, this is a switchover: nothing is lost, and the old primary is
+    streaming as a standby when the command returns. If the primary is down, the standby is promoted
+    once it has every acknowledged write known to the other nodes.
     """
     return changes(
         lambda cluster, how: cluster.failover(
@@ -93,8 +91,8 @@ def recovery(
 ) -> Work:
     """Bring a failed node back as a standby.
 
-    Rewinds the node to the primary's history (pg_rewind). It streams when the command returns. To
-    restore a backup, see `restore`.
+    Rewinds the node to the primary's history (pg_rewind). It is streaming when the command returns.
+    To restore a backup, see `restore`.
     """
     return changes(
         lambda cluster, how: cluster.recovery(

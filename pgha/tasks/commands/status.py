@@ -32,11 +32,11 @@ BUSY_S = 10.0
     group=Group.INSPECT,
     examples={
         "status -e prod": "Show the cluster of env/prod.env.",
-        "status --json -e prod": "Print it for a monitoring script.",
+        "status --json -e prod": "Print JSON for a monitoring script.",
     },
     help={
         "watch": f"Refresh every {REFRESH_S:.0f} s, until Ctrl-C.",
-        "strict": "End with 4 also if a healthy cluster needs a person, as for a failed backup.",
+        "strict": "Also exit with 4 if a healthy cluster needs attention, e.g. a failed backup.",
     },
 )
 def status(
@@ -52,7 +52,7 @@ def status(
     split brain.
     """
     if watch and json:
-        raise Usage("--json prints one document, --watch goes on for ever: use one of them.")
+        raise Usage("--json and --watch cannot be used together.")
 
     return partial(_watch if watch else _once, strict=strict)
 
@@ -66,7 +66,7 @@ def _once(session: Session, *, strict: bool = False) -> Ended:
     with session.observed_cluster() as cluster:
         seen, limit = cluster.status(), Deadline(BLIND_S)
         if nothing_known(seen.state):
-            session.printer.aside(f"No node has answered yet: waiting for up to {limit}.")
+            session.printer.aside(f"No node has responded yet. Waiting up to {limit}.")
         while nothing_known(seen.state) and limit.left_s >= PATIENT_S:
             seen = cluster.status()
         # A slow answer is not a fault, and must not page anybody or lead to a repair.

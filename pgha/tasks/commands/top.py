@@ -17,15 +17,15 @@ if TYPE_CHECKING:
     from pgha.status import sessions
 
 MANY_IDLE = 10
-NODE = "Those of that standby, and not of the primary."
+NODE = "Show sessions on this standby instead of the primary."
 
 
 @cluster_task(
     "top",
     group=Group.INSPECT,
     examples={
-        "top -e prod": "See who runs what, and who waits for whom.",
-        "top --statements -e prod": "Find the statements that take most time.",
+        "top -e prod": "Show active sessions and lock waits.",
+        "top --statements -e prod": "Find the statements that take the most time.",
     },
     help={"statements": "Show the slowest statements instead.", "node NODE": NODE},
 )
@@ -36,13 +36,13 @@ def top(
     env: str | None = None,
     json: bool = False,
 ) -> Work:
-    """Show running queries, and who blocks whom.
+    """Show running queries and lock waits.
 
-    A session stands below the one whose lock it waits for. Idle sessions are only counted; --json
-    has them all, with their whole queries.
+    A blocked session is listed below its blocker. Idle sessions are only counted; --json lists all
+    sessions, with the full query text.
     """
     if statements and node:
-        raise Usage("--statements shows those of the primary, and takes no --node.")
+        raise Usage("--statements applies to the primary and cannot be used with --node.")
 
     def work(session: Session) -> object:
         with session.cluster() as cluster:
@@ -58,12 +58,12 @@ def top(
     group=Group.INSPECT,
     examples={
         "cancel 4711 -e prod": "Cancel that session's statement.",
-        "cancel 4711 --terminate -e prod": "End the session, and roll its transaction back.",
+        "cancel 4711 --terminate -e prod": "Terminate the session and roll back its transaction.",
     },
     help={
-        "pid": "The session, as `top` shows it.",
-        "terminate": "End the whole session; that also frees the locks of an idle one.",
-        "node NODE": "A session of that standby, and not of the primary.",
+        "pid": "The session's process ID, as shown by `top`.",
+        "terminate": "Terminate the session. This also releases an idle session's locks.",
+        "node NODE": "Look for the session on this standby instead of the primary.",
     },
 )
 def cancel(
@@ -76,9 +76,9 @@ def cancel(
     yes: bool = False,
     json: bool = False,
 ) -> Work:
-    """Cancel a session's query, or end the session."""
+    """Cancel a session's query, or terminate the session."""
     if not (str(pid).isascii() and str(pid).isdecimal()):
-        raise Usage("A session is named by its number.", next="inv top")
+        raise Usage("PID must be a number.", next="inv top")
 
     def work(session: Session) -> object:
         with session.cluster() as cluster:
@@ -114,9 +114,9 @@ def _sessions(session: Session, found: Sequence[sessions.Session]) -> object:
         )
         for depth, each in in_chains(shown)
     ]
-    _table(session, ("pid", "who", "state", "for", "query"), rows)
+    _table(session, ("pid", "user@db", "state", "time", "query"), rows)
     blocked = sum(bool(each.blocked_by) for each in found)
-    session.printer.say(f"{len(shown)} at work, {blocked} blocked, {len(found) - len(shown)} idle.")
+    session.printer.say(f"{len(shown)} active, {blocked} blocked, {len(found) - len(shown)} idle.")
     _idle_groups(session, [each for each in found if each not in shown])
     return found
 
@@ -140,7 +140,7 @@ def _statements(session: Session, found: Sequence[sessions.Statement]) -> object
         (_lasted(each.total_s), f"{each.calls:,}", _lasted(each.mean_s), each.database, each.query)
         for each in found
     ]
-    _table(session, ("in all", "calls", "each", "database", "statement"), rows)
+    _table(session, ("total", "calls", "mean", "database", "statement"), rows)
     return found
 
 

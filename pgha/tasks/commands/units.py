@@ -25,7 +25,7 @@ def units(
     """Install systemd units that start the nodes at boot.
 
     Each node gets a system unit on its host; installing it needs root or sudo. The unit starts the
-    node's container at boot, and again if it dies. A cluster that `stop` stopped stays stopped.
+    node's container at boot, and again if it dies. A cluster shut down with `stop` stays stopped.
     Running containers are not touched.
     """
     return changes(lambda cluster, how: cluster.units(remove=remove, dry_run=how.dry_run))

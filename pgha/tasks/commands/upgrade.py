@@ -13,13 +13,13 @@ from pgha.tasks.task import Group, cluster_task
     "upgrade",
     group=Group.OPERATE,
     examples={
-        "upgrade --rehearse -e prod": "Find out whether it works, and how long clients would wait.",
+        "upgrade --rehearse -e prod": "Test the upgrade and estimate the downtime.",
         "upgrade -e prod": "Upgrade to the POSTGRES_VERSION of the env file.",
     },
     help={
-        "rehearse": "Upgrade a copy while clients work, and end there.",
-        "by-dump": "Dump and restore all data, where links cannot work. Clients wait for that.",
-        "back": "Return to the version before. It asks if writes would be lost.",
+        "rehearse": "Only test the upgrade on a copy, while the cluster keeps serving clients.",
+        "by-dump": "Dump and restore all data if pg_upgrade --link cannot work. Adds downtime.",
+        "back": "Roll back to the previous version. Asks first if writes would be lost.",
         "trust-owners": "Continue although constraints, indexes or generated columns may "
         "run code of other roles as the superuser.",
     },
@@ -37,11 +37,11 @@ def upgrade(
 ) -> Work:
     """Upgrade PostgreSQL to the next major version.
 
-    Set POSTGRES_VERSION and type `inv build` first. It rehearses, says how long clients will wait,
-    and asks. Until clients are let in again, a failure returns to the old version by itself.
+    Set POSTGRES_VERSION and run `inv build` first. Tests the upgrade, estimates the downtime, and
+    asks for confirmation. A failure before clients are readmitted is rolled back automatically.
     """
     if back and (rehearse or by_dump):
-        raise Usage("--back does not go with --rehearse or --by-dump.")
+        raise Usage("--back cannot be used with --rehearse or --by-dump.")
     if back:
         return changes(
             lambda cluster, how: cluster.undo_upgrade(dry_run=how.dry_run, confirm=how.confirm)

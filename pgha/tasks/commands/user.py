@@ -16,8 +16,8 @@ PASSWORD_HELP = {
     "name": NAME,
     "password": "The password. Other users of this machine can see it in the process list: "
     "prefer the prompt or a file.",
-    "password-file FILE": "Read the password from this file (-: standard input), without the "
-    "newline at its end.",
+    "password-file FILE": "Read the password from this file (-: standard input), without the"
+    " trailing newline.",
 }
 
 
@@ -32,9 +32,9 @@ PASSWORD_HELP = {
     trailing="password",
     help={
         **PASSWORD_HELP,
-        "reads DATABASES": "Let it read every table of these databases, also later ones. Commas "
-        "separate the names.",
-        "writes DATABASES": "Let it also insert, update and delete rows there.",
+        "reads DATABASES": "Grant read access to all current and future tables in these databases"
+        " (comma-separated).",
+        "writes DATABASES": "Like --reads, but also grant INSERT, UPDATE and DELETE.",
     },
 )
 def create(
@@ -51,8 +51,8 @@ def create(
 ) -> Work:
     """Create a login role, in PostgreSQL and Pgpool-II.
 
-    Asks for the password if you give none. A role that exists gets the rights of --reads and
-    --writes, if the password is its own.
+    Prompts for the password if none is given. An existing role is granted the privileges of --reads
+    and --writes if the password matches.
     """
     name = _named(name, password)
     read, written = _databases(reads, "--reads"), _databases(writes, "--writes")
@@ -104,9 +104,9 @@ def password(
     yes: bool = False,
     json: bool = False,
 ) -> Work:
-    """Change a role's password, also in Pgpool-II.
+    """Change a role's password in PostgreSQL and Pgpool-II.
 
-    Asks for the password if you give none.
+    Prompts for the password if none is given.
     """
     name = _named(name, password)
 
@@ -124,8 +124,8 @@ def password(
     group=Group.DATABASES,
     examples={"user.passwords --file roles.txt -e prod": "Set every password in the file."},
     help={
-        "file": "A file with «name password» lines (-: standard input). Without it, the command "
-        "asks for each role's password."
+        "file": "A file with 'name password' lines (-: standard input). Without it, the command"
+        " asks for each role's password."
     },
 )
 def passwords(
@@ -138,8 +138,8 @@ def passwords(
 ) -> Work:
     """Set the passwords of many roles, also in Pgpool-II.
 
-    Use it after you restored a dump with roles: Pgpool-II accepts a role only if it knows its
-    password. A role that has the password already keeps it, so you can give the same file twice.
+    Use it after restoring a dump with roles. For connections without TLS, Pgpool-II needs each
+    role's password. Passwords that already match are kept, so it is safe to repeat.
     """
     return changes(
         lambda cluster, how: cluster.user_passwords(
@@ -164,8 +164,8 @@ def delete(
 ) -> Work:
     """Delete a role, unless it owns something.
 
-    If the role owns objects, the command refuses and names them. Rights of --reads and --writes go
-    with the role.
+    If the role owns objects, the command refuses and lists them. Privileges granted by --reads and
+    --writes are revoked.
     """
     name = named(name)
     return changes(lambda cluster, how: cluster.user_delete(name, dry_run=how.dry_run))
@@ -176,14 +176,12 @@ def _databases(text: str | None, flag: str) -> list[str]:
     if text is None:
         return []
     if not text or "\n" in text or "\r" in text:
-        raise Usage(f"{flag} takes names of databases, such as shop,blog.")
+        raise Usage(f"{flag} takes database names, such as shop,blog.")
     return next(csv.reader([text], skipinitialspace=True))
 
 
 def _named(name: str, password: str | None) -> str:
     if password is not None and password.startswith("-") and len(password) > 1:
         # `--password --yes`: more likely a flag that was taken for the password than a password.
-        raise Usage(
-            "A password that begins with «-» looks like a flag: it has to come by --password-file."
-        )
+        raise Usage("A password that begins with '-' looks like a flag. Use --password-file.")
     return named(name)
