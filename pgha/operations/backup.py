@@ -16,14 +16,14 @@ def backup(state: ClusterState, request: str, kind: str, *, configured: bool) ->
     if state.primary is None:
         raise Refused("A backup needs a primary, and there is none.", next="inv status")
     if not configured:
-        raise Refused("BACKUP_REPO is empty: name a place for the backups, then type inv apply.")
+        raise Refused("BACKUP_REPO is empty. Set it to a backup location, then run inv apply.")
     under_way = next((n for n in state.answering if (run := run_of(n)) and run.running), None)
     if under_way is not None:
-        raise Refused(f"{under_way.name} is making a backup already.", next="inv status --watch")
+        raise Refused(f"{under_way.name} is already taking a backup.", next="inv status --watch")
     node = chosen(state, state.primary)
     if node.report is None or node.report.backups is None:
-        raise Refused("The nodes do not know BACKUP_REPO yet.", next="inv apply")
-    begin = _begin(node.name, f"Begin a backup of {node.name}", request, kind)
+        raise Refused("BACKUP_REPO has not been applied to the nodes yet.", next="inv apply")
+    begin = _begin(node.name, f"Start a backup of {node.name}", request, kind)
     return Plan(f"Back up {node.name}, the {node.role.value}", stages(begin))
 
 
@@ -32,13 +32,13 @@ def rehearsal(state: ClusterState, request: str) -> Plan:
     witness = next((n for n in state.nodes if n.kind is Kind.WITNESS and n.answers), None)
     if witness is None or witness.report is None:
         raise Refused(
-            "Only a witness can try a backup beside a running cluster, and none answers.",
+            "A restore rehearsal in a running cluster needs a witness, but none is reachable.",
             next="inv restore --to latest --into rehearsal",
         )
     if witness.report.backups is None:
-        raise Refused("The nodes know no repository of backups.", next="inv apply")
-    begin = _begin(witness.name, f"Begin a rehearsal on {witness.name}", request, "rehearsal")
-    return Plan(f"Try the newest backup on {witness.name}", stages(begin))
+        raise Refused("The nodes have no backup repository configured.", next="inv apply")
+    begin = _begin(witness.name, f"Start a rehearsal on {witness.name}", request, "rehearsal")
+    return Plan(f"Test restoring the latest backup on {witness.name}", stages(begin))
 
 
 def _begin(name: str, title: str, request: str, kind: str) -> Step:
@@ -48,7 +48,7 @@ def _begin(name: str, title: str, request: str, kind: str) -> Step:
         name,
         container_runs(name),
         verb("backup", request=request, kind=kind),
-        Condition(f"{name} has begun", (name,), lambda s: _begun(s.node(name), request)),
+        Condition(f"{name} has started the job", (name,), lambda s: _begun(s.node(name), request)),
     )
 
 

@@ -23,10 +23,10 @@ class Cost(IntEnum):
         return {
             Cost.NOTHING: "nothing",
             Cost.RELOAD: "a reload",
-            Cost.PGPOOL: "a restart of Pgpool-II, node by node",
-            Cost.RESTART: "a restart of each node, one switchover",
-            Cost.STOP: "a stop of the whole cluster",
-            Cost.POOLER: "each pooler ends in turn; its clients finish, then connect again",
+            Cost.PGPOOL: "a rolling restart of Pgpool-II",
+            Cost.RESTART: "a rolling restart, one switchover",
+            Cost.STOP: "a full cluster shutdown",
+            Cost.POOLER: "poolers stop one at a time; clients finish, then reconnect",
         }[self]
 
 

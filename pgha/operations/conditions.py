@@ -41,7 +41,7 @@ def anything() -> Condition:
 
 def container_runs(name: str) -> Condition:
     return Condition(
-        f"{name}'s container runs and answers", (name,), lambda s: s.node(name).answers
+        f"{name}'s container is up and responding", (name,), lambda s: s.node(name).answers
     )
 
 
@@ -53,7 +53,7 @@ def hears(name: str, others: tuple[str, ...]) -> Condition:
         agent = report.agent if report else None
         return agent is not None and set(others) <= set(agent.hears)
 
-    return Condition(f"{name} hears {' and '.join(others)}", (name,), test)
+    return Condition(f"{name} gets heartbeats from {' and '.join(others)}", (name,), test)
 
 
 def container_stopped(name: str) -> Condition:
@@ -85,7 +85,7 @@ def opened(name: str, term: int) -> Condition:
         postgres = report.postgres if report is not None else None
         return is_primary(name, term).holds(state) and postgres is not None and postgres.opened
 
-    return Condition(f"{name} lets clients in", (name,), test)
+    return Condition(f"{name} is accepting connections", (name,), test)
 
 
 def serves(name: str) -> Condition:
@@ -96,7 +96,7 @@ def serves(name: str) -> Condition:
         accepting = report is not None and report.postgres is not None and report.postgres.accepting
         return state.node(name).role is Role.PRIMARY and accepting
 
-    return Condition(f"{name} serves as the primary", (name,), test)
+    return Condition(f"{name} is running as the primary", (name,), test)
 
 
 def pledged(name: str, term: int) -> Condition:
@@ -120,7 +120,7 @@ def comes_back(name: str, all_names: tuple[str, ...]) -> Condition:
         return state.streams(name) or (state.primary is not None and state.primary.name == name)
 
     return Condition(
-        f"{name} follows the primary",
+        f"{name} is replicating from the primary",
         all_names,
         test,
         hopeless=lambda s: s.node(name).container in NOT_RUNNING,
@@ -176,7 +176,7 @@ def door_leads_to(name: str, primary: str, up: tuple[str, ...]) -> Condition:
             and set(door.up) == set(up)
         )
 
-    return Condition(f"Pgpool-II on {name} leads to {primary}", (name,), test)
+    return Condition(f"Pgpool-II on {name} points to {primary}", (name,), test)
 
 
 def doors_closed(name: str) -> Condition:

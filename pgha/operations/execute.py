@@ -206,7 +206,7 @@ def _run_stage(
     for step in stage:
         state = _waited_for(step.needs, state, world)
         if not step.needs.holds(state):
-            words = f"«{step.title}» requires that {step.needs.words}, but {_why_not(step, state)}."
+            words = f'"{step.title}" requires that {step.needs.words}, but {_why_not(step, state)}.'
             course.fail(step, Failed(words, details=_seen(step.needs, state)))
     stage = course.spare(stage)
     begun = world.now()
@@ -263,7 +263,7 @@ def _observed_again(
 
 def _why_not(step: Step, state: ClusterState) -> str:
     untold = [name for name in step.needs.nodes if may_yet_answer(state, name)]
-    return f"{' and '.join(untold)} did not answer in time" if untold else "that is not the case"
+    return f"{' and '.join(untold)} did not respond in time" if untold else "that is not the case"
 
 
 def _verify(
@@ -317,7 +317,7 @@ def _verified(step: Step, state: ClusterState, world: World) -> ClusterState:
         if over or spent_s > limit_s:
             after_s = spent_s if over else limit_s
             raise Failed(
-                f"«{step.title}» ran, but after {after_s:.0f} s{since} pgha could not confirm that "
+                f'"{step.title}" ran, but after {after_s:.0f} s{since} pgha could not confirm that '
                 f"{step.ensures.words}.",
                 next="inv status",
                 details=_seen(step.ensures, state),

@@ -9,7 +9,7 @@ from pgha.operations.plan import Step, verb
 from pgha.status.state import ClusterState, NodeState
 
 MEGABYTE = 1024 * 1024
-TITLE = "Have every node keep as much WAL as the settings say"
+TITLE = "Apply the WAL retention settings to all nodes"
 
 
 @dataclass(frozen=True)
@@ -40,11 +40,11 @@ def told(node: NodeState) -> Limits | None:
 
 def _keep(name: str, limits: Limits) -> Step:
     kept = limits.wal_keep_max_mb
-    much = f"{kept} MB of WAL" if kept else "as much WAL as its disk has room for"
+    much = f"{kept} MB" if kept else "available disk space"
     return Step(
-        f"Let {name} keep for others {much}, and {limits.archive_max_mb} MB in its archive",
+        f"Limit retained WAL on {name} to {much}, and its archive to {limits.archive_max_mb} MB",
         name,
         container_runs(name),
         verb("keep", wal_keep_max_mb=kept, archive_max_mb=limits.archive_max_mb),
-        Condition(f"{name} keeps that much", (name,), lambda s: told(s.node(name)) == limits),
+        Condition(f"{name} has the new limits", (name,), lambda s: told(s.node(name)) == limits),
     )

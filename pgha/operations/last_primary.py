@@ -38,7 +38,7 @@ def last_primary(state: ClusterState) -> NodeState:
             else ""
         )
         unread = [n for n in state.nodes if n not in state.readable]
-        who = "No node that could be read" if unread else "No node"
+        who = "No readable node" if unread else "No node"
         raise FailoverDecides(
             f"{who} was the primary when it stopped{why}. A standby must be promoted.",
             next="inv failover",
@@ -49,13 +49,13 @@ def last_primary(state: ClusterState) -> NodeState:
     later = [n for n in state.readable if (n.term or 0) > newest]
     if later:
         raise FailoverDecides(
-            f"{last[0].name} was the primary of term {newest}, but {later[0].name} knows of term "
-            f"{later[0].term}: a failover was begun.",
+            f"{last[0].name} was the primary of term {newest}, but {later[0].name} has seen term "
+            f"{later[0].term}, so a failover was started.",
             next="inv failover",
         )
     if len(last) > 1:
         names = " and ".join(n.name for n in last)
-        raise Refused(f"{names} both were the primary of term {newest}.", next="inv status")
+        raise Refused(f"{names} were both the primary of term {newest}.", next="inv status")
     older = from_the_past(state, last[0])
     if older:
         raise FailoverDecides(
@@ -83,7 +83,7 @@ def _require_majority(state: ClusterState) -> None:
     late = [n for n in state.nodes if n.may_be_busy]
     if len(known) < majority <= len(known) + len(late):
         raise Refused(
-            f"{in_no_time(late)} Without an answer nobody knows which node was the last primary.",
+            f"{in_no_time(late)} The last primary cannot be determined without a response.",
             next=AGAIN,
         )
     if len(known) < majority:
@@ -93,10 +93,10 @@ def _require_majority(state: ClusterState) -> None:
         lacks_image = any("No such image" in n.error for n in silent)
         otherwise = "inv failover" if known else "inv status"
         raise Refused(
-            f"{len(known)} of {len(state.nodes)} nodes can be read and {majority} are needed to "
-            "know which one was the last primary.",
+            f"Cannot determine the last primary: {len(known)} of {len(state.nodes)} nodes can be "
+            f"read, but {majority} are needed.",
             next="inv build" if lacks_image else otherwise,
             details=tuple(f"{n.name}: {n.silence}." for n in silent),
         )
     if not any(n.has_data for n in known):
-        raise Refused("No node has data: there is no cluster to start.", next="inv init")
+        raise Refused("No node has data, so there is no cluster to start.", next="inv init")

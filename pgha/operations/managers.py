@@ -44,11 +44,11 @@ def retirement(site: Site, cluster: str, old: str, member_id: str, *, is_idle: b
         return Plan("")
     others = {k for k in member.labels if k.startswith(CLUSTER_ROLE_LABEL)}
     if not is_idle or others - {f"{CLUSTER_ROLE_LABEL}{cluster}"}:
-        stays = f"{old} has other containers, so it stays in the Swarm. Once it is gone: inv apply"
+        stays = f"{old} has other containers and stays in the Swarm. After retiring it: inv apply"
         return Plan("", notes=(stays,))
     demote = _step(f"Demote {old} in the Swarm", head.name, swarm.set_role(member.id, swarm.WORKER))
     return Plan(
-        f"Take {old} out of the Swarm",
+        f"Remove {old} from the Swarm",
         stages(
             *_promotions(site, head, len(set(live(head.swarm_nodes)) - {member})),
             demote if member.manager else None,

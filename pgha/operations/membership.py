@@ -20,10 +20,10 @@ def require_members(state: ClusterState) -> None:
     if node is None or node.report is None or _is_under_way(state):
         return
     counted, named = ", ".join(node.report.members), ", ".join(state.topology.names)
-    message = f"{node.name} counts {counted}, and the settings name {named}"
+    message = f"{node.name} has the members {counted}, but the settings list {named}"
     if not state.answering:
         raise Refused(
-            f"{message}: nodes come and go while the cluster runs. Nothing was changed.",
+            f"{message}. The cluster must be running to change members. Nothing was changed.",
             next="name the earlier nodes in the file, then inv start",
         )
     raise Refused(f"{message}. Nothing was changed.", next="inv apply")
@@ -51,8 +51,8 @@ def require_own_directories(state: ClusterState) -> None:
                 "Nothing was changed.",
                 details=(
                     f"{place} on {node.host} is one of them.",
-                    f"For a cluster of its own, give {ours} another VOLUME_ROOT in its env file.",
-                    f"If you mean the cluster that is there, write COMPOSE_PROJECT_NAME={theirs}.",
+                    f"For a separate cluster, give {ours} a different VOLUME_ROOT in its env file.",
+                    f"To use the existing cluster, set COMPOSE_PROJECT_NAME={theirs}.",
                 ),
             )
 
@@ -61,9 +61,9 @@ def require_no_mirror(state: ClusterState) -> None:
     """Raise Refused while the nodes follow another server: they are no cluster yet."""
     if server := mirrored(state):
         raise Refused(
-            f"The nodes are standbys of {server}, and no cluster yet. Nothing was changed.",
+            f"The nodes are still standbys of {server}, not a cluster. Nothing was changed.",
             next=FOLLOW,
-            details=("With --take-over they become the cluster; inv init -f begins anew.",),
+            details=("Add --take-over to promote these nodes. To start over: inv init -f",),
         )
 
 
@@ -78,9 +78,9 @@ def require_version(state: ClusterState, version: int) -> None:
     """Raise Refused if the nodes have another PostgreSQL than the image that the settings name."""
     if others := {*majors_of(state).values()} - {version}:
         raise Refused(
-            f"This needs the image of PostgreSQL {max(others)}, which the cluster has, and "
+            f"This command needs the image for the cluster's PostgreSQL {max(others)}, but "
             f"POSTGRES_VERSION is {version}. Nothing was changed.",
-            next=f"write POSTGRES_VERSION={max(others)} into the file, then inv build",
+            next=f"set POSTGRES_VERSION={max(others)} in the env file, then inv build",
         )
 
 
@@ -92,7 +92,7 @@ def require_a_host(state: ClusterState) -> None:
     if len(reasons) == 1:
         raise Refused(f"{reasons[0].rstrip('.')}; nothing was changed.", next="inv status")
     raise Refused(
-        "No Docker host of the cluster answers; nothing was changed.",
+        "All Docker hosts of the cluster are unreachable; nothing was changed.",
         next="inv status",
         details=reasons,
     )

@@ -77,16 +77,16 @@ def network_notes(site: Site, provision: Provision) -> tuple[str, ...]:
     if plan.joining:
         join = "joins" if len(plan.joining) == 1 else "join"
         notes.append(
-            f"The Swarm of {plan.head} gets new join tokens afterwards: the present ones show in "
-            f"process lists while {_names(plan.joining)} {join}."
+            f"The join tokens of the Swarm on {plan.head} are rotated afterwards, because they are "
+            f"visible in process lists while {_names(plan.joining)} {join}."
         )
     engine = next(h for h in site.hosts if h.name == plan.head).engine
     managers = engine.swarm.managers if engine else 0
     managers += sum(j.manager for j in plan.joining)
     if 0 < managers < 3:
         notes.append(
-            f"The Swarm of {plan.head} has {managers} manager{'s' * (managers > 1)}: while one is "
-            "away, no node can be started. Of three, one may be away (docker node promote)."
+            f"The Swarm of {plan.head} has {managers} manager{'s' * (managers > 1)}. While one is "
+            "down, no node can start. Three managers tolerate one failure (docker node promote)."
         )
     return tuple(notes)
 
@@ -122,7 +122,7 @@ def _overlays(site: Site, provision: Provision, plan: SwarmPlan) -> Step | None:
     ]
     if not made:
         return None
-    return _run("Create the networks over all hosts", plan.head, provision, *made)
+    return _run("Create the overlay networks", plan.head, provision, *made)
 
 
 def free_part(subnet: str, fixed: Iterable[IPv4Address]) -> str:
@@ -138,14 +138,14 @@ def free_part(subnet: str, fixed: Iterable[IPv4Address]) -> str:
 
 
 def _make_swarm(plan: SwarmPlan, provision: Provision) -> Step:
-    title = f"Make a Swarm on {plan.head}, at {plan.address}"
+    title = f"Create a Swarm on {plan.head}, at {plan.address}"
     return _run(title, plan.head, provision, swarm.init(plan.address, plan.pool))
 
 
 def _join(joining: Joining, plan: SwarmPlan, provision: Provision) -> Step:
     role = _role(joining)
     return Step(
-        f"Let {joining.host} join the Swarm as a {role}, at {joining.address}",
+        f"Add {joining.host} to the Swarm as a {role}, at {joining.address}",
         _node(joining.host, provision),
         anything(),
         Relay(
@@ -161,7 +161,7 @@ def _join(joining: Joining, plan: SwarmPlan, provision: Provision) -> Step:
 def _rotate(plan: SwarmPlan, provision: Provision, roles: list[str]) -> Step:
     """Each token stood in a process list while a host joined."""
     commands = tuple(swarm.rotate_token(role) for role in roles)
-    step = _run("Exchange the Swarm's join tokens", plan.head, provision, *commands)
+    step = _run("Rotate the Swarm's join tokens", plan.head, provision, *commands)
     return replace(step, action=Run(commands, hidden=True))
 
 

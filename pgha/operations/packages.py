@@ -105,7 +105,7 @@ def installation(
             tuple(_install(s, first[s.host], wanted[s.host]) for s in systems if wanted[s.host]),
             tuple(_start(s, first[s.host]) for s in systems if s.engine is None),
         ),
-        loses=asked and f"These packages will be installed, with what they depend on: {asked}.",
+        loses=asked and f"These packages will be installed with their dependencies: {asked}.",
     )
 
 
@@ -120,40 +120,40 @@ def together(found: Sequence[Refused]) -> Refused:
 def _obstacles(system: System, wanted: tuple[str, ...], needs: Needs) -> Iterator[Refused]:
     host, engine = system.host, system.engine
     if engine is not None and engine.too_old:
-        yield Refused(f"{host} has Docker {engine.version}: install {engine.too_old} or later.")
+        yield Refused(f"{host} has Docker {engine.version}. Install {engine.too_old} or later.")
     if wanted and system.id not in DISTRIBUTIONS:
         yield _other_distribution(system, wanted)
     elif system.root is None and (wanted or engine is None):
         yield _no_root(system, f"install {', '.join(wanted)}" if wanted else "use Docker")
     elif system.root is None and system.booted and host in needs.units and host != LOCAL_HOST:
         refusal = _no_root(system, "install a systemd unit")
-        refusal.details += ("inv build and inv init make a cluster that does not start at boot.",)
+        refusal.details += ("inv build and inv init create a cluster that does not start at boot.",)
         yield refusal
     elif wanted and system.apt_holder:
         yield Refused(
-            f"On {host}, {system.apt_holder} holds apt's lock: wait until it has ended.",
-            details=("A new host often installs updates for its first minutes.",),
+            f"On {host}, {system.apt_holder} holds apt's lock. Wait for it to finish.",
+            details=("A new host often installs updates in the first minutes after boot.",),
         )
 
 
 def _other_distribution(system: System, wanted: tuple[str, ...]) -> Refused:
-    runs = f"{system.host} runs {system.title}, and pgha installs only on Debian and Ubuntu"
+    runs = f"{system.host} runs {system.title}, but pgha installs only on Debian and Ubuntu"
     if wanted[0] == "mmdebstrap":
         return Refused(
-            f"{runs}: without mmdebstrap it needs BASE_IMAGE in the env file.",
+            f"{runs}. Without mmdebstrap, BASE_IMAGE must be set in the env file.",
             next="add BASE_IMAGE=debian:trixie to the env file, then inv setup",
         )
     what = "Docker Engine" if "docker.io" in wanted else wanted[0]
-    return Refused(f"{runs}: install {what} there yourself.")
+    return Refused(f"{runs}. Install {what} on that host manually.")
 
 
 def _no_root(system: System, purpose: str) -> Refused:
-    sentence = f"pgha needs root on {system.host} to {purpose}, and {system.user} is not root"
+    sentence = f"pgha needs root on {system.host} to {purpose}, but {system.user} is not root"
     if "sudo" not in system.programs:
-        return Refused(f"{sentence}. There is no sudo: log in as root, or install sudo.")
+        return Refused(f"{sentence}. sudo is missing. Install it, or log in as root.")
     return Refused(
-        f"{sentence}. sudo does not allow it, or wants another password.",
-        details=("Type that at a terminal, or set SUDO_PASSWORD; or log in as root.",),
+        f"{sentence}. sudo denied access or needs a different password.",
+        details=("Enter the sudo password at a terminal, set SUDO_PASSWORD, or log in as root.",),
     )
 
 
@@ -166,7 +166,7 @@ def _install(system: System, node: Node, wanted: tuple[str, ...]) -> Step:
         (*_APT, *_INSTALL, *["--fix-broken"] * bool(system.unfinished), *wanted),
     )
     title = f"Install {', '.join(wanted)} on {system.host}"
-    return _step(title, system, node, commands, f"apt could not install on {system.host}.")
+    return _step(title, system, node, commands, f"apt failed on {system.host}.")
 
 
 def _start(system: System, node: Node) -> Step:
@@ -175,8 +175,8 @@ def _start(system: System, node: Node) -> Step:
     title = f"Start Docker on {system.host}"
     if lacks_group(system):
         commands.append(("usermod", "--append", "--groups", "docker", system.user))
-        title += f", and let {system.user} use it"
-    return _step(title, system, node, commands, f"Docker does not start on {system.host}.")
+        title += f" and add {system.user} to the docker group"
+    return _step(title, system, node, commands, f"Docker failed to start on {system.host}.")
 
 
 def lacks_group(system: System) -> bool:

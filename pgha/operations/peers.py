@@ -37,7 +37,7 @@ def admit_peers(node: Node, peers: Iterable[Node]) -> Step:
     places = (str(paths.CONFIG / "pg_hba.conf"), str(paths.POSTMASTER_PID))
     words = ("python3", "-IS", "-c", ADMIT, *places, *sorted({peer.address for peer in peers}))
     return Step(
-        f"Let the other nodes replicate from {node.name}",
+        f"Allow the other nodes to replicate from {node.name}",
         node.name,
         container_runs(node.name),
         Run((docker.exec_in(node.container, Command(words, user="postgres")),)),

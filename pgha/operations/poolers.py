@@ -28,7 +28,7 @@ def run_pooler(provision: Provision, node: Node) -> Step:
         node.name,
         container_runs(node.name),
         Run(made),
-        Condition(f"{node.name}'s pooler answers", (node.name,), lambda s: _answers(s, node.name)),
+        Condition(f"{node.name}'s pooler is up", (node.name,), lambda s: _answers(s, node.name)),
     )
 
 
@@ -52,14 +52,14 @@ def poolers(state: ClusterState, provision: Provision, names: Iterable[str]) -> 
 def finish_clients(node: Node, port: str) -> Step:
     """Have a pooler take no more clients, and end when its own have finished."""
     commands = pgbouncer.drain(f"{node.container}-pooler", paths.POOLER / f".s.PGSQL.{port}")
-    title = f"Let the clients of {node.name}'s pooler finish"
+    title = f"Drain the clients of {node.name}'s pooler"
     return Step(title, node.name, anything(), Run(commands, each_s=_DRAIN_S), anything())
 
 
 def end_pooler(node: Node) -> Step:
     """One that the settings do not ask for any more."""
     gone = docker.remove(f"{node.container}-pooler", force=True)
-    return Step(f"End {node.name}'s pooler", node.name, anything(), Run((gone,)), anything())
+    return Step(f"Remove {node.name}'s pooler", node.name, anything(), Run((gone,)), anything())
 
 
 def without_pooler(node: Node) -> tuple[Command, ...]:
@@ -78,7 +78,7 @@ def pauses(state: ClusterState, leaves: str = "") -> tuple[Step, ...]:
     leaves: the primary that is to be one no more; "": it only restarts."""
     return tuple(
         Step(
-            f"Let clients of {n.name}'s pooler wait",
+            f"Pause {n.name}'s pooler",
             n.name,
             container_runs(n.name),
             verb("pause_clients", wait_s=str(WAIT_S), leaves=leaves),

@@ -36,4 +36,4 @@ def might_lead(state: ClusterState) -> tuple[NodeState, ...]:
 def in_no_time(nodes: Sequence[NodeState]) -> str:
     """A sentence about nodes that may answer if they are asked once more."""
     names = " and ".join(n.name for n in nodes)
-    return f"{names} did not answer in time, as on a busy machine: try again."
+    return f"{names} did not respond in time, possibly because of high load. Try again."

@@ -35,10 +35,10 @@ from pgha.status.candidates import pauses_of
 from pgha.status.drains import described, drained, end_drain
 from pgha.status.state import NOT_RUNNING, ClusterState, ContainerStatus, NodeState
 
-MAKE_ONLY = "Make what is missing, and start no container"
-JOIN_THEM = "Start what is stopped: nodes that do not hear one another need it to elect a primary"
+MAKE_ONLY = "Create missing resources without starting any container"
+JOIN_THEM = "Start the stopped nodes, which the partitioned nodes need to elect a primary"
 # Agents leave the cluster to a command as long as that runs.
-ELECTING = "The nodes elect their primary now. Next: inv status --watch"
+ELECTING = "The nodes are electing a primary. Next: inv status --watch"
 
 
 def start(
@@ -107,11 +107,11 @@ def start(
         notes=(
             *(_left_note(n, provision.settings.auto_recovery) for n in left),
             *(gone_note(n) for n in state.nodes if n.name in lost),
-            *(f"{described(drain)} It stays out until {end_drain(n)}" for n, drain in out.items()),
+            *(f"{described(drain)} To bring it back: {end_drain(n)}" for n, drain in out.items()),
         ),
     )
     if not plan.stages:
-        return Plan(f"The cluster runs; {primary.name} is the primary.", notes=plan.notes)
+        return Plan(f"The cluster is running; {primary.name} is the primary.", notes=plan.notes)
     return plan
 
 
@@ -119,8 +119,8 @@ def _left_note(node: NodeState, auto_recovery: bool) -> str:
     """What becomes of a node that this command does not bring back: its own agent may do it."""
     recover = f"inv recovery --node {node.name}"
     if auto_recovery and node.has_data:
-        return f"{node.name} comes back by itself now. If status still names it: {recover}"
-    return f"{node.name} does not come back by itself: {recover}"
+        return f"{node.name} will rejoin automatically. If status still reports it: {recover}"
+    return f"{node.name} will not rejoin automatically. To recover it: {recover}"
 
 
 def _joins_others(state: ClusterState, node: NodeState) -> bool:
@@ -139,24 +139,24 @@ def _each_by_itself(all_stages: Iterable[Stage], but: str = "") -> tuple[Stage, 
 def _to_serve(state: ClusterState) -> NodeState:
     """The node that is to be the primary: who is, else who was last. Raises Refused."""
     if state.primary is None and state.having(Role.PRIMARY):
-        raise Refused("Two nodes run as a primary on one timeline.", next="inv status")
+        raise Refused("Two nodes are running as primaries on the same timeline.", next="inv status")
     paused = [n for n in state.nodes if n.container is ContainerStatus.PAUSED]
     if paused:
         raise Refused(
-            f"{paused[0].name}'s container is paused: unpause it first.", next="inv status"
+            f"{paused[0].name}'s container is paused. Unpause it first.", next="inv status"
         )
     if state.primary is not None and state.overtaken:
         raise Refused(
             f"{state.primary.name} is the primary of term {state.primary.timeline}, but a failover "
-            f"to term {state.term} was begun and not finished.",
+            f"to term {state.term} is unfinished.",
             next="inv failover",
         )
     primary = state.primary or last_primary(state)
     lacks = _lost_with_container(primary)
     if lacks:
         raise Refused(
-            f"{primary.name} was the primary. Its container is gone, and with it the tablespace in "
-            f"{lacks[0]}: only another node still has those rows.",
+            f"The container of the last primary, {primary.name}, was lost along with the "
+            f"tablespace in {lacks[0]}. That data now exists only on other nodes.",
             next="inv failover",
         )
     return primary
@@ -208,7 +208,7 @@ def stop(state: ClusterState) -> Plan:
         paused = [n.name for n in state.nodes if n.container is ContainerStatus.PAUSED]
         if paused:
             raise Refused(
-                f"{paused[0]}'s container is paused: unpause it first.", next="inv status"
+                f"{paused[0]}'s container is paused. Unpause it first.", next="inv status"
             )
         unseen = [n for n in state.nodes if n.container is ContainerStatus.UNKNOWN]
         return Plan("The cluster is stopped.", notes=tuple(map(_left_as_it_is, unseen)))
@@ -252,10 +252,10 @@ def stop(state: ClusterState) -> Plan:
 
 def _left_as_it_is(node: NodeState) -> str:
     if node.container is ContainerStatus.RUNNING:
-        return f"{node.name} does not answer: `docker stop` alone has to end it."
+        return f"{node.name} is not responding, so it can only be stopped with `docker stop`."
     if node.container is ContainerStatus.PAUSED:
-        return f"{node.name}'s container is paused on {node.host}, and stays so."
-    return f"{node.name} is not stopped: {node.host} does not answer."
+        return f"{node.name}'s container is paused on {node.host} and was left paused."
+    return f"{node.name} was not stopped because {node.host} is unreachable."
 
 
 def halt(name: str, services: str) -> Step:

@@ -81,7 +81,7 @@ def fence_at_once(name: str, reason: str) -> Step:
 
 def checkpoint(name: str) -> Step:
     return Step(
-        f"Have {name} write what it has changed",
+        f"Checkpoint {name}",
         name,
         container_runs(name),
         verb("checkpoint", timeout_s=FENCE_S),
@@ -92,7 +92,7 @@ def checkpoint(name: str) -> Step:
 def vote(name: str, term: int, heir: str) -> Step:
     arguments: dict[str, Any] = {"term": term, "for": heir}
     return Step(
-        f"Let {name} vote for {heir} in term {term}",
+        f"Request {name}'s vote for {heir} in term {term}",
         name,
         container_runs(name),
         verb("vote", timeout_s=VOTE_S, **arguments),
@@ -109,7 +109,7 @@ def follow(
 
     patient: wait for as long as it replays what it has. The agents are free meanwhile."""
     return Step(
-        f"Let {name} follow {primary}",
+        f"Start replication from {primary} to {name}",
         name,
         needs or is_primary(primary, term),
         verb(
@@ -127,7 +127,7 @@ def follow(
 def confirm(name: str, term: int) -> Step:
     """A majority has a commit of the primary's own term; only then it lets clients in."""
     return Step(
-        f"Let clients in on {name}",
+        f"Accept connections on {name}",
         name,
         is_primary(name, term),
         verb("confirm", term=term, wait_s=int(CONFIRM_S), timeout_s=CONFIRM_S + 10.0),
@@ -164,11 +164,11 @@ def put_right(primary: NodeState) -> Step | None:
         return report is not None and report.postgres is not None and not report.postgres.faults
 
     return Step(
-        f"Restore on {name} the role and the database that followers need",
+        f"Repair the role and database needed for replication on {name}",
         name,
         has_role(name, Role.PRIMARY),
         verb("put_right"),
-        Condition(f"{name} has what followers need", (name,), test),
+        Condition(f"{name} is ready for replication", (name,), test),
     )
 
 
@@ -189,7 +189,7 @@ def steer(name: str, primary: str, up: Iterable[str], needs: Condition | None = 
     """Pgpool-II on `name` leads to `primary`, with exactly `up` attached."""
     attached = tuple(up)
     return Step(
-        f"Steer Pgpool-II on {name} to {primary}",
+        f"Point Pgpool-II on {name} to {primary}",
         name,
         needs or container_runs(name) & has_role(primary, Role.PRIMARY),
         verb("steer", primary=primary, up=",".join(attached), timeout_s=STEER_S),
@@ -298,7 +298,7 @@ def not_followers(state: ClusterState, settled: Iterable[str]) -> tuple[str, ...
     done = set(settled) | set(drained(state))
     left = [name for name in state.topology.names if name not in done]
     return tuple(
-        f"{name} does not follow yet: bring it back with `inv recovery --node {name}`."
+        f"{name} is not replicating yet. Recover it with `inv recovery --node {name}`."
         for name in left
     )
 
@@ -323,7 +323,7 @@ def first_copy(name: str, primary: str, term: int) -> Step:
 def complete(name: str) -> Step:
     """From now on its volumes are a cluster's: another `init` is refused without -f."""
     return Step(
-        f"Complete {name}",
+        f"Mark {name} as initialized",
         name,
         container_runs(name),
         verb("complete"),

@@ -107,17 +107,17 @@ def plan_units(provision: Provision, seen: Sequence[HostUnits], *, remove: bool 
             _require(facts, remove)
     cluster = provision.topology.cluster
     if not steps:
-        there = "There are no units" if remove else "Every node has its unit"
+        there = "No systemd units are installed" if remove else "Every node has its systemd unit"
         return Plan(f"{there} ({cluster}): nothing to do.", notes=tuple(notes))
-    title = f"Take the units of {cluster} away" if remove else f"Install the units of {cluster}"
+    title = f"Remove the units of {cluster}" if remove else f"Install the units of {cluster}"
     return Plan(title, tuple((step,) for step in steps), notes=tuple(notes))
 
 
 def _require(facts: HostUnits, remove: bool) -> None:
     if not facts.booted and not remove:
         raise Refused(
-            f"{facts.host} is not run by systemd: it takes no units, and nothing was changed.",
-            details=("Have its own init run `docker start` for the containers at boot.",),
+            f"{facts.host} does not use systemd, which units require, so nothing was changed.",
+            details=("Configure its init system to `docker start` the containers at boot.",),
             next="inv status",
         )
     if facts.as_root is not None:
@@ -125,7 +125,7 @@ def _require(facts: HostUnits, remove: bool) -> None:
     flag = " --remove" if remove else ""
     if facts.host == LOCAL_HOST:
         raise Refused(
-            f"Only root can change systemd units, not you: {DIRECTORY} was not changed.",
+            f"Only root can change systemd units. {DIRECTORY} was not changed.",
             next=f'sudo env "PATH=$PATH" "PGHA_ENV=$PGHA_ENV" inv units{flag}',
         )
     raise Refused(
@@ -202,8 +202,8 @@ def _notes(node: Node, facts: HostUnits) -> tuple[str, ...]:
     if facts.runs(node.container) or facts.unit(unit_name(node)).active:
         return ()
     return (
-        f"{node.name}'s container does not run: its unit starts it at the next boot. To have it "
-        "watched before that, type `inv units` again after `inv start`.",
+        f"{node.name}'s container is not running. Its unit will start it at the next boot. To have "
+        "systemd supervise it sooner, run `inv units` again after `inv start`.",
     )
 
 
@@ -238,7 +238,7 @@ def units(
     left = planned()
     if left.stages:
         raise Failed(
-            f"These steps ended without an error and had no effect: {', '.join(left.titles)}.",
+            f"These steps reported success but had no effect: {', '.join(left.titles)}.",
             next=f"inv units{' --remove' if remove else ''} --dry-run",
             details=tuple(c.shown for step in left.steps for c in step.commands()),
         )

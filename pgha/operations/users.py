@@ -103,7 +103,7 @@ def user_passwords(settings: Settings, passwords: Mapping[str, Secret]) -> Opera
                     f"Set the passwords that differ on {primary.name}",
                     many("sql_user_passwords"),
                 ),
-                _at_pgpools(state, f"Let Pgpool-II on {{}} know {count}", many("door_users_set")),
+                _at_pgpools(state, f"Update {count} in Pgpool-II on {{}}", many("door_users_set")),
             ),
             notes=left_out(state),
         )
@@ -127,7 +127,7 @@ def user_delete(settings: Settings, name: str) -> Operation:
                 ),
                 _at_pgpools(
                     state,
-                    f"Let Pgpool-II on {{}} forget {name}",
+                    f"Remove role {name} from Pgpool-II on {{}}",
                     verb("door_user_drop", name=name),
                 ),
                 _on_primary(
@@ -159,12 +159,12 @@ def own_passwords(settings: Settings) -> Operation:
 
     def plan(state: ClusterState) -> Plan:
         if all(node.container is ContainerStatus.MISSING for node in state.nodes):
-            return Plan("There is no cluster yet: `inv init` makes it with these passwords")
+            return Plan("There is no cluster yet. `inv init` will create it with these passwords")
         away = [node.name for node in state.nodes if not node.answers]
         if away and any(_of_version_0_1(node) for node in state.answering):
             raise Refused(
-                f"{' and '.join(away)} {'do' if len(away) > 1 else 'does'} not answer, and the "
-                "nodes' image is too old to tell new passwords to a node that was away; nothing "
+                f"{' and '.join(away)} {'are' if len(away) > 1 else 'is'} unreachable, and the "
+                "nodes' image is too old to pass new passwords to a node when it returns; nothing "
                 "was changed.",
                 next="inv status",
             )
@@ -185,9 +185,9 @@ def own_passwords(settings: Settings) -> Operation:
                 tuple(_end_of_change(settings, topology.node(n.name)) for n in state.answering),
             ),
             notes=(
-                f"Whoever logs in as {settings.postgres_user} needs the new password.",
+                f"Clients that log in as {settings.postgres_user} need the new password.",
                 *(
-                    f"{node.name} does not answer. It learns the new passwords when it is back."
+                    f"{node.name} is not responding. It will get the new passwords when it is back."
                     for node in state.nodes
                     if not node.answers
                 ),
@@ -216,7 +216,7 @@ def _password_files(settings: Settings, node: Node) -> Step:
     """With which this node follows others, and steers its Pgpool-II."""
     files = (File(str(paths.PASSWORDS_BEGUN), Secret("yes\n")), *password_files(settings))
     return Step(
-        f"Give {node.name} the new passwords",
+        f"Update the password files on {node.name}",
         node.name,
         container_runs(node.name),
         Run((_write(node, files),)),
@@ -229,7 +229,7 @@ def _end_of_change(settings: Settings, node: Node) -> Step:
     node, and that one may still have had the old ones."""
     command = Command(("rm", "-f", str(paths.PASSWORDS_BEGUN)), user="postgres")
     return Step(
-        f"Note that {node.name} has them all",
+        f"Finish the password change on {node.name}",
         node.name,
         container_runs(node.name),
         Run((_write(node, password_files(settings)), docker.exec_in(node.container, command))),
@@ -241,7 +241,7 @@ def check(settings: Settings, name: str, password: Secret | None) -> None:
     """Raise Usage for a name or a password that cannot work, Refused for the cluster's own role."""
     problem = pgpool.name_problem(name)
     if name.startswith("-"):
-        problem = "A role's name cannot begin with `-`: it would be taken for a flag."
+        problem = "A role name cannot begin with `-`, because it would be parsed as a flag."
     if not problem and password is not None:
         problem = pgpool.password_problem(password)
     # PostgreSQL 17, "CREATE ROLE"; found out before any Pgpool-II is told.
@@ -255,8 +255,8 @@ def check(settings: Settings, name: str, password: Secret | None) -> None:
     }
     if name in own:
         raise Refused(
-            f"{name} is the cluster's own role: the settings make it ({own[name]}), and no command "
-            "changes it."
+            f"The role {name} is managed through the settings ({own[name]}) and cannot be changed "
+            "with this command."
         )
 
 
@@ -271,7 +271,7 @@ def _absent(name: str) -> Verb:
 def tell_pgpools(state: ClusterState, name: str, password: Secret) -> Stage:
     """Return the steps that give a role's password to each Pgpool-II that answers."""
     action = verb("door_user_set", name=name, secrets={"password": password})
-    return _at_pgpools(state, "Let Pgpool-II on {} know " + name, action)
+    return _at_pgpools(state, "Update Pgpool-II on {} with role " + name, action)
 
 
 def _on_primary(primary: NodeState, title: str, action: Verb) -> Step:
@@ -296,5 +296,5 @@ def left_out(state: ClusterState) -> tuple[str, ...]:
     """A sentence about each node whose Pgpool-II could not be told."""
     away = [n.name for n in state.nodes if not n.answers]
     return tuple(
-        f"{name} does not answer. Its Pgpool-II learns of this when it is back." for name in away
+        f"{name} is not responding. Its Pgpool-II is updated when it is back." for name in away
     )

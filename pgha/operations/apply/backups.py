@@ -31,7 +31,7 @@ def changed_variables(now: str, will_be: str) -> Iterator[tuple[str, str, str]]:
     for option, name in (_SHOWN | _HIDDEN).items():
         was, then = old.get(option), new.get(option)
         if was != then and option in _HIDDEN:
-            yield name, "set" if was else "none", "another one" if then else "none"
+            yield name, "set" if was else "none", "changed" if then else "none"
         elif was != then:
             yield name, was or "none", then or "none"
 

@@ -138,8 +138,8 @@ def _as_taken(state: ClusterState, pair: Pair) -> Pair:
     untold = node.kind is Kind.DATA and differ and not now.contexts
     if untold and node is state.primary:
         raise Refused(
-            f"PostgreSQL on {node.name} does not tell which of the new settings need a restart. "
-            "Nothing was changed.",
+            f"PostgreSQL on {node.name} did not report which new settings need a restart. Nothing "
+            "was changed.",
             next="inv status",
         )
     starting = untold or node.container in NOT_RUNNING
@@ -152,7 +152,7 @@ def _moved(state: ClusterState, turns: Iterable[Turn]) -> tuple[str, ...]:
     restarted = any(turn.primary not in ("", home) for turn in turns)
     if state.primary is None or state.primary.name != home or not restarted:
         return ()
-    return (f"{home} is not the primary any more. To make it the primary again: inv failback",)
+    return (f"{home} is no longer the primary. To switch back: inv failback",)
 
 
 def beside(pairs: Mapping[str, Pair], version: int) -> tuple[Change, ...]:
@@ -228,7 +228,7 @@ def _reload_turns(
 
 def _tried(provision: Provision, state: ClusterState) -> Plan:
     names = state.topology.names
-    return Plan("Log in at each way in", stages(logins(provision, state, names, names)))
+    return Plan("Test logins", stages(logins(provision, state, names, names)))
 
 
 def _restart_turns(
@@ -281,7 +281,7 @@ def _relaxed(pairs: Mapping[str, Pair]) -> dict[str, Renewal]:
 def _forgotten(state: ClusterState, names: Iterable[str]) -> Plan:
     """What an earlier run left when it was cut off."""
     steps = tuple(forget(state.topology.node(n), state.topology.names) for n in names)
-    return Plan("Remove what an earlier run left", stages(steps))
+    return Plan("Clean up after an earlier run", stages(steps))
 
 
 def _lowered(pair: Pair) -> bool:
@@ -336,7 +336,7 @@ def _at_rest(
             for name, pair in pairs.items()
         )
         return Plan(
-            "Give every node its new settings",
+            "Update the settings on all nodes",
             stages(steps, without_networks(provision) if networks else None),
         )
 

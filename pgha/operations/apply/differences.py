@@ -35,7 +35,7 @@ _OF_BACKUPS = (str(paths.BACKUP_CONF), str(paths.BACKUP_LOGIN))
 POOL_RULES = f"{ETC}/pool_hba.conf"
 _SSHD = f"{SSH}/sshd_config"
 CERTIFIED = "certificate"
-EARLIER, PRESENT = "of an earlier version", "of this version"
+EARLIER, PRESENT = "older version", "current version"
 
 _LINE = re.compile(r"^\s*([A-Za-z_][\w.]*)\s*=\s*('(?:[^']|'')*'|[^#\s]+)", re.MULTILINE)
 # Not within a role's name.
@@ -126,7 +126,7 @@ def differences(actual: Actual, wanted: Wanted) -> Iterator[Change]:
     if _differs(actual, wanted, _SSHD):
         yield _change(actual, "sshd_config", EARLIER, PRESENT, Cost.RESTART)
     if CERTIFICATE in actual.files and _differs(actual, wanted, CERTIFICATE):
-        yield _change(actual, CERTIFIED, "another one", "that of TLS_FILES", Cost.RELOAD)
+        yield _change(actual, CERTIFIED, "different", "from TLS_FILES", Cost.RELOAD)
     for path, variable in PASSWORDS.items():
         if _differs(actual, wanted, path):
             yield _change(actual, variable, "***", "***", Cost.NOTHING)
@@ -187,7 +187,7 @@ def _of_server(actual: Actual, wanted: Wanted) -> Iterator[Change]:
         if now.get(name) != after.get(name):
             yield _change(actual, name, now.get(name), after.get(name), _cost(actual, name))
         elif name in actual.waiting:
-            yield _change(actual, name, "waits for a restart", after[name], Cost.RESTART)
+            yield _change(actual, name, "pending restart", after[name], Cost.RESTART)
 
 
 def _cost(actual: Actual, name: str) -> Cost:
@@ -308,8 +308,8 @@ def of_the_data(actual: Actual, wanted: Wanted, version: int) -> Iterator[str]:
     PostgreSQL; a later one cannot read the data."""
     has = actual.files.get(VERSION, str(version)).strip()
     if has != str(version):
-        yield f"POSTGRES_VERSION is {has} in this cluster, and {version} in the file."
+        yield f"POSTGRES_VERSION is {has} in this cluster, but {version} in the file."
     now, after = node_values(actual.files), node_values(wanted.files)
     for key, variable in _OF_DATA.items():
         if now and now.get(key) != after.get(key):
-            yield f"{variable} is {now.get(key)} in this cluster, and {after.get(key)} in the file."
+            yield f"{variable} is {now.get(key)} in this cluster, but {after.get(key)} in the file."

@@ -86,5 +86,5 @@ def _step(provision: Provision, name: str, ways: tuple[str, ...]) -> Step:
     there = container_runs(name)
     # The last try at each way in may begin just before the limit.
     limit_s = 2 * LOGIN_S * len(ways) + LOGIN_S
-    action = Run((command,), each_s=limit_s, fails=f"{user} cannot log in at {name}.")
-    return Step(f"Log in at each way in of {name}", name, there, action, there)
+    action = Run((command,), each_s=limit_s, fails=f"{user} cannot log in on {name}.")
+    return Step(f"Test logins on {name}", name, there, action, there)

@@ -74,20 +74,20 @@ def changes(now: Electorate, wanted: Electorate) -> Iterator[Change]:
     """What people are told of it."""
     for node in wanted.nodes:
         if node.name not in now.names:
-            price = "a copy of the data, nothing for clients" if node.carries_data else "nothing"
+            price = "a copy of the data, no downtime" if node.carries_data else "nothing"
             yield Change(node.name, "-", _kind(node), Cost.NOTHING, (node.name,), price)
     for node in now.nodes:
         if node.name not in wanted.names:
             price = "nothing; a switchover if it is the primary"
             yield Change(node.name, _kind(node), "-", Cost.NOTHING, (node.name,), price)
     if now.quorum_commit != wanted.quorum_commit:
-        words = ("the primary alone", "a majority")
+        words = ("the primary only", "a majority")
         was, will_be = words[now.quorum_commit], words[wanted.quorum_commit]
         yield Change("a commit waits for", was, will_be, Cost.NOTHING, wanted.names)
 
 
 def _kind(node: Node) -> str:
-    return "a node with data" if node.carries_data else "the witness"
+    return "a data node" if node.carries_data else "the witness"
 
 
 def counts(report: Report | None, electorate: Electorate) -> bool:
@@ -123,26 +123,26 @@ def require_ready(state: ClusterState, now: Electorate, wanted: Electorate) -> N
     for node in stay:
         if not node.answers:
             raise Refused(
-                f"{node.name} does not answer: {node.silence}. Nothing was changed.",
+                f"{node.name} is not responding: {node.silence}. Nothing was changed.",
                 next="inv status",
             )
         # After a failover on the way it may not know the new primary yet.
         known = node.report is not None and _knows(node.report, primary.name)
         if node is not primary and known and not state.streams(node.name):
             raise Refused(
-                f"{node.name} does not follow {primary.name}. Nothing was changed.",
+                f"{node.name} is not replicating from {primary.name}. Nothing was changed.",
                 next="name the earlier nodes in the file, then inv recovery",
             )
     if primary.report is not None and primary.report.assignment.voters:
         raise Refused(
-            f"{primary.name} was made the primary by force, and does not count every node yet. "
+            f"{primary.name} was promoted with --force, and not all nodes are voters again yet. "
             "Nothing was changed.",
             next="name the earlier nodes in the file, then inv recovery",
         )
     old = [n.name for n in stay if n.report and n.report.agent and not n.report.agent.members]
     if old:
         raise Refused(
-            f"{old[0]} runs an earlier image, in which a node cannot come or go. Nothing was "
+            f"The image of {old[0]} is too old to support adding or removing nodes. Nothing was "
             "changed.",
             next="name the earlier nodes in the file, then inv build, then inv apply",
         )
@@ -164,7 +164,7 @@ def join(state: ClusterState, node: Node, now: Electorate, ground: Ground) -> Pl
     """
     primary, seen = primary_of(state), state.node(node.name)
     if state.streams(node.name):
-        return Plan(f"{node.name} follows {primary.name}")
+        return Plan(f"{node.name} is replicating from {primary.name}")
     term, ready = primary.timeline or 0, seen.answers and seen.report is not None
     copied = None
     if node.carries_data and not (ready and seen.has_data):
@@ -174,7 +174,7 @@ def join(state: ClusterState, node: Node, now: Electorate, ground: Ground) -> Pl
     moved = () if ready else held(ground.site, node)
     where = f"aside/{ground.heritage.birth.stamp} of {in_words(moved)}" if moved else ""
     return Plan(
-        f"Make {node.name} on {node.host}, a follower of {primary.name}",
+        f"Create {node.name} on {node.host}, replicating from {primary.name}",
         stages(
             *(() if ready else _made(state, node, now, ground)),
             _admitted(state, node, now, ground),
@@ -182,7 +182,7 @@ def join(state: ClusterState, node: Node, now: Electorate, ground: Ground) -> Pl
             copied,
             follow(node.name, primary.name, term),
         ),
-        notes=(f"What was there is in {where}.",) if moved else (),
+        notes=(f"The previous files were moved to {where}.",) if moved else (),
     )
 
 
@@ -191,7 +191,7 @@ def _made(state: ClusterState, node: Node, now: Electorate, ground: Ground) -> t
     if found:
         remedy = "inv build" if any(line.endswith("inv build") for line in found) else ""
         remedy = "inv setup" if ground.site.of(node).engine is None else remedy
-        raise Refused(f"{node.name} cannot be made.", next=remedy, details=found)
+        raise Refused(f"Cannot create {node.name}.", next=remedy, details=found)
     with_it = replace(now, nodes=(*now.nodes, node))
     shared = ground.heritage
     knows = {
@@ -225,7 +225,7 @@ def _admitted(state: ClusterState, node: Node, now: Electorate, ground: Ground) 
 
 def _keep_for(node: Node, primary: str) -> Step:
     return Step(
-        f"Let {primary} keep WAL for {node.name}",
+        f"Retain WAL for {node.name} on {primary}",
         primary,
         has_role(primary, Role.PRIMARY),
         verb("expect", node=json.dumps(_as_json((node,))[0])),
@@ -251,7 +251,7 @@ def count(state: ClusterState, before: Electorate, after: Electorate) -> Plan:
     leaving = [n for n in before.nodes if n.name not in after.names]
     marked = [n for n in coming if _is_marked(state.node(n.name)) or n.name in due]
     if not due and not marked:
-        return Plan(f"{len(after.nodes)} nodes count one another")
+        return Plan(f"All {len(after.nodes)} nodes have the same list of voters")
     first = [s for s in steps if s.node in {n.name for n in coming}]
     rest = [s for s in steps if s not in first]
     # Its agent attaches the standbys afterwards; some of those may be about to leave.
@@ -262,7 +262,7 @@ def count(state: ClusterState, before: Electorate, after: Electorate) -> Plan:
             # By the rule that counted until now.
             replace(
                 confirm(primary.name, primary.timeline or 0),
-                title=f"Make sure that a majority has {primary.name}'s commits",
+                title=f"Confirm that a majority has {primary.name}'s commits",
             ),
             *first,
             tuple(steer(n.name, primary.name, up) for n in marked),
@@ -277,10 +277,10 @@ def count(state: ClusterState, before: Electorate, after: Electorate) -> Plan:
 
 def _title(coming: list[Node], leaving: list[Node], after: Electorate) -> str:
     if coming:
-        return f"Count {coming[0].name}"
+        return f"Add {coming[0].name} as a voter"
     if leaving:
-        return f"Take {leaving[0].name} out of the cluster"
-    return f"Let commits wait for {'a majority' if after.quorum_commit else 'nobody'}"
+        return f"Remove {leaving[0].name} from the cluster"
+    return f"Switch to {'quorum commit' if after.quorum_commit else 'asynchronous replication'}"
 
 
 def _is_marked(node: NodeState) -> bool:
@@ -296,9 +296,9 @@ def _count(name: str, before: Electorate, after: Electorate) -> Step:
         return all(_has(r, before) or _has(r, after) or _comes(r, before) for r in reports)
 
     return Step(
-        f"Let {name} count {', '.join(after.names)}",
+        f"Set {name}'s voters to {', '.join(after.names)}",
         name,
-        container_runs(name) & Condition("no other change is under way", after.names, test),
+        container_runs(name) & Condition("no other change is in progress", after.names, test),
         verb(
             "members",
             nodes=json.dumps(_as_json(after.nodes)),
@@ -307,7 +307,7 @@ def _count(name: str, before: Electorate, after: Electorate) -> Step:
             timeout_s=COUNT_S,
         ),
         Condition(
-            f"{name} counts {', '.join(after.names)}",
+            f"{name} has the voters {', '.join(after.names)}",
             (name,),
             lambda s: counts(s.node(name).report, after),
         ),

@@ -40,7 +40,7 @@ def changed(has: str | None, gets: str | None) -> Iterator[tuple[str, str, str]]
     ]
     if now.get("port", 0) != after.get("port", 0):
         found.append(("MONITOR_PORT", str(now.get("port", 0)), str(after.get("port", 0))))
-    yield from found or [("monitor.json", "earlier settings", "the present ones")]
+    yield from found or [("monitor.json", "old settings", "new settings")]
 
 
 def _values(text: str | None) -> dict[str, Any]:

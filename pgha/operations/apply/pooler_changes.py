@@ -91,9 +91,9 @@ class PoolerPair:
         """The difference of its files."""
         cost = Cost.POOLER if self._needs_start else Cost.RELOAD
         nodes = (self.now.name,)
-        had = "another one" if CA in self.now.files else "-"
+        had = "different" if CA in self.now.files else "-"
         return tuple(
-            Change("pooler's CA", had, "the nodes'", cost, nodes)
+            Change("pooler's CA", had, "the nodes' CA", cost, nodes)
             if path == CA
             else of_allow(self.now, self.wanted, path)
             or Change(f"pooler's {path.rpartition('/')[2]}", EARLIER, PRESENT, cost, nodes)
@@ -151,7 +151,7 @@ def last_turns(poolers: Mapping[str, PoolerPair]) -> Iterator[Turn]:
 
 
 def _reloads(poolers: Sequence[PoolerPair]) -> Turn:
-    title, names = "Have the poolers read their new settings", [p.node.name for p in poolers]
+    title, names = "Reload the pooler settings", [p.node.name for p in poolers]
     new = tuple(_reload(each, each.files) for each in poolers)
     old = tuple(_reload(each, Renewal(each.files).undone(each.now).files) for each in poolers)
     return Turn(
@@ -163,7 +163,7 @@ def _reloads(poolers: Sequence[PoolerPair]) -> Turn:
 def _reload(pooler: PoolerPair, files: tuple[File, ...]) -> Step:
     node, port = pooler.node, str(pooler.provision.settings.pooler_port)
     command = write_then(node.container, files, pgbouncer.RELOAD, str(paths.POOLER), port)
-    title, there = f"Give {node.name}'s pooler its new settings", container_runs(node.name)
+    title, there = f"Update the pooler settings on {node.name}", container_runs(node.name)
     return Step(title, node.name, there, Run((command,)), there)
 
 
@@ -173,10 +173,10 @@ def _replace(pooler: PoolerPair, state: ClusterState) -> Plan:
     if has is not None and has.runs and not _hangs(pooler, state):
         finish = finish_clients(node, has.made["port"])
     if not node.pooler:
-        return Plan(f"End {node.name}'s pooler", stages(finish, end_pooler(node)))
+        return Plan(f"Remove {node.name}'s pooler", stages(finish, end_pooler(node)))
     written = None
     if pooler.stays and pooler.files:
-        title, there = f"Give {node.name}'s pooler its new settings", container_runs(node.name)
+        title, there = f"Update the pooler settings on {node.name}", container_runs(node.name)
         written = Step(title, node.name, there, Run((write(node.container, pooler.files),)), there)
     begin = run_pooler(pooler.provision, node)
     return Plan(begin.title, stages(written, finish, begin))

@@ -23,7 +23,7 @@ def require_one_by_one(whole: tuple[Change, ...]) -> None:
     if whole:
         names = ", ".join(change.name for change in merged(whole))
         raise Refused(
-            f"All nodes must change at once for this: {names}. Nothing was changed.",
+            f"These changes require stopping the whole cluster: {names}. Nothing was changed.",
             next="inv stop, then inv apply, then inv start",
         )
 
@@ -33,8 +33,8 @@ def require_any(pairs: Mapping[str, Pair]) -> None:
     if not any(pair.now.made or pair.now.files for pair in pairs.values()):
         raise Refused(
             f"None of {', '.join(pairs)} has a container or directories. Nothing was changed.",
-            details=("Only `inv init` makes a new cluster.",),
-            next="if the cluster exists, name its nodes in the file again; replace one at a time",
+            details=("Only `inv init` creates a new cluster.",),
+            next="if the cluster exists, list its nodes in the env file; replace one at a time",
         )
 
 
@@ -45,12 +45,12 @@ def require_changeable(pairs: Mapping[str, Pair], version: int) -> None:
     )
     has = {int(text) for p in pairs.values() if (text := p.now.files.get(VERSION, "").strip())}
     if len(lines) == 1 and has and max(has) < version:
-        message = f"The cluster has PostgreSQL {max(has)}, and the file says {version}."
-        raise Refused(f"{message} That is an upgrade; nothing was changed.", next="inv upgrade")
+        message = f"The cluster has PostgreSQL {max(has)}, but the env file specifies {version}."
+        raise Refused(f"{message} This needs an upgrade; nothing was changed.", next="inv upgrade")
     if lines:
         raise Refused(
-            "Only a new cluster has these from its file; nothing was changed.",
-            next="write into the file what the cluster has",
+            "These settings cannot be changed after a cluster is created; nothing was changed.",
+            next="restore the cluster's current values in the env file",
             details=tuple(lines),
         )
 
@@ -61,13 +61,13 @@ def require_empty(state: ClusterState, names: Iterable[str]) -> None:
         node, report = state.node(name), state.node(name).report
         if report is None and node.container is ContainerStatus.STOPPED:
             raise Refused(
-                f"{name} does not tell what it has: {node.silence}. Nothing was changed.",
+                f"Cannot read the state of {name}: {node.silence}. Nothing was changed.",
                 next="inv status",
             )
         if report is not None and report.tablespaces_outside:
             raise Refused(
-                f"{name} needs another container, and the tablespace in "
-                f"{report.tablespaces_outside[0]} would go with this one. Nothing was changed.",
+                f"The container of {name} must be replaced, which would delete the tablespace in "
+                f"{report.tablespaces_outside[0]}. Nothing was changed.",
                 next=f"ALTER TABLE ALL IN TABLESPACE … SET TABLESPACE …, to one in {paths.VOLUME}",
             )
 
@@ -77,7 +77,7 @@ def require_image(provision: Provision, pairs: Mapping[str, Pair]) -> None:
     without = [name for name, pair in pairs.items() if not pair.now.newest]
     if without:
         raise Refused(
-            f"{', '.join(without)}: the image {provision.image} is not there. Nothing was changed.",
+            f"{', '.join(without)}: the image {provision.image} is missing. Nothing was changed.",
             next="inv build",
         )
 
@@ -88,20 +88,20 @@ def require_all(state: ClusterState) -> None:
     silent = [n for n in state.nodes if not n.answers and n.container not in NOT_RUNNING]
     if silent:
         raise Refused(
-            f"{silent[0].name} does not answer: {silent[0].silence}. Nothing was changed.",
+            f"{silent[0].name} is not responding: {silent[0].silence}. Nothing was changed.",
             next="inv status",
         )
     primary = require_primary(state, "Nothing was changed.")
     if state.overtaken:
         raise Refused(
-            f"A failover from {primary.name} was begun. Nothing was changed.", next="inv failover"
+            f"Unfinished failover from {primary.name}. Nothing was changed.", next="inv failover"
         )
     others = [n.name for n in state.answering if n is not primary]
     astray = [name for name in others if not state.streams(name)]
     if astray:
         raise Refused(
-            f"{astray[0]} does not follow {primary.name}: no other node can be spared now. "
-            "Nothing was changed.",
+            f"{astray[0]} is not replicating from {primary.name}, so no other node can be stopped "
+            "safely. Nothing was changed.",
             next="inv recovery",
         )
 

@@ -101,7 +101,7 @@ def reloaded(provision: Provision, due: Mapping[str, Renewal], tried: Stage = ()
     steps = {name: _reload(provision, name, each) for name, each in due.items()}
     at_once = tuple(step for name, step in steps.items() if not due[name].agent)
     in_turn = (step for name, step in steps.items() if due[name].agent)
-    return Plan("Have the nodes read their new settings", stages(at_once, *in_turn, tried))
+    return Plan("Reload the settings on the nodes", stages(at_once, *in_turn, tried))
 
 
 def _reload(provision: Provision, name: str, renewal: Renewal) -> Step:
@@ -111,7 +111,7 @@ def _reload(provision: Provision, name: str, renewal: Renewal) -> Step:
     places = (rules, str(paths.POSTMASTER_PID), str(paths.AGENT), str(paths.NODE))
     command = write_then(container, renewal.files, _RELOAD, agent, *places)
     return Step(
-        f"Give {name} its new settings",
+        f"Update the settings on {name}",
         name,
         container_runs(name),
         Run((command,), fails=f"{name} cannot use these settings."),
@@ -148,7 +148,7 @@ def in_place(provision: Provision, renewal: Renewal, state: ClusterState) -> Pla
     container = provision.topology.node(name).container
     # Clients wait while it shuts down, so most is written before.
     ready = Step(
-        f"Write a checkpoint on {name}",
+        f"Checkpoint {name}",
         name,
         has_role(name, Role.PRIMARY),
         Run((_python(container, _CHECKPOINT, str(paths.NODE)),)),
@@ -161,7 +161,7 @@ def in_place(provision: Provision, renewal: Renewal, state: ClusterState) -> Pla
 def in_place_undone(provision: Provision, name: str, earlier: Renewal, state: ClusterState) -> Plan:
     """Take `in_place` back, wherever it has failed. If another node has taken over meanwhile,
     `name` only gets its files: it may come back as a follower alone."""
-    title = f"Give {name} back what it had"
+    title = f"Roll back the changes on {name}"
     if state.term > (state.node(name).timeline or 0):
         return Plan(title, stages(_reload(provision, name, earlier)))
     return Plan(title, _started_again(provision, name, earlier, state, container_runs(name)))
@@ -200,7 +200,7 @@ def rewritten(provision: Provision, now: Actual, name: str, renewal: Renewal, wh
     gone += [before(node.container)] if now.before else []
     written = Secret(document((), renewal.files, None))
     return Step(
-        f"Give {name} its new settings",
+        f"Update the settings on {name}",
         name,
         anything(),
         Run(
@@ -218,7 +218,7 @@ def without_networks(provision: Provision) -> Step:
     topology = provision.topology
     names = tuple(name for name, _ in topology.networks)
     return Step(
-        "Remove the networks, which have other subnets",
+        "Remove the networks to change their subnets",
         topology.home,
         anything(),
         Run((docker.network_remove(*names),)),
@@ -227,4 +227,4 @@ def without_networks(provision: Provision) -> Step:
 
 
 def _primary(state: ClusterState) -> str:
-    return require_primary(state, "No more was changed.").name
+    return require_primary(state, "No further changes were made.").name

@@ -37,7 +37,7 @@ def hand_over(state: ClusterState, before: Electorate, after: Electorate) -> Pla
     ]
     if not heirs:
         raise Refused(
-            f"{primary.name} is the primary, and no node that stays could take over from it.",
+            f"{primary.name} is the primary, and none of the remaining nodes can be promoted.",
             next="inv status",
         )
     heir = max(heirs, key=lambda n: (state.topology.priority(n.name), n.position or 0)).name
@@ -83,7 +83,7 @@ def gone(state: ClusterState, node: Node, after: Electorate) -> tuple[Stage, ...
         stop if seen.running else None,
         tuple(
             Step(
-                f"Let {n.name} forget {node.name}'s keys",
+                f"Remove {node.name}'s SSH keys from {n.name}",
                 n.name,
                 container_runs(n.name),
                 Run((docker.exec_in(n.container, words),)),
@@ -96,7 +96,7 @@ def gone(state: ClusterState, node: Node, after: Electorate) -> tuple[Stage, ...
 
 
 def left(state: ClusterState, node: Node) -> str:
-    where = f"{node.name}'s container and directories on {node.host} are left as they are"
+    where = f"{node.name}'s container and directories on {node.host} were kept"
     if state.node(node.name).container is ContainerStatus.UNKNOWN:
-        return f"{where}. The host does not answer: should {node.name} run, nobody counts it."
-    return f"{where}, stopped."
+        return f"{where}. The host is unreachable; if {node.name} is running, it has no vote."
+    return f"{where}. The container is stopped."

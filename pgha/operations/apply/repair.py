@@ -43,7 +43,7 @@ def mending(state: ClusterState, provision: Provision, pairs: Mapping[str, Pair]
         return None
     require_changeable(pairs, provision.settings.postgres_version)
     steps = tuple(_written(provision, name, files) for name, files in due.items())
-    given = Turn(lambda _: Plan("Give new settings to nodes without PostgreSQL", stages(steps)))
+    given = Turn(lambda _: Plan("Update settings where PostgreSQL is down", stages(steps)))
     changes = merged(c for name in due for c in differences(pairs[name].now, pairs[name].wanted))
     if state.primary is None:
         return Work(changes, (given,), ("Next: inv start, then inv apply",))
@@ -56,4 +56,4 @@ def _lacking(pair: Pair) -> tuple[File, ...]:
 
 def _written(provision: Provision, name: str, files: tuple[File, ...]) -> Step:
     command, there = write(provision.topology.node(name).container, files), container_runs(name)
-    return Step(f"Give {name} its new settings", name, there, Run((command,)), there)
+    return Step(f"Update the settings on {name}", name, there, Run((command,)), there)

@@ -27,7 +27,7 @@ class Doubts:
     def of_the_shell(self, names: Collection[str]) -> str:
         """Say which of these passwords the shell would set; "": none."""
         found = " and ".join(name for name in names if name in self.overridden)
-        return found and f"The cluster gets {found} of your shell, and not that of {self.file}."
+        return found and f"The cluster will use {found} from your shell, not from {self.file}."
 
 
 def loses(
@@ -41,13 +41,13 @@ def loses(
     public = set(public_passwords(provision.settings)).intersection(doubts.unset)
     if missing := " and ".join(name for name in passwords if name in public):
         raise Refused(
-            f"{doubts.file} does not set {missing}, and the cluster would go back to the default, "
-            "which everybody can read. Nothing was changed.",
-            details=("Write the cluster's password into the file, or have new ones made:",),
+            f"{doubts.file} does not set {missing}, so the cluster would revert to the publicly "
+            "known default. Nothing was changed.",
+            details=("Add the cluster's password to the file, or generate new passwords:",),
             next="inv passwords",
         )
     backed_up = any(node_values(pair.now.files).get("backups") for pair in pairs.values())
-    ends = "Backups end: nothing that is written from now on can be restored."
+    ends = "Backups will stop. Data written from now on cannot be restored."
     found = (
         doubts.of_the_shell(passwords),
         ends if backed_up and not provision.settings.backup_repo else "",

@@ -88,7 +88,7 @@ def roll(
     heirs = [n for n in allowed if state.streams(n.name) or n.name in restarted]
     if not heirs:
         raise Refused(
-            f"{primary.name} is to be restarted, and no standby streams that could take over.",
+            f"{primary.name} needs a restart, but no streaming standby can be promoted.",
             next="inv recovery",
         )
     chosen = max(heirs, key=lambda n: fitness(state, n))
@@ -119,7 +119,7 @@ def renewed(provision: Provision, now: Actual, node: Node, renewal: Renewal, pri
         made = (*((docker.remove(old),) if now.before else ()), docker.rename(container, old))
     if anew:
         made = (*made, *provision.container(node))
-    what = "with its new settings" if renewal.files or anew else "as it is"
+    what = "with its new settings" if renewal.files or anew else "without changes"
     back = Step(
         f"Restart {node.name} {what}",
         node.name,
@@ -151,7 +151,7 @@ def forget(node: Node, all_names: tuple[str, ...]) -> Step:
     """The container of before is of no use once its successor is in use."""
     there = comes_back(node.name, all_names)
     command = docker.remove(before(node.container))
-    title = f"Remove {node.name}'s earlier container"
+    title = f"Remove {node.name}'s old container"
     return Step(title, node.name, there, Run((command,)), there)
 
 
@@ -160,8 +160,8 @@ def require_led(state: ClusterState, turn: Turn) -> None:
     leads = state.primary.name if state.primary else ""
     if turn.primary and leads not in ("", turn.primary):
         raise Failed(
-            f"{leads} has taken over from {turn.primary} meanwhile. The nodes that had no turn yet "
-            "are as they were.",
+            f"The primary changed from {turn.primary} to {leads} during this operation. The "
+            "remaining nodes were not changed.",
             next=AGAIN,
         )
 
@@ -179,9 +179,9 @@ def put_back(provision: Provision, back: Back, now: Actual) -> Plan:
     elif files or not now.runs:
         again = (docker.stop(container, timeout_s=int(HALT_S)),)
     else:
-        return Plan(f"{node.name} is as it was")
+        return Plan(f"{node.name} is unchanged")
     step = Step(
-        f"Give {node.name} back what it had",
+        f"Roll back the changes on {node.name}",
         node.name,
         is_there(back.primary),
         Run(
@@ -222,4 +222,4 @@ def spared(names: tuple[str, ...], name: str, primary: str) -> Condition:
         there = state.primary is not None and state.primary.name == primary
         return there and len(others) >= state.topology.acknowledgements
 
-    return Condition(f"{primary} has enough followers without {name}", names, test)
+    return Condition(f"enough nodes other than {name} are streaming from {primary}", names, test)

@@ -25,7 +25,7 @@ from pgha.status.state import ClusterState
 
 # For nodes that do not start, for limits that fall, and three for another authority.
 MOST_ROUNDS = 5
-RELAXED = "For a moment, connections without encryption are let in, as with TLS=on."
+RELAXED = "Unencrypted connections are briefly accepted, as with TLS=on."
 
 Certificates = Mapping[str, tuple[File, ...]]
 

@@ -63,6 +63,6 @@ def _warning(change: Change) -> str:
     """Say what must stand out: ports that open or close, and less TLS."""
     if change.name == "TLS" and _STRICTNESS.index(change.will_be) < _STRICTNESS.index(change.now):
         if change.will_be == "off":
-            return "Less TLS: no connection will be encrypted."
-        return "Less TLS: connections without encryption will be let in."
+            return "Weaker security: no connection will be encrypted."
+        return "Weaker security: unencrypted connections will be accepted."
     return change.warning

@@ -34,7 +34,7 @@ def stop_and_ship(state: ClusterState) -> Plan:
     if not (plan.stages and primary):
         return plan
     ship = verb("ship_last", timeout_s=BACKUPS_S)
-    last = Step(f"Ship the last WAL of {primary}", primary, anything(), ship, anything())
+    last = Step(f"Archive the last WAL of {primary}", primary, anything(), ship, anything())
     return replace(plan, stages=stages(*plan.stages[:-1], last, plan.stages[-1]))
 
 
@@ -68,8 +68,8 @@ class Removal:
         for host in self.hosts:
             if host.unread:
                 raise Refused(
-                    f"{host.host} has no image with which to see whose files are in "
-                    f"{in_words(host.unread)}; nothing was changed.",
+                    f"Cannot check which cluster owns {in_words(host.unread)}, because {host.host} "
+                    "has no pgha image; nothing was changed.",
                     next="inv build" if host.engine else "inv setup --dry-run",
                 )
         found = [
@@ -77,7 +77,7 @@ class Removal:
         ]
         if found:
             raise Refused(
-                f"Not all of these directories are {self._cluster}'s alone; nothing was changed.",
+                f"Some directories do not belong solely to {self._cluster}; nothing was changed.",
                 next="inv config",
                 details=(*dict.fromkeys(found), "Without --data, destroy deletes no directory."),
             )
@@ -181,8 +181,8 @@ class Removal:
                 Run(
                     (docker.network_remove(name),),
                     again_s=GONE_S,
-                    fails=f"Docker keeps the network {name}: remove the service or the container "
-                    "on another host that is still on it.",
+                    fails=f"Docker cannot remove the network {name}. Remove the service or "
+                    "container that still uses it on another host.",
                 ),
             )
             for name, host in self._own_networks().items()
@@ -192,27 +192,27 @@ class Removal:
     def question(self, state: ClusterState) -> tuple[str, str]:
         """Return what is lost, and what the operator has to type; "" if there is no question."""
         runs = any(n.container is ContainerStatus.RUNNING for n in state.nodes)
-        lines = [f"The cluster {self._cluster} runs: its clients lose it."] * runs
+        lines = [f"The cluster {self._cluster} is running. Clients will be disconnected."] * runs
         doomed = self._places() if self.data else ""
         if doomed:
-            lines.append(f"All its data will be deleted, also what was moved aside: {doomed}.")
+            lines.append(f"All its data will be deleted, including data moved aside: {doomed}.")
             lines.append(self._about_backups(state))
         for node in () if self.data else state.nodes:
             if node.container is not ContainerStatus.MISSING and node.report:
                 lines += (
-                    f"The tablespace in {place} of {node.name} is lost with its container."
+                    f"The tablespace in {place} on {node.name} will be lost with its container."
                     for place in node.report.tablespaces_outside
                 )
         if away := [host.host for host in self.hosts if host.error]:
-            lines.append(f"No answer from {', '.join(away)}: what is there stays for now.")
+            lines.append(f"Cannot reach {', '.join(away)}, so nothing will be removed there.")
         return " ".join(lines), self._cluster if doomed else ""
 
     def _about_backups(self, state: ClusterState) -> str:
         if not self.provision.settings.backup_repo:
-            return "There is no BACKUP_REPO."
+            return "BACKUP_REPO is not set."
         if shipper(state):
-            return "The newest WAL goes to the repository first."
-        return "No primary ships its WAL now, so the repository may lack the last commits."
+            return "The latest WAL will be uploaded to the repository first."
+        return "No primary is archiving WAL, so the repository may be missing the latest commits."
 
     def _places(self) -> str:
         held = {
@@ -227,14 +227,14 @@ class Removal:
         for name in self._own_networks():
             if users := self._users(name):
                 yield (
-                    f"The network {name} stays, for {', '.join(users)}. Once that is removed or "
-                    "disconnected, this command removes it."
+                    f"The network {name} is kept because it is used by {', '.join(users)}. Remove "
+                    "or disconnect those containers, then run this command again."
                 )
         named = {name for name, _ in self.provision.topology.networks} - {*self._own_networks()}
         for name in sorted(named & {n.name for h in self.hosts for n in h.networks}):
-            yield f"The network {name} stays: pgha did not make it."
+            yield f"The network {name} is kept because pgha did not create it."
         if not self.data and (places := self._places()):
-            yield f"The data stay in {places}. To bring the cluster back: inv setup"
+            yield f"The data is kept in {places}. To recreate the cluster: inv setup"
             yield "To delete the data: inv destroy --data"
         yield from self._left_alone()
 
@@ -243,18 +243,18 @@ class Removal:
         for host in self.hosts:
             used = (p for c in host.of(self._cluster) for p in ownership.volumes_of(c))
             if other := tuple(path for path in used if path not in named):
-                yield f"The settings do not name {in_words(other)} on {host.host}: those stay."
+                yield f"Keeping {in_words(other)} on {host.host} (not listed in the settings)."
         for host, node in self._nodes if self.data else ():
             kept, ours = repositories(host, self.provision), owned(host, node, self._cluster)
             volumes = node.volumes.all()
             if other := tuple(p for p in volumes if p not in ours and holds_more(host, p, kept)):
                 yield (
-                    f"Nothing shows that {in_words(other)} on {host.host} are "
-                    f"{self._cluster}'s: those stay."
+                    f"Keeping {in_words(other)} on {host.host} (not known to belong to "
+                    f"{self._cluster})."
                 )
             for mount in host.mounts:
                 if any(within(mount, host.resolved(p)) for p in volumes) and mount not in kept:
-                    yield f"{mount} on {host.host} stays: a file system is mounted there."
+                    yield f"Keeping {mount} on {host.host} because it is a mount point."
 
 
 def _removable(host: Inventory, path: str, kept: tuple[str, ...]) -> bool:

@@ -68,8 +68,8 @@ def objections(found: Inventory, node: Node, provision: Provision) -> Iterator[s
     if has and (other := [path for path in node.volumes.all() if path not in has]):
         used = next((path for path in has if path not in node.volumes.all()), has[0])
         yield (
-            f"The settings name {other[0]} for {node.name}, but its container uses {used}: write "
-            "the directories that it uses into the env file."
+            f"The settings specify {other[0]} for {node.name}, but its container uses {used}. "
+            "Correct the directories in the env file."
         )
         return
     for path in node.volumes.all():
@@ -78,7 +78,7 @@ def objections(found: Inventory, node: Node, provision: Provision) -> Iterator[s
         named = {} if path == etc and etc in ours else {path: seen.cluster}
         for where, theirs in {**named, **seen.inside}.items():
             if theirs not in ("", cluster):
-                yield f"{where} on {found.host} belongs to the cluster {theirs}, by its node.json."
+                yield f"{where} on {found.host} belongs to the cluster {theirs} (see node.json)."
         for each in _strangers(found, cluster, real, repositories(found, provision)):
             theirs = each.labels.get(CLUSTER_LABEL, "")
             whose = f" of the cluster {theirs}" if theirs else ""

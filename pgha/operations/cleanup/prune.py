@@ -63,7 +63,7 @@ def moved_aside(found: Inventory, provision: Provision, entries: Entries) -> Ite
             for path, size_bytes, changed in entries.get(volume, ()):
                 kept = _needed(found, node, volume)
                 if any(within(each, path) for each in untouchable):
-                    kept = "a repository or a mount point is in it"
+                    kept = "it contains a repository or a mount point"
                 yield Leftover(found.host, ASIDE, path, size_bytes, _since(path, changed), kept)
 
 
@@ -81,7 +81,7 @@ def _needed(found: Inventory, node: Node, volume: str) -> str:
     to make that room is what `prune` is for."""
     etc = found.directory(node.volumes.etc_pgpool)
     if etc.initialising:
-        return f"the making of {node.name} is not finished"
+        return f"{node.name} is not fully initialized"
     if node.volumes.postgres_data is None:
         return ""
     data = found.directory(node.volumes.postgres_data)
@@ -101,7 +101,7 @@ def old_images(found: Inventory, images: Sequence[ImageInfo], named: str) -> Ite
     for image in (each for each in images if named not in each.tags):
         user = next((c.name for c in found.containers if c.image_id == image.id), "")
         kept = f"the container {user} uses it" if user else ""
-        kept = kept or (f"a cluster may name it: {image.tags[0]}" if image.tags else "")
+        kept = kept or (f"a cluster may use its tag {image.tags[0]}" if image.tags else "")
         built = datetime.fromisoformat(image.created).astimezone(UTC)
         yield Leftover(found.host, IMAGE, image.id, image.size_bytes, built, kept)
 
@@ -119,7 +119,7 @@ def prune(due: Sequence[Leftover], hosts: Sequence[Inventory], cluster: str) -> 
         here = [each for each in due if each.host == host.host]
         if old := [each.name for each in here if each.kind == ASIDE]:
             run = Run((on_directories(host.image, cluster, "remove", paths=old),), DIRECTORIES_S)
-            title = f"Delete what was moved aside on {host.host}"
+            title = f"Delete the data moved aside on {host.host}"
             steps[ASIDE].append(Step(title, host.node, anything(), run, anything()))
         if old := [each.name for each in here if each.kind == IMAGE]:
             run, title = Run((docker.image_remove(*old),)), f"Remove old images on {host.host}"
@@ -128,6 +128,6 @@ def prune(due: Sequence[Leftover], hosts: Sequence[Inventory], cluster: str) -> 
     return Plan(
         f"Prune the hosts of {cluster}",
         stages(*map(tuple, steps.values())),
-        loses=f"This deletes {total(due)} for good (moved aside: {counted[ASIDE]}, images: "
+        loses=f"This permanently deletes {total(due)} (moved aside: {counted[ASIDE]}, images: "
         f"{counted[IMAGE]}).",
     )

@@ -17,7 +17,7 @@ from pgha.status.state import ClusterState
 
 # Every server has these, mostly empty.
 _BUILT_IN = ("postgres", "template1")
-ANEW = "to copy anew: inv stop, then this command with -f, which moves the present data aside"
+ANEW = "to start over: inv stop, then this command with -f, which moves the current data aside"
 
 
 @dataclass(frozen=True)
@@ -43,8 +43,8 @@ def understood(document: Mapping[str, Any], version: int, *, follows: bool = Fal
     theirs = document["version"]
     if theirs > version:
         raise Refused(
-            f"The other server is PostgreSQL {theirs}, and this cluster {version}: set"
-            f" POSTGRES_VERSION={theirs}, if pgha has that, or take an older server."
+            f"The source server runs PostgreSQL {theirs}, but this cluster uses {version}. Set "
+            f"POSTGRES_VERSION={theirs} if pgha supports it, or use an older source server."
         )
     lacking = [
         *(f"the extension {name}: EXTRA_PACKAGES" for name in document["extensions"]),
@@ -52,13 +52,13 @@ def understood(document: Mapping[str, Any], version: int, *, follows: bool = Fal
     ]
     if lacking:
         raise Refused(
-            "The image lacks what the other server's databases need. Nothing was copied.",
-            next="inv build, when the variables name the packages and locales",
+            "The image is missing extensions or locales that the source needs. Nothing was copied.",
+            next="add the packages and locales to these variables, then inv build",
             details=tuple(lacking),
         )
     if not follows and "prepared" not in document:
         raise Refused(
-            "The image is of an earlier pgha, which does not copy everything. Nothing was copied.",
+            "The image is from an older pgha that does not copy everything. Nothing was copied.",
             next="inv build",
         )
     found = [each for each in document["databases"] if left_out.can_be_dumped(each)]
@@ -86,7 +86,7 @@ def taking(found: Elsewhere, server: Secret) -> Callable[[ClusterState], Plan]:
 
         secrets = {"server": server}
         return Plan(
-            "Copy the other server",
+            "Copy the source server",
             stages(
                 step(
                     "Copy the roles",
@@ -110,8 +110,8 @@ def _notes(found: Elsewhere) -> tuple[str, ...]:
     if found.superuser:
         passwords = "For clients that connect to Pgpool-II without TLS: inv user.passwords"
     else:
-        passwords = "Only a superuser sees the roles' passwords; set them: inv user.passwords"
-    return (*found.remarks, "Not copied: settings of the server itself.", passwords)
+        passwords = "Only a superuser can read role passwords. To set them: inv user.passwords"
+    return (*found.remarks, "Not copied: the server configuration.", passwords)
 
 
 def after_dump(
@@ -138,14 +138,14 @@ def after_take_over(
     Raises Failed with all that the cluster lacks.
     """
     differing = tuple(
-        f"{name} has {here:,} rows here and {there:,} there."
+        f"{name} has {here:,} rows here and {there:,} on the source."
         for name, (here, there) in rows.items()
         if here != there
     )
     if found.lacking or (differing and at_risk):
         raise _incomplete((*found.lacking, *differing), (*found.remarks, *notes), "")
     # Applications may be writing here already.
-    counted = [f"{line[:-1]}: it was written to meanwhile." for line in differing]
+    counted = [f"{line[:-1]} because of writes since the takeover." for line in differing]
     return (*(counted or [_all_here(found, rows)]), *found.remarks, *notes)
 
 
@@ -154,17 +154,17 @@ def require_same_rows(facts: Mapping[str, Any]) -> None:
     that run may have been a trial."""
     if differing := tuple(left_out.other_rows(facts)):
         raise Refused(
-            "The cluster took over in an earlier run, and its rows are not those that the other "
-            "server has now. Nothing was changed.",
-            next="if that run was a trial: inv stop, then this command with --follow -f in place "
-            "of --take-over",
+            "The cluster took over in an earlier run, and its rows now differ from the source "
+            "server. Nothing was changed.",
+            next="if that was a test run: inv stop, then this command with --follow -f instead of "
+            "--take-over",
             details=differing,
         )
 
 
 def _incomplete(lacking: Sequence[str], notes: Sequence[str], advice: str) -> Failed:
     return Failed(
-        "The cluster runs, but it does not have all that the other server has.",
+        "The cluster is running, but the copy of the source server is incomplete.",
         next=advice,
         details=(*lacking, *(f"Note: {note}" for note in notes if note not in lacking)),
     )
@@ -173,4 +173,4 @@ def _incomplete(lacking: Sequence[str], notes: Sequence[str], advice: str) -> Fa
 def _all_here(found: Elsewhere, rows: Mapping[str, Sequence[int]]) -> str:
     total = sum(here for here, _ in rows.values())
     count = len(rows.keys() - found.unused)
-    return f"All {total:,} rows of {count} databases are here." if total else "It is empty."
+    return f"Copied all {total:,} rows of {count} databases." if total else "No rows to copy."

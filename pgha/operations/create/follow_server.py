@@ -27,11 +27,11 @@ from pgha.status.mirroring import FOLLOW, TAKE_OVER
 from pgha.status.state import NOT_RUNNING, ClusterState, ContainerStatus
 
 _SLOTS = (
-    "The other server keeps WAL for the nodes, in replication slots named pgha_…. If you give this "
-    "cluster up, drop them there."
+    "The source server retains WAL for the nodes in replication slots named pgha_…. If you abandon "
+    "this cluster, drop those slots."
 )
 _FAILOVER = (
-    "The nodes go on over a failover of the other cluster if --from names all its nodes with data: "
+    "Replication survives a failover of the source cluster if --from lists all its data nodes: "
     "postgresql://USER@HOST:PORT,HOST:PORT/."
 )
 
@@ -66,8 +66,8 @@ def original(
     """
     if found := tuple(_obstacles(document, settings, offered)):
         raise Refused(
-            "The nodes cannot follow the other server. Nothing was changed.",
-            next="inv init --from URI copies it by pg_dump",
+            "The nodes cannot replicate from the source server. Nothing was changed.",
+            next="inv init --from URI copies it with pg_dump",
             details=found,
         )
     files = document["files"]
@@ -86,36 +86,36 @@ def _obstacles(
     document: Mapping[str, Any], settings: Settings, offered: Mapping[Sorted, str]
 ) -> Iterator[str]:
     if document["version"] != settings.postgres_version:
-        yield f"It is PostgreSQL {document['version']}, and the nodes {settings.postgres_version}."
+        yield f"The source runs PostgreSQL {document['version']}, not {settings.postgres_version}."
         return
     if not document["superuser"]:
-        yield "The user that --from names is no superuser."
+        yield "The user in --from is not a superuser."
         return
     files = document["files"]
     if "refusal" in files:
-        yield f"It does not let the user replicate: {files['refusal']}."
+        yield f"The source refused the replication connection: {files['refusal']}."
         if document["pgha"]:
             yield (
-                "It is a pgha cluster. Name its POSTGRES_USER, and its nodes' PGPORT. It needs "
-                "PUBLISH, that role in ALLOW if it has one, and an `apply` by this version of pgha."
+                "The source is a pgha cluster: use its POSTGRES_USER and its nodes' PGPORT. It "
+                "needs PUBLISH, that role in ALLOW (if set), and an `apply` by this pgha version."
             )
     if files["standby"]:
-        yield "It is a standby: name its primary."
+        yield "The source is a standby. Specify its primary."
     if settings.postgres_user not in files["superusers"]:
         theirs = files["superusers"][0]
-        yield f"It has no superuser {settings.postgres_user}: set POSTGRES_USER={theirs}."
+        yield f"The source has no superuser {settings.postgres_user}. Set POSTGRES_USER={theirs}."
     if f" on {files['machine']}-" not in files["built"] or "linux" not in files["built"]:
-        yield f"It does not run on Linux for {files['machine']}: {files['built']}."
+        yield f"The source is not running on Linux for {files['machine']}: {files['built']}."
     if (files["page_bytes"], files["segment_bytes"]) != (PAGE_BYTES, SEGMENT_BYTES):
-        yield "It has other sizes than pages of 8 kB and WAL segments of 16 MB."
+        yield "The source must use 8 kB pages and 16 MB WAL segments, but does not."
     if files["tablespaces"]:
-        yield f"It has tablespaces: {', '.join(files['tablespaces'])}."
+        yield f"The source has tablespaces: {', '.join(files['tablespaces'])}."
     for each, version in offered.items():
         if version != each.actual:
             yield (
-                f"{each.database} sorts by {LIBRARIES[each.provider]} "
-                f"{each.actual or 'of another system'} ({each.locale}), and the image has "
-                f"{version}: its indexes would miss rows."
+                f"Collation version mismatch: {each.database} uses {LIBRARIES[each.provider]} "
+                f"{each.actual or 'of another system'} ({each.locale}), but the image has "
+                f"{version}. Index scans would miss rows."
             )
 
 
@@ -132,9 +132,9 @@ def begin(
     # To `empty_nodes` what an interrupted `init` has left is no obstacle, even if it is in use.
     if not force and any(may_have_served(state, site, n) for n in provision.topology.nodes):
         raise Refused(
-            "The nodes have a cluster's data already. Nothing was changed.",
+            "The nodes already contain cluster data. Nothing was changed.",
             next="inv status",
-            details=("To move them aside: inv stop, then this command with -f.",),
+            details=("To move the data aside: inv stop, then this command with -f.",),
         )
     made = init.empty_nodes(state, site, provision, birth, force=force)
     return _following(state, theirs, made.stages, made.notes)
@@ -144,7 +144,7 @@ def go_on(state: ClusterState, provision: Provision, theirs: Original) -> Plan:
     """The same for nodes that have begun: what they have copied stays. Raises Refused."""
     _require_same(state, theirs)
     if _has_left(state, state.topology.home):
-        raise Refused("The cluster has begun to take over. Nothing was changed.", next=TAKE_OVER)
+        raise Refused("The takeover has already started. Nothing was changed.", next=TAKE_OVER)
     return _following(state, theirs, _containers(state, provision), ())
 
 
@@ -153,7 +153,7 @@ def _following(
 ) -> Plan:
     follows = tuple(
         Step(
-            f"Let {node.name} copy and follow the other server",
+            f"Set up {node.name} as a standby of the source server",
             node.name,
             container_runs(node.name),
             verb("mirror", timeout_s=COPY_S, secrets={"server": theirs.server}),
@@ -162,14 +162,14 @@ def _following(
         for node in state.topology.data_nodes
     )
     return Plan(
-        f"Let {state.topology.cluster} follow the other server",
+        f"Replicate the source server to {state.topology.cluster}",
         stages(*before, follows),
         notes=(
             *notes,
             *theirs.lacking,
             _FAILOVER if theirs.pgha else _SLOTS,
-            "The cluster serves nobody yet. Once the nodes follow, stop the applications, and type "
-            "this command with --take-over in place of --follow.",
+            "The cluster is not serving clients yet. Once the nodes are replicating, stop the "
+            "applications and run this command with --take-over instead of --follow.",
         ),
     )
 
@@ -181,7 +181,7 @@ def take_over(
     Raises Refused."""
     _require_same(state, theirs)
     if state.is_made:
-        return Plan(f"{state.topology.cluster} has taken over already.")
+        return Plan(f"{state.topology.cluster} has already taken over.")
     if any(node.report and node.report.assignment.term for node in state.nodes):
         return init.init(state, site, provision, birth)
     return _taking_over(state, provision, theirs)
@@ -202,7 +202,7 @@ def _taking_over(state: ClusterState, provision: Provision, theirs: Original) ->
         ),
     )
     return Plan(
-        f"Let {topology.cluster} take over from the other server",
+        f"Switch over from the source server to {topology.cluster}",
         stages(
             *_containers(state, provision),
             tuple(init.pgpools_know(provision)),
@@ -214,10 +214,9 @@ def _taking_over(state: ClusterState, provision: Provision, theirs: Original) ->
         ),
         loses=_at_risk(state, theirs),
         notes=(
-            "Not copied: settings of the server itself, its replication slots, the rows of "
-            "unlogged tables.",
+            "Not copied: server configuration, replication slots, and rows of unlogged tables.",
             "For clients that connect to Pgpool-II without TLS: inv user.passwords",
-            "The other server still runs. Shut it down, so that nobody writes to it.",
+            "The source server is still running. Shut it down so that no client writes to it.",
         ),
     )
 
@@ -227,12 +226,12 @@ def _require_ready(state: ClusterState, theirs: Original) -> None:
         follows = _mirror(state, node.name) and state.node(node.name).role is Role.STANDBY
         if not follows and not _has_left(state, node.name):
             raise Refused(
-                f"{node.name} does not follow the other server. Nothing was changed.", next=FOLLOW
+                f"{node.name} is not replicating from the source. Nothing was changed.", next=FOLLOW
             )
     if theirs.prepared:
         raise Refused(
-            "The other server has prepared transactions. Nothing was changed.",
-            next="commit or roll back what pg_prepared_xacts lists there",
+            "The source server has prepared transactions. Nothing was changed.",
+            next="commit or roll back the transactions in pg_prepared_xacts on the source server",
         )
 
 
@@ -242,7 +241,7 @@ def _require_same(state: ClusterState, theirs: Original) -> None:
         data = node.report.data if node.report else None
         if data is not None and data.system_identifier != theirs.identifier:
             raise Refused(
-                f"{node.name} has no copy of the server that --from names. Nothing was changed.",
+                f"{node.name} is not a copy of the server given in --from. Nothing was changed.",
                 next="inv status",
             )
 
@@ -250,13 +249,13 @@ def _require_same(state: ClusterState, theirs: Original) -> None:
 def _at_risk(state: ClusterState, theirs: Original) -> str:
     if _has_left(state, state.topology.home):
         return (
-            "The nodes left the other server in an earlier run: what was written to it since will "
-            "be missing."
+            "The nodes stopped replicating in an earlier run. Writes to the source server since "
+            "then will be missing."
         )
     if theirs.clients:
         return (
-            f"Clients are still connected to the other server ({', '.join(theirs.clients)}): what "
-            "they write from now on will be missing."
+            f"Clients are still connected to the source server ({', '.join(theirs.clients)}). "
+            "Anything they write from now on will be missing."
         )
     return ""
 
@@ -277,11 +276,11 @@ def _containers(state: ClusterState, provision: Provision) -> tuple[Stage, ...]:
 
 def _leave(name: str, theirs: Original) -> Step:
     return Step(
-        f"Let {name} get the other server's last WAL",
+        f"Fetch the source server's last WAL on {name}",
         name,
         container_runs(name),
         verb("leave_mirror", timeout_s=COPY_S, secrets={"server": theirs.server}),
-        Condition(f"{name} has left the other server", (name,), lambda s: _has_left(s, name)),
+        Condition(f"{name} is detached from the source", (name,), lambda s: _has_left(s, name)),
     )
 
 

@@ -22,7 +22,7 @@ from pgha.provision.container import Provision
 from pgha.shown import size_shown
 from pgha.status.state import ClusterState
 
-ASIDE = "What each node had is in aside/<time>/ of its data's directory, as long as you keep it."
+ASIDE = "Each node's previous data stays in aside/<time>/ of its data volume until you delete it."
 DELETE = "--delete-old-data"
 # The restored data's term lies so far ahead: elections go on while they are made.
 SPARE_TERMS = 10
@@ -57,7 +57,7 @@ def layout(state: ClusterState, source: Origin, *, deletes: bool) -> Layout:
             if source.size_bytes + SPARE_BYTES <= free:
                 taken[shared] = taken.get(shared, 0) + source.size_bytes
             else:
-                lacks[node.name] = f"{node.name} has {size_shown(free)} for them."
+                lacks[node.name] = f"{node.name} has {size_shown(free)} available."
     if lacks and not deletes:
         raise _no_room(source, tuple(lacks.values()))
     # Without any room a standby gives up its data, and the primary serves meanwhile.
@@ -67,8 +67,8 @@ def layout(state: ClusterState, source: Origin, *, deletes: bool) -> Layout:
 def _no_room(source: Origin, details: tuple[str, ...]) -> Refused:
     need = size_shown(source.size_bytes + SPARE_BYTES)
     error = Refused(
-        f"The restored data need {need} on each node beside the present ones; nothing was changed.",
-        details=(*details, f"Make room, or let {DELETE} delete the present data there. It asks."),
+        f"The restore needs {need} of free disk space on each node; nothing was changed.",
+        details=(*details, f"Free up space, or add {DELETE} to delete the data (asks first)."),
     )
     error.again = (DELETE,)
     return error
@@ -77,12 +77,12 @@ def _no_room(source: Origin, details: tuple[str, ...]) -> Refused:
 def _require_all(state: ClusterState, source: Origin) -> None:
     """A node that does not answer would come back with its old data."""
     if silent := [node.name for node in state.nodes if not node.answers]:
-        raise Refused(f"Every node has to answer, and {silent[0]} does not.", next="inv status")
+        raise Refused(f"All nodes must be reachable, but {silent[0]} is not.", next="inv status")
     if _know_no_lives(state) and source.stanza != state.topology.cluster:
-        raise Refused("The nodes' image is too old to go on from another life.", next="inv apply")
+        raise Refused("The nodes' image is too old to switch backup histories.", next="inv apply")
     if state.term >= source.term:
         raise Refused(
-            f"The nodes have held {SPARE_TERMS} elections meanwhile; their data are as they were.",
+            f"{SPARE_TERMS} elections took place during the restore. The nodes' data is unchanged.",
             next="inv status",
         )
 
@@ -103,7 +103,7 @@ def preparation(state: ClusterState, provision: Provision, source: Origin, where
     _require_all(state, source)
     name, loses = where.node, _loss(source)
     if where.cramped:
-        loses += f" The present data of {' and '.join(where.cramped)} are deleted, not moved aside."
+        loses += f" The data on {' and '.join(where.cramped)} will be deleted, not moved aside."
     make_room: tuple[Step, ...] = ()
     if name in where.cramped:
         make_room = (halt(name, "all"), _retired(provision, name, deletes=True))
@@ -151,7 +151,7 @@ def swap(state: ClusterState, provision: Provision, source: Origin, where: Layou
 
 def _rest_shipped(provision: Provision, name: str) -> Step:
     action, stopped = in_a_helper(provision, name, "ship_rest"), services_stopped(name)
-    return Step(f"Ship the last WAL of {name}", name, stopped, action, stopped)
+    return Step(f"Archive the last WAL of {name}", name, stopped, action, stopped)
 
 
 def _retired(provision: Provision, name: str, *, deletes: bool) -> Step:

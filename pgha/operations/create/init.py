@@ -48,7 +48,7 @@ from pgha.status.state import NOT_RUNNING, ClusterState, ContainerStatus, NodeSt
 
 # A cluster's first term: PostgreSQL's first timeline.
 FIRST_TERM = 1
-ANEW = "What the init that was cut off had made is kept: inv stop, then inv init -f, begins anew."
+ANEW = "The data of the interrupted init is kept. To start over: inv stop, then inv init -f"
 
 
 def init(
@@ -87,7 +87,7 @@ def init(
     # Quiet also if all hosts are lost: that may be a drill, beside the cluster that runs.
     replay = staged(provision, name, source, quiet=True) if source else None
     made = swapped(provision, name, source, container_runs(name)) if source else None
-    what = f"Restore {source.words}, as the new cluster" if source else "Make the cluster"
+    what = f"Restore {source.words}, as the new cluster" if source else "Create the cluster"
     return Plan(
         f"{what} {topology.cluster}: {', '.join(topology.names)}",
         stages(
@@ -131,7 +131,7 @@ def empty_nodes(
     topology = provision.topology
     moved = {n.name: held(site, n) for n in topology.nodes}
     return Plan(
-        f"Make the nodes {', '.join(topology.names)}",
+        f"Create the nodes {', '.join(topology.names)}",
         stages(
             *network_stages(site, provision),
             tuple(
@@ -148,7 +148,7 @@ def empty_nodes(
             *_about_voters(topology),
             *_about_memory(site, provision),
             *(
-                f"What {name} had is in aside/{birth.stamp} of {in_words(paths)}."
+                f"{name}'s old files were moved to aside/{birth.stamp} of {in_words(paths)}."
                 for name, paths in moved.items()
                 if paths
             ),
@@ -165,8 +165,8 @@ def _about_memory(site: Site, provision: Provision) -> Iterator[str]:
         if beside:
             others = f"{beside} other cluster{'s' if beside > 1 else ''}"
             yield (
-                f"{host.name} has {others}: PostgreSQL and Pgpool-II are fitted to 1/{beside + 1} "
-                "of its memory. MEMORY_MB says another share."
+                f"{host.name} has {others}, so PostgreSQL and Pgpool-II are sized for "
+                f"1/{beside + 1} of its memory. Set MEMORY_MB to override this."
             )
 
 
@@ -175,8 +175,8 @@ def _about_voters(topology: Topology) -> Iterator[str]:
     count, majority = len(topology.nodes), topology.majority
     if count > 2 and count % 2 == 0:
         yield (
-            f"{count} nodes have a vote and {majority} must agree: {count - majority} of them may "
-            f"be lost, no more than of {count - 1}."
+            f"With {count} voting nodes, the quorum is {majority}. The cluster tolerates losing "
+            f"{count - majority} of them, the same as with {count - 1} nodes."
         )
 
 
@@ -193,8 +193,8 @@ def _in_use(
     if state.primary is not None and names and (state.primary.name in names or not force):
         if state.overtaken:
             raise Refused(
-                f"The init was cut off, and then a failover to term {state.term}; nothing was "
-                "changed.",
+                f"Both init and a later failover to term {state.term} were interrupted; nothing "
+                "was changed.",
                 next="inv failover",
             )
         return state.primary
@@ -204,18 +204,18 @@ def _in_use(
     silent = [name for name in served if state.node(name).report is None]
     if silent:
         raise Refused(
-            f"{silent[0]} may have served clients since its init was cut off, and does not answer; "
-            "nothing was changed.",
+            f"{silent[0]} is not responding, and may have served clients since init was "
+            "interrupted; nothing was changed.",
             next="inv status",
         )
     try:
         last = last_primary(state)
     except Refused as error:
-        error.details = (*error.details, "An init was cut off here; inv init -f begins anew.")
+        error.details = (*error.details, "An init was interrupted. To start over: inv init -f")
         raise
     if last.name not in names:
         raise Refused(
-            f"{last.name} was the primary after the init that was cut off; nothing was changed.",
+            f"{last.name} was the primary after the interrupted init; nothing was changed.",
             next="inv start",
         )
     return last
@@ -238,7 +238,7 @@ def _rest(state: ClusterState, primary: NodeState, site: Site, provision: Provis
     up = state.to_attach(primary.name, topology.names)
     steering = tuple(steer(n.name, primary.name, up) for n in topology.nodes)
     return Plan(
-        f"Complete the cluster {topology.cluster}: its init was cut off",
+        f"Finish the interrupted init of the cluster {topology.cluster}",
         stages(
             *(network_stages(site, provision) if missing else ()),
             tuple(
@@ -284,9 +284,9 @@ def _require_no_cluster(state: ClusterState, site: Site, found: tuple[str, ...])
     replaced = any(begun_with_force(site, n) for n in topology.nodes)
     if runs or (any(has_database(site, n) for n in made) and not replaced):
         raise Refused(
-            f"The cluster {topology.cluster} exists already; nothing was changed.",
+            f"The cluster {topology.cluster} already exists; nothing was changed.",
             next="inv status" if runs else "inv start",
-            details=(*found, "With -f, init begins anew and moves a stopped cluster's data aside."),
+            details=(*found, "With -f, init starts over and moves a stopped cluster's data aside."),
         )
 
 
@@ -294,9 +294,9 @@ def _refusal(found: tuple[str, ...], still_with_force: bool) -> Refused:
     """still_with_force: something would be in the way with -f too."""
     named = (c for c in ("inv build", "inv stop") if any(line.endswith(c) for line in found))
     remedy = next(named, "" if still_with_force else "inv init -f")
-    count = "One thing is" if len(found) == 1 else f"{len(found)} things are"
+    count = "One problem prevents" if len(found) == 1 else f"{len(found)} problems prevent"
     return Refused(
-        f"{count} in the way of a new cluster; nothing was changed.", next=remedy, details=found
+        f"{count} creating the cluster; nothing was changed.", next=remedy, details=found
     )
 
 
@@ -315,7 +315,7 @@ def _prepare(
     commands.append(provision.helper(node, ("pgha-node", "prepare"), Secret(document)))
     title = f"Prepare {node.name}'s directories and files"
     return Step(
-        f"{title}, what is there moved aside" if aside else title,
+        f"{title}, moving old files aside" if aside else title,
         node.name,
         anything(),
         Run(tuple(commands)),
@@ -325,7 +325,7 @@ def _prepare(
 
 def _initdb(primary: Node, birth: Birth, past_xid: int) -> Step:
     return Step(
-        f"Make a new database cluster on {primary.name}",
+        f"Run initdb on {primary.name}",
         primary.name,
         container_runs(primary.name),
         verb(
@@ -355,7 +355,7 @@ def pgpools_know(provision: Provision) -> Iterator[Step]:
     }
     for node in provision.topology.nodes:
         yield Step(
-            f"Let Pgpool-II on {node.name} know {' and '.join(roles)}",
+            f"Add roles {' and '.join(roles)} to Pgpool-II on {node.name}",
             node.name,
             container_runs(node.name),
             verb("door_users_set", secrets={"roles": Secret(json.dumps(roles))}),

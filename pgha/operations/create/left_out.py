@@ -29,16 +29,16 @@ def by_a_dump(document: Mapping[str, Any]) -> Iterator[str]:
     for each in document["databases"]:
         name = each["name"]
         if not each["open"]:
-            yield f"The database {name} is left out: {each['why'] or 'the user may not connect'}."
+            yield f"The database {name} is skipped: {each['why'] or 'the user may not connect'}."
         elif not can_be_dumped(each):
             tables = listed(each["unreadable"])
-            yield f"The database {name} is left out: the user may not read {tables}."
+            yield f"The database {name} is skipped because the user cannot read {tables}."
         else:
             yield from _of_a_database(each, standby=document["standby"])
     if names := document["subscriptions"]:
-        yield f"Subscriptions are left out, so that they go on there: {listed(names)}."
+        yield f"Subscriptions are not copied, so they keep running on the source: {listed(names)}."
     if names := document["prepared"]:
-        yield f"What prepared transactions have written is left out: {listed(names)}."
+        yield f"Changes made by prepared transactions are not copied: {listed(names)}."
     yield from _slots(document)
 
 
@@ -47,11 +47,11 @@ def _of_a_database(database: Mapping[str, Any], *, standby: bool) -> Iterator[st
     if standby:
         yield from _unlogged(database)
     if tables := database.get("oids"):
-        yield f"{name}: the OIDs of tables WITH OIDS are left out: {listed(tables)}."
+        yield f"{name}: the OIDs of tables WITH OIDS are not copied: {listed(tables)}."
     if servers := database["mappings"]:
-        yield f"{name}: the user may not see the options of user mappings for {listed(servers)}."
+        yield f"{name}: the user cannot read the options of user mappings for {listed(servers)}."
     if name == "postgres" and database["limit"] != -1:
-        yield "postgres: its connection limit is left out, because the nodes connect to it."
+        yield "postgres: its connection limit is not copied because the nodes connect to it."
 
 
 def by_following(document: Mapping[str, Any]) -> Iterator[str]:
@@ -63,12 +63,12 @@ def by_following(document: Mapping[str, Any]) -> Iterator[str]:
 
 def _unlogged(database: Mapping[str, Any]) -> Iterator[str]:
     if tables := database.get("unlogged"):
-        yield f"{database['name']}: the rows of unlogged tables are left out: {listed(tables)}."
+        yield f"{database['name']}: the rows of unlogged tables are not copied: {listed(tables)}."
 
 
 def _slots(document: Mapping[str, Any]) -> Iterator[str]:
     if names := document.get("slots"):
-        yield f"Logical replication slots are left out: {listed(names)}."
+        yield f"Logical replication slots are not copied: {listed(names)}."
 
 
 def not_restored(facts: Mapping[str, Any], replication_user: str) -> Iterator[str]:
@@ -77,13 +77,13 @@ def not_restored(facts: Mapping[str, Any], replication_user: str) -> Iterator[st
     yield from (f"Roles: {error}" for error in _first(roles["errors"]))
     if roles["taken"]:
         yield (
-            f"The role {replication_user} is left out: the nodes replicate under that name. Choose "
-            "another REPLICATION_USER."
+            f"The role {replication_user} is not copied because the nodes use that name for "
+            "replication. Choose a different REPLICATION_USER."
         )
     if names := roles["bare"]:
         yield (
-            f"Only a superuser sees passwords, so these roles have none: {listed(names)}. Set "
-            "them: inv user.passwords"
+            f"Only a superuser can read passwords, so these roles have none: {listed(names)}. To "
+            "set them: inv user.passwords"
         )
     for name, database in facts["databases"].items():
         yield from (f"{name}: {error}" for error in _first(database["errors"]))
@@ -100,15 +100,15 @@ def differences(facts: Mapping[str, Any]) -> Iterator[str]:
     for name, database in facts["databases"].items():
         found = [*_other_rows(name, database)]
         if not database["same_schema"]:
-            found.append(f"{name} has other definitions, rights or settings here than there.")
+            found.append(f"{name} differs from the source in schema, privileges or settings.")
         if found:
             at = database["at"]
-            origin = f"{name} was copied at {at}." if at else f"{name} was here before this run."
+            origin = f"{name} was copied at {at}." if at else f"{name} existed before this run."
             yield " ".join((*found, origin))
     if names := facts["gone"]:
-        yield f"The other server no longer has these databases: {listed(names)}."
+        yield f"The source server no longer has these databases: {listed(names)}."
     if names := [name or "the settings of all roles" for name in facts["roles"]["changed"]]:
-        yield f"Roles here are not as the other server has them now: {listed(names)}."
+        yield f"These roles now differ from the source server: {listed(names)}."
 
 
 def other_rows(facts: Mapping[str, Any]) -> Iterator[str]:
@@ -120,7 +120,7 @@ def other_rows(facts: Mapping[str, Any]) -> Iterator[str]:
 def _other_rows(name: str, database: Mapping[str, Any]) -> Iterator[str]:
     here, there = database["rows"]
     if names := database["differing"]:
-        yield f"{name} has {here:,} rows here and {there:,} there; these differ: {listed(names)}."
+        yield f"{name} has {here:,} rows (source: {there:,}). Differences in: {listed(names)}."
 
 
 def remarks(document: Mapping[str, Any]) -> Iterator[str]:
@@ -131,7 +131,7 @@ def remarks(document: Mapping[str, Any]) -> Iterator[str]:
             "them again: inv user.passwords"
         )
     if names := document.get("tablespaces"):
-        yield f"What was in these tablespaces is in the default one here: {listed(names)}."
+        yield f"Objects from these tablespaces are now in the default tablespace: {listed(names)}."
     for each in document["databases"]:
         if locale := each.get("money"):
             yield (

@@ -59,7 +59,7 @@ def as_text(to: str | datetime) -> str:
     if isinstance(to, str):
         return to
     if to.utcoffset() is None:
-        raise Usage(f"The datetime {to} has no time zone: give it one, such as tzinfo=UTC.")
+        raise Usage(f"The datetime {to} has no time zone. Add one, such as tzinfo=UTC.")
     return exact(to)
 
 
@@ -79,17 +79,17 @@ def moment_of(text: str, now: datetime | None = None) -> Moment:
         return Moment("lsn", show_lsn(parse_lsn(text)))
     if colon and kind == "xid":
         if not (value.isascii() and value.isdecimal()):
-            raise Usage(f"{value!r} is no transaction: write its number, as in xid:812.")
+            raise Usage(f"Invalid transaction ID {value!r}. Use a number, such as xid:812.")
         return Moment("xid", value)
     if colon and kind == "point":
         if not value or len(value.encode()) > 63 or not value.isprintable():
-            raise Usage(f"{value!r} cannot name a restore point: a name has 1 to 63 bytes.")
+            raise Usage(f"Invalid restore point {value!r}. Use 1 to 63 bytes of printable text.")
         return Moment("name", value)
     found = time_of(text, now or datetime.now(UTC))
     if found is None:
         raise Usage(
-            f"{text!r} is no time: write one such as {EXAMPLES}. Or write latest, an LSN, "
-            "xid:NUMBER or point:NAME."
+            f"Invalid recovery target {text!r}. Use latest, an LSN, xid:NUMBER, point:NAME, or a "
+            f"time such as {EXAMPLES}."
         )
     return at_time(found)
 
@@ -99,5 +99,5 @@ def read_as(text: str, moment: Moment) -> str:
     typed = " ".join(text.split())
     if moment.at is None or typed == exact(moment.at):
         return ""
-    clock = ", by this machine's clock" if is_relative(text) else ""
-    return f"'{typed}' is read as {exact(moment.at)}{clock}."
+    clock = ", based on this machine's clock" if is_relative(text) else ""
+    return f"'{typed}' is interpreted as {exact(moment.at)}{clock}."

@@ -62,7 +62,7 @@ class Origin:
     @property
     def words(self) -> str:
         cluster = self.stanza.partition(".")[0]
-        return f"{cluster} as it was at {self.moment if self.lost else self.until}"
+        return f"{cluster} as of {self.moment if self.lost else self.until}"
 
 
 def origin(found: Mapping[str, Any], until: Moment, *, term: int, accepts_loss: bool) -> Origin:
@@ -83,15 +83,15 @@ def require_same_major(source: Origin, to: str) -> None:
     """Raise Refused if the data are of another version than the cluster that is to get them."""
     if source.major:
         raise Refused(
-            f"{source.until} lies before the upgrade from PostgreSQL {source.major}: only a "
-            "cluster of that version can have those data. Nothing was changed.",
+            f"{source.until} is before the upgrade from PostgreSQL {source.major}, and can only be "
+            "restored into a cluster of that version. Nothing was changed.",
             next=shlex.join(("inv", "restore", "--to", to, "--into", "before-upgrade")),
         )
 
 
 def advise_on_loss(error: PghaError, *, nodes_run: bool) -> None:
     """A node that runs may still have the segment; else one can only take what there is."""
-    error.details += (f"{ACCEPT} restores that moment, and gives up what came after it.",)
+    error.details += (f"{ACCEPT} restores to that point and discards all later changes.",)
     if nodes_run:
         error.next = "inv backups --verify"
     else:
@@ -102,7 +102,7 @@ def refusal(refused: Mapping[str, str], listing: Listing, until: Moment) -> Refu
     """Explain the `refused` of the verb `repository`, with what can be restored."""
     code, row = refused["code"], listing.row
     lives = tuple(map(life_in_a_line, listing.lives))
-    details = (*lives, "Name the one that you mean with --life.")
+    details = (*lives, "Select a backup history with --life.")
     if code in ("which-life", "no-life"):
         return Refused(refused["error"], details=details if lives else ())
     details = details if len(lives) > 1 else ()
@@ -112,7 +112,7 @@ def refusal(refused: Mapping[str, str], listing: Listing, until: Moment) -> Refu
     message = refused["error"]
     if code == "outside" and row.restores_from is not None and row.shipped_to is not None:
         span = f"{shown(row.restores_from)} to {shown(row.shipped_to)}"
-        message = f"{until} cannot be restored: any second from {span} can be."
+        message = f"Cannot restore to {until}. The recovery window is {span}."
     return Refused(message, next="inv backups", details=details)
 
 

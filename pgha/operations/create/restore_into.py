@@ -25,7 +25,7 @@ from pgha.provision.keys import Birth
 from pgha.settings.topology import Node, Topology
 from pgha.status.state import ClusterState, ContainerStatus, NodeState
 
-ANOTHER_NAME = "Give --into a name that no cluster has."
+ANOTHER_NAME = "Use --into with an unused cluster name."
 
 
 class CopyExists(Refused):
@@ -70,9 +70,9 @@ def restore_copy(
         return init(state, site, provision, birth, source=origin)
     if not request.replace:
         raise CopyExists(
-            f"{topology.cluster} is there already, as an earlier copy of {request.original}; "
+            f"{topology.cluster} already exists as an earlier copy of {request.original}; "
             "nothing was changed.",
-            details=("--replace stops that copy, moves its data aside and restores anew.",),
+            details=("--replace stops that copy, moves its data aside and restores again.",),
         )
     return _replacement(state, site, provision, birth, origin)
 
@@ -93,8 +93,8 @@ def _replacement(
     return Plan(
         f"Replace the copy {name} with {origin.words}",
         stages(*stop(state).stages, *made.stages),
-        loses=f"The earlier copy {name} stops, and loses what was written to it: its data are "
-        "moved aside.",
+        loses=f"The existing copy {name} will be stopped and its data moved aside. Changes made to "
+        "it will not be in the new copy.",
         notes=made.notes,
     )
 
@@ -138,7 +138,7 @@ def require_copy_or_nothing(site: Site, provision: Provision, original: str) -> 
     for host in site.hosts:
         if host.error:
             raise Refused(
-                f"{host.name} cannot be looked at; nothing was changed.",
+                f"Cannot inspect {host.name}; nothing was changed.",
                 next="inv doctor",
                 details=(host.error,),
             )
@@ -151,8 +151,8 @@ def require_copy_or_nothing(site: Site, provision: Provision, original: str) -> 
     look = _mounted_elsewhere if marked else _found
     if found := tuple(line for node in topology.nodes for line in look(site, node)):
         raise Refused(
-            f"{topology.cluster} is there already, and is not known as a copy that restore --into "
-            f"made of {original}. It is never replaced; nothing was changed.",
+            f"{topology.cluster} already exists, and is not marked as a restore --into copy of "
+            f"{original}. It cannot be replaced; nothing was changed.",
             details=(*found, ANOTHER_NAME),
         )
 
@@ -170,7 +170,7 @@ def _mounted_elsewhere(site: Site, node: Node) -> Iterator[str]:
     # Docker Desktop tells a host's directory with a prefix of its own.
     ours = str(PurePosixPath(node.volumes.etc_pgpool))
     if sources and not any(str(PurePosixPath(path)).endswith(ours) for path in sources):
-        yield f"The container {node.container} on {node.host} has other directories."
+        yield f"The container {node.container} on {node.host} uses different directories."
 
 
 def require_apart(original: Topology, copy: Topology, file: str) -> None:
@@ -179,7 +179,7 @@ def require_apart(original: Topology, copy: Topology, file: str) -> None:
         return
     if shared := tuple(dict.fromkeys(_shared(original, copy))):
         raise Refused(
-            f"{file} does not describe a cluster beside {original.cluster}; nothing was changed.",
+            f"{file} conflicts with the cluster {original.cluster}; nothing was changed.",
             details=(*shared, f"Correct that file. Or: {ANOTHER_NAME}"),
         )
 

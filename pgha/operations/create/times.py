@@ -56,7 +56,7 @@ def time_of(text: str, now: datetime) -> datetime | None:
         if found is not None:
             found.astimezone(UTC)  # in the years 1 and 9999 this may overflow
     except (ValueError, OverflowError) as error:
-        raise Usage(f"{text!r} is no time that exists: write one such as {EXAMPLES}.") from error
+        raise Usage(f"Time {text!r} is out of range. Examples: {EXAMPLES}.") from error
     return found
 
 
@@ -82,8 +82,8 @@ def _before(now: datetime, text: str) -> datetime:
     seconds = duration_s(text.lower().removesuffix("ago"))
     if seconds is None:
         raise Usage(
-            f"{text!r} is no time: count in seconds, minutes, hours, days or weeks, as in "
-            "'2 hours 5 minutes ago'."
+            f"Invalid relative time {text!r}. Use seconds, minutes, hours, days or weeks, as in '2 "
+            "hours 5 minutes ago'."
         )
     return now.astimezone(UTC).replace(microsecond=0) - timedelta(seconds=seconds)
 
@@ -104,7 +104,7 @@ def _absolute(text: str) -> datetime | None:
 
 def _without_zone(text: str) -> Usage:
     return Usage(
-        f"{text} has no time zone: add Z for UTC, or the zone, as in '2026-12-21 11:30:00+01:00' "
+        f"{text} has no time zone. Add Z for UTC, or the zone, as in '2026-12-21 11:30:00+01:00' "
         "or '2026-12-21 11:30:00 Europe/Berlin'."
     )
 
@@ -125,12 +125,12 @@ def _walls(match: re.Match[str]) -> list[datetime]:
 
 def _one_of(text: str, times: list[datetime]) -> datetime:
     if len(times) > 1:
-        raise _choose(f"{text} does not say which is the day and which the month", times)
+        raise _choose(f"The order of day and month in {text} is ambiguous", times)
     return times[0]
 
 
 def _choose(why: str, times: Iterable[datetime]) -> Usage:
-    return Usage(f"{why}: write {' or '.join(map(_typed, times))}.")
+    return Usage(f"{why}. Use {' or '.join(map(_typed, times))}.")
 
 
 def _typed(time: datetime) -> str:
@@ -145,22 +145,22 @@ def _in_zone(text: str, wall: datetime, zone: str) -> datetime:
     if posix := re.fullmatch(r"(?:UTC|GMT)([+-][\d:]+)", zone, re.IGNORECASE):
         # PostgreSQL 17, "POSIX Time Zone Specifications".
         offset = _offset(posix[1])
-        why = f"PostgreSQL reads the sign of {zone} the other way round than most people do"
+        why = f"{zone} is ambiguous because PostgreSQL inverts its sign (POSIX convention)"
         raise _choose(why, (_at(wall, offset), _at(wall, -offset)))
     # As in PostgreSQL, an abbreviation comes first: CET is +01:00 in July too.
     if zone.isalpha() and (meant := _abbreviated(wall, zone.upper())):
         if len(meant) > 1:
             details = tuple(f"{_typed(time)} for {name}" for time, name in meant.items())
-            message = f"{zone} is the name of {len(meant)} time zones: write one of these."
+            message = f"{zone} matches {len(meant)} time zones. Use one of these times."
             raise Usage(message, details=details)
         return next(iter(meant))
     if zone.lower() in _zones():
         return _in_named_zone(text, wall, _zones()[zone.lower()])
     if not _zones():
-        raise Usage(f"This machine has no tz database that knows {zone}: pip install tzdata.")
+        raise Usage(f"No time zone database found to look up {zone}. Run: pip install tzdata")
     raise Usage(
-        f"No time zone is called {zone} on {wall.date()}: write its offset, such as +01:00, or a "
-        "name such as Europe/Berlin."
+        f"Unknown time zone {zone} for {wall.date()}. Use an offset such as +01:00, or a name such "
+        "as Europe/Berlin."
     )
 
 
@@ -180,9 +180,9 @@ def _at(wall: datetime, offset: timedelta | None) -> datetime:
 def _in_named_zone(text: str, wall: datetime, zone: ZoneInfo) -> datetime:
     earlier, later = (_at(wall, wall.replace(tzinfo=zone, fold=f).utcoffset()) for f in (0, 1))
     if earlier < later:
-        raise _choose(f"{text} came twice, because the clocks were put back", (earlier, later))
+        raise _choose(f"{text} is ambiguous because the clocks went back", (earlier, later))
     if earlier > later:
-        raise _choose(f"{text} never came, because the clocks were put forward", (later, earlier))
+        raise _choose(f"{text} does not exist because the clocks went forward", (later, earlier))
     return earlier
 
 

@@ -108,7 +108,7 @@ class Catalog:
             raise Refused(f"There is no database {name}. Nothing was changed.", next="inv db.list")
         if found.unfinished:
             raise Refused(
-                f"The database {name} is only half made. Nothing was changed.",
+                f"The database {name} was not fully created. Nothing was changed.",
                 next=f"inv db.create {shlex.quote(name)} --owner {shlex.quote(found.owner)}",
             )
         return found
@@ -184,9 +184,9 @@ def _database(row: dict[str, Any]) -> DatabaseEntry:
 def check_name(name: str, *, but: tuple[str, ...] = SYSTEM) -> None:
     """Raise Usage for what cannot be a database's name, and Refused for one of `but`."""
     if name.startswith("-"):
-        raise Usage("A database's name cannot begin with `-`: it would be taken for a flag.")
+        raise Usage("A database name cannot begin with `-`, because it would be parsed as a flag.")
     if not name or any(c < " " or c == "\x7f" or "\ud800" <= c <= "\udfff" for c in name):
-        raise Usage("A database's name is text in UTF-8, without control characters.")
+        raise Usage("A database name must be non-empty UTF-8 text without control characters.")
     try:
         quote_identifier(name)
     except ValueError as error:

@@ -60,7 +60,7 @@ def db_create(wanted: Wanted, psql: Psql, catalog: Catalog, state: ClusterState)
     found = catalog.databases.get(name)
     if found is not None and found.owner != owner:
         raise Refused(
-            f"There is a database {name} already, and its owner is {found.owner}, not {owner}. "
+            f"The database {name} already exists and is owned by {found.owner}, not {owner}. "
             "Nothing was changed.",
             next="inv db.list",
         )
@@ -73,7 +73,7 @@ def db_create(wanted: Wanted, psql: Psql, catalog: Catalog, state: ClusterState)
     )
     title = f"Create the database {name}"
     if found is not None and not found.unfinished:
-        title = f"Give {owner} a new password" if sets else f"The database {name} is there already"
+        title = f"Give {owner} a new password" if sets else f"The database {name} already exists"
     notes = (*_notes(wanted, found, catalog), *(users.left_out(state) if sets else ()))
     return Plan(title, planned, notes=notes)
 
@@ -118,7 +118,7 @@ def _open(name: str, owner: str, psql: Psql) -> Step:
         f"REVOKE ALL ON DATABASE {quoted} FROM PUBLIC;"
         f" ALTER DATABASE {quoted} ALLOW_CONNECTIONS true CONNECTION LIMIT -1"
     )
-    return psql.step(f"Let only {owner} connect to it", psql.run(both))
+    return psql.step(f"Allow only {owner} to connect", psql.run(both))
 
 
 def _poolers(wanted: Wanted, settings: Settings, state: ClusterState) -> Stage:
@@ -128,12 +128,12 @@ def _poolers(wanted: Wanted, settings: Settings, state: ClusterState) -> Stage:
     primary = state.primary.name if state.primary else ""
     return tuple(
         Step(
-            f"Wait until the pooler on {node.name} knows {wanted.owner}",
+            f"Wait for the pooler on {node.name} to load role {wanted.owner}",
             node.name,
             container_runs(node.name),
             Run(
                 (docker.exec_in(node.container, wait),),
-                fails=f"The pooler on {node.name} did not learn the password in {LOGIN_S:g} s.",
+                fails=f"The pooler on {node.name} did not load the password within {LOGIN_S:g} s.",
             ),
             container_runs(node.name),
         )
@@ -148,12 +148,12 @@ def _notes(wanted: Wanted, found: DatabaseEntry | None, catalog: Catalog) -> tup
     if role is not None and not wanted.sets_password(catalog):
         flag = "" if owner == name else f" --owner {shlex.quote(owner)}"
         notes.append(
-            f"The role {owner} was there, and keeps its password, which nobody can read back. "
+            f"The role {owner} already exists and keeps its password, which cannot be shown. "
             f"For a new one and its URL: inv db.create {shlex.quote(name)}{flag} --new-password"
         )
     elif role is not None:
-        why = "An earlier run was cut off, so " if role.untold else "From now on "
-        notes.append(f"{why}{owner} has a new password. No earlier one works.")
+        why = "An earlier run was interrupted, so " if role.untold else "From now on "
+        notes.append(f"{why}{owner} has a new password. Previous passwords no longer work.")
     if found is not None and found.public and not found.unfinished:
-        notes.append(f"Every role may connect to {name}; that stays as it is.")
+        notes.append(f"All roles can connect to {name}. This was not changed.")
     return tuple(notes)

@@ -21,7 +21,7 @@ END LOOP; END"""
 
 def db_delete(name: str, psql: Psql, catalog: Catalog) -> Plan:
     """Plan the deletion. Raises Refused if there is no such database."""
-    groups = psql.step("Drop the groups that have no database", psql.script(block(_DROP_GROUPS)))
+    groups = psql.step("Drop unused group roles", psql.script(block(_DROP_GROUPS)))
     found = catalog.databases.get(name)
     if found is None:
         if any(role.group and role.unused for role in catalog.roles.values()):
@@ -33,11 +33,11 @@ def db_delete(name: str, psql: Psql, catalog: Catalog) -> Plan:
     return Plan(
         f"Delete the database {name}",
         stages(
-            psql.step("Drop what a load has left", drop_staging(name, psql)) if left_over else None,
-            psql.step(f"End the sessions in {name}, and drop it", drop),
+            psql.step("Clean up an earlier load", drop_staging(name, psql)) if left_over else None,
+            psql.step(f"Terminate sessions and drop {name}", drop),
             groups if any(role.group for role in catalog.roles.values()) else None,
         ),
-        loses=f"All data of the database {name} will be deleted, and its sessions ended.",
+        loses=f"All data in the database {name} will be deleted, and its sessions terminated.",
         notes=(_of_owner(found, catalog),),
     )
 
@@ -47,5 +47,5 @@ def _of_owner(found: DatabaseEntry, catalog: Catalog) -> str:
     others = sorted(n for n, d in catalog.databases.items() if d.owner == owner)
     others = [each for each in others if each not in (found.name, staging_name(found.name))]
     if others:
-        return f"Its owner {owner} stays, and still owns {', '.join(others)}."
-    return f"Its owner {owner} stays. To delete it too: inv user.delete {shlex.quote(owner)}"
+        return f"Its owner {owner} is kept and still owns {', '.join(others)}."
+    return f"Its owner {owner} is kept. To delete it too: inv user.delete {shlex.quote(owner)}"

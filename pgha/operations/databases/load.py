@@ -72,8 +72,8 @@ def prepare(found: DatabaseEntry, psql: Psql, *, has_objects: bool) -> Plan:
     name = found.name
     if found.replicated:
         raise Refused(
-            f"{name} has a logical replication slot or a subscription, which a load would leave "
-            "behind. Drop it first. Nothing was changed.",
+            f"{name} has a logical replication slot or subscription, which a load cannot preserve. "
+            "Drop it first. Nothing was changed.",
             next=f"inv psql {shlex.quote(name)}",
         )
     make = psql.run(
@@ -81,12 +81,12 @@ def prepare(found: DatabaseEntry, psql: Psql, *, has_objects: bool) -> Plan:
         f" OWNER {quote_identifier(found.owner)} {found.locale}"
     )
     loses = (
-        f"{name} has tables or other objects. The dump replaces them all and ends the sessions; "
-        "what is there now is kept in a database of another name."
+        f"{name} is not empty. Loading the dump replaces all its objects and terminates its "
+        "sessions. The current contents are kept under a different database name."
     )
     return Plan(
         f"Load a dump into {name}",
-        stages(psql.step("Make a new database for the dump", drop_staging(name, psql), make)),
+        stages(psql.step("Create a staging database", drop_staging(name, psql), make)),
         loses if has_objects else "",
     )
 
@@ -133,7 +133,7 @@ def switch(found: DatabaseEntry, aside: str, psql: Psql, state: ClusterState) ->
     words = ("PGCLIENTENCODING=UTF8", "bash", "-c", _SWITCH, "switch", end)
     steps = stages(
         psql.step(
-            f"End the sessions in {name}, and put the new database in its place",
+            f"Terminate sessions in {name} and swap in the new database",
             psql.program("postgres", *words, stdin=_renames(found, aside)),
         ),
         tuple(
@@ -144,7 +144,7 @@ def switch(found: DatabaseEntry, aside: str, psql: Psql, state: ClusterState) ->
     )
     # People see it only if a step fails.
     note = f"If inv db.list shows {aside}, the load succeeded, and {aside} has the old data."
-    return Plan(f"Make it the database {name}", steps, notes=(note,))
+    return Plan(f"Replace the database {name}", steps, notes=(note,))
 
 
 def _renames(found: DatabaseEntry, aside: str) -> str:
@@ -179,5 +179,5 @@ LOOP PERFORM pg_sleep(0.05); END LOOP; END"""
     command = psql.script(
         f"SET TRANSACTION ISOLATION LEVEL READ COMMITTED;\n{block(renamed)}\n{end};\n"
     )
-    step = psql.step(f"End its sessions on {psql.node.name}", command, primary=False)
+    step = psql.step(f"Terminate sessions on {psql.node.name}", command, primary=False)
     return replace(step, may_fail=True)

@@ -60,7 +60,7 @@ class Psql:
         """Return a step of these commands. psql fails unless each statement has committed."""
         name = self.node.name
         holds = serves(name) if primary else container_runs(name)
-        action = Run(commands, DATABASE_S, fails=f"«{title}» failed on {name}.")
+        action = Run(commands, DATABASE_S, fails=f'Step "{title}" failed on {name}.')
         return Step(title, name, holds, action, holds)
 
 

@@ -68,8 +68,8 @@ def user_with_rights(
     role = catalog.roles.get(name)
     if role is not None and not has_password:
         raise Refused(
-            f"There is a role {name} already, with another password. Nothing was changed.",
-            details=("Give its password to add rights to it, or set a new one first.",),
+            f"The role {name} already exists with a different password. Nothing was changed.",
+            details=("Enter its current password to add privileges, or set a new one first.",),
             next=f"inv user.password {shlex.quote(name)}",
         )
     taken: dict[str, object] = dict(catalog.roles)
@@ -86,13 +86,13 @@ def user_with_rights(
             f"GRANT CONNECT ON DATABASE {quote_identifier(database)} TO {quoted};\n"
             + grants(right, group, found.owner)
         )
-        title = f"Give the group {group} its rights in {database}"
+        title = f"Grant privileges in {database} to the group {group}"
         steps.append(psql.step(title, psql.script(text, database=database)))
     words = ", ".join(f"{right} {database}" for database, right in rights.items())
     join = psql.run(f"GRANT {', '.join(groups)} TO {quote_identifier(name)}")
     plan = users.user_create(psql.settings, name, password)(state)
     if role is not None:
         known = stages(users.tell_pgpools(state, name, password))
-        plan = replace(plan, title=f"Add rights to the role {name}", stages=known)
-    joined = psql.step(f"Make {name} a role that {words}", join)
+        plan = replace(plan, title=f"Grant privileges to the role {name}", stages=known)
+    joined = psql.step(f"Grant access: {name} {words}", join)
     return replace(plan, stages=(*stages(*steps), *plan.stages, *stages(joined)))

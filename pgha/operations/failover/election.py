@@ -93,7 +93,7 @@ def mute(node: NodeState) -> str:
     would lose that (rule 2). "" where nothing is known against it."""
     report = node.report
     if report is not None and report.rewinding:
-        return "a rewind of it was cut off"
+        return "its rewind was interrupted"
     if report is None:
         return ""
     if node.kind is Kind.WITNESS:
@@ -102,7 +102,7 @@ def mute(node: NodeState) -> str:
     else:
         runs = report.postgres is not None and report.postgres.running
         gone = report.data is None and not runs and not report.busy
-    return "its log is gone" if gone else ""
+    return "its WAL is missing" if gone else ""
 
 
 def _is_unread(node: NodeState) -> bool:
@@ -155,14 +155,14 @@ def what_may_be_lost(state: ClusterState, election: Election, force: bool) -> st
     if election.given_up:
         newer = election.given_up[0]
         return (
-            f"Acknowledged writes may be lost: {newer.name} has WAL of timeline {newer.timeline}, "
-            f"and {heir.name} none beyond timeline {heir.timeline}."
+            f"Acknowledged writes may be lost: {newer.name} has WAL on timeline {newer.timeline}, "
+            f"but {heir.name} has none beyond timeline {heir.timeline}."
         )
     unasked = _forced_and_unasked(election)
     if unasked:
         why = (
-            f"{unasked} was made the primary by force, and is not asked: it may have acknowledged "
-            f"writes that {heir.name} lacks"
+            f"{unasked} was promoted with --force and cannot be queried, so it may have "
+            f"acknowledged writes that are missing on {heir.name}"
         )
         if not force:
             raise Refused(f"{why}.", next=f"inv failover --to {heir.name} --force")
@@ -173,11 +173,11 @@ def what_may_be_lost(state: ClusterState, election: Election, force: bool) -> st
     names = " and ".join(n.name for n in silent)
     if topology.quorum_commit:
         why = (
-            f"{len(election.voters)} of {len(topology.nodes)} nodes answer and {topology.majority} "
-            f"are needed: {names} may have acknowledged writes that {heir.name} lacks"
+            f"{len(election.voters)} of {len(topology.nodes)} nodes can vote ({topology.majority} "
+            f"needed), and {names} may have acknowledged writes that are missing on {heir.name}"
         )
     else:
-        why = f"replication is asynchronous and {names} cannot be asked what {heir.name} lacks"
+        why = f"replication is asynchronous, so {heir.name} may be missing writes from {names}"
     size = _how_much(silent, heir)
     if not force:
         raise Refused(
@@ -201,4 +201,4 @@ def _how_much(silent: list[NodeState], heir: NodeState) -> str:
     ahead = [n.position - (heir.position or 0) for n in silent if n.position is not None]
     if ahead and max(ahead) > 0:
         return f"at least {max(ahead)} bytes of WAL"
-    return "how much is not known"
+    return "amount unknown"

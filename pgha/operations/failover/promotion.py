@@ -87,7 +87,7 @@ def promotion(state: ClusterState, to: str | None, force: bool) -> Plan:
 
 def _why(state: ClusterState) -> str:
     if state.primary is not None and not state.overtaken:
-        return f"{state.primary.name} waits for followers that are gone"
+        return f"{state.primary.name} is waiting for replicas that are unavailable"
     return links.without_primary(state)
 
 
@@ -108,10 +108,10 @@ def _heir(state: ClusterState, to: str | None, force: bool) -> NodeState:
     able = [n for n in able if not mute(n)]
     standbys = [n for n in able if n.role is Role.STANDBY]
     if not able:
-        raise Refused("No data node can be reached: nobody can take over.", next="inv status")
+        raise Refused("No data node is available for promotion.", next="inv status")
     if not standbys and not state.overtaken and to is None and has_last_primary(state):
         raise Refused(
-            "No standby is running that could take over, but the last primary can be started.",
+            "No running standby can be promoted, but the last primary can be started.",
             next="inv start",
             details=("If it does not start, promote another node: inv failover --to NODE",),
         )
@@ -125,13 +125,13 @@ def _heir(state: ClusterState, to: str | None, force: bool) -> NodeState:
     heir = state.node(to)
     if heir not in able:
         raise Refused(
-            f"{to} is {heir.role.value} and cannot take over.",
+            f"{to} is {heir.role.value} and cannot be promoted.",
             next=f"inv failover --to {best.name}",
         )
     if best.answers and not force and _diverged(heir, best):
         raise Refused(
-            f"{to} cannot take over: it has WAL of timeline {heir.timeline} that {best.name}, on "
-            f"timeline {best.timeline}, never had.",
+            f"Cannot promote {to}: its WAL on timeline {heir.timeline} has diverged from "
+            f"{best.name} (timeline {best.timeline}).",
             next=f"inv failover --to {best.name}",
         )
     return heir
@@ -140,7 +140,7 @@ def _heir(state: ClusterState, to: str | None, force: bool) -> NodeState:
 def barred(name: str) -> Refused:
     """Return the refusal to promote a node of NEVER_PRIMARY."""
     return Refused(
-        f"NEVER_PRIMARY names {name}: it takes over only by force.",
+        f"{name} is listed in NEVER_PRIMARY and can only be promoted with --force.",
         next=f"inv failover --to {name} --force",
     )
 
@@ -192,7 +192,7 @@ def _vote(voter: NodeState, election: Election) -> Step:
     if voter.kind is not Kind.WITNESS:
         return step
     counts = Condition(
-        f"{name} has a log, without which its vote does not count",
+        f"{name} has the WAL it needs to vote",
         (name,),
         lambda s: step.ensures.holds(s) and s.node(name).position is not None,
         hopeless=lambda s: bool(mute(s.node(name))),
@@ -245,7 +245,7 @@ def _up(name: str) -> Condition:
             return True
         return postgres is not None and postgres.running
 
-    return Condition(f"{name} runs what it was told to be", (name,), test)
+    return Condition(f"{name} is running in its assigned role", (name,), test)
 
 
 def _stand_by(name: str, term: int) -> Step:
@@ -280,7 +280,7 @@ def _has_log_of(heir: str, source: str) -> Condition:
 def _fetch(heir: str, source: str, term: int) -> Step:
     """The votes have told where each log ends: often there is nothing to fetch."""
     return Step(
-        f"Fetch what {source} has beyond {heir}",
+        f"Fetch missing WAL from {source} to {heir}",
         heir,
         pledged(heir, term) & pledged(source, term),
         verb("fetch", source=source, timeout_s=FETCH_S),

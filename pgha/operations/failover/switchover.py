@@ -47,7 +47,7 @@ def failover(state: ClusterState, to: str | None = None, *, force: bool = False)
     Raises Refused where nobody may take over.
     """
     if to is not None and state.node(to).kind is Kind.WITNESS:
-        raise Refused(f"{to} is the witness: it has no database.", next="inv status")
+        raise Refused(f"{to} is the witness and has no database.", next="inv status")
     if to in state.topology.never_primary and not force and state.node(to) is not state.primary:
         raise barred(to)
     _require_access(state)
@@ -60,12 +60,12 @@ def failover(state: ClusterState, to: str | None = None, *, force: bool = False)
     if primary is None and primaries:
         names = " and ".join(n.name for n in primaries)
         raise Refused(
-            f"{names} both run as a primary on one timeline: nothing is moved.", next="inv status"
+            f"Cannot switch over: {names} are both primaries on one timeline.", next="inv status"
         )
     if len(primaries) > 1 and primary is not None:
         older = next(n for n in primaries if n is not primary)
         raise Refused(
-            f"{older.name} runs as a primary too, though {primary.name} took over from it.",
+            f"{older.name} is still running as a primary, although {primary.name} replaced it.",
             next=f"inv recovery --node {older.name}",
         )
     if primary is None or state.overtaken:
@@ -83,11 +83,11 @@ def failover(state: ClusterState, to: str | None = None, *, force: bool = False)
         if unfinished.stages:
             return unfinished
     if to == primary.name:
-        return Plan(f"{to} is the primary already.")
+        return Plan(f"{to} is already the primary.")
     heir = _heir(state, primary, to)
     if heir.name in state.topology.never_primary and not force:
         raise Refused(
-            f"Only standbys of NEVER_PRIMARY stream from {primary.name}: nobody may take over.",
+            f"Cannot switch over: all standbys streaming from {primary.name} are in NEVER_PRIMARY.",
             next="inv recovery",
         )
     if not force:
@@ -100,8 +100,8 @@ def slots_ending(primary: NodeState) -> str:
     slots = primary.report.postgres.subscribed if primary.report and primary.report.postgres else ()
     names = ", ".join(slot.name for slot in slots if not slot.failover and not slot.invalid)
     return names and (
-        f"The switchover ends the logical slots that were made without `failover`: {names}. Their "
-        "subscribers have to begin anew."
+        f"Logical slots created without `failover` will be lost in the switchover: {names}. Their "
+        "subscribers must be resynchronized."
     )
 
 
@@ -111,8 +111,8 @@ def _require_access(state: ClusterState) -> None:
     for node in state.answering:
         if node.locked_out:
             raise Refused(
-                f"The role {node.locked_out}, as which the cluster works, is gone from {node.name} "
-                "or may not log in: nobody could be promoted.",
+                f"No node can be promoted, because the cluster's role {node.locked_out} is missing "
+                f"or cannot log in on {node.name}.",
                 next=LET_IN.format(role=node.locked_out),
             )
 
@@ -137,7 +137,7 @@ def _unfinished(state: ClusterState, primary: NodeState) -> Plan:
     if not joining and let_in is None and not any(_astray(state, s.node, up) for s in steering):
         return Plan("Nothing is left to do.")
     return Plan(
-        f"Finish the move of the primary to {primary.name}",
+        f"Finish the switchover to {primary.name}",
         stages(tuple(follow(name, primary.name, term) for name in joining), let_in, steering),
     )
 
@@ -180,15 +180,15 @@ def _heir(state: ClusterState, primary: NodeState, to: str | None) -> NodeState:
     for node in asked:
         if state.streams_unseen(node.name):
             raise Refused(
-                f"{node.name} streams from {primary.name}, but does not answer us: {node.silence}.",
+                f"{node.name} is streaming from {primary.name} but not responding: {node.silence}.",
                 next="inv status",
             )
     if to is None:
         raise Refused(
-            f"No standby streams from {primary.name}: nobody can take over.", next="inv recovery"
+            f"No standby is streaming from {primary.name} to switch over to.", next="inv recovery"
         )
     raise Refused(
-        f"{to} is {state.node(to).role.value} and does not stream from {primary.name}.",
+        f"{to} is {state.node(to).role.value} and is not streaming from {primary.name}.",
         next=f"inv recovery --node {to}",
     )
 
@@ -197,15 +197,15 @@ def _require_little_lag(state: ClusterState, heir: NodeState) -> None:
     follower = state.follower(heir.name)
     if follower is not None and (lag := to_receive(follower)).is_over(HAND_OVER_S):
         raise Refused(
-            f"{heir.name} lags by {lag.size}{lag.time}: a switchover would stop writes until "
+            f"{heir.name} lags by {lag.size}{lag.time}. A switchover would block writes until "
             "it has caught up.",
             next="inv status --watch",
         )
     unread = to_replay(heir.report.postgres if heir.report else None)
     if unread.is_over(HAND_OVER_S):
         raise Refused(
-            f"{heir.name} has {unread.size} that it has not replayed{unread.time}: a switchover "
-            "would stop writes until it has caught up. A long query there may hold it up.",
+            f"{heir.name} has {unread.size} left to replay{unread.time}. A switchover would block "
+            "writes until it has caught up. A long-running query there may be delaying replay.",
             next="inv status --watch",
         )
 
@@ -215,9 +215,9 @@ def _require_slots(state: ClusterState, heir: str) -> None:
     if slots := state.slots_lacking(heir):
         raise Refused(
             f"{heir} has no usable copy of these logical slots yet: {', '.join(slots)}. Their "
-            "subscribers would have to begin anew.",
+            "subscribers would have to be resynchronized.",
             next="inv status --watch",
-            details=("To go on without them: inv failover --force",),
+            details=("To continue without them: inv failover --force",),
         )
 
 
@@ -278,14 +278,14 @@ def _hand_over(state: ClusterState, primary: NodeState, heir: NodeState) -> Plan
     words = 1 + len(before) + len(after)
     if state.topology.quorum_commit and words < state.topology.majority:
         raise Refused(
-            f"{words} of {len(state.nodes)} nodes could vote for {new}, and "
-            f"{state.topology.majority} are needed: {new} could acknowledge no write.",
+            f"Only {words} of {len(state.nodes)} nodes can vote for {new}, but "
+            f"{state.topology.majority} are needed for it to acknowledge writes.",
             next="inv recovery",
         )
     pgpools = [n.name for n in state.answering]
     up = state.to_attach(new, (*state.attached, old))
     return Plan(
-        f"Move the primary from {old} to {new}",
+        f"Switch over from {old} to {new}",
         stages(
             put_right(primary),
             checkpoint(old) if written else None,

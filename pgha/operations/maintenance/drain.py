@@ -49,7 +49,7 @@ def drain(state: ClusterState, provision: Provision, wanted: Drain) -> tuple[str
     primary = require_primary(state, "Nothing was changed.")
     if not node.answers:
         raise Refused(
-            f"{name} does not answer: {node.silence}. Nothing was changed.", next="inv status"
+            f"{name} is not responding: {node.silence}. Nothing was changed.", next="inv status"
         )
     require_spare(state, name)
     return f"Drain {name}", Work((), (move, stop) if node is primary else (stop,), notes, loses)
@@ -61,13 +61,13 @@ def _rest_of_move(state: ClusterState, name: str) -> Plan:
     node, primary = state.node(name), state.primary
     told = node.report.assignment if node.answers and node.report else None
     if told is None or name in drained(state):
-        return Plan(f"{name} hands nothing over")
+        return Plan(f"{name} needs no switchover")
     if primary is None or state.overtaken:
         if node is primary or told.role is Role.FENCED:
             return failover(state)
     elif node is primary or 0 < told.led == state.term - 1:
         return failover(state, primary.name)
-    return Plan(f"{name} hands nothing over")
+    return Plan(f"{name} needs no switchover")
 
 
 def _is_spare(state: ClusterState, name: str) -> bool:
@@ -87,7 +87,7 @@ def require_spare(state: ClusterState, name: str) -> None:
         raise Refused(f"{refused}: {described(other)}", next=end_drain(other.node))
     others = (n.name for n in state.nodes if n is not state.primary and n.name != name)
     for away in (each for each in others if not state.streams(each)):
-        raise Refused(f"{refused}, since {away} does not stream.", next="inv status")
+        raise Refused(f"{refused}, since {away} is not streaming.", next="inv status")
     raise Refused(
         f"{refused}: with SYNCHRONOUS_MODE=on, a commit needs both nodes.",
         next="add a witness (WITNESS_NODE), then inv apply",
@@ -104,7 +104,7 @@ def _stop(state: ClusterState, provision: Provision, wanted: Drain) -> Plan:
     name, listed = wanted.node, drains_of(state)
     others = tuple(drain for drain in listed.nodes if drain.node != name)
     spare = Condition(
-        f"writes go on without {name}",
+        f"writes can continue without {name}",
         state.topology.names,
         lambda s: s.primary is not None and s.primary.name != name and _is_spare(s, name),
     )
@@ -140,7 +140,7 @@ def end(state: ClusterState, provision: Provision, name: str) -> Plan:
     is_news = after != listed or outdated_lists(state)
     told = tell_all(state, after, f"{name} is not drained") if is_news else ()
     if not node.answers and node.container is not ContainerStatus.STOPPED:
-        note = f"{name} does not answer ({node.silence}), and counts as failed. Next: inv status"
+        note = f"{name} is unreachable ({node.silence}) and is treated as failed. Next: inv status"
         title = f"End the drain of {name}" if told else f"{name} is not drained."
         return Plan(title, stages(told), notes=(note,))
     back, notes = _return(with_list(state, after), name)
@@ -159,11 +159,11 @@ def _return(state: ClusterState, name: str) -> tuple[tuple[Stage, ...], tuple[st
     if state.primary is not None and not state.overtaken and shortage(state) is None:
         return recovery(state, name).stages, ()
     awake = Condition(
-        f"{name} takes part",
+        f"{name} is active",
         (name,),
         lambda s: (report := s.node(name).report) is not None and not report.assignment.stopped,
     )
-    wake = Step(f"Let {name} take part again", name, container_runs(name), verb("wake"), awake)
+    wake = Step(f"Reactivate {name}", name, container_runs(name), verb("wake"), awake)
     start = None if node.running else start_container(state.topology, name)
     return stages(start, wake), ("Writes have not resumed yet. Next: inv status --watch",)
 
@@ -183,9 +183,9 @@ def _tell(name: str, drains: Drains, what: str) -> Step:
         return report is not None and report.drains.serial >= serial
 
     return Step(
-        f"Tell {name} that {what}",
+        f"Notify {name} that {what}",
         name,
         container_runs(name),
         verb("drains", document=json.dumps(to_json(replace(drains, serial=serial)))),
-        Condition(f"{name} knows that {what}", (name,), has_it),
+        Condition(f"{name} has recorded that {what}", (name,), has_it),
     )

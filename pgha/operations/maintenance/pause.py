@@ -23,11 +23,11 @@ def seconds_of(duration: str | timedelta) -> int:
     """Return 7200 for `2h`. Raises Usage."""
     seconds = duration_s(duration) if isinstance(duration, str) else duration.total_seconds()
     if seconds is None:
-        raise Usage(f"--for {duration}: a time with its unit, such as 30m or 2h, was expected.")
+        raise Usage(f"Invalid --for value '{duration}'. Use a duration such as 30m or 2h.")
     if not LEAST_S <= seconds <= MOST_S:
         raise Usage(
-            f"--for {duration}: a pause lasts from {LEAST_S} seconds to {MOST_S // 86400} days.",
-            details=("For a longer one, set AUTO_FAILOVER=off.",) if seconds > MOST_S else (),
+            f"--for {duration}: must be between {LEAST_S} seconds and {MOST_S // 86400} days.",
+            details=("For a longer pause, set AUTO_FAILOVER=off.",) if seconds > MOST_S else (),
         )
     return round(seconds)
 
@@ -36,7 +36,7 @@ def one_line(reason: str) -> str:
     """Return a reason as `status` can show it. Raises Usage."""
     line = " ".join(reason.split())
     if len(line) > REASON_LETTERS or not line.isprintable():
-        raise Usage(f"--reason: at most {REASON_LETTERS} printable characters were expected.")
+        raise Usage(f"--reason must be at most {REASON_LETTERS} printable characters.")
     return line
 
 
@@ -58,7 +58,7 @@ def pause(state: ClusterState, for_s: int, by: str, reason: str) -> Plan:
     away = _away(state)
     if len(away) >= state.topology.majority:
         raise Refused(
-            f"{' and '.join(away)} do not answer, and could elect a primary. Nothing was changed.",
+            f"{' and '.join(away)} are unreachable and could elect a primary. Nothing was changed.",
             next="inv status",
         )
     action = verb("pause", for_s=for_s, who=by, reason=reason or None)
@@ -69,7 +69,7 @@ def pause(state: ClusterState, for_s: int, by: str, reason: str) -> Plan:
     return Plan(
         f"Pause automatic failover for {timedelta(seconds=for_s)}",
         stages(steps),
-        notes=("If the primary is lost meanwhile: inv failover. To end the pause: inv resume",),
+        notes=("If the primary fails while paused: inv failover. To end the pause: inv resume",),
     )
 
 
@@ -89,12 +89,12 @@ def resume(state: ClusterState) -> Plan:
         for name in (*pauses_of(state), *late)
     )
     notes = tuple(
-        f"{name} does not answer, and may still be paused. When it is back: inv resume"
+        f"{name} is not responding and may still be paused. When it is back: inv resume"
         for name in _away(state)
         if name not in late
     )
     if not steps:
-        which = " on the nodes that answer" if notes else ""
+        which = " on the reachable nodes" if notes else ""
         return Plan(f"Automatic failover is not paused{which}.", notes=notes)
     return Plan("Resume automatic failover", stages(steps), notes=notes)
 

@@ -50,22 +50,22 @@ def begin(state: ClusterState, boots: Mapping[str, str]) -> Plan:
                 raise Refused(
                     f"{described(drain)} Nothing was changed.", next=end_drain(drain.node)
                 )
-        return Plan(f"Go on with the reboot of {', then '.join(left)}")
+        return Plan(f"Resume the reboot of {', then '.join(left)}")
     require_image(state, "a reboot")
     require_undrained(state)
     primary = require_primary(state, "No host was rebooted.")
     for node in state.nodes:
         if node is not primary and not state.streams(node.name):
-            raise Refused(f"{node.name} does not stream. No host was rebooted.", next="inv status")
+            raise Refused(f"{node.name} is not streaming. No host was rebooted.", next="inv status")
     require_spare(state, primary.name)
     failover(state)  # It refuses now what it would refuse at the last host.
     listed = replace(drains_of(state), reboots=tuple(boots.items()))
-    risk = "Every host reboots, with all else that runs on it."
+    risk = "Every host will be rebooted, interrupting everything else that runs on it."
     return Plan(
         f"Reboot {', then '.join(in_order(state))}",
-        stages(tell_all(state, listed, "the hosts reboot in turn")),
+        stages(tell_all(state, listed, "a rolling reboot has started")),
         loses=" ".join(filter(None, (risk, slots_ending(primary)))),
-        notes=(f"Each node is drained for its turn; {primary.name} hands over before its own.",),
+        notes=(f"Each node is drained before its reboot, with a switchover for {primary.name}.",),
     )
 
 
@@ -73,7 +73,7 @@ def finish(state: ClusterState, provision: Provision, name: str) -> Plan:
     """Plan the node's return after its host's reboot. It leaves the list last."""
     back, listed = end(state, provision, name), drains_of(state)
     if back.notes:
-        raise Refused(f"{name} cannot come back yet. {back.notes[0]}", next="inv status")
+        raise Refused(f"{name} cannot rejoin yet. {back.notes[0]}", next="inv status")
     after = replace(
         listed,
         serial=listed.serial + 1,  # `end` may have written one
@@ -94,7 +94,7 @@ def cancel(state: ClusterState) -> Plan:
         told = tell_all(state, listed, "the reboot has ended")
         return Plan("Finish the last reboot", stages(told), notes=("No host was left to reboot.",))
     if not listed.reboots:
-        return Plan("No reboot is under way.")
+        return Plan("No reboot is in progress.")
     notes = tuple(f"{drain.node} stays drained: {end_drain(drain.node)}" for drain in listed.nodes)
     told = tell_all(state, replace(listed, reboots=()), "the reboot is cancelled")
     return Plan("Cancel the reboot", stages(told), notes=notes)

@@ -55,9 +55,9 @@ def recovery(
     primary = primary_of(state)
     older = from_the_past(state, primary)
     if older and not (force and node):
-        raise Refused(f"{older} No node should follow it.", next="inv failover")
+        raise Refused(f"{older} No node should replicate from it.", next="inv failover")
     if node == primary.name:
-        raise Refused(f"{node} is the primary: recovery is for the other nodes.", next="inv status")
+        raise Refused(f"{node} is the primary. Recovery is for the other nodes.", next="inv status")
     wanted = [state.node(node)] if node else [n for n in state.nodes if n.name != primary.name]
     wanted = [n for n in wanted if n.name not in out]
     needy = [n for n in wanted if _needs_it(state, n) or (force and node == n.name)]
@@ -72,7 +72,7 @@ def recovery(
         raise Refused(_out_of_reach(away[0]), next=_remedy(state, away[0]))
     if not (joining or steering or first or kept_by):
         who = node or f"Every node{' that is not drained' if out else ''}"
-        return Plan(f"{who} follows {primary.name}: nothing to recover.")
+        return Plan(f"{who} is replicating from {primary.name}. Nothing to recover.")
     return Plan(
         _title(joining, primary.name) if joining or steering else first.title if first else TITLE,
         (
@@ -131,7 +131,7 @@ def primary_of(state: ClusterState) -> NodeState:
     if primary is not None and state.overtaken:
         raise Refused(
             f"{primary.name} is the primary of term {primary.timeline}, but a failover to term "
-            f"{state.term} was begun and not finished.",
+            f"{state.term} is unfinished.",
             next="inv failover",
         )
     if primary is not None:
@@ -139,7 +139,7 @@ def primary_of(state: ClusterState) -> NodeState:
     primaries = state.having(Role.PRIMARY)
     if primaries:
         names = " and ".join(n.name for n in primaries)
-        raise Refused(f"{names} both run as a primary on one timeline.", next="inv status")
+        raise Refused(f"{names} are both primaries on the same timeline.", next="inv status")
     if links.heard_as_primary(state) is None and not might_lead(state):
         next_command = "inv start" if has_last_primary(state) else "inv failover"
         raise Refused("There is no primary to recover from.", next=next_command)
@@ -150,7 +150,7 @@ def _title(nodes: list[NodeState], primary: str) -> str:
     if not nodes:
         return f"Point every Pgpool-II to the primary, {primary}"
     names = " and ".join(n.name for n in nodes)
-    return f"Bring {names} back as {'a follower' if len(nodes) == 1 else 'followers'} of {primary}"
+    return f"Rejoin {names} as {'a replica' if len(nodes) == 1 else 'replicas'} of {primary}"
 
 
 def _needs_it(state: ClusterState, node: NodeState) -> bool:
@@ -176,7 +176,7 @@ def _follow(node: NodeState, primary: str, term: int) -> Step:
     reads = Condition(f"{name} can read its WAL", (name,), lambda s: _reads_wal(s.node(name)))
     return replace(
         step,
-        title=f"Let {name} follow {primary}, its unreadable WAL moved aside",
+        title=f"Move {name}'s unreadable WAL aside and replicate from {primary}",
         action=verb("follow", upstream=primary, term=term, anew="true", timeout_s=FOLLOW_S),
         ensures=step.ensures & reads,
     )
@@ -208,7 +208,7 @@ def gone_note(node: NodeState) -> str:
 
 
 def _gone(node: NodeState) -> str:
-    return f"Some or all of {node.name}'s directories on {node.host} are gone."
+    return f"Some or all of {node.name}'s directories on {node.host} are missing."
 
 
 def _anew(node: NodeState) -> str:
@@ -217,10 +217,10 @@ def _anew(node: NodeState) -> str:
 
 def _out_of_reach(node: NodeState) -> str:
     if node.container is ContainerStatus.MISSING:
-        return f"{node.name} has no container on {node.host}: `inv start` makes it again."
+        return f"{node.name} has no container on {node.host}. Run `inv start` to recreate it."
     if node.container is ContainerStatus.PAUSED:
-        return f"{node.name}'s container is paused on {node.host}: unpause it first."
-    return f"{node.name} cannot be reached: {node.error or 'it does not answer'}"
+        return f"{node.name}'s container is paused on {node.host}. Unpause it first."
+    return f"{node.name} is unreachable: {node.error or 'no response'}"
 
 
 def _remedy(state: ClusterState, node: NodeState) -> str:
@@ -254,7 +254,7 @@ def _rewind(name: str, primary: str, term: int) -> Step:
 
 def copy(node: NodeState, primary: str, term: int) -> Step:
     return Step(
-        f"Copy {primary} to {node.name}, its old data moved aside",
+        f"Copy {primary} to {node.name}, moving its old data aside",
         node.name,
         container_runs(node.name) & is_primary(primary, term),
         verb("copy", upstream=primary, timeout_s=COPY_S),
@@ -286,7 +286,7 @@ def keep_wal(state: ClusterState, name: str) -> Step:
     """`name` has a slot on the primary. Whether it counts stays as it is."""
     primary = state.primary.name if state.primary else ""
     return Step(
-        f"Let {primary} keep WAL for {name}",
+        f"Retain WAL for {name} on {primary}",
         primary,
         has_role(primary, Role.PRIMARY),
         verb("admit", node=name, voice=None if counted(state, name) else "false"),
@@ -297,12 +297,12 @@ def keep_wal(state: ClusterState, name: str) -> Step:
 def admit(state: ClusterState, name: str) -> Step:
     primary = state.primary.name if state.primary else ""
     return Step(
-        f"Let {primary} keep WAL for {name} and count it",
+        f"Retain WAL for {name} on {primary} and add it to the quorum",
         primary,
         has_role(primary, Role.PRIMARY),
         verb("admit", node=name),
         Condition(
-            f"{primary} keeps WAL for {name} and counts it",
+            f"{primary} keeps WAL for {name} and includes it in the quorum",
             (primary,),
             lambda s: kept(s, name) and counted(s, name),
         ),

@@ -104,7 +104,7 @@ def replacement(
     moved = held(there, node)
     older = from_the_past(state, primary)
     return Plan(
-        f"Rebuild {name} on {node.host} as a follower of {primary.name}",
+        f"Rebuild {name} on {node.host} as a replica of {primary.name}",
         stages(
             *network_stages(there, provision),
             tuple(introduce(topology.node(n.name), birth, topology.node(name)) for n in others),
@@ -128,12 +128,12 @@ def _notes(
     primary: str, name: str, absent: list[str], birth: Birth, moved: tuple[str, ...]
 ) -> Iterator[str]:
     if moved:
-        yield f"What was there is in aside/{birth.stamp} of {in_words(moved)}."
+        yield f"The previous files were moved to aside/{birth.stamp} of {in_words(moved)}."
     if absent:
         names, several = " and ".join(absent), len(absent) > 1
         yield (
-            f"{names} did not answer, and {'do' if several else 'does'} not know {name}'s new keys:"
-            f" {'they' if several else 'it'} and {name} cannot fetch WAL from one another. Rebuild "
+            f"{names} did not respond and {'are' if several else 'is'} missing {name}'s new SSH "
+            f"keys, so {'they' if several else 'it'} and {name} cannot exchange WAL. Rebuild "
             f"{names} as well, or copy known_hosts and authorized_keys there from {primary}."
         )
 
@@ -154,7 +154,7 @@ def introduce(to: Node, birth: Birth, node: Node) -> Step:
     places = (AUTHORIZED, node.name, KNOWN_HOSTS, node.address)
     command = Command(("sh", "-c", _KNOW, "know", *places), keys, "postgres")
     return Step(
-        f"Let {to.name} know {node.name}'s new keys",
+        f"Add {node.name}'s new SSH keys to {to.name}",
         to.name,
         container_runs(to.name),
         Run((docker.exec_in(to.container, command),)),
@@ -173,7 +173,7 @@ def prepare(site: Site, provision: Provision, heritage: Heritage, node: Node, as
     there = node.container in dict(facts.containers)
     title = f"Prepare {node.name}'s directories and files"
     return Step(
-        f"{title}, what is there moved aside" if aside else title,
+        f"{title}, moving old files aside" if aside else title,
         node.name,
         anything(),
         Run(

@@ -64,7 +64,7 @@ def _make_readable(state: ClusterState, course: Course) -> Plan:
             if node.container is ContainerStatus.STOPPED
         ),
     )
-    return Plan("Find out what each node has", stages(steps))
+    return Plan("Check the state of each node", stages(steps))
 
 
 def _require_way(state: ClusterState, course: Course) -> None:
@@ -72,10 +72,10 @@ def _require_way(state: ClusterState, course: Course) -> None:
     old, unread = course.mark.old, [n for n in state.nodes if n.report is None]
     details = tuple(f"{node.name}: {node.silence}." for node in unread)
     if len(state.readable) < state.topology.majority:
-        message = f"The way back to PostgreSQL {old} needs a majority of the nodes."
+        message = f"Rolling back to PostgreSQL {old} needs a majority of the nodes."
         raise Refused(message, details=details, next=f"bring their hosts back, then {BACK}")
     if not course.has_old_data:
-        message = f"No node that answers has whole data of PostgreSQL {old}."
+        message = f"No reachable node has a complete copy of the PostgreSQL {old} data."
         otherwise = "inv restore --to TIME --into NAME, with a time before the upgrade"
         bring = f"bring that host back, then {BACK}"
         raise Refused(message, details=details, next=bring if unread else otherwise)
@@ -100,7 +100,7 @@ def _undo(state: ClusterState, old: Provision, course: Course, due: list[str]) -
     # If it does not answer, its helper refuses where the verb would.
     ahead = undone.pop(mark.primary, None) if mark.primary not in told else None
     return Plan(
-        f"Return to PostgreSQL {mark.old}",
+        f"Roll back to PostgreSQL {mark.old}",
         stages(
             told.pop(first, None),
             ahead,
@@ -121,16 +121,16 @@ def _loss(course: Course) -> str:
         return ""
     at = course.mark.stamp
     return (
-        f"Going back loses everything that was written to PostgreSQL {course.mark.new}, since the "
-        f"upgrade of {at[:4]}-{at[4:6]}-{at[6:8]} {at[9:11]}:{at[11:13]} UTC. That data is moved "
-        "aside. Roles get back their earlier passwords, and unlogged tables will be empty."
+        f"Rolling back loses everything written to PostgreSQL {course.mark.new} since the "
+        f"upgrade on {at[:4]}-{at[4:6]}-{at[6:8]} {at[9:11]}:{at[11:13]} UTC. That data is moved "
+        "aside. Roles revert to their previous passwords, and unlogged tables will be empty."
     )
 
 
 def _undone(old: Provision, name: str, asked: Upgrade) -> Step:
     node = old.topology.node(name)
     return in_a_helper(
-        f"Give {name} its old data and WAL",
+        f"Restore the old data and WAL on {name}",
         name,
         # Before anything is removed: without the image there would be no container afterwards.
         docker.image_inspect(old.image),
@@ -152,9 +152,9 @@ def _release(state: ClusterState, old: Provision, course: Course) -> Plan:
     stopped at one checkpoint, and any whole data will do. Once a node is without its mark, the old
     version may have acknowledged writes again, and only an election can choose."""
     names = tuple(course.marks)
-    released = tuple(on_node(f"Let {n} take part", n, "release", _unmarked(n)) for n in names)
+    released = tuple(on_node(f"Reactivate {n}", n, "release", _unmarked(n)) for n in names)
     if course.left_behind or state.term == course.mark.term:
-        return Plan("Let the nodes take part", stages(released))
+        return Plan("Reactivate the nodes", stages(released))
     whole = (state.node(name) for name, mark in course.marks.items() if mark.kept)
     barred, term = state.topology.never_primary, state.term + 1
     heir = max(
@@ -163,7 +163,7 @@ def _release(state: ClusterState, old: Provision, course: Course) -> Plan:
     node = state.topology.node(heir)
     pledges = (
         on_node(
-            f"Let {n} vote for {heir} in term {term}",
+            f"Request {n}'s vote for {heir} in term {term}",
             n,
             "pledge",
             pledged(n, term),
@@ -174,7 +174,7 @@ def _release(state: ClusterState, old: Provision, course: Course) -> Plan:
     )
     leads = end_helper(node), helper(old, node, "lead", term=term)
     return Plan(
-        f"Go on with the old data of {heir}",
+        f"Continue with the old data of {heir}",
         stages(
             tuple(pledges), in_a_helper(f"Promote the old data of {heir}", heir, *leads), released
         ),
@@ -186,4 +186,4 @@ def _unmarked(name: str) -> Condition:
         report = state.node(name).report
         return report is not None and report.upgrade is None
 
-    return Condition(f"{name} has no mark of an upgrade", (name,), test)
+    return Condition(f"{name} has no upgrade marker", (name,), test)

@@ -111,7 +111,7 @@ def _keep_image(state: ClusterState, node: NodeState, mark: Upgrade) -> Step:
 
 def _flush(name: str) -> Step:
     action = verb("checkpoint", standby="true", timeout_s=FENCE_S)
-    title = f"Have {name} write what it has changed"
+    title = f"Checkpoint {name}"
     return Step(title, name, container_runs(name), action, anything())
 
 
@@ -132,11 +132,11 @@ def _convert(
     state: ClusterState, provision: Provision, mark: Upgrade, roles: Roles
 ) -> tuple[Stage, ...]:
     topology, shipper = state.topology, (*roles.first, *roles.later)[0]
-    primary, how = topology.node(mark.primary), "links" if mark.shared else "dump"
-    title = f"Upgrade the data of {primary.name}, by {how}"
+    primary, how = topology.node(mark.primary), "hard links" if mark.shared else "a dump"
+    title = f"Upgrade the data of {primary.name} using {how}"
     converts = in_a_helper(title, primary.name, helper(provision, primary, "convert"))
     action = verb("ship_last", timeout_s=BACKUPS_S)
-    title = f"Ship the last WAL of PostgreSQL {mark.old}"
+    title = f"Archive the last WAL of PostgreSQL {mark.old}"
     ships = Step(title, shipper, container_runs(shipper), action, anything())
     linked = (topology.node(name) for name in mark.shared if name != primary.name)
     return stages(
@@ -149,7 +149,7 @@ def _seed(primary: Node, standby: Node) -> Step:
         docker.exec_in(node.container, Command(("pgha-node", action), user="postgres"))
         for node, action in ((primary, "upgrade_pack"), (standby, "upgrade_unpack"))
     )
-    title = f"Upgrade the data of {standby.name}, by links"
+    title = f"Upgrade the data of {standby.name} using hard links"
     return Step(
         title, standby.name, anything(), Relay(primary.name, pack, unpack, COPY_S), anything()
     )
@@ -190,7 +190,7 @@ def _start(state: ClusterState, mark: Upgrade, roles: Roles) -> tuple[Stage, ...
 
 
 def _open(name: str) -> Step:
-    return on_node(f"Let {name} take part", name, "open", in_phase(name, Phase.OPEN, Phase.DONE))
+    return on_node(f"Reactivate {name}", name, "open", in_phase(name, Phase.OPEN, Phase.DONE))
 
 
 def go_on(state: ClusterState, provision: Provision) -> Plan:
@@ -198,7 +198,7 @@ def go_on(state: ClusterState, provision: Provision) -> Plan:
     follow; an empty Plan at its end. Raises Refused."""
     course = course_of(state)
     if course is None or course.goes_back:
-        raise Refused("The upgrade cannot go on: the cluster has changed.", next="inv status")
+        raise Refused("Cannot continue the upgrade: the cluster state changed.", next="inv status")
     idle = [n for n in state.nodes if n.container in NOT_RUNNING and n.name not in drained(state)]
     gone = (n for n in idle if n.container is ContainerStatus.MISSING and n.name in course.marks)
     made = tuple(
@@ -208,7 +208,7 @@ def go_on(state: ClusterState, provision: Provision) -> Plan:
     if started := tuple(start_container(state.topology, node.name) for node in there):
         return Plan("Start the containers", stages(made, started))
     if waiting := [name for name in course.having(Phase.SWITCHED) if state.node(name).answers]:
-        return Plan("Let the nodes take part", _opening(state, course, waiting))
+        return Plan("Reactivate the nodes", _opening(state, course, waiting))
     return resume(state)
 
 
@@ -216,7 +216,7 @@ def _opening(state: ClusterState, course: Course, waiting: list[str]) -> tuple[S
     """The primary is last, behind a majority: so every majority knows that it may have opened."""
     name = course.mark.primary
     if name in waiting and len(state.answering) < state.topology.majority:
-        raise Refused("No majority of the nodes answers.", next="inv status")
+        raise Refused("Cannot reach a majority of the nodes.", next="inv status")
     followers = tuple(_open(each) for each in waiting if each != name)
     return stages(followers, _open(name) if name in waiting else None)
 
@@ -232,7 +232,7 @@ def clean_up(state: ClusterState) -> Plan:
         stages(
             on_node("Gather statistics", name, "analyze", anything()),
             tuple(
-                Step(f"Remove {each}'s earlier container", each, anything(), run, anything())
+                Step(f"Remove {each}'s old container", each, anything(), run, anything())
                 for each, run in removals
             ),
             tuple(tidy(node.name) for node in nodes if node.carries_data),
@@ -241,12 +241,12 @@ def clean_up(state: ClusterState) -> Plan:
 
 
 def tidy(name: str) -> Step:
-    return on_node(f"Remove the upgrade's own files on {name}", name, "tidy", anything())
+    return on_node(f"Remove temporary upgrade files on {name}", name, "tidy", anything())
 
 
 def done(state: ClusterState) -> Plan:
     """Plan the last word: `status` says `upgrade-unfinished` until then."""
     course = course_of(state)
     names = (n for n in (course.having(Phase.OPEN) if course else ()) if state.node(n).answers)
-    steps = (on_node(f"Complete {n}", n, "done", in_phase(n, Phase.DONE)) for n in names)
+    steps = (on_node(f"Mark {n} as upgraded", n, "done", in_phase(n, Phase.DONE)) for n in names)
     return Plan("Complete the upgrade", stages(tuple(steps)))

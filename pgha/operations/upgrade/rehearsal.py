@@ -61,15 +61,15 @@ def present_major(state: ClusterState, version: int) -> int:
     if old := [node.name for node in state.answering if node.name not in majors]:
         raise Refused(
             f"The image of {' and '.join(old)} is too old for an upgrade. Nothing was changed.",
-            details=("Bring it up to date with the POSTGRES_VERSION that the cluster has now.",),
-            next="write the earlier POSTGRES_VERSION into the file, then inv build, then inv apply",
+            details=("Update the image first, using the cluster's current POSTGRES_VERSION.",),
+            next="set POSTGRES_VERSION back in the env file, then inv build, then inv apply",
         )
     if not majors:
-        raise Refused("No node answers. Nothing was changed.", next="inv status")
+        raise Refused("No node is reachable. Nothing was changed.", next="inv status")
     major = max(majors.values())
     if major > version:
-        message = f"The cluster has PostgreSQL {major}, and POSTGRES_VERSION is {version}."
-        raise Refused(f"{message} Nothing was changed.", next=f"write {major} there, or {BACK}")
+        message = f"The cluster has PostgreSQL {major}, but POSTGRES_VERSION is {version}."
+        raise Refused(f"{message} Nothing was changed.", next=f"set it to {major}, or {BACK}")
     return major
 
 
@@ -79,27 +79,27 @@ def require_ready(state: ClusterState, provision: Provision) -> None:
     require_all(state)
     verdict, problems = judge(state)
     if verdict is not Verdict.HEALTHY:
-        message = "Only a healthy cluster is upgraded. Nothing was changed."
+        message = "Only a healthy cluster can be upgraded. Nothing was changed."
         raise Refused(message, details=(problems[0].message,), next=problems[0].remedy)
     require_empty(state, state.topology.names)
     if any(unapplied(state, fingerprint(provision.settings, provision.server.text))):
         raise Refused(
-            "The files have other changes than the version. Nothing was changed.",
+            "The settings have unapplied changes besides the version. Nothing was changed.",
             details=("An upgrade gives the nodes a new image, and keeps their settings.",),
-            next="apply them with the earlier POSTGRES_VERSION, or take them out until afterwards",
+            next="apply them with the old POSTGRES_VERSION, or revert them until after the upgrade",
         )
 
 
 def obstacles(facts: Facts) -> Iterator[str]:
     """Yield what keeps any upgrade from working, with what helps."""
     if facts.closed:
-        yield f"Let these databases take connections, or drop them: {_listed(facts.closed)}."
+        yield f"Allow connections to these databases, or drop them: {_listed(facts.closed)}."
     if facts.prepared:
         yield f"Commit or roll back these prepared transactions: {_listed(facts.prepared)}."
     if facts.idle_slots:
         yield (
-            f"Nobody reads these logical slots: {_listed(facts.idle_slots)}. A slot is kept only "
-            "if it has read all changes: start its consumer, or drop it."
+            f"These logical slots are inactive: {_listed(facts.idle_slots)}. A slot is preserved "
+            "only if all its changes were consumed. Start its consumer, or drop it."
         )
 
 
@@ -107,13 +107,13 @@ def against_links(state: ClusterState, sorted_otherwise: Sequence[str]) -> Itera
     """Yield why links are out of the question."""
     yield from sorted_otherwise
     if not roles_of(state).later:
-        yield "Links spoil the old data, and no standby could keep its own as a way back."
+        yield "Link mode makes the old data unusable, and no standby can keep a copy for rollback."
 
 
 def against_dump(state: ClusterState, facts: Facts) -> Iterator[str]:
     """Yield why a dump is out of the question."""
     if facts.subscriptions:
-        yield f"A dump loses the place of these subscriptions: {_listed(facts.subscriptions)}."
+        yield f"A dump loses the position of these subscriptions: {_listed(facts.subscriptions)}."
     yield from lacks_room(state, facts, by_dump=True)
 
 
@@ -131,7 +131,7 @@ def lacks_room(state: ClusterState, facts: Facts, *, by_dump: bool) -> Iterator[
             free = max(0, disk.free_bytes - taken.get(shared, 0))
             taken[shared] = taken.get(shared, 0) + need
             if need > free:
-                yield f"{node.name} needs {size_shown(need)} of room, and has {size_shown(free)}."
+                yield f"{node.name} needs {size_shown(need)} on disk but has {size_shown(free)}."
 
 
 def rehearsal(state: ClusterState, provision: Provision, old: int, *, by_dump: bool) -> Plan:
@@ -145,10 +145,10 @@ def rehearsal(state: ClusterState, provision: Provision, old: int, *, by_dump: b
     )
     tried = helper(provision, node, "rehearse", mounts, old=old, new=new, dump=dump)
     return Plan(
-        f"Rehearse the upgrade from PostgreSQL {old} to {new}, by {'dump' if by_dump else 'links'}",
+        f"Rehearse upgrading PostgreSQL {old} to {new} in {'dump' if by_dump else 'link'} mode",
         stages(
             Step(
-                "End an earlier rehearsal", name, anything(), Run((end_helper(node),)), anything()
+                "Stop any earlier rehearsal", name, anything(), Run((end_helper(node),)), anything()
             ),
             on_node(f"Dump the {what} of {name}", name, "export", anything(), dump=dump),
             in_a_helper(f"Upgrade a copy of the {what}", name, tried),
@@ -159,8 +159,8 @@ def rehearsal(state: ClusterState, provision: Provision, old: int, *, by_dump: b
 def require_extensions(result: Rehearsed, new: int) -> None:
     if result.lacking:
         raise Refused(
-            f"The new image lacks extensions: {_listed(result.lacking)}. Nothing was changed.",
-            details=(f"Name their packages for PostgreSQL {new} in EXTRA_PACKAGES.",),
+            f"The new image is missing extensions: {_listed(result.lacking)}. Nothing was changed.",
+            details=(f"Add their packages for PostgreSQL {new} to EXTRA_PACKAGES.",),
             next="inv build",
         )
 
@@ -169,18 +169,18 @@ def failure(result: Rehearsed, facts: Facts) -> tuple[str, ...]:
     """Return why the rehearsal failed; nothing if it worked."""
     if facts.column_versions and "pg_attver" in result.error:
         return (
-            "The new image's PostgreSQL was released before the cluster's, and cannot take its "
-            "catalog (pg_attver). A later release can: inv build --fresh",
+            "The new image's PostgreSQL was released before the one the cluster runs, and cannot "
+            "read its catalog (pg_attver). To get a later release: inv build --fresh",
         )
     return (result.error,) if result.error else ()
 
 
 def refusal(against: Sequence[str], by_dump: Rehearsed | Sequence[str]) -> Refused:
     """Refuse links. by_dump: the rehearsal of that way, or why it is none either."""
-    message = "The cluster cannot be upgraded by links. Nothing was changed."
+    message = "The cluster cannot be upgraded with pg_upgrade --link. Nothing was changed."
     if not isinstance(by_dump, Rehearsed):
-        return Refused(message, details=(*against, "Nor can it by dump:", *by_dump))
-    offer = f"By dump it can, as was just rehearsed. Clients would wait {_wait(by_dump)}."
+        return Refused(message, details=(*against, "Dump and restore is not possible:", *by_dump))
+    offer = f"A rehearsal with dump and restore succeeded. Expected downtime: {_wait(by_dump)}."
     error = Refused(message, details=(*against, offer))
     error.again = (BY_DUMP,)
     return error
@@ -192,14 +192,14 @@ def costs(
     """Say what clients will notice."""
     roles = roles_of(state)
     copied = [name for name in roles.first if by_dump and state.node(name).kind is Kind.DATA]
-    copy = f", and for a copy to {' and '.join(copied)}" if copied else ""
-    said = [f"Clients will wait {_wait(result)}{copy}; only those of a pooler keep their sessions."]
+    copy = f", plus the time to copy the data to {' and '.join(copied)}" if copied else ""
+    said = [f"Clients will wait {_wait(result)}{copy}; only pooler clients keep their sessions."]
     if facts.unlogged and not by_dump:
-        said.append(f"What is unlogged will be emptied: {_listed(facts.unlogged)}.")
+        said.append(f"Unlogged relations will be emptied: {_listed(facts.unlogged)}.")
     if by_dump:
-        said.append("Types and tables get other OIDs: reconnect applications that remember them.")
+        said.append("Types and tables get new OIDs. Reconnect applications that cache them.")
     if roles.later:
-        said.append(f"There is no failover until the copy to {roles.later[0]} is complete.")
+        said.append(f"Failover is unavailable until the copy to {roles.later[0]} is complete.")
     return tuple(said)
 
 

@@ -29,7 +29,7 @@ def in_phase(name: str, *phases: Phase) -> Condition:
         report = state.node(name).report
         return report is not None and report.upgrade is not None and report.upgrade.phase in phases
 
-    return Condition(f"{name}'s upgrade is {' or '.join(phases)}", (name,), test)
+    return Condition(f"{name}'s upgrade phase is {' or '.join(phases)}", (name,), test)
 
 
 def on_node(
@@ -87,7 +87,7 @@ def resume(state: ClusterState) -> Plan:
         return Plan(f"Start {last.name}", stages(serve(last.name, last.timeline or 0)))
     others = (n for n in state.answering if n is not state.primary and n.name not in drained(state))
     plans = (recovery(state, n.name, force=_is_empty(n)) for n in sorted(others, key=_is_empty))
-    return next((plan for plan in plans if plan.stages), Plan("All nodes that answer follow."))
+    return next((plan for plan in plans if plan.stages), Plan("All reachable nodes have rejoined."))
 
 
 def _is_empty(node: NodeState) -> bool:
@@ -98,4 +98,4 @@ def _is_empty(node: NodeState) -> bool:
 def away(state: ClusterState, remedy: str) -> tuple[str, ...]:
     """Return a note for each node that does not answer."""
     silent = (node.name for node in state.nodes if not node.answers)
-    return tuple(f"{name} does not answer. When it is back: {remedy}" for name in silent)
+    return tuple(f"{name} is not responding. When it is back: {remedy}" for name in silent)

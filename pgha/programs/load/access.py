@@ -78,7 +78,7 @@ class Access:
                 except SqlError as error:
                     if not error.state or ("REVOKE" in mask.upper() and error.state not in MISSING):
                         raise
-                    self._notes.add("Left out", f"{head(statement)} ({error.message})")
+                    self._notes.add("Skipped", f"{head(statement)} ({error.message})")
         self._queue.seek(0)
         self._queue.truncate()
 
@@ -92,7 +92,7 @@ class Access:
         names = [*roles_in(statement, found), *roles_in(statement, found, "creators")]
         for name in names:
             if (mapped := roles.grantee(name)) is None:
-                self._notes.add("Privileges left out, since these roles do not exist here", name)
+                self._notes.add("Privileges skipped because these roles do not exist here", name)
             else:
                 self.described.add(mapped)
                 self._note_change(name, mapped)
@@ -107,7 +107,7 @@ class Access:
         if (first := grantor and roles.grantee(grantor)) and self._grants(text, first, settings):
             return None
         if NOT_GRANTED & self._sessions.as_superuser(text, {**settings, "role": role}):
-            self._notes.add("Left out", head(statement))
+            self._notes.add("Skipped", head(statement))
         return None
 
     def _grants(self, text: str, role: str, settings: dict[str, str]) -> bool:
@@ -131,7 +131,7 @@ class Access:
 
     def _note_change(self, name: str, heir: str) -> None:
         if name not in ("", heir):
-            self._notes.add(f"{heir} takes the place of", name)
+            self._notes.add(f"{heir} now owns the objects of", name)
 
     def settle_custody(self, job: Job) -> None:
         """Return a superuser's objects to it, unless one of them could run code."""

@@ -71,7 +71,7 @@ class Extensions:
         sessions = self._sessions
         if name not in self._available:
             self.left_out.add(OF_PROVIDERS[name] or name)
-            return self._notes.add("Left out, as extensions of the former provider", name)
+            return self._notes.add("Skipped provider-specific extensions", name)
         prepared_in = self._extensions.pop(name, None)
         if prepared_in and schema not in ("", prepared_in):
             with sessions.outside_transaction():

@@ -24,7 +24,7 @@ def disarm(sessions: Sessions, notes: Notes) -> None:
     for name, schema, *_ in sorted({*admin.run(_EVENT_TRIGGERS)} - {*target.run(_EVENT_TRIGGERS)}):
         if schema == "_heroku":
             admin.run(f"DROP EVENT TRIGGER {name}")
-            notes.add("Left out, as Heroku's own event triggers", name)
+            notes.add("Skipped Heroku-specific event triggers", name)
         else:
             admin.run(f"ALTER EVENT TRIGGER {name} DISABLE")
             notes.add("Event triggers disabled, since they would also run as a superuser", name)

@@ -117,7 +117,7 @@ class Loader:
         if self._authorization and mask.startswith("CREATE"):
             self._roles.owners.update((self._authorization,))
             if self._authorization != self._job.owner:
-                self._notes.add(f"{self._job.owner} takes the place of", self._authorization)
+                self._notes.add(f"{self._job.owner} now owns the objects of", self._authorization)
         if found := kinds.SCHEMA.match(mask):
             name = part(statement, found, "name")
             self._extensions.create_schema(unquoted(name))
@@ -143,7 +143,7 @@ class Loader:
         except SqlError as error:
             if error.state not in tolerated:
                 raise
-            self._notes.add("Left out", f"{head(statement)} ({error.message})")
+            self._notes.add("Skipped", f"{head(statement)} ({error.message})")
             return False
         return True
 
@@ -159,7 +159,7 @@ class Loader:
             if not (skipped and error.state in MISSING):
                 raise
             deque(script.rows() if is_copy else (), 0)
-            self._notes.add("Rows left out with their extension", table)
+            self._notes.add("Rows skipped along with their extension", table)
 
     def _set(self, statement: Statement, found: re.Match[str], script: Script) -> None:
         sessions = self._sessions
@@ -190,7 +190,7 @@ class Loader:
         elif text := with_roles(statement, found, self._roles.grantee):
             self._sessions.run(parsed(text))
         else:
-            self._notes.add("Left out", f"{head(statement)} (the role does not exist)")
+            self._notes.add("Skipped", f"{head(statement)} (the role does not exist)")
 
     def _refresh(self, statement: Statement, view: str) -> None:
         """PostgreSQL runs the query as the view's owner, which by now is never a superuser."""
@@ -208,9 +208,9 @@ class Loader:
                     raise
             else:
                 if row_security == "on":
-                    self._notes.add("Refreshed with the rows that policies show to the owner", view)
+                    self._notes.add("Refreshed with only the rows visible to the owner", view)
                 return
-        self._notes.add("Not populated, since the owner may not read their sources", view)
+        self._notes.add("Materialized views not populated (owner cannot read sources)", view)
 
     def _copy_schema(self) -> None:
         """A dump that begins with rows needs the target's tables."""
@@ -231,7 +231,7 @@ class Loader:
         elif found := kinds.DATABASE_SETTING.match(mask):
             name, value = (part(statement, found, group) for group in ("name", "value"))
             if _bare(f"{name}={value}") not in map(_bare, target.column(_SETTINGS)):
-                self._notes.add("Database settings left out", unquoted(name))
+                self._notes.add("Database settings skipped", unquoted(name))
         elif mask.startswith("CREATE DATABASE"):
             options = re.findall(r"\b((?:ENCODING|\w*LOCALE|LC_\w+) = ('[^']*'))", statement.text)
             differing = (option for option, value in options if value not in self._job.locale)
@@ -242,7 +242,7 @@ class Loader:
                 if found["verb"] == "GRANT" and target.value(query, role) == "f":
                     self._notes.add(f"Roles that still need CONNECT on {self._job.target}", role)
         elif not mask.startswith(("DROP DATABASE", "UPDATE")):
-            self._notes.add("Left out", head(statement))
+            self._notes.add("Skipped", head(statement))
 
 
 def _bare(setting: str) -> str:

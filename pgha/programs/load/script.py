@@ -23,7 +23,7 @@ _CONNECT = re.compile(r"\\(?:connect|c)\s")
 _DEPTH = {"-- PostgreSQL database dump": 1, "-- PostgreSQL database dump complete": -1}
 _CLUSTER = "-- PostgreSQL database cluster dump"
 _SEVERAL = "This is a dump of several databases. Dump a single database with pg_dump."
-_CUT_OFF = "The dump is cut off: it ends"
+_CUT_OFF = "The dump is truncated: it ends"
 _IF_COMPLETE = f"If the file is complete, add {ACCEPT_FLAG}."
 
 

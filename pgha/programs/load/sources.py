@@ -134,4 +134,4 @@ def _extract(source: BufferedReader, directory: Path) -> None:
     while source.read(BUFFER_BYTES):
         pass
     if not (directory / "toc.dat").exists():
-        raise LoadError("The tar file has no toc.dat, so it is not a dump by pg_dump.")
+        raise LoadError("The tar file has no toc.dat, so it is not a pg_dump archive.")
