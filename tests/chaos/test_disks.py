@@ -122,7 +122,7 @@ def test_status_and_history_name_the_full_disks(world: tuple[ChaosCluster, Disks
         s.writes_go_on()
         cluster.heals()
         told = cluster.inv("history", "--json").stdout
-        assert f"{s.primary}: PostgreSQL ended while the disk of its data was full" in told
+        assert f"{s.primary}: PostgreSQL exited with a full data disk" in told
         assert "was killed" not in told
 
 

@@ -153,7 +153,7 @@ def test_a_host_that_lost_the_name_alone_is_sent_nothing(images: Images) -> None
     images.build()
     images.lab.on("node-1", "docker", "image", "tag", images.name, "kept:1")
     images.lab.on("node-1", "docker", "image", "rm", images.name)
-    assert steps(images.build("--json", IMAGE_DISTRIBUTION="ssh")) == ["Name it on node-1"]
+    assert steps(images.build("--json", IMAGE_DISTRIBUTION="ssh")) == ["Tag the image on node-1"]
     assert images.ids() == dict.fromkeys(NODES, made)
 
 

@@ -42,8 +42,8 @@ def test_a_blocked_port_is_named_with_both_hosts(bare: Hosts) -> None:
     finally:
         bare.lab.on("node-1", "nft", "delete", "table", "inet", "blocked")
     for host in ("node-0", "node-2"):
-        assert f"{host} does not reach 7946/tcp and 4789/udp of node-1" in said
-    assert "of node-0" not in said
+        assert f"{host} cannot reach 7946/tcp and 4789/udp on node-1" in said
+    assert "on node-0" not in said
     bare.nothing_is_made()
     assert [bare.docker(host, *STATE) for host in bare.names] == ["inactive"] * 3
 
@@ -52,7 +52,7 @@ def test_a_swarm_that_took_our_subnet_is_found(bare: Hosts) -> None:
     subnet = str(bare.cluster.settings.postgres_backend_subnet)
     bare.docker("node-0", "swarm", "init", "--default-addr-pool", subnet)
     said = bare.cluster.inv("init", check=3).stderr
-    assert f"overlaps with the network ingress ({subnet}), Swarm's own, on node-0" in said
+    assert f"overlaps with the network ingress ({subnet}), used by Swarm, on node-0" in said
     bare.nothing_is_made()
 
 
@@ -60,13 +60,13 @@ def test_swarms_that_cannot_be_used_are_named(bare: Hosts) -> None:
     for host in ("node-0", "node-1"):
         bare.docker(host, "swarm", "init", *POOL)
     said = bare.cluster.inv("init", check=3).stderr
-    assert "node-1 is in another Swarm than node-0" in said
+    assert "node-1 and node-0 are in different Swarms" in said
     bare.docker("node-1", "swarm", "leave", "--force")
     bare.join("node-1", "node-0")
     # Of a cluster of node-1 and node-2, none is a manager.
     two = {"MASTER_NODE": "node-1", "STANDBY_NODE": "node-2", "WITNESS_NODE": ""}
     said = bare.cluster.inv("init", check=3, environ=two).stderr
-    assert "No host of the cluster is a manager of its Swarm: docker node promote node-1" in said
+    assert "None of the cluster's hosts is a Swarm manager. Run docker node promote node-1" in said
     bare.nothing_is_made()
 
 
@@ -87,7 +87,7 @@ def test_a_port_that_networks_of_an_earlier_swarm_hold_is_named_and_given_back_a
 ) -> None:
     bare.lab.on("node-2", "sh", "-ec", _OUTLIVES)
     said = bare.cluster.inv("init", check=3).stderr
-    assert "4789/udp of node-2 is in use" in said
+    assert "node-2 is not in a Swarm, but has 4789/udp in use" in said
     bare.nothing_is_made()
     command = said.partition("on node-2 as root: ")[2].strip()
     bare.lab.on("node-2", "sh", "-c", command)
@@ -254,7 +254,7 @@ def test_a_users_own_swarm_is_used_as_it_is(bare: Hosts) -> None:
 def test_the_backend_is_encrypted_or_it_is_said_why_it_cannot_be(bare: Hosts) -> None:
     done = bare.cluster.inv("init", check=None, environ={"BACKEND_ENCRYPTION": "on"})
     if done.code == 3:
-        assert "kernel has no ESP" in done.stderr
+        assert "kernel is missing ESP" in done.stderr
         bare.nothing_is_made()
         return
     assert bare.cluster.status()["verdict"] == "healthy"
@@ -266,7 +266,7 @@ def test_hosts_join_the_swarm_that_one_of_them_is_in(bare: Hosts) -> None:
     bare.docker("node-1", "swarm", "init", *POOL)
     token = bare.docker("node-1", "swarm", "join-token", "--quiet", "manager")
     done = bare.cluster.inv("init")
-    assert "The Swarm of node-1 gets new join tokens" in done.stderr
+    assert "The join tokens of the Swarm on node-1 are rotated" in done.stderr
     assert "SWMTKN" not in done.stdout + done.stderr
     assert bare.docker("node-1", "info", "--format", "{{.Swarm.Managers}}") == "3"
     assert bare.docker("node-1", "swarm", "join-token", "--quiet", "manager") != token

@@ -212,7 +212,7 @@ def outage(cluster: Watched, client: Outsider, browser: Browser) -> Outage:
         cluster.lab.heal()
         _, command, _, _, *flags = shlex.split(message.partition(" → ")[2])
         cluster.inv(command, *flags)
-        soon(lambda: "well again" in told()[-1], "ntfy has the good news")
+        soon(lambda: "has recovered" in told()[-1], "ntfy has the good news")
     print(f"Through HAProxy writes stopped for {writing.written.gap_s:.1f} s")
     return Outage(told(), alerts, pages, writing.written)
 
@@ -222,11 +222,11 @@ def test_one_message_has_the_command_and_the_next_says_well_again(
 ) -> None:
     lost, *later = outage.messages
     assert re.fullmatch(
-        rf"{cluster.name}: node-0 was lost at [\d:]+ UTC\. node-1 took over; "
-        rf"writes stopped for [\d.]+ s\. One more loss stops writes\. → {REMEDY}",
+        rf"{cluster.name}: Primary node-0 was lost at [\d:]+ UTC\. node-1 took over; "
+        rf"writes stopped for [\d.]+ s\. Writes will stop if one more node is lost\. → {REMEDY}",
         lost,
     )
-    assert later == [f"{cluster.name}: The cluster is well again, and node-1 is the primary."]
+    assert later == [f"{cluster.name}: The cluster has recovered, and node-1 is the primary."]
 
 
 def test_an_alert_fires_and_names_its_remedy(outage: Outage) -> None:
@@ -246,10 +246,10 @@ def test_the_page_shows_the_outage(outage: Outage) -> None:
 def test_logs_tell_the_outage_in_order(cluster: Watched) -> None:
     logs = cluster.inv("logs").stdout
     story = (
-        "node-0 agent +opened: node-0 is open",
+        "node-0 agent +opened: node-0 accepts writes",
         "node-1 postgres .*received promote request",
-        "node-1 agent +opened: node-1 is open",
-        "node-0 agent +node-0 takes part",
+        "node-1 agent +opened: node-1 accepts writes",
+        "node-0 agent +agent started on node-0",
         "node-0 postgres .*started streaming WAL from primary",
     )
     at = 0

@@ -75,16 +75,16 @@ def test_a_port_that_is_taken_is_named_before_anything_is_made(
     same = ",".join(cluster.settings.publish)
     other = LabCluster(four, "second", tmp_path, PUBLISH=same)
     refused = other.inv("init", check=3).stderr
-    assert f"cannot offer {address}:5432 on node-0: address already in use" in refused
+    assert f"cannot publish {address}:5432 on node-0: address already in use" in refused
 
 
 def test_an_interface_that_a_host_lacks_is_named_before_a_node_restarts(
     cluster: LabChaosCluster,
 ) -> None:
-    assert "is what its files say" in str(cluster.inv("apply", "--dry-run"))
+    assert "matches its configuration" in str(cluster.inv("apply", "--dry-run"))
     for command in ("apply", "dsn", "doctor"):
         told = cluster.inv(command, "--json", check=3, environ={"PUBLISH": "wg7"})
-        assert "node-1 has no wg7 with an IPv4 address" in told.stdout
+        assert "node-1 has no IPv4 interface wg7" in told.stdout
 
 
 def test_no_client_of_the_pooler_sees_a_change_and_the_network_shows_no_plain_text(

@@ -152,7 +152,11 @@ def test_setup_names_every_obstacle_before_it_installs_anything(operator):
     said = operator.types("pgha setup -e bad --yes", code=3)
     operator.on("node-2", "nft delete table provider")
     operator.types("rm env/bad.env")
-    for obstacle in ("has no eth7", "route to 10.198.", "does not reach 4789/udp of node-2"):
+    for obstacle in (
+        "has no IPv4 interface eth7",
+        "route to 10.198.",
+        "cannot reach 4789/udp on node-2",
+    ):
         assert obstacle in said
     operator.on("node-0", "! command -v docker")
 
@@ -209,7 +213,7 @@ def test_needrestart_leaves_the_node_alone(operator):
 def test_status_and_doctor_count_the_managers(operator):
     operator.on("node-0", "docker node demote node-2")
     advice = operator.sees(r"degraded(?s:.*)2 of 2 Swarm managers(?s:.*?)→ (.*)")[1]
-    assert "Swarm is in order" not in operator.types("pgha doctor -e prod", code=3)
+    assert "Swarm is healthy" not in operator.types("pgha doctor -e prod", code=3)
     operator.types(advice)
     operator.sees(": healthy")
 

@@ -59,7 +59,7 @@ def read_only(hosts: Hosts) -> Iterator[None]:
 
 def test_a_directory_of_each_hosts_own_is_found_before_anything_is_made(hosts: Hosts) -> None:
     hosts.cluster.change(BACKUP_REPO=OWN)
-    assert f"{OWN} on node-1 and node-2 is another directory" in refused(hosts, "init")
+    assert f"{OWN} on node-1 and node-2 is not the same directory" in refused(hosts, "init")
     assert [level for level, _ in findings(hosts)] == ["wrong", "fine"]
     hosts.cluster.change(BACKUP_REPO=COMMON)
     assert [level for level, _ in findings(hosts)] == ["fine", "fine"]
@@ -103,7 +103,7 @@ def test_a_running_cluster_is_guarded_and_a_read_only_repository_is_restored(hos
 
     cluster.change(BACKUP_REPO=COMMON, BACKUP_KEY="another-key")
     hosts.lab.kill("node-2")
-    assert "BACKUP_KEY does not open" in refused(hosts, "apply")
+    assert "BACKUP_KEY cannot decrypt" in refused(hosts, "apply")
     hosts.lab.heal()
 
     cluster.change(BACKUP_KEY=KEY)

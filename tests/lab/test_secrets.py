@@ -19,8 +19,8 @@ SECRET = "pass word"
 # PAM lets whoever is wrong wait for one to three seconds: `status` may have to end before. If the
 # machine is busy, it may not even come so far.
 WRONG = (
-    "or SUDO_PASSWORD is wrong: sudo takes long over that",
-    "sudo does not take the password (SUDO_PASSWORD)",
+    "or SUDO_PASSWORD is wrong (sudo is slow to reject a password)",
+    "sudo rejected the password (SUDO_PASSWORD)",
 )
 # What `status` ends with: down, or not known where the hosts are too busy to answer in time.
 NO_CLUSTER = (5, 4)
@@ -84,12 +84,12 @@ def without_agent() -> Mapping[str, str]:
 
 
 def test_sudos_password_by_its_variable(strict: Hosts) -> None:
-    is_named(lambda: status(strict), ("sudo wants a password (SUDO_PASSWORD)",))
+    is_named(lambda: status(strict), ("sudo needs a password (SUDO_PASSWORD)",))
     wrong = {"SUDO_PASSWORD": "another one"}
     is_named(lambda: status(strict, **wrong))
     refused = strict.cluster.inv("init", check=3, environ=wrong)
-    assert "sudo does not take the password (SUDO_PASSWORD)" in refused.stderr
-    assert "may not use Docker" not in status(strict, SUDO_PASSWORD=SECRET)
+    assert "sudo rejected the password (SUDO_PASSWORD)" in refused.stderr
+    assert "cannot use Docker" not in status(strict, SUDO_PASSWORD=SECRET)
 
 
 def test_who_may_run_docker_alone_by_sudo_needs_no_password(strict: Hosts) -> None:
@@ -98,14 +98,14 @@ def test_who_may_run_docker_alone_by_sudo_needs_no_password(strict: Hosts) -> No
     try:
         rule = "ops ALL=(root) NOPASSWD: /usr/bin/docker\n"
         on(STRICT, "sh", "-c", "cat > /etc/sudoers.d/ops", stdin=rule)
-        assert "may not use Docker" not in status(strict)
+        assert "cannot use Docker" not in status(strict)
     finally:
         on(STRICT, "cp", "/root/ops", "/etc/sudoers.d/ops")
 
 
 def test_sudos_password_is_asked_for_at_a_terminal(strict: Hosts) -> None:
-    question = f"sudo's password on {STRICT}: ".encode()
-    assert "may not use Docker" not in typed(strict, question, SECRET)
+    question = f"sudo password on {STRICT}: ".encode()
+    assert "cannot use Docker" not in typed(strict, question, SECRET)
     is_named(lambda: typed(strict, question, "another one"))
 
 
@@ -125,11 +125,11 @@ def test_with_sudos_password_a_cluster_is_made(strict: Hosts) -> None:
 
 
 def test_a_keys_passphrase_is_asked_for_once_at_a_terminal(locked: Hosts) -> None:
-    question = f"Passphrase of {locked.lab.files.key}: ".encode()
-    assert "refuses our keys" not in typed(locked, question, SECRET)
-    assert "is not that of" in typed(locked, question, "another one")
+    question = f"Passphrase for {locked.lab.files.key}: ".encode()
+    assert "SSH key authentication to" not in typed(locked, question, SECRET)
+    assert "Incorrect passphrase for" in typed(locked, question, "another one")
 
 
 def test_a_keys_passphrase_by_its_variable(locked: Hosts) -> None:
     assert "has a passphrase" in status(locked)
-    assert "refuses our keys" not in status(locked, SSH_PASSPHRASE=SECRET)
+    assert "SSH key authentication to" not in status(locked, SSH_PASSPHRASE=SECRET)

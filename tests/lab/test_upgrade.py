@@ -21,7 +21,7 @@ def test_the_old_version_serves_without_the_dead_host_and_the_next_try_upgrades(
         with writing(cluster, links=True) as writer:
             dies = {"at": "upgrade_convert", "by": lambda _: four.kill("node-0")}
             done = cluster.interrupted("upgrade", "--yes", **dies)
-            assert "PostgreSQL 17 serves again" in done.stderr, done.stderr[-6000:]
+            assert "Rolled back to PostgreSQL 17" in done.stderr, done.stderr[-6000:]
             goes_on(writer)
             four.heal()
             cluster.follow_advice()
