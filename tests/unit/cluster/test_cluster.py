@@ -142,7 +142,7 @@ def asked(answer: str = "geheim") -> Site:
     return site
 
 
-QUESTION = "sudo's password on node-1: "
+QUESTION = "sudo password on node-1: "
 
 
 def test_sudos_password_is_asked_for_before_the_agents_are_held() -> None:
@@ -203,8 +203,8 @@ def test_no_step_begins_after_a_lock_was_lost(
 @pytest.mark.parametrize(
     ("hears", "sentence", "command"),
     [
-        ("node-2", "node-0 does not reach node-1: the network between them is cut.", "--watch"),
-        ("", "node-0 does not reach node-1", "systemctl restart docker"),
+        ("node-2", "node-0 cannot reach node-1. Check the network between them.", "--watch"),
+        ("", "node-0 cannot reach node-1", "systemctl restart docker"),
         ("node-1 node-2", "too many clients", ""),
     ],
 )
@@ -239,7 +239,7 @@ def test_what_else_may_be_lost_by_the_time_of_the_answer_is_asked_anew() -> None
     with pytest.raises(Refused, match=r"at least 4096 bytes of WAL.*not confirmed"):
         site.cluster.failover(force=True, confirm=yes_once)
     first, second = asked_for
-    assert "how much is not known" in first
+    assert "amount unknown" in first
     assert "at least 4096 bytes" in second
 
 
@@ -262,7 +262,7 @@ def test_where_a_node_would_not_learn_them_the_env_file_stays(tmp_path: Path) ->
     site, file = Site(), tmp_path / "prod.env"
     with_env_file(site, file)
     site.state = cluster(primary("node-0"), unknown("node-1"), witness("node-2"), of=three_hosts())
-    with pytest.raises(Refused, match="node-1 does not answer"):
+    with pytest.raises(Refused, match="node-1 is unreachable"):
         site.cluster.passwords()
     assert "PASSWORD" not in file.read_text()
 

@@ -158,7 +158,7 @@ def test_before_init_the_file_is_all_there_is_to_change() -> None:
 def test_a_node_that_would_not_learn_them_is_a_reason_to_refuse() -> None:
     """As those of version 0.1."""
     state = cluster(primary("node-0"), silent("node-1"), witness("node-2"))
-    with pytest.raises(Refused, match="node-1 does not answer") as refusal:
+    with pytest.raises(Refused, match="node-1 is unreachable") as refusal:
         own_passwords(STRONG)(state)
     assert refusal.value.next == "inv status"
 
@@ -168,7 +168,9 @@ def test_a_node_that_is_away_learns_them_from_others_with_today_s_image():
     state = cluster(primary("node-0", **told), silent("node-1"), witness("node-2", **told))
     plan = own_passwords(STRONG)(state)
     assert [step.node for step in plan.stages[0]] == ["node-0", "node-2"]
-    assert plan.notes[1] == "node-1 does not answer. It learns the new passwords when it is back."
+    assert (
+        plan.notes[1] == "node-1 is not responding. It will get the new passwords when it is back."
+    )
 
 
 def test_the_files_of_a_node_are_written_whole_for_its_owner_alone(tmp_path: Path) -> None:

@@ -53,7 +53,7 @@ def test_the_file_loads_and_has_its_hosts(tmp_path, hosts, nodes):
     assert made.path.stat().st_mode & 0o777 == 0o600
     before = files(tmp_path)
     assert Cluster.new("prod", hosts, cwd=tmp_path).written == ()
-    with pytest.raises(Refused, match="there already"):
+    with pytest.raises(Refused, match="already exists"):
         Cluster.new("prod", ["x", "y", "z"], cwd=tmp_path)
     assert files(tmp_path) == before
 
@@ -85,7 +85,7 @@ def test_subnets_keep_clear_of_other_files_and_of_the_hosts(tmp_path):
     Cluster.new("prod", ["10.54.3.4", "b", "c"], cwd=tmp_path)
     assert load(tmp_path).settings.postgres_backend_subnet.subnet_of(IPv4Network("10.55.0.0/16"))
     assert not (tmp_path / "ran").exists()
-    with pytest.raises(Refused, match="No two subnets"):
+    with pytest.raises(Refused, match="Could not find two subnets"):
         Cluster.new("full", ["10.54.3.4", "10.55.3.4"], cwd=tmp_path)
 
 

@@ -143,7 +143,7 @@ def test_a_host_that_its_swarm_takes_for_down_is_told_how_to_sign_on_anew() -> N
             return 0, '{"ID":"abc","Status":{"State":"down"}}\n'
         return (1, "") if command == START else (0, info(ControlAvailable=True))
 
-    with pytest.raises(Failed, match="after systemctl restart docker, on node-0") as seen:
+    with pytest.raises(Failed, match="run systemctl restart docker on node-0") as seen:
         hosting.run(Played(answers), Run((START,), again_s=0.6))
     assert "container start" in seen.value.details[0]
 
@@ -156,7 +156,7 @@ def test_a_worker_whose_container_does_not_start_is_told_who_must_answer() -> No
     with pytest.raises(CommandFailed) as seen:
         hosting.run(host, Run((START,), again_s=0.6))
     assert seen.value.details[-1] == (
-        "node-0 is a worker: its Swarm starts nothing until its managers answer (10.0.9.3:2377)."
+        "Swarm worker node-0 cannot start containers until its managers respond (10.0.9.3:2377)."
     )
 
 

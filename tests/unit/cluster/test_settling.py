@@ -56,7 +56,7 @@ def test_a_rewind_may_take_an_hour():
 
 def test_a_replay_may_take_an_hour():
     found = waited(lambda now: replaying(LSN + now))
-    assert found == (HOUR, ["Waiting for node-0, which replays WAL."])
+    assert found == (HOUR, ["Waiting for node-0, which is replaying WAL."])
 
 
 @pytest.mark.parametrize(

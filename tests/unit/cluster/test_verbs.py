@@ -234,7 +234,7 @@ def test_a_node_of_an_older_image_is_told_with_what_brings_it_up_to_date() -> No
     told = {"ok": False, "code": "usage", "error": "There is no verb of_tomorrow."}
     error = VerbError("node-0", told, None)
     assert error.next == "inv build"
-    assert error.details[0].startswith("If node-0 was made from an older image")
+    assert error.details[0].startswith("If node-0 uses an older image")
 
 
 class WithAgent(Ended):

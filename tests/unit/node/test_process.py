@@ -63,8 +63,8 @@ def test_a_copy_whose_source_is_gone_says_so_and_what_the_node_still_has(
     monkeypatch.setattr(upstream, "look", gone)
     monkeypatch.setattr(paths, "DATA", tmp_path)
     node: Any = types.SimpleNamespace(node="node-1")
-    with pytest.raises(Failed, match=r"cut off, because node-0 .* node-1 has no data yet"):
+    with pytest.raises(Failed, match=r"interrupted, because node-0 .* node-1 has no data yet"):
         rebuild._require_source(node, "node-0")
     (tmp_path / "PG_VERSION").touch()
-    with pytest.raises(Failed, match="node-1 has the data that it had before"):
+    with pytest.raises(Failed, match="node-1 still has its previous data"):
         rebuild._require_source(node, "node-0")

@@ -58,8 +58,9 @@ def test_what_was_written_is_read_again(tmp_path: Path) -> None:
 def test_a_term_never_goes_down(tmp_path: Path) -> None:
     file = tmp_path / "state.json"
     state.write_assignment(Assignment(term=3), file)
-    with pytest.raises(Failed, match="never goes down"):
+    with pytest.raises(Failed) as raised:
         state.write_assignment(Assignment(term=2), file)
+    assert raised.value.code == "old-term"
     assert state.read_assignment(file).term == 3
 
 
@@ -122,8 +123,9 @@ def test_node_json_says_who_the_nodes_are() -> None:
     assert [m.name for m in node.others] == ["w"]
     assert node.name_of("10.0.0.13") == "w"
     assert node.name_of(None) is None
-    with pytest.raises(Failed, match="no node of c"):
+    with pytest.raises(Failed) as raised:
         node.member("x")
+    assert raised.value.code == "unknown-node"
 
 
 def test_node_json_that_lacks_something_is_refused(tmp_path: Path) -> None:

@@ -134,7 +134,7 @@ def test_stages_run_one_after_the_other() -> None:
 
 def test_a_step_whose_needs_do_not_hold_is_not_done() -> None:
     world = Told(HEALTHY)
-    with pytest.raises(Failed, match="«b» requires that the moon is full") as failure:
+    with pytest.raises(Failed, match='"b" requires that the moon is full') as failure:
         run(world, step("a"), step("b", needs=always(False)))
     assert failure.value.details == ("node-1 was last seen as standby.", "Done before: a.")
     assert failure.value.next == "inv status"
@@ -297,7 +297,7 @@ def test_what_was_done_beside_a_step_that_failed_is_told() -> None:
 def test_what_was_verified_counts_where_a_later_step_of_its_stage_is_not_so() -> None:
     world, recorder = Told(HEALTHY), Recorder()
     plan = Plan("all", stages((step("a"), step("b", ensures=always(False)), step("c"))))
-    with pytest.raises(Failed, match="«b» ran, but after 5 s") as failure:
+    with pytest.raises(Failed, match='"b" ran, but after 5 s') as failure:
         execute(plan, HEALTHY, world, recorder)
     assert failure.value.details[-2:] == ("Done before: a.", "Done before: c.")
     assert recorder.finished_ones == ["a", "c"]
@@ -363,7 +363,7 @@ def test_a_hand_over_observes_nothing_between_the_fence_and_the_open_doors() -> 
     state = model.whole()
     execute(failover(state), state, model, Listener())
     fence = model.log.index("Fence node-0")
-    last_door = max(i for i, entry in enumerate(model.log) if entry.startswith("Steer"))
+    last_door = max(i for i, entry in enumerate(model.log) if entry.startswith("Point Pgpool-II"))
     assert "observe" not in model.log[fence : last_door + 1]
 
 
@@ -389,7 +389,7 @@ def test_a_node_that_never_tells_what_it_is_is_named():
     world = Mute(HEALTHY, becomes_true_after=10_000)
     needed = step("a", needs=has_role("node-0", Role.PRIMARY))
     seen = HEALTHY.with_nodes(*world.observe())
-    with pytest.raises(Failed, match="but node-0 did not answer in time") as failure:
+    with pytest.raises(Failed, match="but node-0 did not respond in time") as failure:
         execute(Plan("all", ((needed,),)), seen, world, Listener())
     assert failure.value.exit_code == 1
     assert UNTOLD_S < world.clock < UNTOLD_S + 5

@@ -17,7 +17,7 @@ GONE = cluster(silent("node-0"), standby("node-1"), idle_witness("node-2"))
 
 def test_with_too_few_answers_people_are_told_to_try_again_and_not_to_fail_over() -> None:
     for ask in (last_primary, primary_of, lambda s: require_primary(s, "Nothing was done.")):
-        with pytest.raises(Refused, match="node-0 and node-1 did not answer in time") as refusal:
+        with pytest.raises(Refused, match="node-0 and node-1 did not respond in time") as refusal:
             ask(BUSY)
         assert refusal.value.next == "the same command again"
 
@@ -25,10 +25,10 @@ def test_with_too_few_answers_people_are_told_to_try_again_and_not_to_fail_over(
 def test_one_that_others_hear_is_there() -> None:
     state = hearing(GONE, "node-0", node_0="", node_1="node-0 node-2", node_2="node-0 node-1")
     assert refused(state) == (
-        "node-0, which the other nodes hear as the primary, does not answer from here. Nothing was "
-        "done."
+        "node-0 is not responding to this machine, but the other nodes see it as the primary. "
+        "Nothing was done."
     )
-    with pytest.raises(Refused, match="node-0, which the other nodes hear") as refusal:
+    with pytest.raises(Refused, match="node-0 is not responding to this machine") as refusal:
         last_primary(state)
     assert refusal.value.next == "the same command again"
 

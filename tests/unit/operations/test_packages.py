@@ -48,7 +48,7 @@ def test_a_host_gets_what_it_lacks(system: System, wanted: str) -> None:
     [
         (replace(BARE, id="fedora", title="Fedora 42"), "runs Fedora 42"),
         (replace(READY, id="fedora"), "BASE_IMAGE"),
-        (replace(BARE, root=None), "There is no sudo"),
+        (replace(BARE, root=None), "sudo is missing"),
         (replace(READY, host="node-1", root=None), "systemd unit"),
         (replace(BARE, apt_holder="unattended-upgr (7)"), "holds apt's lock"),
     ],

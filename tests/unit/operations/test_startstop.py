@@ -50,9 +50,9 @@ def test_the_last_primary_first_then_its_followers_then_the_doors() -> None:
     assert [sorted(s.title for s in stage) for stage in plan.stages] == [
         ["Start node-0's container", "Start node-1's container", "Start node-2's container"],
         ["Start node-0 as the primary of term 3"],
-        ["Let node-1 follow node-0", "Let node-2 follow node-0"],
-        ["Let clients in on node-0"],
-        [f"Steer Pgpool-II on node-{i} to node-0" for i in range(3)],
+        ["Start replication from node-0 to node-1", "Start replication from node-0 to node-2"],
+        ["Accept connections on node-0"],
+        [f"Point Pgpool-II on node-{i} to node-0" for i in range(3)],
     ]
     assert plan.notes == ()
 
@@ -66,13 +66,13 @@ def test_a_node_that_cannot_be_started_keeps_no_other_one_down() -> None:
 
 def test_what_runs_is_not_started_again() -> None:
     plan = begin(HEALTHY)
-    assert (plan.stages, plan.title) == ((), "The cluster runs; node-0 is the primary.")
+    assert (plan.stages, plan.title) == ((), "The cluster is running; node-0 is the primary.")
 
 
 def test_a_primary_that_a_majority_follows_lets_clients_in() -> None:
     closed = primary("node-0", timeline=3, opened=False)
     plan = begin(cluster(closed, standby("node-1"), witness("node-2")))
-    assert plan.titles == ("Let clients in on node-0",)
+    assert plan.titles == ("Accept connections on node-0",)
 
 
 def test_without_a_majority_of_followers_nobody_is_let_in() -> None:
@@ -81,13 +81,13 @@ def test_without_a_majority_of_followers_nobody_is_let_in() -> None:
     state = cluster(stopped("node-0", Role.PRIMARY, timeline=3), fenced_one, unknown("node-2"))
     titles = begin(state).titles
     assert "Start node-0 as the primary of term 3" in titles
-    assert "Let clients in on node-0" not in titles
+    assert "Accept connections on node-0" not in titles
 
 
 def test_a_primary_of_those_that_were_left_needs_only_their_majority() -> None:
     alone = stopped("node-0", Role.PRIMARY, timeline=3, voters=("node-0",))
     plan = begin(cluster(alone, fenced("node-1", timeline=3, term=3), unknown("node-2")))
-    assert "Let clients in on node-0" in plan.titles
+    assert "Accept connections on node-0" in plan.titles
 
 
 def test_a_missing_container_is_made_again() -> None:
@@ -133,7 +133,7 @@ def test_who_was_left_out_by_a_promotion_by_force_is_not_started_as_the_last_pri
     out = {"left_out_by": "node-1", "left_out_in": 100}
     old = stopped("node-0", Role.PRIMARY, timeline=3, **out)
     error = refusal(cluster(old, unknown("node-1"), stopped("node-2", Role.WITNESS, **out)))
-    assert "node-0 knows of term 100: a failover was begun" in error.message
+    assert "node-0 has seen term 100, so a failover was started" in error.message
     assert error.next == "inv failover"
 
 
@@ -147,7 +147,7 @@ def test_a_crashed_primary_is_started_where_it_was() -> None:
 def test_without_a_majority_nobody_knows_who_was_the_last_primary() -> None:
     state = cluster(stopped("node-0", Role.PRIMARY), unknown("node-1"), unknown("node-2"))
     error = refusal(state)
-    assert "1 of 3 nodes can be read and 2 are needed" in error.message
+    assert "1 of 3 nodes can be read, but 2 are needed" in error.message
     assert error.details == ("node-1: no route to host.", "node-2: no route to host.")
 
 
@@ -157,7 +157,7 @@ def test_two_that_were_the_primary_of_one_term_are_refused() -> None:
         stopped("node-1", Role.PRIMARY),
         stopped("node-2", Role.WITNESS),
     )
-    assert "node-0 and node-1 both were the primary of term 1" in refusal(state).message
+    assert "node-0 and node-1 were both the primary of term 1" in refusal(state).message
 
 
 def test_the_primary_of_the_later_term_wins() -> None:
@@ -168,9 +168,9 @@ def test_the_primary_of_the_later_term_wins() -> None:
     )
     plan = begin(state)
     assert "Start node-1 as the primary of term 4" in plan.titles
-    assert "Let node-0 follow node-1" not in plan.titles
+    assert "Start replication from node-1 to node-0" not in plan.titles
     (note,) = plan.notes
-    assert note.startswith("node-0 comes back by itself now.")
+    assert note.startswith("node-0 will rejoin automatically.")
     assert note.endswith("inv recovery --node node-0")
 
 
@@ -182,7 +182,7 @@ def test_a_failover_that_was_begun_must_be_finished(voted: int) -> None:
         stopped("node-2", Role.WITNESS, timeline=3, term=4),
     )
     error = refusal(state)
-    assert "a failover was begun" in error.message
+    assert "a failover was started" in error.message
     assert error.next == "inv failover"
 
 
@@ -220,11 +220,13 @@ def test_a_node_that_was_away_in_an_earlier_term_is_left_for_recovery() -> None:
     """`follow` would refuse what has diverged, and the doors would stay shut."""
     late = stopped("node-1", timeline=2, term=2, upstream="node-0")
     state = cluster(stopped("node-0", Role.PRIMARY, timeline=3), late, WITNESS)
-    assert begin(state).notes[0].startswith("node-1 comes back by itself now.")
+    assert begin(state).notes[0].startswith("node-1 will rejoin automatically.")
     ours = provision()
     by_hand = replace(ours, settings=replace(ours.settings, auto_recovery=False))
     notes = start(state, by_hand).notes
-    assert notes == ("node-1 does not come back by itself: inv recovery --node node-1",)
+    assert notes == (
+        "node-1 will not rejoin automatically. To recover it: inv recovery --node node-1",
+    )
 
 
 # --- stop ----------------------------------------------------------------------------------------
@@ -249,12 +251,14 @@ def test_a_node_that_does_not_answer_is_stopped_by_its_container() -> None:
     plan = stop(cluster(primary("node-0"), silent("node-1"), witness("node-2")))
     assert "Stop PostgreSQL or the WAL receiver on node-1" not in plan.titles
     assert "Stop node-1's container" in plan.titles
-    assert plan.notes == ("node-1 does not answer: `docker stop` alone has to end it.",)
+    assert plan.notes == (
+        "node-1 is not responding, so it can only be stopped with `docker stop`.",
+    )
 
 
 def test_a_host_that_does_not_answer_is_named() -> None:
     plan = stop(cluster(primary("node-0"), unknown("node-1"), witness("node-2")))
-    assert plan.notes == ("node-1 is not stopped: localhost does not answer.",)
+    assert plan.notes == ("node-1 was not stopped because localhost is unreachable.",)
 
 
 def test_only_paused_containers_are_refused() -> None:
@@ -274,8 +278,8 @@ def test_a_follower_whose_tablespace_went_with_its_container_is_copied_anew() ->
     away = missing("node-1", timeline=3, upstream="node-0")
     state = cluster(primary("node-0", timeline=3), away, witness("node-2"))
     titles = [s.title for s in begin(without_its_tablespace("node-1", state)).steps]
-    copied = titles.index("Copy node-0 to node-1, its old data moved aside")
-    assert copied + 1 == titles.index("Let node-1 follow node-0")
+    copied = titles.index("Copy node-0 to node-1, moving its old data aside")
+    assert copied + 1 == titles.index("Start replication from node-0 to node-1")
     assert not any("Copy" in s.title for s in begin(state).steps)
 
 

@@ -235,7 +235,7 @@ def test_a_unit_that_only_one_of_two_starts_is_enabled_again() -> None:
 def test_what_an_operator_stopped_is_not_started() -> None:
     facts = stopped(host(node_1=Unit()), "node-1")
     assert not any("systemctl start" in command for command in commands(facts))
-    assert "node-1's container does not run" in planned(facts).notes[0]
+    assert "node-1's container is not running" in planned(facts).notes[0]
 
 
 def test_the_file_goes_before_the_unit_stops_so_that_its_container_goes_on() -> None:
@@ -262,7 +262,7 @@ def test_removing_what_is_not_there_is_nothing() -> None:
 
 def test_a_host_without_systemd_is_refused() -> None:
     facts = replace(host(node_1=Unit()), booted=False)
-    with pytest.raises(Refused, match="not run by systemd"):
+    with pytest.raises(Refused, match="does not use systemd"):
         planned(facts)
 
 
@@ -286,7 +286,7 @@ def test_before_init_there_is_nothing_to_start() -> None:
 
 
 def test_a_unit_that_cannot_be_installed_ends_it_and_what_was_done_is_told() -> None:
-    with pytest.raises(CommandFailed, match="ended with status 1") as failure:
+    with pytest.raises(CommandFailed, match="exited with code 1") as failure:
         install(Box("docker.service", fails=NAME))
     done = f"Done before: Install {unit_name(TOPOLOGY.node('node-0'))} on {LOCAL_HOST}."
     assert failure.value.details[-1] == done

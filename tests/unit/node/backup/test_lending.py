@@ -63,7 +63,9 @@ def test_the_primary_starts_it_for_a_standby():
 
 
 def test_a_cluster_without_a_repository_starts_it_for_nobody():
-    assert "no repository" in lending.refusal(replace(NODE, backups=False), Role.PRIMARY, STANDBY)
+    assert "no backup repository" in lending.refusal(
+        replace(NODE, backups=False), Role.PRIMARY, STANDBY
+    )
 
 
 @pytest.mark.parametrize("role", [role for role in Role if role is not Role.PRIMARY])
@@ -73,4 +75,4 @@ def test_no_other_node_starts_it(role):
 
 @pytest.mark.parametrize("caller", ["10.0.0.13", "10.0.0.11", "10.0.0.120", ""])
 def test_it_is_not_started_for_the_witness_or_a_stranger(caller):
-    assert "no standby" in lending.refusal(NODE, Role.PRIMARY, f"{caller} 40112 10.0.0.11 22")
+    assert "not a standby" in lending.refusal(NODE, Role.PRIMARY, f"{caller} 40112 10.0.0.11 22")

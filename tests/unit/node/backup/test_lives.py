@@ -75,7 +75,7 @@ def test_an_lsn_is_restored_from_the_newest_backup_before_it() -> None:
     found = [route.route(A, Quiet(), "lsn", lsn).backup.label for lsn in lsns]
     assert found == ["first", "first", "second"]
     for lsn in ("0/50000FE", "0/A000001"):
-        with pytest.raises(Refused, match="any from 0/5000100 to 0/A000000 can be"):
+        with pytest.raises(Refused, match="restorable range is 0/5000100 to 0/A000000"):
             route.route(A, Quiet(), "lsn", lsn)
 
 
@@ -97,8 +97,9 @@ def test_a_point_before_a_segment_that_cannot_be_read_may_not_be_the_newest_of_i
 
 def test_after_a_drill_latest_is_refused_unless_nodes_or_the_operator_tell() -> None:
     drill = restored("b", 6500, "a", ended=False)
-    with pytest.raises(Refused, match="side by side"):
+    with pytest.raises(Refused) as raised:
         find(Question(), A, drill)
+    assert raised.value.code == "which-life"
     assert find(Question(present="a"), A, drill).life == A
     assert find(Question(chosen="b"), A, drill).life == drill
 
@@ -110,8 +111,9 @@ def test_a_restore_from_an_old_life_comes_after_the_one_that_ran_last() -> None:
 def test_no_life_stands_in_for_one_that_has_no_backup() -> None:
     """`init -f` began x, and `--life a` has ended it."""
     found = (A, Life("x", (Leg(1, 0, "x"),), 7000.0), last := restored("c", 8000, "x"))
-    with pytest.raises(Refused, match="no backup"):
+    with pytest.raises(Refused) as raised:
         find(question(7500, "c"), *found)
+    assert raised.value.code == "no-backup"
     assert find(question(6500, "c"), *found).life == A
     assert lives.span(last, found) == (8000, 9000)
 

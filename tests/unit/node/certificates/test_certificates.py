@@ -112,7 +112,7 @@ def test_status_warns_a_month_before_the_end():
 
     assert told(31) == []
     (problem,) = told(29)
-    assert problem.message == "node-0's certificate ends on 2027-01-19 00:00:00Z: no space left."
+    assert problem.message == "node-0's certificate expires 2027-01-19 00:00:00Z: no space left."
 
 
 @pytest.fixture
@@ -149,18 +149,18 @@ def test_files_that_do_not_fit_are_named_with_the_reason(brought):
     provision, now = provision_of(f"TLS_FILES={place}"), nodes()
     other = make_authority("another", datetime.now(UTC))
     for wrong, reason in (
-        ({"signer": other}, "ca.crt has not signed it"),
-        ({"at": datetime.now(UTC) - 2 * LASTS}, "it ended on"),
-        ({"key": other.key}, "its key belongs to another certificate"),
+        ({"signer": other}, "it is not trusted"),
+        ({"at": datetime.now(UTC) - 2 * LASTS}, "it expired on"),
+        ({"key": other.key}, "the certificate does not match the private key"),
     ):
         write("node-0", **wrong)
         with pytest.raises(Usage, match=rf"node-0.crt: {reason}"):
             new_certificates(provision, now)
     write("node-0", key=Secret("nothing"))
-    with pytest.raises(Usage, match=r"node-0.key: it is no PEM file"):
+    with pytest.raises(Usage, match=r"node-0.key: it is not a PEM file"):
         new_certificates(provision, now)
     (place / "node-0.key").unlink()
-    with pytest.raises(Usage, match=r"node-0.key, for TLS_FILES: no such file"):
+    with pytest.raises(Usage, match=r"node-0.key \(TLS_FILES\): no such file"):
         new_certificates(provision, now)
 
 
@@ -174,5 +174,5 @@ def test_another_name_of_the_cluster_is_a_reload():
 def test_no_port_is_published_with_a_password_that_everybody_knows(state):
     now, made = nodes(""), provision_of("PUBLISH=127.0.0.1\nPOSTGRES_PASSWORD=secret")
     will = wanted(made, now)
-    with pytest.raises(Refused, match="strangers could log in"):
+    with pytest.raises(Refused, match="anyone could log in"):
         apply(state, made, {name: Pair(now[name], will[name]) for name in now})

@@ -15,13 +15,13 @@ from tests.unit.node.election.test_hearing import CONFIG, FOLLOWER
     ("term", "known", "why"),
     [
         (4, {}, ""),
-        (2, {}, "it is of term 3"),
+        (2, {}, "it is in term 3"),
         (3, {"voted_for": "c"}, "it voted for c in term 3"),
-        (3, {"voted_for": None}, "it voted for nobody in term 3"),
+        (3, {"voted_for": None}, "it voted for no node in term 3"),
         (3, {"voted_for": "a"}, ""),  # a may ask again: the answer was lost
         (3, {"voted_for": "a", "upstream": "a"}, "it followed a in term 3"),
-        (4, {"left_out_by": "c"}, "c was made the primary without it"),
-        (4, {"held": True}, "an operator's command is at work"),
+        (4, {"left_out_by": "c"}, "c was promoted without it"),
+        (4, {"held": True}, "an operator's command is in progress"),
     ],
 )
 def test_a_node_votes_once_a_term(term, known, why):

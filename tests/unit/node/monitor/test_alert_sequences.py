@@ -76,7 +76,7 @@ def check(seen, tolerated, alerts, lasted, now):
         assert of_health[-1].verdict == "down"
         assert of_health[-1].at > now - lasted[None], "that alert was for an earlier outage"
     elif tolerated in (0, 1) and lasted[tolerated] > FAULT_S + SLACK_S:
-        worse = of_health[-1].verdict == "down" or "One more loss" in last
+        worse = of_health[-1].verdict == "down" or "Writes will stop if one more node" in last
         assert worse or one_more_loss(seen.state) in last
 
 

@@ -38,8 +38,9 @@ def test_a_failover_is_one_message_with_its_command_and_then_well_again():
     nodes.failovers = (Failover(2, NOON + 2.4, "node-1", True, "node-0", 2.4),)
     (message,) = nodes.see(TAKEN_OVER, 10, every_s=2)
     assert message.text == (
-        "postgres-cluster: node-0 was lost at 12:00:00 UTC. node-1 took over; writes stopped for "
-        "2.4 s. One more loss stops writes. → pgha recovery -e prod --node node-0"
+        "postgres-cluster: Primary node-0 was lost at 12:00:00 UTC. node-1 took over; "
+        "writes stopped for 2.4 s. Writes will stop if one more node is lost. "
+        "→ pgha recovery -e prod --node node-0"
     )
     assert nodes.see(TAKEN_OVER, 3600) == ()
     assert kinds(nodes.see(HEALTHY, 3600)) == ["healthy"]
@@ -59,14 +60,14 @@ def test_degraded_is_told_after_a_minute():
     nodes.see(HEALTHY, 15)
     assert nodes.see(NO_STANDBY, 58, every_s=2) == ()
     (message,) = nodes.see(NO_STANDBY, 600)
-    assert "node-1 does not answer" in message.text
+    assert "node-1 is not responding" in message.text
     assert message.remedy == "pgha recovery -e prod --node node-1"
 
 
 def test_the_last_node_says_no_more_than_it_knows():
     nodes = Monitors()
     (message,) = nodes.see(ALONE, 3600)
-    assert "node-2 cannot reach node-0, node-1. Unless they serve without it" in message.text
+    assert "node-2 cannot reach node-0, node-1. Writes have stopped unless" in message.text
     assert kinds(nodes.see(NO_STANDBY, 60)) == ["degraded"]
 
 
@@ -101,7 +102,7 @@ def test_an_operators_command_is_no_alarm_unless_it_lasts():
 def test_a_problem_that_needs_a_person_is_told_once_and_so_is_its_end():
     nodes = Monitors()
     (message,) = nodes.see(STUCK, 3600)
-    assert "repository of backups cannot be used" in message.text
+    assert "backup repository cannot be used" in message.text
     assert message.remedy == "pgha backups -e prod"
     assert nodes.see(HEALTHY, 120) + nodes.see(STUCK, 120) == ()
     assert kinds(nodes.see(HEALTHY, 600)) == ["resolved"]
@@ -118,9 +119,7 @@ def test_a_disk_is_told_at_80_and_again_at_90_percent_with_its_days():
     assert nodes.see(filled(79), 600) == ()
     (first,) = nodes.see(filled(81), 600)
     (second,) = nodes.see(filled(91), 3600)
-    assert (
-        "81 % full, and 19.0 GB are free. At this rate it is full in about 19 days." in first.text
-    )
+    assert "81 % full (19.0 GB free). At this rate it will be full in about 19 days." in first.text
     assert "in about 9 days" in second.text
 
 

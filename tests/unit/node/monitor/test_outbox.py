@@ -62,7 +62,10 @@ def test_a_broken_receiver_is_reported_and_neither_delays_nor_repeats_the_others
     box, services.broken = outbox.Outbox(), {"slack"}
     box.take([alert(1, "down", "a")])
     run(box, services, lambda: services.shown["discord"] and "503" in box.error)
-    assert ("URL 2 (slack): it answers 503" in box.error, "s3cret" in box.error) == (True, False)
+    assert ("URL 2 (slack): it responded with 503" in box.error, "s3cret" in box.error) == (
+        True,
+        False,
+    )
     services.broken = set()
     run(box, services)
     assert (services.shown["slack"], services.shown["discord"], box.error) == (["a"], ["a"], "")

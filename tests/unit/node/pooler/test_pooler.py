@@ -315,7 +315,7 @@ def test_a_file_whose_writer_died_before_the_reload_is_read_all_the_same(speakin
 def test_pools_that_cannot_be_read_are_an_error_that_the_agent_outlives(speaking):
     pooler.DATABASE_NAMES.write_text('["shop"]')
     speaking.answers["SHOW POOLS"] = row(b"shop", b"ann", b"another version's column")
-    with pytest.raises(Failed, match="cannot be read"):
+    with pytest.raises(Failed, match="could not read its pools"):
         Rationing(6432).turn(0.0)
 
 
@@ -408,7 +408,7 @@ def test_start_starts_the_poolers_that_do_not_run_and_no_other():
     state = replace(state, nodes=nodes)
     assert [s.title for s in poolers(state, made, made.topology.names)] == ["Start node-1's pooler"]
     # Its clients wait before the primary moves; whoever has no pooler has none.
-    assert [s.title for s in pauses(state)] == ["Let clients of node-0's pooler wait"]
+    assert [s.title for s in pauses(state)] == ["Pause node-0's pooler"]
 
 
 def test_the_name_server_says_a_nodes_present_address_and_lets_nobody_keep_it(monkeypatch):

@@ -141,8 +141,9 @@ def test_a_primary_that_has_opened_does_not_go_back_unasked(make):
     node = make()
     served(node)
     switch.advance(Phase.OPEN)
-    with pytest.raises(Refused, match="has let clients in meanwhile"):
+    with pytest.raises(Refused) as raised:
         switch.undo(node, MARK)
+    assert raised.value.code == "opened"
 
 
 def test_a_node_on_its_way_back_does_not_open(make):

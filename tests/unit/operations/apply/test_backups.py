@@ -22,7 +22,7 @@ def test_storage_elsewhere_restarts_nothing():
     )
     work = applied(text)
     assert {change.cost for change in work.changes} == {Cost.RELOAD}
-    assert titles(work) == [f"Give node-{i} its new settings" for i in range(3)]
+    assert titles(work) == [f"Update the settings on node-{i}" for i in range(3)]
     written = wanted(provision_of(text), nodes())["node-2"].files
     assert "repo1-s3-key-secret=word" in written[str(paths.BACKUP_CONF)]
     assert not any("word" in f"{change.now}{change.will_be}" for change in work.changes)
@@ -45,5 +45,5 @@ def test_the_plan_speaks_of_the_variables_of_backups_and_shows_no_key() -> None:
     assert told("", s3)["BACKUP_REPO"] == ("s3://bucket/db", "none")
     assert told(s3.replace("first", "second") + "BACKUP_KEEP=30", s3) == {
         "BACKUP_KEEP": ("14", "30"),
-        "BACKUP_S3_SECRET": ("set", "another one"),
+        "BACKUP_S3_SECRET": ("set", "changed"),
     }

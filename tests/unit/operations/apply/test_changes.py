@@ -74,7 +74,9 @@ def applied(text="", now=None, state=HEALTHY) -> Work:
 def titles(work, state=HEALTHY):
     """Of the steps that change something."""
     planned = (turn.operation(state) for turn in work.turns if not turn.later)
-    return [title for plan in planned for title in plan.titles if not title.startswith("Log in")]
+    return [
+        title for plan in planned for title in plan.titles if not title.startswith("Test logins")
+    ]
 
 
 def test_nothing_is_done_where_nothing_differs() -> None:
@@ -110,9 +112,7 @@ def test_followers_come_first_and_the_old_primary_last() -> None:
     ]
     assert done.index("Promote node-1") < done.index(restarts[-1])
     assert done.index("Promote node-1") > done.index(restarts[1])
-    assert work.notes == (
-        "node-0 is not the primary any more. To make it the primary again: inv failback",
-    )
+    assert work.notes == ("node-0 is no longer the primary. To switch back: inv failback",)
 
 
 def test_what_postgresql_reads_again_restarts_nothing() -> None:
@@ -125,14 +125,14 @@ def test_what_postgresql_reads_again_restarts_nothing() -> None:
     work = applied("MEMORY_MB=8192", now)
     assert {change.name for change in work.changes} >= {"work_mem"}
     assert {change.cost for change in work.changes} == {Cost.RELOAD}
-    assert titles(work) == [f"Give node-{i} its new settings" for i in range(3)]
+    assert titles(work) == [f"Update the settings on node-{i}" for i in range(3)]
 
 
 def test_a_setting_that_waits_for_a_restart_gets_it() -> None:
     work = applied(now=nodes(waiting=frozenset({"shared_buffers"})))
     (change,) = work.changes
     assert (change.name, change.now, change.cost) == (
-        *("shared_buffers", "waits for a restart"),
+        *("shared_buffers", "pending restart"),
         Cost.RESTART,
     )
 
@@ -146,7 +146,7 @@ def untold(name, text=""):
 def test_a_standby_that_does_not_tell_what_needs_a_restart_gets_one() -> None:
     work = applied("MEMORY_MB=8192", untold("node-1", "MEMORY_MB=1024"))
     done = titles(work)
-    assert "Give node-1 its new settings" not in done
+    assert "Update the settings on node-1" not in done
     assert done.index("Restart node-1 with its new settings") < done.index("Promote node-1")
 
 
@@ -160,7 +160,7 @@ def test_a_node_that_started_after_it_was_seen_stopped_has_a_stopped_node_s_turn
 
 
 def test_a_primary_that_does_not_tell_what_needs_a_restart_is_not_guessed_at() -> None:
-    with pytest.raises(Refused, match="node-0 does not tell which of the new settings need"):
+    with pytest.raises(Refused, match="node-0 did not report which new settings need"):
         applied("MEMORY_MB=8192", untold("node-0", "MEMORY_MB=1024"))
 
 
@@ -174,9 +174,9 @@ def test_fewer_connections_come_to_the_primary_first() -> None:
     work = applied("MEMORY_MB=1024", nodes("MEMORY_MB=8192"))
     done = titles(work)
     assert done[:4] == [
-        "Write a checkpoint on node-0",
+        "Checkpoint node-0",
         "Stop PostgreSQL on node-0",
-        "Give node-0 its new settings",
+        "Update the settings on node-0",
         "Start PostgreSQL on node-0",
     ]
     assert not any(title.startswith("Promote") for title in done)
@@ -202,7 +202,7 @@ def test_another_image_costs_a_new_container() -> None:
 
 
 def test_an_image_that_was_not_built_yet_is_built_first() -> None:
-    with pytest.raises(Refused, match=r"node-1: the image .* is not there") as refusal:
+    with pytest.raises(Refused, match=r"node-1: the image .* is missing") as refusal:
         applied(
             now={n: replace(a, newest="" if n == "node-1" else a.image) for n, a in nodes().items()}
         )
@@ -225,7 +225,7 @@ def test_a_container_with_data_of_its_own_is_not_replaced(state) -> None:
     assert node.report is not None
     report = replace(node.report, tablespaces_outside=("/fast",))
     full = state.with_nodes(replace(node, report=report))
-    with pytest.raises(Refused, match="the tablespace in /fast would go"):
+    with pytest.raises(Refused, match="would delete the tablespace in /fast"):
         applied("SHM_SIZE_MB=4096", state=full)
     assert applied("AUTO_RECOVERY=off", state=full).changes
 
@@ -247,8 +247,8 @@ def test_passwords_that_were_not_given_to_all_are_given_again() -> None:
     work = applied(now=now)
     assert [change.name for change in work.changes] == ["POSTGRES_PASSWORD"]
     done = titles(work)
-    assert "Let Pgpool-II on node-0 know replication" in done
-    assert done[-1] == "Note that node-2 has them all"
+    assert "Update Pgpool-II on node-0 with role replication" in done
+    assert done[-1] == "Finish the password change on node-2"
 
 
 def test_every_pgpool_knows_a_new_node_before_that_can_take_over() -> None:
@@ -292,14 +292,14 @@ def test_what_all_nodes_agree_on_changes_while_none_runs(line, name) -> None:
     work = applied(line, state=AT_REST)
     assert name in [change.name for change in work.changes]
     assert {change.cost for change in work.changes} == {Cost.NOTHING}
-    assert titles(work, AT_REST)[:3] == [f"Give node-{i} its new settings" for i in range(3)]
+    assert titles(work, AT_REST)[:3] == [f"Update the settings on node-{i}" for i in range(3)]
 
 
 def test_what_is_in_the_data_stays() -> None:
     with pytest.raises(Refused) as refusal:
         applied("POSTGRES_USER=boss")
     assert refusal.value.details == (
-        "POSTGRES_USER is postgres in this cluster, and boss in the file.",
+        "POSTGRES_USER is postgres in this cluster, but boss in the file.",
     )
 
 
@@ -307,12 +307,14 @@ def test_data_of_another_version_stay_with_theirs() -> None:
     newer = {n: replace(a, files={**a.files, VERSION: "18\n"}) for n, a in nodes().items()}
     with pytest.raises(Refused) as refusal:
         applied(now=newer)
-    assert refusal.value.details == ("POSTGRES_VERSION is 18 in this cluster, and 17 in the file.",)
+    assert refusal.value.details == ("POSTGRES_VERSION is 18 in this cluster, but 17 in the file.",)
 
 
 def test_a_newer_version_in_the_file_is_for_upgrade() -> None:
     old = {n: replace(a, files={**a.files, VERSION: "16\n"}) for n, a in nodes().items()}
-    with pytest.raises(Refused, match="has PostgreSQL 16, and the file says 17") as refusal:
+    with pytest.raises(
+        Refused, match="has PostgreSQL 16, but the env file specifies 17"
+    ) as refusal:
         applied(now=old)
     assert refusal.value.next == "inv upgrade"
 
@@ -322,7 +324,7 @@ def test_no_node_is_spared_while_another_one_is_away() -> None:
         cluster(primary("node-0"), silent("node-1"), witness("node-2")),
         cluster(primary("node-0"), standby("node-1", follows=False), witness("node-2")),
     ):
-        with pytest.raises(Refused, match="node-1 does not"):
+        with pytest.raises(Refused, match=r"node-1 is not (responding|replicating)"):
             applied("SHM_SIZE_MB=4096", state=state)
 
 
@@ -350,7 +352,7 @@ def test_what_an_earlier_run_left_is_finished() -> None:
     work = applied(now=now, state=state)
     assert titles(work, state) == [
         "Restart node-1 with its new settings",
-        "Remove node-1's earlier container",
+        "Remove node-1's old container",
     ]
     (made, *_) = work.turns[0].operation(state).stages[0]
     assert [c.words[2] for c in made.action.commands] == ["create", "connect", "start"]
@@ -360,16 +362,16 @@ def test_what_an_earlier_run_left_is_finished() -> None:
     ]
     assert "Restart node-0 with its new settings" in done
     now["node-1"] = replace(nodes()["node-1"], before=True)
-    assert titles(applied(now=now)) == ["Remove node-1's earlier container"]
+    assert titles(applied(now=now)) == ["Remove node-1's old container"]
 
 
 def test_a_restart_changes_no_file() -> None:
     work = restart(HEALTHY, provision_of(""), nodes(), None)
     assert [t for t in titles(work) if t.startswith("Restart")] == [
-        f"Restart {n} as it is" for n in ("node-1", "node-2", "node-0")
+        f"Restart {n} without changes" for n in ("node-1", "node-2", "node-0")
     ]
     (alone,) = restart(HEALTHY, provision_of(""), nodes(), "node-2").turns
-    assert alone.operation(HEALTHY).titles == ("Restart node-2 as it is",)
+    assert alone.operation(HEALTHY).titles == ("Restart node-2 without changes",)
 
 
 def test_a_start_is_tried_again_where_swarm_has_just_taken_the_network_away() -> None:
@@ -389,7 +391,7 @@ def test_a_node_that_had_to_take_over_during_its_restart_has_come_back() -> None
         assert step.ensures.holds(lost)
         # The primary tells who streams, and any node may be that by then.
         assert set(step.ensures.nodes) == {"node-0", "node-1", "node-2"}
-    with pytest.raises(Failed, match="node-1 has taken over from node-0"):
+    with pytest.raises(Failed, match="primary changed from node-0 to node-1"):
         require_led(lost, turn)
     require_led(HEALTHY, turn)
 
@@ -440,4 +442,4 @@ def test_a_container_tells_with_what_it_was_made() -> None:
 @pytest.mark.parametrize(("now", "will_be", "order"), [("off", "on", "10"), ("on", "off", "01")])
 def test_no_pgpool_is_sent_to_a_standby_that_rejects_it(now, will_be, order) -> None:
     work = applied(f"READ_BALANCE={will_be}\nSHM_SIZE_MB=4096", nodes(f"READ_BALANCE={now}"))
-    assert titles(work)[:2] == [f"Give node-{i} its new settings" for i in order]
+    assert titles(work)[:2] == [f"Update the settings on node-{i}" for i in order]

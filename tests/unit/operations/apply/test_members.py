@@ -128,20 +128,20 @@ def test_a_node_is_counted_by_one_after_the_other() -> None:
         of=three_and_a_witness(),
     )
     state = knowing(state, THREE, node_3=FOUR)
-    whole = "count node-0, node-1, node-2, node-3"
+    whole = "node-0, node-1, node-2, node-3"
     assert count(state, THREE, FOUR).titles == (
-        "Make sure that a majority has node-0's commits",
-        "Steer Pgpool-II on node-3 to node-0",
-        "Complete node-3",
-        f"Let node-1 {whole}",
-        f"Let node-2 {whole}",
-        f"Let node-0 {whole}",
+        "Confirm that a majority has node-0's commits",
+        "Point Pgpool-II on node-3 to node-0",
+        "Mark node-3 as initialized",
+        f"Set node-1's voters to {whole}",
+        f"Set node-2's voters to {whole}",
+        f"Set node-0's voters to {whole}",
     )
     # Cut off after the first of them: the rest.
     state = knowing(state, THREE, node_3=FOUR, node_1=FOUR)
     assert count(state, THREE, FOUR).titles[-2:] == (
-        f"Let node-2 {whole}",
-        f"Let node-0 {whole}",
+        f"Set node-2's voters to {whole}",
+        f"Set node-0's voters to {whole}",
     )
 
 
@@ -151,9 +151,9 @@ def test_who_goes_is_stopped_while_somebody_still_counts_it() -> None:
         of=three_and_a_witness(),
     )
     titles = count(knowing(state, FOUR), FOUR, THREE).titles
-    assert titles[-1] == "Let node-2 count node-0, node-1, node-2"
+    assert titles[-1] == "Set node-2's voters to node-0, node-1, node-2"
     assert titles.index("Stop node-3's container") > titles.index(
-        "Let node-1 count node-0, node-1, node-2"
+        "Set node-1's voters to node-0, node-1, node-2"
     )
     assert not any("remove" in " ".join(c.words) for s in count(state, FOUR, THREE).steps
                    for c in s.commands())  # fmt: skip
@@ -168,7 +168,7 @@ def test_another_node_takes_over_from_a_primary_that_goes() -> None:
 
 def test_nobody_comes_or_goes_while_a_node_that_stays_is_away() -> None:
     state = cluster(primary("node-0"), silent("node-1"), witness("node-2"))
-    with pytest.raises(Refused, match="node-1 does not answer"):
+    with pytest.raises(Refused, match="node-1 is not responding"):
         require_ready(knowing(state, TWO_AND_WITNESS), TWO_AND_WITNESS, FOUR)
     # One that goes may be lost.
     state = cluster(primary("node-0"), standby("node-1"), silent("node-2"))
@@ -178,7 +178,7 @@ def test_nobody_comes_or_goes_while_a_node_that_stays_is_away() -> None:
 def test_a_node_need_not_follow_a_primary_that_its_agent_does_not_count_yet() -> None:
     nodes = (standby("node-0", follows=False), standby("node-1"), primary("node-2"))
     state = knowing(cluster(*nodes), THREE)
-    with pytest.raises(Refused, match="node-0 does not follow node-2"):
+    with pytest.raises(Refused, match="node-0 is not replicating from node-2"):
         require_ready(state, TWO, THREE)
     node, *others = state.nodes
     report = replace(node.report, agent=replace(node.report.agent, members=TWO.names))
@@ -188,7 +188,7 @@ def test_a_node_need_not_follow_a_primary_that_its_agent_does_not_count_yet() ->
 def test_an_earlier_image_is_told() -> None:
     state = cluster(primary("node-0"), standby("node-1"), witness("node-2"))
     old = knowing(state, TWO_AND_WITNESS, node_1=replace(TWO_AND_WITNESS, nodes=()))
-    with pytest.raises(Refused, match="node-1 runs an earlier image") as refusal:
+    with pytest.raises(Refused, match="image of node-1 is too old") as refusal:
         require_ready(old, TWO_AND_WITNESS, FOUR)
     assert "inv build" in refusal.value.next
 
@@ -197,7 +197,7 @@ def test_people_are_told_who_comes_and_goes_and_what_changes_for_commits() -> No
     found = {c.name: (c.now, c.will_be) for c in changes(TWO, TWO_AND_WITNESS)}
     assert found == {
         "node-2": ("-", "the witness"),
-        "a commit waits for": ("the primary alone", "a majority"),
+        "a commit waits for": ("the primary only", "a majority"),
     }
 
 
@@ -207,10 +207,12 @@ def test_other_commands_work_while_a_change_is_under_way_and_not_before_it() -> 
         of=three_and_a_witness(),
     )
     require_members(knowing(state, THREE, node_0=FOUR, node_3=FOUR))
-    with pytest.raises(Refused, match="node-0 counts node-0, node-1, node-2, and") as refusal:
+    with pytest.raises(
+        Refused, match="node-0 has the members node-0, node-1, node-2, but"
+    ) as refusal:
         require_members(knowing(state, THREE))
     assert refusal.value.next == "inv apply"
-    with pytest.raises(Refused, match="node-1 counts"):
+    with pytest.raises(Refused, match="node-1 has the members"):
         require_members(knowing(state, TWO, node_0=FOUR))
 
 

@@ -60,7 +60,7 @@ def test_no_node_that_insists_on_tls_meets_one_without(now, will_be, passes_on) 
 
 def test_all_nodes_take_plain_connections_before_the_first_restarts_without_tls() -> None:
     done = titles(applied(f"TLS=on\n{RESTART}", nodes("TLS=required")))
-    assert done[:3] == [f"Give node-{n} its new settings" for n in range(3)]
+    assert done[:3] == [f"Update the settings on node-{n}" for n in range(3)]
     assert done[3].startswith("Restart node-1")
 
 
@@ -87,7 +87,7 @@ def loses(now: str, will_be: str, state=HEALTHY, **doubts) -> str:
 
 @pytest.mark.parametrize("name", ["POSTGRES_PASSWORD", "PCP_PASSWORD"])
 def test_a_password_of_the_shell_is_asked_about_and_a_missing_one_refused(name: str) -> None:
-    assert f"{name} of your shell" in loses(f"{name}=ours", f"{name}=dev", overridden=[name])
+    assert f"{name} from your shell" in loses(f"{name}=ours", f"{name}=dev", overridden=[name])
     assert loses(f"{name}=dev", f"{name}=dev", overridden=[name]) == ""
     assert loses(f"{name}=ours", f"{name}=new") == ""
     with pytest.raises(Refused, match=f"prod.env does not set {name}"):
@@ -96,7 +96,7 @@ def test_a_password_of_the_shell_is_asked_about_and_a_missing_one_refused(name: 
 
 
 def test_the_end_of_backups_is_asked_about() -> None:
-    assert "Backups end" in loses("BACKUP_REPO=/backups", "")
+    assert "Backups will stop" in loses("BACKUP_REPO=/backups", "")
 
 
 def with_primary(**fields):
@@ -139,7 +139,7 @@ def test_a_value_of_the_shell_that_contradicts_the_file_is_named_and_no_password
 @pytest.mark.parametrize("value", ["$(op read op://prod/db)", "'`pass db`'", "op://prod/db/pw"])
 def test_a_password_that_looks_like_a_command_is_not_taken_in_silence(value: str) -> None:
     (said,) = remarks(f"POSTGRES_PASSWORD={value}\n", source="prod.env", environ={})
-    assert "is taken as it stands" in said
+    assert "is used literally" in said
 
 
 @pytest.mark.parametrize(("has", "named"), [("ours", 0), ("theirs", 1)])

@@ -187,7 +187,7 @@ def test_nodes_whose_postgresql_does_not_start_get_better_settings(down) -> None
         for name in down:
             model.kill_postgres(name)
         first = model.plan().work.turns[0].operation(model.whole())
-    assert first.titles == tuple(f"Give {name} its new settings" for name in down)
+    assert first.titles == tuple(f"Update the settings on {name}" for name in down)
     finish(model)
 
 
@@ -197,8 +197,10 @@ def warnings(*kinds: str) -> dict[str, str]:
 
 def test_ports_and_less_tls_stand_out() -> None:
     assert warnings("tls-required") == {}
-    assert warnings("tls-required-to-off") == {"TLS": "Less TLS: no connection will be encrypted."}
-    assert "without encryption" in warnings("tls-authority")["certificate"]
+    assert warnings("tls-required-to-off") == {
+        "TLS": "Weaker security: no connection will be encrypted."
+    }
+    assert "Unencrypted connections" in warnings("tls-authority")["certificate"]
     opened = warnings("publish", "pooler-stays")["PUBLISH"]
     assert all(f"127.0.0.1:{port}" in opened for port in (5433, 6432, 25432))
 

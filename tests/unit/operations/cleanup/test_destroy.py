@@ -73,7 +73,7 @@ def test_nothing_goes_if_a_directory_is_another_ones(found: Inventory, why: str)
 )
 def test_a_directory_that_only_the_settings_name_stays(found: Inventory) -> None:
     assert DATA not in deleted(found)
-    assert "those stay" in " ".join(Removal((found,), PROVISION, data=True).notes())
+    assert "not known to belong to" in " ".join(Removal((found,), PROVISION, data=True).notes())
 
 
 def test_only_deleting_data_wants_the_name_typed() -> None:
@@ -89,9 +89,7 @@ def test_a_host_that_is_away_is_asked_about() -> None:
     assert removal.hindrances == ("db3 does not answer.",)
 
 
-@pytest.mark.parametrize(
-    ("key", "said"), [("", "not encrypted"), ("k" * 32, "only with BACKUP_KEY")]
-)
+@pytest.mark.parametrize(("key", "said"), [("", "unencrypted"), ("k" * 32, "only with BACKUP_KEY")])
 def test_backups_are_called_encrypted_only_with_a_key(key: str, said: str) -> None:
     assert said in backups_note(
         parse(f"BACKUP_REPO=/srv/b\nBACKUP_KEY={key}", source="-", environ={})

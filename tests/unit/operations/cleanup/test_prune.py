@@ -46,5 +46,5 @@ def test_only_an_image_without_a_name_or_a_container_may_go() -> None:
 
 @pytest.mark.parametrize("age", ["", "30", "6m", "-1d", "soon", "9999999999d", timedelta(days=-1)])
 def test_an_unclear_age_is_a_mistake(age: str | timedelta) -> None:
-    with pytest.raises(Usage, match="is no age"):
+    with pytest.raises(Usage, match="Invalid age"):
         moment(age)

@@ -69,7 +69,7 @@ def test_a_password_from_a_file_wins_over_the_uris():
     ("uri", "why"),
     [
         ("host=db user=me", "does not begin with postgresql://"),
-        ("postgresql:///app", "names no host"),
+        ("postgresql:///app", "does not specify a host"),
         ("postgresql://me@127.0.0.1/", "the node's own container"),
         ("postgresql://me@db.old:1,localhost:2/", "the node's own container"),
     ],
@@ -146,18 +146,18 @@ def test_an_image_that_would_copy_less_is_refused():
 
 
 def test_a_complete_copy_is_called_so():
-    assert ended() == ("All 1,500 rows of 1 databases are here.", "A note.")
+    assert ended() == ("Copied all 1,500 rows of 1 databases.", "A note.")
 
 
 @pytest.mark.parametrize(
     ("document", "said"),
     [
-        ({"databases": [{**APP, "open": False, "why": None}]}, "app is left out: the user may"),
-        ({"databases": [{**APP, "unreadable": ["a.t"]}]}, "may not read a.t"),
+        ({"databases": [{**APP, "open": False, "why": None}]}, "app is skipped: the user may"),
+        ({"databases": [{**APP, "unreadable": ["a.t"]}]}, "cannot read a.t"),
         ({"databases": [{**APP, "mappings": ["far"]}]}, "user mappings for far"),
         ({"databases": [{**APP, "name": "postgres", "limit": 3}]}, "connection limit"),
-        ({"databases": [{**APP, "unlogged": ["a.u"]}], "standby": True}, "left out: a.u"),
-        ({"databases": [{**APP, "oids": ["a.t"]}]}, "WITH OIDS are left out: a.t"),
+        ({"databases": [{**APP, "unlogged": ["a.u"]}], "standby": True}, "not copied: a.u"),
+        ({"databases": [{**APP, "oids": ["a.t"]}]}, "WITH OIDS are not copied: a.t"),
         ({"subscriptions": ["feed"]}, "feed"),
         ({"prepared": ["waits"]}, "waits"),
         ({"slots": [f"s{n}" for n in range(22)]}, "s19 and 2 more"),
@@ -177,12 +177,12 @@ def test_what_a_dump_does_not_bring_is_named_in_the_plan_and_fails_the_command(d
     ("other", "said", "anew"),
     [
         ({"app": {"differing": ["a.t"]}}, "a.t. app was copied at 9:00.", True),
-        ({"app": {"same_schema": False, "at": ""}}, "app was here before this run.", True),
+        ({"app": {"same_schema": False, "at": ""}}, "app existed before this run.", True),
         ({"gone": ["trial"]}, "no longer has these databases: trial", True),
         ({"roles": {"changed": ["", "web"]}}, "the settings of all roles, web", True),
         ({"app": {"errors": ["CREATE INDEX i: no"]}}, "app: CREATE INDEX i: no", False),
         ({"roles": {"errors": ["GRANT a TO b: no"]}}, "GRANT a TO b: no", False),
-        ({"roles": {"taken": True}}, "The role repl is left out", False),
+        ({"roles": {"taken": True}}, "The role repl is not copied", False),
         ({"roles": {"bare": ["web"]}}, "have none: web", False),
     ],
 )
@@ -202,7 +202,7 @@ def test_what_is_copied_and_works_otherwise_is_only_a_note():
 def test_after_a_take_over_other_counts_fail_only_if_clients_were_still_there():
     found, rows = understood(DOCUMENT, 17, follows=True), {"app": [1500, 1502]}
     assert after_take_over(found, rows, (), at_risk=False) == (
-        "app has 1,500 rows here and 1,502 there: it was written to meanwhile.",
+        "app has 1,500 rows here and 1,502 on the source because of writes since the takeover.",
     )
     with pytest.raises(Failed):
         after_take_over(found, rows, (), at_risk=True)
@@ -213,7 +213,7 @@ def test_a_take_over_fails_without_the_rows_of_unlogged_tables():
     assert understood(document, 17).lacking == ()
     with pytest.raises(Failed) as failure:
         after_take_over(understood(document, 17, follows=True), {}, (), at_risk=False)
-    assert failure.value.details == ("app: the rows of unlogged tables are left out: a.u.",)
+    assert failure.value.details == ("app: the rows of unlogged tables are not copied: a.u.",)
 
 
 def test_a_take_over_of_an_earlier_trial_is_not_todays():

@@ -66,16 +66,19 @@ def test_a_server_like_the_image_can_be_followed():
 @pytest.mark.parametrize(
     ("other", "said"),
     [
-        ({"version": 16}, "It is PostgreSQL 16"),
-        ({"superuser": False}, "no superuser"),
-        ({"standby": True}, "name its primary"),
-        ({"refusal": "no pg_hba.conf entry"}, "not let the user replicate: no pg_hba.conf entry"),
+        ({"version": 16}, "The source runs PostgreSQL 16"),
+        ({"superuser": False}, "not a superuser"),
+        ({"standby": True}, "Specify its primary"),
+        (
+            {"refusal": "no pg_hba.conf entry"},
+            "refused the replication connection: no pg_hba.conf entry",
+        ),
         ({"superusers": ["boss"]}, "POSTGRES_USER=boss"),
         ({"built": "PostgreSQL 17.2 on aarch64-unknown-linux-gnu"}, "Linux for x86_64"),
         ({"built": "PostgreSQL 17.2 on x86_64-windows"}, "Linux for x86_64"),
-        ({"segment_bytes": 64 * 1024**2}, "segments of 16 MB"),
+        ({"segment_bytes": 64 * 1024**2}, "16 MB WAL segments"),
         ({"tablespaces": ["fast"]}, "tablespaces: fast"),
-        ({"sorted": [["shop", "c", "en_US.UTF-8", "2.17"]]}, "shop sorts by the C library 2.17"),
+        ({"sorted": [["shop", "c", "en_US.UTF-8", "2.17"]]}, "shop uses the C library 2.17"),
         ({"sorted": [["shop", "c", "en_US.utf8", ""]]}, "of another system"),
     ],
 )
@@ -113,7 +116,7 @@ def test_writes_that_could_be_left_behind_are_asked_about():
 
 @pytest.mark.parametrize(
     ("other", "said"),
-    [({"identifier": "9"}, "no copy of the server"), ({"prepared": 1}, "prepared")],
+    [({"identifier": "9"}, "not a copy of the server"), ({"prepared": 1}, "prepared")],
 )
 def test_what_cannot_be_taken_over_is_refused(other, said):
     with pytest.raises(Refused, match=said):
@@ -125,18 +128,18 @@ def test_a_node_that_was_stopped_has_to_follow_again_first():
     verdict, problems = judge(state)
     assert verdict is Verdict.DOWN
     assert [p.code for p in problems] == ["not-following-server", "following-server"]
-    with pytest.raises(Refused, match="node-1 does not follow"):
+    with pytest.raises(Refused, match="node-1 is not replicating"):
         taken_over(state)
     assert go_on(state, provision(), theirs()).titles[0] == "Start node-1's container"
 
 
 def test_no_node_follows_again_once_the_primary_has_left():
-    with pytest.raises(Refused, match="begun to take over"):
+    with pytest.raises(Refused, match="takeover has already started"):
         go_on(mirrors(left=True), provision(), theirs())
 
 
 def test_other_commands_wait_until_the_cluster_has_taken_over():
-    with pytest.raises(Refused, match="no cluster yet"):
+    with pytest.raises(Refused, match="not a cluster"):
         require_no_mirror(mirrors())
     healthy = cluster(primary("node-0"), standby("node-1"), witness("node-2"))
     require_no_mirror(healthy)

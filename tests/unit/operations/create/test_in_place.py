@@ -67,7 +67,7 @@ def test_without_any_room_a_standby_gives_up_its_data_while_the_primary_serves()
     plan = preparation(state, provision(), SOURCE, layout(state, SOURCE, deletes=True))
     assert plan.titles[:2] == (f"{STOP} node-1", "Delete the data of node-1")
     assert {step.node for step in plan.steps} == {"node-1"}
-    assert plan.loses.endswith("node-0 and node-1 are deleted, not moved aside.")
+    assert plan.loses.endswith("node-0 and node-1 will be deleted, not moved aside.")
 
 
 def test_the_data_of_a_node_that_has_become_the_primary_are_not_deleted() -> None:
@@ -77,7 +77,7 @@ def test_the_data_of_a_node_that_has_become_the_primary_are_not_deleted() -> Non
 
 def test_nothing_stops_while_the_data_are_made_and_the_operator_is_asked_before() -> None:
     plan = preparation(running(), provision(), SOURCE, Layout("node-0"))
-    assert plan.titles == ("Restore db as it was at 1970-01-01 00:50:00Z, on node-0",)
+    assert plan.titles == ("Restore db as of 1970-01-01 00:50:00Z, on node-0",)
     assert plan.loses == (
         "The restore discards everything that was written after 1970-01-01 00:50:00Z."
     )
@@ -94,14 +94,14 @@ def test_every_node_stops_and_the_last_wal_is_shipped_before_one_has_older_data(
     assert titles[:14] == (
         *(f"Stop Pgpool-II on node-{number}" for number in range(3)),
         *(f"{STOP} node-{number}" for number in range(3)),
-        "Ship the last WAL of node-0",
+        "Archive the last WAL of node-0",
         "Put the restored data in place on node-0",
         "Move the archive of node-1 aside",
         "Move the archive of node-2 aside",
         "Start node-0 as the primary",
         "Copy node-0 to node-1",
-        "Let node-1 follow node-0",
-        "Let node-2 follow node-0",
+        "Start replication from node-0 to node-1",
+        "Start replication from node-0 to node-2",
     )
 
 
@@ -120,14 +120,14 @@ def test_the_swap_says_which_life_it_ends_and_whether_a_loss_was_accepted() -> N
 @pytest.mark.parametrize("plan", [preparation, swap])
 def test_the_new_term_is_later_than_all_that_a_node_has_heard_of(plan) -> None:
     assert plan(running(timeline=14), provision(), SOURCE, Layout("node-0")).titles
-    with pytest.raises(Refused, match="elections meanwhile"):
+    with pytest.raises(Refused, match="elections took place during the restore"):
         plan(running(timeline=15), provision(), SOURCE, Layout("node-0"))
 
 
 @pytest.mark.parametrize("plan", [preparation, swap])
 def test_nobody_may_be_away(plan) -> None:
     state = cluster(primary("node-0"), silent("node-1"), witness("node-2"))
-    with pytest.raises(Refused, match="node-1 does not"):
+    with pytest.raises(Refused, match="must be reachable, but node-1 is not"):
         plan(state, provision(), SOURCE, Layout("node-0"))
 
 

@@ -579,7 +579,7 @@ def test_a_complete_cluster_is_refused_and_left_as_it_is(stopped: bool) -> None:
     assert refused.ending == REFUSED
     assert refused.error is not None
     assert refused.error.exit_code == 3
-    assert "exists already" in refused.error.message
+    assert "already exists" in refused.error.message
     assert refused.error.next == ("inv start" if stopped else "inv status")
     assert "inv stop" not in " ".join(refused.error.details)
     assert (hosts.everything(), hosts.points) == (before, points)
@@ -639,7 +639,7 @@ def test_with_force_and_cut_off_anywhere_nothing_is_gone(mode: str, again_with_f
 def test_each_pgpool_gets_its_roles_in_one_step() -> None:
     """Steps of a stage come in any order, and agents replace a file whose order differs."""
     hosts = Hosts(two_and_a_witness())
-    steps = [s for stage in planned(hosts)[1].stages for s in stage if " know " in s.title]
+    steps = [s for stage in planned(hosts)[1].stages for s in stage if " to Pgpool-II " in s.title]
     assert tuple(step.node for step in steps) == hosts.topology.names
 
 
@@ -650,7 +650,8 @@ def test_an_even_number_of_voters_is_remarked_upon() -> None:
         "two nodes": (),
         "three hosts": (),
         "three data nodes and a witness": (
-            "4 nodes have a vote and 3 must agree: 1 of them may be lost, no more than of 3.",
+            "With 4 voting nodes, the quorum is 3. The cluster tolerates losing 1 of them, "
+            "the same as with 3 nodes.",
         ),
     }
 

@@ -25,9 +25,9 @@ def test_a_time_with_its_zone_is_one_moment(text: str) -> None:
 
 
 def test_a_time_without_a_zone_is_refused_with_what_to_add() -> None:
-    with pytest.raises(Usage, match="add Z for UTC"):
+    with pytest.raises(Usage, match="Add Z for UTC"):
         moment_of("2026-12-21 10:30:00")
-    with pytest.raises(Usage, match="is no time"):
+    with pytest.raises(Usage, match="Invalid recovery target"):
         moment_of("yesterday")
 
 
@@ -119,20 +119,20 @@ def test_a_time_with_several_meanings_is_refused_with_each_as_it_can_be_typed(
     [
         ("2026-12-21", "has no time zone"),
         ("21.12.2026 11:30:00", "has no time zone"),
-        ("2026-12-21 11:30:00 CEST", "No time zone is called CEST on 2026-12-21"),
-        ("2026-12-21 11:30:00.123456 MEZ", "No time zone is called MEZ"),
-        ("2026-12-21 11:30:00 Europe/Bonn", "No time zone is called Europe/Bonn"),
-        ("2026-12-21 11:30:00 PM", "No time zone is called PM"),
-        ("2026-02-30 11:30:00Z", "no time that exists"),
-        ("13/13/2026 11:30:00Z", "no time that exists"),
-        ("2026-12-21 11:30:00+25", "no time that exists"),
-        ("0001-01-01 00:00:00+01", "no time that exists"),
-        ("99999999999 weeks ago", "no time that exists"),
-        ("2 months ago", "count in seconds"),
-        ("-5 minutes ago", "count in seconds"),
-        ("1,5 hours ago", "count in seconds"),
-        ("ago", "count in seconds"),
-        ("", "is no time"),
+        ("2026-12-21 11:30:00 CEST", "Unknown time zone CEST for 2026-12-21"),
+        ("2026-12-21 11:30:00.123456 MEZ", "Unknown time zone MEZ"),
+        ("2026-12-21 11:30:00 Europe/Bonn", "Unknown time zone Europe/Bonn"),
+        ("2026-12-21 11:30:00 PM", "Unknown time zone PM"),
+        ("2026-02-30 11:30:00Z", "is out of range"),
+        ("13/13/2026 11:30:00Z", "is out of range"),
+        ("2026-12-21 11:30:00+25", "is out of range"),
+        ("0001-01-01 00:00:00+01", "is out of range"),
+        ("99999999999 weeks ago", "is out of range"),
+        ("2 months ago", "Invalid relative time"),
+        ("-5 minutes ago", "Invalid relative time"),
+        ("1,5 hours ago", "Invalid relative time"),
+        ("ago", "Invalid relative time"),
+        ("", "Invalid recovery target"),
     ],
 )
 def test_what_names_no_one_time_is_refused_with_why(text: str, why: str) -> None:
@@ -163,8 +163,11 @@ def test_what_a_log_prints_is_read_as_that_time_or_offered_as_a_choice(naive, zo
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        ("2026-12-21 11:30 CET", "'2026-12-21 11:30 CET' is read as 2026-12-21 10:30:00Z."),
-        ("1h ago", "'1h ago' is read as 2026-12-21 11:00:00Z, by this machine's clock."),
+        ("2026-12-21 11:30 CET", "'2026-12-21 11:30 CET' is interpreted as 2026-12-21 10:30:00Z."),
+        (
+            "1h ago",
+            "'1h ago' is interpreted as 2026-12-21 11:00:00Z, based on this machine's clock.",
+        ),
         ("2026-12-21 10:30:00Z", ""),
         ("latest", ""),
         ("xid:812", ""),

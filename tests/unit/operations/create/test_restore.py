@@ -73,8 +73,8 @@ def test_the_password_is_no_word_of_the_command() -> None:
 
 def test_a_time_that_cannot_be_restored_is_refused_with_the_range() -> None:
     assert (refused("outside").message, refused("outside").details) == (
-        "1970-01-01 01:56:41Z cannot be restored: any second from 1970-01-01 00:33:20Z to "
-        "1970-01-01 01:56:40Z can be.",
+        "Cannot restore to 1970-01-01 01:56:41Z. The recovery window is 1970-01-01 00:33:20Z to "
+        "1970-01-01 01:56:40Z.",
         (),
     )
     assert refused("outside", replace(LISTING, row=Backups())).message == "The node's words."
@@ -87,10 +87,10 @@ def test_a_backup_is_advised_only_if_no_life_has_one() -> None:
 
 def test_lives_that_ran_side_by_side_are_listed_with_their_last_commits() -> None:
     assert refused("which-life", replace(LISTING, lives=(OWN, DRILL))).details == (
-        "5c1e09aa: began 1970-01-01 00:16:40Z, by init; last commit 1970-01-01 01:48:20Z",
+        "5c1e09aa: began 1970-01-01 00:16:40Z, created by init; last commit 1970-01-01 01:48:20Z",
         "0000d111: began 1970-01-01 00:50:00Z, restored from 5c1e09aa; no commit was found; "
-        "nothing of it can be restored",
-        "Name the one that you mean with --life.",
+        "not restorable",
+        "Select a backup history with --life.",
     )
 
 
@@ -109,8 +109,8 @@ def test_while_nodes_run_a_repair_is_advised_before_a_loss() -> None:
 
 
 def test_after_a_loss_the_plan_names_the_moment_that_it_gives() -> None:
-    assert source(at(3000)).words == "db as it was at 1970-01-01 00:50:00Z"
-    assert source(at(3000), lost=LOST).words == "db as it was at 1970-01-01 00:40:00Z"
+    assert source(at(3000)).words == "db as of 1970-01-01 00:50:00Z"
+    assert source(at(3000), lost=LOST).words == "db as of 1970-01-01 00:40:00Z"
 
 
 def test_the_newest_wal_is_waited_for_where_a_session_of_the_primary_takes_seconds(

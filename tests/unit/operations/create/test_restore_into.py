@@ -96,7 +96,7 @@ def test_an_env_file_that_has_something_of_the_original_is_refused_at_once(
     values = beside(prod.settings, "copy", [])
     values[kept] = str(getattr(prod.settings, kept.lower()))
     (tmp_path / "env/copy.env").write_text("".join(f"{k}={v}\n" for k, v in values.items()))
-    with pytest.raises(Refused, match=r"env/copy\.env does not describe") as refusal:
+    with pytest.raises(Refused, match=r"env/copy\.env conflicts with the cluster") as refusal:
         prod.restore("latest", "copy", replace=True)
     assert why in refusal.value.details[0]
     assert refusal.value.next == ""
@@ -224,13 +224,13 @@ def test_a_cluster_that_init_made_is_never_replaced_running_or_stopped() -> None
     for change in (lambda name: None, hosts.stop_container, hosts.remove):
         for name in hosts.topology.names:
             change(name)
-        with pytest.raises(Refused, match="never replaced") as refusal:
+        with pytest.raises(Refused, match="cannot be replaced") as refusal:
             planned(hosts, ANOTHER)
         assert "inv " not in " ".join((refusal.value.next, *refusal.value.details))
 
 
 def test_a_copy_of_another_cluster_is_never_replaced() -> None:
-    with pytest.raises(Refused, match="never replaced"):
+    with pytest.raises(Refused, match="cannot be replaced"):
         planned(a_copy(), replace(ANOTHER, original="staging"))
 
 
@@ -241,7 +241,7 @@ def test_a_copys_mark_does_not_cover_a_directory_that_was_written_into_its_file_
     edited = replace(first, volumes=replace(first.volumes, postgres_data="/data/of/another"))
     provision = replace(hosts.provision, topology=replace(hosts.topology, nodes=(edited, *others)))
     birth = simulation.birth(hosts.topology)
-    with pytest.raises(Refused, match="never replaced"):
+    with pytest.raises(Refused, match="cannot be replaced"):
         restore_copy(state, site, provision, birth, request=ANOTHER, origin=ORIGIN)
 
 
@@ -250,7 +250,7 @@ def test_containers_that_took_an_earlier_copys_name_are_never_replaced() -> None
     (facts,) = hosts.site().hosts
     mounted = ((hosts.topology.nodes[0].container, "/data/of/another"),)
     site = replace(hosts.site(), hosts=(replace(facts, mounted=mounted),))
-    with pytest.raises(Refused, match="never replaced"):
+    with pytest.raises(Refused, match="cannot be replaced"):
         planned(hosts, ANOTHER, site)
 
 

@@ -16,7 +16,7 @@ STATE = cluster(primary("node-0"), standby("node-1"), witness("node-2"))
 TOLD, UNTOLD = RoleEntry("shop"), RoleEntry("shop", untold=True)
 MADE, HALF = DatabaseEntry("shop", "shop"), DatabaseEntry("shop", "shop", unfinished=True)
 CHANGE, MAKE = "Change the password of shop", "Create the database shop"
-OPEN = "Let only shop connect to it"
+OPEN = "Allow only shop to connect"
 
 
 def planned(role, database):
@@ -44,7 +44,7 @@ def test_only_a_password_that_nobody_was_told_is_replaced(role, database, titles
 
 
 def test_another_roles_database_is_refused():
-    with pytest.raises(Refused, match="its owner is blog"):
+    with pytest.raises(Refused, match="is owned by blog"):
         planned(None, DatabaseEntry("shop", "blog"))
 
 

@@ -36,7 +36,7 @@ def test_status_advises_no_repair_of_it():
 
 @pytest.mark.parametrize("to", [None, "node-1"])
 def test_failover_says_to_try_again(to):
-    with pytest.raises(Refused, match="node-1 did not answer in time") as refusal:
+    with pytest.raises(Refused, match="node-1 did not respond in time") as refusal:
         failover(after_a_failover(), to)
     assert refusal.value.next == "the same command again"
 

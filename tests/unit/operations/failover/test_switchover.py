@@ -61,24 +61,24 @@ def test_a_hand_over_without_a_majority_s_word_is_refused_before_anything_is_fen
         unknown("node-3"),
         of=three_and_a_witness(),
     )
-    with pytest.raises(Refused, match="2 of 4 nodes could vote for node-1, and 3 are"):
+    with pytest.raises(Refused, match="2 of 4 nodes can vote for node-1, but 3 are"):
         failover(state)
 
 
 def test_the_primary_is_fenced_the_standby_promoted_and_the_rest_follows() -> None:
     plan = failover(HEALTHY)
     assert [sorted(s.title for s in stage) for stage in plan.stages] == [
-        ["Let node-2 vote for node-1 in term 4"],
+        ["Request node-2's vote for node-1 in term 4"],
         ["Fence node-0"],
         ["Promote node-1"],
         [
-            "Let node-2 follow node-1",
-            "Steer Pgpool-II on node-0 to node-1",
-            "Steer Pgpool-II on node-1 to node-1",
-            "Steer Pgpool-II on node-2 to node-1",
+            "Start replication from node-1 to node-2",
+            "Point Pgpool-II on node-0 to node-1",
+            "Point Pgpool-II on node-1 to node-1",
+            "Point Pgpool-II on node-2 to node-1",
         ],
-        ["Let clients in on node-1"],
-        ["Let node-0 follow node-1"],
+        ["Accept connections on node-1"],
+        ["Start replication from node-1 to node-0"],
         [
             "Attach node-0 and node-1 to Pgpool-II on node-0",
             "Attach node-0 and node-1 to Pgpool-II on node-1",
@@ -92,8 +92,8 @@ def test_every_pgpool_stops_after_the_checkpoint_and_before_the_fence() -> None:
     old = HEALTHY.node("node-0")
     plan = failover(HEALTHY.with_nodes(replace(old, report=replace(old.report, checkpoints=True))))
     assert [[s.title for s in stage] for stage in plan.stages[:5]] == [
-        ["Have node-0 write what it has changed"],
-        ["Let node-2 vote for node-1 in term 4"],
+        ["Checkpoint node-0"],
+        ["Request node-2's vote for node-1 in term 4"],
         [f"Stop Pgpool-II on node-{number}" for number in range(3)],
         ["Fence node-0"],
         ["Promote node-1"],
@@ -126,7 +126,7 @@ def test_without_the_witness_the_fenced_primary_gives_its_word_before_the_promot
     plan = failover(cluster(primary("node-0"), standby("node-1"), unknown("node-2")))
     assert plan.titles[:3] == (
         "Fence node-0",
-        "Let node-0 vote for node-1 in term 2",
+        "Request node-0's vote for node-1 in term 2",
         "Promote node-1",
     )
 
@@ -134,16 +134,16 @@ def test_without_the_witness_the_fenced_primary_gives_its_word_before_the_promot
 def test_without_a_witness_the_old_primary_follows_at_once() -> None:
     plan = failover(cluster(primary("node-0"), standby("node-1")))
     assert [len(stage) for stage in plan.stages] == [1, 1, 3, 1, 2]
-    assert "Let node-0 follow node-1" in [s.title for s in plan.stages[2]]
+    assert "Start replication from node-1 to node-0" in [s.title for s in plan.stages[2]]
 
 
 def test_a_witness_that_does_not_stream_is_left_out_and_named() -> None:
     plan = failover(
         cluster(primary("node-0"), standby("node-1"), idle_witness("node-2", upstream="node-0"))
     )
-    assert "Let node-2 follow node-1" not in plan.titles
+    assert "Start replication from node-1 to node-2" not in plan.titles
     assert plan.notes == (
-        "node-2 does not follow yet: bring it back with `inv recovery --node node-2`.",
+        "node-2 is not replicating yet. Recover it with `inv recovery --node node-2`.",
     )
 
 
@@ -156,7 +156,7 @@ def test_the_named_standby_takes_over() -> None:
     drafts = (primary("node-0"), standby("node-1", lsn=LSN - 8), standby("node-2"))
     plan = failover(cluster(*drafts, of=three_data_nodes()), "node-1")
     assert "Promote node-1" in plan.titles
-    assert "Let node-2 follow node-1" in plan.titles
+    assert "Start replication from node-1 to node-2" in plan.titles
 
 
 FOUR = three_and_a_witness()
@@ -173,17 +173,17 @@ def test_of_four_voters_one_follows_the_old_primary_until_the_fence_beside_the_h
     """A commit waits for two of them: writes would stand still from the votes on."""
     plan = failover(four(), "node-2")
     assert [sorted(s.title for s in stage) for stage in plan.stages[:5]] == [
-        ["Let node-3 vote for node-2 in term 2"],
+        ["Request node-3's vote for node-2 in term 2"],
         ["Fence node-0"],
-        ["Let node-1 vote for node-2 in term 2"],
+        ["Request node-1's vote for node-2 in term 2"],
         ["Promote node-2"],
         [
-            "Let node-1 follow node-2",
-            "Let node-3 follow node-2",
-            *(f"Steer Pgpool-II on node-{i} to node-2" for i in range(4)),
+            "Start replication from node-2 to node-1",
+            "Start replication from node-2 to node-3",
+            *(f"Point Pgpool-II on node-{i} to node-2" for i in range(4)),
         ],
     ]
-    assert "Let node-0 follow node-2" in [s.title for s in plan.stages[6]]
+    assert "Start replication from node-2 to node-0" in [s.title for s in plan.stages[6]]
     assert plan.notes == ()
 
 
@@ -191,29 +191,35 @@ def test_of_four_voters_one_of_which_is_away_all_others_are_waited_for() -> None
     plan = failover(four(unknown("node-3")))
     assert [sorted(s.title for s in stage) for stage in plan.stages[:3]] == [
         ["Fence node-0"],
-        ["Let node-0 vote for node-1 in term 2", "Let node-2 vote for node-1 in term 2"],
+        [
+            "Request node-0's vote for node-1 in term 2",
+            "Request node-2's vote for node-1 in term 2",
+        ],
         ["Promote node-1"],
     ]
-    follow = {s.title for s in plan.stages[3] if "follow" in s.title}
-    assert follow == {"Let node-0 follow node-1", "Let node-2 follow node-1"}
+    follow = {s.title for s in plan.stages[3] if "Start replication" in s.title}
+    assert follow == {
+        "Start replication from node-1 to node-0",
+        "Start replication from node-1 to node-2",
+    }
 
 
 def test_of_five_voters_two_vote_before_the_fence_and_a_third_is_not_asked() -> None:
     drafts = (*(standby(f"node-{i}") for i in (1, 2, 3)), witness("node-4"))
     plan = failover(cluster(primary("node-0"), *drafts, of=four_and_a_witness()), "node-3")
     assert [t for t in plan.titles if "vote" in t] == [
-        "Let node-1 vote for node-3 in term 2",
-        "Let node-4 vote for node-3 in term 2",
+        "Request node-1's vote for node-3 in term 2",
+        "Request node-4's vote for node-3 in term 2",
     ]
-    assert [t for t in plan.titles if "follow" in t] == [
-        *(f"Let node-{i} follow node-3" for i in (1, 2, 4)),
-        "Let node-0 follow node-3",
+    assert [t for t in plan.titles if "Start replication" in t] == [
+        *(f"Start replication from node-3 to node-{i}" for i in (1, 2, 4)),
+        "Start replication from node-3 to node-0",
     ]
 
 
 def test_to_where_the_primary_is_nothing_is_done() -> None:
     plan = failover(HEALTHY, "node-0")
-    assert (plan.stages, plan.title) == ((), "node-0 is the primary already.")
+    assert (plan.stages, plan.title) == ((), "node-0 is already the primary.")
 
 
 def test_failback_of_a_primary_that_is_at_home_does_nothing() -> None:
@@ -237,13 +243,13 @@ def test_a_node_that_does_not_exist_is_wrong_usage_and_the_names_are_told() -> N
 
 def test_a_standby_on_an_older_timeline_is_refused() -> None:
     state = cluster(primary("node-0", timeline=3), standby("node-1", timeline=2), witness("node-2"))
-    with pytest.raises(Refused, match="does not stream from node-0") as refusal:
+    with pytest.raises(Refused, match="is not streaming from node-0") as refusal:
         failover(state, "node-1")
     assert (refusal.value.exit_code, refusal.value.next) == (3, "inv recovery --node node-1")
 
 
 def test_where_nobody_streams_nobody_takes_over() -> None:
-    with pytest.raises(Refused, match="No standby streams") as refusal:
+    with pytest.raises(Refused, match="No standby is streaming") as refusal:
         failover(cluster(primary("node-0"), down("node-1", upstream="node-0"), witness("node-2")))
     assert refusal.value.next == "inv recovery"
 
@@ -255,7 +261,7 @@ def test_a_standby_that_streams_and_does_not_answer_us_is_named_with_the_reason(
     slow = standby(
         "node-1", readable=False, container=ContainerStatus.UNKNOWN, error="«docker» hangs."
     )
-    why = "node-1 streams from node-0, but does not answer us: «docker» hangs"
+    why = "node-1 is streaming from node-0 but not responding: «docker» hangs"
     with pytest.raises(Refused, match=why) as refusal:
         failover(cluster(primary("node-0"), slow, witness("node-2")), to)
     assert refusal.value.next == "inv status"
@@ -275,17 +281,17 @@ def test_a_standby_that_has_much_to_replay_is_refused_since_writers_would_wait()
     has = node.report.postgres.lsn or 0
     seen = replace(node.report.postgres, replay_lsn=has - (400 << 20))
     busy = replace(node, report=replace(node.report, postgres=seen))
-    with pytest.raises(Refused, match="400 MB that it has not replayed"):
+    with pytest.raises(Refused, match="400 MB left to replay"):
         failover(state.with_nodes(busy))
 
 
 @pytest.mark.parametrize(
     ("unread_mb", "replays_mb_s", "said"),
     [
-        (6000, 50, "which takes about 2 min 00 s"),
-        (400, 20, "which takes about 20 s"),
-        (40, 0, "makes no progress just now"),
-        (40, 10, "which takes about 4 s"),  # less than what counted as much before
+        (6000, 50, "about 2 min 00 s to catch up"),
+        (400, 20, "about 20 s to catch up"),
+        (40, 0, "is not making progress"),
+        (40, 10, "about 4 s to catch up"),  # less than what counted as much before
         (400, 300, ""),  # a second or so
         (15, 0.1, ""),
     ],
@@ -319,7 +325,7 @@ def test_of_two_running_primaries_the_older_is_to_be_recovered_first() -> None:
     state = cluster(
         primary("node-0", timeline=3), primary("node-1", timeline=4), witness("node-2", timeline=4)
     )
-    with pytest.raises(Refused, match="node-0 runs as a primary too") as refusal:
+    with pytest.raises(Refused, match="node-0 is still running as a primary") as refusal:
         failover(state)
     assert refusal.value.next == "inv recovery --node node-0"
 
@@ -340,7 +346,7 @@ def test_a_run_cut_off_after_fencing_goes_on_with_the_promotion() -> None:
     )
     plan = failover(state)
     assert "Promote node-1" in plan.titles
-    assert "Let node-0 follow node-1" in plan.titles
+    assert "Start replication from node-1 to node-0" in plan.titles
     assert plan.loses == ""
 
 
@@ -351,9 +357,12 @@ def test_a_run_cut_off_after_the_promotion_goes_on_with_the_followers_and_the_do
         idle_witness("node-2", timeline=3, term=3),
     )
     plan = failover(state)
-    assert plan.title == "Finish the move of the primary to node-1"
-    assert set(plan.titles[:2]) == {"Let node-0 follow node-1", "Let node-2 follow node-1"}
-    assert "Steer Pgpool-II on node-0 to node-1" in plan.titles
+    assert plan.title == "Finish the switchover to node-1"
+    assert set(plan.titles[:2]) == {
+        "Start replication from node-1 to node-0",
+        "Start replication from node-1 to node-2",
+    }
+    assert "Point Pgpool-II on node-0 to node-1" in plan.titles
 
 
 def test_a_run_cut_off_before_clients_were_let_in_lets_them_in() -> None:
@@ -363,13 +372,13 @@ def test_a_run_cut_off_before_clients_were_let_in_lets_them_in() -> None:
         primary("node-1", timeline=2, door=doors, opened=False),
         witness("node-2", door=doors),
     )
-    assert failover(state).titles == ("Let clients in on node-1",)
+    assert failover(state).titles == ("Accept connections on node-1",)
 
 
 def test_a_run_cut_off_before_the_last_door_finishes_with_that_door() -> None:
     stale = door("node-1", "node-1")
     state = cluster(standby("node-0"), primary("node-1", timeline=4), witness("node-2", door=stale))
-    assert failover(state).titles == ("Steer Pgpool-II on node-2 to node-1",)
+    assert failover(state).titles == ("Point Pgpool-II on node-2 to node-1",)
 
 
 def test_a_door_that_is_broken_by_itself_does_not_hold_a_move_back() -> None:
@@ -397,15 +406,18 @@ def test_a_majority_gives_its_word_before_the_standby_is_promoted() -> None:
     state = cluster(GONE, standby("node-1", timeline=3), idle_witness("node-2", timeline=3))
     plan = failover(state)
     assert [sorted(s.title for s in stage) for stage in plan.stages] == [
-        ["Let node-1 vote for node-1 in term 4", "Let node-2 vote for node-1 in term 4"],
-        ["Fetch what node-2 has beyond node-1"],
+        [
+            "Request node-1's vote for node-1 in term 4",
+            "Request node-2's vote for node-1 in term 4",
+        ],
+        ["Fetch missing WAL from node-2 to node-1"],
         ["Promote node-1"],
         [
-            "Let node-2 follow node-1",
-            "Steer Pgpool-II on node-1 to node-1",
-            "Steer Pgpool-II on node-2 to node-1",
+            "Start replication from node-1 to node-2",
+            "Point Pgpool-II on node-1 to node-1",
+            "Point Pgpool-II on node-2 to node-1",
         ],
-        ["Let clients in on node-1"],
+        ["Accept connections on node-1"],
     ]
     assert plan.loses == ""
 
@@ -413,7 +425,7 @@ def test_a_majority_gives_its_word_before_the_standby_is_promoted() -> None:
 def test_what_the_witness_has_beyond_the_standby_is_fetched_first() -> None:
     state = cluster(GONE, standby("node-1", lsn=LSN - 64), idle_witness("node-2"))
     titles = failover(state).titles
-    fetch = titles.index("Fetch what node-2 has beyond node-1")
+    fetch = titles.index("Fetch missing WAL from node-2 to node-1")
     assert fetch < titles.index("Promote node-1")
     promote = step(failover(state), "Promote node-1")
     assert promote.commands(state)[0].words[-1] == f"lsn=0/{LSN:X}"
@@ -421,12 +433,12 @@ def test_what_the_witness_has_beyond_the_standby_is_fetched_first() -> None:
 
 def test_a_fetch_is_passed_over_where_the_votes_show_that_nothing_is_lacking() -> None:
     plan = failover(cluster(GONE, standby("node-1"), idle_witness("node-2")))
-    assert step(plan, "Fetch what node-2 has beyond node-1").if_needed
+    assert step(plan, "Fetch missing WAL from node-2 to node-1").if_needed
 
 
 def test_without_a_majority_it_is_refused_and_the_sentence_says_what_would_help() -> None:
     state = cluster(GONE, standby("node-1"), unknown("node-2", "connection refused"))
-    with pytest.raises(Refused, match="1 of 3 nodes answer and 2 are needed") as refusal:
+    with pytest.raises(Refused, match=r"1 of 3 nodes can vote \(2 needed\)") as refusal:
         failover(state)
     assert refusal.value.next == "inv failover --to node-1 --force"
     assert "node-2: connection refused." in refusal.value.details
@@ -435,7 +447,7 @@ def test_without_a_majority_it_is_refused_and_the_sentence_says_what_would_help(
 def test_force_says_what_may_be_lost_and_makes_a_cluster_of_those_that_answer() -> None:
     state = cluster(GONE, standby("node-1"), unknown("node-2"))
     plan = failover(state, force=True)
-    assert plan.loses.startswith("Acknowledged writes may be lost: 1 of 3 nodes answer")
+    assert plan.loses.startswith("Acknowledged writes may be lost: 1 of 3 nodes can vote")
     assert argument(plan, "Promote node-1", "voters") == "node-1"
 
 
@@ -445,8 +457,8 @@ def test_force_lets_a_primary_go_on_whose_followers_are_gone(to: str | None) -> 
     gone = (stopped("node-0", Role.PRIMARY), stopped("node-2", Role.WITNESS))
     state = cluster(primary("node-1", timeline=2), *gone)
     plan = failover(state, to, force=True)
-    assert plan.title == "Promote node-1: node-1 waits for followers that are gone"
-    assert plan.loses.startswith("Acknowledged writes may be lost: 1 of 3 nodes answer")
+    assert plan.title == "Promote node-1: node-1 is waiting for replicas that are unavailable"
+    assert plan.loses.startswith("Acknowledged writes may be lost: 1 of 3 nodes can vote")
     assert argument(plan, "Promote node-1", "voters") == "node-1"
 
 
@@ -475,17 +487,17 @@ def test_a_stopped_witness_is_started_for_its_word() -> None:
 
 def test_a_crashed_primary_is_not_needed_where_others_are_a_majority() -> None:
     plan = failover(cluster(crashed("node-0"), standby("node-1"), idle_witness("node-2")))
-    assert not [t for t in plan.titles if "Let node-0" in t]
+    assert not [t for t in plan.titles if "node-0's vote" in t or t.endswith(" to node-0")]
     assert plan.notes == (
-        "node-0 does not follow yet: bring it back with `inv recovery --node node-0`.",
+        "node-0 is not replicating yet. Recover it with `inv recovery --node node-0`.",
     )
 
 
 def test_a_crashed_primary_gives_its_word_where_the_witness_is_gone() -> None:
     plan = failover(cluster(crashed("node-0"), standby("node-1"), unknown("node-2")))
-    assert "Let node-0 vote for node-1 in term 2" in plan.titles
-    assert "Fetch what node-0 has beyond node-1" in plan.titles
-    assert "Let node-0 follow node-1" in plan.titles
+    assert "Request node-0's vote for node-1 in term 2" in plan.titles
+    assert "Fetch missing WAL from node-0 to node-1" in plan.titles
+    assert "Start replication from node-1 to node-0" in plan.titles
 
 
 def test_a_primary_that_hangs_is_fenced_after_the_doors_are_open_again() -> None:
@@ -500,13 +512,15 @@ def test_a_primary_that_hangs_is_fenced_first_where_its_word_is_needed() -> None
 
 def test_two_asynchronous_nodes_fail_over_alone_when_the_old_primary_answers() -> None:
     plan = failover(cluster(crashed("node-0"), standby("node-1"), of=two_nodes()))
-    assert "Fetch what node-0 has beyond node-1" in plan.titles
+    assert "Fetch missing WAL from node-0 to node-1" in plan.titles
     assert plan.loses == ""
 
 
 def test_two_asynchronous_nodes_wait_for_an_operator_when_the_old_primary_is_silent() -> None:
     state = cluster(GONE, standby("node-1"), of=two_nodes())
-    with pytest.raises(Refused, match="Replication is asynchronous and node-0 cannot be asked"):
+    with pytest.raises(
+        Refused, match="Replication is asynchronous, so node-1 may be missing writes from node-0"
+    ):
         failover(state)
     plan = failover(state, force=True)
     assert "may be lost" in plan.loses
@@ -517,7 +531,7 @@ def test_the_stopped_container_of_an_asynchronous_primary_is_started_for_its_wal
     old = stopped("node-0", Role.PRIMARY)
     plan = failover(cluster(old, standby("node-1"), of=two_nodes()))
     assert plan.titles[0] == "Start node-0's container"
-    assert "Fetch what node-0 has beyond node-1" in plan.titles
+    assert "Fetch missing WAL from node-0 to node-1" in plan.titles
 
 
 def test_both_data_nodes_fenced_the_one_of_the_newest_timeline_takes_over() -> None:
@@ -547,10 +561,10 @@ def test_voters_that_are_not_needed_keep_nobody_from_being_promoted() -> None:
     """A disk that is full takes no vote; two of the others are a majority."""
     plan = failover(cluster(fenced("node-0"), standby("node-1"), idle_witness("node-2")))
     may_fail = {s.title for s in plan.steps if s.may_fail}
-    assert "Let node-0 vote for node-1 in term 2" in may_fail
-    assert "Fetch what node-0 has beyond node-1" in may_fail
+    assert "Request node-0's vote for node-1 in term 2" in may_fail
+    assert "Fetch missing WAL from node-0 to node-1" in may_fail
     assert {s.node for s in plan.steps if s.may_fail} == {"node-0", "node-1"}
-    for needed in ("Let node-2 vote for node-1 in term 2", "Promote node-1"):
+    for needed in ("Request node-2's vote for node-1 in term 2", "Promote node-1"):
         assert needed not in may_fail
     # What only node-0 has was acknowledged by nobody else, and is not waited for.
     position = argument(plan, "Promote node-1", "lsn")
@@ -574,9 +588,9 @@ def test_a_node_whose_rewind_was_cut_off_is_asked_for_nothing(force: bool) -> No
         of=three_and_a_witness(),
     )
     if not force:
-        with pytest.raises(Refused, match="2 of 4 nodes answer and 3 are needed") as refusal:
+        with pytest.raises(Refused, match=r"2 of 4 nodes can vote \(3 needed\)") as refusal:
             failover(state)
-        assert "node-0: a rewind of it was cut off." in refusal.value.details
+        assert "node-0: its rewind was interrupted." in refusal.value.details
         assert refusal.value.next == "inv failover --to node-2 --force"
         return
     plan = failover(state, "node-2", force=True)
@@ -586,7 +600,7 @@ def test_a_node_whose_rewind_was_cut_off_is_asked_for_nothing(force: bool) -> No
 
 def test_a_rewinding_node_does_not_take_over() -> None:
     state = cluster(fenced("node-0", rewinding=True), unknown("node-1"), idle_witness("node-2"))
-    with pytest.raises(Refused, match="nobody can take over"):
+    with pytest.raises(Refused, match="No data node is available for promotion"):
         failover(state)
 
 
@@ -594,11 +608,11 @@ def test_a_majority_that_was_left_out_by_force_does_not_go_on_unasked() -> None:
     """What node-1 acknowledged alone since is on no other disk."""
     out = {"left_out_by": "node-1", "left_out_in": 100}
     state = cluster(fenced("node-0", **out), unknown("node-1"), idle_witness("node-2", **out))
-    with pytest.raises(Refused, match="node-1 was made the primary by force") as refusal:
+    with pytest.raises(Refused, match="node-1 was promoted with --force") as refusal:
         failover(state)
     assert refusal.value.next == "inv failover --to node-0 --force"
     plan = failover(state, "node-0", force=True)
-    assert plan.loses.startswith("Acknowledged writes may be lost: node-1 was made the primary")
+    assert plan.loses.startswith("Acknowledged writes may be lost: node-1 was promoted")
     # Later than that one's term, so that it obeys when it comes back.
     assert argument(plan, "Promote node-0", "term") == 101
     # Where it is asked itself, nothing is lost.
@@ -609,18 +623,18 @@ def test_a_majority_that_was_left_out_by_force_does_not_go_on_unasked() -> None:
 def test_a_witness_that_lost_its_log_has_no_voice() -> None:
     """With it went what it may have acknowledged: node-0's disk may have that."""
     empty = idle_witness("node-2", lsn=None)
-    with pytest.raises(Refused, match="1 of 3 nodes answer and 2 are needed") as refusal:
+    with pytest.raises(Refused, match=r"1 of 3 nodes can vote \(2 needed\)") as refusal:
         failover(cluster(GONE, standby("node-1"), empty))
-    assert "node-2: its log is gone." in refusal.value.details
+    assert "node-2: its WAL is missing." in refusal.value.details
 
 
 def test_a_witness_that_lost_its_log_has_no_voice_while_a_verb_is_at_work_on_it() -> None:
     state = cluster(GONE, standby("node-1"), idle_witness("node-2", lsn=None))
     empty = state.node("node-2")
     busy = replace(empty, report=replace(empty.report, busy="tend"))
-    with pytest.raises(Refused, match="1 of 3 nodes answer and 2 are needed") as refusal:
+    with pytest.raises(Refused, match=r"1 of 3 nodes can vote \(2 needed\)") as refusal:
         failover(state.with_nodes(busy))
-    assert "node-2: its log is gone." in refusal.value.details
+    assert "node-2: its WAL is missing." in refusal.value.details
 
 
 def test_the_vote_of_a_witness_counts_only_once_its_log_was_seen() -> None:
@@ -629,7 +643,7 @@ def test_the_vote_of_a_witness_counts_only_once_its_log_was_seen() -> None:
 
     late = {"lsn": None, "error": "it did not answer in time"}
     plan = failover(cluster(GONE, standby("node-1"), idle_witness("node-2", **late)))
-    counts = step(plan, "Let node-2 vote for node-1 in term 2").ensures
+    counts = step(plan, "Request node-2's vote for node-1 in term 2").ensures
     assert counts.holds(voted())
     assert (counts.holds(voted(**late)), counts.hopeless(voted(**late))) == (False, False)
     assert (counts.holds(voted(lsn=None)), counts.hopeless(voted(lsn=None))) == (False, True)
@@ -638,7 +652,7 @@ def test_the_vote_of_a_witness_counts_only_once_its_log_was_seen() -> None:
 def test_a_witness_whose_log_cannot_be_read_is_left_out_by_force() -> None:
     """Its vote would fail; without force it is needed, and says why."""
     state = cluster(GONE, standby("node-1"), idle_witness("node-2", lsn=None, error="EIO"))
-    assert "Let node-2 vote for node-1 in term 2" in failover(state).titles
+    assert "Request node-2's vote for node-1 in term 2" in failover(state).titles
     forced = failover(state, "node-1", force=True)
     assert argument(forced, "Promote node-1", "voters") == "node-1"
 
@@ -654,40 +668,40 @@ def test_a_standby_that_was_passed_over_is_refused_while_a_newer_one_answers() -
     state = cluster(
         GONE, standby("node-1", timeline=2), standby("node-2", timeline=3), of=three_data_nodes()
     )
-    with pytest.raises(Refused, match="node-1 cannot take over") as refusal:
+    with pytest.raises(Refused, match="Cannot promote node-1") as refusal:
         failover(state, "node-1")
     assert refusal.value.next == "inv failover --to node-2"
 
 
 def test_wal_of_a_later_timeline_is_given_up_by_force_only_and_named() -> None:
     state = cluster(GONE, standby("node-1", timeline=2), idle_witness("node-2", timeline=3))
-    assert "Fetch what node-2 has beyond node-1" in failover(state).titles
-    assert "node-2 has WAL of timeline 3" in failover(state, force=True).loses
+    assert "Fetch missing WAL from node-2 to node-1" in failover(state).titles
+    assert "node-2 has WAL on timeline 3" in failover(state, force=True).loses
 
 
 def test_of_three_data_nodes_the_other_standby_follows() -> None:
     state = cluster(GONE, standby("node-1"), standby("node-2", lsn=LSN + 8), of=three_data_nodes())
     plan = failover(state)
     assert "Promote node-2" in plan.titles
-    assert "Let node-1 follow node-2" in plan.titles
+    assert "Start replication from node-2 to node-1" in plan.titles
 
 
 def test_of_four_voters_whose_primary_is_gone_three_vote_and_both_others_follow() -> None:
     behind = standby("node-1", lsn=LSN - 8)
     plan = failover(four(GONE, behind, idle_witness("node-3")))
     assert [t for t in plan.titles if "vote" in t] == [
-        f"Let node-{i} vote for node-2 in term 2" for i in (1, 2, 3)
+        f"Request node-{i}'s vote for node-2 in term 2" for i in (1, 2, 3)
     ]
-    assert [t for t in plan.titles if "follow" in t] == [
-        "Let node-1 follow node-2",
-        "Let node-3 follow node-2",
+    assert [t for t in plan.titles if "Start replication" in t] == [
+        "Start replication from node-2 to node-1",
+        "Start replication from node-2 to node-3",
     ]
     assert plan.loses == ""
 
 
 def test_of_four_voters_two_are_no_majority() -> None:
     state = four(GONE, unknown("node-1"), idle_witness("node-3"))
-    with pytest.raises(Refused, match="2 of 4 nodes answer and 3 are needed") as refusal:
+    with pytest.raises(Refused, match=r"2 of 4 nodes can vote \(3 needed\)") as refusal:
         failover(state)
     assert refusal.value.next == "inv failover --to node-2 --force"
     plan = failover(state, force=True)
@@ -702,7 +716,7 @@ def test_every_heir_by_force_has_a_range_of_numbers_below_the_next_hundred() -> 
 
 
 def test_nobody_within_reach() -> None:
-    with pytest.raises(Refused, match="nobody can take over"):
+    with pytest.raises(Refused, match="No data node is available for promotion"):
         failover(cluster(GONE, unknown("node-1"), unknown("node-2")))
 
 
@@ -751,7 +765,7 @@ def test_with_a_pooler_the_first_follower_comes_before_any_restart_of_pgpool():
 def test_with_a_pooler_the_step_that_lets_clients_in_verifies_the_first_follower():
     state = HEALTHY.with_nodes(replace(HEALTHY.node("node-0"), pooler=True))
     ensures = {step.title: step.ensures for step in failover(state).steps}
-    assert ensures["Let node-2 follow node-1"].nodes == ()
-    assert ensures["Let clients in on node-1"].words == (
-        "node-1 lets clients in and node-2 streams from node-1"
+    assert ensures["Start replication from node-1 to node-2"].nodes == ()
+    assert ensures["Accept connections on node-1"].words == (
+        "node-1 is accepting connections and node-2 streams from node-1"
     )

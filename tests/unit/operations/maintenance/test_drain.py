@@ -84,8 +84,8 @@ def test_the_clients_of_its_pooler_finish_before_it_stops():
     node = state.node("node-1")
     state = state.with_nodes(replace(node, report=replace(node.report, pooler=True)))
     assert plans(state, "node-1", pooled)[0].titles[3:] == (
-        "Let the clients of node-1's pooler finish",
-        "End node-1's pooler",
+        "Drain the clients of node-1's pooler",
+        "Remove node-1's pooler",
         "Stop all services on node-1",
     )
 
@@ -116,7 +116,7 @@ def test_a_drained_node_is_no_fault_and_commands_leave_it_alone(away):
     assert (status.exit_code, status.needs_a_person) == (0, False)
     assert [(p.message, p.remedy) for p in status.problems] == [
         (
-            "node-1 is drained since 2026-12-23 04:26 UTC, by ann@desk: new disk.",
+            "node-1 was drained at 2026-12-23 04:26 UTC by ann@desk: new disk.",
             "inv drain node-1 --end",
         )
     ]
@@ -124,7 +124,7 @@ def test_a_drained_node_is_no_fault_and_commands_leave_it_alone(away):
     for plan in (failover(state), recovery(state), start(state, provision(state.topology))):
         assert "node-1" not in {step.node for step in plan.steps}, plan.titles
         assert "recovery" not in " ".join(plan.notes)
-    with pytest.raises(Refused, match="node-1 is drained"):
+    with pytest.raises(Refused, match="node-1 was drained"):
         failover(state, "node-1")
 
 
@@ -146,22 +146,22 @@ def test_a_listed_node_that_takes_part_needs_a_person():
 def test_if_the_primary_is_lost_too_the_drained_node_is_woken_to_vote():
     state = seen(unknown("node-0"), halted("node-1"), witness("node-2"), out=("node-1",))
     assert status_of(state).problems[0].remedy == "inv drain node-1 --end"
-    assert end(state, provision(), "node-1").titles[-1] == "Let node-1 take part again"
+    assert end(state, provision(), "node-1").titles[-1] == "Reactivate node-1"
     assert "Promote node-1" in failover(state).titles
 
 
 def test_the_end_does_not_count_on_a_primary_that_has_just_lost_its_majority():
     state = seen(primary("node-0"), stopped("node-1"), unknown("node-2"), out=("node-1",))
     titles = end(state, provision(), "node-1").titles
-    assert "Let node-1 take part again" in titles
-    assert "Let node-1 follow node-0" not in titles
+    assert "Reactivate node-1" in titles
+    assert "Start replication from node-0 to node-1" not in titles
 
 
 def test_the_end_changes_the_list_first_and_goes_on_without_it():
     drafts = (primary("node-0"), halted("node-1"), witness("node-2"))
     whole = end(seen(*drafts, out=("node-1",)), provision(), "node-1")
     assert written(whole.stages[0][0]) == Drains(5)
-    assert "Let node-1 follow node-0" in whole.titles
+    assert "Start replication from node-0 to node-1" in whole.titles
     assert end(seen(*drafts), provision(), "node-1").titles == whole.titles[3:]
     assert end(seen(*HEALTHY), provision(), "node-1").title == "node-1 is not drained."
 
@@ -169,7 +169,7 @@ def test_the_end_changes_the_list_first_and_goes_on_without_it():
 def test_the_drain_of_a_lost_host_can_be_ended():
     state = seen(primary("node-0"), unknown("node-1"), witness("node-2"), out=("node-1",))
     plan = end(state, provision(), "node-1")
-    assert (len(plan.titles), "counts as failed" in plan.notes[0]) == (2, True)
+    assert (len(plan.titles), "is treated as failed" in plan.notes[0]) == (2, True)
 
 
 def test_a_reboot_asks_and_takes_the_primary_last():
@@ -181,7 +181,7 @@ def test_a_reboot_asks_and_takes_the_primary_last():
 
 def test_a_reboot_begins_only_with_all_nodes_at_work():
     drafts = (primary("node-0"), standby("node-1"), unknown("node-2"))
-    for out, why in (((), "does not stream"), (("node-2",), "is drained")):
+    for out, why in (((), "is not streaming"), (("node-2",), "was drained")):
         with pytest.raises(Refused, match=f"node-2 {why}"):
             reboot.begin(seen(*drafts, out=out), BOOTS)
 
@@ -193,6 +193,6 @@ def test_an_interrupted_reboot_goes_on_with_the_node_that_is_out_and_lists_it_un
     assert list(reboot.due(state)) == ["node-2", "node-1", "node-0"]
     assert reboot.begin(state, {}).stages == ()
     plan = reboot.finish(state, provision(), "node-2")
-    assert "Let node-2 follow node-0" in plan.titles
+    assert "Start replication from node-0 to node-2" in plan.titles
     assert dict(written(plan.stages[-1][0]).reboots) == {"node-0": "a", "node-1": "b"}
     assert written(reboot.cancel(state).stages[0][0]) == Drains(5)

@@ -60,7 +60,7 @@ def test_every_node_that_answers_is_paused_and_seen_to_be():
 
 
 def test_a_pause_is_refused_if_the_silent_nodes_are_a_majority():
-    with pytest.raises(Refused, match="node-1 and node-2 do not answer"):
+    with pytest.raises(Refused, match="node-1 and node-2 are unreachable"):
         pause(able(primary("node-0"), unknown("node-1"), unknown("node-2")), 60, "ann", "")
 
 
@@ -73,7 +73,7 @@ def test_an_old_image_is_told_what_brings_it_up_to_date():
 def test_resume_ends_what_is_left_and_names_who_may_have_missed_it():
     plan = resume(able(primary("node-0"), unknown("node-1"), witness("node-2"), paused=("node-2",)))
     assert plan.titles == ("Resume elections on node-2",)
-    assert "node-1 does not answer, and may still be paused" in plan.notes[0]
+    assert "node-1 is not responding and may still be paused" in plan.notes[0]
     assert resume(able(*HEALTHY)).stages == ()
 
 
@@ -88,7 +88,7 @@ def test_status_tells_of_a_pause_without_calling_anybody():
             "inv resume",
         )
     ]
-    assert one_more_loss(state) == "If node-0 is lost, writes stop until somebody types a failover."
+    assert one_more_loss(state) == "If node-0 is lost, writes stop until you run a manual failover."
 
 
 def test_status_names_a_node_that_missed_resume():

@@ -33,29 +33,35 @@ WITNESS = witness("node-2", timeline=4)
 
 def test_where_everybody_streams_there_is_nothing_to_recover() -> None:
     plan = recovery(cluster(standby("node-0"), NEW, WITNESS))
-    assert (plan.stages, plan.title) == ((), "Every node follows node-1: nothing to recover.")
+    assert (plan.stages, plan.title) == (
+        (),
+        "Every node is replicating from node-1. Nothing to recover.",
+    )
 
 
 def test_a_node_whose_wal_is_a_beginning_of_the_primarys_just_follows() -> None:
     plan = recovery(cluster(fenced("node-0", timeline=3), NEW, WITNESS))
-    assert plan.titles[0] == "Let node-0 follow node-1"
+    assert plan.titles[0] == "Start replication from node-1 to node-0"
     assert plan.titles[1:] == (
-        "Steer Pgpool-II on node-0 to node-1",
-        "Steer Pgpool-II on node-1 to node-1",
-        "Steer Pgpool-II on node-2 to node-1",
+        "Point Pgpool-II on node-0 to node-1",
+        "Point Pgpool-II on node-1 to node-1",
+        "Point Pgpool-II on node-2 to node-1",
     )
 
 
 def test_a_follower_that_makes_a_majority_lets_clients_in_on_the_primary() -> None:
     closed = primary("node-1", timeline=4, history=((3, LSN),), opened=False)
     plan = recovery(cluster(fenced("node-0", timeline=3), closed, unknown("node-2")))
-    assert plan.titles[:2] == ("Let node-0 follow node-1", "Let clients in on node-1")
+    assert plan.titles[:2] == (
+        "Start replication from node-1 to node-0",
+        "Accept connections on node-1",
+    )
 
 
 def test_a_stopped_node_that_could_not_be_read_is_not_copied_over_unasked() -> None:
     unread = cluster(stopped("node-0", readable=False), NEW, WITNESS)
     titles = recovery(unread).titles
-    assert titles[:2] == ("Start node-0's container", "Let node-0 follow node-1")
+    assert titles[:2] == ("Start node-0's container", "Start replication from node-1 to node-0")
     assert not any(title.startswith(("Copy", "Check", "Rewind")) for title in titles)
     assert any(title.startswith("Copy") for title in recovery(unread, "node-0", force=True).titles)
 
@@ -65,7 +71,7 @@ def test_an_old_primary_with_more_wal_than_the_new_one_took_over_is_rewound() ->
     assert plan.titles[:3] == (
         "Check that node-0 can be rewound onto node-1",
         "Rewind node-0 onto node-1",
-        "Let node-0 follow node-1",
+        "Start replication from node-1 to node-0",
     )
 
 
@@ -76,7 +82,9 @@ def test_a_crashed_node_is_checked_since_the_end_of_its_wal_is_not_known() -> No
 
 def test_a_follower_whose_postgresql_died_goes_on_without_a_rewind() -> None:
     dead = down("node-0", upstream="node-1", lsn=None, clean=False)
-    assert recovery(cluster(dead, NEW, WITNESS)).titles[0] == "Let node-0 follow node-1"
+    assert (
+        recovery(cluster(dead, NEW, WITNESS)).titles[0] == "Start replication from node-1 to node-0"
+    )
 
 
 def test_force_makes_a_new_copy_and_never_rewinds() -> None:
@@ -84,8 +92,8 @@ def test_force_makes_a_new_copy_and_never_rewinds() -> None:
         cluster(fenced("node-0", timeline=3, lsn=LSN + 8), NEW, WITNESS), "node-0", force=True
     )
     assert plan.titles[:2] == (
-        "Copy node-1 to node-0, its old data moved aside",
-        "Let node-0 follow node-1",
+        "Copy node-1 to node-0, moving its old data aside",
+        "Start replication from node-1 to node-0",
     )
 
 
@@ -118,8 +126,8 @@ def test_a_node_out_of_reach_is_refused(away: object, sentence: str, remedy: str
 
 def test_of_several_those_within_reach_are_recovered_and_the_others_named() -> None:
     plan = recovery(cluster(unknown("node-0", "no route"), NEW, idle_witness("node-2", timeline=4)))
-    assert plan.titles[0] == "Let node-2 follow node-1"
-    assert plan.notes == ("node-0 cannot be reached: no route",)
+    assert plan.titles[0] == "Start replication from node-1 to node-2"
+    assert plan.notes == ("node-0 is unreachable: no route",)
 
 
 def test_an_old_primary_that_still_runs_is_fenced_rewound_and_follows() -> None:
@@ -128,7 +136,7 @@ def test_an_old_primary_that_still_runs_is_fenced_rewound_and_follows() -> None:
         "Fence node-0",
         "Check that node-0 can be rewound onto node-1",
         "Rewind node-0 onto node-1",
-        "Let node-0 follow node-1",
+        "Start replication from node-1 to node-0",
     )
 
 
@@ -155,7 +163,7 @@ def test_an_overtaken_primary_is_nobody_to_follow() -> None:
         standby("node-1", timeline=3, term=4, follows=False),
         idle_witness("node-2", timeline=3, term=4),
     )
-    with pytest.raises(Refused, match="was begun and not finished") as refusal:
+    with pytest.raises(Refused, match="is unfinished") as refusal:
         recovery(state)
     assert refusal.value.next == "inv failover"
 
@@ -166,15 +174,15 @@ def test_a_node_that_does_not_count_since_a_forced_failover_counts_once_it_strea
     titles = recovery(
         cluster(fenced("node-0", timeline=3), forced, WITNESS), "node-0", force=True
     ).titles
-    assert titles.index("Let node-0 follow node-1") < titles.index(
-        "Let node-1 keep WAL for node-0 and count it"
+    assert titles.index("Start replication from node-1 to node-0") < titles.index(
+        "Retain WAL for node-0 on node-1 and add it to the quorum"
     )
 
 
 def test_a_slot_that_lost_its_wal_is_made_anew_before_the_copy() -> None:
     keeper = primary("node-1", timeline=4, lost_slots=("node-0",))
     titles = recovery(cluster(down("node-0"), keeper, WITNESS), "node-0", force=True).titles
-    assert titles[0] == "Let node-1 keep WAL for node-0"
+    assert titles[0] == "Retain WAL for node-0 on node-1"
 
 
 @pytest.mark.parametrize("streams", [False, True])
@@ -183,7 +191,7 @@ def test_a_standby_that_asks_for_lost_wal_is_stopped_before_its_slot_is_made_ane
     keeper = primary("node-1", timeline=4, lost_slots=("node-0",))
     state = cluster(standby("node-0", follows=streams), keeper, WITNESS)
     titles = recovery(state, "node-0", force=True).titles
-    before = titles[: titles.index("Let node-1 keep WAL for node-0")]
+    before = titles[: titles.index("Retain WAL for node-0 on node-1")]
     assert list(before) == ([] if streams else ["Fence node-0"])
 
 
@@ -194,14 +202,14 @@ def test_who_does_not_count_is_not_counted_for_its_slot_before_its_copy() -> Non
     slot, copy, follows, voice = (
         plan.titles.index(title)
         for title in (
-            "Let node-1 keep WAL for node-0",
-            "Copy node-1 to node-0, its old data moved aside",
-            "Let node-0 follow node-1",
-            "Let node-1 keep WAL for node-0 and count it",
+            "Retain WAL for node-0 on node-1",
+            "Copy node-1 to node-0, moving its old data aside",
+            "Start replication from node-1 to node-0",
+            "Retain WAL for node-0 on node-1 and add it to the quorum",
         )
     )
     assert slot < copy < follows < voice
-    action = next(s for s in plan.steps if s.title == "Let node-1 keep WAL for node-0").action
+    action = next(s for s in plan.steps if s.title == "Retain WAL for node-0 on node-1").action
     assert isinstance(action, Verb)
     assert dict(action.args)["voice"] == "false"
 
@@ -209,23 +217,23 @@ def test_who_does_not_count_is_not_counted_for_its_slot_before_its_copy() -> Non
 def test_a_follower_that_streams_and_does_not_count_is_admitted() -> None:
     forced = primary("node-1", timeline=4, voters=("node-0", "node-1"))
     plan = recovery(cluster(standby("node-0"), forced, WITNESS))
-    assert "Let node-1 keep WAL for node-2 and count it" in plan.titles
+    assert "Retain WAL for node-2 on node-1 and add it to the quorum" in plan.titles
 
 
 def test_a_door_that_leads_elsewhere_is_put_right_without_touching_a_node() -> None:
     state = cluster(standby("node-0"), NEW, witness("node-2", door=door("node-0", "node-0")))
-    assert recovery(state).titles == ("Steer Pgpool-II on node-2 to node-1",)
+    assert recovery(state).titles == ("Point Pgpool-II on node-2 to node-1",)
 
 
 def test_doors_are_put_right_though_the_node_that_needs_it_is_out_of_reach() -> None:
     state = cluster(unknown("node-0"), NEW, witness("node-2", timeline=4, door=door("node-0")))
     plan = recovery(state)
-    assert plan.titles == ("Steer Pgpool-II on node-2 to node-1",)
-    assert plan.notes == ("node-0 cannot be reached: no route to host",)
+    assert plan.titles == ("Point Pgpool-II on node-2 to node-1",)
+    assert plan.notes == ("node-0 is unreachable: no route to host",)
 
 
 def test_without_read_balance_no_door_is_touched_when_a_standby_comes_back() -> None:
     away = (primary("node-0"), down("node-1"), witness("node-2"))
     state = cluster(*away, of=two_and_a_witness(read_balance=False))
-    steered = [t for t in recovery(state).titles if t.startswith("Steer")]
-    assert steered == ["Steer Pgpool-II on node-1 to node-0"]
+    steered = [t for t in recovery(state).titles if t.startswith("Point Pgpool-II")]
+    assert steered == ["Point Pgpool-II on node-1 to node-0"]

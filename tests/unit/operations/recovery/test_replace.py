@@ -75,13 +75,13 @@ def written(made: Plan, title: str) -> dict[str, Any]:
 def test_it_is_known_to_the_others_then_made_and_takes_part_last() -> None:
     assert [sorted(s.title for s in stage) for stage in plan(site()).stages] == [
         ["Create the networks on localhost"],
-        ["Let node-0 know node-1's new keys", "Let node-2 know node-1's new keys"],
+        ["Add node-1's new SSH keys to node-0", "Add node-1's new SSH keys to node-2"],
         ["Prepare node-1's directories and files"],
         ["Create and start node-1's container"],
         ["Copy node-0 to node-1"],
-        ["Let node-1 follow node-0"],
-        [f"Steer Pgpool-II on node-{i} to node-0" for i in range(3)],
-        ["Complete node-1"],
+        ["Start replication from node-0 to node-1"],
+        [f"Point Pgpool-II on node-{i} to node-0" for i in range(3)],
+        ["Mark node-1 as initialized"],
     ]
 
 
@@ -93,7 +93,7 @@ def test_a_slot_that_has_lost_its_wal_is_made_anew_before_the_copy() -> None:
     )
     titles = plan(site(), state=state).titles
     copy = titles.index("Copy node-0 to node-1")
-    assert titles.index("Let node-0 keep WAL for node-1") < copy
+    assert titles.index("Retain WAL for node-1 on node-0") < copy
 
 
 def test_its_keys_are_new_and_the_others_keep_theirs(tmp_path: Path) -> None:
@@ -106,7 +106,7 @@ def test_its_keys_are_new_and_the_others_keep_theirs(tmp_path: Path) -> None:
     assert {path: own[path] for path in same} == {path: before[path] for path in same}
     # Another node learns of them by a script, which is run here on that node's own files.
     there = files_of("node-2")
-    step = next(s for s in made.steps if s.title == "Let node-2 know node-1's new keys")
+    step = next(s for s in made.steps if s.title == "Add node-1's new SSH keys to node-2")
     assert isinstance(step.action, Run)
     command = step.action.commands[-1]
     words = [str(word) for word in command.words[command.words.index("sh") :]]
@@ -151,13 +151,13 @@ def test_what_the_cluster_agrees_on_is_as_the_others_have_it() -> None:
 def test_a_node_that_knows_too_little_is_no_source() -> None:
     known = files_of("node-0")
     known[KNOWN_HOSTS] = known[KNOWN_HOSTS].partition("\n")[2]
-    with pytest.raises(ValueError, match="no keys of node-0"):
+    with pytest.raises(ValueError, match="no keys for node-0"):
         heritage_of(known, TOPOLOGY)
 
 
 def test_what_is_there_is_moved_aside_and_nothing_is_moved_where_nothing_is() -> None:
     made = plan(site("other"))
-    assert "Prepare node-1's directories and files, what is there moved aside" in made.titles
+    assert "Prepare node-1's directories and files, moving old files aside" in made.titles
     assert "aside" in made.notes[0]
     assert plan(site()).notes == ()
 
@@ -167,8 +167,8 @@ def test_who_is_away_is_named() -> None:
         primary("node-0"), missing("node-1", readable=False), stopped("node-2", readable=False)
     )
     made = plan(site(), state=state)
-    assert "Let node-2 know node-1's new keys" not in made.titles
-    assert made.notes[0].startswith("node-2 did not answer")
+    assert "Add node-1's new SSH keys to node-2" not in made.titles
+    assert made.notes[0].startswith("node-2 did not respond")
 
 
 def test_without_an_image_it_is_built_first() -> None:
@@ -216,4 +216,4 @@ def test_other_commands_leave_it_and_name_the_command() -> None:
 
 def test_who_was_made_anew_but_for_the_last_step_is_completed() -> None:
     state = cluster(primary("node-0"), standby("node-1", initialising=True), witness("node-2"))
-    assert recovery(state).titles[-1] == "Complete node-1"
+    assert recovery(state).titles[-1] == "Mark node-1 as initialized"

@@ -144,7 +144,7 @@ def test_the_way_back_may_be_cut_off_anywhere_too(shape, mode, opened):
 def test_after_the_gate_the_way_back_asks():
     model, provision = begin("witness")
     upgrade(model, provision)
-    with pytest.raises(Broken, match="loses everything that was written to PostgreSQL 18"):
+    with pytest.raises(Broken, match="loses everything written to PostgreSQL 18"):
         go_back(model, provision)
 
 
@@ -152,7 +152,7 @@ def test_no_node_gives_up_its_new_data_while_the_only_old_ones_are_away():
     model, provision = begin("witness")
     upgrade(model, provision)
     model.nodes["node-1"].reachable = False
-    with pytest.raises(Refused, match="No node that answers has whole data of PostgreSQL 17"):
+    with pytest.raises(Refused, match="No reachable node has a complete copy of the PostgreSQL 17"):
         go_back(model, provision, agrees=True)
     assert course_of(model.whole()).is_finished
 

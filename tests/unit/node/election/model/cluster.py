@@ -135,7 +135,9 @@ class Cluster:
     def check_resume(self, node: Node, did: Do) -> None:
         """Nobody becomes the primary again without a majority that answers now (rule 3)."""
         resumes = did.verb == "serve" or (
-            did.verb == "promote" and "lsn" not in did.args and not did.why.startswith("the vote")
+            did.verb == "promote"
+            and "lsn" not in did.args
+            and not did.why.startswith("it won the election")
         )
         if not resumes:
             return

@@ -46,7 +46,7 @@ def _alone(config: Config) -> Config:
 class _NeverStepsDown(Tenure):
     def _must_fence(self, now: float, local: Local) -> str:
         why = super()._must_fence(now, local)
-        return "" if why == "no majority heard" else why
+        return "" if why == "it cannot reach a majority" else why
 
 
 class _NoPreVote(Ballot):

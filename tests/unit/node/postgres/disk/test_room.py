@@ -86,8 +86,8 @@ def test_a_copy_that_would_fill_the_disk_is_refused_with_both_numbers() -> None:
     assert shortage(100 * GIB, 200 * GIB) == ""
     assert shortage(None, 0) == "", "nobody knows: it is tried"
     said = shortage(812 * GIB, 700 * GIB)
-    assert "812.0 GB come, and 700.0 GB are free" in said
-    assert "112.2 GB more" in said
+    assert "the data is 812.0 GB, and 700.0 GB are free" in said
+    assert "another 112.2 GB" in said
 
 
 # --- on a cluster that runs ----------------------------------------------------------------------
@@ -115,7 +115,7 @@ def test_recovery_brings_other_limits_to_every_node_that_answers() -> None:
     state = cluster(primary("node-0", **old), standby("node-1", **old), witness("node-2", **old))
     plan = recovery(state, limits=Limits(0, 1024))
     assert [step.node for step in plan.steps] == ["node-0", "node-1", "node-2"]
-    assert all("as much WAL as its disk has room for" in title for title in plan.titles)
+    assert all("to available disk space" in title for title in plan.titles)
     assert recovery(state, limits=Limits(4096, 1024)).stages == ()
 
 
@@ -153,7 +153,7 @@ def test_status_tells_how_far_a_copy_is() -> None:
     state = cluster(primary("node-0", copies=copies), standby("node-1"), witness("node-2"))
     (told,) = of_kept_wal(state)
     assert (told.code, told.node) == ("copying", "node-1")
-    assert told.message == "node-1 is copying node-0: 12.0 GB of 800.0 GB are done."
+    assert told.message == "node-1 is copying node-0: 12.0 GB of 800.0 GB done."
 
 
 def test_a_plan_that_copies_is_shown_by_whom_it_copies() -> None:

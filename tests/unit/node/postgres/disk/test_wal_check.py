@@ -142,7 +142,7 @@ def test_a_witness_that_has_just_begun_or_is_late_is_not_named(error):
 
 def test_recovery_moves_damaged_wal_aside_though_the_witness_streams():
     plan = recovery(with_wal(unreadable="x", fault="files"))
-    assert plan.titles[0] == "Let node-2 follow node-0, its unreadable WAL moved aside"
+    assert plan.titles[0] == "Move node-2's unreadable WAL aside and replicate from node-0"
 
 
 def test_the_report_of_an_older_image_has_no_fault():

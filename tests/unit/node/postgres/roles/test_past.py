@@ -43,7 +43,7 @@ def stopped_with(**more: object) -> ClusterState:
 def test_start_makes_no_primary_of_data_that_were_set_back() -> None:
     with pytest.raises(Refused) as refusal:
         start(stopped_with(lsn=OLDER), provision())
-    assert "node-0's data were set back to an earlier time" in refusal.value.message
+    assert "node-0's data was reverted to an earlier state" in refusal.value.message
     assert refusal.value.next == "inv failover"
 
 
@@ -55,7 +55,7 @@ def test_a_snapshot_of_a_running_primary_is_known_by_the_end_of_its_files() -> N
     assert node.report is not None
     data = Data("7", "in production", 3, OLDER, None, log_end=(3, OLDER))
     older = state.with_nodes(replace(node, report=replace(node.report, data=data)))
-    with pytest.raises(Refused, match="set back to an earlier time"):
+    with pytest.raises(Refused, match="reverted to an earlier state"):
         start(older, provision())
 
 
@@ -74,7 +74,7 @@ RUNS_AGAIN = cluster(
 
 def test_nobody_follows_it_unasked() -> None:
     for node in (None, "node-1"):
-        with pytest.raises(Refused, match="set back to an earlier time") as refusal:
+        with pytest.raises(Refused, match="reverted to an earlier state") as refusal:
             recovery(RUNS_AGAIN, node)
         assert refusal.value.next == "inv failover"
     assert recovery(RUNS_AGAIN, "node-1", force=True).loses.startswith("Acknowledged writes may")

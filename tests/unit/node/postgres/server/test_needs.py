@@ -53,15 +53,15 @@ def test_nothing_is_wrong_where_all_is_as_init_made_it(node: Node) -> None:
 @pytest.mark.parametrize(
     ("changed", "said"),
     [
-        ({"verifier": scram.verifier("of the old cluster", b"x" * 16)}, "another password"),
-        ({"verifier": "md5ab"}, "another password"),
-        ({"replicates": False}, "may not log in"),
-        ({"limited": True}, "is limited"),
-        ({"enters": False}, "lacks rights"),
-        ({"reads": False}, "lacks rights"),
+        ({"verifier": scram.verifier("of the old cluster", b"x" * 16)}, "the wrong password"),
+        ({"verifier": "md5ab"}, "the wrong password"),
+        ({"replicates": False}, "is missing LOGIN or REPLICATION"),
+        ({"limited": True}, "has a connection limit or an expiry date"),
+        ({"enters": False}, "is missing privileges"),
+        ({"reads": False}, "is missing privileges"),
         ({"triggers": True}, "not exempt from login triggers"),
-        ({"home": None, "enters": None}, "The database postgres is gone"),
-        ({"home": False}, "takes no connections"),
+        ({"home": None, "enters": None}, "The database postgres does not exist"),
+        ({"home": False}, "refuses or limits connections"),
     ],
 )
 def test_what_users_changed_is_named(node: Node, changed: dict[str, object], said: str) -> None:
@@ -74,7 +74,7 @@ def changed() -> ClusterState:
     node = state.node("node-0")
     assert node.report is not None
     assert node.report.postgres is not None
-    postgres = replace(node.report.postgres, faults=("The role replication is gone.",))
+    postgres = replace(node.report.postgres, faults=("The role replication does not exist.",))
     return state.with_nodes(replace(node, report=replace(node.report, postgres=postgres)))
 
 
@@ -83,13 +83,13 @@ def test_status_says_it_before_the_next_failover() -> None:
     assert verdict is Verdict.DEGRADED
     assert (problem.code, problem.remedy) == ("cluster-role", "inv recovery")
     assert recovery(changed()).titles == (
-        "Restore on node-0 the role and the database that followers need",
+        "Repair the role and database needed for replication on node-0",
     )
 
 
 def test_a_hand_over_puts_it_right_before_the_old_primary_is_fenced() -> None:
     titles = failover(changed()).titles
-    assert titles[0] == "Restore on node-0 the role and the database that followers need"
+    assert titles[0] == "Repair the role and database needed for replication on node-0"
     assert titles.index("Fence node-0") > 0
 
 
@@ -99,7 +99,7 @@ def test_nobody_is_fenced_where_the_clusters_superuser_was_renamed() -> None:
     assert locked.report is not None
     postgres = Postgres(running=True, error="it may not log in", locked_out="postgres")
     seen = state.with_nodes(replace(locked, report=replace(locked.report, postgres=postgres)))
-    with pytest.raises(Refused, match="nobody could be promoted") as refusal:
+    with pytest.raises(Refused, match="No node can be promoted") as refusal:
         failover(seen)
     assert "RENAME TO postgres" in refusal.value.next
     (problem,) = [p for p in judge(seen)[1] if p.code == "not-accepting"]

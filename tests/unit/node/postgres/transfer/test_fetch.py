@@ -137,7 +137,7 @@ def test_what_a_replay_begins_with_comes_from_whoever_has_it(
         assert (pg_wal / name).read_bytes() == (source.place / name).read_bytes()
     (source.place / names[9]).unlink()
     (pg_wal / names[9]).unlink()
-    with pytest.raises(Refused, match="No node that answers has the WAL"):
+    with pytest.raises(Refused, match="No reachable node has the WAL"):
         gaps.fill(source.node, BEGIN + 100, source.end, ("w",))
 
 
@@ -170,8 +170,9 @@ def test_where_encryption_is_required_wal_travels_encrypted(
     assert all(seen)
     # Another authority's word counts for nothing.
     (tmp_path / "AUTHORITY").write_text(make_authority("c", now).certificate)
-    with pytest.raises(Failed, match="does not answer"), courier.ask(source.node, "w"):
+    with pytest.raises(Failed) as raised, courier.ask(source.node, "w"):
         pass
+    assert raised.value.code == "no-courier"
 
 
 def test_who_says_nothing_takes_nobody_s_place(source: Source) -> None:
