@@ -31,7 +31,7 @@ def test_a_job_that_hangs_costs_its_own_answer_only_and_no_more_than_the_limit()
     assert answers["answers"] is True
     late = answers["hangs"]
     assert isinstance(late, Unreachable)
-    assert late.message == "hangs did not answer within 2 s."
+    assert late.message == "hangs timed out after 2 s."
     never.set()
 
 
@@ -56,7 +56,9 @@ def test_what_becomes_true_is_returned() -> None:
 
 
 def test_what_does_not_become_true_fails_with_what_was_last_seen() -> None:
-    with pytest.raises(Failed, match=r"Within 0\.05 s .* that it is there") as failure:
+    with pytest.raises(
+        Failed, match=r"Timed out after 0\.05 s waiting until it is there"
+    ) as failure:
         wait_until(lambda: None, timeout_s=0.05, what="it is there", pause_s=0.01)
     assert failure.value.details == ("Last seen: None",)
 

@@ -85,7 +85,7 @@ def test_every_module_that_moved_is_tried() -> None:
 
 
 def test_an_old_name_is_told_with_the_new_one() -> None:
-    with pytest.warns(DeprecationWarning, match=r"pgha\.execute\.Outcome is .*\.Outcome now"):
+    with pytest.warns(DeprecationWarning, match=r"pgha\.execute\.Outcome has moved to .*\.Outcome"):
         from pgha.execute import Outcome
     from pgha import Outcome as ours
 

@@ -19,13 +19,13 @@ def test_a_patience_ends_by_silence_and_not_while_something_is_said() -> None:
     wait_until(said_all, timeout_s=30, what="it said all", pause_s=0.05)
     assert not patience.passed
     wait_until(lambda: patience.passed, timeout_s=30, what="its time is over", pause_s=0.02)
-    assert patience.missed == "said nothing for 1 s"
+    assert patience.missed == "timed out after 1 s without output"
 
 
 def test_a_patience_ends_in_the_end_whatever_is_said() -> None:
     patience = Patience(60, 0.2, threading.Event())
     wait_until(lambda: patience.passed, timeout_s=30, what="its time is over", pause_s=0.02)
-    assert patience.missed == "was not done within 0.2 s"
+    assert patience.missed == "timed out after 0.2 s"
 
 
 def test_a_patience_is_over_at_once_where_somebody_says_so() -> None:
@@ -34,4 +34,4 @@ def test_a_patience_is_over_at_once_where_somebody_says_so() -> None:
     patience.hearing(lines.append)("a line")
     assert (patience.passed, lines) == (False, ["a line"])
     over.set()
-    assert (patience.passed, patience.missed) == (True, "was cut off")
+    assert (patience.passed, patience.missed) == (True, "was interrupted")

@@ -69,7 +69,7 @@ def test_where_all_is_well_it_says_so_and_ends_with_0() -> None:
     found = checkup(FACTS)
     assert bad(found) == []
     assert found.exit_code == 0
-    assert found.summary == f"db: all {len(found.findings)} checks are fine."
+    assert found.summary == f"db: all {len(found.findings)} checks passed."
     assert {f.check for f in found.findings} >= {"reach", "memory", "disk", "docker", "clock"}
 
 
@@ -90,7 +90,7 @@ def test_where_all_is_well_it_says_so_and_ends_with_0() -> None:
         ),
         (
             replace(FACTS, ascii_only=("shop", "blog")),
-            *(Level.WARNING, "letters", "", "alone in shop, blog"),
+            *(Level.WARNING, "letters", "", "only ASCII letters in shop, blog"),
         ),
         (
             replace(FACTS, mis_sorted=("shop",)),
@@ -118,14 +118,20 @@ def test_where_all_is_well_it_says_so_and_ends_with_0() -> None:
         ),
         (
             with_host(engine=replace(ENGINE, storage_driver="vfs")),
-            *(Level.WARNING, "docker", "node-0", "copy of its whole image"),
+            *(Level.WARNING, "docker", "node-0", "copies the whole image"),
         ),
-        (with_host(image_id=""), Level.WRONG, "image", "node-0", "no image pgha:built"),
+        (with_host(image_id=""), Level.WRONG, "image", "node-0", "Image pgha:built"),
         (
             replace(FACTS, hosts=(HOSTS[0], replace(HOSTS[1], image_id="sha256:bbb"))),
             *(Level.WRONG, "image", "", "aaa on node-0, bbb on node-1"),
         ),
-        (with_host(offset_s=2.5), Level.WARNING, "clock", "node-0", "2.5 s ahead of the others'"),
+        (
+            with_host(offset_s=2.5),
+            Level.WARNING,
+            "clock",
+            "node-0",
+            "2.5 s ahead of the other hosts",
+        ),
         (with_host(offset_s=-90.0), Level.WARNING, "clock", "node-0", "90.0 s behind"),
         (with_vitals(synchronised=False), Level.WARNING, "clock", "node-0", "not synchronised"),
         (with_vitals(overcommit=1), Level.WARNING, "memory", "node-0", "overcommit_memory is 1"),
@@ -135,17 +141,23 @@ def test_where_all_is_well_it_says_so_and_ends_with_0() -> None:
         ),
         (
             with_vitals(disks=(replace(DISK, kind="tmpfs"),)),
-            *(Level.WRONG, "disk", "node-0", "gone when the host restarts"),
+            *(Level.WRONG, "disk", "node-0", "lost when the host restarts"),
         ),
         (
             with_vitals(disks=(replace(DISK, kind="nfs"),)),
-            *(Level.WARNING, "disk", "node-0", "is for you to know"),
+            *(Level.WARNING, "disk", "node-0", "fsync is durable"),
         ),
         (
             with_vitals(disks=(replace(DISK, free_bytes=9 * GIGABYTE),)),
-            *(Level.WARNING, "disk", "node-0", "little is left"),
+            *(Level.WARNING, "disk", "node-0", "Disk space is low"),
         ),
-        (with_vitals(systemd=True), Level.WARNING, "units", "node-0", "Nothing starts it"),
+        (
+            with_vitals(systemd=True),
+            Level.WARNING,
+            "units",
+            "node-0",
+            "will not start automatically",
+        ),
         (
             replace(FACTS, drifted=(Problem("image", "node-0", "Made from another.", "inv x"),)),
             *(Level.WARNING, "image", "node-0", "Made from another."),
@@ -195,12 +207,12 @@ def test_a_cluster_that_is_not_there_yet_is_no_fault() -> None:
     nowhere = NodeFacts("node-0", "node-0", exists=False)
     found = checkup(replace(FACTS, nodes=(nowhere,), verdict="down"))
     assert bad(found) == []
-    assert found.findings[-1].message.startswith("There is none yet: inv init makes it")
+    assert found.findings[-1].message.startswith("No cluster yet: inv init creates one")
     # Where nobody could look, nothing is said of a new one.
     unseen = replace(
         FACTS, nodes=(NodeFacts("node-0", "node-0"),), verdict="down", problems=(DOWN,)
     )
-    assert checkup(unseen).findings[-1].message.startswith("It is down")
+    assert checkup(unseen).findings[-1].message.startswith("Cluster is down")
 
 
 def test_a_pgpool_with_faults_is_named() -> None:
@@ -208,8 +220,8 @@ def test_a_pgpool_with_faults_is_named() -> None:
         nodes = (replace(NODE, pgpool=version),)
         return [f.message for f in bad(checkup(replace(FACTS, nodes=nodes)))]
 
-    assert told("4.6.1") == ["Its Pgpool-II is 4.6.1, with faults that applications meet."]
-    assert told("4.7.3") == ["Its Pgpool-II is 4.7.3, with faults that applications meet."]
+    assert told("4.6.1") == ["Pgpool-II 4.6.1 has known bugs that affect applications."]
+    assert told("4.7.3") == ["Pgpool-II 4.7.3 has known bugs that affect applications."]
     assert told("4.6.1.1") == told("") == []
 
 

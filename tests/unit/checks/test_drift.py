@@ -41,7 +41,7 @@ def test_a_node_of_another_image_than_most_is_named() -> None:
     (found,) = told(made_from(A, B, A))
     assert (found.node, found.remedy) == ("node-1", "inv build")
     assert found.message == (
-        "node-1's container is made from image bbbbbbbbbbbb, the others' from aaaaaaaaaaaa."
+        "node-1's container uses image bbbbbbbbbbbb, but the other nodes use aaaaaaaaaaaa."
     )
 
 
@@ -49,4 +49,4 @@ def test_a_node_of_another_image_than_most_is_named() -> None:
 def test_a_node_whose_host_has_a_newer_image_gets_it_by_apply(name) -> None:
     (found,) = told(made_from(A, A, A, outdated=(name,)))
     assert (found.node, found.remedy) == (name, "inv apply")
-    assert found.message == f"{name}'s container is made from another image than its host has now."
+    assert found.message == f"{name}'s container is not using the current image on its host."

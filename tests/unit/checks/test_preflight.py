@@ -34,7 +34,7 @@ def test_a_strangers_container_that_uses_a_nodes_directory(used: str, in_the_way
     (facts,) = hosts.site().hosts
     site = Site((replace(facts, in_use=(("wiki", used),)),))
     found = obstacles(hosts.whole(rest=True), site, hosts.provision, force=True)
-    assert [each for each in found if "the container wiki runs on" in each] == list(found)
+    assert [each for each in found if "in use by running container wiki" in each] == list(found)
     assert bool(found) is in_the_way
     assert all("VOLUME_ROOT" in each for each in found)
 
@@ -46,14 +46,14 @@ def test_what_publish_opens_to_strangers_is_no_default_password_and_no_plain_tex
     found = obstacles(hosts.whole(rest=True), hosts.site(), provision, force=False)
     assert "POSTGRES_PASSWORD" in found[0]
     assert "inv passwords" in found[0]
-    assert "needs encrypted connections" in found[1]
+    assert "requires encrypted connections" in found[1]
     own = {f"{name}_password": Secret("its own") for name in ("postgres", "replication", "pcp")}
     settings = replace(settings, tls=Tls.ON, **own)
     (facts,) = hosts.site().hosts
     taken = replace(facts, not_offered=(("127.0.0.1:5532", "address already in use"),))
     provision = replace(provision, settings=settings, topology=topology(settings))
     (found,) = obstacles(hosts.whole(rest=True), Site((taken,)), provision, force=False)
-    assert found.startswith("node-1 cannot offer 127.0.0.1:5532 on ")
+    assert found.startswith("node-1 cannot publish 127.0.0.1:5532 on ")
 
 
 ETC = two_and_a_witness().node("node-0").volumes.etc_pgpool

@@ -41,7 +41,7 @@ def refusal(provision, trial, had, *, anew=False):
 
 def test_another_key_is_refused_and_the_advice_says_where_the_earlier_one_is():
     refused = refusal(site("second-key"), ENCRYPTED, nodes("first-key"))
-    assert "earlier BACKUP_KEY" in refused.next
+    assert "previous BACKUP_KEY" in refused.next
     assert "BACKUP_REPO" in refused.next
     assert "/pgha/pgbackrest.conf on " in refused.details[0]
     assert "-key" not in " ".join((refused.message, refused.next, *refused.details))
@@ -49,7 +49,7 @@ def test_another_key_is_refused_and_the_advice_says_where_the_earlier_one_is():
 
 def test_a_key_that_is_added_is_refused():
     refused = refusal(site("new"), PLAIN, nodes(""))
-    assert refused.next.startswith("Empty BACKUP_KEY")
+    assert refused.next.startswith("Clear BACKUP_KEY")
     assert refused.details == ()
 
 
@@ -59,7 +59,7 @@ def test_a_key_that_is_removed_is_refused():
 
 def test_one_stanza_that_the_key_does_not_open_is_enough():
     both = KeyTrial({"db": "opens", "db.0a1b2c3d": "encrypted"})
-    assert "does not open" in refusal(site("new"), both, nodes("old")).message
+    assert "cannot decrypt" in refusal(site("new"), both, nodes("old")).message
 
 
 def test_the_same_key_is_refused_for_a_place_that_has_backups_under_another_one():
@@ -81,12 +81,12 @@ def test_the_right_key_replaces_a_wrong_one():
 def test_a_wrong_key_that_all_nodes_have_holds_up_no_other_change():
     provision = site("wrong", more="BACKUP_KEEP=30")
     (note,) = require_key(provision, ENCRYPTED, nodes("wrong", "wrong"), anew=False)
-    assert note.startswith("BACKUP_KEY does not open")
+    assert note.startswith("BACKUP_KEY cannot decrypt")
 
 
 @pytest.mark.parametrize("had", [{}, nodes("wrong")])
 def test_a_new_database_never_begins_beside_backups_that_its_key_does_not_open(had):
-    assert "does not open" in refusal(site("wrong"), ENCRYPTED, had, anew=True).message
+    assert "cannot decrypt" in refusal(site("wrong"), ENCRYPTED, had, anew=True).message
 
 
 @pytest.mark.parametrize("anew", [False, True])
@@ -129,7 +129,7 @@ def test_hosts_that_see_the_marker_share_the_directory():
 
 
 def test_a_copy_of_the_directory_is_not_the_directory():
-    with pytest.raises(Refused, match="/backups on c is another directory than on a"):
+    with pytest.raises(Refused, match="/backups on c is not the same directory as on a"):
         require_shared(judged(HAS, SEES, HAS))
 
 
@@ -140,7 +140,7 @@ def test_a_host_that_cannot_look_hides_no_other_hosts_fault():
 @pytest.mark.parametrize("views", [(BLIND, HAS, HAS), (HAS, SEES, BLIND)])
 def test_what_could_not_be_seen_is_not_called_shared_or_unshared(views):
     (note,) = require_shared(judged(*views))
-    assert "is not known" in note
+    assert "Could not verify" in note
 
 
 def test_a_read_only_repository_is_not_refused_if_all_hosts_see_the_same_in_it():

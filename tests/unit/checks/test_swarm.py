@@ -129,8 +129,8 @@ def test_hosts_outside_join_the_swarm_that_others_are_in() -> None:
     assert (plan.head, plan.remote, plan.pool) == ("node-1", "192.168.56.11:2377", "")
     assert [(j.host, j.manager) for j in plan.joining] == [("node-0", True), ("node-2", True)]
     assert network_notes(of, provision()) == (
-        "The Swarm of node-1 gets new join tokens afterwards: the present ones show in "
-        "process lists while node-0 and node-2 join.",
+        "The join tokens of the Swarm on node-1 are rotated afterwards, because they are visible "
+        "in process lists while node-0 and node-2 join.",
     )
 
 
@@ -138,8 +138,8 @@ def test_a_swarm_with_too_few_managers_is_remarked_upon() -> None:
     first = member("node-0", of=("node-0",))
     others = [member(n, manager=False, of=("node-0",)) for n in ("node-1", "node-2")]
     assert network_notes(site(first, *others), provision()) == (
-        "The Swarm of node-0 has 1 manager: while one is away, no node can be started. Of three, "
-        "one may be away (docker node promote).",
+        "The Swarm of node-0 has 1 manager. While one is down, no node can start. Three managers "
+        "tolerate one failure (docker node promote).",
     )
 
 
@@ -185,7 +185,7 @@ def test_the_pool_of_a_new_swarm_overlaps_with_nobody() -> None:
     assert free_pool(site(host("node-2", engine=pools)), provision()) == "172.31.0.0/16"
     nothing = ("10.0.0.0/8 a", "172.16.0.0/12 a", "192.168.0.0/16 a")
     (said,) = swarm_obstacles(site(host("node-0", routes=nothing)), provision())
-    assert said.startswith("No subnet is free for a new Swarm's own networks")
+    assert said.startswith("No subnet is free for a new Swarm's networks")
 
 
 def test_docker_takes_addresses_by_itself_where_none_of_ours_is() -> None:
@@ -214,8 +214,8 @@ def test_an_overlay_that_is_there_is_used_and_one_that_does_not_fit_is_named() -
     assert not any("postgres-cluster-backend" in line for line in lines(seen()))
     assert any("postgres-cluster-frontend" in line for line in lines(seen()))
     for more, by, words in (
-        ({"attachable": False}, "", "exists, but not --attachable"),
-        ({"driver": "bridge"}, "", "exists on node-0 as a bridge, not as overlay"),
+        ({"attachable": False}, "", "was created without --attachable"),
+        ({"driver": "bridge"}, "", "on node-0 uses the bridge driver, not overlay"),
         ({"subnets": ("10.9.0.0/24",)}, "", "exists on node-0 with 10.9.0.0/24, not 10.0.0.0/24"),
         ({}, "BACKEND_ENCRYPTION=on\n", "exists without encryption"),
     ):
@@ -255,7 +255,7 @@ def test_a_kernel_that_cannot_encrypt_is_named_where_it_has_to() -> None:
     of = site(host("node-1", esp=False), host("node-2", esp=True))
     assert network_obstacles(of, provision()) == ()
     assert network_obstacles(of, provision("BACKEND_ENCRYPTION=on\n")) == (
-        "node-1's kernel has no ESP (CONFIG_INET_ESP), which BACKEND_ENCRYPTION=on needs.",
+        "node-1's kernel is missing ESP (CONFIG_INET_ESP), required by BACKEND_ENCRYPTION=on.",
     )
 
 
@@ -265,7 +265,7 @@ def test_the_network_that_a_swarm_took_for_itself_is_found_before_anything_is_ma
     found = network_obstacles(site(*hosts), provision())
     assert found[0] == (
         "10.0.0.0/24 (postgres-cluster-backend) overlaps with the network ingress (10.0.0.0/24), "
-        "Swarm's own, on node-0."
+        "used by Swarm, on node-0."
     )
     assert len(found) == 3
 
@@ -280,17 +280,17 @@ def test_the_network_that_a_swarm_took_for_itself_is_found_before_anything_is_ma
         (SwarmInfo("active"), ""),
         (SwarmInfo("active", "worker's trouble passes"), ""),
         (SwarmInfo("active", manager=True), ""),
-        (SwarmInfo("locked"), "node-1's Swarm is locked: docker swarm unlock, on node-1."),
+        (SwarmInfo("locked"), "node-1's Swarm is locked. Run docker swarm unlock on node-1."),
         (
             SwarmInfo("pending", "no route"),
-            "node-1 looks for its Swarm's managers (no route): start those, or docker swarm leave, "
-            "on node-1.",
+            "node-1 is waiting for its Swarm managers (no route). Start them, or run docker swarm "
+            "leave on node-1.",
         ),
-        (SwarmInfo("error"), "node-1's Swarm does not work: docker swarm leave, on node-1."),
+        (SwarmInfo("error"), "node-1's Swarm is in an error state. Run docker swarm leave there."),
         (
             SwarmInfo("active", "no  leader.\n", manager=True),
-            "node-1's Swarm has lost the majority of its managers (no leader): start them, or "
-            "docker swarm init --force-new-cluster, on node-1.",
+            "node-1's Swarm has lost the majority of its managers (no leader). Start them, or run "
+            "docker swarm init --force-new-cluster on node-1.",
         ),
     ],
     ids=lambda value: value.state if isinstance(value, SwarmInfo) else "",
@@ -304,8 +304,8 @@ def test_a_swarm_that_is_not_in_order_is_named(seen: SwarmInfo, said: str) -> No
 def test_a_swarm_whose_managers_are_others_is_refused_with_the_command_that_helps() -> None:
     workers = [member(n, manager=False, of=("node-8", "node-9")) for n in NAMES]
     assert swarm_obstacles(site(*workers), provision()) == (
-        "No host of the cluster is a manager of its Swarm: docker node promote node-0.example or "
-        "node-1.example or node-2.example, on a manager (192.168.56.18:2377, 192.168.56.19:2377).",
+        "None of the cluster's hosts is a Swarm manager. Run docker node promote node-0.example or "
+        "node-1.example or node-2.example on a manager (192.168.56.18:2377, 192.168.56.19:2377).",
     )
 
 
@@ -320,7 +320,7 @@ def test_hosts_in_different_swarms_are_refused_and_named() -> None:
     other = replace(stranger.engine.swarm, node="id-elsewhere")
     stranger = replace(stranger, engine=replace(stranger.engine, swarm=other))
     assert swarm_obstacles(site(member("node-0"), stranger, member("node-2")), provision()) == (
-        "node-1 is in another Swarm than node-0: docker swarm leave, on one of them.",
+        "node-1 and node-0 are in different Swarms. Run docker swarm leave on one of them.",
     )
 
 
@@ -338,15 +338,15 @@ def test_a_member_that_its_swarm_does_not_use_is_named(
     first = member("node-0")
     listed = (*first.swarm_nodes[:2], SwarmNode("id-node-2", "x", *line))
     of = site(replace(first, swarm_nodes=listed), member("node-1"), member("node-2"))
-    assert swarm_obstacles(of, provision()) == (f"{said}: docker node ls, on node-0.",)
+    assert swarm_obstacles(of, provision()) == (f"{said}. Run docker node ls on node-0.",)
 
 
 def test_a_host_with_several_addresses_needs_a_word() -> None:
     both = ("eth0 10.0.2.15/24", "eth1 192.168.56.11/24", "docker0 172.17.0.1/16")
     of = site(host("node-1", addresses=both))
     assert swarm_obstacles(of, provision()) == (
-        "node-1 has several addresses, 10.0.2.15 (eth0), 192.168.56.11 (eth1): set SWARM_INTERFACE "
-        "to the interface or the subnet at which hosts reach one another.",
+        "node-1 has several addresses: 10.0.2.15 (eth0), 192.168.56.11 (eth1). Set SWARM_INTERFACE "
+        "to the interface or subnet that the hosts use to reach each other.",
     )
     for word in ("eth1", "192.168.56.0/24"):
         named = provision(f"SWARM_INTERFACE={word}\n")
@@ -358,7 +358,8 @@ def test_a_host_with_several_addresses_needs_a_word() -> None:
         assert swarm_plan(fits, named).joining[0].address == "192.168.56.11"
     (said, *_) = swarm_obstacles(of, provision("SWARM_INTERFACE=eth7\n"))
     assert said == (
-        "node-0 has no address, or several, for SWARM_INTERFACE=eth7: it has 192.168.56.10 (eth0)."
+        "SWARM_INTERFACE=eth7 must match exactly one address of node-0. It has 192.168.56.10 "
+        "(eth0)."
     )
     (said,) = swarm_obstacles(site(host("node-1", addresses=())), provision())
     assert said == "node-1 has no address at which other hosts could reach it."
@@ -367,14 +368,16 @@ def test_a_host_with_several_addresses_needs_a_word() -> None:
 def test_an_engine_that_swarm_does_not_allow_is_named() -> None:
     of = site(host("node-2", engine=replace(ENGINE, live_restore=True)))
     (said,) = swarm_obstacles(of, provision())
-    assert said.startswith("node-2's engine has live-restore on, which Swarm does not allow")
+    assert said.startswith(
+        "Docker on node-2 has live-restore enabled, which Swarm does not support"
+    )
 
 
 @pytest.mark.parametrize("backend", ["nftables", "nftables+firewalld"])
 def test_an_engine_whose_firewall_is_nftables_cannot_join(backend: str) -> None:
     of = site(host("node-2", engine=replace(ENGINE, firewall=backend)))
     (said,) = swarm_obstacles(of, provision())
-    assert said.startswith("node-2's engine has nftables as its firewall backend, which Swarm does")
+    assert said.startswith("Docker on node-2 uses the nftables firewall backend, which Swarm does")
 
 
 def test_an_engine_whose_firewall_is_iptables_can_join() -> None:
@@ -424,8 +427,8 @@ def test_a_blocked_port_is_named_with_both_hosts() -> None:
         replace(host("node-2"), ports=looked("node-2")),
     )
     assert network_obstacles(of, provision()) == (
-        "node-1 does not reach 2377/tcp and 7946/tcp and 7946/udp and 4789/udp of node-0 "
-        "(192.168.56.10): open it in the firewalls between them.",
+        "node-1 cannot reach 2377/tcp and 7946/tcp and 7946/udp and 4789/udp on node-0 "
+        "(192.168.56.10). Allow this traffic in the firewalls between them.",
     )
 
 
@@ -445,15 +448,14 @@ def test_who_was_heard_did_come_through() -> None:
     [
         (
             ("2377/tcp", "7946/udp"),
-            "2377/tcp and 7946/udp of node-2 is in use, though that is in no Swarm: an engine that "
-            "has left one can keep them until systemctl restart docker, on node-2.",
+            "node-2 is not in a Swarm, but is using 2377/tcp and 7946/udp. Docker can hold ports "
+            "after leaving a Swarm. To release them, run systemctl restart docker on node-2.",
         ),
         (
             ("4789/udp",),
-            "4789/udp of node-2 is in use, though that is in no Swarm: by a program, or by "
-            "networks that outlived a Swarm which it has left. A boot ends these, or, on node-2 "
-            "as root: "
-            "systemctl stop docker; umount /run/docker/netns/1-*; systemctl start docker",
+            "node-2 is not in a Swarm, but has 4789/udp in use, either by a program or by networks "
+            "left over from an earlier Swarm. To remove such networks, reboot, or run on node-2 as "
+            "root: systemctl stop docker; umount /run/docker/netns/1-*; systemctl start docker",
         ),
     ],
 )

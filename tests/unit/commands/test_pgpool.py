@@ -79,7 +79,7 @@ def test_node_info_tells_who_is_attached_and_who_is_primary() -> None:
 
 @pytest.mark.parametrize("output", ["ERROR: connection failed\n", "\n"])
 def test_what_is_no_node_info_is_an_error(output: str) -> None:
-    with pytest.raises(ValueError, match="not a line of pcp_node_info"):
+    with pytest.raises(ValueError, match="unexpected output from pcp_node_info"):
         pgpool.parse_node_info(output, {})
 
 
@@ -183,7 +183,7 @@ def test_names_that_nobody_could_log_in_with_are_refused(name: str) -> None:
 def test_a_password_that_pgpool_cannot_read_back_is_refused() -> None:
     assert pgpool.password_problem(Secret("p" * 79)) == ""
     problem = pgpool.password_problem(Secret("p" * 80))
-    assert problem == "The password has 80 bytes in UTF-8; Pgpool-II takes 79."
+    assert problem == "The password is 80 bytes in UTF-8; Pgpool-II's limit is 79."
     assert "80 bytes" in pgpool.password_problem(Secret("é" * 40))
 
 

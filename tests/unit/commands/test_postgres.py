@@ -77,7 +77,7 @@ def test_where_a_replay_begins_is_what_backup_label_says() -> None:
 
 def test_a_setting_is_one_quoted_line() -> None:
     assert pg.quote_setting("a'b\\") == "'a''b\\\\'"
-    with pytest.raises(ValueError, match="one line"):
+    with pytest.raises(ValueError, match="a single line"):
         pg.quote_setting("a\nb")
 
 
@@ -228,7 +228,7 @@ def test_an_error_is_told_by_its_sqlstate() -> None:
 
 def test_a_password_file_escapes_what_divides_its_fields() -> None:
     assert pg.pgpass_line("*", 5433, "*", "a:b", "c\\d") == "*:5433:*:a\\:b:c\\\\d\n"
-    with pytest.raises(ValueError, match="one line"):
+    with pytest.raises(ValueError, match="line breaks"):
         pg.pgpass_line("*", "*", "*", "u", "a\nb")
 
 

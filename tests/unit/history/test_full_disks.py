@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.unit.history.journals import made
 
-ENDED = "node-0: PostgreSQL ended while the disk of its data was full"
+ENDED = "node-0: PostgreSQL exited with a full data disk"
 
 
 def texts(journals):

@@ -150,7 +150,7 @@ def test_a_primary_that_recovered_in_place_says_why_and_for_how_long() -> None:
 def test_an_agent_that_promoted_and_never_opened_is_said() -> None:
     journals = made()
     journals.verb("node-1", "promote", by="agent", term="2", lsn="0/5000000")
-    assert "no majority is known to have held its first commit" in last(journals.told()).text
+    assert "its first commit is not known to have reached a majority" in last(journals.told()).text
 
 
 def test_a_hand_over_to_another_node_than_the_one_that_took_over_is_none() -> None:
@@ -175,8 +175,10 @@ def test_verbs_that_refused_tell_nothing() -> None:
 def test_a_recovery_says_how_the_node_came_back() -> None:
     journals = made()
     hand_over(journals, "node-0", "node-1", 2)
-    journals.verb("node-0", "rewind", "pg_rewind can work: …", upstream="node-1")
-    journals.verb("node-0", "rewind", "rewound to node-1, which it had left at 0/4", by="ann@desk")
+    journals.verb("node-0", "rewind", "a rewind is possible: …", upstream="node-1")
+    journals.verb(
+        "node-0", "rewind", "rewound to node-1, from which it had diverged at 0/4", by="ann@desk"
+    )
     journals.verb("node-0", "follow", term="2", upstream="node-1")
     journals.wait(3600)
     journals.verb("node-0", "copy", "a fresh copy of node-1; the old data is in /a/b")
@@ -185,7 +187,7 @@ def test_a_recovery_says_how_the_node_came_back() -> None:
     assert kinds(told) == ["init", "failover", "recovery", "recovery"]
     assert [e.cause for e in told.events[-2:]] == ["rewound", "copied"]
     assert "the old data is in /a/b" in last(told).text
-    assert "pg_rewind can work" not in told.events[-2].text
+    assert "a rewind is possible" not in told.events[-2].text
 
 
 def test_a_node_that_was_away_in_the_failover_and_needed_no_rewind_was_recovered() -> None:
@@ -399,7 +401,7 @@ def moves_and_returns() -> Journals:
 def test_terms_give_the_order_where_a_clock_was_wrong_for_a_while() -> None:
     told = moves_and_returns().told()
     assert [e.term for e in told.events] == [1, 2, 3, 4, 5]
-    assert any("Some times go back" in note for note in told.notes)
+    assert any("put some times out of order" in note for note in told.notes)
 
 
 def test_a_node_s_own_order_holds_when_its_clock_was_set_back() -> None:
@@ -479,7 +481,7 @@ def test_a_missing_record_is_said_and_the_others_tell_what_they_know(missing: st
     moved = [(e.from_, e.to) for e in told.events if e.kind is Kind.FAILOVER]
     assert ("node-1", "node-0") in moved
     assert told.missing == (missing,)
-    assert f"{missing}'s record is missing" in told.notes[0]
+    assert f"{missing}'s journal is unavailable" in told.notes[0]
     assert not any("no primary" in e.text for e in told.events)
 
 
@@ -489,7 +491,7 @@ def test_lines_that_cannot_be_read_are_counted_and_the_others_are_read() -> None
     journals.lines["node-1"] = [*lines, '{"at": "2026-11', "null", "[]", '{"at": 1, "verb": "x"}']
     told = journals.told()
     assert kinds(told) == ["init"]
-    assert told.notes == ("node-1's record has 4 lines that cannot be read.",)
+    assert told.notes == ("node-1's journal has 4 lines that cannot be read.",)
 
 
 def test_a_record_that_begins_later_guesses_nothing() -> None:
@@ -544,7 +546,7 @@ def test_the_table_says_who_asked_and_marks_an_upper_bound() -> None:
     with journals.command("failback", "bob@ops"):
         hand_over(journals, "node-0", "node-1", 2)
     cells = row(last(journals.told()))
-    assert (cells["asked by"], cells["writes out"]) == ("bob@ops: failback", "≤ 0.30 s")
+    assert (cells["asked by"], cells["downtime"]) == ("bob@ops: failback", "≤ 0.30 s")
     assert (cells["timeline"], cells["LSN"]) == ("2", "0/4000000")
 
 
@@ -552,7 +554,7 @@ def test_what_is_not_known_of_a_failover_is_a_question_mark() -> None:
     journals = made()
     journals.verb("node-1", "promote", term="2")
     cells = row(last(journals.told()))
-    assert (cells["LSN"], cells["writes out"]) == ("?", "?")
+    assert (cells["LSN"], cells["downtime"]) == ("?", "?")
 
 
 def test_a_narrow_terminal_still_says_who_asked(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -564,15 +566,15 @@ def test_a_narrow_terminal_still_says_who_asked(monkeypatch: pytest.MonkeyPatch)
     print_history(journals.told(), rich_console(out))
     lines = out.getvalue().splitlines()
     assert max(map(len, lines)) <= 72
-    assert "asked by ann@desk: failover" in " ".join(line[43:].strip() for line in lines)
+    assert "asked by ann@desk: failover" in " ".join(line[41:].strip() for line in lines)
 
 
 def test_without_events_the_table_is_a_sentence() -> None:
     out = io.StringIO()
     print_history(history("c", [Record("a"), Record("b", error="away.")]), rich_console(out))
     assert out.getvalue().splitlines() == [
-        "c: the nodes' records have no events.",
-        "b's record is missing, with what only b wrote down: away.",
+        "c: no events have been recorded.",
+        "b's journal is unavailable, so some events may be missing: away.",
     ]
 
 

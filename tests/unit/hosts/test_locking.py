@@ -66,7 +66,7 @@ def test_a_file_that_was_replaced_before_it_was_locked_is_no_lock(
         really(descriptor, how)
 
     monkeypatch.setattr(fcntl, "flock", replaced)
-    with pytest.raises(Failed, match="was replaced in between"):
+    with pytest.raises(Failed, match="was replaced concurrently"):
         take()
 
 

@@ -134,7 +134,7 @@ def test_a_host_that_has_the_image_by_another_name_gets_nothing(way: str) -> Non
     for name, tag in (("node-0", NAME), ("node-1", NAME), ("node-2", "another:1")):
         site.engines[name].images[tag] = built()
     outcome = site.build()
-    assert outcome.plan.titles == ("Name it on node-2",)
+    assert outcome.plan.titles == ("Tag the image on node-2",)
     assert site.ids == dict.fromkeys(NAMES, "sha256:built")
 
 
@@ -144,7 +144,7 @@ def test_a_fresh_one_is_made_though_every_host_has_the_image() -> None:
         site.engines[name].images[NAME] = built()
     assert site.build().plan.stages == ()
     made = site.build(fresh=True, dry_run=True).plan
-    assert made.titles[0] == "Make the image pgha/postgres-cluster:built-17 on node-0"
+    assert made.titles[0] == "Build the image pgha/postgres-cluster:built-17 on node-0"
     assert "--no-cache" in made.stages[0][0].commands()[-1].words
 
 
@@ -215,7 +215,7 @@ def test_an_engine_that_speaks_https_only_is_told_what_to_do() -> None:
     told = " ".join(failure.details)
     assert '{"insecure-registries": ["registry:5000"]} in /etc/docker/daemon.json' in told
     assert "no luck" in failure.details
-    assert failure.details[-1] == f"Done before: Make the image {NAME} on node-0."
+    assert failure.details[-1] == f"Done before: Build the image {NAME} on node-0."
 
 
 def test_one_host_that_cannot_pull_is_named_and_the_others_have_it() -> None:
@@ -223,7 +223,7 @@ def test_one_host_that_cannot_pull_is_named_and_the_others_have_it() -> None:
     site.engines["node-2"].insecure = []
     failure = site.failure()
     assert failure.message == "node-2 could not pull from registry:5000."
-    assert site.heard.failed_steps == ["Pull it on node-2"]
+    assert site.heard.failed_steps == ["Pull the image on node-2"]
     assert site.ids == dict.fromkeys(("node-0", "node-1"), "sha256:made-on-node-0")
 
 
@@ -239,16 +239,16 @@ def test_a_host_that_stalls_in_the_middle_is_given_up_and_the_other_has_it() -> 
     site = Site(IMAGE_DISTRIBUTION="ssh", COMPOSE_HTTP_TIMEOUT="1")
     site.engines["node-1"].stalls_after = 2000
     failure = site.failure()
-    assert failure.message == "node-1 took nothing for 1 s."
+    assert failure.message == "node-1 timed out after 1 s without accepting data."
     assert site.ids == dict.fromkeys(("node-0", "node-2"), "sha256:made-on-node-0")
-    assert "Load it on node-2" in site.heard.finished_steps
+    assert "Load the image on node-2" in site.heard.finished_steps
 
 
 def test_a_host_whose_engine_does_not_take_it_says_why() -> None:
     site = Site(IMAGE_DISTRIBUTION="ssh")
     site.engines["node-2"].broken = {"load"}
     failure = site.failure()
-    assert "On node-2 «docker image load" in failure.message
+    assert "On node-2, `docker image load" in failure.message
     assert "unexpected EOF" in failure.details
 
 
@@ -265,8 +265,8 @@ def test_two_failures_are_one_sentence_and_a_line_each() -> None:
     for name in ("node-1", "node-2"):
         site.engines[name].broken = {"load"}
     failure = site.failure()
-    assert failure.message == f"The image {NAME} did not come to node-1 and node-2."
-    assert sum("ended with status 1" in line for line in failure.details) == 2
+    assert failure.message == f"The image {NAME} could not be delivered to node-1 and node-2."
+    assert sum("exited with code 1" in line for line in failure.details) == 2
 
 
 def test_a_dry_run_shows_every_command_and_runs_none() -> None:
@@ -293,7 +293,7 @@ def without_a_base(monkeypatch: pytest.MonkeyPatch, ours: str) -> Site:
 def test_where_a_base_is_made_the_plan_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
     site = without_a_base(monkeypatch, "x86_64")
     plan = site.build(dry_run=True).plan
-    assert plan.notes == ("A base is made on this machine, for node-0.",)
+    assert plan.notes == ("The base image for node-0 is built locally.",)
     assert next(plan.steps).commands()[0].words[0] == "mmdebstrap"
 
 
@@ -374,7 +374,7 @@ def test_a_tag_that_was_moved_between_two_pulls_is_said() -> None:
     other = Registry({"ours/cluster:latest": Image("sha256:newer")})
     site.engines["node-2"].registry = other
     failure = site.failure()
-    assert "different images" in failure.message
+    assert "differs between hosts" in failure.message
     assert "sha256:newer on node-2" in failure.details
     assert "sha256:published on node-0 and node-1" in failure.details
 
@@ -407,4 +407,4 @@ def test_on_one_machine_nothing_is_sent() -> None:
     site = Site(MODE="single", IMAGE_DISTRIBUTION="ssh")
     site.engines = dict.fromkeys(NAMES, site.engines["node-0"])
     outcome = site.build()
-    assert outcome.plan.titles == (f"Make the image {NAME} on localhost",)
+    assert outcome.plan.titles == (f"Build the image {NAME} on localhost",)

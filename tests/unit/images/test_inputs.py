@@ -168,10 +168,10 @@ def test_the_image_has_the_usual_locale_and_those_that_are_named_each_once() -> 
 @pytest.mark.parametrize(
     ("text", "expected"),
     [
-        ("de_DX.UTF-8", "de_DX.UTF-8 is none"),
-        ("de_DE.UTF-8 $(reboot)", "locales in UTF-8"),
-        ("de_DE", "locales in UTF-8"),
-        ("de_DE.ISO-8859-1", "locales in UTF-8"),
+        ("de_DX.UTF-8", "Debian supports, not de_DX.UTF-8"),
+        ("de_DE.UTF-8 $(reboot)", "UTF-8 locales"),
+        ("de_DE", "UTF-8 locales"),
+        ("de_DE.ISO-8859-1", "UTF-8 locales"),
     ],
 )
 def test_a_locale_that_cannot_be_made_is_a_mistake_in_the_file(text: str, expected: str) -> None:

@@ -40,7 +40,7 @@ def test_what_was_moved_aside_is_read_and_a_damaged_file_is_named(etc):
 
 def test_nothing_is_written_to_a_disk_that_is_nearly_full(etc, monkeypatch):
     monkeypatch.setattr(archive_program, "SPARE_BYTES", 2**60)
-    with pytest.raises(SystemExit, match="too full"):
+    with pytest.raises(SystemExit, match="Not enough disk space"):
         save(str(etc), "a", noise(1), MOST)
     assert not (etc / "pgha/logs").exists()
 

@@ -35,7 +35,7 @@ def test_a_host_that_is_away_is_named():
     settings = parse("", source="t", environ={})
     provision = Provision(settings, topology(settings), "image")
     found = read_all([NodeLog(Away(), provision, provision.topology.nodes[0], NOW)])
-    assert found.remarks == ("Not all of node-0's log can be read: It does not answer.",)
+    assert found.remarks == ("Could not read all of node-0's log: It does not answer.",)
 
 
 @pytest.mark.parametrize(

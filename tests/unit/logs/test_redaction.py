@@ -102,7 +102,7 @@ def test_a_statement_keeps_its_command_and_duration():
         PG + "[7] WARNING C-0x1f: {0}/{0}@10.0.1.2:5 pooler error: no such database: {0}",
         POOL + "[7] LOG:  {}",
         "Invalid user {} from 10.0.0.1",
-        "pgha-keeper: the archive takes no WAL: {}",
+        "pgha-keeper: WAL archiving failed: {}",
         "pgha-agent: follow term=2 (why): no, sql: Key (id)=({}) already exists",
         "pgha-backup: ERROR: {}",
         "pgha: monitor: {}",
@@ -117,9 +117,9 @@ def test_unknown_text_is_out_whoever_logs_it(line, value):
 
 
 def test_documents_keep_our_wording_but_not_what_it_quotes():
-    ours = {"code": "agent-says", "lag_bytes": 7, "text": "node-0 was asleep for 3.5 s"}
-    quoting = {"error": "the archive takes no WAL: zebra", "a_later_key": ["zebra"]}
-    cleaned = {"error": "the archive takes no WAL: ***", "a_later_key": ["***"]}
+    ours = {"code": "agent-says", "lag_bytes": 7, "text": "node-0 was suspended for 3.5 s"}
+    quoting = {"error": "WAL archiving failed: zebra", "a_later_key": ["zebra"]}
+    cleaned = {"error": "WAL archiving failed: ***", "a_later_key": ["***"]}
     assert REDACTOR.document(ours | quoting) == ours | cleaned
 
 

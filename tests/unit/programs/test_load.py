@@ -55,7 +55,7 @@ def test_a_dump_of_pg_dump_is_refused_wherever_it_is_cut():
     whole = HEAD + b"SELECT 1;\nCOPY t FROM stdin;\n1\n\\.\n-- PostgreSQL database dump complete"
     assert read(whole) == read(whole[:-9], accepts_no_footer=True)
     for size in range(len(whole)):
-        with pytest.raises(LoadError, match="cut off"):
+        with pytest.raises(LoadError, match="truncated"):
             read(whole[:size])
 
 

@@ -84,5 +84,5 @@ def test_with_tls_names_it_has_a_name_by_which_clients_know_the_node(
     if taken:
         assert given(tmp_path, f"TLS_NAMES={told}")
     else:
-        with pytest.raises(Usage, match=rf"{told}.*verify-full fails"):
+        with pytest.raises(Usage, match=rf"{told}.*verify-full would fail"):
             given(tmp_path, f"TLS_NAMES={told}")

@@ -13,7 +13,8 @@ BLOG = Sorted("blog", "i", "de", "153.128", "153.128")
 
 def test_a_database_is_named_with_the_library_that_would_change() -> None:
     assert [*harmed({SHOP: "2.43", BLOG: "153.128"})] == [
-        "shop sorts by the C library 2.41 (de_DE.UTF-8), and the new image has 2.43."
+        "shop uses collation version 2.41 of the C library (de_DE.UTF-8), but the new image has "
+        "2.43."
     ]
 
 

@@ -71,7 +71,7 @@ def test_clients_outside_connect_to_the_host_and_its_certificate_has_it():
 def test_two_nodes_on_one_host_are_a_mistake():
     with pytest.raises(Usage) as wrong:
         settings("STANDBY_SSH=ops@node-0\n")
-    assert "two different hosts were expected" in wrong.value.details[0]
+    assert "the hosts must be different" in wrong.value.details[0]
 
 
 def test_similar_names_in_somebodys_shell_are_no_slips():
@@ -82,7 +82,7 @@ def test_a_leaving_node_that_runs_and_cannot_be_reached_is_not_taken_for_lost():
     state = cluster(primary("node-0"), standby("node-1"), unknown("node-2"))
     runs = hearing(state, node_0="node-1 node-2", node_1="node-0")
     lost = hearing(state, node_0="node-1", node_1="node-0")
-    with pytest.raises(Refused, match="node-2 is to leave and still runs"):
+    with pytest.raises(Refused, match="Cannot remove node-2: it is still running"):
         require_a_way(settings(WAYS), runs, ("node-2",))
     require_a_way(settings(WAYS), lost, ("node-2",))
     require_a_way(settings(WAYS, LEAVING_SSH="node-2=db3"), runs, ("node-2",))

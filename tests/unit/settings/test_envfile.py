@@ -73,22 +73,22 @@ def test_a_name_may_stand_as_docker_compose_takes_it(line: str) -> None:
     [
         # Once the text itself, for Docker Compose a reference.
         ("VOLUME_ROOT=/data/$SITE", "write ${NAME} for the value of NAME"),
-        ("SSH_PASSPHRASE=a$$b", "in single quotes a $ stands for itself"),
-        ("SSH_PASSPHRASE=${NONE:-$SITE}", "in single quotes a $ stands for itself"),
+        ("SSH_PASSPHRASE=a$$b", "use single quotes for a literal $"),
+        ("SSH_PASSPHRASE=${NONE:-$SITE}", "use single quotes for a literal $"),
         # Once a reference, for Docker Compose the text itself.
-        ("SSH_PASSPHRASE='a${SITE}b'", "in single quotes ${…} stands for itself"),
-        (r"SSH_PASSPHRASE='a\\b'", "two backslashes in single quotes are two"),
-        (r'''SSH_PASSPHRASE="a\'b"''', "in double quotes is unclear"),
-        ("SSH_PASSPHRASE=a\t# b", "Docker Compose takes its comment for a part of it"),
-        ("SSH_PASSPHRASE= # none", "Docker Compose takes its comment for a part of it"),
-        ("STANDBY_NODE=${PGPOOL_ALIAS:-x}", "PGPOOL_ALIAS is not set above it, and has a default"),
+        ("SSH_PASSPHRASE='a${SITE}b'", "${…} is not expanded in single quotes"),
+        (r"SSH_PASSPHRASE='a\\b'", "two backslashes in single quotes are ambiguous"),
+        (r'''SSH_PASSPHRASE="a\'b"''', "in double quotes is ambiguous"),
+        ("SSH_PASSPHRASE=a\t# b", "Docker Compose would read the comment as part of the value"),
+        ("SSH_PASSPHRASE= # none", "Docker Compose would read the comment as part of the value"),
+        ("STANDBY_NODE=${PGPOOL_ALIAS:-x}", "PGPOOL_ALIAS is unset and has a different default"),
         # What Docker Compose refuses too.
-        ("SSH_PASSPHRASE=a${SITE", "the end of a ${…} in it was expected"),
-        ("SSH_PASSPHRASE=${EMPTY:?}", "names nothing"),
-        ("SSH_PASSPHRASE=${}", "names nothing"),
-        ('SSH_PASSPHRASE="geheim', "the end of the quote was expected on this line"),
-        ("SSH_PASSPHRASE='geheim", "the end of the quote was expected on this line"),
-        ("SSH_PASSPHRASE='a'b", "only a comment was expected behind the closing quote"),
+        ("SSH_PASSPHRASE=a${SITE", "unterminated ${…}"),
+        ("SSH_PASSPHRASE=${EMPTY:?}", "is not set above this line"),
+        ("SSH_PASSPHRASE=${}", "is not set above this line"),
+        ('SSH_PASSPHRASE="geheim', "missing closing quote"),
+        ("SSH_PASSPHRASE='geheim", "missing closing quote"),
+        ("SSH_PASSPHRASE='a'b", "only a comment may follow the closing quote"),
     ],
 )
 def test_what_would_be_misread_is_refused_with_its_line(line: str, why: str) -> None:
@@ -100,7 +100,7 @@ def test_what_would_be_misread_is_refused_with_its_line(line: str, why: str) -> 
 
 def test_an_open_quote_is_found_though_another_quote_follows_below() -> None:
     text = 'POSTGRES_PASSWORD="geheim\nPGPORT=5434\nPCP_PASSWORD="x"\n'
-    assert refusal(text) == "f:1: the end of the quote was expected on this line"
+    assert refusal(text) == "f:1: missing closing quote"
 
 
 def test_a_line_that_cannot_be_read_is_no_value_for_those_below() -> None:
@@ -134,9 +134,7 @@ def told(text: str, **environ: str) -> list[str]:
 
 def test_a_name_that_is_set_twice_is_told_with_both_lines() -> None:
     text = "PGPORT=5434\nPCP_PASSWORD=geheim\n\nPGPORT=5435\nPCP_PASSWORD=geheim\n"
-    assert told(text) == [
-        "f:4: PGPORT is set in line 1 too, to another value; the last line counts."
-    ]
+    assert told(text) == ["f:4: PGPORT has a different value on line 1; the last value is used."]
 
 
 @pytest.mark.parametrize(
@@ -152,14 +150,14 @@ def test_what_a_shell_has_for_postgresqls_own_programs_is_told_where_it_wins(
 ) -> None:
     (name, value) = next(iter(environ.items()))
     (only,) = told(text, **environ)
-    assert only == f"{name}={value} comes from the environment, and wins over f: {by_the_file}."
+    assert only == f"{name}={value} comes from the environment and overrides f: {by_the_file}."
     assert told(f"{name}={value}", **environ) == []
 
 
 def test_a_password_that_is_perhaps_not_meant_is_told_without_it() -> None:
     assert told("PCP_PASSWORD='geheim '", REPLICATION_PASSWORD="geheim\u00a0") == [
-        f"{place}: {name}_PASSWORD ends with white space (`echo` on Windows adds a space), which is"
-        " a part of it."
+        f"{place}: {name}_PASSWORD ends with whitespace, which counts as part of it (Windows "
+        "`echo` adds a space)."
         for place, name in (("environment", "REPLICATION"), ("f:1", "PCP"))
     ]
 
@@ -169,7 +167,7 @@ def test_a_port_of_the_shells_is_named_before_the_mistake_that_it_makes(tmp_path
     (tmp_path / "x.env").write_text("PGPORT=5434\n")
     with pytest.raises(Usage, match="in the environment"):
         load("x.env", environ={"PGPORT": "5432"}, cwd=tmp_path, tell=said.append)
-    assert said == ["PGPORT=5432 comes from the environment, and wins over x.env: PGPORT=5434."]
+    assert said == ["PGPORT=5432 comes from the environment and overrides x.env: PGPORT=5434."]
 
 
 @given(st.text(max_size=60), st.text(max_size=10))
@@ -185,7 +183,7 @@ def test_an_empty_file_is_told_since_somebody_may_have_lost_what_it_said() -> No
 
 def test_typographic_quotes_are_no_quotes_and_are_told() -> None:
     (only,) = told("POSTGRES_USER=“admin”\n")
-    assert only == "f:1: POSTGRES_USER begins with a typographic quote, which is a part of it."
+    assert only == "f:1: POSTGRES_USER begins with a typographic quote, which counts as part of it."
 
 
 def test_a_dollar_that_once_kept_its_backslash_is_told() -> None:
@@ -197,7 +195,7 @@ def test_a_dollar_that_once_kept_its_backslash_is_told() -> None:
 def test_default_passwords_are_named_wherever_they_come_from() -> None:
     found = parse("POSTGRES_PASSWORD=a\nPCP_PASSWORD=secret\n", source="f", environ={})
     assert default_passwords(found) == (
-        "REPLICATION_PASSWORD and PCP_PASSWORD are still the default, which everybody can read."
+        "REPLICATION_PASSWORD and PCP_PASSWORD are still the default, which is publicly known."
     )
     text = "POSTGRES_PASSWORD=a\nPCP_PASSWORD=b\nREPLICATION_PASSWORD=c\n"
     assert default_passwords(parse(text, source="f", environ={})) == ""

@@ -79,8 +79,8 @@ def test_an_ordinary_shell_file_gives_what_it_exports_and_names_the_rest() -> No
     found = imported(text, source="x")
     assert read_back(found) == {"MODE": "ha", "PGPORT": "5433", "PGPOOL_PORT": "5432"}
     notes = list(found.notes())
-    assert notes[0] == "Line 3: NODES is not a variable of pgha, and is left out."
-    assert notes[1].startswith("Line 5: db_ctl.sh took nothing from it")
+    assert notes[0] == "Line 3: NODES is not a pgha variable and was skipped."
+    assert notes[1].startswith("Line 5: ignored, as in db_ctl.sh")
 
 
 @pytest.mark.parametrize("line_end", ["\r\n", "\r"])
@@ -97,12 +97,12 @@ def test_a_variable_that_is_set_twice_is_told_with_both_lines() -> None:
     found = imported("PGPORT=5434\n# once PGPORT=5435\n", source="x")
     assert read_back(found)["PGPORT"] == "5435"
     notes = list(found.notes())
-    assert notes[0].startswith("Line 2: PGPORT is what db_ctl.sh took")
-    assert notes[1] == "Line 2: PGPORT is set in line 1 too; the last line counts."
+    assert notes[0].startswith("Line 2: PGPORT was read as db_ctl.sh reads it")
+    assert notes[1] == "Line 2: PGPORT is also set on line 1; the last value is used."
 
 
 def test_a_file_that_sets_nothing_of_ours_is_another_one_than_was_meant() -> None:
-    assert refusal("import sys\nFOO=1\n").startswith("etc/env.sh:1: one NAME=value was expected")
+    assert refusal("import sys\nFOO=1\n").startswith("etc/env.sh:1: the file sets no pgha variable")
 
 
 def test_nothing_is_run(tmp_path: Path) -> None:
@@ -131,10 +131,8 @@ def test_variables_of_others_are_named_and_left_out_with_what_was_perhaps_meant(
     found = imported(f"export PGPROT=1\nFOO={SECRET}\nPGPORT=5555", source="x")
     assert read_back(found) == {"MODE": "ha", "PGPORT": "5555"}
     first, second = list(found.notes())[:2]
-    assert (
-        first == "Line 1: PGPROT is not a variable of pgha, and is left out; did you mean PGPORT?"
-    )
-    assert second == "Line 2: FOO is not a variable of pgha, and is left out."
+    assert first == "Line 1: PGPROT is not a pgha variable and was skipped; did you mean PGPORT?"
+    assert second == "Line 2: FOO is not a pgha variable and was skipped."
     assert "#   FOO (2)\n" in found.text()
     assert SECRET not in found.text()
 
@@ -143,7 +141,7 @@ def test_where_a_shell_would_read_another_value_it_is_told_without_the_value() -
     found = imported(f"PCP_PASSWORD='{SECRET}'", source="x")
     assert read_back(found)["PCP_PASSWORD"] == f"'{SECRET}'"
     notes = " ".join(found.notes())
-    assert "Line 1: PCP_PASSWORD is what db_ctl.sh took" in notes
+    assert "Line 1: PCP_PASSWORD was read as db_ctl.sh reads it" in notes
     assert SECRET not in notes
 
 
@@ -272,7 +270,7 @@ def test_it_writes_the_file_once_and_then_nothing_more(
     written = desk / "env" / "postgres-cluster.env"
     first = written_at(written)
     said = capsys.readouterr().err
-    assert said.startswith("env/postgres-cluster.env is written.\n")
+    assert said.startswith("Wrote env/postgres-cluster.env.\n")
     assert "MODE=ha: node-0 and node-1 are two Docker hosts" in said
     assert said.endswith("→ inv init --dry-run -e postgres-cluster\n")
     assert parse(written.read_text(), source="", environ={}).postgres_password.reveal() == SECRET
@@ -280,7 +278,7 @@ def test_it_writes_the_file_once_and_then_nothing_more(
     assert run("etc/env.sh") == 0
     assert written_at(written) == first
     captured = capsys.readouterr()
-    assert "is there already, as it should be." in captured.err
+    assert "is already up to date." in captured.err
     assert SECRET not in said + captured.out + captured.err
 
 
@@ -294,7 +292,7 @@ def test_another_file_is_refused_with_3_unless_it_is_forced(
     assert run("etc/env.sh", into="prod", force=True, single=True) == 0
     (aside,) = (path for path in (desk / "env").iterdir() if path.name != "prod.env")
     assert aside.read_text() == "PGPORT=1\n"
-    assert f"what was there moved to env/{aside.name}." in capsys.readouterr().err
+    assert f"moved the previous file to env/{aside.name}." in capsys.readouterr().err
 
 
 def test_a_dry_run_shows_the_file_and_writes_nothing(
@@ -304,7 +302,7 @@ def test_a_dry_run_shows_the_file_and_writes_nothing(
     captured = capsys.readouterr()
     assert captured.out.startswith("# Imported from env.sh")
     assert "\nPCP_PASSWORD=***\n" in captured.out
-    assert "would be written. Nothing was changed." in captured.err
+    assert "Would write env/postgres-cluster.env. Nothing was changed." in captured.err
     assert SECRET not in captured.out + captured.err
     assert not (desk / "env").exists()
 
@@ -330,12 +328,12 @@ def test_a_file_without_a_project_has_a_name_all_the_same(desk: Path) -> None:
 @pytest.mark.parametrize(
     ("content", "flags", "code", "says"),
     [
-        (b"PGPORT=x", {}, 2, "etc/env.sh:1: PGPORT=x: a port"),
-        (b"PCP_USER=d\xf6ner", {}, 2, "text in UTF-8 was expected"),
+        (b"PGPORT=x", {}, 2, "etc/env.sh:1: PGPORT=x: expected a port"),
+        (b"PCP_USER=d\xf6ner", {}, 2, "expected UTF-8 text"),
         (b"A=1\n" * 300_000, {}, 2, "too large"),
         (None, {}, 2, "cannot be read: No such file"),
-        (b"", {"into": "../x"}, 2, "--into takes the NAME"),
-        (b"", {"into": ""}, 2, "--into takes the NAME"),
+        (b"", {"into": "../x"}, 2, "--into must be a NAME"),
+        (b"", {"into": ""}, 2, "--into must be a NAME"),
     ],
 )
 def test_what_is_wrong_is_said_and_nothing_is_written(

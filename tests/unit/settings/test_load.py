@@ -254,18 +254,18 @@ def test_secrets_do_not_show() -> None:
 # ---- Bad input: each makes exactly one line
 
 PORT = "a port from 1 to 65535"
-SERVICE_PORT = f"{PORT} other than 22, 5439 and 9898"
-NODE = "a host's name (letters, digits and inner '-', '_', '.'; 63 at most)"
-APART = "two different directories, neither inside the other, were expected"
-NO_COLON = "a path without ':', ',' and control characters"
-NO_END = "a user's name without ':', a leading '#', outer spaces and control characters"
+SERVICE_PORT = f"{PORT} except 22, 5439, 9898 and, with monitoring, 5438"
+NODE = "a host name (up to 63 letters, digits and inner '-', '_', '.')"
+APART = "the directories must be different and not nested"
+NO_COLON = "a path without ':', ',' or control characters"
+NO_END = "a user name without ':', a leading '#', outer spaces or control characters"
 NUL = "a password on one line, without NUL"
-NOTHING = "names nothing that is set above it or in the environment"
+NOTHING = "is not set above this line or in the environment"
 
 
 def wrong(text: str, expected: str) -> tuple[str, str]:
     """A line that is shown whole, and what is expected instead."""
-    return text, f"{text}: {expected} was expected"
+    return text, f"{text}: expected {expected}"
 
 
 BAD = [
@@ -279,23 +279,23 @@ BAD = [
     wrong("PGPORT=+5433", SERVICE_PORT),
     wrong("PGPORT=5433.0", SERVICE_PORT),
     wrong("PGPORT=٥٤٣٣", SERVICE_PORT),
-    ("PGPORT=" + "9" * 5000, "PGPORT=" + "9" * 80 + f"…: {SERVICE_PORT} was expected"),
-    wrong("PGPORT=22", "a port other than that of the container's SSH server"),
-    wrong("PGPORT=5439", "a port other than that of the nodes' agents"),
-    wrong("PGPOOL_PORT=9898", "a port other than that of Pgpool-II's pcp commands"),
+    ("PGPORT=" + "9" * 5000, "PGPORT=" + "9" * 80 + f"…: expected {SERVICE_PORT}"),
+    wrong("PGPORT=22", "a port that is not reserved for the container's SSH server"),
+    wrong("PGPORT=5439", "a port that is not reserved for the nodes' agents"),
+    wrong("PGPOOL_PORT=9898", "a port that is not reserved for Pgpool-II's pcp commands"),
     (
         "PGPORT=5432",
-        "PGPORT=5432 and PGPOOL_PORT=5432 (default): two different ports were expected",
+        "PGPORT=5432 and PGPOOL_PORT=5432 (default): the ports must be different",
     ),
     (
         "PUBLISH=127.0.0.1,127.0.0.2,127.0.0.3",
-        "PUBLISH=127.0.0.1,127.0.0.2,127.0.0.3: one address, or 2, one for each node, were "
-        "expected",
+        "PUBLISH=127.0.0.1,127.0.0.2,127.0.0.3: expected one address, or one for each of the 2 "
+        "nodes",
     ),
     (
         "PUBLISH=127.0.0.1\nPGPORT=5532",
-        "PUBLISH=127.0.0.1 and PGPORT=5532 and PGPOOL_PORT=5432 (default): ports with room for all "
-        "nodes were expected, each 100 above the last",
+        "PUBLISH=127.0.0.1 and PGPORT=5532 and PGPOOL_PORT=5432 (default): ports collide or exceed "
+        "65535 with an offset of 100 per node",
     ),
     wrong("DOCKER_REGISTRY_PORT=http", PORT),
     wrong("ELECTION_TIMEOUT=0", "a number of seconds from 1 to 60"),
@@ -325,131 +325,128 @@ BAD = [
     (
         "POSTGRES_LOCALE=de_AT.UTF-8",
         "POSTGRES_LOCALE=de_AT.UTF-8 and POSTGRES_LOCALE_PROVIDER=builtin (default): "
-        "C, C.UTF-8 or PG_UNICODE_FAST was expected, or the provider libc or icu",
+        "expected C, C.UTF-8 or PG_UNICODE_FAST, or the provider libc or icu",
     ),
     (
         "POSTGRES_LOCALE=PG_UNICODE_FAST",
         "POSTGRES_LOCALE=PG_UNICODE_FAST and POSTGRES_VERSION=17 (default): "
-        "PostgreSQL 18 or newer was expected",
+        "requires PostgreSQL 18 or later",
     ),
-    wrong("POSTGRES_LOCALE=C UTF-8", "a locale's name such as C.UTF-8"),
+    wrong("POSTGRES_LOCALE=C UTF-8", "a locale name such as C.UTF-8"),
     # Networks.
     wrong("MASTER_IP=10.0.0.256", "an IPv4 address such as 10.0.0.11"),
     wrong("MASTER_IP=10.0.0.011", "an IPv4 address such as 10.0.0.11"),
     wrong("MASTER_IP=fe80::1", "an IPv4 address such as 10.0.0.11"),
-    wrong("STANDBY_IP=127.0.0.1", "an address that a container can have"),
+    wrong("STANDBY_IP=127.0.0.1", "a valid container address"),
     *(
         (
             f"MASTER_IP=10.0.0.{last}",
             f"MASTER_IP=10.0.0.{last} and POSTGRES_BACKEND_SUBNET=10.0.0.0/24 (default): "
-            "an address other than the subnet's first two and its last was expected",
+            "the first two addresses and the last address of the subnet are reserved",
         )
         for last in (0, 1, 255)
     ),
     (
         "STANDBY_IP=10.0.2.1",
         "STANDBY_IP=10.0.2.1 and POSTGRES_BACKEND_SUBNET=10.0.0.0/24 (default): "
-        "an address inside the subnet was expected",
+        "the address must be inside the subnet",
     ),
     (
         "STANDBY_IP=10.0.0.11",
-        "MASTER_IP=10.0.0.11 (default) and STANDBY_IP=10.0.0.11: "
-        "two different addresses were expected",
+        "MASTER_IP=10.0.0.11 (default) and STANDBY_IP=10.0.0.11: the addresses must be different",
     ),
     (
         "WITNESS_NODE=w\nWITNESS_IP=10.0.0.12",
-        "STANDBY_IP=10.0.0.12 (default) and WITNESS_IP=10.0.0.12: "
-        "two different addresses were expected",
+        "STANDBY_IP=10.0.0.12 (default) and WITNESS_IP=10.0.0.12: the addresses must be different",
     ),
     wrong("STANDBY_2_IP=10.0.0", "an IPv4 address such as 10.0.0.11"),
     (
         "STANDBY_2_NODE=node-2\nSTANDBY_2_IP=10.0.0.12",
         "STANDBY_IP=10.0.0.12 (default) and STANDBY_2_IP=10.0.0.12: "
-        "two different addresses were expected",
+        "the addresses must be different",
     ),
     (
         "POSTGRES_FRONTEND_SUBNET=10.0.0.0/16",
         "POSTGRES_BACKEND_SUBNET=10.0.0.0/24 (default) and POSTGRES_FRONTEND_SUBNET=10.0.0.0/16: "
-        "two subnets that do not overlap were expected",
+        "the subnets must not overlap",
     ),
     wrong("POSTGRES_FRONTEND_SUBNET=10.0.1.5/24", "the subnet's first address (10.0.1.0/24)"),
     *(
         (
             f"POSTGRES_FRONTEND_SUBNET={text}",
-            f"POSTGRES_FRONTEND_SUBNET={text}: an IPv4 subnet such as 10.0.0.0/24 was expected",
+            f"POSTGRES_FRONTEND_SUBNET={text}: expected an IPv4 subnet such as 10.0.0.0/24",
         )
         for text in ("10.0.1.0", "10.0.1.0/33", "10.0.1.0/255.255.255.0", "fd00::/64", "any", "")
     ),
     wrong("POSTGRES_FRONTEND_SUBNET=10.0.1.0/30", "a subnet from /8 to /29"),
-    wrong("POSTGRES_FRONTEND_SUBNET=127.0.0.0/8", "a subnet that containers can have"),
+    wrong("POSTGRES_FRONTEND_SUBNET=127.0.0.0/8", "a valid container subnet"),
     # Names.
     *(
-        (f"STANDBY_NODE={name}", f"STANDBY_NODE={name}: {NODE} was expected")
+        (f"STANDBY_NODE={name}", f"STANDBY_NODE={name}: expected {NODE}")
         for name in ("-rf", "node-", "a b", "a;b", "a/b", "nöde", "a..b", "")
     ),
     (
         "STANDBY_NODE=" + "n" * 64,
-        "STANDBY_NODE=" + "n" * 64 + ": a name of 63 characters at most was expected",
+        "STANDBY_NODE=" + "n" * 64 + ": expected a name of at most 63 characters",
     ),
-    ("WITNESS_NODE=-w", f"WITNESS_NODE=-w: {NODE}, or an empty value was expected"),
+    ("WITNESS_NODE=-w", f"WITNESS_NODE=-w: expected {NODE}, or an empty value"),
     *(
         (
             f"STANDBY_NODE={name}",
-            f"STANDBY_NODE={name}: a host name such as db1 (not an IP address or a number) "
-            "was expected",
+            f"STANDBY_NODE={name}: expected a host name such as db1 (not an IP address or a "
+            "number)",
         )
         for name in ("10.0.0.3", "7", "a.7")
     ),
     *(
-        (f"STANDBY_NODE={name}", f"STANDBY_NODE={name}: a name other than localhost was expected")
+        (f"STANDBY_NODE={name}", f"STANDBY_NODE={name}: expected a name other than localhost")
         for name in ("localhost", "LocalHost")
     ),
     (
         "STANDBY_NODE=Node-0",
-        "MASTER_NODE=node-0 (default) and STANDBY_NODE=Node-0: two different names were expected",
+        "MASTER_NODE=node-0 (default) and STANDBY_NODE=Node-0: the names must be different",
     ),
     (
         "WITNESS_NODE=node-1",
-        "STANDBY_NODE=node-1 (default) and WITNESS_NODE=node-1: two different names were expected",
+        "STANDBY_NODE=node-1 (default) and WITNESS_NODE=node-1: the names must be different",
     ),
-    ("STANDBY_2_NODE=a b", f"STANDBY_2_NODE=a b: {NODE}, or an empty value was expected"),
+    ("STANDBY_2_NODE=a b", f"STANDBY_2_NODE=a b: expected {NODE}, or an empty value"),
     (
         "STANDBY_2_NODE=node-1",
-        "STANDBY_NODE=node-1 (default) and STANDBY_2_NODE=node-1: "
-        "two different names were expected",
+        "STANDBY_NODE=node-1 (default) and STANDBY_2_NODE=node-1: the names must be different",
     ),
     (
         "STANDBY_2_NODE=node-2\nSTANDBY_3_NODE=node-2",
-        "STANDBY_2_NODE=node-2 and STANDBY_3_NODE=node-2: two different names were expected",
+        "STANDBY_2_NODE=node-2 and STANDBY_3_NODE=node-2: the names must be different",
     ),
     (
         "PGPOOL_ALIAS=node-0",
-        "MASTER_NODE=node-0 (default) and PGPOOL_ALIAS=node-0: two different names were expected",
+        "MASTER_NODE=node-0 (default) and PGPOOL_ALIAS=node-0: the names must be different",
     ),
-    ("PGPOOL_ALIAS=the db", f"PGPOOL_ALIAS=the db: {NODE} was expected"),
+    ("PGPOOL_ALIAS=the db", f"PGPOOL_ALIAS=the db: expected {NODE}"),
     *(
         (
             f"COMPOSE_PROJECT_NAME={name}",
-            f"COMPOSE_PROJECT_NAME={name}: a name (a letter or digit, then letters, digits, '-', "
-            "'_', '.'; 63 at most) was expected",
+            f"COMPOSE_PROJECT_NAME={name}: expected a name (a letter or digit, then letters, "
+            "digits, '-', '_', '.'; up to 63 characters)",
         )
         for name in ("-x", "a b", "../x", "")
     ),
-    wrong("DOCKER_REGISTRY_HOST=a b", "a host's name or IPv4 address"),
-    wrong("DOCKER_REGISTRY_HOST=http://r", "a host's name or IPv4 address"),
+    wrong("DOCKER_REGISTRY_HOST=a b", "a host name or IPv4 address"),
+    wrong("DOCKER_REGISTRY_HOST=http://r", "a host name or IPv4 address"),
     (
         "DOCKER_HUB_IMAGE_NAME=pgha/cluster:1",
-        "DOCKER_HUB_IMAGE_NAME=pgha/cluster:1: an image's name without a tag, such as "
-        "pgha/postgres-cluster was expected",
+        "DOCKER_HUB_IMAGE_NAME=pgha/cluster:1: expected an image name without a tag, such as "
+        "pgha/postgres-cluster",
     ),
-    wrong("DOCKER_HUB_IMAGE_VERSION=-1", "an image's tag such as latest"),
+    wrong("DOCKER_HUB_IMAGE_VERSION=-1", "an image tag such as latest"),
     wrong("BASE_IMAGE=--privileged", "an image such as debian:trixie-slim, or an empty value"),
     (
         "APT_SOURCE=http://user:pw@apt.example.org",
-        "APT_SOURCE: a line of apt's sources.list that begins with 'deb ', or an empty value was "
-        "expected",
+        "APT_SOURCE: expected a line of apt's sources.list that begins with 'deb ', or an empty "
+        "value",
     ),
-    ('SSH_CONFIG="a\\nb"', "SSH_CONFIG=a…: a file's path, or an empty value was expected"),
+    ('SSH_CONFIG="a\\nb"', "SSH_CONFIG=a…: expected a file path, or an empty value"),
     # Directories.
     wrong("VOLUME_ROOT=data", "an absolute path"),
     wrong("VOLUME_ROOT=", "an absolute path"),
@@ -457,9 +454,9 @@ BAD = [
     wrong("VOLUME_ROOT=/data/../etc", "a path without '..'"),
     wrong("VOLUME_ROOT=/a:/b", NO_COLON),
     wrong("VOLUME_ROOT=/a,b", NO_COLON),
-    ('VOLUME_ROOT="/a\\nb"', f"VOLUME_ROOT=/a…: {NO_COLON} was expected"),
+    ('VOLUME_ROOT="/a\\nb"', f"VOLUME_ROOT=/a…: expected {NO_COLON}"),
     *(
-        wrong(f"MASTER_VOLUME_ETC_SSH={path}", "a directory of its own, none of the system's")
+        wrong(f"MASTER_VOLUME_ETC_SSH={path}", "a dedicated directory, not a system directory")
         for path in ("/", "//", "/etc/ssh", "/etc/./ssh/", "/var")
     ),
     (
@@ -481,27 +478,27 @@ BAD = [
     *(
         (
             f"MODE=ha\nCOMPOSE_PROJECT_NAME={name}",
-            f"MODE=ha and COMPOSE_PROJECT_NAME={name}: a Swarm's name (without '.', 54 characters "
-            "at most) was expected",
+            f"MODE=ha and COMPOSE_PROJECT_NAME={name}: Docker Swarm requires a name of at most 54 "
+            "characters, without '.'",
         )
         for name in ("my.db", "x" * 55)
     ),
     wrong("STANDBY_5_VOLUME_ETC_SSH=etc", "an absolute path"),
     wrong("PGDATA=data", "an absolute path"),
-    wrong("PGDATA=/", "a directory of its own"),
+    wrong("PGDATA=/", "a dedicated directory"),
     (
         "CLUSTER_ARCHIVE=/arch%p",
-        "CLUSTER_ARCHIVE=/arch%p: a path of letters, digits and '_', '.', '/', '+', '@', '-' "
-        "was expected",
+        "CLUSTER_ARCHIVE=/arch%p: expected a path of letters, digits and '_', '.', '/', '+', '@', "
+        "'-'",
     ),
     wrong(
         "PGDATA=/var/lib/pgha/data",
-        "a directory apart from /var/lib/pgha (which the container needs)",
+        "a directory that does not overlap /var/lib/pgha (reserved)",
     ),
     (
         "PGDATA=/var/lib/postgresql",
-        "PGDATA=/var/lib/postgresql: a directory apart from /var/lib/postgresql/.ssh (which the "
-        "container needs) was expected",
+        "PGDATA=/var/lib/postgresql: expected a directory that does not overlap "
+        "/var/lib/postgresql/.ssh (reserved)",
     ),
     (
         "CLUSTER_ARCHIVE=/var/lib/postgresql/data/wal",
@@ -509,75 +506,75 @@ BAD = [
         f"CLUSTER_ARCHIVE=/var/lib/postgresql/data/wal: {APART}",
     ),
     # Users and passwords.
-    wrong("POSTGRES_USER=", "a user's name"),
+    wrong("POSTGRES_USER=", "a user name"),
     (
         "POSTGRES_USER=" + "ü" * 32,
-        "POSTGRES_USER=" + "ü" * 32 + ": a user's name of 63 bytes at most was expected",
+        "POSTGRES_USER=" + "ü" * 32 + ": expected a user name of at most 63 bytes",
     ),
-    wrong("POSTGRES_USER=-x", "a user's name that does not begin with '-' or 'pg_'"),
-    wrong("PCP_USER=pg_x", "a user's name that does not begin with '-' or 'pg_'"),
+    wrong("POSTGRES_USER=-x", "a user name that does not begin with '-' or 'pg_'"),
+    wrong("PCP_USER=pg_x", "a user name that does not begin with '-' or 'pg_'"),
     wrong("POSTGRES_USER=a:b", NO_END),
     wrong("POSTGRES_USER=#a", NO_END),
-    ("PCP_USER=' a'", f"PCP_USER= a: {NO_END} was expected"),
-    wrong("POSTGRES_USER=public", "a user's name that PostgreSQL does not reserve"),
-    wrong("REPLICATION_USER=o'brien", "a user's name without quotes and backslashes"),
+    ("PCP_USER=' a'", f"PCP_USER= a: expected {NO_END}"),
+    wrong("POSTGRES_USER=public", "a user name that PostgreSQL does not reserve"),
+    wrong("REPLICATION_USER=o'brien", "a user name without quotes or backslashes"),
     (
         f"REPLICATION_PASSWORD={'x' * 80}",
-        "REPLICATION_PASSWORD: a password of 79 bytes at most was expected",
+        "REPLICATION_PASSWORD: the password must not exceed 79 bytes",
     ),
     wrong("STANDBY_NODE=Pgha", "a name other than pgha"),
     (
         "REPLICATION_USER=postgres",
         "POSTGRES_USER=postgres (default) and REPLICATION_USER=postgres: "
-        "two different users were expected",
+        "the users must be different",
     ),
-    ("POSTGRES_PASSWORD=", "POSTGRES_PASSWORD: a password that is not empty was expected"),
-    ("PCP_PASSWORD=''", "PCP_PASSWORD: a password that is not empty was expected"),
-    (f'POSTGRES_PASSWORD="{SECRET}\\nx"', f"POSTGRES_PASSWORD: {NUL} was expected"),
-    (f'POSTGRES_PASSWORD="{SECRET}\rx"', f"POSTGRES_PASSWORD: {NUL} was expected"),
-    (f"REPLICATION_PASSWORD={SECRET}\0", f"REPLICATION_PASSWORD: {NUL} was expected"),
-    (f"POSTGRES_PASSWORD=${{!{SECRET}}}", f"POSTGRES_PASSWORD: a ${{…}} in it {NOTHING}"),
+    ("POSTGRES_PASSWORD=", "POSTGRES_PASSWORD: expected a password that is not empty"),
+    ("PCP_PASSWORD=''", "PCP_PASSWORD: expected a password that is not empty"),
+    (f'POSTGRES_PASSWORD="{SECRET}\\nx"', f"POSTGRES_PASSWORD: expected {NUL}"),
+    (f'POSTGRES_PASSWORD="{SECRET}\rx"', f"POSTGRES_PASSWORD: expected {NUL}"),
+    (f"REPLICATION_PASSWORD={SECRET}\0", f"REPLICATION_PASSWORD: expected {NUL}"),
+    (f"POSTGRES_PASSWORD=${{!{SECRET}}}", f"POSTGRES_PASSWORD: a variable in ${{…}} {NOTHING}"),
     # A password in the wrong place.
-    (f"PGPORT={SECRET}", f"PGPORT=***: {SERVICE_PORT} was expected"),
-    (f"PGPORT=5433 PCP_PASSWORD={SECRET}x", f"PGPORT=***: {SERVICE_PORT} was expected"),
-    ("PGPORT=${PCP_PASSWORD}", f"PGPORT=***: {SERVICE_PORT} was expected"),
-    (f'PGPORT="5433\nPCP_PASSWORD={SECRET}"', f"PGPORT=***: {SERVICE_PORT} was expected"),
+    (f"PGPORT={SECRET}", f"PGPORT=***: expected {SERVICE_PORT}"),
+    (f"PGPORT=5433 PCP_PASSWORD={SECRET}x", f"PGPORT=***: expected {SERVICE_PORT}"),
+    ("PGPORT=${PCP_PASSWORD}", f"PGPORT=***: expected {SERVICE_PORT}"),
+    (f'PGPORT="5433\nPCP_PASSWORD={SECRET}"', f"PGPORT=***: expected {SERVICE_PORT}"),
     (
         f'STANDBY_NODE="${{NOPE}}\nPCP_PASSWORD={SECRET}"',
         f"STANDBY_NODE=***: ${{NOPE}} {NOTHING}",
     ),
     # Lines.
     wrong("PGPORT", "PGPORT=value"),
-    (f"{SECRET}", "a line NAME=value was expected"),
-    (f"{SECRET}=x", "a line NAME=value was expected"),
-    (f"PCP_PASSWORD='{SECRET}", "the end of the quote was expected on this line"),
-    (f"PCP_PASSWORD='{SECRET}'x", "only a comment was expected behind the closing quote"),
-    (f"={SECRET}", "a line NAME=value was expected"),
+    (f"{SECRET}", "expected NAME=value"),
+    (f"{SECRET}=x", "expected NAME=value"),
+    (f"PCP_PASSWORD='{SECRET}", "missing closing quote"),
+    (f"PCP_PASSWORD='{SECRET}'x", "only a comment may follow the closing quote"),
+    (f"={SECRET}", "expected NAME=value"),
     ("STANDBY_NODE=${NOPE}", f"STANDBY_NODE=${{NOPE}}: ${{NOPE}} {NOTHING}"),
     # Names that nobody knows.
-    ("PGPORTS=1", "PGPORTS is not a variable of pgha; did you mean PGPORT?"),
-    ("pgport=1", "pgport is not a variable of pgha; did you mean PGPORT?"),
+    ("PGPORTS=1", "PGPORTS is not a pgha variable; did you mean PGPORT?"),
+    ("pgport=1", "pgport is not a pgha variable; did you mean PGPORT?"),
     (
         "MASTER_VOLUME_DATA=/x",
-        "MASTER_VOLUME_DATA is not a variable of pgha; did you mean MASTER_VOLUME_POSTGRES_DATA?",
+        "MASTER_VOLUME_DATA is not a pgha variable; did you mean MASTER_VOLUME_POSTGRES_DATA?",
     ),
     (
         f"POSTGRES_PASWORD={SECRET}",
-        "POSTGRES_PASWORD is not a variable of pgha; did you mean POSTGRES_PASSWORD?",
+        "POSTGRES_PASWORD is not a pgha variable; did you mean POSTGRES_PASSWORD?",
     ),
-    ("STANDBY_1_NODE=x", "STANDBY_1_NODE is not a variable of pgha; did you mean STANDBY_NODE?"),
+    ("STANDBY_1_NODE=x", "STANDBY_1_NODE is not a pgha variable; did you mean STANDBY_NODE?"),
     (
         "STANDBY_6_NODE=x",
-        "STANDBY_6_NODE is not a variable of pgha; did you mean one of STANDBY_2_NODE to "
+        "STANDBY_6_NODE is not a pgha variable; did you mean one of STANDBY_2_NODE to "
         "STANDBY_5_NODE?",
     ),
     (
         "STANDBY_2_VOLUME_DATA=/x",
-        "STANDBY_2_VOLUME_DATA is not a variable of pgha; did you mean "
+        "STANDBY_2_VOLUME_DATA is not a pgha variable; did you mean "
         "STANDBY_2_VOLUME_POSTGRES_DATA?",
     ),
-    ("standby_2_ip=x", "standby_2_ip is not a variable of pgha; did you mean STANDBY_2_IP?"),
-    (f"FROBNICATE={SECRET}", "FROBNICATE is not a variable of pgha"),
+    ("standby_2_ip=x", "standby_2_ip is not a pgha variable; did you mean STANDBY_2_IP?"),
+    (f"FROBNICATE={SECRET}", "FROBNICATE is not a pgha variable"),
 ]
 
 
@@ -587,7 +584,7 @@ def test_one_mistake_is_one_line(text: str, expected: str) -> None:
     # The text begins on line 5, and its last line is the wrong one, unless a quote spans two.
     line = 5 if '"' in text else 5 + text.count("\n")
     assert error.details == (f"env/t.env:{line}: {expected}",)
-    assert error.message == "One mistake in env/t.env; nothing was contacted."
+    assert error.message == "One error in env/t.env; no host was contacted."
     assert error.exit_code == 2
     assert SECRET not in error.message + "".join(error.details)
 
@@ -595,27 +592,27 @@ def test_one_mistake_is_one_line(text: str, expected: str) -> None:
 def test_a_mistake_of_the_process_environment_says_so() -> None:
     error = refusal("\n\nPGPOOL_PORT=7000\n", PGPORT="abc", STANDBY_NODE="node-0")
     assert error.details == (
-        f"environment: PGPORT=abc: {SERVICE_PORT} was expected",
+        f"environment: PGPORT=abc: expected {SERVICE_PORT}",
         "environment: MASTER_NODE=node-0 (default) and STANDBY_NODE=node-0: "
-        "two different names were expected",
+        "the names must be different",
     )
-    assert error.message == "2 mistakes in the environment; nothing was contacted."
+    assert error.message == "2 errors in the environment; no host was contacted."
 
 
 def test_all_mistakes_are_said_at_once_in_the_order_of_the_file() -> None:
     text = "\n# one\nMODE=many\n\n\nPGPORTS=1\n  PGPORT=x\nSTANDBY_IP=10.0.0.11\nhello\n"
     error = refusal(text, DEBUG="*", POSTGRES_USERS="x")
     assert error.details == (
-        "env/t.env:3: MODE=many: single or ha was expected",
-        "env/t.env:6: PGPORTS is not a variable of pgha; did you mean PGPORT?",
-        f"env/t.env:7: PGPORT=x: {SERVICE_PORT} was expected",
+        "env/t.env:3: MODE=many: expected single or ha",
+        "env/t.env:6: PGPORTS is not a pgha variable; did you mean PGPORT?",
+        f"env/t.env:7: PGPORT=x: expected {SERVICE_PORT}",
         "env/t.env:8: MASTER_IP=10.0.0.11 (default) and STANDBY_IP=10.0.0.11: "
-        "two different addresses were expected",
-        "env/t.env:9: a line NAME=value was expected",
-        "environment: POSTGRES_USERS is not a variable of pgha; did you mean POSTGRES_USER?",
-        "environment: DEBUG=*: 1 or 0 was expected",
+        "the addresses must be different",
+        "env/t.env:9: expected NAME=value",
+        "environment: POSTGRES_USERS is not a pgha variable; did you mean POSTGRES_USER?",
+        "environment: DEBUG=*: expected 1 or 0",
     )
-    assert error.message == "7 mistakes in env/t.env and in the environment; nothing was contacted."
+    assert error.message == "7 errors in env/t.env and in the environment; no host was contacted."
 
 
 def test_a_wrong_subnet_is_said_once_for_each_address_that_is_not_in_it() -> None:
@@ -631,15 +628,15 @@ def test_a_name_that_is_set_below_is_said_to_be_below() -> None:
     error = refusal("PGPOOL_ALIAS=${MASTER_NODE}-x\nMASTER_NODE=a\n")
     assert error.details == (
         f"env/t.env:1: PGPOOL_ALIAS=${{MASTER_NODE}}-x: ${{MASTER_NODE}} {NOTHING}"
-        " (line 2 is below it)",
+        " (it is set on line 2)",
     )
 
 
 def test_bytes_that_are_no_text_are_refused_and_can_be_printed() -> None:
     error = refusal("", POSTGRES_USER="a\udcff", PCP_PASSWORD="b\udcff")
     assert error.details == (
-        "environment: POSTGRES_USER=a\\udcff: text in UTF-8 was expected",
-        "environment: PCP_PASSWORD: text in UTF-8 was expected",
+        "environment: POSTGRES_USER=a\\udcff: expected valid UTF-8",
+        "environment: PCP_PASSWORD: expected valid UTF-8",
     )
 
 
@@ -760,7 +757,7 @@ def test_an_absolute_path_is_read_and_named_in_mistakes(place: Path) -> None:
     file.write_text("PGPORT=a\n")
     with pytest.raises(Usage) as caught:
         load(str(file), environ={}, cwd=Path("/"))
-    assert caught.value.details == (f"{file}:1: PGPORT=a: {SERVICE_PORT} was expected",)
+    assert caught.value.details == (f"{file}:1: PGPORT=a: expected {SERVICE_PORT}",)
 
 
 @pytest.mark.parametrize(
@@ -768,13 +765,13 @@ def test_an_absolute_path_is_read_and_named_in_mistakes(place: Path) -> None:
     [
         ("prdo", {}, "There is no file env/prdo.env."),
         ("-f", {}, "There is no file env/-f.env."),
-        ("", {}, "There is no env file without a name."),
+        ("", {}, "There is no env file with an empty name."),
         ("env/none.env", {}, "There is no file env/none.env."),
         ("own.env/x", {}, "There is no file own.env/x."),
         (None, {"PGHA_ENV": "prdo"}, "There is no file env/prdo.env (PGHA_ENV)."),
         ("./env", {}, "./env cannot be read: Is a directory."),
         ("x" * 300, {}, f"env/{'x' * 300}.env cannot be read: File name too long."),
-        ("/dev/zero", {}, "/dev/zero is too large for a file of settings."),
+        ("/dev/zero", {}, "/dev/zero is too large for a settings file."),
     ],
 )
 def test_a_file_that_cannot_be_had_is_a_usage_error_that_names_those_there_are(
@@ -785,8 +782,8 @@ def test_a_file_that_cannot_be_had_is_a_usage_error_that_names_those_there_are(
     assert caught.value.message == message
     assert caught.value.exit_code == 2
     assert caught.value.details == (
-        "env files there are: default, prod",
-        "choose one by -e NAME (env/NAME.env), by -e path/to/file, or by PGHA_ENV",
+        "available env files: default, prod",
+        "choose one with -e NAME (env/NAME.env), -e path/to/file, or PGHA_ENV",
     )
 
 
@@ -795,7 +792,7 @@ def test_a_file_that_is_no_text_is_refused_with_its_line(place: Path) -> None:
     with pytest.raises(Usage) as caught:
         load("bad.env", environ={}, cwd=place)
     assert caught.value.details == (
-        "bad.env:2: text in UTF-8 was expected, and this is another encoding, such as Latin-1",
+        "bad.env:2: expected UTF-8 text, but this is another encoding, such as Latin-1",
     )
 
 

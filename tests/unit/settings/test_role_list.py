@@ -28,15 +28,15 @@ def test_each_wrong_line_is_named_and_no_password_is_shown() -> None:
     with pytest.raises(Usage) as refusal:
         parse_roles('ann hush\nbob\n"cleo hush\nann shush\n')
     assert refusal.value.details == (
-        "line 2 is no name with a password",
-        "line 3 is no name with a password",
-        "line 4 has another password for a role that was named before",
+        "line 2: expected a role name and a password",
+        "line 3: expected a role name and a password",
+        "line 4 repeats a role with a different password",
     )
     assert "hush" not in str(refusal.value)
 
 
 def test_an_empty_list_is_no_list() -> None:
-    with pytest.raises(Usage, match="names no role"):
+    with pytest.raises(Usage, match="contains no roles"):
         parse_roles("# nobody\n")
 
 
@@ -50,7 +50,7 @@ def test_three_thousand_roles_take_one_step_a_node() -> None:
 
 
 def test_the_cluster_s_own_roles_are_in_no_list() -> None:
-    with pytest.raises(Exception, match="the cluster's own role"):
+    with pytest.raises(Exception, match="is managed through the settings"):
         user_passwords(SETTINGS, {"app": Secret("x"), "postgres": Secret("x")})
 
 

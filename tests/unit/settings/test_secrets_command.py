@@ -55,7 +55,7 @@ def test_the_shell_wins_over_it_and_it_over_the_file(load):
     } <= {*cluster.config()}
     assert told == [
         "env/prod.env:2: PCP_PASSWORD comes from SECRETS_COMMAND; this line is not used.",
-        "POSTGRES_PASSWORD comes from the environment, and wins over SECRETS_COMMAND: "
+        "POSTGRES_PASSWORD comes from the environment and overrides SECRETS_COMMAND: "
         "POSTGRES_PASSWORD.",
     ]
 
@@ -67,13 +67,13 @@ def test_the_shell_wins_over_it_and_it_over_the_file(load):
         (ALL, "kill $$", "got signal 15"),
         (ALL, "yes hunter2", "more than 1 MB"),
         ("\n", "cat vault", "printed nothing"),
-        ("OTHER=hunter2\n", "cat vault", "no variable of pgha"),
-        (f"{ALL}\nhunter2\n", "cat vault", "NAME=value in line 5"),
-        ("A='hunter2\n", "cat vault", "NAME=value in line 1"),
+        ("OTHER=hunter2\n", "cat vault", "no pgha variable"),
+        (f"{ALL}\nhunter2\n", "cat vault", "NAME=value on line 5"),
+        ("A='hunter2\n", "cat vault", "NAME=value on line 1"),
         (f"{ALL}A=hunter\udcfc\n", "cat vault", "UTF-8"),
         (f"{ALL}BACKUP_KEY=\n", "cat vault", "an empty BACKUP_KEY"),
-        (f"{ALL}PGPORT=hunter9\n", "cat vault", "SECRETS_COMMAND: PGPORT: a port"),
-        (ALL.replace("PCP_PASS", "PCP_PAS"), "cat vault", "prints no PCP_PASSWORD"),
+        (f"{ALL}PGPORT=hunter9\n", "cat vault", "SECRETS_COMMAND: PGPORT: expected a port"),
+        (ALL.replace("PCP_PASS", "PCP_PAS"), "cat vault", "did not print PCP_PASSWORD"),
     ],
 )
 def test_a_failure_is_wrong_usage_and_shows_no_secret(load, printed, command, said):
@@ -104,7 +104,7 @@ def test_a_copy_with_a_command_of_its_own_gets_that_ones_secrets(load):
 
 def test_passwords_cannot_replace_a_default_that_it_prints(load):
     cluster = load(f"{ALL}PCP_PASSWORD=secret\n")
-    with pytest.raises(Refused, match="prints the default as PCP_PASSWORD"):
+    with pytest.raises(Refused, match="returns the default password for PCP_PASSWORD"):
         cluster.source.renewed(cluster.settings)
 
 
@@ -142,13 +142,13 @@ def test_it_does_not_read_what_is_piped_to_us(load, tmp_path):
 @pytest.mark.parametrize(
     ("line", "said"),
     [
-        ("NOTIFY_ULR=https://h/hunter", "NOTIFY_ULR in line 4 is not a variable"),
+        ("NOTIFY_ULR=https://h/hunter", "NOTIFY_ULR in line 4 is not a pgha variable"),
         ("export notifyUrl=https://h/hunter", "did you mean NOTIFY_URL?"),
         ("backup-key=hunter", "did you mean BACKUP_KEY?"),
         ("BACKUP_S3_SECRET_KEY=hunter", "did you mean BACKUP_S3_SECRET?"),
         ("BACKUP_S3_SECRET:hunter=", "the name in line 4"),
-        ("PCP_PASSWORD=hunter #hunter", "PCP_PASSWORD is cut at ' #'"),
-        ("export PCP_PASSWORD = hunter=\t# hunter", "PCP_PASSWORD is cut at ' #'"),
+        ("PCP_PASSWORD=hunter #hunter", "PCP_PASSWORD is truncated at ' #'"),
+        ("export PCP_PASSWORD = hunter=\t# hunter", "PCP_PASSWORD is truncated at ' #'"),
         ("PCP_PASSWORD=hunter ", "without the white space"),
         *(
             (f"PCP_PASSWORD={value}", "PCP_PASSWORD looks like a placeholder")
@@ -179,7 +179,9 @@ def test_clear_output_and_other_programs_names_get_no_warning(load):
 def test_a_secret_that_is_cut_in_the_file_gets_a_warning(load):
     told = []
     load(more="SUDO_PASSWORD=hunter #2\nPGPORT=5434 # ours\n", tell=told.append)
-    assert [each.split(",")[0] for each in told] == ["env/prod.env:2: SUDO_PASSWORD is cut at ' #'"]
+    assert [each.split(",")[0] for each in told] == [
+        "env/prod.env:2: SUDO_PASSWORD is truncated at ' #'"
+    ]
 
 
 def test_no_output_shows_the_command(load, tmp_path):

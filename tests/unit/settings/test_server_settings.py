@@ -99,23 +99,23 @@ def test_an_extensions_settings_have_their_names() -> None:
 @pytest.mark.parametrize(
     ("line", "expected"),
     [
-        ("work_mem", "work_mem: a value was expected"),
-        ("work_mem =", "work_mem: a value was expected"),
-        ("work_mem = # none", "work_mem: a value was expected"),
-        ("work_mem = “64MB”", "work_mem: a value was expected, in straight single quotes"),
-        ('work_mem = "64MB"', "work_mem: a value was expected, in straight single quotes"),
-        ("work_mem = '64MB", "work_mem: the end of the quote was expected"),
-        ("work_mem = 64 MB", "work_mem: only a comment was expected behind the value"),
-        ("work_mem = 64MB;", "work_mem: only a comment was expected behind the value"),
-        ("x = a, b", "x: only a comment was expected behind the value"),
-        ("[postgresql]", "a line name = value was expected"),
-        ("= 64MB", "a line name = value was expected"),
-        (r"x = 'a\nb'", "x: a value of one line was expected"),
-        (r"x = 'a\0'", "x: a value of one line was expected"),
-        (r"x = '\303'", "x: text in UTF-8 was expected"),
-        ("include 'more.conf'", "include: all settings were expected in this one file"),
-        ("include_dir = 'conf.d'", "include_dir: all settings were expected in this one file"),
-        ("Include_If_Exists 'x'", "include_if_exists: all settings were expected"),
+        ("work_mem", "work_mem: expected a value"),
+        ("work_mem =", "work_mem: expected a value"),
+        ("work_mem = # none", "work_mem: expected a value"),
+        ("work_mem = “64MB”", "work_mem: expected a value, unquoted or in straight single quotes"),
+        ('work_mem = "64MB"', "work_mem: expected a value, unquoted or in straight single quotes"),
+        ("work_mem = '64MB", "work_mem: missing closing quote"),
+        ("work_mem = 64 MB", "work_mem: only a comment may follow the value"),
+        ("work_mem = 64MB;", "work_mem: only a comment may follow the value"),
+        ("x = a, b", "x: only a comment may follow the value"),
+        ("[postgresql]", "expected name = value"),
+        ("= 64MB", "expected name = value"),
+        (r"x = 'a\nb'", "x: the value must not contain a newline or NUL"),
+        (r"x = 'a\0'", "x: the value must not contain a newline or NUL"),
+        (r"x = '\303'", "x: the value is not valid UTF-8"),
+        ("include 'more.conf'", "include: includes are not supported; put all settings"),
+        ("include_dir = 'conf.d'", "include_dir: includes are not supported; put all settings"),
+        ("Include_If_Exists 'x'", "include_if_exists: includes are not supported"),
     ],
 )
 def test_what_is_no_setting_is_told_with_its_line(line: str, expected: str) -> None:
@@ -147,13 +147,13 @@ def test_all_mistakes_are_told_at_once_and_no_value_is_shown() -> None:
         ("logging_collector = on", "docker logs"),
         ("log_destination = 'csvlog'", "docker logs"),
         ("wal_level = minimal", "replica or logical"),
-        ("hot_standby = off", "only on works"),
-        ("fsync = f", "only on is safe"),
-        ("full_page_writes = 0", "only on is safe"),
-        ("restart_after_crash = on", "only off is safe"),
+        ("hot_standby = off", "must be on"),
+        ("fsync = f", "must be on"),
+        ("full_page_writes = 0", "must be on"),
+        ("restart_after_crash = on", "must be off"),
         ("max_standby_streaming_delay = -1", "a query on a standby"),
         ("wal_receiver_status_interval = 0s", "with 0"),
-        ("max_connections = many", "a whole number"),
+        ("max_connections = many", "an integer"),
     ],
 )
 def test_what_safety_rests_on_is_refused_with_what_to_use_instead(line: str, instead: str) -> None:
@@ -241,7 +241,9 @@ def test_another_file_counts_from_the_env_files_directory(tmp_path: Path) -> Non
     (tmp_path / "env").mkdir()
     (tmp_path / "env/p.env").write_text("POSTGRESQL_CONF=../shared.conf\n")
     (tmp_path / "env/p.postgresql.conf").write_text("jit = off\n")
-    with pytest.raises(Usage, match=r"There is no shared\.conf, which POSTGRESQL_CONF names\."):
+    with pytest.raises(
+        Usage, match=r"POSTGRESQL_CONF refers to shared\.conf, which does not exist\."
+    ):
         Cluster.load("p", environ={}, cwd=tmp_path)
     (tmp_path / "shared.conf").write_text(FILE)
     assert (
@@ -259,11 +261,11 @@ def test_a_directory_in_its_place_is_told(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("env", "line", "expected"),
     [
-        ("", "max_connections = 56", "57 or more was expected: the Pgpool-II of 3 nodes"),
+        ("", "max_connections = 56", "must be at least 57, because Pgpool-II on 3 nodes"),
         ("PGPOOL_CLIENTS=50", "max_connections = 200", "PGPOOL_CLIENTS in the env file"),
-        ("", "max_wal_senders = 12", "13 or more was expected"),
-        ("STANDBY_2_NODE=node-3", "max_replication_slots = 15", "16 or more was expected"),
-        ("", "superuser_reserved_connections = 2", "5 or more was expected"),
+        ("", "max_wal_senders = 12", "must be at least 13,"),
+        ("STANDBY_2_NODE=node-3", "max_replication_slots = 15", "must be at least 16,"),
+        ("", "superuser_reserved_connections = 2", "must be at least 5,"),
     ],
 )
 def test_what_the_cluster_needs_may_be_raised_and_not_lowered(

@@ -51,8 +51,8 @@ def test_the_node_that_ships_knows_how_far_the_wal_is_and_another_one_of_a_newer
     assert found is not None
     assert (found.shipped_to, found.newest) == (3 * DAY, 2.5 * DAY)
     assert in_a_line(found) == (
-        "Last backup: 1970-01-03 12:00:00Z. Any second from 1970-01-02 00:00:00Z to "
-        "1970-01-04 00:00:00Z can be restored."
+        "Last backup: 1970-01-03 12:00:00Z. Point-in-time recovery is possible from 1970-01-02 "
+        "00:00:00Z to 1970-01-04 00:00:00Z."
     )
 
 
@@ -116,13 +116,13 @@ def test_a_rehearsal_that_failed_is_told_until_one_works():
     assert codes(worked) == []
     found = repository(worked)
     assert found is not None
-    assert "last tried 1970-01-02 00:00:00Z." in in_a_line(found)
+    assert "last test restore 1970-01-02 00:00:00Z." in in_a_line(found)
 
 
 def test_two_backups_are_not_made_at_a_time():
     at_work = replace(FINE, run=BackupRun("x", running=True))
     state = seen(node_0=FINE, node_1=at_work, node_2=FINE)
-    with pytest.raises(Refused, match="node-1 is making a backup already"):
+    with pytest.raises(Refused, match="node-1 is already taking a backup"):
         backup(state, "y", "due", configured=True)
 
 

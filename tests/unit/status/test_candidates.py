@@ -34,12 +34,12 @@ def promoted(plan):
 @pytest.mark.parametrize(
     ("lines", "expected"),
     [
-        ("PREFER=node-9", "nodes with data"),
-        ("PREFER=node-4", "nodes with data"),
-        ("NEVER_PRIMARY=node-1,node-1", "each once"),
-        ("PREFER=node-1\nNEVER_PRIMARY=node-1", "different nodes"),
-        ("NEVER_PRIMARY=node-0", "different nodes"),
-        ("NEVER_PRIMARY=node-1, node-2, node-3", "leaves two nodes"),
+        ("PREFER=node-9", "expected data nodes"),
+        ("PREFER=node-4", "expected data nodes"),
+        ("NEVER_PRIMARY=node-1,node-1", "no duplicates"),
+        ("PREFER=node-1\nNEVER_PRIMARY=node-1", "cannot be in both lists"),
+        ("NEVER_PRIMARY=node-0", "MASTER_NODE cannot be in NEVER_PRIMARY"),
+        ("NEVER_PRIMARY=node-1, node-2, node-3", "at least two nodes"),
     ],
 )
 def test_lists_that_cannot_work_are_a_mistake(lines, expected):
@@ -72,7 +72,7 @@ def test_a_preferred_standby_that_is_away_is_passed_over():
 def test_a_node_of_never_primary_takes_over_only_by_force():
     last = five("NEVER_PRIMARY=node-2,node-3", unknown("node-0"), unknown("node-1"))
     for state, to in ((five("NEVER_PRIMARY=node-3"), "node-3"), (last, None)):
-        with pytest.raises(Refused, match="NEVER_PRIMARY names node-3") as refusal:
+        with pytest.raises(Refused, match="node-3 is listed in NEVER_PRIMARY") as refusal:
             failover(state, to)
         assert refusal.value.next == "inv failover --to node-3 --force"
         plan = failover(state, "node-3", force=True)
@@ -81,7 +81,7 @@ def test_a_node_of_never_primary_takes_over_only_by_force():
 
 def test_a_switchover_waits_for_a_standby_that_may_lead():
     state = five("NEVER_PRIMARY=node-2,node-3", unknown("node-1"))
-    with pytest.raises(Refused, match="Only standbys of NEVER_PRIMARY"):
+    with pytest.raises(Refused, match="all standbys streaming from node-0 are in NEVER_PRIMARY"):
         failover(state)
     assert status_of(state).as_dict()["failures_tolerated"] == 0
 

@@ -61,16 +61,16 @@ def five(*away):
 @pytest.mark.parametrize(
     ("state", "tolerated", "said"),
     [
-        (HEALTHY, 1, "Writes go on if any one node is lost."),
-        (NO_STANDBY, 0, "One more loss stops writes."),
+        (HEALTHY, 1, "Writes continue if any one node is lost."),
+        (NO_STANDBY, 0, "Writes will stop if one more node is lost."),
         (ALONE, None, ""),
         (cluster(primary("node-0"), silent("node-1"), silent("node-2")), None, ""),
-        (five(), 2, "Writes go on if any 2 nodes are lost."),
-        (five("node-1"), 1, "Writes go on if any one node is lost."),
+        (five(), 2, "Writes continue if any 2 nodes are lost."),
+        (five("node-1"), 1, "Writes continue if any one node is lost."),
         (
             cluster(primary("node-0"), standby("node-1")),
             0,
-            "If node-0 is lost, writes stop until somebody forces a failover.",
+            "If node-0 is lost, writes stop until you force a failover.",
         ),
     ],
 )
@@ -82,7 +82,7 @@ def test_without_automatic_failover_the_primary_cannot_be_spared():
     by_hand = (replace(n, report=replace(n.report, auto_failover=False)) for n in HEALTHY.nodes)
     state = HEALTHY.with_nodes(*by_hand)
     assert failures_tolerated(state) == 0
-    assert one_more_loss(state) == "If node-0 is lost, writes stop until somebody types a failover."
+    assert one_more_loss(state) == "If node-0 is lost, writes stop until you run a manual failover."
 
 
 @pytest.mark.parametrize(

@@ -33,13 +33,13 @@ def test_the_tables_fit_80_columns_and_the_range_comes_last_in_one_line() -> Non
     assert printed(LISTING) == [
         "life      began                 from   last commit",
         "first     1970-01-01 00:15:00Z  init   1970-01-01 00:48:20Z",
-        "5c1e09aa  1970-01-01 00:50:00Z  first  1970-01-01 01:48:20Z  present",
+        "5c1e09aa  1970-01-01 00:50:00Z  first  1970-01-01 01:48:20Z  current",
         "",
-        "backup            kind  complete                took  database  stored",
+        "backup            kind  completed               took  database  stored",
         "19700101-001640F  full  1970-01-01 00:16:50Z  10.0 s   29.6 MB  3.8 MB",
         "",
-        "Last backup: 1970-01-01 00:16:50Z. Any second from 1970-01-01 00:16:51Z to "
-        "1970-01-01 01:56:40Z can be restored.",
+        "Last backup: 1970-01-01 00:16:50Z. Point-in-time recovery is possible from 1970-01-01 "
+        "00:16:51Z to 1970-01-01 01:56:40Z.",
     ]
 
 
@@ -55,8 +55,8 @@ def test_without_a_present_life_the_flag_that_chooses_is_named() -> None:
 def test_faults_and_an_error_in_brackets_are_told_as_they_are() -> None:
     row = replace(ROW, gaps=2, error="[/backups] is full")
     assert printed(replace(LISTING, row=row, faults=("ONE", "TWO")))[-3:-1] == [
-        "Segments of WAL that are missing or damaged: 2, the last one TWO.",
-        "The repository takes no WAL: [/backups] is full",
+        "Missing or damaged WAL segments: 2, most recently TWO.",
+        "Cannot upload WAL to the repository: [/backups] is full",
     ]
 
 

@@ -64,7 +64,7 @@ def problem(state: ClusterState, code: str) -> Problem:
 def make_room(name: str, volume: str = "postgres_data") -> str:
     node = two_and_a_witness().node(name)
     aside = f"{getattr(node.volumes, volume)}/aside/ on {node.host}"
-    return f"remove what you no longer need of {aside}, or enlarge that disk"
+    return f"delete files you no longer need from {aside}, or enlarge the disk"
 
 
 def test_a_healthy_cluster_has_no_problem() -> None:
@@ -108,9 +108,9 @@ def test_who_refuses_us_is_looked_at_by_the_command_that_was_named() -> None:
         (
             False,
             "inv init",
-            "`inv init` is not finished: node-0 and node-1 and node-2 take",
+            "`inv init` has not finished: node-0 and node-1 and node-2 cannot take",
         ),
-        (True, RECOVER, "`inv recovery` is not finished: node-1 and node-2 take"),
+        (True, RECOVER, "`inv recovery` has not finished: node-1 and node-2 cannot take"),
     ],
 )
 def test_what_was_made_in_part_is_no_health_whatever_serves(
@@ -132,7 +132,7 @@ def test_a_half_made_node_is_no_init_that_was_cut_off_where_the_primary_is_gone(
     """`inv init -f`, at the end of those hints, would move the others' data aside."""
     state = cluster(unknown("node-0"), standby("node-1"), idle_witness("node-2", initialising=True))
     found = next(p for p in judge(state)[1] if p.code == "init-unfinished")
-    assert found.message.startswith("`inv recovery` is not finished: node-2 takes")
+    assert found.message.startswith("`inv recovery` has not finished: node-2 cannot take")
     assert found.remedy == "inv failover"
 
 
@@ -211,7 +211,7 @@ def test_a_degraded_cluster_names_the_problem_and_the_remedy(
     found = problem(state, code)
     assert judge(state)[0] is Verdict.DEGRADED
     assert (found.node, found.remedy) == (node, remedy)
-    assert found.message.endswith((".", "is not known", "host", "answer", "timeout"))
+    assert found.message.endswith((".", "reason unknown", "host", "answer", "timeout"))
 
 
 def test_a_node_that_only_a_copy_helps_is_given_one() -> None:
@@ -311,7 +311,7 @@ def test_where_no_node_answers_nothing_is_claimed() -> None:
     state = cluster(silent("node-0"), silent("node-1"), silent("node-2"))
     verdict, problems = judge(state)
     assert (verdict, problems[0].code) == (Verdict.DEGRADED, "unknown")
-    assert "is not known" in problems[0].message
+    assert "it is unknown whether" in problems[0].message
     # No repair of what nobody has seen.
     assert {each.remedy for each in problems} == {"inv status --watch"}
 
@@ -339,10 +339,10 @@ def test_a_primary_that_only_we_do_not_reach_is_not_said_to_be_gone(away: Draft)
     verdict, problems = judge(state)
     assert (verdict, problems[0].code) == (Verdict.DEGRADED, "primary-unseen")
     assert problems[0].message == (
-        "node-0, which the other nodes hear as the primary, does not answer from here."
+        "node-0 is not responding to this machine, but the other nodes see it as the primary."
     )
     assert not [p for p in problems if p.remedy.startswith(("inv failover", "inv recovery"))]
-    with pytest.raises(Refused, match=r"^node-0, which .* No node was recovered"):
+    with pytest.raises(Refused, match=r"^node-0 is not responding to .* No node was recovered"):
         primary_of(state)
 
 
@@ -380,7 +380,7 @@ def test_who_is_unseen_and_heard_by_others_is_busy_and_asked_once_more() -> None
 
 
 def test_a_pgpool_that_had_no_time_to_answer_is_asked_once_more_while_there_is_a_primary() -> None:
-    slow = standby("node-1", door=Door(True, (), "pcp_node_info did not end within 0.6 s"))
+    slow = standby("node-1", door=Door(True, (), "pcp_node_info timed out after 0.6 s"))
     assert alive_unseen(cluster(primary("node-0"), slow, witness("node-2"))) == ("node-1",)
     assert alive_unseen(cluster(fenced("node-0"), slow, witness("node-2"))) == ()
     ended = standby("node-1", door=Door(False))
@@ -391,7 +391,7 @@ def test_a_primary_that_nobody_follows_stands_still() -> None:
     state = cluster(primary("node-0"), stopped("node-1"), stopped("node-2", Role.WITNESS))
     assert judge(state)[0] is Verdict.DOWN
     assert problem(state, "no-quorum").message == (
-        "node-0 waits for 1 follower that has its commits on disk: writes stand still until node-1 "
+        "node-0 needs 1 other node to flush its commits to disk. Writes are blocked until node-1 "
         "or node-2 is back."
     )
 
@@ -416,7 +416,7 @@ def test_of_four_voters_a_primary_waits_for_two_others(there: tuple[str, ...], s
     state = cluster(primary("node-0"), *others, of=three_and_a_witness())
     assert judge(state)[0] is Verdict.DOWN
     found = problem(state, "no-quorum").message
-    assert found.startswith("node-0 waits for 2 followers that have its commits on disk: ")
+    assert found.startswith("node-0 needs 2 other nodes to flush its commits to disk. ")
     assert found.endswith(says)
 
 
@@ -426,8 +426,8 @@ def test_nodes_that_were_made_with_others_than_the_settings_name() -> None:
     found = problem(state, "other-nodes")
     assert judge(state)[0] is Verdict.DEGRADED
     assert found.node == "node-1"
-    assert "counts node-0, node-1, node-2, node-8, node-9" in found.message
-    with pytest.raises(Refused, match="the settings name node-0, node-1, node-2"):
+    assert "member list is node-0, node-1, node-2, node-8, node-9" in found.message
+    with pytest.raises(Refused, match="the settings list node-0, node-1, node-2"):
         require_members(state)
 
 
@@ -567,7 +567,7 @@ def test_a_primary_that_was_too_busy_to_tell_its_state_is_not_said_to_be_gone():
     verdict, problems = judge(state)
     assert (verdict, problems[0].code) == (Verdict.DEGRADED, "primary-unseen")
     assert problems[0].message == (
-        "node-0 is the primary and lets clients in, but did not tell its state in time."
+        "node-0 is the primary and accepts connections, but its status check timed out."
     )
     assert {p.remedy for p in problems} == {"inv status --watch"}
     # It is asked again before anybody is told so.
@@ -578,7 +578,7 @@ def test_a_primary_that_was_too_busy_to_tell_its_state_is_not_said_to_be_gone():
 def test_a_primary_that_was_just_elected_and_had_no_time_is_asked_again():
     state = speechless(opened=False, opening=True)
     assert alive_unseen(state) == ("node-0",)
-    with pytest.raises(Refused, match="node-0 did not answer in time"):
+    with pytest.raises(Refused, match="node-0 did not respond in time"):
         primary_of(state)
     # One that hangs does not keep a failover waiting.
     assert alive_unseen(speechless(opened=False)) == ()

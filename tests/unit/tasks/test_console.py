@@ -136,7 +136,7 @@ def test_the_table_of_a_healthy_cluster_fits_80_columns() -> None:
     assert max(len(line.rstrip()) for line in text.splitlines()) <= 80
     assert "timeline" in text
     assert "Pgpool-II" in text
-    assert text.endswith("localhost: healthy\n  Writes go on if any one node is lost.\n")
+    assert text.endswith("localhost: healthy\n  Writes continue if any one node is lost.\n")
 
 
 def test_a_table_for_three_hosts_keeps_their_names_and_shortens_headers_where_it_is_narrow() -> (
@@ -321,7 +321,7 @@ def test_a_dry_run_shows_stages_with_their_commands_and_no_secret() -> None:
         "Move the primary",
         "  1. Fence node-0",
         "       node-0$ pgha-node fence 'reason=a b'",
-        "  2. at the same time:",
+        "  2. in parallel:",
         "     - Create bob",
         "         node-1$ pgha-node sql_user_create < ***",
         "     - Start node-2",
@@ -458,7 +458,10 @@ def test_debug_shows_each_command_once_with_its_secret_masked() -> None:
     command = Command(("psql", "-c", "x y"), Secret("hunter2"))
     progress.ran("node-0", command, None)
     progress.ran("node-0", command, Result(3, "", "", 0.1))
-    assert stream.getvalue() == "    node-0$ psql -c 'x y' < ***\n    node-0: psql ended with 3\n"
+    assert (
+        stream.getvalue()
+        == "    node-0$ psql -c 'x y' < ***\n    node-0: psql exited with code 3\n"
+    )
 
 
 # Errors and questions
@@ -499,9 +502,9 @@ def test_interrupted_in_the_middle_says_what_was_done_and_the_command_that_finis
     printer.interrupted()
     assert err.getvalue().splitlines()[1:] == [
         "  ✗ Create bob",
-        "Interrupted: the same command again finishes the work.",
-        "  Done before: Fence node-0.",
-        "  Cut off: Create bob.",
+        "Interrupted: run the same command again to finish.",
+        "  Already done: Fence node-0.",
+        "  Interrupted: Create bob.",
         "→ inv failover --to node-1 -f -e prod",
     ]
 
@@ -518,13 +521,13 @@ def test_the_command_that_finishes_the_work_names_its_environment_once() -> None
 def test_a_defect_names_the_file_to_report_and_shows_no_traceback() -> None:
     printer, _, err = streams()
     printer.unexpected("/tmp/pgha-error-x.txt", KeyError("boom"))
-    expected = "A defect of pgha (KeyError); please report it with /tmp/pgha-error-x.txt.\n"
+    expected = "Internal error in pgha (KeyError); please report it with /tmp/pgha-error-x.txt.\n"
     assert err.getvalue() == expected
 
 
 def test_without_a_terminal_what_may_be_lost_is_refused_and_the_next_command_says_yes() -> None:
     printer, _, _ = streams(env="prod", force=True)
-    with pytest.raises(Refused, match="no terminal") as refusal:
+    with pytest.raises(Refused, match="confirmation requires a terminal") as refusal:
         printer.confirm(plan("Writes may be lost"))
     assert refusal.value.next == "inv failover -f -e prod --yes"
     assert refusal.value.exit_code == 3

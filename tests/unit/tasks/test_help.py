@@ -79,7 +79,7 @@ def test_y_is_yes():
         ("xyzzy", "There is no command xyzzy."),
         ("stop --dryrun", "stop has no flag --dryrun. Did you mean --dry-run?"),
         ("restore --inplace", "restore has no flag --inplace. Did you mean --in-place?"),
-        ("stop statsu", "stop got a word that is no flag, value or command. Did you mean status?"),
+        ("stop statsu", "stop got an unexpected argument. Did you mean status?"),
         ("user.create bob --pasword x", "user.create has no such flag. Did you mean --password?"),
         ("user.delete --dry-rn bob", "user.delete has no such flag. Did you mean --dry-run?"),
     ],

@@ -43,13 +43,13 @@ def test_a_space_that_may_not_be_meant_is_told(
     file = tmp_path / "pw.txt"
     file.write_bytes(b"secret \r\n")  # `echo secret > pw.txt` on Windows
     assert secret_from(None, str(file), dry_run=False).reveal() == "secret "
-    assert "The password ends with white space" in capsys.readouterr().err
+    assert "The password ends with whitespace" in capsys.readouterr().err
     secret_from(" secret", None, dry_run=False)
-    assert "The password begins with white space" in capsys.readouterr().err
+    assert "The password begins with whitespace" in capsys.readouterr().err
     secret_from("“secret”", None, dry_run=False)
     assert "begins with a typographic quote" in capsys.readouterr().err
     secret_from("sec\x1b[Dret", None, dry_run=False)
-    assert "has a control character in it" in capsys.readouterr().err
+    assert "contains a control character" in capsys.readouterr().err
     secret_from("two words", None, dry_run=False)
     assert capsys.readouterr().err == ""
 
@@ -61,5 +61,5 @@ def test_half_a_character_at_the_prompt_is_no_defect(monkeypatch: pytest.MonkeyP
     monkeypatch.setattr("getpass.getpass", typed)
     monkeypatch.setattr("pgha.tasks.passwords.at_a_terminal", lambda: True)
     for asking in (lambda: secret_from(None, None, dry_run=False), lambda: ask("sudo: ")):
-        with pytest.raises(Usage, match=r"^The password is not UTF-8 text\.$"):
+        with pytest.raises(Usage, match=r"^The password is not valid UTF-8\.$"):
             asking()

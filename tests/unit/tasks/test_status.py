@@ -45,7 +45,7 @@ def look(looks, err, patiently=()):
 def test_it_looks_on_until_a_node_answers_and_says_so_at_a_terminal(err):
     code, printed = look([BLIND, BLIND, SEEN], err)
     assert (code, '"verdict": "healthy"' in printed) == (0, True)
-    assert ("No node has answered yet" in err.getvalue()) is err.isatty()
+    assert ("No node has responded yet" in err.getvalue()) is err.isatty()
 
 
 def test_where_nobody_answers_in_the_end_it_does_not_know(monkeypatch):

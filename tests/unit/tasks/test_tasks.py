@@ -179,7 +179,7 @@ def test_a_password_may_follow_the_name_without_a_flag() -> None:
 def test_a_value_that_is_given_twice_is_wrong_usage_and_not_the_next_one(
     argv: tuple[str, ...], flag: str
 ) -> None:
-    with pytest.raises(WrongUsage, match=f"{argv[0]} takes {flag} once") as wrong:
+    with pytest.raises(WrongUsage, match=f"{argv[0]} accepts {flag} only once") as wrong:
         parse(*argv)
     assert (wrong.value.code, wrong.value.next) == (2, f"inv --help {argv[0]}")
     assert "hunter" not in str(wrong.value)
@@ -205,7 +205,7 @@ def test_flags_behind_the_command_are_ours() -> None:
 
 
 def test_a_short_flag_that_a_command_lacks_does_not_read_a_configuration_of_invoke() -> None:
-    with pytest.raises(WrongUsage, match="start takes no --config"):
+    with pytest.raises(WrongUsage, match="--config is an Invoke flag and must come before start"):
         parse("start", "-f", "file.yaml")
 
 
@@ -253,7 +253,7 @@ def test_beside_others_tasks_a_command_that_is_there_twice_is_wrong_usage(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     argv = ("db.status", "mine", "db.build", "db.status")
-    with pytest.raises(WrongUsage, match=r"db\.status was typed twice") as wrong:
+    with pytest.raises(WrongUsage, match=r"db\.status was given twice") as wrong:
         parse_all(*argv, of=mounted())
     assert (wrong.value.code, wrong.value.next) == (2, "inv --no-dedupe …")
     monkeypatch.setattr("sys.argv", ["inv", "--no-dedupe", *argv])

@@ -26,7 +26,7 @@ TURNED_AWAY = " After failed logins, OpenSSH refuses connections from the same a
         # Without a text, where the end is noticed while our own first line is written.
         pytest.param(
             EOFError(),
-            "it ended the connection." + TURNED_AWAY,
+            "it closed the connection." + TURNED_AWAY,
             id="it ends while we write ours",
         ),
         pytest.param(
@@ -39,7 +39,7 @@ TURNED_AWAY = " After failed logins, OpenSSH refuses connections from the same a
 def test_who_is_no_ssh_server_is_told_with_a_reason(error: Exception, means: str) -> None:
     dial = Dial(paramiko.SSHClient(), "192.0.2.1", 22, "root")
     found = explained(error, "db", [dial], Deadline(60), "ssh db")
-    assert found.message == f"db does not answer as an SSH server: {means}"
+    assert found.message == f"The SSH handshake with db failed: {means}"
     assert found.next == "ssh db"
 
 
@@ -47,7 +47,7 @@ def test_an_agent_that_took_all_the_time_is_named() -> None:
     dial = Dial(paramiko.SSHClient(), "192.0.2.1", 22, "root")
     error = NoKeyFits(("The agent did not sign with token within 5 s.",), None)
     found = explained(error, "db", [dial], Deadline(0.0), "ssh db")
-    assert found.message == "db did not answer within 0 s."
+    assert found.message == "The connection to db timed out after 0 s."
     assert found.details == error.hints
 
 

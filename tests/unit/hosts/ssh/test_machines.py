@@ -149,7 +149,7 @@ def test_the_tokens_of_a_path() -> None:
     tokens = {"h": "host", "d": "/home/anna"}
     assert expand("~/%h/%%/${SSH_AUTH_SOCK}", tokens, HERE) == "/home/anna/host/%//run/agent"
     for unknown in ("%Z", "${NOBODY}", "%"):
-        with pytest.raises(ValueError, match="stands for nothing"):
+        with pytest.raises(ValueError, match="unknown token or variable"):
             expand(unknown, tokens, HERE)
 
 
@@ -183,7 +183,7 @@ def test_the_first_jump_host_may_have_jump_hosts_of_its_own() -> None:
 
 
 def test_jump_hosts_that_lead_to_one_another_are_said() -> None:
-    with pytest.raises(ValueError, match="without end"):
+    with pytest.raises(ValueError, match="forms a loop"):
         way({"db": "a", "a": "b", "b": "a"})
 
 
@@ -290,14 +290,14 @@ def test_a_stores_machine_is_signed_on_to_with_its_key_alone() -> None:
 @pytest.mark.parametrize(
     ("text", "wrong"),
     [
-        ("{", "it is no JSON"),
+        ("{", "it is not valid JSON"),
         ("[]", "it has no Driver"),
         ('{"Driver": null}', "it has no Driver"),
         ('{"Driver": {}}', "its Driver has no IPAddress"),
-        ('{"Driver": {"IPAddress": 7}}', "its IPAddress is no text"),
-        ('{"Driver": {"IPAddress": "a", "SSHPort": "22"}}', "its SSHPort is no port"),
-        ('{"Driver": {"IPAddress": "a", "SSHPort": 65536}}', "its SSHPort is no port"),
-        ('{"Driver": {"IPAddress": "a", "SSHKeyPath": []}}', "its SSHKeyPath is no text"),
+        ('{"Driver": {"IPAddress": 7}}', "its IPAddress is not a string"),
+        ('{"Driver": {"IPAddress": "a", "SSHPort": "22"}}', "its SSHPort is not a valid port"),
+        ('{"Driver": {"IPAddress": "a", "SSHPort": 65536}}', "its SSHPort is not a valid port"),
+        ('{"Driver": {"IPAddress": "a", "SSHKeyPath": []}}', "its SSHKeyPath is not a string"),
     ],
 )
 def test_a_wrong_config_says_what_is_wrong(text: str, wrong: str) -> None:
