@@ -364,5 +364,7 @@ def problems_of(status: Mapping[str, Any]) -> list[Any]:
 def _is_late(problem: Mapping[str, str]) -> bool:
     """Whether a problem may be no more than a busy machine. A host that is gone is not late: there
     nobody began what was asked."""
-    slow_engine = problem["code"] == "host-unreachable" and "not done within" in problem["message"]
+    slow_engine = (
+        problem["code"] == "host-unreachable" and "` timed out after" in problem["message"]
+    )
     return slow_engine or problem["code"] in ("node-silent", "primary-unseen")

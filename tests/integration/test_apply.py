@@ -75,7 +75,7 @@ def test_a_changed_file_reaches_every_node_and_clients_write_on(cluster) -> None
     shown = cluster.inv("apply", "--dry-run", "--json").json
     assert {"SHM_SIZE_MB", "shared_buffers"} <= {change["name"] for change in shown["changes"]}
     before = cluster.fingerprint()
-    assert "a restart of each node, one switchover" in cluster.inv("apply", "--dry-run").stdout
+    assert "a rolling restart, one switchover" in cluster.inv("apply", "--dry-run").stdout
     assert cluster.fingerprint() == before
 
     with written(cluster):
@@ -84,7 +84,7 @@ def test_a_changed_file_reaches_every_node_and_clients_write_on(cluster) -> None
     assert [shm_mb(cluster, node) for node in ("node-0", "node-1", "node-2")] == [600] * 3
     assert "unapplied" not in codes(cluster)
     assert "SHM_SIZE_MB from 512 to 600" in cluster.inv("history").stdout.replace("\n", " ")
-    assert "is what its files say" in cluster.inv("apply").stderr
+    assert "matches its configuration" in cluster.inv("apply").stderr
 
 
 def test_fewer_connections_come_to_the_primary_first(cluster) -> None:
@@ -144,7 +144,7 @@ def test_a_node_that_a_new_image_breaks_gets_its_old_one_back(cluster) -> None:
     try:
         with written(cluster):
             refused = cluster.inv("apply", check=1)
-        assert "node-1 did not come back with its new settings, and has its earlier ones again" in (
+        assert "node-1 did not come back up with the new settings and was rolled back" in (
             refused.stderr.replace("\n", " ")
         )
         cluster.becomes("healthy")
@@ -235,7 +235,7 @@ def test_a_restart_that_stops_halfway_names_the_nodes_that_had_their_turn(cluste
     listener = FailsOver()
     with Cluster(cluster.settings, listener=listener) as own, pytest.raises(Failed) as failure:
         own.restart()
-    assert "has taken over" in failure.value.message
-    assert failure.value.details == (f"Done before: {listener.title}.",)
+    assert "The primary changed from" in failure.value.message
+    assert failure.value.details == (f"Already done: {listener.title}.",)
     cluster.inv("recovery")
     cluster.becomes("healthy")

@@ -157,7 +157,7 @@ def test_another_cluster_is_made_from_the_repository_alone(
     cluster.becomes("healthy")
     cluster.client.psql("DROP TABLE IF EXISTS written; CREATE TABLE written AS SELECT 7 AS n")
     cluster.inv("backup")
-    assert "no backup" in copy.inv("init", "--from", "backup:nobody", check=3).stderr
+    assert "no restorable backup" in copy.inv("init", "--from", "backup:nobody", check=3).stderr
     copy.inv("init", "--from", f"backup:{cluster.name}")
     copy.becomes("healthy")
     copy.client.start()
@@ -254,9 +254,9 @@ def test_a_repository_that_was_away_gets_all_wal_of_that_time(cluster: RealClust
 
 def test_what_cannot_be_restored_is_refused_with_the_range(cluster: RealCluster) -> None:
     told = cluster.inv("restore", "--to", "2001-01-01 00:00Z", "--into", "copy", check=3)
-    assert "cannot be restored: any second from" in told.stderr
+    assert "The recovery window is" in told.stderr
     told = cluster.inv("restore", "--to", "2026-01-01 00:00", "--into", "copy", check=2)
-    assert "add Z for UTC" in told.stderr
+    assert "Add Z for UTC" in told.stderr
 
 
 def test_no_key_is_told_to_anybody(cluster: RealCluster) -> None:

@@ -66,33 +66,35 @@ def unimported(what: str, line: str, says: str) -> Case:
 
 
 CONFIGURATION = (
-    wrong("a port that is no number", "PGPORT=abc: a port from 1 to 65535", PGPORT="abc"),
-    wrong("a port of nothing", "PGPORT=: a port", PGPORT=""),
-    wrong("a port too high", "PGPORT=65536: a port", PGPORT="65536"),
-    wrong("a port below zero", "PGPOOL_PORT=-1: a port", PGPOOL_PORT="-1"),
-    wrong("a port with an underscore", "PGPORT=5_433: a port", PGPORT="5_433"),
+    wrong("a port that is no number", "PGPORT=abc: expected a port from 1 to 65535", PGPORT="abc"),
+    wrong("a port of nothing", "PGPORT=: expected a port", PGPORT=""),
+    wrong("a port too high", "PGPORT=65536: expected a port", PGPORT="65536"),
+    wrong("a port below zero", "PGPOOL_PORT=-1: expected a port", PGPOOL_PORT="-1"),
+    wrong("a port with an underscore", "PGPORT=5_433: expected a port", PGPORT="5_433"),
     wrong("the SSH server's port", "the container's SSH server", PGPORT="22"),
     wrong("the port of pcp commands", "Pgpool-II's pcp commands", PGPOOL_PORT="9898"),
-    wrong("one port for both", "two different ports", PGPORT="5432", PGPOOL_PORT="5432"),
+    wrong("one port for both", "the ports must be different", PGPORT="5432", PGPOOL_PORT="5432"),
     wrong("a mode that there is not", "single or ha", MODE="cluster"),
     wrong("a mode in capitals", "single or ha", MODE="SINGLE"),
     wrong("a project without a name", "COMPOSE_PROJECT_NAME", COMPOSE_PROJECT_NAME=""),
     wrong("a project with a slash", "COMPOSE_PROJECT_NAME", COMPOSE_PROJECT_NAME="a/b"),
-    wrong("a project with a long name", "63 at most", COMPOSE_PROJECT_NAME="a" * 64),
-    wrong("a node with a space", "a host's name", MASTER_NODE="node 0"),
+    wrong("a project with a long name", "up to 63 characters", COMPOSE_PROJECT_NAME="a" * 64),
+    wrong("a node with a space", "a host name", MASTER_NODE="node 0"),
     wrong("a node called localhost", "other than localhost", MASTER_NODE="localhost"),
     wrong("a node that looks like an address", "not an IP address", STANDBY_NODE="10.0.0.5"),
-    wrong("a node of nothing", "MASTER_NODE=: a host's name", MASTER_NODE=""),
+    wrong("a node of nothing", "MASTER_NODE=: expected a host name", MASTER_NODE=""),
     wrong("a node's name too long", "63 characters", MASTER_NODE="n" * 64),
-    wrong("two nodes of one name", "two different names", MASTER_NODE="x", STANDBY_NODE="X"),
-    wrong("a node called like the alias", "two different names", PGPOOL_ALIAS="node-0"),
+    wrong(
+        "two nodes of one name", "the names must be different", MASTER_NODE="x", STANDBY_NODE="X"
+    ),
+    wrong("a node called like the alias", "the names must be different", PGPOOL_ALIAS="node-0"),
     wrong("an address that is none", "an IPv4 address", MASTER_IP="10.0.0.256"),
     wrong("an IPv6 address", "an IPv4 address", MASTER_IP="fd00::1"),
-    wrong("an address outside its subnet", "an address inside the subnet", MASTER_IP="10.1.2.3"),
-    wrong("the gateway's address", "other than the subnet's first two", STANDBY_IP="10.99.0.1"),
-    wrong("the broadcast address", "other than the subnet's", WITNESS_IP="10.99.0.255"),
-    wrong("one address for two", "two different addresses", STANDBY_IP="10.99.0.11"),
-    wrong("the loopback address", "an address that a container can have", MASTER_IP="127.0.0.1"),
+    wrong("an address outside its subnet", "must be inside the subnet", MASTER_IP="10.1.2.3"),
+    wrong("the gateway's address", "the first two addresses", STANDBY_IP="10.99.0.1"),
+    wrong("the broadcast address", "the last address of the subnet", WITNESS_IP="10.99.0.255"),
+    wrong("one address for two", "the addresses must be different", STANDBY_IP="10.99.0.11"),
+    wrong("the loopback address", "a valid container address", MASTER_IP="127.0.0.1"),
     wrong(
         "a subnet that is an address",
         "the subnet's first address (10.99.0.0/24)",
@@ -103,41 +105,43 @@ CONFIGURATION = (
     wrong("a subnet without a length", "an IPv4 subnet", POSTGRES_BACKEND_SUBNET="10.99.0.0"),
     wrong(
         "subnets that overlap",
-        "two subnets that do not overlap",
+        "the subnets must not overlap",
         POSTGRES_FRONTEND_SUBNET="10.99.0.0/16",
     ),
-    wrong("a user of nothing", "a user's name", POSTGRES_USER=""),
+    wrong("a user of nothing", "a user name", POSTGRES_USER=""),
     wrong("a superuser that PostgreSQL reserves", "'pg_'", POSTGRES_USER="pg_admin"),
     wrong("a replication user called public", "does not reserve", REPLICATION_USER="public"),
     wrong("a user with a colon", "without ':'", PCP_USER="a:b"),
     wrong("a user with a long name", "63 bytes", POSTGRES_USER="u" * 64),
-    wrong("one user for both", "two different users", REPLICATION_USER="postgres"),
+    wrong("one user for both", "the users must be different", REPLICATION_USER="postgres"),
     wrong("a password of nothing", "POSTGRES_PASSWORD: ", POSTGRES_PASSWORD=""),
     wrong("PCP's password of nothing", "PCP_PASSWORD: ", PCP_PASSWORD=""),
     wrong("a data directory that is relative", "an absolute path", PGDATA="data"),
     wrong("a data directory with '..'", "a path without '..'", PGDATA="/var/../data"),
-    wrong("a data directory of the system's", "the container needs", PGDATA="/usr/data"),
-    wrong(
-        "an archive inside the data", "neither inside", CLUSTER_ARCHIVE="/var/lib/postgresql/data/a"
-    ),
+    wrong("a data directory of the system's", "(reserved)", PGDATA="/usr/data"),
+    wrong("an archive inside the data", "not nested", CLUSTER_ARCHIVE="/var/lib/postgresql/data/a"),
     wrong("an archive with a percent sign", "a path of letters", CLUSTER_ARCHIVE="/var/%f"),
-    wrong("volumes in /etc", "none of the system's", VOLUME_ROOT="/etc"),
-    wrong("volumes at /", "none of the system's", VOLUME_ROOT="/"),
+    wrong("volumes in /etc", "not a system directory", VOLUME_ROOT="/etc"),
+    wrong("volumes at /", "not a system directory", VOLUME_ROOT="/"),
     wrong("volumes at a relative path", "an absolute path", VOLUME_ROOT="volumes"),
     wrong("a volume with a colon", "a path without ':'", MASTER_VOLUME_ETC_SSH="/srv/a:b"),
     wrong(
         "one volume for two",
-        "neither inside the other",
+        "different and not nested",
         MASTER_VOLUME_POSTGRES_DATA="/srv/x",
         STANDBY_VOLUME_POSTGRES_DATA="/srv/x",
     ),
     wrong(
         "a volume inside another",
-        "neither inside",
+        "not nested",
         MASTER_VOLUME_ETC_SSH="/srv/x",
         MASTER_VOLUME_ROOT_SSH="/srv/x/y",
     ),
-    wrong("a third standby of the second's name", "two different names", STANDBY_2_NODE="node-1"),
+    wrong(
+        "a third standby of the second's name",
+        "the names must be different",
+        STANDBY_2_NODE="node-1",
+    ),
     wrong("a standby of a number that there is not", "did you mean one of", STANDBY_6_NODE="x"),
     wrong("a flag that is no flag", "true or false", DOCKER_HUB_IMAGE="perhaps"),
     wrong("a switch that is no switch", "on or off", AUTO_FAILOVER="2"),
@@ -151,34 +155,36 @@ CONFIGURATION = (
     wrong("a time-out without end", "a number of seconds", ELECTION_TIMEOUT="inf"),
     wrong("memory with a unit", "a number of megabytes", MEMORY_MB="2GB"),
     wrong("an archive too small", "a number of megabytes", ARCHIVE_MAX_MB="1"),
-    wrong("an image with capitals", "an image's name", DOCKER_HUB_IMAGE_NAME="Pgha/Cluster"),
-    wrong("an image's tag with a colon", "an image's tag", DOCKER_HUB_IMAGE_VERSION="a:b"),
+    wrong("an image with capitals", "an image name", DOCKER_HUB_IMAGE_NAME="Pgha/Cluster"),
+    wrong("an image's tag with a colon", "an image tag", DOCKER_HUB_IMAGE_VERSION="a:b"),
     wrong("a locale that the provider has not", "C, C.UTF-8", POSTGRES_LOCALE="de_DE.UTF-8"),
     wrong("a locale of a later version", "PostgreSQL 18", POSTGRES_LOCALE="PG_UNICODE_FAST"),
     wrong("a source that is none of apt's", "sources.list", APT_SOURCE="http://example.org"),
     wrong(
         "a variable that there is not",
-        "PGPROT is not a variable of pgha; did you mean PGPORT?",
+        "PGPROT is not a pgha variable; did you mean PGPORT?",
         PGPROT="1",
     ),
     wrong(
-        "a lower-case variable", "pgport is not a variable of pgha; did you mean PGPORT", pgport="1"
+        "a lower-case variable", "pgport is not a pgha variable; did you mean PGPORT", pgport="1"
     ),
-    wrong("a reference to nothing", "names nothing that is set above", MASTER_NODE="${NOT_THERE}"),
+    wrong("a reference to nothing", "is not set above this line", MASTER_NODE="${NOT_THERE}"),
     wrong(
         "three mistakes at once",
-        "3 mistakes in",
+        "3 errors in",
         PGPORT="x",
         MODE="y",
         MEMORY_MB="z",
     ),
-    Case("a line that is no assignment", ("status",), 2, "a line NAME=value", raw="what is this\n"),
-    Case("a variable without a value", ("status",), 2, "PGPORT=value was expected", raw="PGPORT\n"),
+    Case(
+        "a line that is no assignment", ("status",), 2, "expected NAME=value", raw="what is this\n"
+    ),
+    Case("a variable without a value", ("status",), 2, "expected PGPORT=value", raw="PGPORT\n"),
     Case(
         "a slip in the environment",
         ("status",),
         2,
-        "POSTGRES_PASWORD is not a variable",
+        "POSTGRES_PASWORD is not a pgha variable",
         environ={"POSTGRES_PASWORD": "x"},
     ),
     Case(
@@ -206,9 +212,9 @@ FILES = (
         env="/nosuch/x.env",
     ),
     Case("a file that is a directory", ("status",), 2, "/tmp/ cannot be read", env="/tmp/"),
-    Case("a file that is no text", ("status",), 2, "text in UTF-8", env="/bin/true"),
+    Case("a file that is no text", ("status",), 2, "expected UTF-8 text", env="/bin/true"),
     Case("a file too large", ("status",), 2, "too large", env="/dev/zero"),
-    Case("a name of nothing", ("status",), 2, "env file without a name", env=" "),
+    Case("a name of nothing", ("status",), 2, "env file with an empty name", env=" "),
     Case(
         "PGHA_ENV that names nothing",
         ("status",),
@@ -223,17 +229,17 @@ USAGE = (
     misused("a command that there is not", "promote", "promote"),
     misused("a flag that there is not", "failover --now", "--now"),
     misused("a flag without its value", "failover --to", "--to"),
-    misused("a word too many", "status node-0", "no flag, value or command"),
+    misused("a word too many", "status node-0", "got an unexpected argument"),
     misused("a node that there is not", "failover --to node-9", "There is no node 'node-9'"),
     misused(
         "a node to recover that there is not",
         "recovery --node node-9",
         "its nodes are node-0, node-1, node-2",
     ),
-    misused("one document, many times", "status --watch --json", "--watch goes on for ever"),
+    misused("one document, many times", "status --watch --json", "cannot be used together"),
     misused("a user without a name", "user.create", "needs the name of a role"),
-    misused("a user that is a flag", "user.delete --bogus", "would be a flag"),
-    misused("no password, no terminal", "user.create ann", "no terminal to ask at"),
+    misused("a user that is a flag", "user.delete --bogus", "must not begin with '-'"),
+    misused("no password, no terminal", "user.create ann", "no terminal to prompt"),
     misused("an empty password", "user.password ann --password-file -", "The password is empty"),
     misused(
         "a password of one empty line",
@@ -244,7 +250,7 @@ USAGE = (
     misused(
         "a password in two lines", "user.create ann --password-file -", "line breaks", stdin="a\nb"
     ),
-    misused("a password too long", f"user.create ann {'p' * 80}", "Pgpool-II takes 79"),
+    misused("a password too long", f"user.create ann {'p' * 80}", "Pgpool-II's limit is 79"),
     misused("a password twice", "user.create ann pw --password-file -", "given twice"),
     misused(
         "a password's file that there is not",
@@ -257,7 +263,7 @@ USAGE = (
         "Is a directory",
     ),
     misused(
-        "a password's file without end", "user.create ann --password-file /dev/zero", "more than"
+        "a password's file without end", "user.create ann --password-file /dev/zero", "larger than"
     ),
     misused(
         "a password that looks like a flag",
@@ -272,26 +278,30 @@ USAGE = (
         "reserves the name pg_monitor2",
     ),
     misused("a user called public", "user.create public pw", "reserves the name public"),
-    misused("an Invoke flag behind the command", "start --collection x", "takes no --collection"),
+    misused(
+        "an Invoke flag behind the command",
+        "start --collection x",
+        "--collection is an Invoke flag",
+    ),
     unimported("no file", "import-env", "import-env needs FILE."),
     unimported("a file that there is not", "import-env /nosuch", "/nosuch cannot be read: No such"),
     unimported("a directory", "import-env /tmp", "Is a directory"),
-    unimported("a file that is no text", "import-env /bin/true", "text in UTF-8 was expected"),
+    unimported("a file that is no text", "import-env /bin/true", "expected UTF-8 text"),
     unimported("a file without end", "import-env /dev/zero", "too large"),
-    unimported("a flag", "import-env --bogus", "would be a flag"),
-    unimported("a program", "import-env bin/demo", "one NAME=value was expected"),
-    unimported("a path to write to", "import-env env/ha.env --into ../x", "--into takes the NAME"),
-    unimported("an environment", "import-env env/ha.env -e prod", "no flag, value or command"),
+    unimported("a flag", "import-env --bogus", "must not begin with '-'"),
+    unimported("a program", "import-env bin/demo", "the file sets no pgha variable"),
+    unimported("a path to write to", "import-env env/ha.env --into ../x", "--into must be a NAME"),
+    unimported("an environment", "import-env env/ha.env -e prod", "got an unexpected argument"),
 )
 
 
-def docker_gone(line: str, code: int, says: str = "No Docker engine answers on localhost") -> Case:
+def docker_gone(line: str, code: int, says: str = "Docker is not responding on localhost") -> Case:
     words = tuple(line.split())
     return Case(f"Docker gone: {line}", words, code, says, environ={"DOCKER_HOST": NOBODY})
 
 
 DOCKER_GONE = (
-    docker_gone("status", 5, "No Docker engine answers"),
+    docker_gone("status", 5, "Docker is not responding"),
     docker_gone("build", 3),
     docker_gone("init", 3),
     docker_gone("init -f", 3),
@@ -306,13 +316,17 @@ DOCKER_GONE = (
     docker_gone("user.password ann pw", 3),
     docker_gone("user.delete ann", 3),
     Case(
-        "no docker program: init", ("init",), 3, "no docker program on", environ={"PATH": "/nosuch"}
+        "no docker program: init",
+        ("init",),
+        3,
+        "Docker is not installed on",
+        environ={"PATH": "/nosuch"},
     ),
     Case(
         "no docker program: status",
         ("status",),
         5,
-        "no docker program",
+        "Docker is not installed",
         environ={"PATH": "/nosuch"},
     ),
 )
@@ -362,7 +376,7 @@ def check(case: Case, done: Done) -> None:
     assert done.code == case.code, f"{case.what}: {done}"
     assert case.says in said, f"{case.what}: {done}"
     assert "Traceback" not in said
-    assert "defect" not in said
+    assert "Internal error" not in said
     if "--json" not in case.words and (case.words[0] != "status" or case.code == 2):
         # Progress comes before it where a step looked and refused.
         said_first = [line for line in done.stderr.splitlines() if not line.startswith(" ")]
@@ -398,9 +412,11 @@ def in_the_way(what: str, says: str, **settings: str) -> Case:
 
 
 IN_THE_WAY = (
-    in_the_way("a container of our name that is not ours", "that is not ours exists on localhost"),
+    in_the_way(
+        "a container of our name that is not ours", "on localhost does not belong to this cluster"
+    ),
     in_the_way("a network that overlaps", "overlaps with the network"),
-    in_the_way("a host's route that overlaps", "route to 10.98.4.0/24 by lo"),
+    in_the_way("a host's route that overlaps", "route to 10.98.4.0/24 via lo"),
     in_the_way(
         "a network of our name with another subnet", "exists on localhost with 10.98.6.0/24"
     ),
@@ -411,18 +427,18 @@ IN_THE_WAY = (
     ),
     in_the_way(
         "a locale that the image lacks",
-        "has no locale de_DE.UTF-8: LOCALES=de_DE.UTF-8",
+        "has no locale de_DE.UTF-8: set LOCALES=de_DE.UTF-8",
         POSTGRES_LOCALE_PROVIDER="libc",
         POSTGRES_LOCALE="de_DE.UTF-8",
     ),
-    in_the_way("a file system that is full", "MB are free at"),
+    in_the_way("a file system that is full", "MB of free space"),
     in_the_way("a file in a volume's place", "etc/ssh on localhost"),
     in_the_way("data of somebody else", "node-1 has data on localhost"),
     Case(
         "data that somebody else uses",
         ("init", "-f", "--yes"),
         3,
-        "-way-other runs on localhost and uses",
+        f"on localhost is in use by running container {PREFIX}-way-other",
         {},
     ),
 )
@@ -512,14 +528,14 @@ def unreachable(what: str, line: str, code: int, says: str) -> Case:
 UNREACHABLE = (
     unreachable("nobody listens: status", "status", 5, "Connection refused"),
     unreachable("nobody listens: failover", "failover", 3, "Connection refused"),
-    unreachable("nobody speaks: status", "status", 4, "did not answer within 1 s"),
-    unreachable("nobody speaks: init", "init", 3, "did not answer within 1 s"),
+    unreachable("nobody speaks: status", "status", 4, "timed out after 1 s"),
+    unreachable("nobody speaks: init", "init", 3, "timed out after 1 s"),
     unreachable("an unknown host key: status", "status", 5, "known_hosts"),
     unreachable("an unknown host key: stop", "stop", 3, "known_hosts"),
-    unreachable("a key that is not let in: status", "status", 5, "refuses our keys for user"),
-    unreachable("a key that is not let in: start", "start", 3, "refuses our keys for user"),
-    unreachable("a name that there is not: status", "status", 5, "cannot be reached"),
-    unreachable("a name that there is not: recovery", "recovery", 3, "cannot be reached"),
+    unreachable("a key that is not let in: status", "status", 5, "SSH key authentication to"),
+    unreachable("a key that is not let in: start", "start", 3, "SSH key authentication to"),
+    unreachable("a name that there is not: status", "status", 5, "is unreachable"),
+    unreachable("a name that there is not: recovery", "recovery", 3, "is unreachable"),
 )
 
 

@@ -75,7 +75,7 @@ def test_a_cluster_comes_back_after_destroy_and_from_its_backups_after_data(
     own.client.start()
     said = own.inv("destroy", "--yes").stderr
     assert f"{root}/master" in said
-    assert f"{own.name}-frontend stays, for {own.client.name}" in said
+    assert f"{own.name}-frontend is kept because it is used by {own.client.name}" in said
     own.client.remove()
     own.inv("destroy")
     assert own.name not in docker("network", "ls") + docker("ps", "-a")

@@ -35,7 +35,7 @@ def cut(cluster: RealCluster, *words: str, at: str) -> Done:
     else:
         assert done.code == 1, f"{by.name} at {at}: {done.stderr}"
         assert "Traceback" not in done.stderr
-        assert "the same command again finishes the work" in done.stderr
+        assert "run the same command again to finish" in done.stderr
     # A child that was forked just then has the lock until it becomes another program.
     wait_until(lambda: lock_is_free(cluster), timeout_s=20, what="the lock is free")
     return done
@@ -81,7 +81,7 @@ def move_again(cluster: RealCluster, old: str, *words: str) -> None:
     """A primary that hears of a vote before it is fenced stops at once, and may need a rewind then.
     AUTO_RECOVERY is off here, so the command has to name what brings it back."""
     done = cluster.inv(*words)
-    if f"{old} does not follow yet" in done.stdout + done.stderr:
+    if f"{old} is not replicating yet" in done.stdout + done.stderr:
         cluster.inv("recovery", "--node", old)
 
 

@@ -215,7 +215,7 @@ def test_another_servers_dump_is_loaded_whole_or_not_at_all(db, foreign, kind, t
     end = dumps[kind].rfind(b"ALTER TABLE ONLY") if kind in ("plain", "create") else -3
     for size in (len(dumps[kind]) // 2, end):
         file.write_bytes(dumps[kind][:size])
-        assert "as it was" in db.inv("db.load", name, str(file), check=1).stderr
+        assert "is unchanged" in db.inv("db.load", name, str(file), check=1).stderr
     assert (psql(db, url, "SELECT to_regnamespace('s')"), names(db)) == ("", before)
     file.write_bytes(dumps[kind])
     db.inv("db.load", name, str(file))

@@ -31,7 +31,7 @@ def findings(cluster: RealCluster, *, code: int, **environ: str) -> list[dict[st
 
 def test_before_there_is_a_cluster_nothing_of_it_is_missed(cluster: RealCluster) -> None:
     assert findings(cluster, code=0) == []
-    assert "There is none yet" in cluster.inv("doctor").stdout
+    assert "No cluster yet" in cluster.inv("doctor").stdout
     (found,) = findings(cluster, code=3, BASE_IMAGE="nobody/has:this")
     assert (found["check"], found["level"]) == ("image", "wrong")
     assert found["remedy"].startswith("inv build")
@@ -41,8 +41,8 @@ def test_a_fresh_cluster_is_what_its_settings_make_of_it(cluster: RealCluster) -
     cluster.inv("init")
     assert findings(cluster, code=0) == []
     said = cluster.inv("doctor").stdout
-    assert said.count("Its files are what the settings make of them.") == 3
-    assert said.count("Its oldest key is 0 days old.") == 3
+    assert said.count("The configuration files match the settings.") == 3
+    assert said.count("The oldest key is 0 days old.") == 3
 
 
 def test_other_settings_than_at_init_are_told_file_by_file(cluster: RealCluster) -> None:

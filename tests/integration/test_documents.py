@@ -135,12 +135,13 @@ def test_the_commands_run_in_the_order_in_which_one_reads_them(cluster: RealClus
     cluster.inv("setup", "--yes")
     for block in here:
         for command in block.commands:
-            program, *words = command.split()
-            if program == "inv" and words[0] == "status":
+            # `pgha` and `inv` have the same commands; the test's cluster stands in for prod.
+            program, *words = re.sub(r" -e prod(?!\S)", "", command).split()
+            if program in ("inv", "pgha") and words[0] == "status":
                 # It has 3 s: on a busy machine a node may be late for it.
                 told = partial(is_done, cluster, words)
                 wait_until(told, timeout_s=BECOMES_S, what=f"«{command}» says that all is well")
-            elif program == "inv":
+            elif program in ("inv", "pgha"):
                 cluster.inv(*words)
             else:
                 assert command in SET_UP or program.startswith("bin/"), (
@@ -198,7 +199,7 @@ def test_a_mentioned_command_exists_with_its_flags(command: str) -> None:
 def test_a_flag_in_a_command_s_row_is_that_command_s() -> None:
     rows = 0
     for document, code, line in spans():
-        row = re.match(r"\| `inv ([\w.-]+)", line)
+        row = re.match(r"\| `(?:inv|pgha) ([\w.-]+)", line)
         if row is None or not re.match(r"--?[a-z]", code):
             continue
         rows += 1

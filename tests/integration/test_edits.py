@@ -85,7 +85,7 @@ def test_a_reload_after_which_nobody_logs_in_is_taken_back(cluster) -> None:
     without_library(cluster, primary, "auto_explain")
     cluster.set_server(session_preload_libraries="auto_explain")
     said = cluster.inv("apply", check=1)
-    assert "were taken back" in said.stderr
+    assert "were rolled back" in said.stderr
     cluster.follow_advice(said)
     assert [shown(cluster, n, "session_preload_libraries") for n in ("node-0", "node-1")] == [
         ""
@@ -98,8 +98,8 @@ def test_a_primary_that_does_not_start_with_its_new_settings_serves_with_the_old
     cluster.set_server(shared_preload_libraries="auth_delay", max_connections="150")
     with written(cluster):
         said = cluster.inv("apply", check=1)
-        assert "were taken back" in said.stderr
-        assert "correct that in your file" in said.stderr
+        assert "were rolled back" in said.stderr
+        assert "correct it in your file" in said.stderr
         cluster.follow_advice()
     assert cluster.status()["primary"] == primary
     assert shown(cluster, primary, "max_connections") == cluster.values["max_connections"]
@@ -115,7 +115,7 @@ def test_a_node_that_cannot_start_is_given_better_settings(cluster, every) -> No
         cluster.inv("stop")
     else:
         docker("restart", cluster.container(standby))
-    with pytest.raises(NeedsAPerson, match="correct that in your file and type inv apply"):
+    with pytest.raises(NeedsAPerson, match="correct it in your file and run inv apply"):
         cluster.follow_advice()
     cluster.inv("apply")
     cluster.follow_advice()
@@ -165,5 +165,5 @@ def test_another_authority_needs_one_command_though_tls_is_required(cluster, tmp
     subprocess.run(("sh", "-ec", script), cwd=own, check=True, capture_output=True)
     cluster.change(TLS_FILES=str(own))
     with written(cluster):
-        assert "! For a moment" in cluster.inv("apply").stderr
+        assert "! Unencrypted connections are briefly accepted" in cluster.inv("apply").stderr
     assert cluster.inv("apply", "--dry-run", "--json").json["changes"] == []

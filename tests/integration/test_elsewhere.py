@@ -76,7 +76,7 @@ def test_a_new_cluster_has_all_that_another_server_has(server: str, tmp_path: Pa
         assert not (cluster.directory / "volumes").exists()
 
         told = cluster.inv(*words, stdin=PASSWORD)
-        assert "All 20,000 rows of 1 databases are here." in told.stderr + told.stdout
+        assert "Copied all 20,000 rows of 1 databases." in told.stderr + told.stdout
         cluster.becomes("healthy")
         cluster.client.start()
         cluster.client.knows("app", "an application's")
@@ -96,7 +96,7 @@ def test_a_new_cluster_has_all_that_another_server_has(server: str, tmp_path: Pa
         shop("DELETE FROM shop.sold WHERE n > 5")
         cluster.client.psql("ALTER ROLE app CONNECTION LIMIT 7")
         told = cluster.inv(*words, stdin=PASSWORD, check=1)  # what is whole stays as it is
-        assert "the shop has 5 rows here and 20,000 there" in told.stderr + told.stdout
+        assert "the shop has 5 rows (source: 20,000)" in told.stderr + told.stdout
         limit = "SELECT rolconnlimit FROM pg_roles WHERE rolname = 'app'"
         assert cluster.client.psql(limit) == "7"
         own = "CREATE FUNCTION own() RETURNS int LANGUAGE sql AS 'SELECT 1'"
@@ -130,12 +130,12 @@ def test_nodes_follow_another_server_and_take_over_its_last_row(server, tmp_path
         assert (codes(), there(server, slots)) == (["following-server"], "2")
         assert PASSWORD not in unquote(docker("top", cluster.container("node-0")))
         for command in ("init", "failover", "apply"):
-            assert "no cluster yet" in cluster.inv(command, check=3).stderr
+            assert "not a cluster" in cluster.inv(command, check=3).stderr
 
         cluster.kill("node-1")
         there(server, "INSERT INTO late VALUES (1)")
         assert codes() == ["not-following-server", "following-server"]
-        assert "node-1 does not follow" in cluster.inv(*words, "--take-over", check=3).stderr
+        assert "node-1 is not replicating" in cluster.inv(*words, "--take-over", check=3).stderr
         cluster.inv("stop")
         cluster.inv(*words, "--follow")
         assert not list((cluster.directory / "volumes").rglob("aside")), "the copies were kept"
@@ -144,7 +144,7 @@ def test_nodes_follow_another_server_and_take_over_its_last_row(server, tmp_path
         cluster.cut_off(*words, "--take-over", at="take_over term", by=signal.SIGKILL)
         assert "will be missing" in cluster.inv(*words, "--take-over", check=3).stderr
         told = cluster.inv(*words, "--take-over", "--yes")
-        assert "All 20,002 rows of 2 databases are here." in told.stderr + told.stdout
+        assert "Copied all 20,002 rows of 2 databases." in told.stderr + told.stdout
         assert there(server, slots) == "0"
         cluster.becomes("healthy")
         cluster.inv(*words, "--take-over")

@@ -126,7 +126,7 @@ def test_the_environment_may_stand_in_the_projects_configuration(team, file):
 def test_a_project_may_require_that_it_is_named(team):
     (team.root / "fabric.yaml").write_text("pgha: {require_env: true}\n")
     refused_as_usage(team.run("pgha", "stop"), "fabric.yaml requires", "→ pgha stop -e NAME")
-    refused_as_usage(team.run("fab", "deploy"), "names its cluster")
+    refused_as_usage(team.run("fab", "deploy"), "specify its cluster")
     assert clusters(team.run("fab", "deploy", "-e", "default")) == ["default"]
 
 

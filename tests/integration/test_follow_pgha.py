@@ -80,7 +80,7 @@ def test_the_nodes_go_on_over_the_failovers_of_another_cluster(old, new):
     assert "pgha_" not in on(old, "node-0", "TABLE pg_replication_slots").replace("pgha_node", "")
 
     on(old, "node-0", "INSERT INTO t VALUES (4)")
-    assert "All 4 rows of 1 databases are here." in init_from(old, new, "--take-over")
+    assert "Copied all 4 rows of 1 databases." in init_from(old, new, "--take-over")
     new.becomes("healthy")
     new.inv("failover")
     assert rows(new, "node-1") == [1, 2, 3, 4]
@@ -106,6 +106,6 @@ def test_rows_that_the_other_cluster_lost_in_a_failover_are_never_taken_over(old
     assert "not-following-server" in [problem["code"] for problem in new.status()["problems"]]
     assert "lost in a failover" in init_from(old, new, "--take-over", check=1)
     init_from(old, new, "--follow")
-    assert "unlogged tables are left out: public.scratch" in init_from(old, new, "--take-over", 1)
+    assert "unlogged tables are not copied: public.scratch" in init_from(old, new, "--take-over", 1)
     new.becomes("healthy")
     assert rows(new, "node-0") == [3]

@@ -22,7 +22,9 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealCluster]:
     made = RealCluster("four", tmp_path_factory.mktemp("four"), STANDBY_2_NODE="node-3")
     try:
         said = made.inv("init").stderr
-        assert "4 nodes have a vote and 3 must agree: 1 of them may be lost" in said
+        assert (
+            "With 4 voting nodes, the quorum is 3. The cluster tolerates losing 1 of them" in said
+        )
         made.client.start()
         yield made
     finally:
@@ -175,5 +177,5 @@ def test_settings_that_name_other_nodes_than_were_made_change_nothing(
     assert status["problems"][0]["code"] == "other-nodes"
     for words in (("failover", "--force", "--yes"), ("recovery",)):
         refusal = healthy.inv(*words, check=3, environ=environ).stderr
-        assert "counts node-0, node-1, node-3, node-2" in refusal
+        assert "has the members node-0, node-1, node-3, node-2" in refusal
     assert healthy.fingerprint() == before

@@ -160,7 +160,7 @@ def test_without_an_engine_nothing_is_tried(
     host: LocalHost, settings: Settings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("DOCKER_HOST", "unix:///nonexistent.sock")
-    with pytest.raises(Refused, match="No Docker engine answers") as refusal:
+    with pytest.raises(Refused, match="Docker is not responding") as refusal:
         image.build(host, settings, print)
     assert refusal.value.exit_code == 3
 
@@ -170,7 +170,7 @@ def test_without_a_tool_that_makes_a_base_both_ways_out_are_named(
 ) -> None:
     (tmp_path / "docker").symlink_to(shutil.which("docker") or "docker")
     monkeypatch.setenv("PATH", str(tmp_path))
-    with pytest.raises(Refused, match=r"mmdebstrap, or name .* BASE_IMAGE"):
+    with pytest.raises(Refused, match="mmdebstrap, or set BASE_IMAGE"):
         base_image.make_base(
             *(host, f"{PREFIX}-base:none", "trixie", print, host),
             *(image.silence(settings), unmoved),

@@ -152,8 +152,8 @@ def test_a_backup_that_is_damaged_is_passed_over_and_fails_its_rehearsal(
     os.truncate(max(bundles, key=lambda file: file.stat().st_size), 1000)
     made.write()
     rows = made.rows()
-    assert f"{label} cannot be unpacked" in made.inv("restore", "--rehearse", check=1).stderr
-    assert f"{label} cannot be unpacked" in made.inv(*IN_PLACE, "latest", "--yes").stderr
+    assert f"not extract backup {label}" in made.inv("restore", "--rehearse", check=1).stderr
+    assert f"not extract backup {label}" in made.inv(*IN_PLACE, "latest", "--yes").stderr
     assert made.rows() == rows
 
 
@@ -205,7 +205,7 @@ def test_a_moment_is_restored_from_a_repository_that_takes_nothing(made: Recorde
         made.write()
         said = made.inv(*IN_PLACE, moment, "--yes").stderr
         assert made.rows() == rows
-    assert "has not taken the last WAL" in said
+    assert "last WAL from before the restore was not uploaded" in said
     made.write()
     made.printed_range()
 
@@ -252,7 +252,7 @@ def test_without_room_nothing_is_deleted_unless_that_is_asked_for(
 
     refused = cramped.inv(*words, "--yes", "--json", check=3).json
     assert refused["next"].endswith("--delete-old-data")
-    assert "are deleted" in cramped.inv(*words, "--delete-old-data", check=3).stderr
+    assert "will be deleted" in cramped.inv(*words, "--delete-old-data", check=3).stderr
     assert servers(cramped) == before
 
     cramped.inv(*words, "--delete-old-data", "--yes")

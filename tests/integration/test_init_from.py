@@ -105,7 +105,7 @@ def copy(cluster: RealCluster, server: PlainServer, *more: str, user="boss", che
 def test_everything_is_copied(cluster, version):
     with plain_server(version) as server:
         server.sql(CONTENT)
-        assert "All 1,206 rows of 6 databases are here." in copy(cluster, server)
+        assert "Copied all 1,206 rows of 6 databases." in copy(cluster, server)
         for database, text in ALIKE.items():
             assert here(cluster, text, database) == server.sql(text, database)
         cluster.becomes("healthy")
@@ -113,7 +113,7 @@ def test_everything_is_copied(cluster, version):
         if int(server.sql("SHOW server_version_num")) < 120000:
             server.sql("CREATE DATABASE early")
             server.sql("CREATE TABLE numbered (n int) WITH OIDS", "early")
-            assert "WITH OIDS are left out: public.numbered" in copy(cluster, server, check=1)
+            assert "WITH OIDS are not copied: public.numbered" in copy(cluster, server, check=1)
 
 
 def test_a_cluster_whose_database_postgres_was_replaced_works_as_any_other(cluster):
@@ -125,7 +125,7 @@ CREATE ROLE postgres NOLOGIN; ALTER ROLE ALL SET default_transaction_read_only =
         assert here(cluster, sorting.format("postgres") + sorting.format("template1")) == "c\nb"
         cluster.inv("failover")
         # The record of the copy stays behind on the old primary.
-        assert "postgres was here before this run" in copy(cluster, server, check=1)
+        assert "postgres existed before this run" in copy(cluster, server, check=1)
     cluster.kill("node-1")
     cluster.becomes("degraded")
     cluster.inv("recovery")
@@ -146,11 +146,11 @@ def test_an_earlier_trial_is_not_passed_off_as_todays_copy(cluster):
         server.sql("DROP DATABASE dropped; ALTER ROLE app PASSWORD 'today'")
 
         said = copy(cluster, server, check=1)
-        assert "rows has 1 rows here and 1 there; these differ: public.t. rows was copied" in said
-        assert "columns has other definitions" in said
-        assert "these differ: public.t_n_seq" in said
+        assert "rows has 1 rows (source: 1). Differences in: public.t. rows was copied" in said
+        assert "columns differs from the source in schema" in said
+        assert "Differences in: public.t_n_seq" in said
         assert "no longer has these databases: dropped" in said
-        assert "has them now: app." in said
+        assert "roles now differ from the source server: app." in said
         assert len(said.splitlines()) == 5
 
         cluster.inv("stop")
@@ -179,7 +179,7 @@ BEGIN; INSERT INTO kept VALUES (3); PREPARE TRANSACTION 'waits';
             for name in ("sealed", "feed", "reader", "waits", "public.wrong", "public.broken"):
                 assert name in said
             assert "violates check constraint" in said
-            assert "another REPLICATION_USER" in said
+            assert "a different REPLICATION_USER" in said
         assert here(cluster, "SELECT n FROM kept", "shop") == "2"
         cluster.becomes("healthy")
 
@@ -196,8 +196,8 @@ CREATE TABLE hidden ();
 SET ROLE owner; CREATE TABLE t AS SELECT 1 AS n;
 """)
         closed, secret, passwords = copy(cluster, server, user="owner", check=1).splitlines()
-        assert "closed is left out" in closed
-        assert "secret is left out: the user may not read public.hidden" in secret
+        assert "closed is skipped" in closed
+        assert "secret is skipped because the user cannot read public.hidden" in secret
         assert "have none: boss, owner" in passwords
         assert here(cluster, "SELECT n, pg_has_role('member', 'team', 'USAGE') FROM t", "mine") == (
             "1|t"

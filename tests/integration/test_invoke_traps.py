@@ -188,7 +188,10 @@ def test_invokes_dry_run_is_ours(desk: Desk, dry: str) -> None:
 
 def test_f_that_a_command_lacks_is_not_a_configuration_of_invoke(desk: Desk) -> None:
     (desk.root / "evil.yaml").write_text("run: {echo: true}\n")
-    refused_as_usage(desk.run("inv", "stop", "-f", "evil.yaml"), "stop takes no --config")
+    refused_as_usage(
+        desk.run("inv", "stop", "-f", "evil.yaml"),
+        "--config is an Invoke flag and must come before stop",
+    )
     refused_as_usage(desk.run("inv", "stop", "-f"))
     refused_as_usage(desk.run("pgha", "stop", "-f", "evil.yaml"))
 
@@ -200,7 +203,7 @@ def test_f_that_a_command_lacks_is_not_a_configuration_of_invoke(desk: Desk) -> 
 def test_a_flag_is_not_taken_for_the_name_of_a_user(desk: Desk, name: str) -> None:
     for program in ("inv", "pgha", "fab"):
         done = desk.run(program, "user.delete", name)
-        refused_as_usage(done, f"A name does not begin with «-»: {name}")
+        refused_as_usage(done, f"Invalid name '{name}': it must not begin with '-'")
 
 
 def test_wrong_words_of_user_commands_are_not_repeated(desk: Desk) -> None:
@@ -237,7 +240,7 @@ def test_beside_others_tasks_a_command_that_is_there_twice_is_refused_before_any
     desk.mount()
     words = ("mine", *("db.import-env", "env.sh", "--dry-run") * 2)
     done = desk.run("inv", *words)
-    refused_as_usage(done, "db.import-env was typed twice", "→ inv --no-dedupe …")
+    refused_as_usage(done, "db.import-env was given twice", "→ inv --no-dedupe …")
     assert done.stdout == ""
     # What it says to do is done, and Fabric does each of them anyway.
     for each in (("inv", "--no-dedupe", *words), ("inv", *words, "--no-dedupe"), ("fab", *words)):
@@ -320,7 +323,7 @@ def test_a_changing_command_without_an_engine_fails_in_a_sentence(desk: Desk) ->
         done = desk.run(*words)
         assert done.returncode in (1, 3), done
         assert "Traceback" not in done.stderr
-        assert "defect" not in done.stderr
+        assert "Internal error" not in done.stderr
         assert done.stderr.strip()
 
 
@@ -380,7 +383,7 @@ def test_closed_streams_and_a_terminal_without_unicode_are_no_defect(desk: Desk)
 
 def test_words_that_are_no_utf8_are_wrong_usage(desk: Desk) -> None:
     for words in (("user.delete", "\udcff"), ("user.create", "bob", "\udcff")):
-        refused_as_usage(desk.run("inv", *words), "is no text in UTF-8")
+        refused_as_usage(desk.run("inv", *words), "is not valid UTF-8")
     refused_as_usage(desk.run("inv", "status", "-e", "\udcff"))
 
 
@@ -425,7 +428,7 @@ def test_fab_with_hosts_is_refused_since_it_would_run_once_for_each(desk: Desk) 
         ("-H", "a", "db.status"),
         ("db.init", "-f", "-H", "a,b"),
     ):
-        refused_as_usage(desk.run("fab", *words), "is about a whole cluster")
+        refused_as_usage(desk.run("fab", *words), "operates on the whole cluster")
 
 
 def test_fab_without_hosts_works(desk: Desk) -> None:
@@ -708,11 +711,11 @@ def test_at_a_terminal_a_password_is_asked_for_twice_and_not_shown(desk: Desk) -
     with at_a_terminal(desk, "inv", "user.create", "bob") as (screen, process):
         read_until(screen, b"Password: ")
         os.write(screen, b"hunter2\n")
-        read_until(screen, b"The same password again: ")
+        read_until(screen, b"Repeat the password: ")
         os.write(screen, b"hunter3\n")
         rest = read_until(screen, b"")
         assert process.wait(LIMIT_S) == 2
-        assert b"The two passwords differ" in rest
+        assert b"The passwords do not match" in rest
         assert b"hunter" not in rest
 
 
@@ -728,8 +731,8 @@ def test_at_a_terminal_ctrl_c_at_the_question_for_a_password_changes_nothing(des
 
 def test_at_a_terminal_watch_refreshes_in_place_and_gives_the_cursor_back(desk: Desk) -> None:
     with at_a_terminal(desk, "inv", "status", "--watch") as (screen, process):
-        read_until(screen, b"Ctrl-C ends it")
-        read_until(screen, b"Ctrl-C ends it")
+        read_until(screen, b"Ctrl-C to quit")
+        read_until(screen, b"Ctrl-C to quit")
         os.write(screen, b"\x03")
         rest = read_until(screen, b"")
         assert process.wait(LIMIT_S) == 5
@@ -741,7 +744,7 @@ def test_at_a_terminal_watch_refreshes_in_place_and_gives_the_cursor_back(desk: 
 def test_a_terminal_that_goes_away_ends_a_watch_without_noise_or_a_defect(desk: Desk) -> None:
     words = desk.argv(("inv", "status", "--watch"))
     ours, process = terminal.begin(words, desk.root, desk.environ)
-    read_until(ours, b"Ctrl-C ends it")
+    read_until(ours, b"Ctrl-C to quit")
     os.close(ours)
     assert process.wait(LIMIT_S) in (1, 5)
     assert list(desk.root.parent.glob("pgha-error-*")) == []

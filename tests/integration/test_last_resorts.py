@@ -106,8 +106,8 @@ def test_a_last_primary_that_does_not_start_is_passed_over_by_name(
             remount(cluster, "node-0", "ro")
         assert "inv failover --to NODE" in cluster.inv("failover", check=3).stderr
         done = cluster.inv("failover", "--to", "node-1", check=1)
-        assert "✓ Let clients in on node-1" in done.stderr
-        said = "✗ Let node-0 vote" if full else "✗ Let node-0 follow node-1"
+        assert "✓ Accept connections on node-1" in done.stderr
+        said = "✗ Request node-0's vote" if full else "✗ Start replication from node-1 to node-0"
         assert said in done.stderr
         assert cluster.role("node-1") == "primary"
         if full:
@@ -162,7 +162,7 @@ def test_nobody_elects_another_one_without_what_was_acknowledged_by_force(tmp_pa
         docker("rm", "-f", cluster.container("node-1"))
         for node in ("node-0", "node-2"):
             docker("restart", "-t", "0", cluster.container(node))
-        said = refused(cluster, "node-1 was made the primary by force", "--to", "node-0")
+        said = refused(cluster, "node-1 was promoted with --force", "--to", "node-0")
         assert "inv failover --to node-0 --force" in said
         assert cluster.status()["primary"] is None
         cluster.inv("start")
@@ -236,9 +236,9 @@ def test_a_witness_without_its_log_makes_no_majority(tmp_path: Path) -> None:
         for file in Path(cluster.client.topology.node("node-2").volumes.postgres_archive).iterdir():
             shutil.rmtree(file) if file.is_dir() else file.unlink()
         docker("start", cluster.container("node-2"))
-        assert "2 are needed" in refused(cluster, "its log is gone")
+        assert "(2 needed)" in refused(cluster, "its WAL is missing")
         with at_work(cluster, "node-2"):
-            assert "2 are needed" in refused(cluster, "its log is gone", "--dry-run")
+            assert "(2 needed)" in refused(cluster, "its WAL is missing", "--dry-run")
         cluster.inv("start")
         cluster.inv("recovery", check=None)
         cluster.becomes("healthy")

@@ -175,7 +175,7 @@ def test_a_providers_internals_are_left_out_and_named(db, provider):
     table = "CREATE TABLE public.t AS SELECT 7; ALTER TABLE public.t OWNER TO postgres;"
     schema = "CREATE SCHEMA a; ALTER SCHEMA a OWNER TO postgres;"
     notes = load(db, provider, f"{schema}{table}\n{PROVIDERS[provider]}")
-    assert ("Left out" in notes, "app takes the place of: postgres" in notes) == (True, True)
+    assert ("Skipped" in notes, "app now owns the objects of: postgres" in notes) == (True, True)
     dangerous = """SELECT proname FROM pg_proc WHERE has_function_privilege(oid, 'EXECUTE')
     AND proname IN ('pg_read_file', 'dblink_connect_u', 'pg_ls_waldir')"""
     assert db.sql(f"SET ROLE app; TABLE t; DROP TABLE t; {dangerous}", provider) == "7"

@@ -102,7 +102,7 @@ def test_a_broken_config_of_a_machine_is_named(server: Loopback) -> None:
     file = server.folder / "store/machines/node-0/config.json"
     file.write_text("{")
     error = fails(machine)
-    assert error.message.startswith(f"{file} cannot be used: it is no JSON")
+    assert error.message.startswith(f"{file} cannot be used: it is not valid JSON")
     file.unlink()
     file.mkdir()
     assert fails(machine).message == f"{file} cannot be read: Is a directory."
@@ -136,7 +136,7 @@ def test_a_match_exec_that_does_not_end_holds_nobody_up(server: Loopback) -> Non
     begun = time.monotonic()
     error = fails(replace(machine, connect_timeout_s=3))
     assert time.monotonic() - begun < 40.0
-    assert error.message == "ssh did not say within 3 s what db is."
+    assert error.message == "ssh timed out after 3 s reading the configuration for db."
 
 
 def test_a_configuration_that_is_not_there_is_named(server: Loopback) -> None:
@@ -162,8 +162,8 @@ def test_a_jump_host_that_refuses_us_is_named(server: Loopback) -> None:
     machine = configured(server, "Host db\n ProxyJump box\nHost box\n User nobody\n")
     error = fails(machine)
     assert (
-        error.message == "db refuses our keys for user nobody, "
-        f"at [127.0.0.1]:{server.port} on the way."
+        error.message == "SSH key authentication to db failed for user nobody "
+        f"at jump host [127.0.0.1]:{server.port}."
     )
 
 
@@ -175,7 +175,7 @@ def test_a_proxy_command_leads_there(server: Loopback) -> None:
 def test_a_proxy_command_that_ends_at_once_is_no_long_wait(server: Loopback) -> None:
     error = fails(configured(server, "Host db\n ProxyCommand false\n"))
     # Where we waited for it, it did not answer within some seconds.
-    assert "db does not answer as an SSH server" in error.message
+    assert "The SSH handshake with db failed" in error.message
     # So it looks as well where OpenSSH turns us away for what we did before.
     assert "After failed logins, OpenSSH refuses connections from the same address" in error.message
 
@@ -217,7 +217,7 @@ def test_a_changed_key_of_a_jump_host_is_told_with_its_name(server: Loopback) ->
     text = "Host db\n ProxyJump box\nHost box\n HostKeyAlias the-box\n"
     server.known_hosts.write_text(f"the-box {other}\n{server.known_hosts.read_text()}")
     error = fails(configured(server, text))
-    message = f"The host key of db (the-box) is not the one in {server.known_hosts}."
+    message = f"The host key of db (the-box) does not match the one in {server.known_hosts}."
     assert error.message == message
     assert error.next == f"ssh-keygen -l -F 'the-box' -f {server.known_hosts}"
 
@@ -307,8 +307,8 @@ def test_status_waits_for_a_persons_decision_and_asks_once(server, tmp_path, doe
         )
         with Cluster(parse(text, source="-", environ={})) as cluster:
             node = cluster.status().nodes[0]
-    assert ("does not sign" in node.error) == (does is Does.REFUSE), node.error
-    assert "did not answer" not in node.error
+    assert ("could not sign" in node.error) == (does is Does.REFUSE), node.error
+    assert "timed out after" not in node.error.lower()
     assert agent.asked == ["our_key"]
 
 
@@ -346,10 +346,11 @@ def test_what_an_agent_did_not_sign_with_is_named(server: Loopback, tmp_path: Pa
     keys = [another(server, "shy", Does.REFUSE), another(server, "slow", Does.WAIT)]
     with fake_agent(tmp_path / "agent", *keys) as agent:
         error = fails(asks(server, agent.path, connect_timeout_s=8.0))
-    assert "refuses our keys" in error.message
+    assert "SSH key authentication to" in error.message
     shy, slow = error.details
-    assert shy == "The agent does not sign with shy."
-    assert slow.startswith("The agent did not sign with slow within ")
+    assert shy == "The SSH agent could not sign with shy."
+    assert slow.startswith("Timed out after ")
+    assert "waiting for the SSH agent to sign with slow." in slow
 
 
 def test_nobody_has_to_touch_a_device_where_another_key_will_do(
@@ -366,9 +367,9 @@ def test_a_key_with_a_passphrase_is_said_to_have_one(server: Loopback) -> None:
     words = ("ssh-keygen", "-q", "-p", "-P", "", "-N", "a passphrase", "-f", str(ours))
     subprocess.run(words, check=True)
     error = fails(configured(server, "Host *\n IdentityAgent none\n"))
-    assert "refuses our keys" in error.message
+    assert "SSH key authentication to" in error.message
     assert (
-        f"{ours} has a passphrase, and the agent lacks the key: add it with ssh-add."
+        f"{ours} has a passphrase and is not in the SSH agent. Add it with ssh-add."
         in error.details
     )
 
@@ -383,7 +384,7 @@ def test_a_key_opens_with_its_passphrase(server: Loopback, form: tuple[str, ...]
     assert answers(machine, known)
     assert answers(machine, Credentials(passphrase=Secret("a passphrase")))
     error = fails(machine, Credentials(passphrase=Secret("another one")))
-    assert f"The passphrase that was given is not that of {ours}." in error.details
+    assert f"Incorrect passphrase for {ours}." in error.details
 
 
 def test_a_passphrase_does_no_harm_to_a_key_that_has_none(server: Loopback) -> None:

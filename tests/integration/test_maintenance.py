@@ -50,7 +50,7 @@ def test_a_pause_outlasts_restarts_and_after_resume_the_nodes_elect(cluster):
     with cluster.scenario() as s, faults.kill(cluster, "node-0"):
         s.watch.nothing_is_acknowledged(for_s=6.0)
         assert {"no-primary", "paused"} <= set(codes(cluster))
-        assert "node-0 does not answer, and may still be paused" in cluster.inv("resume").stderr
+        assert "node-0 is not responding and may still be paused" in cluster.inv("resume").stderr
         assert next_primary(cluster) in ("node-1", "node-2")
     assert "paused on node-0" in cluster.inv("status").stdout
     cluster.inv("resume")
@@ -108,7 +108,7 @@ def test_a_drained_primary_stays_out_over_a_restart_and_other_commands(cluster):
         assert cluster.status()["primary"] == "node-2"
         said = cluster.inv("status").stdout
         assert "new disk" in said
-        assert "One more loss stops writes." in said
+        assert "Writes will stop if one more node is lost." in said
         docker("restart", cluster.container("node-0"))
         for command in ("start", "recovery", "failover"):
             cluster.inv(command)
@@ -123,7 +123,7 @@ def test_a_drained_primary_stays_out_over_a_restart_and_other_commands(cluster):
 def test_a_drain_outlasts_a_stop_and_a_start_of_the_cluster(cluster):
     cluster.inv("drain", "node-1")
     cluster.inv("stop")
-    assert "stays out" in cluster.inv("start").stderr
+    assert "To bring it back" in cluster.inv("start").stderr
     is_out(cluster, "node-1")
     cluster.inv("drain", "node-1", "--end")
     is_whole(cluster)
@@ -166,4 +166,4 @@ def test_during_a_pause_a_drain_finishes_its_own_switchover(cluster):
 
 
 def test_nodes_on_one_machine_cannot_reboot_in_turn(cluster):
-    assert "All nodes are on this machine" in cluster.inv("reboot", "--dry-run", check=3).stderr
+    assert "all nodes on this machine" in cluster.inv("reboot", "--dry-run", check=3).stderr

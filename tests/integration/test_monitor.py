@@ -58,7 +58,8 @@ def test_a_lost_primary_is_one_message_whose_command_leads_to_well_again(watched
     message = receiver.gets(kind="failover")
     assert "node-0 was lost at" in message["text"]
     assert "node-1 took over; writes stopped for" in message["text"]
-    assert "One more loss stops writes. → pgha recovery -e monitor --node node-0" in message["text"]
+    margin = "Writes will stop if one more node is lost."
+    assert f"{margin} → pgha recovery -e monitor --node node-0" in message["text"]
     pass_checks(watched, "/ready", "node-1", "node-2")
     assert "node-1 was elected in place of node-0" in receiver.get(f"node-2:{PORT}", "/")[1]
 
@@ -80,7 +81,7 @@ def test_a_test_message_arrives_or_the_command_says_why_not(watched):
     watched.receiver.is_away(True)
     said = watched.inv("notify", "--test", check=1).stderr
     watched.receiver.is_away(False)
-    assert ("it answers 503" in said, TOKEN in said) == (True, False)
+    assert ("it responded with 503" in said, TOKEN in said) == (True, False)
 
 
 def test_a_message_outlives_the_receivers_absence_and_the_node_that_made_it(watched):

@@ -20,7 +20,7 @@ def steps(done: Done) -> list[str]:
 
 def foreseen(done: Done) -> list[str]:
     """The titles of the steps that `--dry-run` printed."""
-    return re.findall(r"^\s+(?:\d+\.|-) (?!at the same time)(.+?)$", done.stdout, re.MULTILINE)
+    return re.findall(r"^\s+(?:\d+\.|-) (?!in parallel)(.+?)$", done.stdout, re.MULTILINE)
 
 
 def did_what_it_said(cluster: RealCluster, *words: str) -> None:
@@ -59,7 +59,7 @@ def test_a_standby_that_replays_nothing_is_told_and_no_move_to_it_begins(
             "CREATE TABLE much AS SELECT repeat(md5(n::text), 30) FROM generate_series(1, 30000) n"
         )
         refused = cluster.inv("failover", check=3)
-        assert "not replayed, and makes no progress just now" in refused.stderr
+        assert "left to replay, and is not making progress" in refused.stderr
         told = cluster.status()["problems"]
         assert [problem["code"] for problem in told] == ["lagging"]
     finally:
@@ -99,7 +99,7 @@ def test_doctor_names_a_database_in_which_words_are_not_found(cluster: RealClust
     found = cluster.inv("doctor", "--json").json["findings"]
     cluster.client.psql('DROP DATABASE "o\'ld"')
     (letters,) = (f for f in found if f["check"] == "letters")
-    assert "ASCII alone in o'ld:" in letters["message"]
+    assert "only ASCII letters in o'ld, so" in letters["message"]
 
 
 @first_line

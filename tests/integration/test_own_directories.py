@@ -23,7 +23,7 @@ def test_init_leaves_the_directories_of_a_cluster_without_containers_alone(tmp_p
 
         file.write_text(json.dumps({"cluster": cluster.name}))
         refused = cluster.inv("init", "--json", check=3).json
-        assert "exists already" in refused["error"]
+        assert "already exists" in refused["error"]
         assert refused["next"].startswith("inv start")
     finally:
         cluster.tear_down()

@@ -23,7 +23,7 @@ def test_a_cluster_with_public_passwords_gets_others_by_one_command(tmp_path: Pa
             "default-passwords",
             ["inv", "passwords"],
         )
-        assert "everybody can read" in cluster.inv("doctor", check=3).stdout
+        assert "publicly known" in cluster.inv("doctor", check=3).stdout
         assert open_doors(cluster, "postgres", "secret") == doors(cluster)
 
         said = cluster.inv("passwords")
@@ -58,7 +58,7 @@ def test_a_node_that_was_away_learns_them(tmp_path: Path) -> None:
     try:
         cluster.inv("init")
         docker("stop", cluster.container("node-1"))
-        assert "It learns the new passwords when it is back" in cluster.inv("passwords").stderr
+        assert "It will get the new passwords when it is back" in cluster.inv("passwords").stderr
         docker("start", cluster.container("node-1"))
         cluster.becomes("healthy")
         # It can lead with them, and the others follow it.

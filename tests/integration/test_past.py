@@ -64,7 +64,7 @@ def test_a_primary_whose_disk_was_set_back_does_not_lead(real: RealCluster, take
         shutil.rmtree(path)
         shutil.move(f"{path}.snapshot", path)
     refused = real.inv("start", check=3)
-    assert f"{name}'s data were set back to an earlier time" in refused.stderr
+    assert f"{name}'s data was reverted to an earlier state" in refused.stderr
     assert "inv failover" in refused.stderr
     real.inv("failover")
     real.inv("recovery")

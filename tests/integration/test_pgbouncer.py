@@ -278,7 +278,9 @@ def test_a_new_image_reaches_one_pooler_after_the_other_and_transactions_finish(
     nodes_alone = cluster.cut_off("apply", at="container update", by=signal.SIGKILL)
     assert "pooler" in nodes_alone.stderr
     assert inspected(cluster, ".Image") == earlier
-    assert "each pooler ends in turn" in " ".join(cluster.inv("apply", "--dry-run").stdout.split())
+    assert "poolers stop one at a time" in " ".join(
+        cluster.inv("apply", "--dry-run").stdout.split()
+    )
 
     where = at_pooler(cluster, node="node-0")
     long = f"SELECT 'finished' FROM pg_sleep({CLIENTS_S + 12})"

@@ -105,7 +105,7 @@ def subscribe(server: Server, database: str, name: str = "s") -> None:
 
 def advised(sentence: str) -> str:
     """The SQL with which a sentence ends."""
-    return "SET client_encoding = UTF8; " + re.split(r"(?:gone|undo it|run): ", sentence)[1]
+    return "SET client_encoding = UTF8; " + re.split(r"(?:gone|run): ", sentence)[1]
 
 
 def test_nothing_is_said_of_data_in_which_nothing_acts_or_is_lost(copy: Server) -> None:
@@ -243,7 +243,7 @@ def test_jobs_are_off_and_the_advised_sql_brings_back_those_that_were_on(
     copy("CREATE DATABASE jobs")
     copy(make, "jobs")
     (said,) = silence(copy.privileged)
-    assert said.startswith(f'Database "jobs": 1 {product} job is switched off: ')
+    assert said.startswith(f'Database "jobs": 1 {product} job is disabled: ')
     assert copy(look, "jobs") == ["f", "f"]
     copy(advised(said), "jobs")
     assert copy(look, "jobs") == ["t", "f"]
@@ -253,8 +253,8 @@ def test_what_cannot_be_switched_off_is_named(copy: Server) -> None:
     copy(f"CREATE ROLE app; GRANT CREATE ON DATABASE postgres TO app; SET ROLE app; {TIMETABLE}")
     copy.restart("pg_squeeze")
     jobs, worker = silence(copy.privileged)
-    assert "pg_timetable are still on" in jobs
-    assert worker.startswith("pg_squeeze is still on")
+    assert "pg_timetable are still enabled" in jobs
+    assert worker.startswith("pg_squeeze is still enabled")
     copy(f"SET ROLE app; {advised(jobs)}")
     assert copy("SELECT bool_or(live) FROM timetable.chain") == ["f"]
 

@@ -26,36 +26,40 @@ def refused(what: str, line: str, says: str, code: int = 3) -> Case:
 
 
 RUNNING = (
-    refused("init where a cluster runs", "init", "exists already"),
-    refused("init -f where a cluster runs", "init -f", "node-2's container runs: inv stop"),
-    refused("failover to the witness", "failover --to node-2", "it has no database"),
+    refused("init where a cluster runs", "init", "already exists"),
+    refused("init -f where a cluster runs", "init -f", "node-2's container is running: inv stop"),
+    refused("failover to the witness", "failover --to node-2", "witness and has no database"),
     refused("failover to nobody", "failover --to node-7", "There is no node 'node-7'", 2),
-    refused("recovery of the primary", "recovery --node node-0", "recovery is for the other nodes"),
+    refused("recovery of the primary", "recovery --node node-0", "Recovery is for the other nodes"),
     refused("recovery of the primary, forced", "recovery --node node-0 -f", "for the other nodes"),
     refused("recovery of nobody", "recovery --node node-7", "There is no node 'node-7'", 2),
-    refused("a user that there is", "user.create there pw", "There is a role there already"),
-    refused("a password for nobody", "user.password nobody pw", "There is no role nobody"),
-    refused("deleting nobody", "user.delete nobody", "There is no role nobody"),
+    refused("a user that there is", "user.create there pw", "The role there already exists"),
+    refused("a password for nobody", "user.password nobody pw", "The role nobody does not exist"),
+    refused("deleting nobody", "user.delete nobody", "The role nobody does not exist"),
     refused("deleting an owner", "user.delete owner", "table public.things"),
-    refused("deleting the superuser", "user.delete postgres", "the cluster's own role"),
-    refused("the superuser's password", "user.password postgres pw", "the cluster's own role"),
-    refused("deleting the replication user", "user.delete replication", "the cluster's own role"),
-    refused("creating the superuser", "user.create postgres pw", "the cluster's own role"),
+    refused("deleting the superuser", "user.delete postgres", "managed through the settings"),
+    refused(
+        "the superuser's password", "user.password postgres pw", "managed through the settings"
+    ),
+    refused(
+        "deleting the replication user", "user.delete replication", "managed through the settings"
+    ),
+    refused("creating the superuser", "user.create postgres pw", "managed through the settings"),
 )
 
 PAUSED = (
-    refused("failover without a majority", "failover", "1 of 3 nodes answer and 2 are needed"),
-    refused("failover --force, nobody to ask", "failover --force", "no terminal to ask at"),
+    refused("failover without a majority", "failover", "1 of 3 nodes can vote (2 needed)"),
+    refused("failover --force, nobody to ask", "failover --force", "requires a terminal or --yes"),
     refused("failover to a node that is away", "failover --to node-0", "node-0"),
     refused("failback with the home away", "failback", "node-0"),
     refused("failback --force with the home away", "failback --force", "node-0"),
     refused("recovery without a primary", "recovery", "There is no primary"),
     refused("recovery -f without a primary", "recovery -f", "There is no primary"),
-    refused("start with nodes paused", "start", "paused: unpause it first"),
+    refused("start with nodes paused", "start", "paused. Unpause it first"),
     refused("a user without a primary", "user.create ben pw", "There is no primary"),
     refused("a password without a primary", "user.password there pw", "There is no primary"),
     refused("deleting without a primary", "user.delete there", "There is no primary"),
-    refused("init beside paused nodes", "init -f", "node-1's container runs: inv stop"),
+    refused("init beside paused nodes", "init -f", "node-1's container is running: inv stop"),
 )
 
 STANDBY_AWAY = (
@@ -118,7 +122,7 @@ def test_a_yes_that_comes_when_the_cluster_is_another_one_is_not_acted_upon(
 
     with (
         Cluster.load(str(cluster.env), environ={}) as opened,
-        pytest.raises(Refused, match="changed while you were being asked"),
+        pytest.raises(Refused, match="changed while waiting for confirmation"),
     ):
         opened.failover(force=True, confirm=yes)
     cluster.becomes("healthy")
@@ -149,7 +153,7 @@ def test_somebody_else_at_work_is_named_at_once(cluster: RealCluster) -> None:
         os.pwrite(lock, f"{note}\n".encode(), 0)
         for line in ("failover", "stop", "user.delete there", "init -f", "build"):
             done = cluster.inv(*line.split(), check=6)
-            assert "anna@desk: recovery is at work" in done.stderr
+            assert "is locked by anna@desk: recovery" in done.stderr
             assert "since 2026-01-02T03:04:05+00:00" in done.stderr
             # It only looks: that needs no lock.
             assert cluster.inv(*line.split(), "--dry-run", check=None).code != 6

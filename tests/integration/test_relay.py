@@ -123,7 +123,7 @@ def test_a_target_that_takes_nothing_more_is_given_up_and_ended(
     )
     late = told.ended["host-1"]
     assert isinstance(late, Unreachable)
-    assert late.message == "host-1 took nothing for 5 s."
+    assert late.message == "host-1 timed out after 5 s without accepting data."
     assert isinstance(told.ended["host-2"], float)
     assert copy.stat().st_size == MEGABYTES << 20
     assert time.monotonic() - begun < 60
@@ -184,7 +184,7 @@ def test_a_save_that_fails_is_no_whole_archive(hosts: list[Host], tmp_path: Path
 
 def test_a_source_that_says_nothing_is_given_up(hosts: list[Host], tmp_path: Path) -> None:
     told, pids = Told(), tmp_path / "pids"
-    with pytest.raises(Unreachable, match="host-0 sent nothing for 2 s"):
+    with pytest.raises(Unreachable, match="host-0 timed out after 2 s without sending data"):
         relay(
             (hosts[0], shell(f"echo $$ > {pids}; sleep 600")),
             {hosts[1]: shell("cat", "")},
@@ -219,7 +219,7 @@ def test_a_host_that_hangs_costs_one_silence(
         server.signal_sessions(signal.SIGCONT)
     failure = told.ended["host-1"]
     assert isinstance(failure, Unreachable)
-    assert failure.message == "host-1 took nothing for 3 s."
+    assert failure.message == "host-1 timed out after 3 s without accepting data."
     assert time.monotonic() - begun < 60
 
 

@@ -114,7 +114,7 @@ def test_a_status_other_than_zero_is_an_error_with_what_was_said(host: Host) -> 
 
 
 def test_a_program_that_is_not_there_is_said_to_be_missing(host: Host) -> None:
-    with pytest.raises(CommandFailed, match="a program is missing") as failure:
+    with pytest.raises(CommandFailed, match="failed: command not found") as failure:
         host.run(Command(("no-such-program", "x")), timeout_s=30)
     assert failure.value.status == 127
     assert "no-such-program" in failure.value.details[0]
@@ -128,7 +128,7 @@ def test_what_outlives_its_deadline_is_ended_with_its_children(
     script = f"{trap}echo $$ > {pids}; sleep 600 & echo $! >> {pids}; echo said >&2; wait; sleep 9"
     limit_s = loopback.begun_by(host)
     begun = time.monotonic()
-    with pytest.raises(Unreachable, match=f"not done within {limit_s:g} s") as late:
+    with pytest.raises(Unreachable, match=f"` timed out after {limit_s:g} s") as late:
         host.run(shell(script), timeout_s=limit_s)
     assert time.monotonic() - begun < 60.0
     assert late.value.details == ("said",)
@@ -170,9 +170,7 @@ def test_the_second_holder_learns_who_is_at_work_since_when(host: Host, server: 
     with host.lock("test-two", note_now("failover by anna")):
         for other in others:
             with (
-                pytest.raises(
-                    Locked, match=r"failover by anna is at work on test-two since 20\d\d"
-                ),
+                pytest.raises(Locked, match=r"test-two is locked by failover by anna since 20\d\d"),
                 other.lock("test-two", note_now("me")),
             ):
                 pass
@@ -262,7 +260,7 @@ def test_a_holder_that_is_not_heard_of_loses_the_lock() -> None:
         assert holder.stdout.readline() == b"locked\n"
         for _ in range(4):
             with (
-                pytest.raises(Locked, match="Somebody else is at work"),
+                pytest.raises(Locked, match="is locked by another operator"),
                 LocalHost().lock("test-silent", note_now("me")),
             ):
                 pass
@@ -359,7 +357,7 @@ def test_a_changed_host_key_is_refused_with_the_place_to_look(own_server: Loopba
     other = loopback.keygen(own_server.folder / "other_key")
     own_server.known_hosts.write_text(f"[127.0.0.1]:{own_server.port} {other}\n")
     error = fails(own_server.machine())
-    assert f"not the one in {own_server.known_hosts}" in error.message
+    assert f"does not match the one in {own_server.known_hosts}" in error.message
     assert "SHA256:" in error.details[0]
     assert subprocess.run(error.next, shell=True, check=True, capture_output=True).stdout
 
@@ -367,7 +365,7 @@ def test_a_changed_host_key_is_refused_with_the_place_to_look(own_server: Loopba
 def test_a_key_that_the_host_does_not_accept(own_server: Loopback) -> None:
     loopback.keygen(own_server.folder / "our_key")
     error = fails(own_server.machine())
-    assert "refuses our keys for user" in error.message
+    assert "SSH key authentication to box failed for user" in error.message
 
 
 def test_a_key_that_is_not_there_is_named(own_server: Loopback) -> None:
@@ -390,7 +388,7 @@ def test_nobody_listens(own_server: Loopback) -> None:
 
 def test_a_name_that_does_not_exist(server: Loopback) -> None:
     error = fails(server.machine("no-such-host.invalid"))
-    assert "no-such-host.invalid cannot be reached" in error.message
+    assert "no-such-host.invalid is unreachable" in error.message
 
 
 def test_what_accepts_tcp_and_never_speaks(
@@ -399,7 +397,7 @@ def test_what_accepts_tcp_and_never_speaks(
     own_server.stop()
     with socket.create_server(("127.0.0.1", own_server.port)):
         error = fails(own_server.machine(connect_timeout_s=3))
-    assert error.message == "box did not answer within 3 s."
+    assert error.message == "The connection to box timed out after 3 s."
     assert capfd.readouterr().err == ""
 
 
@@ -428,7 +426,7 @@ def test_a_connection_lost_while_a_command_runs(own_server: Loopback, tmp_path: 
         began.write_text(line)
         own_server.signal_sessions(signal.SIGKILL)
 
-    with pytest.raises(Unreachable, match=r"lost while .* whether it was done is not known"):
+    with pytest.raises(Unreachable, match=r"lost while .* may or may not have completed"):
         host.run(shell("echo begun; exec sleep 10"), timeout_s=30, on_line=cut)
     assert began.exists()
     # And the next command has a new one.

@@ -167,7 +167,7 @@ def test_a_command_that_outlives_its_deadline_is_ended_in_the_container(
     container: Container,
 ) -> None:
     container.run(Command(("true",)), timeout_s=30)  # a new connection takes some of the time
-    with pytest.raises(Unreachable, match="not done within 2 s"):
+    with pytest.raises(Unreachable, match="` timed out after 2 s"):
         container.run(shell("sleep 531; true"), timeout_s=2)
     gone = shell("! pgrep -f '[s]leep 531'")
     wait_until(
@@ -236,7 +236,7 @@ def test_where_its_ssh_server_is_silent_the_engine_is_the_way_in(
     result = own.run(command, timeout_s=30, check=False)
     assert (result.status, result.stdout) == (7, "postgres \nfed")
     assert own.silent
-    with pytest.raises(Unreachable, match="not done within"):
+    with pytest.raises(Unreachable, match="` timed out after"):
         own.run(shell("sleep 532; true"), timeout_s=2)
     # Its limit counts from when the engine began it, so on a busy machine it ends after our own.
     pgrep = ("docker", "exec", own_name, "pgrep", "-f", "sleep 532")
@@ -280,11 +280,11 @@ def test_a_session_is_asked_line_by_line(container: Container) -> None:
 
 def test_a_session_that_ends_or_hangs_says_so(container: Container) -> None:
     session = container.session(("sh", "-c", "echo broken >&2; exit 1"), timeout_s=30)
-    with pytest.raises(Unreachable, match="ended") as ended:
+    with pytest.raises(Unreachable, match="exited") as ended:
         session.ask("x", timeout_s=30)
     assert ended.value.details == ("broken",)
     session = container.session(("sleep", "533"), timeout_s=30)
-    with pytest.raises(Unreachable, match=r"not done within 0\.5 s"):
+    with pytest.raises(Unreachable, match=r"` timed out after 0\.5 s"):
         session.ask("x", timeout_s=0.5)
     missing = container.session(("no-such-program",), timeout_s=30)
     with pytest.raises(Unreachable) as gone:

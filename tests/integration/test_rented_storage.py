@@ -80,8 +80,8 @@ def test_the_fingerprint_of_any_host_key_is_accepted_and_no_other(place, tmp_pat
     try:
         place.let_in(cluster.inv("backups", "--key").stdout)
         for fingerprint, told in (
-            (cluster.settings.backup_sftp_fingerprint, "has nothing of"),
-            (ecdsa, "has nothing of"),
+            (cluster.settings.backup_sftp_fingerprint, "has no backups of"),
+            (ecdsa, "has no backups of"),
             ("SHA256:" + "A" * 43, "no host key of"),
         ):
             cluster.change(BACKUP_SFTP_FINGERPRINT=fingerprint, UPDATE_CHECK="off")

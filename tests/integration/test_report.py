@@ -76,7 +76,7 @@ def test_planted_values_are_in_a_report_only_on_request(pooled, tmp_path):
         "selected new timeline ID: 2",
         "pgpool-II successfully started",
         "pooler error: SASL authentication failed",
-        "node-0 takes part, as process",
+        "agent started on node-0 with PID",
         "container-stopped",
         "the primary moved from node-0 to node-1: hand-over",
         "elected: node-0 and node-2 voted for node-0",

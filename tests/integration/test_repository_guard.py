@@ -63,7 +63,7 @@ def findings(cluster: RealCluster) -> list[tuple[str, str]]:
     return [(f["level"], f["message"]) for f in found if f["check"] == "repository"]
 
 
-@pytest.mark.parametrize(("key", "words"), [(OTHER, "does not open"), ("", "is empty")])
+@pytest.mark.parametrize(("key", "words"), [(OTHER, "cannot decrypt"), ("", "is empty")])
 def test_apply_refuses_another_key_or_none(cluster: RealCluster, key: str, words: str) -> None:
     assert [level for level, _ in findings(cluster)] == ["fine"]
     cluster.change(BACKUP_KEY=key)
@@ -76,7 +76,7 @@ def test_the_place_is_known_under_another_name(cluster: RealCluster) -> None:
     link = cluster.directory / "link"
     link.symlink_to(cluster.settings.backup_repo)
     cluster.change(BACKUP_KEY=OTHER, BACKUP_REPO=str(link))
-    assert "does not open" in refused(cluster, "apply")
+    assert "cannot decrypt" in refused(cluster, "apply")
 
 
 def test_a_node_that_comes_gets_no_other_key(cluster: RealCluster) -> None:
@@ -99,7 +99,7 @@ def test_a_node_that_is_rebuilt_gets_no_other_key(cluster: RealCluster) -> None:
 @pytest.mark.parametrize(
     ("here", "there", "why"),
     [
-        ("node-2", "node-0", "is no standby of node-0"),
+        ("node-2", "node-0", "is not a standby of node-0"),
         ("node-0", "node-1", "node-1 is not the primary"),
         ("node-1", "node-2", "node-2 is not the primary"),
     ],
@@ -157,11 +157,11 @@ def test_rented_storage_is_asked_too(tmp_path: Path) -> None:
             cluster.change(BACKUP_KEY=OTHER)
             assert "inv backups --key" in refused(cluster, "apply")
             place.let_in(cluster.inv("backups", "--key").stdout)
-            assert "does not open" in refused(cluster, "apply")
+            assert "cannot decrypt" in refused(cluster, "apply")
             cluster.change(**place.s3())
             cluster.inv("apply", "--yes")
             cluster.inv("backup")
             cluster.change(BACKUP_KEY=KEY)
-            assert "does not open" in refused(cluster, "apply")
+            assert "cannot decrypt" in refused(cluster, "apply")
         finally:
             cluster.tear_down()

@@ -90,8 +90,8 @@ def test_a_plain_script_gets_results_and_typed_errors(cluster: RealCluster, tmp_
     lines = done.stdout.splitlines()
     assert lines[:3] == [
         "healthy",
-        "Move the primary from node-0 to node-1 0",
-        "node-0 is the primary already.",
+        "Switch over from node-0 to node-1 0",
+        "node-0 is already the primary.",
     ]
     assert [line.split()[:2] for line in lines[3:]] == [
         ["Usage", "2"],

@@ -89,8 +89,8 @@ NO_BOOT = {
     "ssl_dh_params_file = '/etc/debian_version'": "could not load DH parameters",
     "ssl_min_protocol_version = TLSv1.3": "could not set SSL protocol version range",
     # The nodes' keys are not RSA's.
-    "ssl_ciphers = 'ECDHE-RSA-AES256-GCM-SHA384'": "nobody can log in",
-    "session_preload_libraries = 'pgxs'": "nobody can log in",
+    "ssl_ciphers = 'ECDHE-RSA-AES256-GCM-SHA384'": "all logins fail",
+    "session_preload_libraries = 'pgxs'": "all logins fail",
     "huge_pages = on": "huge pages on localhost",
 }
 

@@ -131,7 +131,7 @@ def test_a_session_that_is_lost_says_that_its_end_is_not_known(cluster, opened):
             lambda: cluster.client.psql(sleeping) == "1", timeout_s=LIMIT_S, what="it sleeps"
         )
         cluster.engine("node-0")("exec", cluster.container("node-0"), "sh", "-c", KILL_THE_RELAY)
-        with pytest.raises(Unreachable, match="whether it committed is not known"):
+        with pytest.raises(Unreachable, match="may or may not have committed"):
             asleep.result(LIMIT_S)
     opened.sql(
         "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
@@ -142,7 +142,10 @@ def test_a_tunnel_wants_a_password_and_follows_the_primary(cluster, opened):
     with opened.tunnel() as tunnel:
         with pytest.raises(pg8000.native.DatabaseError, match="28P01"):
             through(tunnel.port, "a wrong one")
-        with pytest.raises(Refused, match="cannot be used"), opened.tunnel(tunnel.port):
+        with (
+            pytest.raises(Refused, match="Cannot listen on local port"),
+            opened.tunnel(tunnel.port),
+        ):
             pass
         cluster.inv("failover")
         with through(tunnel.port) as session:

@@ -57,7 +57,7 @@ def assert_ended_at_its_deadline(server: Loopback) -> None:
     """A command that overruns is gone soon after, wherever its shell came from."""
     host, file = host_of(server.machine()), server.folder / "pid"
     limit_s = loopback.begun_by(host)
-    with pytest.raises(Unreachable, match="not done within"):
+    with pytest.raises(Unreachable, match="` timed out after"):
         host.run(Command(("sh", "-c", f"echo $$ > {file}; exec sleep 600")), timeout_s=limit_s)
     place = Path("/proc", file.read_text().strip())
     wait_until(lambda: not place.exists(), timeout_s=20, what="it is gone")
@@ -68,7 +68,7 @@ def assert_ended_at_its_deadline(server: Loopback) -> None:
 def test_an_account_that_may_run_no_commands(start: Start, status: int) -> None:
     """What it says is no answer of ours, whatever its status is."""
     server = start(f"ForceCommand echo This account is not available.; exit {status}")
-    with pytest.raises(Unreachable, match="its login shell did not run «docker info»") as seen:
+    with pytest.raises(Unreachable, match="the login shell did not run `docker info`") as seen:
         says(server.machine(), "docker", "info")
     assert seen.value.details == ("This account is not available.",)
 
@@ -90,7 +90,7 @@ def test_what_overruns_in_the_last_session_is_ended_too(start: Start) -> None:
 
 
 def test_a_server_that_lets_nobody_have_a_session(start: Start) -> None:
-    with pytest.raises(Unreachable, match="refuses a channel"):
+    with pytest.raises(Unreachable, match="refused an SSH channel"):
         says(start("MaxSessions 0").machine())
 
 
@@ -100,7 +100,7 @@ def test_a_server_that_has_an_algorithm_by_its_new_name_only(start: Start) -> No
 
 
 def test_a_server_with_which_we_have_no_algorithm_in_common(start: Start) -> None:
-    with pytest.raises(Unreachable, match=r"box offers no algorithm that we know: .*kex"):
+    with pytest.raises(Unreachable, match=r"box offers no supported SSH algorithm: .*kex"):
         says(start("KexAlgorithms diffie-hellman-group18-sha512").machine())
 
 
@@ -174,8 +174,8 @@ def test_a_server_that_a_known_authority_vouches_for(
 @pytest.mark.parametrize(
     ("words", "why"),
     [
-        (("-n", "db"), "Its certificate is for db."),
-        (("-V", "20200101:20200102"), "Its certificate has ended, or is not valid yet."),
+        (("-n", "db"), "The host certificate is valid only for db."),
+        (("-V", "20200101:20200102"), "The host certificate has expired or is not yet valid."),
     ],
 )
 def test_a_certificate_that_is_not_good_for_a_server(
@@ -194,7 +194,7 @@ def test_an_authority_vouches_for_its_own_servers_alone(start: Start, tmp_path: 
     server.known_hosts.write_text(f"@cert-authority * {other}\n")
     with pytest.raises(Unreachable) as seen:
         says(server.machine())
-    assert "Its certificate is of another authority." in seen.value.details
+    assert "The host certificate is signed by an untrusted CA." in seen.value.details
     for lines in (known.replace("127.0.0.*,", ""), f"{known}@revoked * {known.split(' ', 2)[2]}"):
         server.known_hosts.write_text(lines)
         with pytest.raises(Unreachable, match=f"is not in {server.known_hosts}"):

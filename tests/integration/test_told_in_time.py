@@ -51,7 +51,7 @@ def test_both_are_told_once_while_the_cluster_is_healthy_and_no_wal_is_missing(c
     with Cluster.load(str(cluster.env), environ={}) as opened:
         opened.sql("CREATE TABLE kept (n int); SELECT pg_switch_wal()")
     (disk,) = told(cluster, "node-2: the disk at")
-    (away,) = told(cluster, "The repository of backups cannot be used")
+    (away,) = told(cluster, "The backup repository cannot be used")
     assert (disk["verdict"], away["verdict"]) == ("healthy", "healthy")
     cluster.inv("status", "--strict", "--json", check=4)
 

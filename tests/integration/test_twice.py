@@ -32,7 +32,7 @@ def test_init(cluster: RealCluster) -> None:
 
 
 def test_start(cluster: RealCluster) -> None:
-    nothing_happens(cluster, "start", says="The cluster runs; node-0 is the primary.")
+    nothing_happens(cluster, "start", says="The cluster is running; node-0 is the primary.")
 
 
 def test_stop(cluster: RealCluster) -> None:
@@ -43,19 +43,23 @@ def test_stop(cluster: RealCluster) -> None:
 def test_failback(cluster: RealCluster) -> None:
     cluster.inv("failover")
     cluster.inv("failback")
-    nothing_happens(cluster, "failback", says="node-0 is the primary already.")
+    nothing_happens(cluster, "failback", says="node-0 is already the primary.")
 
 
 def test_failover_to_the_same_node(cluster: RealCluster) -> None:
     cluster.inv("failover", "--to", "node-1")
-    nothing_happens(cluster, "failover", "--to", "node-1", says="node-1 is the primary already.")
+    nothing_happens(cluster, "failover", "--to", "node-1", says="node-1 is already the primary.")
 
 
 def test_recovery(cluster: RealCluster) -> None:
     cluster.kill("node-1")
     cluster.inv("recovery")
-    nothing_happens(cluster, "recovery", says="Every node follows node-0: nothing to recover.")
-    nothing_happens(cluster, "recovery", "--node", "node-1", says="node-1 follows node-0")
+    nothing_happens(
+        cluster, "recovery", says="Every node is replicating from node-0. Nothing to recover."
+    )
+    nothing_happens(
+        cluster, "recovery", "--node", "node-1", says="node-1 is replicating from node-0"
+    )
 
 
 @first_line

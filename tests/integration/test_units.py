@@ -270,7 +270,7 @@ def test_a_machine_without_systemd_is_refused(machine: Machine) -> None:
     machine.run_here("mv", "/run/systemd/system", "/run/systemd/away")
     try:
         machine.run_here("rm", f"/etc/systemd/system/{unit_name(TOPOLOGY.nodes[0])}")
-        with pytest.raises(Refused, match="not run by systemd"):
+        with pytest.raises(Refused, match="does not use systemd"):
             install(machine)
     finally:
         machine.run_here("mv", "/run/systemd/away", "/run/systemd/system")

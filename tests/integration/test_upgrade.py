@@ -1,5 +1,6 @@
 """`upgrade`: PostgreSQL 17 becomes 18 under a writer, or the rehearsal says why not."""
 
+import re
 from contextlib import contextmanager
 from datetime import UTC, datetime
 
@@ -108,7 +109,7 @@ def test_17_becomes_18_under_a_writer(tmp_path, nodes, way):
                 == {"links": "0", "dump": "1"}[way]
             )
             assert sql(cluster, OF_SHOP, "shop") == SHOP_HAS
-            assert "runs PostgreSQL 18 already" in cluster.inv("upgrade").stderr
+            assert "is already on PostgreSQL 18" in cluster.inv("upgrade").stderr
             a_failover_works(cluster)
         assert sql(cluster, OF_SHOP, "shop") == SHOP_HAS
         assert not cluster.client.lost(writer.written, door=False)
@@ -116,7 +117,7 @@ def test_17_becomes_18_under_a_writer(tmp_path, nodes, way):
         check = ("pg_amcheck", "--all", "--install-missing", "--heapallindexed")
         docker("exec", "-u", "postgres", primary, *check, "-p", str(cluster.settings.pgport))
         cluster.inv("apply")
-        assert "is what its files say" in cluster.inv("apply").stderr
+        assert "matches its configuration" in cluster.inv("apply").stderr
         if (nodes, way) in ((THREE, "links"), (FIVE, "dump")):
             restores_both_versions(cluster, moment)
 
@@ -145,8 +146,8 @@ def test_the_real_pair_is_refused_by_links_and_clients_notice_nothing(tmp_path):
         with writing(cluster, links=False) as writer:
             before = cluster.fingerprint()
             said = cluster.inv("upgrade", "--yes", check=3).stderr
-            assert "was released before the cluster's" in said
-            assert "Clients would wait about" in said
+            assert "was released before the one the cluster runs" in said
+            assert "Expected downtime: about" in said
             assert "--by-dump" in said.splitlines()[-1]
             assert "Clients will wait" in cluster.inv("upgrade", "--by-dump", "--rehearse").stderr
             assert "--yes" in cluster.inv("upgrade", "--by-dump", check=3).stderr
@@ -166,13 +167,13 @@ def test_the_rehearsal_names_what_is_in_the_way(tmp_path):
         sql(cluster, "SELECT pg_create_logical_replication_slot('idle', 'pgoutput')")
         sql(cluster, "CREATE DATABASE shut ALLOW_CONNECTIONS false")
         said = cluster.inv("upgrade", "--rehearse", check=3).stderr
-        assert "logical slots: idle" in said
+        assert "logical slots are inactive: idle" in said
         assert "or drop them: shut" in said
         sql(cluster, "SELECT pg_drop_replication_slot('idle'); DROP DATABASE shut;")
         sql(cluster, "CREATE EXTENSION vector")
         cluster.change(**version(18))
         cluster.inv("build")
-        assert "lacks extensions: vector" in cluster.inv("upgrade", "--rehearse", check=3).stderr
+        assert "missing extensions: vector" in cluster.inv("upgrade", "--rehearse", check=3).stderr
         sql(cluster, "CREATE SUBSCRIPTION feed CONNECTION '' PUBLICATION p WITH (connect = false)")
         assert "subscriptions: feed" in cluster.inv("upgrade", "--by-dump", check=3).stderr
         sql(cluster, "DROP EXTENSION vector")
@@ -180,7 +181,7 @@ def test_the_rehearsal_names_what_is_in_the_way(tmp_path):
         sql(cluster, "ALTER SUBSCRIPTION feed SET (slot_name = NONE); DROP SUBSCRIPTION feed")
         sql(cluster, 'CREATE TABLE t (name text COLLATE "de-x-icu" UNIQUE)')
         said = cluster.inv("upgrade", "--rehearse", check=3).stderr
-        assert "postgres sorts by ICU" in said
-        assert "By dump it can" in said
+        assert re.search(r"postgres uses collation version \S+ of ICU", said)
+        assert "A rehearsal with dump and restore succeeded" in said
         cluster.change(SHM_SIZE_MB="300")
-        assert "other changes than the version" in cluster.inv("upgrade", check=3).stderr
+        assert "changes besides the version" in cluster.inv("upgrade", check=3).stderr

@@ -52,7 +52,7 @@ def test_a_failure_of_pg_upgrade_returns_by_itself_and_clients_keep_their_sessio
         done = cluster.interrupted("upgrade", "--yes", at="pgha-node backup", by=spoil)
         goes_on(writer)
     assert done.code == 1, done
-    assert "PostgreSQL 17 serves again; nothing was lost" in done.stderr
+    assert "Rolled back to PostgreSQL 17; nothing was lost" in done.stderr
     assert "public.late.a" in done.stderr
     assert writer.written.errors == {}
     assert cluster.status()["verdict"] == "healthy"
@@ -93,7 +93,7 @@ def test_typed_again_it_returns_and_then_upgrades(cluster):
 def test_ctrl_c_before_the_gate_returns_by_itself(cluster):
     with writing(cluster, links=True) as writer:
         done = cluster.cut_off("upgrade", "--yes", at="upgrade_convert", by=signal.SIGINT)
-        assert "PostgreSQL 17 serves again" in done.stderr, done.stderr[-6000:]
+        assert "Rolled back to PostgreSQL 17" in done.stderr, done.stderr[-6000:]
         goes_on(writer)
     assert (done.code, major(cluster), cluster.status()["verdict"]) == (1, 17, "healthy")
 
@@ -103,7 +103,7 @@ def test_a_primary_that_dies_behind_the_closed_gate_brings_the_old_version_back(
     with writing(cluster, links=True) as writer:
         dies = {"at": "pgha-node follow", "by": lambda _: cluster.kill("node-0")}
         done = cluster.interrupted("upgrade", "--yes", **dies)
-        assert "PostgreSQL 17 serves again" in done.stderr, done.stderr
+        assert "Rolled back to PostgreSQL 17" in done.stderr, done.stderr
         goes_on(writer)
     assert (major(cluster), cluster.status()["verdict"]) == (17, "healthy")
 
@@ -116,13 +116,13 @@ def test_back_asks_and_the_repository_knows_which_life_is_the_cluster(cluster):
     sql(cluster, "CREATE TABLE since AS SELECT 1 AS n")
     moment = datetime.now(UTC).isoformat()
     said = cluster.inv("upgrade", "--back", check=3).stderr
-    assert "loses everything that was written to PostgreSQL 18" in said
+    assert "loses everything written to PostgreSQL 18" in said
     cluster.inv("upgrade", "--back", "--yes")
     assert (major(cluster), sql(cluster, "SELECT to_regclass('since')")) == (17, "")
     told = cluster.inv("history").stdout
     assert "Upgrade from PostgreSQL 17 to 18" in told
-    assert "Return to PostgreSQL 17" in told
-    assert "No node knows of an upgrade" in cluster.inv("upgrade", "--back").stderr
+    assert "Roll back to PostgreSQL 17" in told
+    assert "No node reports an upgrade" in cluster.inv("upgrade", "--back").stderr
     a_failover_works(cluster)
     with restored(cluster, "latest") as copy:
         assert copy("SELECT n, to_regclass('since') FROM kept", "postgres") == "7|"

@@ -619,7 +619,7 @@ def test_a_fence_that_was_cut_off_is_finished_by_the_agent(attended: Nodes) -> N
         "state.change(lambda a: replace(a, role=report.Role.FENCED))'",
     )
     journal = "cat /etc/pgpool2/pgha/journal.jsonl"
-    eventually(lambda: "a fence was cut off" in attended.sh("a", journal))
+    eventually(lambda: "fencing was interrupted" in attended.sh("a", journal))
     eventually(lambda: opened(attended, "a"))
     assert attended.verb("a", "probe").report["assignment"]["role"] == "primary"
 
