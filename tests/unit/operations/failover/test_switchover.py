@@ -72,10 +72,10 @@ def test_the_primary_is_fenced_the_standby_promoted_and_the_rest_follows() -> No
         ["Fence node-0"],
         ["Promote node-1"],
         [
-            "Start replication from node-1 to node-2",
             "Point Pgpool-II on node-0 to node-1",
             "Point Pgpool-II on node-1 to node-1",
             "Point Pgpool-II on node-2 to node-1",
+            "Start replication from node-1 to node-2",
         ],
         ["Accept connections on node-1"],
         ["Start replication from node-1 to node-0"],
@@ -178,9 +178,9 @@ def test_of_four_voters_one_follows_the_old_primary_until_the_fence_beside_the_h
         ["Request node-1's vote for node-2 in term 2"],
         ["Promote node-2"],
         [
+            *(f"Point Pgpool-II on node-{i} to node-2" for i in range(4)),
             "Start replication from node-2 to node-1",
             "Start replication from node-2 to node-3",
-            *(f"Point Pgpool-II on node-{i} to node-2" for i in range(4)),
         ],
     ]
     assert "Start replication from node-2 to node-0" in [s.title for s in plan.stages[6]]
@@ -413,9 +413,9 @@ def test_a_majority_gives_its_word_before_the_standby_is_promoted() -> None:
         ["Fetch missing WAL from node-2 to node-1"],
         ["Promote node-1"],
         [
-            "Start replication from node-1 to node-2",
             "Point Pgpool-II on node-1 to node-1",
             "Point Pgpool-II on node-2 to node-1",
+            "Start replication from node-1 to node-2",
         ],
         ["Accept connections on node-1"],
     ]
