@@ -1,6 +1,7 @@
 """Keep pgha's own wording in its messages, but not the output of other programs that they quote.
 
 The allowlist is the package's string literals, so a new message needs no entry anywhere.
+`released_messages.txt` adds the wording that only nodes of earlier releases use; `{}` is a value.
 """
 
 from __future__ import annotations
@@ -106,6 +107,8 @@ def _catalog() -> tuple[frozenset[str], list[tuple[str, bool, Template]]]:
     whether it is distinct."""
     files = Path(__file__).parents[1].rglob("*.py")
     found = {template for file in files for template in _templates(ast.parse(file.read_bytes()))}
+    released = Path(__file__).with_name("released_messages.txt").read_text("utf-8")
+    found |= {tuple(line.split("{}")) for line in released.splitlines()}
     literals = frozenset(t[0] for t in found if len(t) == 1 and not t[0].isdigit())
     templates = list[tuple[str, bool, Template]]()
     for template in sorted(found, key=lambda each: (-len("".join(each)), each)):

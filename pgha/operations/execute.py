@@ -170,8 +170,8 @@ class _Course:
 
 def done_before(done: Iterable[StepDone]) -> tuple[str, ...]:
     """What is told of these steps beside an error that came after them."""
-    lines = tuple(f"Done before: {item.step.title}." for item in done)
-    return lines or ("Nothing was done before.",)
+    lines = tuple(f"Already done: {item.step.title}." for item in done)
+    return lines or ("No earlier step was completed.",)
 
 
 @contextmanager

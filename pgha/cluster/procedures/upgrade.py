@@ -279,7 +279,7 @@ def _unfinished(mark: Upgrade) -> Iterator[None]:
 
 def _causes(error: PghaError) -> tuple[str, ...]:
     """Return its details without the dozens of steps that were done."""
-    return tuple(line for line in error.details if "done before" not in line.lower())
+    return tuple(x for x in error.details if not x.startswith(("Already done", "No earlier step")))
 
 
 def _await_backups(context: Context) -> ClusterState:

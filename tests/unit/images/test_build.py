@@ -215,7 +215,7 @@ def test_an_engine_that_speaks_https_only_is_told_what_to_do() -> None:
     told = " ".join(failure.details)
     assert '{"insecure-registries": ["registry:5000"]} in /etc/docker/daemon.json' in told
     assert "no luck" in failure.details
-    assert failure.details[-1] == f"Done before: Build the image {NAME} on node-0."
+    assert failure.details[-1] == f"Already done: Build the image {NAME} on node-0."
 
 
 def test_one_host_that_cannot_pull_is_named_and_the_others_have_it() -> None:

@@ -135,3 +135,8 @@ def test_a_traceback_keeps_its_frames_and_its_type():
 )
 def test_only_quantities_and_choices_of_postgresql_conf_stay(name, value, shown):
     assert REDACTOR.setting(name, value) == f"{name} = {shown}"
+
+
+def test_the_wording_of_earlier_releases_is_kept():
+    said = "node-0 was asleep for 3.5 s"
+    assert OwnMessages(["node-0"]).kept(said) == said

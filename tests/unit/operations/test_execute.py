@@ -136,7 +136,7 @@ def test_a_step_whose_needs_do_not_hold_is_not_done() -> None:
     world = Told(HEALTHY)
     with pytest.raises(Failed, match='"b" requires that the moon is full') as failure:
         run(world, step("a"), step("b", needs=always(False)))
-    assert failure.value.details == ("node-1 was last seen as standby.", "Done before: a.")
+    assert failure.value.details == ("node-1 was last seen as standby.", "Already done: a.")
     assert failure.value.next == "inv status"
     assert "do b" not in world.log
 
@@ -147,11 +147,11 @@ def test_a_later_plan_that_fails_names_what_earlier_ones_did() -> None:
     done = run(world, step("a"))
     with pytest.raises(Unreachable) as at_once, after(done):
         run(world, step("c"))
-    assert at_once.value.details == ("Done before: a.",)
+    assert at_once.value.details == ("Already done: a.",)
     world.errors["c"] = Unreachable("c is away.")
     with pytest.raises(Unreachable) as later, after(done):
         run(world, step("b"), step("c"))
-    assert later.value.details == ("Done before: a.", "Done before: b.")
+    assert later.value.details == ("Already done: a.", "Already done: b.")
 
 
 def test_a_refusal_is_a_failure_once_something_was_done() -> None:
@@ -162,7 +162,7 @@ def test_a_refusal_is_a_failure_once_something_was_done() -> None:
     with pytest.raises(Failed) as later, after(run(Told(HEALTHY), step("a"))):
         raise refusal
     told = later.value.message, later.value.details, later.value.next
-    assert told == ("b is away.", ("Done before: a.",), "inv recovery")
+    assert told == ("b is away.", ("Already done: a.",), "inv recovery")
 
 
 def test_needs_are_looked_at_again_before_a_step_is_given_up() -> None:
@@ -214,7 +214,10 @@ def test_a_result_that_does_not_come_fails_with_what_was_last_seen() -> None:
     ) as failure:
         run(world, step("a", ensures=always(False)))
     assert failure.value.next == "inv status"
-    assert failure.value.details == ("node-1 was last seen as standby.", "Nothing was done before.")
+    assert failure.value.details == (
+        "node-1 was last seen as standby.",
+        "No earlier step was completed.",
+    )
 
 
 def test_nobody_waits_for_what_will_not_come() -> None:
@@ -248,7 +251,11 @@ def test_where_a_step_may_fail_all_else_goes_on_without_its_node(how: str) -> No
     assert recorder.failed_ones == ["b"]
     assert "do c" not in world.log
     assert failure.value.next == ("inv doctor" if how == "the action" else "inv status")
-    assert failure.value.details[-3:] == ("Done before: a.", "Done before: d.", "Done before: e.")
+    assert failure.value.details[-3:] == (
+        "Already done: a.",
+        "Already done: d.",
+        "Already done: e.",
+    )
 
 
 def test_a_step_that_must_not_fail_ends_the_plan_and_the_others_failures_are_told_too() -> None:
@@ -257,7 +264,7 @@ def test_a_step_that_must_not_fail_ends_the_plan_and_the_others_failures_are_tol
     plan = Plan("all", stages(spare("b"), step("c"), step("d")))
     with pytest.raises(Failed, match="c broke") as failure:
         execute(plan, HEALTHY, world, recorder)
-    assert failure.value.details == ("b is away.", "Nothing was done before.")
+    assert failure.value.details == ("b is away.", "No earlier step was completed.")
     assert "do d" not in world.log
 
 
@@ -290,7 +297,7 @@ def test_what_was_done_beside_a_step_that_failed_is_told() -> None:
     plan = Plan("all", stages((step("a"), step("b"), step("c")), step("d")))
     with pytest.raises(Unreachable, match="b is away") as failure:
         execute(plan, HEALTHY, world, recorder)
-    assert failure.value.details == ("Done before: a.", "Done before: c.")
+    assert failure.value.details == ("Already done: a.", "Already done: c.")
     assert recorder.finished_ones == ["a", "c"]
 
 
@@ -299,7 +306,7 @@ def test_what_was_verified_counts_where_a_later_step_of_its_stage_is_not_so() ->
     plan = Plan("all", stages((step("a"), step("b", ensures=always(False)), step("c"))))
     with pytest.raises(Failed, match='"b" ran, but after 5 s') as failure:
         execute(plan, HEALTHY, world, recorder)
-    assert failure.value.details[-2:] == ("Done before: a.", "Done before: c.")
+    assert failure.value.details[-2:] == ("Already done: a.", "Already done: c.")
     assert recorder.finished_ones == ["a", "c"]
 
 
@@ -321,13 +328,16 @@ def test_a_plan_of_which_only_a_part_could_fail_tells_its_notes_too() -> None:
     world.errors = {"a": Failed("It broke.")}
     with pytest.raises(Failed) as failure:
         execute(noted(spare("a"), step("b")), HEALTHY, world, Listener())
-    assert failure.value.details == ("Done before: b.", "What node-0 had is in aside/1.")
+    assert failure.value.details == ("Already done: b.", "What node-0 had is in aside/1.")
 
 
 def test_a_plan_that_nothing_was_done_of_has_no_notes_to_tell() -> None:
     with pytest.raises(Failed) as failure:
         execute(noted(step("a", needs=always(False))), HEALTHY, Told(HEALTHY), Listener())
-    assert failure.value.details == ("node-1 was last seen as standby.", "Nothing was done before.")
+    assert failure.value.details == (
+        "node-1 was last seen as standby.",
+        "No earlier step was completed.",
+    )
 
 
 class Watched(Model):

@@ -288,7 +288,7 @@ def test_before_init_there_is_nothing_to_start() -> None:
 def test_a_unit_that_cannot_be_installed_ends_it_and_what_was_done_is_told() -> None:
     with pytest.raises(CommandFailed, match="exited with code 1") as failure:
         install(Box("docker.service", fails=NAME))
-    done = f"Done before: Install {unit_name(TOPOLOGY.node('node-0'))} on {LOCAL_HOST}."
+    done = f"Already done: Install {unit_name(TOPOLOGY.node('node-0'))} on {LOCAL_HOST}."
     assert failure.value.details[-1] == done
 
 

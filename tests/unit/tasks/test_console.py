@@ -469,8 +469,8 @@ def test_debug_shows_each_command_once_with_its_secret_masked() -> None:
 
 def test_an_error_is_a_sentence_with_details_and_the_next_command() -> None:
     printer, out, err = streams(env="prod")
-    printer.error(Failed("It broke.", next="inv status", details=("Done before: a.", "b")))
-    assert err.getvalue() == "It broke.\n  Done before: a.\n  b\n→ inv status -e prod\n"
+    printer.error(Failed("It broke.", next="inv status", details=("Already done: a.", "b")))
+    assert err.getvalue() == "It broke.\n  Already done: a.\n  b\n→ inv status -e prod\n"
     assert out.getvalue() == ""
 
 
