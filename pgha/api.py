@@ -30,12 +30,8 @@ from pgha.hosts.host import Observer as Observer
 from pgha.hosts.host import Result as Result
 from pgha.logs.messages import LogMessage as LogMessage
 from pgha.logs.messages import Logs as Logs
-from pgha.node.backup.catalog import Backup as Backup
-from pgha.node.report import Certificate as Certificate
-from pgha.node.report import Role as Role
 from pgha.operations.change import Change as Change
 from pgha.operations.cleanup.prune import Leftover as Leftover
-from pgha.operations.create.restore import Origin as Origin
 from pgha.operations.databases.catalog import Database as Database
 from pgha.operations.databases.catalog import User as User
 from pgha.operations.execute import Listener as Listener
@@ -43,8 +39,12 @@ from pgha.operations.execute import Outcome as Outcome
 from pgha.operations.execute import StepDone as StepDone
 from pgha.operations.plan import Plan as Plan
 from pgha.operations.plan import Step as Step
+from pgha.operations.restore.staging import Origin as Origin
 from pgha.problem import Level as Level
 from pgha.problem import Problem as Problem
+from pgha.protocol.recovery import Backup as Backup
+from pgha.protocol.report import Certificate as Certificate
+from pgha.protocol.report import Role as Role
 from pgha.settings import Settings as Settings
 from pgha.settings.server_settings import ServerSettings as ServerSettings
 from pgha.settings.topology import Node as Node

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from pgha.commands.base import Command
+from pgha.programs.sending import program
 from pgha.provision.container import Provision
 from pgha.provision.files import ETC, OURS, POSTGRES_HOME_SSH, SSH
 from pgha.provision.following import FOLLOWING, SIZED, following
@@ -21,11 +22,6 @@ KEYS = (
     f"{OURS}/agent.key",
     f"{ETC}/pgpoolkey",
 )
-_SCRIPT = r"""
-for path do
-    echo "$(sha256sum < "$path" | cut -d' ' -f1) $(stat -c %Y "$path") $path"
-done 2> /dev/null
-"""
 
 
 @dataclass(frozen=True)
@@ -38,7 +34,7 @@ class Held:
 
 def ask_held() -> Command:
     """Digests and times of the files above, in a container, as root."""
-    return Command(("sh", "-c", _SCRIPT, "doctor", *FOLLOWING, *KEYS), user="root")
+    return Command((*program("digests.sh"), *FOLLOWING, *KEYS), user="root")
 
 
 def parse_held(text: str) -> Held:

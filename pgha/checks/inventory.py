@@ -6,7 +6,6 @@ import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 from pgha.checks.survey import all_containers, all_networks
@@ -16,20 +15,15 @@ from pgha.commands.base import Command
 from pgha.commands.docker_answers import ContainerInfo, EngineInfo, NetworkInfo
 from pgha.commands.swarm_answers import parse_labels
 from pgha.errors import PghaError, Unreachable
-from pgha.hosts import directory_program
 from pgha.hosts.engine import ask_engine, image_of
 from pgha.hosts.host import Host
 from pgha.hosts.reach import Reach
 from pgha.limits import DOCKER_S, SURVEY_S
+from pgha.programs import directory_program
+from pgha.programs.sending import program
 from pgha.provision.backups import backup_directory
 from pgha.provision.container import CLUSTER_LABEL, HELPER_LABEL, Provision
 from pgha.waiting import at_once
-
-# Prints each path that is there, or may be: a user does not see into every directory.
-_THERE = (
-    'for each; do above=$each; until [ -e "$above" ]; do above=$(dirname "$above"); done; '
-    '[ "$above" != "$each" ] && [ -x "$above" ] || printf "%s\\n" "$each"; done'
-)
 
 
 @dataclass(frozen=True)
@@ -85,10 +79,9 @@ def on_directories(image: str, cluster: str, verb: str, /, **asked: object) -> C
     """Return the command that runs a verb of `directory_program` as root of a host."""
     return docker.run_helper(
         image,
-        ("python3", "-IS", "-", verb, json.dumps(asked, ensure_ascii=False)),
+        (*program("directory_program.py"), verb, json.dumps(asked, ensure_ascii=False)),
         labels={HELPER_LABEL: cluster},
         mounts=(docker.Mount("/", directory_program.HOST, read_only=verb in ("look", "aside")),),
-        stdin=Path(directory_program.__file__).read_bytes(),
     )
 
 
@@ -112,7 +105,7 @@ def _host(host: Host, provision: Provision, found: Inventory) -> Inventory:
     if host.run(has_docker, timeout_s=DOCKER_S, check=False).status == 0:
         found = _engine(host, provision, found)
     if not found.image:
-        told = host.run(Command(("sh", "-c", _THERE, "look", *paths)), timeout_s=DOCKER_S)
+        told = host.run(Command((*program("existing_paths.sh"), *paths)), timeout_s=DOCKER_S)
         return replace(found, unread=tuple(told.stdout.splitlines()))
     used = {source for c in found.containers for source in c.mounts.values()}
     others = sorted({*used, backup_directory(provision.settings)} - {""})

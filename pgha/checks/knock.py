@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from collections.abc import Callable
 from dataclasses import replace
-from pathlib import Path
 
 from pgha.checks.ports import Doorbell, doorbells
 from pgha.checks.site import PortFacts, Site
@@ -15,11 +14,9 @@ from pgha.errors import CommandFailed
 from pgha.hosts.host import Host
 from pgha.hosts.reach import Reach
 from pgha.limits import HELPER_S, PORTS_S
-from pgha.node.verbs import ports
+from pgha.programs.sending import program
 from pgha.provision.container import HELPER_LABEL, Provision
 from pgha.waiting import at_once
-
-_CALL = "import json, sys; print(json.dumps(ports(**json.loads(sys.argv[1]))))"
 
 
 def look_at_ports(reach: Reach, provision: Provision, site: Site, *, bare: bool = False) -> Site:
@@ -61,7 +58,7 @@ def _knock(
     cluster = provision.topology.cluster
     command = docker.run_helper(
         provision.image,
-        ("pgha-node", "ports"),
+        program("ports.py"),
         # It takes the ports that it looks at.
         name=f"{cluster}-ports",
         labels={HELPER_LABEL: cluster},
@@ -69,8 +66,7 @@ def _knock(
         stdin=json.dumps(request),
     )
     if bare:
-        program = f"{Path(ports.__file__).read_text('utf-8')}\n{_CALL}"
-        command = Command(("python3", "-I", "-", json.dumps(request)), program)
+        command = Command(program("ports.py"), json.dumps(request))
     answer = host.run(command, timeout_s=PORTS_S + HELPER_S)
     try:
         document = json.loads(answer.stdout)

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pgha.checks.networks import network_obstacles
 from pgha.checks.publishing import exposed, without_address
 from pgha.checks.site import HostFacts, Site
-from pgha.node import paths
+from pgha.protocol import paths
 from pgha.provision.container import Provision
 from pgha.settings.topology import Node
 from pgha.status.state import NOT_RUNNING, ClusterState

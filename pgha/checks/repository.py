@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 
 from pgha.checks.findings import fine, warning, wrong
 from pgha.errors import Refused
-from pgha.node import paths
 from pgha.problem import Level, Problem
+from pgha.protocol import paths
 from pgha.provision.backups import backup_config, backup_directory
 from pgha.provision.container import Provision
 from pgha.provision.files import ETC

@@ -7,7 +7,6 @@ import json
 import secrets
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 from pgha.checks.repository import DirectoryView, KeyTrial, Sharing
@@ -17,15 +16,13 @@ from pgha.errors import PghaError
 from pgha.hosts.host import Host, Result, Stream, last_lines
 from pgha.hosts.reach import Reach
 from pgha.limits import HELPER_S, REPOSITORY_S
-from pgha.node import paths
-from pgha.node.backup import inspection
+from pgha.programs.sending import program
+from pgha.protocol import paths
 from pgha.provision.backups import backup_config, backup_directory, login
 from pgha.provision.container import HELPER_LABEL, Provision
 from pgha.status.state import ClusterState, ContainerStatus
 from pgha.waiting import at_once
 
-# The first line of standard input is the program; it reads the second one itself.
-_PYTHON = ("python3", "-IS", "-c", "import json, sys; exec(json.loads(sys.stdin.readline()))")
 _ROOT = "/host"
 _ANSWER_S = REPOSITORY_S + HELPER_S
 
@@ -46,7 +43,7 @@ def try_key(reach: Reach, provision: Provision, state: ClusterState) -> KeyTrial
     network = f"container:{container}" if node.running else "bridge"
     command = docker.run_helper(
         provision.image,
-        _PYTHON,
+        program("inspection.py"),
         labels={HELPER_LABEL: provision.topology.cluster},
         mounts=(docker.Mount(directory, str(paths.BACKUPS), read_only=True),) if directory else (),
         user="postgres",
@@ -132,7 +129,7 @@ def _on_host(provision: Provision, asked: str, *, read_only: bool) -> Command:
     """The host's root is mounted, since Docker would make a directory that is missing."""
     return docker.run_helper(
         provision.image,
-        _PYTHON,
+        program("inspection.py"),
         labels={HELPER_LABEL: provision.topology.cluster},
         mounts=(docker.Mount("/", _ROOT, read_only=read_only),),
         stdin=Secret(asked),
@@ -140,8 +137,7 @@ def _on_host(provision: Provision, asked: str, *, read_only: bool) -> Command:
 
 
 def _input(asked: Mapping[str, str]) -> str:
-    program = Path(inspection.__file__).read_text(encoding="utf-8")
-    return f"{json.dumps(program)}\n{json.dumps({**asked, 'limit_s': REPOSITORY_S})}\n"
+    return f"{json.dumps({**asked, 'limit_s': REPOSITORY_S})}\n"
 
 
 def _answer(host: Host, command: Command) -> dict[str, Any]:

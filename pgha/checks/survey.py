@@ -25,23 +25,13 @@ from pgha.hosts.host import Host
 from pgha.hosts.links import look_at_links
 from pgha.hosts.reach import Reach
 from pgha.limits import DOCKER_S, SURVEY_S
-from pgha.node.paths import CONFIG, NODE
+from pgha.programs.sending import program
+from pgha.protocol import verbs
+from pgha.protocol.paths import CONFIG, NODE
 from pgha.provision.backups import backup_directory
 from pgha.provision.container import CLUSTER_LABEL, HELPER_LABEL, Provision
 from pgha.settings.topology import Node
 from pgha.waiting import at_once
-
-# Prints the cluster of each node.json as a JSON list. It is no verb, so every image can run it.
-_CLUSTERS = """
-import json, sys
-def cluster(path):
-    try:
-        with open(path, "rb") as file:
-            return str(json.load(file)["cluster"])
-    except (OSError, ValueError, LookupError, TypeError):
-        return ""
-print(json.dumps([cluster(path) for path in sys.argv[1:]]))
-"""
 
 
 def survey(
@@ -170,14 +160,14 @@ def _directories(
     paths = [*(path for n in nodes for path in n.volumes.all()), *more]
     known = [n for n in nodes if n.outside and not n.outside.is_interface]
     doors = [door for n in known for door in provision.doors(n)]
-    asked = {"root": "/host", "paths": paths, "locale": provision.libc_locale, "doors": doors}
+    call = verbs.Survey("/host", paths, provision.libc_locale, doors)
     command = docker.run_helper(
         provision.image,
-        ("pgha-node", "survey"),
+        call.words,
         labels={HELPER_LABEL: provision.topology.cluster},
         mounts=(docker.Mount("/", "/host", read_only=True),),
         network="host",
-        stdin=json.dumps(asked),
+        stdin=call.stdin,
     )
     answer = host.run(command, timeout_s=SURVEY_S)
     try:
@@ -207,7 +197,7 @@ def _with_clusters(
     files = (f"{place}/{CONFIG.name}/{NODE.name}" for place in places.values())
     command = docker.run_helper(
         provision.image,
-        ("python3", "-IS", "-c", _CLUSTERS, *files),
+        (*program("cluster_names.py"), *files),
         labels={HELPER_LABEL: provision.topology.cluster},
         mounts=tuple(docker.Mount(a, b, read_only=True) for a, b in places.items()),
     )

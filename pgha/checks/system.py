@@ -10,34 +10,12 @@ from pgha.commands.docker_answers import EngineInfo, parse_info
 from pgha.hosts.host import Host
 from pgha.hosts.root import Root, root_on
 from pgha.limits import DOCKER_S
+from pgha.programs.sending import program
 
 _PROGRAMS = (
     *("apt-get", "sudo", "docker", "dockerd", "ip", "apparmor_parser"),
     *("mmdebstrap", "debootstrap", "nft", "python3"),
 )
-# A line a fact. apt and dpkg lock with fcntl(2): /proc/locks names the holder and the inode.
-_LOOK = r"""
-PATH="$PATH:/usr/sbin:/sbin"
-[ ! -r /etc/os-release ] || . /etc/os-release
-echo "id $ID"; echo "version $VERSION_ID"; echo "title ${PRETTY_NAME:-$(uname -s)}"
-echo "user $(id -un)"; echo "groups $(id -Gn)"
-for each; do ! command -v "$each" > /dev/null || echo "program $each"; done
-[ ! -d /run/systemd/system ] || echo "booted yes"
-echo "machine $(uname -m)"
-ss -Hltn | while read -r _ _ _ at _; do echo "listens $at"; done
-for at in /var/lib/docker /var/lib; do df -Pk $at && break; done |
-    awk 'NR == 2 { print "free", $4 }'
-echo "apparmor $(cat /sys/module/apparmor/parameters/enabled)"
-dpkg-query -W -f '${db:Status-Status} ${Package}\n' |
-    sed -n 's/^\(unpacked\|half-[a-z]*\|triggers-[a-z]*\) /unfinished /p'
-for inode in $(stat -c %i /var/lib/dpkg/lock-frontend /var/lib/dpkg/lock /var/lib/apt/lists/lock)
-do
-    while read -r _ kind _ _ pid file _; do
-        [ "$kind ${file##*:}" != "POSIX $inode" ] || echo "apt $(cat /proc/$pid/comm) ($pid)"
-    done < /proc/locks
-done
-exit 0
-"""
 
 
 @dataclass(frozen=True)
@@ -70,7 +48,7 @@ class System:
 
 def look_at_system(host: Host, name: str, password: Secret) -> System:
     """Ask one host; nothing is changed. password: sudo's. Raises Unreachable."""
-    told = host.run(Command(("sh", "-c", _LOOK, "look", *_PROGRAMS)), timeout_s=DOCKER_S).stdout
+    told = host.run(Command((*program("system.sh"), *_PROGRAMS)), timeout_s=DOCKER_S).stdout
     pairs = [line.partition(" ")[::2] for line in told.splitlines()]
     one = dict(pairs)
     answer = host.run(info(), timeout_s=DOCKER_S, check=False)

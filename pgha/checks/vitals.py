@@ -6,23 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from pgha.commands.base import Command
-
-# One round trip. `date` comes first: what follows must not count as a difference of clocks. A
-# directory that is not there yet is on the file system of the nearest one above it.
-_SCRIPT = r"""
-echo "now $(date +%s.%N)"
-echo "user $(id -un)"
-echo "synchronised $(timedatectl show --property=NTPSynchronized --value 2>/dev/null)"
-echo "systemd $(test -d /run/systemd/system && echo yes)"
-echo "overcommit $(cat /proc/sys/vm/overcommit_memory)"
-echo "swappiness $(cat /proc/sys/vm/swappiness)"
-sed -n 's/^\(MemTotal\|MemAvailable\|SwapTotal\): *\([0-9]*\) kB$/\1 \2/p' /proc/meminfo
-for path do
-    above=$path
-    while [ ! -e "$above" ]; do above=$(dirname "$above"); done
-    echo "disk $(stat -f -c '%S|%a|%b|%T' "$above")|$path"
-done
-"""
+from pgha.programs.sending import program
 
 
 @dataclass(frozen=True)
@@ -53,7 +37,7 @@ class Vitals:
 
 def ask_vitals(paths: Sequence[str]) -> Command:
     """Needs no image and no rights; changes nothing. paths: the node's directories."""
-    return Command(("sh", "-c", _SCRIPT, "doctor", *paths))
+    return Command((*program("vitals.sh"), *paths))
 
 
 def parse_vitals(text: str) -> Vitals:

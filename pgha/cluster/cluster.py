@@ -41,9 +41,9 @@ if TYPE_CHECKING:
     from pgha.history.history import History
     from pgha.hosts.host import Observer
     from pgha.logs.messages import Logs
-    from pgha.operations.create.restore import Origin
     from pgha.operations.databases.catalog import Database, User
     from pgha.operations.execute import Listener, Outcome
+    from pgha.operations.restore.staging import Origin
     from pgha.settings.topology import Topology
     from pgha.status.certificates import Certificates
     from pgha.status.document import Status

@@ -12,6 +12,7 @@ from pgha.errors import PghaError
 from pgha.hosts.reach import Reach
 from pgha.operations.execute import Listener
 from pgha.operations.plan import Plan, Verb
+from pgha.protocol import verbs
 
 EVERY_S, ANSWER_S = 2.0, 5.0
 
@@ -53,7 +54,7 @@ def shown(plan: Plan, reach: Reach, listener: Listener) -> Iterator[None]:
 
 
 def _tell(nodes: Nodes, node: str, listener: Listener) -> None:
-    report = nodes.ask(node, "probe", {}, timeout_s=ANSWER_S).report
+    report = nodes.call(node, verbs.Probe(), ANSWER_S).report
     copies = report.postgres.copies if report.postgres else ()
     for copy in (*copies, report.rewound, report.mirror.copy if report.mirror else None):
         if copy is not None and copy.node is not None:

@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator, Sequence
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from pgha.commands import docker
 from pgha.commands.base import Command
 from pgha.errors import Locked, PghaError, Refused, Unreachable
-from pgha.hosts import lock_clearing
 from pgha.hosts.locking import Barred, Note, note_now, path_of
 from pgha.limits import DOCKER_S
+from pgha.programs.sending import program
 
 if TYPE_CHECKING:
     from pgha.hosts.host import Host
@@ -77,8 +76,7 @@ def _free(host: Host, cluster: str, image: str) -> bool:
     path = path_of(cluster)
     look = Command(("sh", "-c", 'stat -c %d:%i "$1" && id -u && id -g', "look", path))
     seen = host.run(look, timeout_s=DOCKER_S).stdout.split()
-    program = Path(lock_clearing.__file__).read_bytes()
     command = docker.run_on_host(
-        image, program, (path, *seen), labels={docker.HELPER_LABEL: cluster}
+        image, program("lock_clearing.py"), (path, *seen), labels={docker.HELPER_LABEL: cluster}
     )
     return host.run(command, timeout_s=DOCKER_S).stdout.strip() == "free"

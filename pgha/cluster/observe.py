@@ -16,7 +16,8 @@ from pgha.hosts.container import CONNECT_S, Told
 from pgha.hosts.host import NOT_FOUND
 from pgha.hosts.reach import Reach
 from pgha.limits import AT_REST_S, ENGINE_S, NODE_S, OBSERVE_S, SPARE_S
-from pgha.node.report import Report, WalFault, from_json
+from pgha.protocol import verbs
+from pgha.protocol.report import Report, WalFault, from_json
 from pgha.provision.container import CLUSTER_LABEL, Provision
 from pgha.settings.topology import Node, Topology
 from pgha.status.state import ContainerStatus, NodeState
@@ -59,13 +60,10 @@ def observe(
         return lambda: _containers(reach, topology, host_node, engine_s)
 
     # Who waits for longer lets the node wait for its PostgreSQL: a session may take seconds there.
-    patient = {"report": f"{timeout_s - NODE_S:.1f}"} if timeout_s > OBSERVE_S else {}
+    patient = verbs.Probe(report=f"{timeout_s - NODE_S:.1f}" if timeout_s > OBSERVE_S else "")
 
     def probe(name: str) -> Callable[[], object]:
-        return lambda: Seen(
-            nodes.ask(name, "probe", patient, timeout_s=timeout_s - SPARE_S).report,
-            time.monotonic(),
-        )
+        return lambda: Seen(nodes.call(name, patient, timeout_s - SPARE_S).report, time.monotonic())
 
     by_host = {n.host: n.name for n in wanted}
     jobs: dict[tuple[str, str], Callable[[], object]] = {
@@ -162,7 +160,7 @@ def at_rest(reach: Reach, provision: Provision, seen: NodeState) -> NodeState:
     node = provision.topology.node(seen.name)
     if seen.container not in (ContainerStatus.STOPPED, ContainerStatus.MISSING):
         return seen
-    command = provision.helper(node, ("pgha-node", "probe", "offline=true"), reads=True)
+    command = provision.helper(node, verbs.Probe(offline=True).words, reads=True)
     try:
         answer = reach.host(node.name).run(command, timeout_s=AT_REST_S)
         report = from_json(json.loads(answer.stdout)["report"])

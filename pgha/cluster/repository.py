@@ -2,21 +2,22 @@
 
 from __future__ import annotations
 
-import json
+import contextlib
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
+from pgha.cluster.verbs import VerbError, result_of
 from pgha.commands import docker
-from pgha.commands.base import Command, Secret
+from pgha.commands.base import Secret
 from pgha.commands.lsn import SEGMENT_BYTES
-from pgha.errors import Failed, Refused
+from pgha.errors import CommandFailed, Failed, Refused
 from pgha.hosts.engine import image_of
 from pgha.limits import BACKUP_S, BACKUPS_S, SQL_S, UNTOLD_S
-from pgha.node import paths
-from pgha.node.backup import lineage
-from pgha.node.report import Backups, Role, from_json
+from pgha.protocol import lineage, paths, verbs
+from pgha.protocol.recovery import RecoveryTarget
+from pgha.protocol.report import Backups, Role, from_json
 from pgha.provision.backups import backup_config, backup_directory, login
 from pgha.provision.container import HELPER_LABEL
 from pgha.provision.earlier import earlier_image
@@ -27,7 +28,6 @@ from pgha.waiting import Deadline
 
 if TYPE_CHECKING:
     from pgha.cluster.connections import Access
-    from pgha.hosts.host import Result
     from pgha.status.state import ClusterState, NodeState
 
 # Between two looks at a backup that is made, or at WAL that is shipped.
@@ -56,10 +56,9 @@ def shippers(state: ClusterState) -> list[str]:
 
 def ship(access: Access, name: str, *, verify: bool = False) -> Mapping[str, Any]:
     """Have a node ship its finished WAL and repair what it can. Raises Failed."""
-    command = Command(("pgha-node", "backups", *["verify=true"] * verify), user="postgres")
-    limit_s = BACKUP_S if verify else BACKUPS_S
-    answer = access.reach.container(name).run(command, timeout_s=limit_s, check=False)
-    return _understood(answer, name)
+    with _explained(name):
+        limit_s = BACKUP_S if verify else BACKUPS_S
+        return access.world.nodes.query(name, verbs.Backups(verify), limit_s)
 
 
 def row_of(document: Mapping[str, Any]) -> Backups:
@@ -71,8 +70,8 @@ def row_of(document: Mapping[str, Any]) -> Backups:
 def ship_newest(access: Access, state: ClusterState, primary: str) -> tuple[int, int]:
     """Bring all that was committed by now to the repository; return the timeline and the LSN up to
     which that is. Raises Failed."""
-    patient = {"report": f"{UNTOLD_S:.0f}"}
-    answer = access.world.nodes.ask(primary, "finish_segment", patient, timeout_s=SQL_S + UNTOLD_S)
+    patient = verbs.FinishSegment(report=f"{UNTOLD_S:.0f}")
+    answer = access.world.nodes.call(primary, patient, SQL_S + UNTOLD_S)
     node = replace(state.node(primary), report=answer.report)
     postgres, limit, failures = answer.report.postgres, Deadline(BACKUPS_S), 0
     if postgres is None or postgres.lsn is None or not node.timeline:
@@ -102,7 +101,7 @@ def ship_unfinished(access: Access, state: ClusterState) -> tuple[int, int] | No
     if end is None:
         return None
     ship(access, name)
-    access.world.nodes.ask(name, "ship_last", {}, timeout_s=BACKUPS_S)
+    access.world.nodes.call(name, verbs.ShipLast(), BACKUPS_S)
     return end[0], lineage.floor(end[1] - 1) + SEGMENT_BYTES
 
 
@@ -135,7 +134,7 @@ def stanza_of(cluster: str, row: Backups | None) -> str:
     return "" if row is None else cluster if row.life is None else row.life
 
 
-def read(access: Access, state: ClusterState, **asked: object) -> Mapping[str, Any]:
+def read(access: Access, state: ClusterState, asked: verbs.Repository) -> Mapping[str, Any]:
     """Ask the verb `repository`, with the env file's settings. A moment before a major upgrade is
     looked for by the image of that time, and `found` has its `major` then.
 
@@ -157,28 +156,26 @@ def read(access: Access, state: ClusterState, **asked: object) -> Mapping[str, A
 
 
 def _read(
-    access: Access, node: NodeState, image: str, asked: Mapping[str, object]
+    access: Access, node: NodeState, image: str, asked: verbs.Repository
 ) -> Mapping[str, Any]:
     settings, directory = access.settings, backup_directory(access.settings)
     key = login(settings)
-    keys = {
-        "config": backup_config(settings).reveal(),
-        "login": key.private.reveal() if key else "",
-    }
+    call = asked.with_login(backup_config(settings), key.private if key else Secret(""))
     container = access.topology.node(node.name).container
     command = docker.run_helper(
         image,
-        ("pgha-node", "repository", *(f"{name}={value}" for name, value in asked.items() if value)),
+        call.words,
         labels={HELPER_LABEL: access.topology.cluster},
         mounts=(docker.Mount(directory, str(paths.BACKUPS), read_only=True),) if directory else (),
         user="postgres",
         # A node may know the storage by a name that only its own networks have.
         network="none" if directory else f"container:{container}" if node.running else "bridge",
-        stdin=Secret(json.dumps(keys)),
+        stdin=call.stdin,
     )
     # To find a transaction or a restore point it may read all WAL.
     answer = access.reach.host(node.name).run(command, timeout_s=BACKUP_S, check=False)
-    return _understood(answer, "")
+    with _explained(""):
+        return result_of(call, node.name, answer)
 
 
 def listing(access: Access, *, life: str = "", verify: bool = False) -> Listing:
@@ -190,9 +187,8 @@ def listing(access: Access, *, life: str = "", verify: bool = False) -> Listing:
         _verify(access, state, row)
     chosen = lineage.stanza_of(cluster, life) if life else ""
     try:
-        found = listing_of(
-            read(access, state, cluster=cluster, present=stanza_of(cluster, row), chosen=chosen)
-        )
+        asked = verbs.Repository(cluster, RecoveryTarget(chosen=chosen), stanza_of(cluster, row))
+        found = listing_of(read(access, state, asked))
     except OldImage:
         if "backups" not in document or life:
             raise
@@ -217,21 +213,18 @@ def _verify(access: Access, state: ClusterState, row: Backups | None) -> None:
         ship(access, name)
 
 
-def _understood(answer: Result, node: str) -> Mapping[str, Any]:
-    """node: who answered; "": a helper container. Raises OldImage, Failed."""
+@contextlib.contextmanager
+def _explained(node: str) -> Iterator[None]:
+    """node: who is asked; "": a helper container. Raises OldImage, Failed."""
+    remedy = "inv status" if node else "inv doctor"
     try:
-        document = json.loads(answer.stdout)
-    except ValueError as error:
-        said = [line for line in answer.stderr.splitlines() if line and "--help" not in line]
-        raise Failed(
-            f"{node} did not report its backups." if node else "The repository cannot be read.",
-            next="inv status" if node else "inv doctor",
-            details=tuple(said[-1:]),
-        ) from error
-    if document.get("code") == "usage":
-        raise OldImage("The hosts' image is from an older version of pgha.", next="inv build")
-    if not document.get("ok", True):
-        why = f"{node}: {document['error']}" if node else f"{document['error'].rstrip('.')}."
-        raise Failed(why, next="inv status" if node else "inv doctor")
-    assert isinstance(document, dict)
-    return document
+        yield
+    except CommandFailed as error:
+        why = f"{node} did not report its backups." if node else "The repository cannot be read."
+        raise Failed(why, next=remedy, details=error.details[-1:]) from error
+    except VerbError as error:
+        if error.code == "usage":
+            why = "The hosts' image is from an older version of pgha."
+            raise OldImage(why, next="inv build") from error
+        why = error.message if node else f"{error.sentence.rstrip('.')}."
+        raise Failed(why, next=remedy) from error

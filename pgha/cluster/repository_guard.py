@@ -10,7 +10,7 @@ from pgha.checks.repository import NodeConfig, notes, of_sharing, require_key, r
 from pgha.checks.repository_survey import look_at_sharing, try_key
 from pgha.errors import PghaError
 from pgha.limits import DOCKER_S
-from pgha.node import paths
+from pgha.protocol import paths
 from pgha.provision.actual import read_node
 from pgha.provision.backups import backup_directory
 from pgha.status.state import ContainerStatus

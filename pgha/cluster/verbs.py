@@ -10,10 +10,12 @@ from dataclasses import dataclass
 
 from pgha.commands.base import Command, Secret
 from pgha.errors import CommandFailed, Failed, Refused, Unreachable
-from pgha.hosts.host import Observer, Session, unobserved
+from pgha.hosts.host import Observer, Result, Session, unobserved
 from pgha.hosts.reach import Reach
 from pgha.limits import HOLD_S, LATE_S
-from pgha.node.report import Report, from_json
+from pgha.protocol.calls import Call, Operation, R
+from pgha.protocol.report import Report, from_json
+from pgha.protocol.verbs import Hold, Release
 from pgha.waiting import Deadline, at_once
 
 # The program that does every verb, asked line by line.
@@ -86,8 +88,8 @@ class _Line:
 
     def _hold(self, reason: str, limit_s: float) -> None:
         if self._session is not None and reason != self._held_for:
-            verb, args = ("hold", {"reason": reason}) if reason else ("release", {})
-            self._session.ask(json.dumps({"verb": verb, "args": args}), timeout_s=limit_s)
+            call = Hold(reason) if reason else Release()
+            self._session.ask(json.dumps({"verb": call.verb, "args": call.args}), timeout_s=limit_s)
             self._held_for = reason
 
     def close(self) -> None:
@@ -155,6 +157,16 @@ class Nodes:
         jobs = {key: (lambda line=line: line.hold(reason)) for key, line in lines.items()}
         at_once(jobs, timeout_s=HOLD_S + 1.0)
 
+    def call(self, node: str, call: Operation, timeout_s: float) -> Answer:
+        """Run an operation on a node. Raises as `ask`."""
+        args = {key: str(value) for key, value in call.args.items()}
+        return self.ask(node, call.verb, args, timeout_s=timeout_s, secrets=call.secrets)
+
+    def query(self, node: str, call: Call[R], timeout_s: float) -> R:
+        """Return the result of a verb that has no report. Raises Unreachable, or as `result_of`."""
+        done = self._reach.container(node).run(call.command(), timeout_s=timeout_s, check=False)
+        return result_of(call, node, done)
+
     def ask(
         self,
         node: str,
@@ -164,7 +176,7 @@ class Nodes:
         timeout_s: float,
         secrets: Mapping[str, Secret] | None = None,
     ) -> Answer:
-        """Call a verb on a node.
+        """Send an operation in its wire format.
 
         Raises Unreachable where the node did not answer in time (what was asked may have been
         done), VerbError where the verb refused or failed.
@@ -281,13 +293,25 @@ class Nodes:
         command = Command(words, _masked(secrets), "postgres")
         result = container.run(command, timeout_s=timeout_s, check=False)
         if not result.stdout.strip():
-            raise CommandFailed(
-                f"{node}: `pgha-node {verb}` exited with code {result.status} and no output.",
-                status=result.status,
-                stderr=result.stderr,
-                details=tuple(result.stderr.strip().splitlines()[-3:]),
-            )
+            raise _no_answer(node, verb, result)
         return result.status, result.stdout
+
+
+def result_of(call: Call[R], node: str, done: Result) -> R:
+    """Raises VerbError if the verb refused or failed, CommandFailed if it did not answer."""
+    try:
+        document = json.loads(done.stdout)
+    except ValueError as error:
+        raise _no_answer(node, call.verb, done) from error
+    if done.status != 0:
+        raise VerbError(node, document, None, refused=done.status == Refused.exit_code)
+    return call.result(document)
+
+
+def _no_answer(node: str, verb: str, done: Result) -> CommandFailed:
+    said = [line for line in done.stderr.splitlines() if line and "--help" not in line]
+    message = f"{node}: `pgha-node {verb}` exited with code {done.status} and no output."
+    return CommandFailed(message, status=done.status, stderr=done.stderr, details=tuple(said[-3:]))
 
 
 def _masked(secrets: Mapping[str, Secret] | None) -> Secret | None:
@@ -352,7 +376,7 @@ class VerbError(Failed):
         refused: bool = False,
     ) -> None:
         self.code = str(document.get("code") or "failed")
-        sentence = str(document.get("error") or "failed without an error message")
+        self.sentence = sentence = str(document.get("error") or "failed without an error message")
         older = self.code == "usage"  # our own words are right for an image of our version
         super().__init__(
             f"{node}: {sentence}",

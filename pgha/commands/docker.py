@@ -369,7 +369,7 @@ def run_helper(
 
 
 def run_on_host(
-    image: str, program: bytes, words: Sequence[str], *, labels: Mapping[str, str]
+    image: str, program: Sequence[str], words: Sequence[str], *, labels: Mapping[str, str]
 ) -> Command:
     """A Python program as root of the host, which finds the host's files below its first argument,
     and sees the host's processes with their open files."""
@@ -380,9 +380,8 @@ def run_on_host(
             *("--pid", "host", "--cap-add", "SYS_PTRACE", "--volume", "/:/host"),
             # Their profiles keep containers from the host's files and processes.
             *("--security-opt", "apparmor=unconfined", "--security-opt", "label=disable"),
-            *("--entrypoint", "/usr/bin/python3", image, "-IS", "-", "/host", *words),
-        ),
-        stdin=program,
+            *("--entrypoint", program[0], image, *program[1:], "/host", *words),
+        )
     )
 
 

@@ -9,6 +9,9 @@ from itertools import accumulate
 
 from pgha.commands.postgres import quote_identifier, quote_literal
 
+# How many transaction IDs a running cluster consumes to catch up with a source.
+MOST_XIDS = 5_000_000
+
 _NAME = r'(?:"[^"]*")+|[^\s;"]+'
 # Between two statements: white space and comments.
 _GAP = re.compile(r"(?:\s+|--[^\n]*)*")

@@ -10,6 +10,7 @@ import hashlib
 import hmac
 import re
 import stringprep
+import sys
 import unicodedata
 
 ITERATIONS = 4096
@@ -113,3 +114,7 @@ def fits_hint(given: str, password: str) -> bool:
     """Tell whether a password may be that of a `hint`. One wrong one in 65,536 is taken for it."""
     iterations, _, salt = given.split("$")[1].partition(":")
     return hint(verifier(password, base64.b64decode(salt), int(iterations))) == given
+
+
+def main() -> None:
+    sys.stdout.buffer.write(prepared_bytes(sys.stdin.buffer.read()))

@@ -8,6 +8,8 @@ this module pins the parameters that decide what a statement means and whether i
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from pgha.commands.postgres import quote_literal
 
 _ALWAYS = {
@@ -93,3 +95,26 @@ FROM (VALUES {pairs}) v (name, wanted) JOIN pg_settings USING (name)
 WHERE context = 'user' AND setting <> wanted \\gset
 SELECT 'SET client_encoding = ' || quote_literal(getdatabaseencoding()) \\gexec
 """
+
+
+# No limit on statements: a cancelled one that waits for the quorum would be told as done.
+SILENT = """SET statement_timeout = 0;
+SET log_statement = 'none';
+SET log_min_error_statement = 'panic';
+SET log_min_duration_statement = -1;
+SET log_min_duration_sample = -1;
+SET log_transaction_sample_rate = 0;
+SET log_duration = off;
+SET track_activities = off;
+"""
+
+
+def environment(extra: Mapping[str, str] | None = None) -> dict[str, str]:
+    """A small, fixed environment: nothing of the caller's session reaches a server."""
+    base = {
+        "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
+        "HOME": "/var/lib/postgresql",
+        "LC_ALL": "C.UTF-8",
+        "TZ": "UTC",
+    }
+    return {**base, **(extra or {})}

@@ -16,7 +16,8 @@ from typing import Any
 
 from pgha.commands.base import Command
 from pgha.commands.lsn import parse_lsn
-from pgha.node import paths
+from pgha.programs.sending import program
+from pgha.protocol import paths
 
 # A verb that refused or failed has its code before its sentence; what it did never begins so.
 _FAILURE = re.compile(r"[a-z][a-z0-9-]*: ")
@@ -117,20 +118,9 @@ class Entry:
         return tuple(str(v) for v in value if v) if isinstance(value, list) else ()
 
 
-_WRITE = r"""
-import json, sys
-from datetime import UTC, datetime
-path, by, event, text = sys.argv[1:]
-line = {"at": datetime.now(UTC).isoformat(timespec="milliseconds"), "event": event, "by": by,
-        "text": text}
-with open(path, "a") as file:
-    file.write(json.dumps(line) + "\n")
-"""
-
-
 def written(by: str, event: str, text: str) -> Command:
     """What an operator's command has a node remember, in its container."""
-    words = ("python3", "-IS", "-c", _WRITE, str(paths.JOURNAL), by, event, text)
+    words = (*program("journal.py"), str(paths.JOURNAL), by, event, text)
     return Command(words, user="postgres")
 
 

@@ -15,11 +15,12 @@ from pgha.history.history import Record
 from pgha.hosts.host import Result
 from pgha.hosts.reach import Reach
 from pgha.limits import AT_REST_S, RECORD_S
+from pgha.protocol import verbs
 from pgha.provision.container import Provision
 from pgha.settings.topology import Node
 from pgha.waiting import at_once
 
-_VERB = ("pgha-node", "journal")
+_VERB = verbs.Journal().words
 
 
 def read_records(reach: Reach, provision: Provision) -> tuple[Record, ...]:

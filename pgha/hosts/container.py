@@ -27,7 +27,7 @@ from pgha.hosts.host import (
 )
 from pgha.hosts.local import LocalHost
 from pgha.hosts.near_agent import may_be_near, near_agent
-from pgha.node import paths
+from pgha.protocol import paths
 from pgha.waiting import Deadline
 
 POSTGRES = "postgres"

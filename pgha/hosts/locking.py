@@ -31,7 +31,8 @@ from dataclasses import asdict, dataclass
 from datetime import datetime
 
 from pgha.errors import Failed, Locked, Refused
-from pgha.hosts.lock_clearing import SOCKET
+from pgha.programs.lock_clearing import SOCKET
+from pgha.programs.sending import program
 
 # The holder over SSH ends itself when it has not heard of us for this long: a host that is cut off
 # does not learn otherwise that our side of the connection is gone.
@@ -39,43 +40,6 @@ SILENCE_S = 30
 BEAT_S = 5.0
 
 _NOTE_BYTES = 2000
-
-# Read: our note. Print `locked`, or `held` and the note of whoever has it, or `barred` and why the
-# file is not to be trusted; then answer each line.
-# A pipe is not opened: that could last for ever. Whose file it is matters since he can move it away
-# from under a lock ($3: that is no reason).
-# `flock` is told apart by its status, 1: held (util-linux and busybox). The file is opened without
-# O_CREAT where it exists: with fs.protected_regular the kernel refuses that on another user's file
-# in /tmp. The shell alone has it open: busybox's `timeout` leaves a process behind for a second.
-_HOLDER = """IFS= read -r note
-barred() { echo "barred $1"; exit 0; }
-operators() {
-    group=$(stat -c %g /var/run/docker.sock) && user=$(stat -c %U "$1") || return
-    [ "$user" = root ] || case " $(id -G "$user") " in *" $group "*) ;; *) return 1 ;; esac
-}
-[ -e "$1" ] || [ -L "$1" ] || (umask 0; set -C; : > "$1") 2>/dev/null
-[ -e "$1" ] || [ -L "$1" ] || barred 'cannot be created'
-[ -f "$1" ] && [ ! -L "$1" ] || barred 'is not a regular file'
-[ "$3" = trusting ] || [ -O "$1" ] || operators "$1" 2>/dev/null ||
-    barred "belongs to a user without Docker access"
-[ -r "$1" ] || barred 'cannot be read'
-exec 9< "$1"
-flock -n 9 || { flock -sn 9 && flock -u 9 && sleep 1 9<&- && flock -n 9; }
-case $? in
-0) ;;
-1) printf 'held %s\\n' "$(head -n 1 "$1")"; exit 0 ;;
-*) exit 1 ;;
-esac
-[ "$1" -ef /proc/self/fd/9 ] || barred 'was replaced concurrently'
-printf '%s\\n' "$note" | dd of="$1" conv=nocreat 2>/dev/null || printf '%s\\n' "$note" > "$1"
-echo locked
-timeout 1 true 2>/dev/null 9<&- || exec cat
-while [ -n "$(timeout "$2" head -n 1 9<&-)" ]; do echo here; done"""
-
-
-# Print the note if the lock is held. This shares the lock for a moment; `_HOLDER` waits that out.
-_READER = """[ -f "$1" ] && [ ! -L "$1" ] && exec 9< "$1" || exit 0
-flock -sn 9; [ $? != 1 ] || head -c 2000 <&9"""
 
 
 class Barred(Failed):
@@ -111,11 +75,11 @@ def holder_words(cluster: str, *, silence_s: int = SILENCE_S, wary: bool = True)
     """A program that holds the lock for as long as it is fed a line every `silence_s` or sooner; it
     answers each with one. wary: not by a file of somebody who may be a stranger."""
     care = "wary" if wary else "trusting"
-    return ("sh", "-c", _HOLDER, "pgha-lock", path_of(cluster), str(silence_s), care)
+    return (*program("lock.sh"), path_of(cluster), str(silence_s), care)
 
 
 def reader_words(cluster: str) -> tuple[str, ...]:
-    return ("sh", "-c", _READER, "pgha-note", path_of(cluster))
+    return (*program("note.sh"), path_of(cluster))
 
 
 def note_here(cluster: str) -> str:

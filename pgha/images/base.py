@@ -19,6 +19,7 @@ from pgha.hosts.host import Host
 from pgha.hosts.relay import Moved, Silence, relay
 from pgha.hosts.root import Root, root_on
 from pgha.limits import DOCKER_S
+from pgha.programs.sending import program
 from pgha.provision.templating import text_of
 from pgha.settings.topology import LOCAL_HOST
 from pgha.waiting import Deadline, Patience
@@ -65,13 +66,6 @@ def base_maker(host: Host, sudo: Secret) -> Root | None:
     return root_on(host, sudo) if found.status == 0 else None
 
 
-# /var/tmp, since /tmp may be small, or forbid programs. Only a whole archive is imported.
-_THERE = (
-    "set -e; name=$1; program=$2; shift 2; export TMPDIR=/var/tmp; work=$(mktemp -d); "
-    'trap \'rm -rf "$work"\' EXIT; trap "exit 1" HUP INT PIPE TERM; '
-    'cat > "$work/debian.asc"; chmod -R a+rX "$work"; '
-    '"$program" "--keyring=$work" "$@" > "$work/tar"; docker image import "$work/tar" "$name"'
-)
 # Debian's public archive keys. Those of Ubuntu 22.04 are too old to verify Debian 13.
 KEYS = "debian-archive-keys.asc"
 
@@ -79,7 +73,7 @@ KEYS = "debian-archive-keys.asc"
 def base_there_command(root: Root, name: str, suite: str, *, any_age: bool = False) -> Command:
     """Return the command with which a host makes the base, and gives it to its engine."""
     making = mmdebstrap_command(suite, "-", any_age=any_age).words
-    return root.of(Command(("sh", "-c", _THERE, "base", name, *making), text_of(KEYS)))
+    return root.of(Command((*program("import_base.sh"), name, *making), text_of(KEYS)))
 
 
 def make_base_there(host: Host, root: Root, name: str, suite: str, report: Report) -> None:

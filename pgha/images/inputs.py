@@ -14,8 +14,8 @@ from typing import Protocol
 
 from pgha.errors import Refused, Usage
 from pgha.hosts.account import expanded
-from pgha.node.pooler.names import RESOLV_CONF
 from pgha.plain_text import NoText, decoded
+from pgha.protocol.paths import POOLER_RESOLVER
 from pgha.provision.templating import render, text_of
 from pgha.settings.locales import Locale, of_image
 from pgha.settings.variables import UNOWNED_IMAGE
@@ -43,31 +43,14 @@ _NOT_ON_NODES = ("sessions", "view", "listing", "listing_view")
 POSTGRES_UID = 999
 
 # `-I -S`: neither the environment nor site-packages take part, which also halves the start.
-_NODE_SCRIPT = b"""#!/usr/bin/python3 -IS
-import sys
-sys.path.append("/usr/lib/pgha")
-from pgha.node.verbs.cli import main
-sys.exit(main())
-"""
-_POOLER_SCRIPT = b"""#!/usr/bin/python3 -IS
-import sys
-sys.path.append("/usr/lib/pgha")
-from pgha.node.pooler.main import main
-main(int(sys.argv[1]))
-"""
-# Pgpool-II runs it for a password that is not ASCII (templates/pgpool/login.c).
-_SASLPREP_SCRIPT = b"""#!/usr/bin/python3 -IS
-import sys
-sys.path.append("/usr/lib/pgha")
-from pgha.commands.scram import prepared_bytes
-sys.stdout.buffer.write(prepared_bytes(sys.stdin.buffer.read()))
-"""
-_MAIN_SCRIPT = b"""#!/usr/bin/python3 -IS
-import runpy
-import sys
-sys.path.append("/usr/lib/pgha")
-runpy.run_module("pgha.node.agent.main", run_name="__main__", alter_sys=True)
-"""
+_LAUNCHER = '#!/usr/bin/python3 -IS\nimport sys\nsys.path.append("/usr/lib/pgha")\n'
+_LAUNCHED = {
+    "bin/pgha-main": "node.agent.main",
+    "bin/pgha-node": "node.verbs.cli",
+    "bin/pgha-pooler": "node.pooler.main",
+    # Pgpool-II runs it for a password that is not ASCII (templates/pgpool/login.c).
+    "lib/pgpool/saslprep": "commands.scram",
+}
 
 
 class ImageSettings(Protocol):
@@ -202,6 +185,7 @@ def build_inputs(settings: ImageSettings, node_files: Mapping[str, bytes]) -> Bu
         locales=of_image(settings.locales),
         packages=sorted(settings.extra_packages),
     )
+    resolver = "nameserver {}:{}\n".format(*POOLER_RESOLVER)
     package = {"__init__.py": b"", **node_files}
     files = (
         File("Dockerfile", dockerfile.encode()),
@@ -209,23 +193,27 @@ def build_inputs(settings: ImageSettings, node_files: Mapping[str, bytes]) -> Bu
         *((File("pgdg.sh", text_of("pgdg.sh").encode()),) if settings.pgdg else ()),
         *pgpool_stage,
         *(File(f"pgbouncer/{n}", text_of(f"pgbouncer/{n}").encode()) for n in _PGBOUNCER_SOURCES),
-        File("rootfs/usr/bin/pgha-main", _MAIN_SCRIPT, 0o755),
-        File("rootfs/usr/bin/pgha-node", _NODE_SCRIPT, 0o755),
-        File("rootfs/usr/bin/pgha-pooler", _POOLER_SCRIPT, 0o755),
+        *(_launcher(path, module) for path, module in _LAUNCHED.items()),
         File("rootfs/usr/local/bin/pgbackrest", text_of("pgbackrest.sh").encode(), 0o755),
-        File("rootfs/usr/lib/pgpool/saslprep", _SASLPREP_SCRIPT, 0o755),
-        File("rootfs/usr/lib/pgha/pooler-resolv.conf", RESOLV_CONF.encode()),
+        File("rootfs/usr/lib/pgha/pooler-resolv.conf", resolver.encode()),
         *(File(f"rootfs/usr/lib/pgha/pgha/{path}", package[path]) for path in sorted(package)),
     )
     return Build(image_name(settings), base, dockerfile, files, _tar(files))
 
 
+def _launcher(path: str, module: str) -> File:
+    text = f"{_LAUNCHER}from pgha.{module} import main\nsys.exit(main())\n"
+    return File(f"rootfs/usr/{path}", text.encode(), 0o755)
+
+
 def node_files() -> dict[str, bytes]:
     """The package's part that runs in a container, with the rules of `status` for the monitor."""
     package = Path(__file__).parents[1]
-    folders = (path for part in ("node", "commands") for path in (package / part).rglob("*.py"))
+    parts = ("node", "protocol", "commands")
+    folders = (path for part in parts for path in (package / part).rglob("*.py"))
     rules = (p for p in package.glob("status/*.py") if p.stem not in _NOT_ON_NODES)
-    below = (package / f"{name}.py" for name in ("advice", "errors", "layout", "problem", "shown"))
+    shared = ("advice", "errors", "layout", "problem", "shown", "programs/ports")
+    below = (package / f"{name}.py" for name in shared)
     found = {p.relative_to(package).as_posix(): p.read_bytes() for p in (*folders, *rules, *below)}
     return dict(sorted({**found, "status/__init__.py": b""}.items()))
 

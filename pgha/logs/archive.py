@@ -7,16 +7,15 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from functools import partial
-from pathlib import Path
 
 from pgha.commands import docker
 from pgha.commands.base import Command
 from pgha.commands.docker_answers import ContainerInfo, parse_inspect
 from pgha.hosts.host import Host
 from pgha.limits import SAVE_LOG_S
-from pgha.logs import archive_program
-from pgha.logs.archive_program import ETC
-from pgha.node import paths
+from pgha.programs.archive_program import ETC
+from pgha.programs.sending import program
+from pgha.protocol import paths
 from pgha.provision.container import CLUSTER_LABEL, HELPER_LABEL, NODE_LABEL, POOLER_LABEL
 from pgha.waiting import at_once
 
@@ -27,7 +26,7 @@ def on_archive(image: str, cluster: str, etc: str, *words: str) -> Command:
     """Return the command that runs `archive_program` on the host's directory `etc`."""
     return docker.run_helper(
         image,
-        ("python3", "-IS", "-c", Path(archive_program.__file__).read_text(), *words),
+        (*program("archive_program.py"), *words),
         labels={HELPER_LABEL: cluster},
         mounts=(docker.Mount(etc, ETC, read_only=words[0] == "read"),),
         user="postgres",  # The volume is that user's: root must not follow its links.

@@ -6,10 +6,10 @@ from __future__ import annotations
 import json
 from dataclasses import replace
 
-from pgha.node import paths
 from pgha.node.errors import Failed
-from pgha.node.report import Drains, from_json
 from pgha.node.state import change, only_writer, write_durably
+from pgha.protocol import paths
+from pgha.protocol.report import Drains, from_json
 
 
 def read() -> Drains:

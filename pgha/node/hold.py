@@ -14,8 +14,8 @@ import threading
 import time
 from collections.abc import Iterator
 
-from pgha.node import paths
 from pgha.node.errors import Failed
+from pgha.protocol import paths
 
 MAX_AGE_S = 60.0
 

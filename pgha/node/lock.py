@@ -9,10 +9,11 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from pgha.node import paths, process
+from pgha.node import process
 from pgha.node.errors import Failed, Refused
 from pgha.node.state import now
 from pgha.node.supervision import progress
+from pgha.protocol import paths
 
 LOCK_S = 10.0
 

@@ -13,9 +13,10 @@ import sys
 from collections import deque
 from collections.abc import Iterable
 
-from pgha.node import paths, process
-from pgha.node.report import Incident
+from pgha.node import process
 from pgha.node.supervision.records import Incidents
+from pgha.protocol import paths
+from pgha.protocol.report import Incident
 
 KEPT_LINES, LINE_BYTES, QUOTED_LINES = 200, 600, 3
 # How long the carrier may take to see the last words of a server that has exited.

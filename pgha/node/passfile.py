@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from pgha.node import paths
+from pgha.protocol import paths
 
 
 def password_of(user: str) -> str:

@@ -5,9 +5,9 @@ from __future__ import annotations
 import json
 import time
 
-from pgha.node import paths
-from pgha.node.report import Pause, from_json, to_json
 from pgha.node.state import only_writer, sync_directory, write_durably
+from pgha.protocol import paths
+from pgha.protocol.report import Pause, from_json, to_json
 
 
 def begin(for_s: float, by: str, reason: str) -> str:

@@ -17,8 +17,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVar
 
-from pgha.node import paths
+from pgha.commands.session import environment as environment
 from pgha.node.errors import Failed
+from pgha.protocol import paths
 
 T = TypeVar("T")
 
@@ -44,17 +45,6 @@ class Done:
         lines = self.stderr.strip().splitlines() or self.stdout.strip().splitlines()
         errors = (line for line in lines if _ERROR.search(line))
         return next(errors, lines[-1] if lines else f"status {self.status}")
-
-
-def environment(extra: Mapping[str, str] | None = None) -> dict[str, str]:
-    """A small, fixed environment: nothing of the caller's session reaches a server."""
-    base = {
-        "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
-        "HOME": "/var/lib/postgresql",
-        "LC_ALL": "C.UTF-8",
-        "TZ": "UTC",
-    }
-    return {**base, **(extra or {})}
 
 
 class _Held(threading.local):

@@ -5,9 +5,9 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from pgha.node import paths
 from pgha.node.errors import Failed
 from pgha.node.state import JOURNAL_MAX_BYTES, now
+from pgha.protocol import paths
 
 # Of each of the two files: what `state.journal` lets one grow to, and a line more.
 MAX_BYTES = JOURNAL_MAX_BYTES + 64 * 1024

@@ -11,9 +11,9 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
-from pgha.node import paths
 from pgha.node.errors import Failed
-from pgha.node.report import Assignment, from_json, to_json
+from pgha.protocol import paths
+from pgha.protocol.report import Assignment, from_json, to_json
 
 JOURNAL_MAX_BYTES = 1_000_000
 
@@ -121,11 +121,6 @@ class Node:
 def now() -> str:
     """The time, in UTC, as it stands in the assignment and the journal."""
     return datetime.now(UTC).isoformat(timespec="milliseconds")
-
-
-def stamp() -> str:
-    """The time as a directory's name."""
-    return datetime.now(UTC).strftime("%Y%m%dT%H%M%S.%fZ")
 
 
 def node_from_json(text: str) -> Node:

@@ -6,10 +6,10 @@ import json
 from dataclasses import replace
 from pathlib import Path
 
-from pgha.node import paths
 from pgha.node.errors import Failed, Refused
-from pgha.node.report import Phase, Upgrade, from_json, to_json
 from pgha.node.state import Node, read_assignment, write_durably
+from pgha.protocol import paths
+from pgha.protocol.report import Phase, Upgrade, from_json, to_json
 
 # These start PostgreSQL, change its data, or take part in an election.
 _BARRED = frozenset(

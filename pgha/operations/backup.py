@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from pgha.errors import Refused
-from pgha.node.report import BackupRun, Role
 from pgha.operations.conditions import Condition, container_runs
 from pgha.operations.plan import Plan, Step, stages, verb
+from pgha.protocol import verbs
+from pgha.protocol.report import BackupRun, Role
 from pgha.settings.topology import Kind
 from pgha.status.state import ClusterState, NodeState
 
@@ -47,7 +48,7 @@ def _begin(name: str, title: str, request: str, kind: str) -> Step:
         title,
         name,
         container_runs(name),
-        verb("backup", request=request, kind=kind),
+        verb(verbs.Backup(request, kind=kind)),
         Condition(f"{name} has started the job", (name,), lambda s: _begun(s.node(name), request)),
     )
 

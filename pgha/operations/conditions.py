@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 
-from pgha.node.report import Role
+from pgha.protocol.report import Role
 from pgha.settings.topology import Kind
 from pgha.status.state import NOT_RUNNING, ClusterState, ContainerStatus
 

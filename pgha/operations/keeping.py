@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from pgha.operations.conditions import Condition, container_runs
 from pgha.operations.plan import Step, verb
+from pgha.protocol import verbs
 from pgha.status.state import ClusterState, NodeState
 
 MEGABYTE = 1024 * 1024
@@ -45,6 +46,6 @@ def _keep(name: str, limits: Limits) -> Step:
         f"Limit retained WAL on {name} to {much}, and its archive to {limits.archive_max_mb} MB",
         name,
         container_runs(name),
-        verb("keep", wal_keep_max_mb=kept, archive_max_mb=limits.archive_max_mb),
+        verb(verbs.Keep(kept, limits.archive_max_mb)),
         Condition(f"{name} has the new limits", (name,), lambda s: told(s.node(name)) == limits),
     )

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pgha.advice import AGAIN
 from pgha.errors import Refused
-from pgha.node.report import Role
 from pgha.operations.primary import in_no_time
+from pgha.protocol.report import Role
 from pgha.settings.topology import Kind
 from pgha.status import links
 from pgha.status.past import from_the_past

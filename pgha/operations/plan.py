@@ -12,6 +12,8 @@ from pgha.errors import Failed
 from pgha.limits import COMPOSE_HTTP_TIMEOUT_S
 from pgha.operations.change import Change
 from pgha.operations.conditions import Condition
+from pgha.protocol.calls import Operation
+from pgha.protocol.verbs import Promote, UpgradeStop
 from pgha.status.state import ClusterState
 
 
@@ -37,7 +39,7 @@ Argument = str | int | PositionOf
 
 @dataclass(frozen=True)
 class Verb:
-    """A verb of `pgha.node.verbs.verbs`, called in the container of the step's node.
+    """A verb as it is sent, made by `verb`. It runs in the container of the step's node.
 
     secrets: further arguments that travel on standard input.
     timeout_s: how long it may take; the node ends by itself before that.
@@ -64,17 +66,14 @@ class Verb:
         return tuple((key, _known(value, state)) for key, value in self.args)
 
 
-def verb(
-    name: str,
-    /,
-    *,
-    timeout_s: float = 60.0,
-    secrets: Mapping[str, Secret] | None = None,
-    **args: Argument | None,
-) -> Verb:
-    """A Verb from keyword arguments; those that are None are left out."""
-    given = tuple((key, value) for key, value in args.items() if value is not None)
-    return Verb(name, given, secrets, timeout_s)
+def verb(call: Operation, timeout_s: float = 60.0) -> Verb:
+    return Verb(call.verb, tuple(call.args.items()), call.secrets or None, timeout_s)
+
+
+def verb_at(call: Promote | UpgradeStop, lsn: PositionOf | None, timeout_s: float) -> Verb:
+    """Return `verb(call)` with an `lsn` that is observed when the step runs."""
+    action = verb(call, timeout_s)
+    return replace(action, args=(*action.args, ("lsn", lsn))) if lsn else action
 
 
 def _known(value: Argument, state: ClusterState | None) -> str:

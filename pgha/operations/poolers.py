@@ -7,9 +7,9 @@ from dataclasses import replace
 
 from pgha.commands import docker, pgbouncer
 from pgha.commands.base import Command
-from pgha.node import paths
 from pgha.operations.conditions import Condition, anything, container_runs
 from pgha.operations.plan import Run, Step, verb
+from pgha.protocol import paths, verbs
 from pgha.provision.container import Provision
 from pgha.settings.topology import Node
 from pgha.status.state import ClusterState
@@ -81,7 +81,7 @@ def pauses(state: ClusterState, leaves: str = "") -> tuple[Step, ...]:
             f"Pause {n.name}'s pooler",
             n.name,
             container_runs(n.name),
-            verb("pause_clients", wait_s=str(WAIT_S), leaves=leaves),
+            verb(verbs.PauseClients(wait_s=WAIT_S, leaves=leaves)),
             anything(),
             may_fail=True,
         )

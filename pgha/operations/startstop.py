@@ -8,7 +8,6 @@ from dataclasses import replace
 from pgha.commands import docker
 from pgha.errors import Refused
 from pgha.limits import HALT_S, PROMOTE_S
-from pgha.node.report import Role
 from pgha.operations.conditions import (
     anything,
     container_runs,
@@ -29,6 +28,8 @@ from pgha.operations.steps import (
     steer,
     was_following,
 )
+from pgha.protocol import verbs
+from pgha.protocol.report import Role
 from pgha.provision.container import Provision
 from pgha.status import links
 from pgha.status.candidates import pauses_of
@@ -178,7 +179,7 @@ def _services(
         f"Start {name} as the primary of term {term}",
         name,
         container_runs(name),
-        verb("serve", term=term, timeout_s=PROMOTE_S),
+        verb(verbs.Serve(term), PROMOTE_S),
         serving,
     )
     up = state.to_attach(name, (*state.attached, *(n.name for n in joining)))
@@ -265,6 +266,6 @@ def halt(name: str, services: str) -> Step:
         f"Stop {what} on {name}",
         name,
         container_runs(name),
-        verb("halt", services=services, timeout_s=HALT_S),
+        verb(verbs.Halt(services), HALT_S),
         ensures,
     )

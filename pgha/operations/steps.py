@@ -6,7 +6,6 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from functools import reduce
 from operator import and_
-from typing import Any
 
 from pgha.commands import docker
 from pgha.commands.docker import start
@@ -22,7 +21,6 @@ from pgha.limits import (
     SWARM_AGAIN_S,
     VOTE_S,
 )
-from pgha.node.report import Role
 from pgha.operations.conditions import (
     Condition,
     anything,
@@ -37,6 +35,8 @@ from pgha.operations.conditions import (
     replays,
 )
 from pgha.operations.plan import Run, Stage, Step, stages, verb
+from pgha.protocol import verbs
+from pgha.protocol.report import Role
 from pgha.provision.container import Provision
 from pgha.settings.topology import Kind, Node, Topology
 from pgha.status.drains import drained
@@ -74,7 +74,7 @@ def fence_at_once(name: str, reason: str) -> Step:
         f"Fence {name}",
         name,
         container_runs(name),
-        verb("fence", reason=reason, checkpoint_s=0, timeout_s=FENCE_S),
+        verb(verbs.Fence(reason=reason, checkpoint_s=0), FENCE_S),
         has_role(name, Role.FENCED),
     )
 
@@ -84,18 +84,17 @@ def checkpoint(name: str) -> Step:
         f"Checkpoint {name}",
         name,
         container_runs(name),
-        verb("checkpoint", timeout_s=FENCE_S),
+        verb(verbs.Checkpoint(), FENCE_S),
         anything(),
     )
 
 
 def vote(name: str, term: int, heir: str) -> Step:
-    arguments: dict[str, Any] = {"term": term, "for": heir}
     return Step(
         f"Request {name}'s vote for {heir} in term {term}",
         name,
         container_runs(name),
-        verb("vote", timeout_s=VOTE_S, **arguments),
+        verb(verbs.Vote(term, heir), VOTE_S),
         pledged(name, term),
     )
 
@@ -112,13 +111,7 @@ def follow(
         f"Start replication from {primary} to {name}",
         name,
         needs or is_primary(primary, term),
-        verb(
-            "follow",
-            upstream=primary,
-            term=term,
-            replays="true" if patient else None,
-            timeout_s=FOLLOW_S,
-        ),
+        verb(verbs.Follow(primary, term, replays=patient), FOLLOW_S),
         replays(name, primary) if patient else in_sync(name, primary),
         timeout_s=FOLLOW_S,
     )
@@ -130,7 +123,7 @@ def confirm(name: str, term: int) -> Step:
         f"Accept connections on {name}",
         name,
         is_primary(name, term),
-        verb("confirm", term=term, wait_s=int(CONFIRM_S), timeout_s=CONFIRM_S + 10.0),
+        verb(verbs.Confirm(term, wait_s=CONFIRM_S), CONFIRM_S + 10.0),
         opened(name, term),
     )
 
@@ -167,7 +160,7 @@ def put_right(primary: NodeState) -> Step | None:
         f"Repair the role and database needed for replication on {name}",
         name,
         has_role(name, Role.PRIMARY),
-        verb("put_right"),
+        verb(verbs.PutRight()),
         Condition(f"{name} is ready for replication", (name,), test),
     )
 
@@ -179,7 +172,7 @@ def close(name: str) -> Step:
         f"Stop Pgpool-II on {name}",
         name,
         anything(),
-        verb("close", timeout_s=STEER_S),
+        verb(verbs.Close(), STEER_S),
         anything(),
         may_fail=True,
     )
@@ -192,7 +185,7 @@ def steer(name: str, primary: str, up: Iterable[str], needs: Condition | None = 
         f"Point Pgpool-II on {name} to {primary}",
         name,
         needs or container_runs(name) & has_role(primary, Role.PRIMARY),
-        verb("steer", primary=primary, up=",".join(attached), timeout_s=STEER_S),
+        verb(verbs.Steer(primary, up=tuple(attached)), STEER_S),
         door_leads_to(name, primary, attached),
     )
 
@@ -315,7 +308,7 @@ def first_copy(name: str, primary: str, term: int) -> Step:
         f"Copy {primary} to {name}",
         name,
         container_runs(name) & is_primary(primary, term),
-        verb("copy", upstream=primary, timeout_s=COPY_S),
+        verb(verbs.Copy(primary), COPY_S),
         Condition(f"{name} has data", (name,), lambda s: s.node(name).has_data),
     )
 
@@ -326,7 +319,7 @@ def complete(name: str) -> Step:
         f"Mark {name} as initialized",
         name,
         container_runs(name),
-        verb("complete"),
+        verb(verbs.Complete()),
         anything(),
     )
 

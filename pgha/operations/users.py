@@ -14,10 +14,11 @@ from pgha.commands import docker, pgpool
 from pgha.commands.base import Command, Secret
 from pgha.errors import Refused, Usage
 from pgha.limits import SQL_S
-from pgha.node import paths
 from pgha.operations.conditions import container_runs, serves
 from pgha.operations.plan import Plan, Run, Stage, Step, Verb, stages, verb
 from pgha.operations.primary import require_primary
+from pgha.programs.sending import program
+from pgha.protocol import paths, verbs
 from pgha.provision.files import File, password_files
 from pgha.settings.load import Settings
 from pgha.settings.topology import Node
@@ -50,7 +51,7 @@ def user_create(settings: Settings, name: str, password: Secret) -> Operation:
                 _on_primary(
                     primary,
                     f"Create the role {name} on {primary.name}",
-                    verb("sql_user_create", name=name, secrets={"password": password}),
+                    verb(verbs.SqlUserCreate(name, password)),
                 ),
             ),
             notes=left_out(state),
@@ -65,7 +66,7 @@ def user_password(settings: Settings, name: str, password: Secret) -> Operation:
 
     def plan(state: ClusterState) -> Plan:
         primary = _primary(state)
-        change = verb("sql_user_password", name=name, secrets={"password": password})
+        change = verb(verbs.SqlUserPassword(name, password))
         return Plan(
             f"Change the password of {name}",
             stages(
@@ -90,9 +91,6 @@ def user_passwords(settings: Settings, passwords: Mapping[str, Secret]) -> Opera
     listed = Secret(json.dumps({name: each.reveal() for name, each in passwords.items()}))
     limit_s = SQL_S + EACH_PASSWORD_S * len(passwords)
 
-    def many(name: str) -> Verb:
-        return verb(name, timeout_s=limit_s, secrets={"roles": listed})
-
     def plan(state: ClusterState) -> Plan:
         primary = _primary(state)
         return Plan(
@@ -101,9 +99,13 @@ def user_passwords(settings: Settings, passwords: Mapping[str, Secret]) -> Opera
                 _on_primary(
                     primary,
                     f"Set the passwords that differ on {primary.name}",
-                    many("sql_user_passwords"),
+                    verb(verbs.SqlUserPasswords(listed), limit_s),
                 ),
-                _at_pgpools(state, f"Update {count} in Pgpool-II on {{}}", many("door_users_set")),
+                _at_pgpools(
+                    state,
+                    f"Update {count} in Pgpool-II on {{}}",
+                    verb(verbs.DoorUsersSet(listed), limit_s),
+                ),
             ),
             notes=left_out(state),
         )
@@ -123,15 +125,15 @@ def user_delete(settings: Settings, name: str) -> Operation:
                 _on_primary(
                     primary,
                     f"Check that {name} owns nothing",
-                    verb("sql_user_check", name=name, expect="free", timeout_s=SQL_S),
+                    verb(verbs.SqlUserCheck(name, "free"), SQL_S),
                 ),
                 _at_pgpools(
                     state,
                     f"Remove role {name} from Pgpool-II on {{}}",
-                    verb("door_user_drop", name=name),
+                    verb(verbs.DoorUserDrop(name)),
                 ),
                 _on_primary(
-                    primary, f"Drop the role on {primary.name}", verb("sql_user_delete", name=name)
+                    primary, f"Drop the role on {primary.name}", verb(verbs.SqlUserDelete(name))
                 ),
             ),
             notes=left_out(state),
@@ -177,7 +179,7 @@ def own_passwords(settings: Settings) -> Operation:
                     _on_primary(
                         primary,
                         f"Change the password of {name} on {primary.name}",
-                        verb("sql_user_password", name=name, secrets={"password": password}),
+                        verb(verbs.SqlUserPassword(name, password)),
                     )
                     for name, password in roles
                 ),
@@ -197,18 +199,9 @@ def own_passwords(settings: Settings) -> Operation:
     return plan
 
 
-# Each file is one line. It is on the disk before it takes the old one's place. `.new` is the name
-# of the node's agent, which may write the same file at this moment.
-WRITE = """umask 077
-for path do
-    IFS= read -r line && printf '%s\\n' "$line" > "$path.given" && sync "$path.given" &&
-        mv "$path.given" "$path" || exit 1
-done"""
-
-
 def _write(node: Node, files: tuple[File, ...]) -> Command:
     lines = Secret("".join(file.content.reveal() for file in files))
-    command = Command(("sh", "-c", WRITE, "write", *(f.path for f in files)), lines, "postgres")
+    command = Command((*program("write_lines.sh"), *(f.path for f in files)), lines, "postgres")
     return docker.exec_in(node.container, command)
 
 
@@ -265,12 +258,12 @@ def _primary(state: ClusterState) -> NodeState:
 
 
 def _absent(name: str) -> Verb:
-    return verb("sql_user_check", name=name, expect="absent", timeout_s=SQL_S)
+    return verb(verbs.SqlUserCheck(name, "absent"), SQL_S)
 
 
 def tell_pgpools(state: ClusterState, name: str, password: Secret) -> Stage:
     """Return the steps that give a role's password to each Pgpool-II that answers."""
-    action = verb("door_user_set", name=name, secrets={"password": password})
+    action = verb(verbs.DoorUserSet(name, password))
     return _at_pgpools(state, "Update Pgpool-II on {} with role " + name, action)
 
 

@@ -13,11 +13,15 @@ _HERE = Path(__file__).parent
 
 @cache
 def program(name: str) -> tuple[str, ...]:
-    """Return the words that run a module or package of this folder. Arguments may follow."""
-    files = sorted((_HERE / name).glob("*.py")) or [_HERE / f"{name}.py"]
+    """Return the words that run a file or a package of this folder. Arguments may follow."""
+    path = _HERE / name
+    if path.suffix == ".sh":
+        return "sh", "-c", path.read_text(encoding="utf-8"), f"pgha-{path.stem}"
+    if path.suffix == ".py":
+        return "python3", "-IS", "-c", path.read_text(encoding="utf-8")
     packed = io.BytesIO()
     with zipfile.ZipFile(packed, "w") as archive:
-        for file in (_HERE / "__init__.py", *files):
+        for file in (_HERE / "__init__.py", *sorted(path.glob("*.py"))):
             entry = zipfile.ZipInfo(file.relative_to(_HERE.parent).as_posix())
             archive.writestr(entry, file.read_bytes(), zipfile.ZIP_DEFLATED)
     bootstrap = (_HERE / "bootstrap.py").read_text(encoding="utf-8")

@@ -25,7 +25,8 @@ from pgha.hosts.engine import ask_engine, image_of
 from pgha.hosts.host import Host
 from pgha.hosts.reach import Reach
 from pgha.limits import DOCKER_S
-from pgha.node import paths
+from pgha.programs.sending import program
+from pgha.protocol import paths
 from pgha.provision.backups import backup_directory
 from pgha.provision.container import Provision
 from pgha.settings.topology import Kind, Node
@@ -33,30 +34,6 @@ from pgha.waiting import Deadline, at_once
 
 MEGABYTE = 1024 * 1024
 _TOLD_LINES = 10
-
-# As postgres, to whom the files belong. Without PostgreSQL, as on a witness, there are no settings.
-_READ = r"""
-import json, subprocess, sys
-asks, own, *paths = sys.argv[1:]
-files = {}
-for path in (own, *paths):
-    try:
-        with open(path) as file:
-            files[path] = file.read()
-    except FileNotFoundError:
-        pass
-node = json.loads(files.get(own, "{}"))
-def ask(sql):
-    words = ["psql", "-XAtq", "-F", "\t", "-h", "/var/run/postgresql", "-p", str(node["pgport"])]
-    done = subprocess.run([*words, "-U", node["postgres_user"], "-d", "template1", "-c", sql],
-                          capture_output=True, text=True, stdin=subprocess.DEVNULL)
-    return [line.split("\t") for line in done.stdout.splitlines()]
-settings = roles = []
-if asks and node:
-    settings = ask("SELECT name, context, pending_restart FROM pg_settings")
-    roles = ask("SELECT rolname, rolpassword FROM pg_authid WHERE rolpassword IS NOT NULL")
-print(json.dumps({"files": files, "settings": settings, "roles": roles}))
-"""
 
 
 @dataclass(frozen=True)
@@ -162,7 +139,7 @@ def _read(
     """Its output has passwords: no observer is shown it. exists: the node has a container. Without
     one, and without directories, it has yet to be made."""
     asks = "yes" if runs and node.kind is Kind.DATA else ""
-    words = ("python3", "-IS", "-c", _READ, asks, str(paths.NODE), *wanted)
+    words = (*program("node_files.py"), "read", str(paths.NODE), asks, *wanted)
     command = (
         docker.exec_in(node.container, Command(session.privileged(*words), user="postgres"))
         if runs

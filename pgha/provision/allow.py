@@ -11,7 +11,7 @@ import zlib
 from collections.abc import Iterable, Iterator, Sequence
 from ipaddress import IPv4Address, IPv4Network
 
-from pgha.node.pgpool import sources
+from pgha.protocol import sources
 from pgha.provision.container import Provision
 from pgha.provision.trusted import without_gateway
 from pgha.settings.allow import EVERYWHERE, LOOPBACK, Allowed, quoted, read_allow

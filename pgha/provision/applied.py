@@ -14,7 +14,7 @@ from pgha.commands.documents import documents
 from pgha.hosts.host import Host
 from pgha.hosts.reach import Reach
 from pgha.limits import AT_REST_S
-from pgha.node import paths
+from pgha.protocol import paths
 from pgha.provision.actual import published
 from pgha.provision.container import Provision
 from pgha.settings.topology import Node

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 
 from pgha.commands.base import Secret
-from pgha.node import paths
-from pgha.node.backup import config
+from pgha.protocol import paths
+from pgha.provision import backup_config as config
 from pgha.provision.backup_login import login_key
 from pgha.provision.keys import KeyPair
 from pgha.settings import backups

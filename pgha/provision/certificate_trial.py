@@ -14,8 +14,8 @@ from cryptography.hazmat.primitives.asymmetric.types import PublicKeyTypes
 
 from pgha.commands.base import Secret
 from pgha.errors import Usage
-from pgha.node.certificates import chain, handshake, pem
-from pgha.node.certificates.making import Issued
+from pgha.protocol.certificates import chain, handshake, pem
+from pgha.protocol.certificates.making import Issued
 
 _UNREADABLE = (ValueError, UnsupportedAlgorithm, x509.InvalidVersion)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from datetime import datetime
 
-from pgha.node.certificates.making import Issued, issue
+from pgha.protocol.certificates.making import Issued, issue
 from pgha.settings.topology import ANYWHERE, Node, Topology
 
 

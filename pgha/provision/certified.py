@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from datetime import UTC, datetime
 
-from pgha.node import paths
-from pgha.node.certificates.making import Issued, make_authority
+from pgha.protocol import paths
+from pgha.protocol.certificates.making import Issued, make_authority
 from pgha.provision.actual import Actual
 from pgha.provision.certificates import certificates
 from pgha.provision.container import Provision

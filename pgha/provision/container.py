@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from pgha.commands import docker
 from pgha.commands.base import Command, Stdin
-from pgha.node import paths
+from pgha.protocol import paths
 from pgha.settings.server_settings import NOTHING, ServerSettings
 from pgha.settings.topology import Node, Outside, Topology
 from pgha.settings.variables import LocaleProvider, Settings

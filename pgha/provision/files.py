@@ -9,10 +9,10 @@ from dataclasses import dataclass
 from pgha.commands import pgpool
 from pgha.commands.base import Secret
 from pgha.commands.postgres import pgpass_line
-from pgha.node import paths
-from pgha.node.certificates.making import Issued
-from pgha.node.postgres.server import wal_limits
-from pgha.node.verbs.survey import FORCED
+from pgha.protocol import paths, room
+from pgha.protocol.certificates.making import Issued
+from pgha.protocol.paths import FORCED
+from pgha.protocol.verbs import Prepare
 from pgha.provision.allow import pgpool_rules, postgres_rules
 from pgha.provision.backups import (
     backup_config,
@@ -67,7 +67,7 @@ class File:
     mode: str = "0600"
 
 
-def prepare_document(
+def prepare_node(
     provision: Provision,
     birth: Birth,
     node: Node,
@@ -75,8 +75,8 @@ def prepare_document(
     stamp: str | None,
     *,
     forced: bool = False,
-) -> str:
-    """What the verb `prepare` reads on standard input: the node's directories and files.
+) -> Prepare:
+    """Return the call that makes the node's directories and files.
 
     memory_bytes: of each host. stamp: where what is there goes (`aside/<stamp>`), or None.
     forced: it is for an `init -f`; the mark of the `init` that is under way says so.
@@ -87,21 +87,12 @@ def prepare_document(
     if birth.copy_mark:
         # First, and at the top of the volume, whose entries the survey lists.
         made = (File(str(paths.CONFIG.parent / birth.copy_mark), Secret("")), *made)
-    return document(directories(provision, node), made, stamp)
+    return prepared(directories(provision, node), made, stamp)
 
 
-def document(made: Iterable[Directory], written: Iterable[File], stamp: str | None) -> str:
-    """As the verb `prepare` reads it."""
-    return json.dumps(
-        {
-            "stamp": stamp,
-            "directories": [vars(d) for d in made],
-            "files": [
-                {"path": f.path, "owner": f.owner, "mode": f.mode, "content": f.content.reveal()}
-                for f in written
-            ],
-        }
-    )
+def prepared(made: Iterable[Directory], written: Iterable[File], stamp: str | None) -> Prepare:
+    contents = [{**vars(file), "content": file.content.reveal()} for file in written]
+    return Prepare(stamp, [vars(each) for each in made], contents)
 
 
 def node_sizing(provision: Provision, node: Node, memory_bytes: Mapping[str, int]) -> Sizing:
@@ -219,7 +210,7 @@ def _of_node(provision: Provision, birth: Birth, node: Node, tls: Tls) -> Iterat
         "auto_recovery": settings.auto_recovery,
         "read_balance": settings.read_balance,
         "archive_max_bytes": settings.archive_max_mb * MEGABYTE,
-        "wal_keep_max_bytes": (settings.wal_keep_max_mb or wal_limits.BASE_MB) * MEGABYTE,
+        "wal_keep_max_bytes": (settings.wal_keep_max_mb or room.BASE_MB) * MEGABYTE,
         "wal_fits_disk": not settings.wal_keep_max_mb,
         "locale_provider": settings.postgres_locale_provider.value,
         "locale": settings.postgres_locale,
@@ -247,7 +238,7 @@ def _of_node(provision: Provision, birth: Birth, node: Node, tls: Tls) -> Iterat
 
 def _of_postgres(provision: Provision, size: Sizing, tls: Tls) -> Iterator[File]:
     settings, topology = provision.settings, provision.topology
-    kept_mb = settings.wal_keep_max_mb or wal_limits.BASE_MB
+    kept_mb = settings.wal_keep_max_mb or room.BASE_MB
     config = render(
         "postgresql.conf.j2",
         cluster=topology.cluster,
@@ -259,9 +250,9 @@ def _of_postgres(provision: Provision, size: Sizing, tls: Tls) -> Iterator[File]
         maintenance_work_mem_mb=size.maintenance_work_mem_mb,
         work_mem_mb=size.work_mem_mb,
         max_wal_senders=SENDERS,
-        wal_keep_mb=min(wal_limits.FOLLOWERS_MB, kept_mb),
+        wal_keep_mb=min(room.FOLLOWERS_MB, kept_mb),
         max_slot_wal_keep_mb=kept_mb,
-        archive_waiting=kept_mb // wal_limits.SEGMENT_MB,
+        archive_waiting=kept_mb // room.SEGMENT_MB,
         max_wal_size_mb=size.max_wal_mb,
         superuser_reserved=size.superuser_reserved,
         certificate="" if tls is Tls.OFF else str(paths.CERTIFICATE),

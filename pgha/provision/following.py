@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from pgha.commands.base import Secret
-from pgha.node.certificates.making import Issued
+from pgha.protocol.certificates.making import Issued
 from pgha.provision import pooler
 from pgha.provision.container import Provision
 from pgha.provision.files import ETC, OURS, SSH, File, files, node_sizing

@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 
 from pgha.commands.base import Secret
 from pgha.commands.scram import verifier
-from pgha.node.certificates.making import Issued, make_authority
+from pgha.protocol.certificates.making import Issued, make_authority
 from pgha.provision.certificates import certificates
 from pgha.provision.own_certificates import own_authority, own_certificates
 from pgha.settings.load import Settings

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING
 from pgha.commands.base import Secret
 from pgha.errors import Usage
 from pgha.hosts.account import expanded
-from pgha.node.certificates import pem
-from pgha.node.certificates.making import Issued
+from pgha.protocol.certificates import pem
+from pgha.protocol.certificates.making import Issued
 from pgha.provision.certificates import names_of
 from pgha.settings.topology import Topology
 from pgha.settings.variables import Settings, Tls

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ipaddress import IPv4Address
 
-from pgha.node import paths
+from pgha.protocol import paths
 from pgha.provision.allow import pooler_rules
 from pgha.provision.container import Provision
 from pgha.provision.sizing import Sizing

@@ -16,14 +16,15 @@ from pgha.commands import docker, session
 from pgha.commands.base import Command, Secret
 from pgha.commands.docker_answers import ContainerInfo, parse_inspect
 from pgha.commands.postgres import quote_setting
+from pgha.commands.session import environment
 from pgha.errors import CommandFailed
 from pgha.hosts.engine import engine_of, image_of
 from pgha.hosts.host import Host
 from pgha.hosts.reach import Reach
 from pgha.limits import DOCKER_S, INITDB_S
-from pgha.node import paths
-from pgha.node.certificates.making import make_authority
-from pgha.node.process import environment
+from pgha.programs.sending import program
+from pgha.protocol import paths
+from pgha.protocol.certificates.making import make_authority
 from pgha.provision.container import CLUSTER_LABEL, HELPER_LABEL, Provision
 from pgha.provision.files import certificate_files
 from pgha.provision.following import following
@@ -33,83 +34,6 @@ from pgha.settings.server_settings import ServerSettings
 from pgha.settings.topology import Node
 from pgha.settings.variables import Tls
 
-# First PostgreSQL reads the files, which takes a tenth of a second; only if it has nothing to say
-# it starts, in a new cluster: then libraries are loaded, and look at settings of their own.
-# %e: each message has its SQLSTATE. Command lines win over files, whatever these say of the log.
-# Standard input: the files, each behind a line `==> NAME`. Standard output: the libraries that are
-# missing, and `= NAME` for the setting that keeps it from starting or from taking a login.
-_CHECK = r"""
-base=$1 dir=$2 nodes=$3 state=$4 fitted=$5 host=$6; shift 6
-bin=$base/bin missing=
-for name do
-    test -e "$base/lib/$name" || test -e "$base/lib/$name.so" || { missing=yes; echo "$name"; }
-done
-umask 077
-mkdir "$dir" && cd "$dir" && awk '/^==> /{ file = $2; printf "" > file; next } { print > file }' ||
-    exit
-# A node that exists stays fitted to the share of the memory that it has.
-has=$(grep -s '^shared_buffers = [0-9]*MB$' "$fitted") &&
-    sed -i "s/^shared_buffers = .*/$has/" postgresql.conf
-here="-c config_file=$dir/postgresql.conf -c log_min_messages=warning -c lc_messages=C"
-here="$here -c log_error_verbosity=default -c log_destination=stderr -c logging_collector=off"
-value() { "$bin/postgres" -C "$1" -D "$2" $here -c 'log_line_prefix=%e '; }
-huge=$(value huge_pages "$dir") || exit 0
-test -z "$missing" || exit 0
-"$bin/initdb" -D data -U "$PGUSER" --no-sync --no-instructions --auth=peer > initdb.log 2>&1 ||
-    { cat initdb.log >&2; exit 1; }
-
-# Huge pages are counted: a node that runs holds those with which it will start again.
-if test "$huge" = on && each=$(value shared_memory_size_in_huge_pages data 2> /dev/null); then
-    size=$(value huge_page_size data 2> /dev/null)
-    test "$size" != 0 || size=$(awk '/^Hugepagesize:/{ print $2 }' /proc/meminfo)
-    counts=/sys/kernel/mm/hugepages/hugepages-${size}kB
-    pool() { cat "$counts/$1_hugepages" 2> /dev/null || echo 0; }
-    pages=$(($(pool free) - $(pool resv) + $(pool nr_overcommit)))
-    if test "$state" = running; then
-        pages=$(($(pool nr) + $(pool nr_overcommit))) here="$here -c huge_pages=try"
-    fi
-    if test "$pages" -lt $((each * nodes)); then
-        echo "53200 FATAL:  huge_pages = on needs $((each * nodes)) huge pages on $host, which" \
-            "has $pages; raise vm.nr_hugepages there, or set huge_pages = try" >&2
-        exit 0
-    fi
-fi
-# Beside a node that runs, a host that does not overcommit may lack the memory for a second one.
-grep -q '^shared_buffers = ' settings.conf ||
-    sed -i 's/^shared_buffers = .*/shared_buffers = 16MB/' postgresql.conf
-
-# What workers of extensions say is left out: they miss the databases of the real cluster.
-boot() {
-    rm -f log; : > login
-    if "$bin/pg_ctl" -D data -l log -w -t 100 -o "$here -c 'log_line_prefix=[%b] %e '" start \
-        > /dev/null 2>&1
-    then
-        "$bin/psql" -XAtq -w -h 127.0.0.1 -d postgres -c '' > said 2>&1 ||
-            sed -E '1!d; s/^.* failed: (FATAL: +)?//; s/^/FATAL:  all logins fail: /' said > login
-    else
-        echo 'FATAL:  PostgreSQL failed to start' > login
-    fi
-    "$bin/pg_ctl" -D data -m immediate stop > /dev/null 2>&1
-    sed -E 's/^\[(postmaster|startup)\] //; /^\[/d' log > told
-    grep -Eq 'FATAL:|PANIC:|^postgres:' told || cat login >> told
-}
-cause() { grep -E -m 1 'FATAL:|PANIC:|^postgres:' told; }
-boot
-cat told >&2
-first=$(cause) || exit 0
-
-# Many messages name no setting. Bisect for the line from which on the same one comes.
-mv settings.conf all.conf; mv role.conf paths.conf
-good=-1 bad=$(wc -l < all.conf)
-while test $((bad - good)) -gt 1; do
-    lines=$(((good + bad) / 2))
-    head -n "$lines" all.conf > settings.conf
-    cut -d ' ' -f 1 settings.conf | grep -wFf - paths.conf > role.conf
-    boot
-    if test "$(cause)" = "$first"; then bad=$lines; else good=$lines; fi
-done
-test "$bad" = 0 || sed -n "${bad}s/^\([^ ]*\) .*/= \1/p" all.conf
-"""
 # In the helper container, the place of a node's directory paths.CONFIG.
 _DIRECTORY = "/tmp/check"
 _BLAMED = "= "
@@ -236,7 +160,7 @@ def check(provision: Provision, trial: Trial) -> Command:
         provision.image,
         (
             *("env", "-i", *(f"{name}={value}" for name, value in environment(login).items())),
-            *("sh", "-c", _CHECK, "check", f"/usr/lib/postgresql/{settings.postgres_version}"),
+            *(*program("check_settings.sh"), f"/usr/lib/postgresql/{settings.postgres_version}"),
             *(_DIRECTORY, str(beside), container.state if container else "missing"),
             *("" if settings.memory_mb else str(paths.POSTGRESQL_CONF), node.host, *names),
         ),

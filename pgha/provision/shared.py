@@ -12,8 +12,9 @@ from pgha.commands.base import Command, Secret
 from pgha.errors import Failed
 from pgha.hosts.reach import Reach
 from pgha.limits import DOCKER_S
-from pgha.node import paths
-from pgha.node.certificates.making import Issued
+from pgha.programs.sending import program
+from pgha.protocol import paths
+from pgha.protocol.certificates.making import Issued
 from pgha.provision.files import AUTHORIZED, KNOWN_HOSTS, OPERATORS, POOL_KEY, POOL_PASSWD
 from pgha.provision.keys import Birth, KeyPair
 from pgha.settings.topology import Topology
@@ -28,12 +29,6 @@ _FILES = (
 )
 # Nodes of an older pgha, or without TLS, have none.
 _MAYBE = (SETTINGS_CONF, AUTHORITY, AUTHORITY_KEY)
-_READ = """
-import json, os, sys
-count, *files = sys.argv[1:]
-found = [*files[:int(count)], *filter(os.path.exists, files[int(count):])]
-print(json.dumps({path: open(path).read() for path in found}))
-"""
 _MAX_CONNECTIONS = re.compile(r"^max_connections *= *([0-9]+)$", re.MULTILINE)
 _NOTHING = Secret("")
 
@@ -56,12 +51,11 @@ def read_heritage(reach: Reach, topology: Topology, name: str) -> Heritage:
 
     Raises Unreachable, or Failed where a file is not as `init` made it.
     """
-    names = (str(len(_FILES)), *_FILES, *_MAYBE)
-    command = Command(("python3", "-IS", "-c", _READ, *names), user="root")
+    command = Command((*program("node_files.py"), "read", NODE, "", *_FILES, *_MAYBE), user="root")
     words = docker.exec_in(topology.node(name).container, command)
     answer = reach.host(name).answer(words, Deadline(DOCKER_S))
     try:
-        return heritage_of(json.loads(answer.stdout), topology)
+        return heritage_of(json.loads(answer.stdout)["files"], topology)
     except ValueError as error:
         why = str(error) if answer.status == 0 else answer.stderr.strip().rpartition("\n")[2]
         raise Failed(
@@ -80,6 +74,8 @@ def authority_of(files: Mapping[str, str]) -> Issued | None:
 
 def heritage_of(files: Mapping[str, str], topology: Topology) -> Heritage:
     """files: by their paths. Raises ValueError."""
+    if missing := sorted({*_FILES} - {*files}):
+        raise ValueError(f"{missing[0]} does not exist")
     nodes = dict[str, KeyPair]()
     for line in files[AUTHORIZED].splitlines():
         *options, kind, key, owner = line.split(" ")

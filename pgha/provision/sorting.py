@@ -12,53 +12,11 @@ from pgha.commands.base import Command
 from pgha.errors import Refused
 from pgha.hosts.reach import Reach
 from pgha.limits import DOCKER_S
+from pgha.programs.sending import program
 from pgha.provision.container import HELPER_LABEL, Provision
 from pgha.settings.load import Settings
 
 LIBRARIES = {"c": "the C library", "i": "ICU"}
-
-# The provider `builtin` and the locales C and C.UTF-8 have no version that a library could change.
-# 16384: from there on objects are users' (src/include/access/transam.h, FirstNormalObjectId).
-_ASK = r"""
-ask() { PGDATABASE=$1 psql -XAtq -h /var/run/postgresql -p "$port" -U "$user" -c "$2" < /dev/null; }
-port=$1 user=$2
-database="datname, datlocprovider, coalesce(datlocale, datcollate), datcollversion,
-    pg_database_collation_actual_version(oid)"
-versioned="FROM pg_database WHERE datcollversion <> '' AND datlocprovider IN ('c', 'i')"
-ask template1 "SELECT json_build_array($database, false) $versioned AND NOT datallowconn"
-ask template1 "SELECT datname FROM pg_database WHERE datallowconn ORDER BY oid" |
-    while IFS= read -r name; do
-        ask "$name" "SELECT json_build_array($database, EXISTS (SELECT FROM pg_class
-                WHERE oid >= 16384 AND relkind IN ('r', 'p', 'm')))
-            $versioned AND datname = current_database()
-            UNION ALL SELECT json_build_array(current_database(), collprovider,
-                coalesce(colllocale, collcollate), collversion, pg_collation_actual_version(oid),
-                true)
-            FROM pg_collation WHERE collversion <> '' AND collprovider IN ('c', 'i') AND oid IN
-                (SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_collation'::regclass)"
-    done
-"""
-# What PostgreSQL would ask there (src/backend/utils/adt/pg_locale.c, get_collation_actual_version).
-_OFFER = r"""
-import json, os, re, subprocess, sys
-from ctypes import CDLL, POINTER, byref, c_char_p, c_int, c_uint8, c_void_p, create_string_buffer
-postgres, *asked = sys.argv[1:]
-linked = subprocess.run(["ldd", postgres], capture_output=True, text=True, check=True).stdout
-def icu(locale):
-    path, number = re.search(r"=> (\S+/libicui18n\.so\.(\d+))", linked).groups()
-    library, common = CDLL(path), CDLL(path.replace("icui18n", "icuuc"))
-    make = library["ucol_open_" + number]
-    make.restype, make.argtypes = c_void_p, [c_char_p, POINTER(c_int)]
-    status, version, text = c_int(0), (c_uint8 * 4)(), create_string_buffer(20)
-    collator = c_void_p(make(locale.encode(), byref(status)))
-    if status.value > 0:
-        sys.exit(f"ICU does not support locale {locale}: error {status.value}")
-    library["ucol_getVersion_" + number](collator, version)
-    common["u_versionToString_" + number](version, text)
-    return text.value.decode()
-libc = os.confstr("CS_GNU_LIBC_VERSION").split()[-1]
-print(json.dumps([libc if word[0] == "c" else icu(word[1:]) for word in asked]))
-"""
 
 
 @dataclass(frozen=True)
@@ -79,7 +37,7 @@ class Sorted:
 
 def ask_sorted(settings: Settings) -> Command:
     """A line for each; in the primary's container."""
-    words = ("sh", "-c", _ASK, "sorting", str(settings.pgport), settings.postgres_user)
+    words = (*program("collations.sh"), str(settings.pgport), settings.postgres_user)
     return Command(session.privileged(*words), user="postgres")
 
 
@@ -99,7 +57,7 @@ def ask_offered(provision: Provision, found: Iterable[Sorted]) -> Command:
     asked = (each.provider + each.locale for each in found)
     return docker.run_helper(
         provision.image,
-        ("python3", "-IS", "-c", _OFFER, postgres, *asked),
+        (*program("collation_versions.py"), postgres, *asked),
         labels={HELPER_LABEL: provision.topology.cluster},
         user="postgres",
     )

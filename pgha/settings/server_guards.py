@@ -10,7 +10,7 @@ import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
-from pgha.node.paths import CERTIFICATE
+from pgha.protocol.paths import CERTIFICATE
 
 
 def whole_number(text: str) -> int | None:

@@ -8,8 +8,8 @@ from datetime import UTC, datetime
 from typing import Any
 
 from pgha.layout import Kind
-from pgha.node.report import Backups, Rehearsal
 from pgha.problem import Problem
+from pgha.protocol.report import Backups, Rehearsal
 from pgha.status.state import ClusterState
 
 DAY_S = 86_400.0

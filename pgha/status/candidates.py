@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import UTC, datetime
 
-from pgha.node.report import Pause
 from pgha.problem import Problem
+from pgha.protocol.report import Pause
 from pgha.status.state import ClusterState
 
 

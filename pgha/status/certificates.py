@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from pgha.node.report import Certificate
 from pgha.problem import Problem
+from pgha.protocol.report import Certificate
 from pgha.status.backups import shown
 from pgha.status.state import ClusterState
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator
 
-from pgha.node.report import Activity, Role
 from pgha.problem import Problem
+from pgha.protocol.report import Activity, Role
 from pgha.shown import size_shown
 from pgha.status.state import ClusterState, NodeState
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from pgha.layout import Kind
-from pgha.node import paths
-from pgha.node.postgres.disk.room import FULL_BYTES
-from pgha.node.report import Disk, Role
 from pgha.problem import Problem
+from pgha.protocol import paths
+from pgha.protocol.report import Disk, Role
+from pgha.protocol.room import FULL_BYTES
 from pgha.shown import size_shown
 from pgha.status.state import ClusterState, NodeState
 

@@ -6,8 +6,8 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from datetime import UTC, datetime
 
-from pgha.node.report import Drain, Drains, Role
 from pgha.problem import Problem
+from pgha.protocol.report import Drain, Drains, Role
 from pgha.status.problems import shortage
 from pgha.status.state import ClusterState, ContainerStatus, NodeState
 

@@ -6,8 +6,8 @@ from collections import Counter
 from collections.abc import Iterator
 
 from pgha.layout import Kind
-from pgha.node.report import STALE_S, Endpoint, Incident, Role
 from pgha.problem import Problem
+from pgha.protocol.report import STALE_S, Endpoint, Incident, Role
 from pgha.status.backups import shown
 from pgha.status.state import ClusterState, NodeState
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from pgha.node.report import Follower, Postgres
+from pgha.protocol.report import Follower, Postgres
 
 MEGABYTE = 1024 * 1024
 # A segment of WAL: what is less is under way at any time, whatever seconds it is told to take.

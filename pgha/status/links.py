@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator
 
 from pgha.layout import Kind
-from pgha.node.report import Agent, Role
+from pgha.protocol.report import Agent, Role
 from pgha.status.state import ClusterState
 
 

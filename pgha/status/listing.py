@@ -6,9 +6,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from pgha.node.backup.catalog import Backup
-from pgha.node.backup.finding import Summary
-from pgha.node.report import Backups, from_json
+from pgha.protocol.recovery import Backup, Summary
+from pgha.protocol.report import Backups, from_json
 from pgha.status.backups import as_dict, iso, promised, shown
 
 

@@ -7,8 +7,7 @@ from functools import partial
 from rich.console import Console
 from rich.table import Table
 
-from pgha.node.backup.catalog import Backup
-from pgha.node.backup.finding import Summary
+from pgha.protocol.recovery import Backup, Summary
 from pgha.shown import seconds_shown, size_shown
 from pgha.status.backups import in_a_line, shown
 from pgha.status.listing import Listing

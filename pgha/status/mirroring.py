@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pgha.node.report import Mirror
 from pgha.problem import Problem
+from pgha.protocol.report import Mirror
 from pgha.shown import size_shown
 from pgha.status.state import ClusterState, NodeState
 

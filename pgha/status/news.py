@@ -9,8 +9,8 @@ from pgha.commands import scram
 from pgha.commands.base import Secret
 from pgha.commands.pgpool import is_ours
 from pgha.layout import Kind
-from pgha.node import paths
 from pgha.problem import Problem
+from pgha.protocol import paths
 from pgha.status.backups import of_backups
 from pgha.status.candidates import of_candidates
 from pgha.status.database import of_database

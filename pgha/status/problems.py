@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from pgha.layout import Kind
-from pgha.node.report import LATE, Disk, Role, WalFault
 from pgha.problem import Problem
+from pgha.protocol.report import LATE, Disk, Role, WalFault
 from pgha.status import links
 from pgha.status.disks import (
     MAKE_ROOM,

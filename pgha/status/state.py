@@ -9,7 +9,7 @@ from enum import StrEnum
 from functools import cached_property
 
 from pgha.layout import LOCAL_HOST, Kind, Topology
-from pgha.node.report import Door, Follower, Report, Role
+from pgha.protocol.report import Door, Follower, Report, Role
 
 
 class ContainerStatus(StrEnum):

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from pgha.node.report import Phase, Upgrade
 from pgha.problem import Problem
+from pgha.protocol.report import Phase, Upgrade
 from pgha.status.state import ClusterState
 
 FORWARD, BACK = "inv upgrade", "inv upgrade --back"

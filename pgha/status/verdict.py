@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from enum import StrEnum
 
-from pgha.node.report import Role
 from pgha.problem import Problem
+from pgha.protocol.report import Role
 from pgha.status import links
 from pgha.status.disks import room_for_a_primary
 from pgha.status.drains import not_of_drained, of_needed

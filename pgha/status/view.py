@@ -11,8 +11,8 @@ from textwrap import wrap
 from typing import Protocol
 
 from pgha.commands.lsn import show_lsn
-from pgha.node.report import Door, Role
 from pgha.problem import Problem
+from pgha.protocol.report import Door, Role
 from pgha.shown import size_shown
 from pgha.status import backups
 from pgha.status.drains import drained

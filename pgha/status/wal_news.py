@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pgha.node.postgres.disk.room import GIB, LEAST_BYTES
-from pgha.node.report import Keeper
 from pgha.problem import Problem
+from pgha.protocol.report import Keeper
+from pgha.protocol.room import GIB, LEAST_BYTES
 from pgha.status.state import ClusterState
 
 SEGMENT_MB = 16

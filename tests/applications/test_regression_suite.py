@@ -20,7 +20,7 @@ from pathlib import Path
 import pytest
 
 from pgha.images.inputs import base_name, image_name
-from pgha.node import paths
+from pgha.protocol import paths
 from pgha.settings.load import Settings
 from tests.client.client import docker
 from tests.integration.generated import Server, fingerprint

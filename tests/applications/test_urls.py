@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from pgha.node.certificates.making import make_authority
+from pgha.protocol.certificates.making import make_authority
 from pgha.waiting import wait_until
 from tests.applications.writers import BUILD_S, IMAGE, build
 from tests.client.client import docker

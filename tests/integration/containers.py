@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from pgha.images.inputs import node_files
 from pgha.provision.templating import render
 from tests.integration.image import IMAGE
 
@@ -387,9 +388,9 @@ def _compiled() -> Path:
     code = place / "pgha"
     code.mkdir()
     (code / "__init__.py").touch()
-    ignored = shutil.ignore_patterns("__pycache__")
-    for part in ("node", "commands"):
-        shutil.copytree(PACKAGE / part, code / part, ignore=ignored)
+    for name, content in node_files().items():
+        (code / name).parent.mkdir(parents=True, exist_ok=True)
+        (code / name).write_bytes(content)
     compiles = ("-m", "compileall", "-q", "/usr/lib/pgha")
     words = ("-v", f"{place}:/usr/lib/pgha", "--entrypoint", "/usr/bin/python3", IMAGE, *compiles)
     run("docker", "run", "--rm", *words)

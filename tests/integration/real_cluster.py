@@ -16,7 +16,7 @@ from typing import Any, Self
 
 from pgha.cluster.cluster import Cluster
 from pgha.errors import Failed, Unreachable
-from pgha.node import paths
+from pgha.protocol import paths
 from pgha.settings.load import VARIABLES, Settings, load
 from pgha.settings.topology import topology
 from pgha.waiting import Deadline, wait_until

@@ -32,7 +32,8 @@ BY_A_RULE = re.compile(
 ELECTION = """
 import json, os, signal, sys, time
 sys.path.append("/usr/lib/pgha")
-from pgha.node import paths, process, state
+from pgha.node import process, state
+from pgha.protocol import paths
 from pgha.node.pgpool import lobby, pgpool
 port, primary, count = state.read_node().pgpool_port, sys.argv[1], int(sys.argv[2])
 lobby.OPEN_S = lobby.WAIT_S = 60.0

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from pgha.node import paths
 from pgha.node.backup import commands
 from pgha.node.backup.store import by_name
+from pgha.protocol import paths
 from pgha.waiting import wait_until
 from tests.client.engine import docker
 from tests.extent import at_night

@@ -12,13 +12,13 @@ from pathlib import Path
 
 import pytest
 
-from pgha.node.verbs.verbs import RAW, VERBS
 from pgha.settings.load import VARIABLES
 from pgha.tasks import namespace
 from pgha.waiting import wait_until
 from tests.extent import first_line
 from tests.integration import forked
 from tests.integration.real_cluster import BECOMES_S, LIMIT_S, ROOT, RealCluster, environment
+from tests.unit.protocol.test_verbs import DECLARED
 
 DOCUMENTS = (*sorted(ROOT.glob("*.md")), *sorted((ROOT / "docs").rglob("*.md")))
 INDEX = ROOT / "docs" / "README.md"
@@ -261,7 +261,7 @@ def test_the_table_of_verbs_has_every_verb() -> None:
     tables = (text.split("| verb |")[1].split("\n\n")[0] for text in texts)
     cells = (line.split("|")[1] for table in tables for line in table.splitlines()[2:])
     named = {span.split()[0] for cell in cells for span in re.findall(r"`([^`]+)`", cell)}
-    assert named == {*VERBS, *RAW}
+    assert named == {*DECLARED}
 
 
 @first_line

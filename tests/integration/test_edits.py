@@ -10,7 +10,7 @@ from collections.abc import Iterator
 import pytest
 
 from pgha.errors import Usage
-from pgha.node import paths
+from pgha.protocol import paths
 from tests.client.client import docker
 from tests.extent import NIGHTLY, first_line
 from tests.integration.changes import own_user

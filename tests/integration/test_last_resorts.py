@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from pgha.errors import Unreachable
-from pgha.node import paths
+from pgha.protocol import paths
 from pgha.waiting import wait_until
 from tests.client.client import docker
 from tests.extent import at_night

@@ -17,9 +17,9 @@ from pgha.cluster.locks import lock_all
 from pgha.errors import Locked
 from pgha.hosts.host import Host
 from pgha.hosts.local import LocalHost
-from pgha.hosts.lock_clearing import SOCKET
 from pgha.hosts.locking import note_now, path_of
 from pgha.hosts.ssh.connect import host_of
+from pgha.programs.lock_clearing import SOCKET
 from tests.extent import first_line
 from tests.integration import loopback
 from tests.integration.image import IMAGE

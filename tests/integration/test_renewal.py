@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from pgha.commands.base import Secret
-from pgha.node import paths
-from pgha.node.certificates import making
+from pgha.protocol import paths
+from pgha.protocol.certificates import making
 from pgha.waiting import wait_until
 from tests.client.crowd import crowd
 from tests.client.engine import docker

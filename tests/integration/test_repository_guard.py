@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from pgha.node import paths
+from pgha.protocol import paths
 from tests.client.engine import docker
 from tests.integration.real_cluster import RealCluster
 from tests.integration.rented import storage

@@ -8,7 +8,7 @@ import pytest
 
 from pgha import Cluster, SqlError
 from pgha.commands.session import privileged
-from pgha.node import paths
+from pgha.protocol import paths
 from tests.client.engine import docker
 from tests.extent import first_line
 from tests.integration.copies import copy_of

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from pgha.node import paths
+from pgha.protocol import paths
 from pgha.waiting import wait_until
 from tests.client.client import docker
 from tests.integration.real_cluster import RealCluster

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from pgha.node import paths
+from pgha.protocol import paths
 from pgha.waiting import wait_until
 from tests.client.client import Writing, docker
 from tests.integration.real_cluster import RealCluster

@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from pgha.commands.pgpool import Backend
-from pgha.node.report import (
+from pgha.protocol.report import (
     Agent,
     Assignment,
     Copy,

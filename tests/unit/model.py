@@ -20,8 +20,8 @@ from itertools import pairwise
 from pgha.commands.lsn import is_beginning_of, parse_lsn
 from pgha.commands.pgpool import Backend
 from pgha.errors import Failed, PghaError, Unreachable
-from pgha.node.report import Assignment, Data, Door, Follower, Postgres, Report, Role, Slot, Wal
 from pgha.operations.plan import Run, Step, Verb
+from pgha.protocol.report import Assignment, Data, Door, Follower, Postgres, Report, Role, Slot, Wal
 from pgha.settings.topology import Kind, Topology
 from pgha.status.state import ClusterState, ContainerStatus, NodeState
 

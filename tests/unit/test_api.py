@@ -18,7 +18,7 @@ import pgha
 from pgha import Cluster, Secret, Usage
 from pgha.cluster import cluster as facade
 from pgha.cluster.connections import Access
-from pgha.operations.create.recovery_target import as_text, moment_of
+from pgha.operations.restore.recovery_target import as_text, moment_of
 from pgha.settings import parse
 from pgha.status.document import status_of
 from pgha.tasks import namespace

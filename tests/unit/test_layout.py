@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import re
 from collections.abc import Iterator
 from graphlib import TopologicalSorter
 from pathlib import Path
@@ -14,11 +15,13 @@ ROOT = Path(__file__).parents[2]
 PACKAGES = (
     *("api", "tasks", "cluster", "images", "operations", "history", "logs", "checks"),
     *("provision", "hosts.ssh", "hosts", "settings"),
-    *("node.agent", "node.monitor", "node.health", "status"),
+    *("node.agent", "node.monitor", "node.health"),
     *("node.verbs", "node.upgrade", "node.backup", "node.election", "node.pooler"),
     *("node.postgres", "node.pgpool", "node"),
-    "commands",
+    *("status", "protocol", "commands"),
 )
+# It is sent into a container, and imports from the image there.
+IN_A_NODE = "pgha.programs.drain_pooler"
 MODULES = {
     ".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__"): path
     for path in (ROOT / "pgha").rglob("*.py")
@@ -42,7 +45,7 @@ def level(module: str) -> int:
     return next(found, len(PACKAGES))
 
 
-@pytest.mark.parametrize("module", [name for name in MODULES if name != "pgha"])
+@pytest.mark.parametrize("module", [name for name in MODULES if name not in ("pgha", IN_A_NODE)])
 def test_a_module_imports_nothing_from_above(module: str) -> None:
     above = [each for each in imports(module) if level(each) < level(module) and each != "pgha"]
     assert above == []
@@ -51,3 +54,26 @@ def test_a_module_imports_nothing_from_above(module: str) -> None:
 def test_no_import_goes_round() -> None:
     graph = {each: {*imports(each)} - {each, "pgha"} for each in MODULES if each != "pgha"}
     assert [*TopologicalSorter(graph).static_order()]
+
+
+def outside(*packages):
+    return [name for name in MODULES if [*name.split("."), ""][1] not in packages]
+
+
+def strings(module):
+    nodes = ast.walk(ast.parse(MODULES[module].read_text()))
+    return [n.value for n in nodes if isinstance(n, ast.Constant) and isinstance(n.value, str)]
+
+
+def test_only_the_node_imports_from_node():
+    found = {m for m in outside("node") if any(i.startswith("pgha.node") for i in imports(m))}
+    assert found == {IN_A_NODE}
+
+
+def test_only_the_transport_spells_a_verb_call_and_only_the_loader_starts_python():
+    others = {name: strings(name) for name in outside("node", "protocol", "programs")}
+    calling = {name for name, found in others.items() if "pgha-node" in found}
+    assert calling == {"pgha.cluster.verbs", "pgha.operations.plan"}
+    assert [name for name, found in others.items() if "-IS" in found] == []
+    script = re.compile(r"\n\s*(import \w+|done$|fi$|esac$)", re.MULTILINE)
+    assert [name for name, found in others.items() if any(map(script.search, found))] == []

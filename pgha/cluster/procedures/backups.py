@@ -11,10 +11,11 @@ from pgha.cluster.connections import Access
 from pgha.cluster.repository import LOOK_S, listing, ship_newest
 from pgha.errors import Failed, Usage
 from pgha.limits import BACKUP_S, BACKUPS_S
-from pgha.node.report import BackupRun
 from pgha.operations.backup import backup, rehearsal, run_of
 from pgha.operations.conditions import anything
 from pgha.operations.plan import Step, verb
+from pgha.protocol import verbs
+from pgha.protocol.report import BackupRun
 from pgha.provision.backups import login
 from pgha.shown import size_shown
 from pgha.status.backups import repository
@@ -99,7 +100,7 @@ def _done(
     from pgha.operations.execute import StepDone
 
     name, since = next(begun.plan.steps).node, time.monotonic()
-    step = Step(title.format(name), name, anything(), verb("probe"), anything())
+    step = Step(title.format(name), name, anything(), verb(verbs.Probe()), anything())
     listener.started(step)
     run = _waited_for(access, listener, name, request)
     if run.error:

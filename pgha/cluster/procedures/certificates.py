@@ -12,9 +12,9 @@ from pgha.commands import docker
 from pgha.commands.base import Command
 from pgha.errors import Refused
 from pgha.limits import DOCKER_S
-from pgha.node import paths
-from pgha.node.certificates.making import read
-from pgha.node.report import Certificate
+from pgha.protocol import paths
+from pgha.protocol.certificates.making import read
+from pgha.protocol.report import Certificate
 from pgha.settings.placing import rewrite
 from pgha.settings.variables import Tls
 from pgha.status.certificates import Certificates, told

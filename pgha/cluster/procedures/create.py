@@ -17,9 +17,9 @@ from pgha.cluster.procedures.certificates import renew_authority_file
 from pgha.cluster.procedures.swarm import firewall_plan
 from pgha.cluster.repository_guard import before_init
 from pgha.operations.create.init import init
-from pgha.operations.create.restore import Origin
 from pgha.operations.execute import Outcome
 from pgha.operations.plan import Plan
+from pgha.operations.restore.staging import Origin
 from pgha.provision.container import Provision
 from pgha.provision.keys import Birth, make_birth
 from pgha.provision.server_check import check_server_settings

@@ -7,10 +7,10 @@ from functools import partial
 
 from pgha.cluster.changing import Confirm
 from pgha.cluster.context import Context
-from pgha.node.report import Drain
 from pgha.operations.execute import Outcome
 from pgha.operations.maintenance import drain as planning
 from pgha.operations.maintenance.pause import one_line
+from pgha.protocol.report import Drain
 
 
 def drain(

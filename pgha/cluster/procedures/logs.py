@@ -10,7 +10,7 @@ from pgha.cluster.context import Context
 from pgha.errors import Usage
 from pgha.logs.messages import Logs
 from pgha.logs.reading import NodeLog, follow, read_all
-from pgha.operations.create.times import time_of
+from pgha.operations.restore.times import time_of
 
 _EPOCH = datetime(1970, 1, 2, tzinfo=UTC)
 

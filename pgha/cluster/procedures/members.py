@@ -15,14 +15,14 @@ from pgha.commands.base import Command
 from pgha.commands.documents import documents, rows, text_of
 from pgha.errors import Failed, Refused
 from pgha.limits import DOCKER_S
-from pgha.node import paths
-from pgha.node.report import Report
 from pgha.operations.apply.changes import Work, beside
 from pgha.operations.apply.electorate import Electorate, Move, course
 from pgha.operations.apply.members import Ground, changes, counted_by_agent, require_ready, turns
 from pgha.operations.apply.pair import Pair
 from pgha.operations.apply.wanted import READ, wanted
 from pgha.operations.change import Change, merged
+from pgha.protocol import paths
+from pgha.protocol.report import Report
 from pgha.provision.actual import Actual, read_actual
 from pgha.provision.keys import with_new_keys
 from pgha.provision.own_certificates import require_own_certificates

@@ -2,28 +2,28 @@
 
 from __future__ import annotations
 
-import json
 from dataclasses import replace
 from functools import partial
-from typing import Any
 
 from pgha.cluster.changing import Confirm
 from pgha.cluster.connections import Access
 from pgha.cluster.context import Context
 from pgha.cluster.procedures.create import make
 from pgha.cluster.procedures.sql import run_privileged
+from pgha.cluster.verbs import VerbError, result_of
 from pgha.commands import docker
-from pgha.commands.base import Command, Secret, secret
+from pgha.commands.base import Secret, secret
+from pgha.commands.dump import MOST_XIDS
 from pgha.commands.source import source_of
-from pgha.errors import Failed, Refused, Usage
+from pgha.errors import CommandFailed, Failed, Refused, Usage
 from pgha.limits import BACKUPS_S, COPY_S
-from pgha.node.postgres.migrate.dump import MOST_XIDS
 from pgha.operations.create import dump, follow_server
 from pgha.operations.create.dump import Elsewhere
 from pgha.operations.create.follow_server import Original, original, sorted_by
 from pgha.operations.create.init import init
 from pgha.operations.execute import Outcome, joined
 from pgha.operations.owner_code import require_no_owner_code
+from pgha.protocol import verbs
 from pgha.provision.container import HELPER_LABEL
 from pgha.provision.sorting import offered_on
 from pgha.status.mirroring import mirrored
@@ -129,31 +129,32 @@ def look_at_original(
     access: Access, server: Secret, trust_owners: bool
 ) -> tuple[Elsewhere, Original]:
     """The same of a server that the nodes are to follow."""
-    document = _seen(access, server, trust_owners, "follows=true")
+    document = _seen(access, server, trust_owners, follows=True)
     found = dump.understood(document, access.settings.postgres_version, follows=True)
     offered = offered_on(access.reach, access.provision, access.topology.home, sorted_by(document))
     return found, original(document, server, access.settings, offered)
 
 
-def _seen(access: Access, server: Secret, trust_owners: bool, *more: str) -> dict[str, Any]:
-    provision, home = access.provision, access.topology.home
+def _seen(
+    access: Access, server: Secret, trust_owners: bool, follows: bool = False
+) -> verbs.Document:
+    provision, home, call = access.provision, access.topology.home, verbs.LookAt(server, follows)
     command = docker.run_helper(
         provision.image,
-        ("pgha-node", "look_at", *more),
+        call.words,
         labels={HELPER_LABEL: access.topology.cluster},
         user="postgres",
         network="bridge",
-        stdin=_told(server),
+        stdin=call.stdin,
     )
     answer = access.reach.host(home).run(command, timeout_s=BACKUPS_S, check=False)
     try:
-        document: dict[str, Any] = json.loads(answer.stdout)
-    except ValueError as error:
-        raise Failed(
-            f"{home} cannot inspect the source server: {answer.stderr.strip()}", next="inv build"
-        ) from error
-    if not document.get("ok", True):
-        raise Refused(f"{document['error']} Nothing was changed.")
+        document = result_of(call, home, answer)
+    except VerbError as error:
+        raise Refused(f"{error.sentence} Nothing was changed.") from error
+    except CommandFailed as error:
+        message = f"{home} cannot inspect the source server: {answer.stderr.strip()}"
+        raise Failed(message, next="inv build") from error
     if not trust_owners:
         # A closed database has no answer, nor has any with the image of an earlier version.
         require_no_owner_code({d["name"]: d.get("owner_code", ()) for d in document["databases"]})
@@ -162,7 +163,7 @@ def _seen(access: Access, server: Secret, trust_owners: bool, *more: str) -> dic
 
 def verified(access: Access, server: Secret, outcome: Outcome, found: Elsewhere) -> Outcome:
     """Compare a dump's copy with the other server. Raises Failed with all that it lacks."""
-    facts = _asked(access, server, outcome, "compare", found)
+    facts = _asked(access, server, outcome, verbs.Compare, found)
     user = access.settings.replication_user
     return _with_notes(outcome, dump.after_dump(found, facts, outcome.plan.notes, user))
 
@@ -171,39 +172,32 @@ def taken_over(access: Access, server: Secret, outcome: Outcome, found: Elsewher
     """Count the rows on both sides after `--take-over`. Raises Failed with all that the cluster
     lacks; Refused if it took over in an earlier run, and the rows differ."""
     if not outcome.done:
-        dump.require_same_rows(_asked(access, server, outcome, "compare", found))
+        dump.require_same_rows(_asked(access, server, outcome, verbs.Compare, found))
         return outcome
-    rows, plan = _asked(access, server, outcome, "rows", found), outcome.plan
+    rows, plan = _asked(access, server, outcome, verbs.Rows, found), outcome.plan
     notes = dump.after_take_over(found, rows, plan.notes, at_risk=bool(plan.loses))
     return _with_notes(outcome, notes)
 
 
 def _asked(
-    access: Access, server: Secret, outcome: Outcome, verb: str, found: Elsewhere
-) -> dict[str, Any]:
+    access: Access,
+    server: Secret,
+    outcome: Outcome,
+    verb: type[verbs.Rows | verbs.Compare],
+    found: Elsewhere,
+) -> verbs.Document:
     """Return the primary's answer to `rows` or `compare`. Raises Failed."""
     what = "Cannot compare the cluster's data with the source server"
     # On a busy machine the last look of a command may have come without the primary's answer.
     primary = outcome.state.primary or access.whole(patient=True).primary
     if primary is None:
         raise Failed(f"{what}: the cluster has no primary.", next="inv status")
-    words = ("pgha-node", verb, f"names={json.dumps(list(found.databases))}")
-    container = access.reach.container(primary.name)
-    answer = container.run(Command(words, _told(server), "postgres"), timeout_s=COPY_S, check=False)
     try:
-        document: dict[str, Any] = json.loads(answer.stdout)
-    except ValueError as error:
-        raise Failed(f"{what}: {answer.stderr.strip()}", next="inv status") from error
-    # By identity, since the answer of `rows` has a key for each database.
-    if document.get("ok") is False:
-        earlier_image = document["code"] == "usage"
-        raise Failed(f"{what}: {document['error']}", next="inv apply" if earlier_image else "")
-    return document
+        return access.world.nodes.query(primary.name, verb(server, list(found.databases)), COPY_S)
+    except VerbError as error:
+        remedy = "inv apply" if error.code == "usage" else ""
+        raise Failed(f"{what}: {error.sentence}", next=remedy) from error
 
 
 def _with_notes(outcome: Outcome, notes: tuple[str, ...]) -> Outcome:
     return replace(outcome, plan=replace(outcome.plan, notes=notes))
-
-
-def _told(server: Secret) -> Secret:
-    return Secret(json.dumps({"server": server.reveal()}))

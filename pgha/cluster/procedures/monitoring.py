@@ -11,10 +11,10 @@ from pathlib import Path
 from pgha.cluster.context import Context
 from pgha.cluster.procedures.dsn import published
 from pgha.cluster.procedures.tunnel import Tunnel, listening
-from pgha.commands.base import Command
 from pgha.commands.receivers import PLAIN, Receiver, receivers
 from pgha.errors import Failed, Refused
 from pgha.limits import DOCKER_S
+from pgha.protocol import verbs
 from pgha.provision.monitoring.grafana import dashboard_file
 from pgha.provision.monitoring.prometheus import alerts_file, scrape_file
 from pgha.settings.placing import place
@@ -79,7 +79,7 @@ def notify(context: Context, *, dry_run: bool) -> tuple[Delivery, ...]:
     name = _with_monitor(context.access.whole(patient=True)).name
     if dry_run:
         return tuple(Delivery(name, each.service, True, "not sent") for each in wanted)
-    command = Command(("pgha-node", "notify"), user="postgres")
+    command = verbs.Notify().command()
     said = context.access.reach.container(name).run(command, timeout_s=DOCKER_S, check=False)
     answer = json.loads(said.stdout)
     if "deliveries" not in answer:

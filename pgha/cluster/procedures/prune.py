@@ -22,9 +22,9 @@ from pgha.limits import DIRECTORIES_S, DOCKER_S
 from pgha.operations.cleanup import prune as planning
 from pgha.operations.cleanup.ownership import nodes_on, objections
 from pgha.operations.cleanup.prune import Leftover
-from pgha.operations.create.times import time_of
 from pgha.operations.execute import execute, unseen
 from pgha.operations.packages import together
+from pgha.operations.restore.times import time_of
 from pgha.waiting import at_once
 
 

@@ -11,7 +11,7 @@ from pgha.commands import docker
 from pgha.errors import Refused
 from pgha.hosts.ssh.attached import run_attached
 from pgha.hosts.ssh.machines import machine_of
-from pgha.node import paths
+from pgha.protocol import paths
 from pgha.settings.topology import Node
 from pgha.status.database import activity_of
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import time
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from datetime import datetime
 from functools import partial
 from typing import TYPE_CHECKING
@@ -14,24 +14,16 @@ from pgha.cluster import repository
 from pgha.cluster.procedures.create import Making, make
 from pgha.cluster.verbs import VerbError
 from pgha.commands.base import Command
-from pgha.commands.lsn import show_lsn
 from pgha.errors import Failed, PghaError, Refused, Unreachable
 from pgha.limits import DOCKER_S
-from pgha.node import paths
-from pgha.node.backup import lineage
-from pgha.operations.create import in_place as plans
-from pgha.operations.create import restore
 from pgha.operations.create.init import init
-from pgha.operations.create.recovery_target import (
-    LATEST,
-    Moment,
-    as_text,
-    exact,
-    moment_of,
-    read_as,
-)
-from pgha.operations.create.restore import Origin
 from pgha.operations.execute import Outcome, after, joined
+from pgha.operations.restore import in_place as plans
+from pgha.operations.restore import staging
+from pgha.operations.restore.recovery_target import as_text, moment_of, read_as
+from pgha.operations.restore.staging import Origin
+from pgha.protocol import lineage, paths, verbs
+from pgha.protocol.recovery import RecoveryTarget, exact
 from pgha.status.listing import listing_of
 from pgha.status.state import ContainerStatus
 
@@ -39,23 +31,13 @@ if TYPE_CHECKING:
     from pgha.cluster.changing import Changing, Confirm
     from pgha.cluster.connections import Access
     from pgha.cluster.context import Context
-    from pgha.node.report import Backups
+    from pgha.protocol.report import Backups
     from pgha.status.state import ClusterState, NodeState
 
 Tell = Callable[[str], None]
 # For a time so long before the end of the range no WAL is shipped first. That end is by the clock
 # of the node that ships, which may lag or be wrong.
 SURELY_S = 600.0
-
-
-@dataclass(frozen=True)
-class Target:
-    """What an operator asks for. life: "": the one that is the cluster. accepts_loss: less than
-    that is good enough, if WAL is missing."""
-
-    until: Moment = LATEST
-    life: str = ""
-    accepts_loss: bool = False
 
 
 def restore_in_place(
@@ -70,10 +52,10 @@ def restore_in_place(
 ) -> Outcome:
     """Bring the cluster back to a moment; make it anew if nothing is left of it."""
     access, said = context.access, context.listener.said
-    target = target_of(as_text(to), life, accept_loss, said)
+    target = target_of(access.topology.cluster, as_text(to), life, accept_loss, said)
     with _locked(context, dry_run):
         found = find(access, target, said, dry_run=dry_run)
-        restore.require_same_major(found, as_text(to))
+        staging.require_same_major(found, as_text(to))
         if is_lost(access.whole(patient=True)):
             return make_anew(context, partial(init, source=found), dry_run, confirm)
         made = in_place(
@@ -92,9 +74,9 @@ def init_from_backup(
 ) -> Outcome:
     """Make the cluster from all that the repository has of the cluster `name`."""
     context.access.admit()
-    target = Target(life=life or "", accepts_loss=accept_loss)
+    target = target_of(name, "latest", life, accept_loss, context.listener.said)
     found = replace(find_of(context.access, name, target), before="")
-    restore.require_same_major(found, "latest")
+    staging.require_same_major(found, "latest")
     made = make_anew(context, partial(init, force=force, source=found), dry_run, None)
     note = "For clients that connect to Pgpool-II without TLS: inv user.passwords"
     return replace(made, plan=replace(made.plan, notes=(*made.plan.notes, note)))
@@ -114,14 +96,17 @@ def make_anew(
     return finished(context.access, made, dry_run=dry_run)
 
 
-def target_of(to: str, life: str | None, accepts_loss: bool, tell: Tell) -> Target:
+def target_of(
+    cluster: str, to: str, life: str | None, accepts_loss: bool, tell: Tell
+) -> RecoveryTarget:
     """Read the flags, and say how a time was read. Raises Usage; Refused for the future."""
     until = moment_of(to)
     if until.at is not None and until.at.timestamp() > time.time():
         raise Refused(f"The recovery target {to} is in the future.")
     if said := read_as(to, until):
         tell(said)
-    return Target(until, life or "", accepts_loss)
+    chosen = lineage.stanza_of(cluster, life) if life else ""
+    return replace(until, chosen=chosen, accepts_loss=accepts_loss)
 
 
 def is_lost(state: ClusterState) -> bool:
@@ -135,7 +120,7 @@ def is_lost(state: ClusterState) -> bool:
     return all(n.container is ContainerStatus.MISSING or is_new(n) for n in state.nodes)
 
 
-def find(access: Access, target: Target, tell: Tell, *, dry_run: bool) -> Origin:
+def find(access: Access, target: RecoveryTarget, tell: Tell, *, dry_run: bool) -> Origin:
     """Find a target among this cluster's backups; nodes that run ship their newest WAL first. A dry
     run takes that for granted. Raises Refused, Failed."""
     access.admit()
@@ -144,56 +129,50 @@ def find(access: Access, target: Target, tell: Tell, *, dry_run: bool) -> Origin
         return find_of(access, cluster, target)
     row, _ = repository.present(access, state)
     present, end = repository.stanza_of(cluster, row), None
-    ours = not target.life or lineage.stanza_of(cluster, target.life) == present
-    if row is None and target.until == LATEST:
+    ours = target.chosen in ("", present)
+    if row is None and not target.kind:
         tell("No node reported its WAL position, so the repository may be missing recent writes.")
     if row is not None and ours and not dry_run:
         end = _ship_newest(access, state, row, target, tell)
     timeline, lsn = end or (0, 0)
     current = end is not None or (dry_run and row is not None)
-    ask = partial(_found, access, state, cluster, present=present, current=current)
-    if dry_run and ours and _may_be_unshipped(state, target.until):
+    ask = partial(verbs.Repository, cluster, present=present, current=current, finds=True)
+    if dry_run and ours and _may_be_unshipped(state, target):
         with contextlib.suppress(Refused):
-            return ask(target)
-        tell(f"The repository is missing {target.until}; a restore would upload new WAL first.")
-        return replace(ask(replace(target, until=LATEST)), until=target.until)
-    return ask(target, timeline=timeline, end=lsn and show_lsn(lsn))
+            return _found(access, state, ask(target))
+        tell(f"The repository is missing {target}; a restore would upload new WAL first.")
+        latest = replace(target, kind="", value="")
+        return replace(_found(access, state, ask(latest)), until=target)
+    return _found(access, state, ask(target, timeline=timeline, end=lsn or None))
 
 
-def find_of(access: Access, cluster: str, target: Target) -> Origin:
+def find_of(access: Access, cluster: str, target: RecoveryTarget) -> Origin:
     """Find a target among the backups of a cluster that has no node here. Raises as `find`."""
     if not access.settings.backup_repo:
         raise Refused("BACKUP_REPO is empty: there is nothing to restore from.")
-    return _found(access, access.whole(patient=True), cluster, target)
+    return _found(access, access.whole(patient=True), verbs.Repository(cluster, target, finds=True))
 
 
-def _found(
-    access: Access, state: ClusterState, cluster: str, target: Target, **known: object
-) -> Origin:
-    until = target.until
-    chosen = lineage.stanza_of(cluster, target.life) if target.life else ""
-    asked = {"cluster": cluster, "kind": until.kind, "value": until.value, "chosen": chosen}
-    document = repository.read(access, state, finds=True, **asked, **known)
+def _found(access: Access, state: ClusterState, asked: verbs.Repository) -> Origin:
+    document = repository.read(access, state, asked)
     if "found" not in document:
-        raise restore.refusal(document["refused"], listing_of(document), until)
-    found = restore.origin(
-        document["found"], until, term=state.term, accepts_loss=target.accepts_loss
-    )
-    restore.require_whole(found, nodes_run=bool(known.get("present")))
+        raise staging.refusal(document["refused"], listing_of(document), asked.until)
+    found = staging.origin(document["found"], asked.until, term=state.term)
+    staging.require_whole(found, nodes_run=bool(asked.present))
     return found
 
 
-def _may_be_unshipped(state: ClusterState, until: Moment) -> bool:
+def _may_be_unshipped(state: ClusterState, until: RecoveryTarget) -> bool:
     reach = max((node.log_end[1] for node in state.nodes if node.log_end), default=0)
     return bool(reach) and (until.is_searched or (until.lsn is not None and until.lsn <= reach))
 
 
 def _ship_newest(
-    access: Access, state: ClusterState, row: Backups, target: Target, tell: Tell
+    access: Access, state: ClusterState, row: Backups, target: RecoveryTarget, tell: Tell
 ) -> tuple[int, int] | None:
     """Return where the log in the repository ends then; None if the target does without that.
     Raises Refused if it does not, and the repository takes nothing."""
-    at = target.until.at
+    at = target.at
     has_it = at is not None and at.timestamp() <= (row.shipped_to or 0.0)
     # Nodes that know no lives leave no note of how far they have shipped.
     if at is not None and at.timestamp() < (row.shipped_to or 0.0) - SURELY_S and row.life:
@@ -206,12 +185,12 @@ def _ship_newest(
     except Failed as error:
         # Such nodes tell no range if the stanza has another database's backups.
         foreign = row.life is None and row.restores_from is None
-        needs_it = target.until.kind in ("", "time") and not has_it
+        needs_it = target.kind in ("", "time") and not has_it
         if (needs_it and not target.accepts_loss) or foreign:
             raise Refused(
                 "Could not upload the latest WAL to the repository; nothing was changed.",
                 next="inv backups",
-                details=(error.message, f"Restore to an earlier time, or latest {restore.ACCEPT}."),
+                details=(error.message, f"Restore to an earlier time, or latest {staging.ACCEPT}."),
             ) from error
         tell(f"The latest WAL is not in the repository: {error.message}")
         return None
@@ -247,7 +226,7 @@ def _tidied(access: Access, name: str, kind: type[BaseException]) -> Iterator[No
     except kind:
         # If its host is why, the next restore removes them.
         with contextlib.suppress(Unreachable):
-            for command in restore.unstage(access.provision, name) if name else ():
+            for command in staging.unstage(access.provision, name) if name else ():
                 access.reach.host(name).run(command, timeout_s=DOCKER_S, check=False)
         raise
 
@@ -259,7 +238,7 @@ def advising(*, nodes_run: bool) -> Iterator[None]:
         yield
     except VerbError as error:
         if error.code == "loss":
-            restore.advise_on_loss(error, nodes_run=nodes_run)
+            staging.advise_on_loss(error, nodes_run=nodes_run)
         elif error.code == "restore":
             error.details += (f"PostgreSQL's log, if any, is {paths.RESTORE_LOG} on {error.node}.",)
         raise

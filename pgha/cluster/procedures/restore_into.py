@@ -14,8 +14,8 @@ from pgha.advice import meant_for
 from pgha.checks.survey import survey_networks
 from pgha.cluster.procedures.restore import find, make_anew, target_of
 from pgha.errors import Failed, PghaError, Refused, Usage
-from pgha.operations.create.recovery_target import as_text
-from pgha.operations.create.restore_into import (
+from pgha.operations.restore.recovery_target import as_text
+from pgha.operations.restore.restore_into import (
     ANOTHER_NAME,
     CopyExists,
     CopyRequest,
@@ -58,7 +58,7 @@ def restore_into(
 ) -> Outcome:
     """Make the copy `into`, finish it, or with `replaces` make it anew. Raises Usage, Refused."""
     access, said, to = context.access, context.listener.said, as_text(when)
-    target = target_of(to, life, accept_loss, said)
+    target = target_of(access.topology.cluster, to, life, accept_loss, said)
     own, file = _env_files(access, context.source, into)
     written = _settings_in(access, file) if exists(file.path) else None
     origin = replace(find(access, target, said, dry_run=dry_run), before="")

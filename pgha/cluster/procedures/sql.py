@@ -19,8 +19,8 @@ from pgha.commands.session import options
 from pgha.errors import Refused, SqlError, Unreachable, Usage
 from pgha.hosts.splice import hang_up, splice
 from pgha.limits import DOCKER_S
-from pgha.node import paths
-from pgha.operations.create.recovery_target import moment_of
+from pgha.operations.restore.recovery_target import moment_of
+from pgha.protocol import paths
 
 Parameters = Sequence[object] | Mapping[str, object]
 _TOO_MANY_CONNECTIONS = "53300"

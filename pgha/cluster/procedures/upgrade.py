@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
@@ -12,21 +13,23 @@ from pgha.cluster.changing import Confirm, Operation
 from pgha.cluster.context import Context
 from pgha.cluster.procedures.backups import make_backup
 from pgha.cluster.procedures.databases.catalog import on_primary
-from pgha.cluster.procedures.upgrade_rehearsal import ask_primary, owner_code, rehearse, tidied
+from pgha.cluster.procedures.upgrade_rehearsal import owner_code, rehearse, tidied
+from pgha.commands import scram
 from pgha.commands.base import Secret
 from pgha.commands.postgres import quote_literal
+from pgha.commands.session import SILENT
 from pgha.errors import Failed, PghaError, Refused
 from pgha.images.inputs import about_testing
-from pgha.limits import BACKUP_S, SETTLES_PAUSE_S, SQL_S
-from pgha.node.postgres.server.users import SILENT, verifier_of
-from pgha.node.report import Phase, Upgrade
-from pgha.node.state import stamp
+from pgha.limits import BACKUP_S, DATABASE_S, SETTLES_PAUSE_S, SQL_S
 from pgha.operations.backup import run_of
 from pgha.operations.execute import Outcome, after, joined
 from pgha.operations.owner_code import require_no_owner_code
 from pgha.operations.plan import Plan
 from pgha.operations.upgrade import back, forward, rehearsal
 from pgha.operations.upgrade.steps import away
+from pgha.protocol import verbs
+from pgha.protocol.paths import stamp
+from pgha.protocol.report import Phase, Upgrade
 from pgha.provision.container import Provision
 from pgha.status.backups import repository
 from pgha.status.news import of_passwords
@@ -199,7 +202,7 @@ def _return(context: Context, course: Course, *, dry_run: bool, confirm: Confirm
 def _keep_superuser_password(context: Context) -> None:
     """`apply` may have changed it since the upgrade, and the old data has the one before."""
     settings = context.settings
-    verifier = quote_literal(verifier_of(settings.postgres_password.reveal()))
+    verifier = quote_literal(scram.verifier(settings.postgres_password.reveal(), os.urandom(16)))
     own = (("POSTGRES_PASSWORD", settings.postgres_user, settings.postgres_password),)
     if any(of_passwords(state := context.access.whole(patient=True), own)):
         psql = on_primary(context, state)
@@ -257,7 +260,7 @@ def _finish(context: Context, course: Course, *, dry_run: bool) -> Outcome:
         whole,
         f"The cluster is running PostgreSQL {mark.new}. Each node keeps the old data in "
         f"aside/{mark.stamp} for {BACK}, until inv prune deletes it.",
-        *(ask_primary(context, primary.name, "extensions")["notes"] if primary else ()),
+        *(_extension_notes(context, primary.name) if primary else ()),
         *(("The poolers still run the old image. To replace them: inv apply",) if pooled else ()),
         *away(whole.state, FORWARD),
     )
@@ -305,3 +308,7 @@ def _joined(first: Outcome, then: Outcome) -> Outcome:
 
 def _noted(outcome: Outcome, *notes: str) -> Outcome:
     return replace(outcome, plan=replace(outcome.plan, notes=notes))
+
+
+def _extension_notes(context: Context, name: str) -> list[str]:
+    return context.access.world.nodes.query(name, verbs.UpgradeExtensions(), DATABASE_S)["notes"]

@@ -4,27 +4,23 @@ from __future__ import annotations
 
 import contextlib
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
-from typing import Any
 
 from pgha.cluster.context import Context
 from pgha.cluster.procedures.databases.catalog import ask, on_primary
-from pgha.cluster.verbs import VerbError
 from pgha.commands.base import Command
 from pgha.commands.owner_code import OWNER_CODE
 from pgha.errors import PghaError, Refused
 from pgha.hosts.engine import image_of
-from pgha.hosts.host import judge
 from pgha.limits import DATABASE_S, DOCKER_S
-from pgha.node import paths
-from pgha.node.report import from_json
-from pgha.node.upgrade.convert import Rehearsed
-from pgha.node.upgrade.facts import Facts
 from pgha.operations.execute import Outcome
 from pgha.operations.upgrade import rehearsal as planning
 from pgha.operations.upgrade.steps import end_helper
+from pgha.protocol import paths, verbs
+from pgha.protocol.report import from_json
+from pgha.protocol.upgrade import Rehearsed
 from pgha.provision.server_check import check_server_settings
 from pgha.provision.sorting import sorted_otherwise
 from pgha.status.state import ClusterState
@@ -40,7 +36,7 @@ def rehearse(context: Context, state: ClusterState, old: int, *, by_dump: bool) 
     ]:
         message = f"{', '.join(without)}: the image {provision.image} is missing."
         raise Refused(f"{message} Nothing was changed.", next="inv build")
-    facts: Facts = from_json(ask_primary(context, primary, "facts"), Facts)
+    facts = context.access.world.nodes.query(primary, verbs.UpgradeFacts(), DATABASE_S)
     against_dump = tuple(planning.against_dump(state, facts))
     _require_none(
         *planning.obstacles(facts),
@@ -91,17 +87,6 @@ def _tried(context: Context, primary: str, old: int, *, by_dump: bool) -> tuple[
     return outcome, result
 
 
-def ask_primary(context: Context, name: str, what: str) -> Mapping[str, Any]:
-    """Return the document of the verb `upgrade_WHAT`. Raises Failed."""
-    command = Command(("pgha-node", f"upgrade_{what}"), user="postgres")
-    answer = context.access.reach.container(name).run(command, timeout_s=DATABASE_S, check=False)
-    if answer.status != 0 and answer.stdout.startswith("{"):
-        raise VerbError(name, json.loads(answer.stdout), None)
-    judge(name, command, answer)
-    document: Mapping[str, Any] = json.loads(answer.stdout)
-    return document
-
-
 @contextlib.contextmanager
 def tidied(context: Context, name: str, *, always: bool) -> Iterator[None]:
     """Remove a rehearsal's files after a block that raises; always: after any."""
@@ -110,7 +95,7 @@ def tidied(context: Context, name: str, *, always: bool) -> Iterator[None]:
     def tidy() -> None:
         ended = end_helper(access.topology.node(name))
         access.reach.host(name).run(ended, timeout_s=DOCKER_S)
-        access.world.nodes.ask(name, "upgrade_tidy", {}, timeout_s=DATABASE_S)
+        access.world.nodes.call(name, verbs.UpgradeTidy(), DATABASE_S)
 
     try:
         yield

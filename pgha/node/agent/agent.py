@@ -21,7 +21,7 @@ import traceback
 from collections.abc import Mapping
 from typing import Any
 
-from pgha.node import paths, process, state
+from pgha.node import process, state
 from pgha.node.agent import wal_server
 from pgha.node.agent.certifying import Certifying
 from pgha.node.agent.desk import Desk
@@ -56,6 +56,7 @@ from pgha.node.postgres.transfer import wal_client as courier
 from pgha.node.state import Node
 from pgha.node.supervision.fork import exit_with_thread
 from pgha.node.verbs import tend, verbs
+from pgha.protocol import paths
 
 PORT = courier.PORT
 TICK_S = 0.1

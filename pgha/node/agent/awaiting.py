@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from pgha.commands import logical
-from pgha.node import paths, state
+from pgha.node import state
 from pgha.node.postgres import sql
 from pgha.node.postgres.disk import data
 from pgha.node.postgres.server import server as postgres
 from pgha.node.postgres.server import slots
+from pgha.protocol import paths
 
 # How long subscribers wait for a standby that is gone, at most, and how often PostgreSQL is asked.
 LOOK_S = 1.0

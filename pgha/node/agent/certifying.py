@@ -16,24 +16,27 @@ from dataclasses import replace
 from pathlib import Path
 
 from pgha.commands import pgpool as commands
-from pgha.node import paths, process
+from pgha.node import process
 from pgha.node.errors import Failed, VerbError
 from pgha.node.pgpool import process as pgpool_process
 from pgha.node.postgres.server import server as postgres
-from pgha.node.report import Certificate, from_json, to_json
 from pgha.node.state import Node, write_durably
 from pgha.node.verbs import verbs
+from pgha.protocol import paths
+from pgha.protocol.report import Certificate, from_json, to_json
 
 LOOK_S, EVERY_S, READS_S = 10.0, 3600.0, 60.0
 # The last days of a certificate, in which Pgpool-II is not let go on with it.
 LAST_S = 7 * 86400.0
-_CODE = """import sys
-sys.path.append(sys.argv[1])
-from pgha.node.certificates import renewal
-sys.exit(renewal.main())
-"""
 # With Debian's own packages, which the agent does without.
-_PROGRAM = ("/usr/bin/python3", "-I", "-c", _CODE, str(Path(__file__).parents[3]))
+_PROGRAM = (
+    "env",
+    "-C",
+    str(Path(__file__).parents[3]),
+    "/usr/bin/python3",
+    "-Esm",
+    f"{__package__}.renewal",
+)
 
 
 class Certifying:

@@ -9,8 +9,9 @@ import socketserver
 import threading
 from pathlib import Path
 
-from pgha.node import hold, paths
-from pgha.node.verbs.requests import answer
+from pgha.node import hold
+from pgha.node.verbs.verbs import answer
+from pgha.protocol import paths
 
 
 class _Visitor(socketserver.StreamRequestHandler):

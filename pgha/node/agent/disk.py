@@ -11,8 +11,9 @@ import os
 import threading
 import time
 
-from pgha.node import paths, process
+from pgha.node import process
 from pgha.node.postgres.disk import data
+from pgha.protocol import paths
 
 EVERY_S = 2.0
 # A busy disk may take seconds for one write, and all commits wait as long. Others wait for a

@@ -16,18 +16,19 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from pgha.node import paths, process, state
+from pgha.node import process, state
 from pgha.node.agent.awaiting import Awaiting
 from pgha.node.backup import keeping
 from pgha.node.errors import VerbError
 from pgha.node.postgres import sql
-from pgha.node.postgres.disk import archive, data, room
+from pgha.node.postgres.disk import archive, data
 from pgha.node.postgres.disk.archiver import SEGMENT_BYTES, Archiver
 from pgha.node.postgres.server import server as postgres
 from pgha.node.postgres.transfer import upstream
-from pgha.node.report import Keeper, Role, to_json
 from pgha.node.state import Node
 from pgha.node.supervision import progress
+from pgha.protocol import paths, room
+from pgha.protocol.report import Keeper, Role, to_json
 
 PAUSE_S, TROUBLED_S, PRUNE_S = 0.1, 1.0, 1.0
 # One turn, apart from the disk and the programs that it waits for.

@@ -9,12 +9,13 @@ import threading
 import time
 from collections.abc import Callable
 
-from pgha.node import paths, process
+from pgha.node import process
 from pgha.node.agent import own_passwords
 from pgha.node.errors import VerbError
 from pgha.node.pgpool import passwords as door_roles
 from pgha.node.postgres.transfer import wal_client as courier
 from pgha.node.state import Node
+from pgha.protocol import paths
 
 # One other node is asked every so many seconds.
 EVERY_S = 5.0

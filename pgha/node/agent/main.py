@@ -19,22 +19,23 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from pgha.node import log, paths, process
+from pgha.node import log, process
 from pgha.node.agent import agent, keeper
 from pgha.node.agent.watchdog import LOOK_S, Vigil, last_sign
 from pgha.node.backup import keeping, worker
 from pgha.node.errors import VerbError
 from pgha.node.health import main as health
 from pgha.node.lock import claim
-from pgha.node.monitoring import read_monitoring
 from pgha.node.postgres.disk import archive
 from pgha.node.postgres.roles import rebuild
 from pgha.node.postgres.server import server as postgres
-from pgha.node.report import Assignment, Role
 from pgha.node.state import Node, read_assignment, read_node
 from pgha.node.supervision.child import Kept, Watched
 from pgha.node.supervision.fork import Offspring
 from pgha.node.supervision.records import Incidents, record_probes, say
+from pgha.protocol import paths
+from pgha.protocol.monitoring import read_monitoring
+from pgha.protocol.report import Assignment, Role
 
 SSHD = ("/usr/sbin/sshd", "-D", "-e", "-f", "/etc/ssh/pgha/sshd_config")
 VERB = "/usr/bin/pgha-node"

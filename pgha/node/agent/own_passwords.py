@@ -9,9 +9,10 @@ import json
 from pathlib import Path
 
 from pgha.commands import pgpool
-from pgha.node import paths, process
+from pgha.node import process
 from pgha.node.errors import Failed
 from pgha.node.state import write_durably
+from pgha.protocol import paths
 
 # Each node has the same ones.
 FILES = (str(paths.PGPASS), str(pgpool.PCP_FILE), str(pgpool.PCPPASS_FILE))

@@ -11,10 +11,11 @@ import threading
 import time
 
 from pgha.commands.session import options
-from pgha.node import paths, process, talk
+from pgha.node import process, talk
 from pgha.node.postgres import sql
 from pgha.node.postgres.sql import SqlFailed
 from pgha.node.state import Node
+from pgha.protocol import paths
 
 EVERY_S = 1.0
 # A slow answer is an answer. If each attempt gave up sooner, a server whose logins are merely slow

@@ -8,18 +8,19 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from pgha.node import hold, paths, pause, process, upgrade_mark
+from pgha.node import hold, pause, process, upgrade_mark
 from pgha.node.agent.disk import Disk
 from pgha.node.agent.pulse import Pulse
 from pgha.node.election.types import Local, Rest, Server
 from pgha.node.errors import Failed, VerbError
 from pgha.node.pgpool import process as pgpool_process
-from pgha.node.postgres.disk import data, room
+from pgha.node.postgres.disk import data
 from pgha.node.postgres.roles import witness
 from pgha.node.postgres.server import gate
 from pgha.node.postgres.server import server as postgres
-from pgha.node.report import Assignment, Role
 from pgha.node.state import Node, read_assignment
+from pgha.protocol import paths, room
+from pgha.protocol.report import Assignment, Role
 
 DISK_S = 1.0
 # The loop waits for pg_control; more than the election timeout, and it would be taken for asleep.

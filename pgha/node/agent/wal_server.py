@@ -11,7 +11,7 @@ import threading
 from collections.abc import Mapping
 from typing import IO, Any, cast
 
-from pgha.node import paths, process
+from pgha.node import process
 from pgha.node.errors import VerbError
 from pgha.node.postgres.transfer import fetch
 from pgha.node.postgres.transfer.wal_client import (
@@ -28,6 +28,7 @@ from pgha.node.postgres.transfer.wal_client import (
     words,
 )
 from pgha.node.state import Node
+from pgha.protocol import paths
 
 MOST_AT_ONCE = 4
 # What a request that is none makes of us, whoever sends it.

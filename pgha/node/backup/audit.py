@@ -10,10 +10,11 @@ import random
 from collections.abc import Iterable
 
 from pgha.commands.lsn import SEGMENT_BYTES
-from pgha.node.backup import lineage, local, pushing, store
-from pgha.node.backup.lineage import Legs, Segment
+from pgha.node.backup import local, pushing, store
 from pgha.node.backup.store import Store
 from pgha.node.state import Node
+from pgha.protocol import lineage
+from pgha.protocol.lineage import Legs, Segment
 
 # In one turn: so many of the segments that were shipped since the last one, and of all others.
 NEW, OLD = 8, 4

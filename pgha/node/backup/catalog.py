@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from pgha.commands.lsn import parse_lsn
+from pgha.protocol.recovery import Backup
 
 DAY_S = 86_400
 # So old a full backup may be before the next backup is a full one again.
@@ -16,36 +17,6 @@ FULL_S = 7 * DAY_S
 PAUSE_S = 60.0
 # The codes of `info`: "missing stanza path" and "missing stanza data"; any error.
 _ABSENT, _OTHER = (1, 3), 99
-
-
-@dataclass(frozen=True)
-class Backup:
-    """One backup. kind: `full` or `incr`. began, ended: seconds since 1970. start, stop: the LSNs
-    between which its files were read; the data can be restored from `stop` on. size_bytes: of the
-    database; stored_bytes: what it added to the repository. failed: a page had a wrong checksum.
-    stanza: the part of the repository that has it."""
-
-    label: str
-    kind: str
-    began: int
-    ended: int
-    timeline: int
-    start: int
-    stop: int
-    size_bytes: int
-    stored_bytes: int
-    failed: bool = False
-    stanza: str = ""
-
-    @property
-    def complete(self) -> int:
-        """The first second that can be restored from it: pgBackRest rounds `ended` down."""
-        return self.ended + 1
-
-    @property
-    def last(self) -> int:
-        """The LSN of its last byte. A commit may begin at `stop`, and is no part of it."""
-        return self.stop - 1
 
 
 @dataclass(frozen=True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from pgha.node import paths
+from pgha.protocol import paths
 
 # templates/pgbackrest.sh
 PROGRAM = "/usr/local/bin/pgbackrest"

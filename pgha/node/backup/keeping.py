@@ -8,11 +8,11 @@ from pathlib import Path
 
 from pgha.commands import postgres as commands
 from pgha.commands.lsn import SEGMENT_BYTES
-from pgha.node import paths
-from pgha.node.backup.lineage import start_of
-from pgha.node.postgres.disk import archive, room
-from pgha.node.report import Backups, from_json
+from pgha.node.postgres.disk import archive
 from pgha.node.state import Node
+from pgha.protocol import paths, room
+from pgha.protocol.lineage import start_of
+from pgha.protocol.report import Backups, from_json
 
 
 def most_bytes(node: Node, limit_bytes: int) -> int:

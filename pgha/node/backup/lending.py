@@ -9,9 +9,9 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from pgha.node import paths
-from pgha.node.report import Role
 from pgha.node.state import Node
+from pgha.protocol import paths
+from pgha.protocol.report import Role
 
 # It only reads the data, and needs no way to the repository.
 PROGRAM = "/usr/bin/pgbackrest"

@@ -11,14 +11,14 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from pgha.node import paths
 from pgha.node.backup import finding, lives, survey
-from pgha.node.backup.finding import Question
 from pgha.node.backup.lives import Life
 from pgha.node.backup.store import Log, Store
 from pgha.node.errors import Refused
-from pgha.node.report import Backups, to_json
 from pgha.node.state import write_durably
+from pgha.protocol import paths
+from pgha.protocol.report import Backups, to_json
+from pgha.protocol.verbs import Repository
 
 # Missing segments are looked for so long: over SFTP each file costs a round trip.
 GAPS_S = 20.0
@@ -39,47 +39,44 @@ def configure(config: str, login: str) -> None:
     write_durably(paths.BACKUP_LOGIN, login.encode())
 
 
-def document(cluster: str, asked: Question, end: survey.End | None, finds: bool) -> dict[str, Any]:
+def document(asked: Repository) -> dict[str, Any]:
     """Return the listing. With `finds`, return `found` instead, or the listing and `refused`; or
     `major`, if the moment is of another version of PostgreSQL than this image.
 
-    end: where the present life's log ends, if the operator knows. Raises Failed.
+    Raises Failed.
     """
     there = Store()
     with tempfile.TemporaryDirectory(prefix="pgha-wal-") as name:
         place, refused = Path(name), None
-        if finds:
+        if asked.finds:
             try:
-                return {"found": _found(there, cluster, asked, end, place)}
+                return {"found": _found(there, asked, place)}
             except _OtherMajorError as other:
                 return {"major": other.major}
             except Refused as error:
                 refused = {"code": error.code, "error": error.message}
-        found = _read(there, survey.stanzas_of(there, cluster), asked, end, place)
-        return {**_listing(there, cluster, found, asked), "refused": refused}
+        found = _read(there, survey.stanzas_of(there, asked.cluster), asked, place)
+        return {**_listing(there, found, asked), "refused": refused}
 
 
-def _read(
-    there: Store, stanzas: Sequence[str], asked: Question, end: survey.End | None, place: Path
-) -> list[Life]:
+def _read(there: Store, stanzas: Sequence[str], asked: Repository, place: Path) -> list[Life]:
     def read(stanza: str) -> Life:
-        life = survey.life(there, stanza, end if stanza == asked.present else None)
+        end = (asked.timeline, asked.end) if asked.end and stanza == asked.present else None
+        life = survey.life(there, stanza, end)
         return survey.with_last_commit(there, life, place)
 
     with ThreadPoolExecutor(BESIDE) as pool:
         return list(pool.map(read, stanzas))
 
 
-def _found(
-    there: Store, cluster: str, asked: Question, end: survey.End | None, place: Path
-) -> dict[str, Any]:
+def _found(there: Store, asked: Repository, place: Path) -> dict[str, Any]:
     """Other lives are read only if they can matter: one of them may be damaged."""
-    stanzas = survey.stanzas_of(there, cluster)
-    if asked.chosen and asked.chosen not in stanzas:
+    stanzas = survey.stanzas_of(there, asked.cluster)
+    if asked.until.chosen and asked.until.chosen not in stanzas:
         raise Refused("no-life", "The repository has no such backup history (--life).")
-    if only := asked.chosen or (asked.present if asked.at is None else ""):
+    if only := asked.until.chosen or (asked.present if asked.until.at is None else ""):
         stanzas = [stanza for stanza in stanzas if stanza == only]
-    found = _read(there, stanzas, asked, end, place)
+    found = _read(there, stanzas, asked, place)
 
     def log_of(life: Life) -> Log:
         if not survey.is_readable(there, life.stanza):
@@ -96,10 +93,10 @@ def _found(
     }
 
 
-def _listing(there: Store, cluster: str, found: list[Life], asked: Question) -> dict[str, Any]:
+def _listing(there: Store, found: list[Life], asked: Repository) -> dict[str, Any]:
     """The backups and the range are those of the life that is the cluster; if several may be, there
     is no range."""
-    named = asked.chosen or asked.present
+    named = asked.until.chosen or asked.present
     meant = [life for life in found if life.stanza == named] if named else lives.living(found)
     meant = [survey.with_gaps(there, life, GAPS_S / len(meant)) for life in meant]
     found = list({life.stanza: life for life in (*found, *meant)}.values())
@@ -112,13 +109,13 @@ def _listing(there: Store, cluster: str, found: list[Life], asked: Question) -> 
         shipped_to=last,
         newest=float(backups[-1].ended) if backups else None,
     )
-    present = asked.present or (life.stanza if life and not asked.chosen else "")
+    present = asked.present or (life.stanza if life and not asked.until.chosen else "")
     usable = lives.usable(life.legs, life.backups, life.faults) if life else ()
     return {
         "backups": [to_json(each) for each in backups],
         "row": to_json(row),
         "usable": [each.label for each in usable],
         "timeline": life.legs[-1].timeline if life else 0,
-        "lives": [to_json(each) for each in finding.summaries(cluster, found, present)],
+        "lives": [to_json(each) for each in finding.summaries(asked.cluster, found, present)],
         "faults": [fault.name for fault in lives.needed_faults(life)] if life else [],
     }

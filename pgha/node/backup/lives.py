@@ -8,10 +8,10 @@ from dataclasses import dataclass
 from itertools import pairwise
 
 from pgha.commands.lsn import SEGMENT_BYTES
-from pgha.node.backup import lineage
-from pgha.node.backup.catalog import Backup
-from pgha.node.backup.lineage import Legs, Mark, Segment
 from pgha.node.errors import Refused
+from pgha.protocol import lineage
+from pgha.protocol.lineage import Legs, Mark, Segment
+from pgha.protocol.recovery import Backup
 
 
 @dataclass(frozen=True)

@@ -9,12 +9,12 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from pgha.commands import postgres as commands
-from pgha.node import paths, upgrade_mark
-from pgha.node.backup import lineage
-from pgha.node.backup.lineage import Legs
+from pgha.node import upgrade_mark
 from pgha.node.backup.store import Store
 from pgha.node.postgres.disk import data, wal
 from pgha.node.state import Node, write_durably
+from pgha.protocol import lineage, paths
+from pgha.protocol.lineage import Legs
 
 WHOLE = 24
 # PostgreSQL 17, src/include/access/xlog_internal.h, XLogLongPageHeaderData: xlp_sysid.

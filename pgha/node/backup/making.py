@@ -10,12 +10,13 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from pgha.commands import session
-from pgha.node import paths, process
+from pgha.node import process
 from pgha.node.backup import catalog, commands, repository
 from pgha.node.errors import Failed, Refused, VerbError
 from pgha.node.postgres.disk import data
-from pgha.node.report import BackupRun
 from pgha.node.state import Node, write_durably
+from pgha.protocol import paths
+from pgha.protocol.report import BackupRun
 
 LOOK_S = 2.0
 # pgBackRest's DbMismatchError. It reads pg_control first, which names the timeline before a

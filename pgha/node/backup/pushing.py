@@ -8,13 +8,13 @@ from functools import partial
 from pathlib import Path
 
 from pgha.commands import postgres as commands
-from pgha.node import paths
 from pgha.node.backup import repository
-from pgha.node.backup.lineage import Segment
 from pgha.node.backup.store import Store
 from pgha.node.errors import VerbError
 from pgha.node.lock import locked
 from pgha.node.state import Node
+from pgha.protocol import paths
+from pgha.protocol.lineage import Segment
 
 BESIDE, AT_ONCE = 4, 16
 # For so long another process of this node may ship its segments.

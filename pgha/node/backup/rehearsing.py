@@ -16,14 +16,16 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from pgha.commands import session
-from pgha.node import paths, process
-from pgha.node.backup import audit, making, private_server, replay, survey
-from pgha.node.backup.catalog import Backup
+from pgha.node import process
+from pgha.node.backup import audit, making, replay, survey
 from pgha.node.backup.replay import Replay
 from pgha.node.backup.store import Store
 from pgha.node.errors import Failed, Refused, VerbError
-from pgha.node.report import Rehearsal, from_json, to_json
+from pgha.node.postgres import private_server
 from pgha.node.state import Node, write_durably
+from pgha.protocol import paths
+from pgha.protocol.recovery import LATEST, Backup
+from pgha.protocol.report import Rehearsal, from_json, to_json
 
 # Reading terabytes.
 LIMIT_S = 7 * 86_400.0
@@ -107,10 +109,9 @@ def _require_room(node: Node, backup: Backup) -> None:
 
 def _try(node: Node, stanza: str) -> None:
     """Raises VerbError with what did not work. WAL that it found damaged is repaired or listed."""
-    wanted = replay.Wanted(stanza)
-    with replay.replaying(wanted, node.postgres_user, paths.REHEARSAL_LOG, calm=True) as made:
+    with replay.replaying(stanza, None, node.postgres_user, paths.REHEARSAL_LOG, calm=True) as made:
         try:
-            made.run()
+            made.run(LATEST)
         finally:
             if made.wal.damaged:
                 audit.verify(node, stanza, made.wal.damaged)
@@ -121,15 +122,15 @@ def _try(node: Node, stanza: str) -> None:
 
 def _read_all(made: Replay) -> None:
     """pg_amcheck knows tables and B-trees; the checksums cover the pages of all other indexes."""
-    server, directory = made.server, str(private_server.DATA)
-    login = ("--host", str(server.place), "--port", str(private_server.PORT))
-    _check(server, "pg_amcheck", "--all", "--install-missing", *login, "-U", server.user)
-    server.stop()
-    _check(server, "pg_checksums", "--check", "--pgdata", directory)
+    server, directory = made.server, str(replay.DATA)
+    login = ("--host", str(server.place), "--port", private_server.PORT)
+    _check(made, "pg_amcheck", "--all", "--install-missing", *login, "-U", server.user)
+    made.stop()
+    _check(made, "pg_checksums", "--check", "--pgdata", directory)
 
 
-def _check(server: private_server.PrivateServer, program: str, *words: str) -> None:
-    command = session.privileged(*server.nice, f"{server.bindir}/{program}", *words)
+def _check(made: Replay, program: str, *words: str) -> None:
+    command = session.privileged(*made.server.nice, f"{made.bindir}/{program}", *words)
     done = process.run(command, timeout_s=LIMIT_S)
     if done.status != 0:
         raise Failed("rehearsal", f"The restored data is corrupt: {done.reason}")

@@ -12,22 +12,32 @@ import re
 import shutil
 import tempfile
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 
 from pgha.commands import postgres as commands
+from pgha.commands.limits_of_standbys import of_the_primary
 from pgha.commands.lsn import SEGMENT_BYTES, show_lsn
-from pgha.node import paths, process
-from pgha.node.backup import catalog, lineage, repository, route, survey
+from pgha.node import process
+from pgha.node.backup import catalog, repository, route, survey
 from pgha.node.backup import commands as pgbackrest
-from pgha.node.backup.catalog import Backup
-from pgha.node.backup.private_server import DATA, PrivateServer
 from pgha.node.backup.route import Route
 from pgha.node.backup.store import Log, Store
 from pgha.node.errors import Failed, Refused
 from pgha.node.postgres.disk import data, placeholders, tablespaces, wal
+from pgha.node.postgres.private_server import SQL_S, PrivateServer, configuration
+from pgha.protocol import lineage, paths
+from pgha.protocol.recovery import Backup, RecoveryTarget, loss
 
-SILENT_S = 600.0
+DATA, SILENT_S = paths.INCOMING_DATA, 600.0
+# Replay fails if more transactions are prepared at once, and the limit may have been raised since
+# the backup.
+PREPARED = 2000
+# Users' settings name the libraries that the data need. Each replication origin takes a slot.
+_BASE = f"max_replication_slots = 1000\ninclude_if_exists '{paths.SETTINGS_CONF}'"
+# The new timeline's first segment stays, also if a second one is begun. Another server may be at
+# work on this host. The whole file system is synced at the end.
+_SETTINGS = {"wal_keep_size": "256MB", "shared_buffers": "128MB", "fsync": "off"}
 # pgBackRest's exit codes that an older backup would meet too: PathCreateError, FileWriteError.
 _OUR_DISK = (47, 64, process.LATE)
 # PostgreSQL 17, tablespace.c, create_tablespace_directories; xlogarchive.c.
@@ -36,40 +46,42 @@ _FETCHED = re.compile(r'restored log file "([0-9A-F]{24})" from archive')
 _ERROR = re.compile(r"(?:FATAL|PANIC):  (.*)")
 
 
-@dataclass(frozen=True)
-class Wanted:
-    """stanza: whose log. end: where that ends, if it is known. kind, value: the moment, as
-    `route.route` takes it. term: the new timeline; 0: the next one. accepts_loss: a fault in the
-    WAL before that moment ends the replay, and not the restore."""
-
-    stanza: str
-    end: survey.End | None = None
-    kind: str = ""
-    value: str = ""
-    term: int = 0
-    accepts_loss: bool = False
-
-
 class Replay:
     """Of one moment. Once `run` has returned, `server` is a primary that has its data.
 
     passed_over: why newer backups were not used.
     """
 
-    def __init__(self, wanted: Wanted, server: PrivateServer) -> None:
-        self._wanted, self.server, self._store = wanted, server, Store()
-        self.life = survey.life(self._store, wanted.stanza, wanted.end)
-        self.wal = Log(self._store, self.life, server.place)
-        self.term = wanted.term or self.life.legs[-1].timeline + 1
+    def __init__(self, stanza: str, end: survey.End | None, server: PrivateServer) -> None:
+        self.server, store = server, Store()
+        self.life = survey.life(store, stanza, end)
+        self.wal = Log(store, self.life, server.place)
+        self.term = self.life.legs[-1].timeline + 1
         self.passed_over: list[str] = []
         self.links: list[Path] = []
 
-    def run(self) -> Route:
-        """Return how far it came. Raises Refused("loss"), Refused as `route.route`, Failed."""
-        found = route.route(self.life, self.wal, self._wanted.kind, self._wanted.value)
+    @property
+    def bindir(self) -> str:
+        """The programs of the data's major version. Raises Failed("restore")."""
+        version = (DATA / "PG_VERSION").read_text().strip()
+        if not (data.LIBRARY / version / "bin/postgres").exists():
+            raise Failed("restore", f"The backup needs POSTGRES_VERSION={version}.")
+        return str(data.LIBRARY / version / "bin")
+
+    def stop(self) -> None:
+        if not self.server.stop():
+            raise Failed("restore", "PostgreSQL did not shut down cleanly.")
+
+    def run(self, target: RecoveryTarget, term: int = 0) -> Route:
+        """Return how far it came. term: the new timeline; 0: the next one.
+
+        Raises Refused("loss"), Refused as `route.route`, Failed.
+        """
+        self.term = term or self.term
+        found = route.route(self.life, self.wal, target)
         while True:
-            if found.lost and not self._wanted.accepts_loss:
-                why = (*self.passed_over, route.loss(found.lost, found.moment))
+            if found.lost and not target.accepts_loss:
+                why = (*self.passed_over, loss(found.lost, found.moment))
                 raise Refused("loss", " ".join(why))
             if self._unpack(found.backup) and self._recover(found):
                 self._require_arrival(found)
@@ -103,7 +115,7 @@ class Replay:
     def _recover(self, found: Route) -> bool:
         """Return False if the WAL has turned out to be damaged. Raises Failed("restore")."""
         settings = self._prepare(found)
-        while not self.server.start(settings):
+        while not self._start(settings):
             lacking = _NO_DIRECTORY.search(self.server.said)
             if lacking and not os.path.lexists(lacking[1]):
                 self._make_tablespace(Path(lacking[1]))
@@ -113,6 +125,13 @@ class Replay:
                 why = next(iter(_ERROR.findall(self.server.said)), "it exited")
                 raise Failed("restore", f"PostgreSQL cannot replay the WAL: {why}.")
         return True
+
+    def _start(self, recovery: dict[str, str]) -> bool:
+        control = process.run(commands.controldata(self.bindir, str(DATA)), timeout_s=SQL_S)
+        prepared = of_the_primary(control.stdout).get("max_prepared_transactions", 0)
+        limit = {"max_prepared_transactions": str(max(prepared, PREPARED))}
+        configuration(self.server.place, _BASE, {**_SETTINGS, **limit, **recovery})
+        return self.server.start(self.bindir, DATA)
 
     def _prepare(self, found: Route) -> dict[str, str]:
         """Lay the history files, and return the recovery's settings."""
@@ -172,9 +191,11 @@ class Replay:
 
 
 @contextlib.contextmanager
-def replaying(wanted: Wanted, user: str, log: Path, *, calm: bool = False) -> Iterator[Replay]:
+def replaying(
+    stanza: str, end: survey.End | None, user: str, log: Path, *, calm: bool = False
+) -> Iterator[Replay]:
     """Yield a Replay whose server is gone afterwards. If anything fails VOLUME is emptied, and
-    `log` is kept. user: the superuser. calm: nobody waits for it.
+    `log` is kept. end: of the stanza's WAL, if known. user: the superuser. calm: nobody waits.
 
     Raises Refused("has-data") unless VOLUME is empty.
     """
@@ -182,15 +203,15 @@ def replaying(wanted: Wanted, user: str, log: Path, *, calm: bool = False) -> It
         raise Refused("has-data", f"{paths.VOLUME} is not empty.")
     log.unlink(missing_ok=True)
     with tempfile.TemporaryDirectory(prefix="pgha-replay-") as place:
-        replay = Replay(wanted, PrivateServer(user, Path(place), log, calm=calm))
+        replay = Replay(stanza, end, PrivateServer(user, Path(place), log, calm=calm))
         try:
             yield replay
         except BaseException:
-            replay.server.kill()
+            replay.server.stop(at_once=True)
             empty(paths.VOLUME)
             raise
         finally:
-            replay.server.kill()
+            replay.server.stop(at_once=True)
             replay.forget_links()
     log.unlink(missing_ok=True)
 

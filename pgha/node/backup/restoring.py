@@ -13,18 +13,22 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from pgha.commands import postgres as commands
-from pgha.node import paths, process
+from pgha.commands.session import SILENT
+from pgha.node import process
 from pgha.node.backup import databases, local, quiet, replay, route
-from pgha.node.backup.lineage import Mark
-from pgha.node.backup.private_server import DATA
-from pgha.node.backup.replay import Replay, Wanted
+from pgha.node.backup.replay import DATA, Replay
 from pgha.node.errors import Failed, Refused
 from pgha.node.postgres.disk import aside, tablespaces
 from pgha.node.postgres.roles import lead, rebuild
 from pgha.node.postgres.server import server as postgres
 from pgha.node.postgres.server import users as roles
-from pgha.node.report import Role, from_json, to_json
-from pgha.node.state import Node, change, stamp, write_durably
+from pgha.node.state import Node, change, write_durably
+from pgha.protocol import paths
+from pgha.protocol.lineage import Mark
+from pgha.protocol.paths import stamp
+from pgha.protocol.recovery import loss
+from pgha.protocol.report import Role, from_json, to_json
+from pgha.protocol.verbs import Stage
 
 # The cluster is down meanwhile.
 SHIP_REST_S = 20.0
@@ -45,21 +49,22 @@ class Staged:
     cut: bool
 
 
-def stage(node: Node, wanted: Wanted, superuser_password: str, *, silences: bool) -> str:
+def stage(node: Node, asked: Stage) -> str:
     """Make the data, as a primary's that is shut down. Here VOLUME is the node's RESTORING.
 
-    silences: what would act by itself is switched off. Raises VerbError, OSError.
+    Raises VerbError, OSError.
     """
-    with replay.replaying(wanted, node.postgres_user, paths.RESTORE_LOG) as made:
-        found, sql = made.run(), made.server.sql
-        _set_password(made, superuser_password)
+    end = (asked.timeline, asked.end) if asked.end else None
+    with replay.replaying(asked.stanza, end, node.postgres_user, paths.RESTORE_LOG) as made:
+        found, sql = made.run(asked.until, asked.term), made.server.sql
+        _set_password(made, asked.superuser.reveal())
         notes = (
             *made.passed_over,
-            *((route.loss(found.lost, found.moment),) if found.lost else ()),
-            *(quiet.silence(sql) if silences else ()),
+            *((loss(found.lost, found.moment),) if found.lost else ()),
+            *(quiet.silence(sql) if asked.quiet else ()),
             *quiet.remarks(sql),
         )
-        made.server.stop()
+        made.stop()
         _mark_finished(made.term)
         done = process.run(("sync", "--file-system", str(DATA)), timeout_s=rebuild.SYNC_S)
         if done.status != 0:
@@ -77,7 +82,7 @@ def _set_password(made: Replay, password: str) -> None:
     user = commands.quote_identifier(made.server.user)
     verifier = commands.quote_literal(roles.verifier_of(password))
     home, _ = databases.databases(made.server.sql)
-    home.run(f"{roles.SILENT}ALTER ROLE {user} PASSWORD {verifier};")
+    home.run(f"{SILENT}ALTER ROLE {user} PASSWORD {verifier};")
 
 
 def _mark_finished(term: int) -> None:

@@ -12,12 +12,12 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Protocol
 
-from pgha.commands.lsn import SEGMENT_BYTES, parse_lsn, show_lsn
-from pgha.node.backup import lineage
-from pgha.node.backup.catalog import Backup
-from pgha.node.backup.lineage import Legs, Segment, floor
+from pgha.commands.lsn import SEGMENT_BYTES, show_lsn
 from pgha.node.backup.lives import Life
 from pgha.node.errors import Refused
+from pgha.protocol import lineage
+from pgha.protocol.lineage import Legs, Segment, floor
+from pgha.protocol.recovery import Backup, RecoveryTarget
 
 
 @dataclass(frozen=True)
@@ -64,20 +64,20 @@ class Route:
         return f"{datetime.fromtimestamp(at, UTC).replace(tzinfo=None).isoformat(sep=' ')}Z"
 
 
-def route(life: Life, wal: Wal, kind: str, value: str) -> Route:
-    """Find a moment. kind: `time` (value: in ISO 8601), `lsn`, `xid`, `name`; "" for the end.
+def route(life: Life, wal: Wal, target: RecoveryTarget) -> Route:
+    """Find a recovery target.
 
     Raises Refused: "no-backup", "outside", "not-there", "lost" (nothing before a fault is left).
     """
     if not life.backups:
         raise Refused("no-backup", "There is no restorable backup.")
-    if kind == "time":
-        return _to_time(life, wal, datetime.fromisoformat(value).timestamp())
-    if kind in ("xid", "name"):
-        return _search(life, wal, kind, value)
-    if not kind:
+    if target.at is not None:
+        return _to_time(life, wal, target.at.timestamp())
+    if target.is_searched:
+        return _search(life, wal, target.kind, target.value)
+    if target.lsn is None:
         return to_lsn(life, wal, life.end - 1)
-    lsn, first = parse_lsn(value), life.backups[0].stop
+    lsn, first = target.lsn, life.backups[0].stop
     if not first - 1 <= lsn <= life.end:
         raise Refused(
             "not-there",
@@ -198,11 +198,3 @@ def files(life: Life, found: Route) -> Iterator[tuple[str, Segment]]:
     legs, end = legs_to(life, found), min(life.end, floor(found.stop) + 2 * SEGMENT_BYTES)
     for segment in lineage.segments(life.legs, found.backup.start, end):
         yield lineage.segment_at(legs, segment.start).name, segment
-
-
-def loss(lost: str, moment: str) -> str:
-    """Return the sentences about a route that ends too early."""
-    return (
-        f"WAL segment {lost} is missing or corrupt in the repository. The latest restorable point "
-        f"is {moment}."
-    )

@@ -13,7 +13,6 @@ from pgha.commands.lsn import SEGMENT_BYTES
 from pgha.node.backup import (
     audit,
     catalog,
-    lineage,
     lives,
     local,
     pushing,
@@ -23,12 +22,13 @@ from pgha.node.backup import (
     survey,
     waldump,
 )
-from pgha.node.backup.catalog import Backup
-from pgha.node.backup.lineage import Legs, Segment
 from pgha.node.backup.store import Shipped, Store
 from pgha.node.errors import Failed, VerbError
-from pgha.node.report import Backups, Role
 from pgha.node.state import Node, read_assignment
+from pgha.protocol import lineage
+from pgha.protocol.lineage import Legs, Segment
+from pgha.protocol.recovery import Backup
+from pgha.protocol.report import Backups, Role
 
 # So often this node's WAL is compared with what the repository has.
 CHECK_S = 300.0

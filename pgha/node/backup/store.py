@@ -12,12 +12,13 @@ from pathlib import Path
 
 from pgha.commands import postgres as commands
 from pgha.commands.lsn import SEGMENT_BYTES
-from pgha.node.backup import lineage, repository, waldump
+from pgha.node.backup import repository, waldump
 from pgha.node.backup.catalog import Catalog
-from pgha.node.backup.lineage import Legs, Segment
 from pgha.node.backup.lives import Life
 from pgha.node.backup.route import Record
 from pgha.node.errors import Failed
+from pgha.protocol import lineage
+from pgha.protocol.lineage import Legs, Segment
 
 FORMAT = 3
 SHIPPED, FAULTS = "shipped.json", "faults.json"

@@ -8,13 +8,14 @@ from dataclasses import replace
 from pathlib import Path
 
 from pgha.commands.lsn import SEGMENT_BYTES, segment_name
-from pgha.node.backup import catalog, lineage, lives, repository, route, store
-from pgha.node.backup.catalog import Backup
-from pgha.node.backup.lineage import Legs, Segment
+from pgha.node.backup import catalog, lives, repository, route, store
 from pgha.node.backup.lives import Life
 from pgha.node.backup.store import Log, Store
 from pgha.node.errors import Failed
 from pgha.node.postgres.disk import data
+from pgha.protocol import lineage
+from pgha.protocol.lineage import Legs, Segment
+from pgha.protocol.recovery import Backup
 
 # A life's last commit is looked for in so many segments.
 LAST_SEGMENTS = 16

@@ -10,13 +10,14 @@ import time
 from pathlib import Path
 
 from pgha.commands.lsn import SEGMENT_BYTES, segment_name, show_lsn
-from pgha.node.backup import lineage, repository, store
-from pgha.node.backup.lineage import Segment
+from pgha.node.backup import repository, store
 from pgha.node.backup.shipping import Shipping
 from pgha.node.errors import Failed, Refused
 from pgha.node.postgres import sql
 from pgha.node.postgres.disk import wal
 from pgha.node.state import Node
+from pgha.protocol import lineage
+from pgha.protocol.lineage import Segment
 
 
 def ship(node: Node) -> str:

@@ -10,16 +10,17 @@ import threading
 import time
 from dataclasses import dataclass, replace
 
-from pgha.node import paths, process, state
+from pgha.node import process, state
 from pgha.node.backup import catalog, duty, making, rehearsing
 from pgha.node.backup.audit import Audit
 from pgha.node.backup.making import Request
 from pgha.node.backup.shipping import AGAIN_S, Shipping
 from pgha.node.errors import VerbError
-from pgha.node.report import BackupRun, Rehearsal, to_json
 from pgha.node.state import Node
 from pgha.node.supervision import progress
 from pgha.node.supervision.fork import exit_with_thread
+from pgha.protocol import paths
+from pgha.protocol.report import BackupRun, Rehearsal, to_json
 
 PAUSE_S = 0.5
 # One round of shipping, apart from the programs that it waits for.

@@ -29,7 +29,7 @@ from pgha.node.election.types import (
     Server,
 )
 from pgha.node.election.votes import Votes
-from pgha.node.report import Role
+from pgha.protocol.report import Role
 
 
 class Phase(Enum):

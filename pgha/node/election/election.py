@@ -35,7 +35,7 @@ from pgha.node.election.types import (
     Server,
 )
 from pgha.node.election.votes import Votes
-from pgha.node.report import Role
+from pgha.protocol.report import Role
 
 
 class Election:

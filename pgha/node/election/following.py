@@ -18,7 +18,7 @@ from pgha.node.election.types import (
     Say,
     Server,
 )
-from pgha.node.report import Role
+from pgha.protocol.report import Role
 
 # A rewind that fails may be the network's fault, or the source's; it costs both sides something.
 REWIND_S, REWIND_MAX_S = 2.0, 60.0

@@ -21,7 +21,7 @@ from pgha.node.election.types import (
     Say,
     Server,
 )
-from pgha.node.report import Role
+from pgha.protocol.report import Role
 
 
 class Tenure:

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass, fields
 from typing import Any
 
-from pgha.node.report import Role
+from pgha.protocol.report import Role
 
 
 @dataclass(frozen=True)

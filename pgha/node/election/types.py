@@ -12,7 +12,7 @@ from functools import cached_property
 from typing import Any
 
 from pgha.node.election.messages import Message
-from pgha.node.report import Role
+from pgha.protocol.report import Role
 
 NEVER = float("-inf")
 # In units of the election timeout. Beats; how long a primary may recover in place before others
@@ -106,7 +106,7 @@ class Rest(Enum):
 class Local:
     """This node as it is.
 
-    term to left_out_in: its assignment, which is durable (`pgha.node.report.Assignment`). led: the
+    term to left_out_in: its assignment, which is durable (`report.Assignment`). led: the
     last term that it was the primary of. doors: Pgpool-II should run here. left_out_by,
     left_out_in: who was made the primary without this node, and in which term.
 

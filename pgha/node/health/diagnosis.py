@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from pgha.node.report import Endpoint
+from pgha.protocol.report import Endpoint
 
 
 @dataclass(frozen=True)

@@ -9,19 +9,20 @@ import time
 from collections.abc import Callable
 from dataclasses import replace
 
-from pgha.node import hold, paths, process, state
+from pgha.node import hold, process, state
 from pgha.node.errors import Failed, VerbError
 from pgha.node.health import probes
 from pgha.node.pgpool import process as pgpool
 from pgha.node.pooler import logins
 from pgha.node.postgres.disk import checksums, data
 from pgha.node.postgres.server import stillness
-from pgha.node.report import Endpoint, Incident
 from pgha.node.state import Node
 from pgha.node.supervision import procfs, progress, records
 from pgha.node.supervision.fork import exit_with_thread
 from pgha.node.supervision.hangs import Backoff, HangDetector, Sample
 from pgha.node.verbs import probe, verbs
+from pgha.protocol import paths
+from pgha.protocol.report import Endpoint, Incident
 
 PROBE_EVERY_S, RETRY_S, SCAN_EVERY_S = 15.0, 1.0, 5.0
 # A loop's own work, apart from the programs that it waits for.

@@ -15,8 +15,8 @@ from pgha.node.pgpool import passwords
 from pgha.node.pgpool import process as pgpool
 from pgha.node.pooler import databases, logins, pooler
 from pgha.node.postgres import sql
-from pgha.node.report import Endpoint
 from pgha.node.state import Node
+from pgha.protocol.report import Endpoint
 
 FIRST_TRY_S, SECOND_TRY_S = 5.0, 10.0
 _HAS_LOGIN_TRIGGER = f"SELECT 1 FROM pg_database WHERE datname = '{sql.HOME}' AND dathasloginevt"

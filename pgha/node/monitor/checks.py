@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from pgha.node.monitor.view import View
-from pgha.node.report import Agent, Role
+from pgha.protocol.report import Agent, Role
 
 _NO_REPLICA = (
     "replay-lag",

@@ -13,7 +13,6 @@ from dataclasses import replace
 from ipaddress import IPv4Address, IPv4Network
 
 from pgha.layout import PEER_PORT
-from pgha.node import paths
 from pgha.node.monitor import failovers
 from pgha.node.monitor.checks import Pulse, checks
 from pgha.node.monitor.curves import Curves
@@ -24,13 +23,14 @@ from pgha.node.monitor.page import page
 from pgha.node.monitor.peers import Own, Word, ask_all
 from pgha.node.monitor.view import View, judged, topology_of
 from pgha.node.monitor.web import Answer, Server
-from pgha.node.monitoring import read_monitoring
 from pgha.node.pgpool import process as pgpool
-from pgha.node.report import Endpoint, Monitor, Report, to_json
 from pgha.node.state import read_node
 from pgha.node.supervision import progress, records
 from pgha.node.supervision.fork import exit_with_thread
 from pgha.node.verbs import probe
+from pgha.protocol import paths
+from pgha.protocol.monitoring import read_monitoring
+from pgha.protocol.report import Endpoint, Monitor, Report, to_json
 from pgha.status.verdict import Verdict
 
 PULSE_S = 0.25

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
 from pgha.node.monitor.view import View
-from pgha.node.report import Report, Role
+from pgha.protocol.report import Report, Role
 from pgha.status import backups
 from pgha.status.database import activity_of
 from pgha.status.health import serves_clients

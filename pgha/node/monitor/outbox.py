@@ -14,15 +14,16 @@ from dataclasses import replace
 from functools import partial
 
 from pgha.commands.receivers import PLAIN, Receiver, Request, receivers, requests
-from pgha.node import paths, webhook
+from pgha.node import webhook
 from pgha.node.errors import Failed
 from pgha.node.monitor.ledger import Ledger, Message, merged, resolved_by
 from pgha.node.monitor.messages import is_safe
 from pgha.node.monitor.view import View
-from pgha.node.monitoring import Monitoring
-from pgha.node.report import from_json, to_json
 from pgha.node.state import Node, write_durably
 from pgha.node.supervision.records import say
+from pgha.protocol import paths
+from pgha.protocol.monitoring import Monitoring
+from pgha.protocol.report import from_json, to_json
 from pgha.status.backups import iso
 
 # Another node sends what the speaker has not, each a minute after the one before it: only the

@@ -10,12 +10,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from pgha.layout import PEER_PORT
-from pgha.node import paths
 from pgha.node.monitor.failovers import Failover, failovers_in
 from pgha.node.monitor.ledger import Message
-from pgha.node.report import Report, from_json
 from pgha.node.state import Member
 from pgha.node.verbs import probe
+from pgha.protocol import paths
+from pgha.protocol.report import Report, from_json
 
 # At its priority a probe may have to wait on a busy machine.
 PROBE_S, CONNECT_S, ANSWER_S = 4.0, 2.0, 6.0

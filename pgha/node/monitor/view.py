@@ -9,9 +9,9 @@ from pgha.advice import meant_for
 from pgha.layout import Kind, Topology, Volumes
 from pgha.layout import Node as Placed
 from pgha.node.monitor.failovers import Failover
-from pgha.node.monitoring import Monitoring, Place
-from pgha.node.report import Report
 from pgha.node.state import Member, Node
+from pgha.protocol.monitoring import Monitoring, Place
+from pgha.protocol.report import Report
 from pgha.status.certificates import of_certificates
 from pgha.status.document import Status, status_of
 from pgha.status.drains import drained

@@ -26,7 +26,7 @@ from pathlib import Path
 from pgha.commands.pgpool import HBA_FILE
 from pgha.node import process
 from pgha.node.pgpool.greeting import BYTES, NO_GSS, Greeting, greeting, refusal
-from pgha.node.pgpool.sources import source_for
+from pgha.protocol.sources import source_for
 
 # Seconds: for how long it is open, and for how long one client waits (its own limit is 2 at least).
 OPEN_S, WAIT_S = 4.0, 1.8

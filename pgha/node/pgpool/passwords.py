@@ -16,10 +16,11 @@ from pathlib import Path
 
 from pgha.commands import pgpool as commands
 from pgha.commands.base import Secret
-from pgha.node import paths, process
+from pgha.node import process
 from pgha.node.errors import Failed, Refused
 from pgha.node.pgpool import process as pgpool_process
 from pgha.node.state import write_durably
+from pgha.protocol import paths
 
 ENCRYPT_S, LOCK_S = 5.0, 5.0
 EACH_S = 0.05

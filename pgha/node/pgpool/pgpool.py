@@ -24,7 +24,7 @@ from pgha.node.errors import Failed, Refused
 from pgha.node.passfile import password_of
 from pgha.node.pgpool import passwords
 from pgha.node.pgpool import process as pgpool_process
-from pgha.node.report import Assignment, Door, Role
+from pgha.protocol.report import Assignment, Door, Role
 
 # Seconds. A control command takes 0.006; one that hangs (the control process is replaced a second
 # after each change) is killed, and another one tried. That has twice the time: it may only be slow.

@@ -13,8 +13,8 @@ import time
 from collections.abc import Mapping
 from ipaddress import IPv4Network
 
-from pgha.node import paths
 from pgha.node.pooler import pooler
+from pgha.protocol import paths
 
 FILE = paths.POOLER / "addresses.json"
 REFRESH_S = 0.5

@@ -12,13 +12,13 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 
 from pgha.commands import session
-from pgha.node import paths
 from pgha.node.errors import Failed
 from pgha.node.pooler import pooler, users
 from pgha.node.pooler.databases import HEALTH_CHECK
 from pgha.node.postgres import sql
 from pgha.node.state import Node
 from pgha.node.talk import Server, ask
+from pgha.protocol import paths
 
 LOOK_S = 0.5
 # A database and a role.

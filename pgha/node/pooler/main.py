@@ -11,22 +11,24 @@ import threading
 import time
 from typing import NoReturn
 
-from pgha.node import paths, talk
+from pgha.node import talk
 from pgha.node.errors import Failed
 from pgha.node.pooler import logins, names, pooler, program, stand_in
-from pgha.node.report import Incident
 from pgha.node.supervision import procfs
 from pgha.node.supervision.child import Kept, Watched
 from pgha.node.supervision.fork import exit_with_thread
 from pgha.node.supervision.hangs import Backoff, HangDetector
 from pgha.node.supervision.records import Incidents, say
+from pgha.protocol import paths
+from pgha.protocol.report import Incident
 
 LOOK_S, CONSOLE_S, HUNG_S, SCAN_S = 0.5, 0.2, 10.0, 5.0
 _FORWARDED = ("SIGHUP", "SIGINT", "SIGQUIT", "SIGTERM", "SIGUSR1", "SIGUSR2")
 
 
-def main(port: int) -> NoReturn:
+def main() -> NoReturn:
     """Run until PgBouncer exits. It gets the container's signals."""
+    port = int(sys.argv[1])
     try:
         program.record()
         for name in ("pooler", "stand-in"):  # Their times may be those of an earlier boot.

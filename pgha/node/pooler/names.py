@@ -14,16 +14,15 @@ import threading
 from typing import NoReturn
 
 from pgha.node.pooler.addresses import resolve
+from pgha.protocol.paths import POOLER_RESOLVER
 
-ADDRESS = "127.0.0.1", 5353
-RESOLV_CONF = f"nameserver {ADDRESS[0]}:{ADDRESS[1]}\n"
 _HEAD, _LONGEST = 12, 512
 _IPV4 = struct.pack("!HH", 1, 1)  # type A, class IN
 _ANSWERED, _NO_SUCH_NAME = 0x8180, 3
 _SAME_NAME = b"\xc0\x0c"
 
 
-def listen(address: tuple[str, int] = ADDRESS) -> socket.socket:
+def listen(address: tuple[str, int] = POOLER_RESOLVER) -> socket.socket:
     """Questions wait from now on."""
     desk = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     desk.bind(address)

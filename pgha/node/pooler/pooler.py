@@ -10,14 +10,14 @@ import time
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from pgha.node import paths
 from pgha.node.errors import Failed
 from pgha.node.pooler import databases
 from pgha.node.state import Node, write_durably
 from pgha.node.talk import Server, ask
+from pgha.protocol import paths
 
 ASK_S, LOOK_S = 2.0, 0.5
-DATABASES, USERS = paths.POOLER / "databases.ini", paths.POOLER / "users.txt"
+DATABASES, USERS = paths.POOLER / "databases.ini", paths.POOLER_USERS
 CONFIG, RULES = paths.POOLER / "pgbouncer.ini", paths.POOLER / "hba.conf"
 # The primary's databases, and the port and key with which the stand-in asks the primary's agent.
 DATABASE_NAMES, KEY = paths.POOLER / "databases.json", paths.POOLER / "key"
@@ -26,7 +26,7 @@ SEARCH = paths.POOLER / "search.ini"
 # When its clients were last told to wait for a planned move, and which primary that leaves.
 HELD = paths.POOLER / "clients-wait"
 # PgBouncer lets its own user in at its own socket.
-OWN = "pgbouncer"
+OWN = paths.POOLER_ADMIN
 
 
 def console(port: int) -> Server:

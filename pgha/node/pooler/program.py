@@ -5,9 +5,9 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from pgha.node import paths
 from pgha.node.pooler import pooler
-from pgha.node.report import PoolerProgram, from_json, to_json
+from pgha.protocol import paths
+from pgha.protocol.report import PoolerProgram, from_json, to_json
 
 PATCHED, PACKAGED = Path("/usr/lib/pgbouncer/pgbouncer"), Path("/usr/sbin/pgbouncer")
 VERSION = PATCHED.with_name("source-version")

@@ -6,8 +6,9 @@ from __future__ import annotations
 import socket
 
 from pgha.commands.session import options
-from pgha.node import paths, talk
+from pgha.node import talk
 from pgha.node.state import Node
+from pgha.protocol import paths
 
 ANSWER_S = 1.0
 # PostgreSQL 17, "PostgreSQL Error Codes": there is no such database, or it takes no connections;

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from pgha.commands import postgres as commands
 from pgha.commands import session
-from pgha.node import paths, process
+from pgha.node import process
 from pgha.node.errors import Failed
 from pgha.node.postgres import knock
 from pgha.node.postgres.disk.data import bindir, in_recovery_by_file, pid
 from pgha.node.process import Done
 from pgha.node.state import Node
+from pgha.protocol import paths
 
 SQL_S = 10.0
 # A virtual machine may stand still for so long while it is moved to another host.

@@ -9,11 +9,11 @@ import time
 from collections.abc import Callable
 
 from pgha.node import process
-from pgha.node.report import Incident
 from pgha.node.supervision import procfs, progress
 from pgha.node.supervision.fork import Offspring
 from pgha.node.supervision.hangs import Backoff, HangDetector
 from pgha.node.supervision.records import Incidents, say
+from pgha.protocol.report import Incident
 
 # A child that has lived for so long is started again at once. Others wait, each time for longer.
 LASTS_S = 10.0

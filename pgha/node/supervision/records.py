@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import Any
 
 from pgha.commands.pgpool import PID_FILE
-from pgha.node import paths
-from pgha.node.report import Agent, Endpoint, Health, Incident, from_json, to_json
+from pgha.protocol import paths
+from pgha.protocol.report import Agent, Endpoint, Health, Incident, from_json, to_json
 
 KEPT_S, KEPT = 600.0, 50
 

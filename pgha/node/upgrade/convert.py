@@ -10,22 +10,21 @@ import json
 import os
 import shutil
 import time
-from dataclasses import dataclass
 from pathlib import Path
 
 from pgha.commands import postgres as commands
 from pgha.commands.dump import setting_of_all_roles
 from pgha.commands.lsn import SEGMENT_BYTES, segment_name
-from pgha.node import paths, upgrade_mark
-from pgha.node.backup import lineage
+from pgha.node import upgrade_mark
 from pgha.node.errors import Failed, Refused
 from pgha.node.postgres.disk import data, transaction_ids
-from pgha.node.report import Phase, Upgrade, from_json, to_json
 from pgha.node.state import Node, write_durably
 from pgha.node.upgrade import dump, facts, links, programs, server
-from pgha.node.upgrade.facts import Facts
 from pgha.node.upgrade.programs import Programs
 from pgha.node.upgrade.server import MODEST, UNSYNCED, Server
+from pgha.protocol import lineage, paths
+from pgha.protocol.report import Phase, Upgrade, from_json, to_json
+from pgha.protocol.upgrade import Facts, Rehearsed
 
 WORK, NEXT = paths.UPGRADE_WORK, paths.UPGRADE_NEXT
 _FACTS, _SCHEMA, _DUMP, _SCRATCH = (WORK / name for name in ("facts", "schema", "dump", "scratch"))
@@ -33,16 +32,6 @@ _FACTS, _SCHEMA, _DUMP, _SCRATCH = (WORK / name for name in ("facts", "schema", 
 WHOLE = WORK / "whole"
 # A rehearsal gives way to clients.
 NICE = 10
-
-
-@dataclass(frozen=True)
-class Rehearsed:
-    """seconds: how long that took for which clients would wait. error: why the upgrade cannot work.
-    lacking: extensions that the new image has not."""
-
-    seconds: float = 0.0
-    error: str = ""
-    lacking: tuple[str, ...] = ()
 
 
 def export(node: Node, *, by_dump: bool) -> str:

@@ -3,35 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
 from functools import partial
 
 from pgha.node.backup.databases import Database, databases, identifier
 from pgha.node.postgres import sql
 from pgha.node.state import Node
 from pgha.node.upgrade import programs
+from pgha.protocol.upgrade import Facts
 
 ASK_S = 600.0
-
-
-@dataclass(frozen=True)
-class Facts:
-    """superuser: the role that initdb made. closed: databases that take no connections.
-    idle_slots: logical slots that nobody reads now. prepared: transactions. unlogged: tables and
-    sequences, as `database.schema.name`. of_all_roles: the settings of ALTER ROLE ALL, which no
-    dump has. column_versions: the catalog has `pg_attver` (PostgreSQL 17.12 and later)."""
-
-    superuser: str = ""
-    size_bytes: int = 0
-    databases: tuple[str, ...] = ()
-    closed: tuple[str, ...] = ()
-    extensions: tuple[str, ...] = ()
-    unlogged: tuple[str, ...] = ()
-    idle_slots: tuple[str, ...] = ()
-    subscriptions: tuple[str, ...] = ()
-    prepared: tuple[str, ...] = ()
-    of_all_roles: tuple[str, ...] = ()
-    column_versions: bool = False
 
 
 def _ask(node: Node, text: str, database: str) -> list[str]:

@@ -16,9 +16,10 @@ from pathlib import Path
 
 from pgha.commands import postgres as commands
 from pgha.commands import session
-from pgha.node import paths, process
+from pgha.node import process
 from pgha.node.errors import Failed
 from pgha.node.postgres.disk import data
+from pgha.protocol import paths
 
 # A restore builds the index of a large table in one silent statement.
 LONG_S = 14 * 86_400.0

@@ -15,14 +15,15 @@ from pathlib import Path
 from typing import Any
 
 from pgha.commands import postgres as commands
-from pgha.node import paths, process
+from pgha.node import process
 from pgha.node.backup import local
 from pgha.node.errors import Failed, Refused
 from pgha.node.postgres.disk import tablespaces
-from pgha.node.report import Upgrade
 from pgha.node.state import write_durably
 from pgha.node.upgrade.convert import NEXT, WHOLE, WORK
 from pgha.node.upgrade.programs import LONG_S
+from pgha.protocol import paths
+from pgha.protocol.report import Upgrade
 
 
 def _entries(root: Path, major: int) -> Iterator[Path]:

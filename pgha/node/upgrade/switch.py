@@ -13,8 +13,8 @@ import shutil
 from dataclasses import replace
 from pathlib import Path
 
-from pgha.node import paths, upgrade_mark
-from pgha.node.backup import lineage, restoring
+from pgha.node import upgrade_mark
+from pgha.node.backup import restoring
 from pgha.node.errors import Failed, Refused
 from pgha.node.pgpool import passwords, pgpool
 from pgha.node.pooler import pooler
@@ -22,11 +22,13 @@ from pgha.node.postgres.disk import aside, data, tablespaces
 from pgha.node.postgres.roles import witness
 from pgha.node.postgres.server import gate, replay, slots
 from pgha.node.postgres.server import server as postgres
-from pgha.node.report import Assignment, Phase, Role, Upgrade
-from pgha.node.state import Node, change, read_assignment, stamp, sync_directory, write_durably
+from pgha.node.state import Node, change, read_assignment, sync_directory, write_durably
 from pgha.node.upgrade import programs, server
 from pgha.node.upgrade.convert import NEXT, WHOLE, WORK
 from pgha.node.upgrade_mark import major_of, old_data
+from pgha.protocol import lineage, paths
+from pgha.protocol.paths import stamp
+from pgha.protocol.report import Assignment, Phase, Role, Upgrade
 
 # A shutdown that is not clean ends the upgrade, and so does a logical consumer that is cut short.
 STOP_S, CONSUMER_S = 600.0, 10.0

@@ -18,9 +18,8 @@ from pgha.commands import session
 from pgha.node import state
 from pgha.node.backup import lending
 from pgha.node.errors import Failed, Refused, VerbError
-from pgha.node.verbs import verbs
-from pgha.node.verbs.arguments import Args
-from pgha.node.verbs.requests import answer
+from pgha.node.verbs import handlers, verbs
+from pgha.protocol.verbs import Steer
 
 STDIN_S = 3.0
 
@@ -37,21 +36,10 @@ def main(argv: Sequence[str] | None = None) -> int:
     if words[0] == "hand_out" and (lent := lending.lent(words[1:])):
         return _lend(lent)
     try:
-        values = {**arguments(words[1:]), **_stdin_values()}
-    except VerbError as error:
-        return _say(1, {"ok": False, "code": error.code, "error": error.message})
-    raw = verbs.RAW.get(words[0])
-    if raw is None:
-        return _say(*verbs.run(words[0], values))
-    try:
-        sys.stdout.write(raw(Args(values)))
-    except VerbError as error:
-        answer = {"ok": False, "code": error.code, "error": error.message}
+        return _say(*verbs.run_any(words[0], {**arguments(words[1:]), **_stdin_values()}))
+    except (VerbError, OSError) as error:
         # hand_out's reader takes standard output for WAL; its first line says what is wrong.
-        return _say(error.exit_code, answer)
-    except OSError as error:
-        return _say(1, verbs.of_the_system(error))
-    return 0
+        return _say(*verbs.failure(error))
 
 
 def _lend(words: Sequence[str]) -> int:
@@ -99,13 +87,14 @@ def _stdin_values() -> dict[str, Any]:
 
 
 def _session() -> int:
+    handlers.find(Steer.verb)  # Import now what clients would otherwise wait for.
     for line in sys.stdin:
-        _say(0, answer(line))
+        _say(0, verbs.answer(line))
     return 0
 
 
-def _say(code: int, answer: dict[str, Any]) -> int:
-    sys.stdout.write(json.dumps(answer) + "\n")
+def _say(code: int, answer: object) -> int:
+    sys.stdout.write(answer if isinstance(answer, str) else json.dumps(answer) + "\n")
     sys.stdout.flush()
     return code
 

@@ -8,10 +8,10 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from pgha.node import paths
 from pgha.node.errors import Failed
 from pgha.node.postgres.disk import aside
 from pgha.node.state import write_durably
+from pgha.protocol import paths
 
 
 def prepare(document: Mapping[str, Any]) -> str:
@@ -62,7 +62,7 @@ def _aside(document: Mapping[str, Any]) -> list[str]:
 
 def _list(document: Mapping[str, Any], key: str) -> Sequence[Mapping[str, Any]]:
     found = document.get(key, [])
-    assert isinstance(found, list)
+    assert isinstance(found, list | tuple)
     return found
 
 

@@ -13,7 +13,7 @@ from typing import Any
 
 from pgha.commands.lsn import parse_lsn
 from pgha.commands.postgres import copied
-from pgha.node import drains, lock, paths, pause, process, upgrade_mark
+from pgha.node import drains, lock, pause, process, upgrade_mark
 from pgha.node.backup import keeping
 from pgha.node.errors import VerbError
 from pgha.node.pooler import pooler, program
@@ -23,7 +23,10 @@ from pgha.node.postgres.migrate import follow_server
 from pgha.node.postgres.roles import witness
 from pgha.node.postgres.server import activity, gate, needs, replay, server
 from pgha.node.postgres.sql import SqlFailed
-from pgha.node.report import (
+from pgha.node.state import Node, read_assignment, read_node
+from pgha.node.supervision import records
+from pgha.protocol import paths
+from pgha.protocol.report import (
     LATE,
     Agent,
     Assignment,
@@ -43,8 +46,6 @@ from pgha.node.report import (
     Wal,
     from_json,
 )
-from pgha.node.state import Node, read_assignment, read_node
-from pgha.node.supervision import records
 
 SQL_S = 0.9
 # A segment of WAL is replayed within a second.

@@ -16,9 +16,9 @@ import struct
 from collections.abc import Sequence
 from typing import Any
 
+from pgha.protocol.paths import FORCED
+
 MARKER = "pgha/initialising"
-# What the mark says where it is an `init -f` that is under way.
-FORCED = "forced\n"
 # netdevice(7).
 _SIOCGIFFLAGS, _SIOCGIFADDR, _SIOCGIFNETMASK = 0x8913, 0x8915, 0x891B
 _IFF_UP, _IFF_LOOPBACK = 0x1, 0x8

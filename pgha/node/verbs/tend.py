@@ -5,13 +5,13 @@ from __future__ import annotations
 import contextlib
 import re
 
-from pgha.node import paths
 from pgha.node.errors import VerbError
 from pgha.node.postgres.disk import data
 from pgha.node.postgres.roles import witness
 from pgha.node.postgres.server import server as postgres
-from pgha.node.report import Assignment, Role
 from pgha.node.state import Node, read_assignment
+from pgha.protocol import paths
+from pgha.protocol.report import Assignment, Role
 
 # As `upstream_conninfo` writes it, in a file with its quotes doubled.
 _ENCRYPTED = re.compile("sslmode='+require")

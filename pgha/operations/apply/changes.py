@@ -11,7 +11,6 @@ from pgha.commands import scram
 from pgha.commands.base import Secret
 from pgha.commands.limits_of_standbys import NOT_LESS
 from pgha.errors import Refused
-from pgha.node import paths
 from pgha.operations.apply import pooler_changes
 from pgha.operations.apply.differences import (
     LOGIN_RULES,
@@ -48,6 +47,7 @@ from pgha.operations.change import Change, Cost, merged
 from pgha.operations.keeping import TITLE, Limits, keeping, told
 from pgha.operations.plan import Plan, stages
 from pgha.operations.users import own_passwords
+from pgha.protocol import paths
 from pgha.provision.actual import Actual
 from pgha.provision.container import Provision
 from pgha.provision.files import File

@@ -8,12 +8,12 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from functools import lru_cache
 
-from pgha.node import paths
 from pgha.operations.apply import monitoring
 from pgha.operations.apply.allow import allow_change
 from pgha.operations.apply.backups import changed_variables
 from pgha.operations.apply.wanted import BEGUN, VERSION, Wanted
 from pgha.operations.change import Change, Cost, about_ports
+from pgha.protocol import paths
 from pgha.provision.actual import Actual
 from pgha.provision.certified import CERTIFICATE
 from pgha.provision.files import ETC, OURS, SSH

@@ -10,34 +10,10 @@ from pgha.commands.postgres import pgpass_line
 from pgha.limits import LOGIN_S
 from pgha.operations.conditions import container_runs
 from pgha.operations.plan import Run, Stage, Step
+from pgha.programs.sending import program
 from pgha.provision.container import Provision
 from pgha.provision.trusted import gateway
 from pgha.status.state import ClusterState, NodeState
-
-# A script, since nodes may run an older image. A way without a host is at the node's own address in
-# the applications' network: a standby rejects the nodes' addresses. A pooler learns a new password
-# a moment after PostgreSQL, so a refusal counts only when it lasts. It refuses options; no
-# statement is sent.
-_LOGIN = r"""
-import os, socket, subprocess, sys, tempfile, time
-limit_s, user, gateway, options, *ways = sys.argv[1:]
-with socket.socket(type=socket.SOCK_DGRAM) as route:
-    route.connect((gateway, 9))  # Nothing is sent.
-    own = route.getsockname()[0]
-with tempfile.NamedTemporaryFile("w") as passwords:
-    passwords.write(sys.stdin.read())
-    passwords.flush()
-    env = {**os.environ, "PGPASSFILE": passwords.name, "PGCONNECT_TIMEOUT": limit_s}
-    for way in ways:
-        host, port = way.split(":")
-        words = ["psql", "-Xw", "-h", host or own, "-p", port, "-U", user, "-c", r"\q", "postgres"]
-        env["PGOPTIONS"] = "" if host else options
-        end = time.monotonic() + int(limit_s)
-        while (said := subprocess.run(words, env=env, capture_output=True, text=True)).returncode:
-            if time.monotonic() > end:
-                sys.exit(said.stderr)
-            time.sleep(0.2)
-"""
 
 
 def logins(
@@ -78,7 +54,7 @@ def _step(provision: Provision, name: str, ways: tuple[str, ...]) -> Step:
     frontend = gateway(provision.topology.frontend_subnet)
     # The login has to load the libraries that a client's would.
     options = session.options(session_preload_libraries=None, local_preload_libraries=None)
-    words = ("python3", "-IS", "-c", _LOGIN, str(int(LOGIN_S)), user, frontend, options, *ways)
+    words = (*program("logins.py"), str(int(LOGIN_S)), user, frontend, options, *ways)
     line = Secret(pgpass_line("*", "*", "*", user, password.reveal()))
     command = docker.exec_in(
         provision.topology.node(name).container, Command(words, line, "postgres")

@@ -11,7 +11,6 @@ from pgha.checks.preflight import held, in_words, obstacles_of
 from pgha.checks.site import Site
 from pgha.errors import Refused
 from pgha.limits import COUNT_S
-from pgha.node.report import Report, Role
 from pgha.operations.apply.electorate import Electorate, Joining, Move, in_order
 from pgha.operations.apply.remove_node import gone, hand_over, left
 from pgha.operations.apply.rolling import Turn
@@ -35,6 +34,8 @@ from pgha.operations.steps import (
     follow,
     steer,
 )
+from pgha.protocol import verbs
+from pgha.protocol.report import Report, Role
 from pgha.provision.container import Provision
 from pgha.provision.shared import Heritage
 from pgha.settings.topology import Node
@@ -228,7 +229,7 @@ def _keep_for(node: Node, primary: str) -> Step:
         f"Retain WAL for {node.name} on {primary}",
         primary,
         has_role(primary, Role.PRIMARY),
-        verb("expect", node=json.dumps(_as_json((node,))[0])),
+        verb(verbs.Expect(json.dumps(_as_json((node,))[0]))),
         Condition(f"{primary} keeps WAL for {node.name}", (primary,), lambda s: kept(s, node.name)),
     )
 
@@ -300,11 +301,12 @@ def _count(name: str, before: Electorate, after: Electorate) -> Step:
         name,
         container_runs(name) & Condition("no other change is in progress", after.names, test),
         verb(
-            "members",
-            nodes=json.dumps(_as_json(after.nodes)),
-            quorum_commit=str(after.quorum_commit).lower(),
-            joining=",".join(after.joining),
-            timeout_s=COUNT_S,
+            verbs.Members(
+                json.dumps(_as_json(after.nodes)),
+                quorum_commit=after.quorum_commit,
+                joining=tuple(after.joining),
+            ),
+            COUNT_S,
         ),
         Condition(
             f"{name} has the voters {', '.join(after.names)}",

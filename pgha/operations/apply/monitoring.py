@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from pgha.commands.base import Secret
-from pgha.node import paths
+from pgha.protocol import paths
 from pgha.provision.container import Provision
 from pgha.provision.files import File
 from pgha.provision.monitoring.monitor import OFF, monitor_file

@@ -6,8 +6,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
-from pgha.commands import pgbouncer
-from pgha.node import paths
 from pgha.operations.apply.differences import EARLIER, PRESENT, of_allow, values_of
 from pgha.operations.apply.logins import logins
 from pgha.operations.apply.reload import write, write_then
@@ -17,6 +15,7 @@ from pgha.operations.change import Change, Cost, about_ports
 from pgha.operations.conditions import container_runs
 from pgha.operations.plan import Plan, Run, Step, stages
 from pgha.operations.poolers import end_pooler, finish_clients, run_pooler
+from pgha.protocol import paths
 from pgha.provision.actual import Actual, pooler_to_make_with
 from pgha.provision.container import Provision
 from pgha.provision.files import File
@@ -162,7 +161,7 @@ def _reloads(poolers: Sequence[PoolerPair]) -> Turn:
 
 def _reload(pooler: PoolerPair, files: tuple[File, ...]) -> Step:
     node, port = pooler.node, str(pooler.provision.settings.pooler_port)
-    command = write_then(node.container, files, pgbouncer.RELOAD, str(paths.POOLER), port)
+    command = write_then(node.container, files, "reload-pooler", str(paths.POOLER), port)
     title, there = f"Update the pooler settings on {node.name}", container_runs(node.name)
     return Step(title, node.name, there, Run((command,)), there)
 

@@ -7,7 +7,6 @@ from collections.abc import Iterable, Mapping
 from pgha.checks.publishing import exposed, without_address
 from pgha.commands import logical
 from pgha.errors import Refused
-from pgha.node import paths
 from pgha.operations.apply.differences import (
     of_the_data,
 )
@@ -15,6 +14,7 @@ from pgha.operations.apply.pair import Pair
 from pgha.operations.apply.wanted import VERSION
 from pgha.operations.change import Change, merged
 from pgha.operations.primary import require_primary
+from pgha.protocol import paths
 from pgha.provision.container import Provision
 from pgha.status.state import NOT_RUNNING, ClusterState, ContainerStatus
 

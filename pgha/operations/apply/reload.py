@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from pgha.commands import docker, pgpool, session
-from pgha.commands.base import Command, Secret
+from pgha.commands.base import Command, Stdin
 from pgha.limits import HALT_S, PROMOTE_S
-from pgha.node import paths
-from pgha.node.report import Role
 from pgha.operations.apply.differences import POOL_RULES
 from pgha.operations.apply.logins import logins
 from pgha.operations.apply.rolling import Renewal
@@ -26,71 +24,28 @@ from pgha.operations.plan import Plan, Run, Stage, Step, stages, verb
 from pgha.operations.poolers import pauses
 from pgha.operations.primary import require_primary
 from pgha.operations.steps import confirm, steer
+from pgha.programs.sending import program
+from pgha.protocol import paths, verbs
+from pgha.protocol.report import Role
 from pgha.provision.actual import Actual, before
 from pgha.provision.container import Provision
-from pgha.provision.files import File, document
+from pgha.provision.files import File, prepared
 from pgha.status.state import ClusterState
-
-# Files are written and read again by one program, which goes on if its caller is cut off: files
-# that nobody has read would look as if nothing were left to do.
-_WRITE_FIRST = r"""
-import os, pwd, subprocess, sys
-if subprocess.run(["pgha-node", "prepare"]).returncode:
-    sys.exit("The files could not be written.")
-postgres = pwd.getpwnam("postgres")
-os.setgid(postgres.pw_gid)
-os.setuid(postgres.pw_uid)
-"""
-# PostgreSQL says itself what it could not take. The agent reads its file when it starts: main has
-# another one at once. Pgpool-II ends its number with a zero byte, and leaves it when it is killed.
-_RELOAD = r"""
-import contextlib, json, os, signal, subprocess, sys
-agent, pgpool, postmaster, status, own = sys.argv[1:]
-with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # It does not run.
-    pid = open(pgpool).read().strip("\0\n ") if pgpool else ""
-    if pid and open(f"/proc/{pid}/comm").read() == "pgpool\n":
-        os.kill(int(pid), signal.SIGHUP)
-node = json.load(open(own))
-pid = open(postmaster).readline().strip() if os.path.exists(postmaster) else ""
-# One that failed to start may have left its file.
-if pid and os.path.exists(f"/proc/{pid}"):
-    os.kill(int(pid), signal.SIGHUP)
-    words = ["psql", "-XAtq", "-h", "/var/run/postgresql", "-p", str(node["pgport"]),
-             "-U", node["postgres_user"], "-d", "template1", "-c",
-             "SELECT name || ': ' || error FROM pg_file_settings WHERE error IS NOT NULL"]
-    told = subprocess.run(words, capture_output=True, text=True, stdin=subprocess.DEVNULL)
-    if told.returncode or told.stdout:
-        sys.exit(told.stdout or told.stderr)
-if agent:
-    os.kill(json.load(open(status))["pid"], signal.SIGKILL)
-"""
-_CHECKPOINT = r"""
-import json, sys
-from os import execvp
-node = json.load(open(sys.argv[1]))
-execvp("psql", ["psql", "-XAtq", "-h", "/var/run/postgresql", "-p", str(node["pgport"]),
-                "-U", node["postgres_user"], "-d", "template1", "-c", "CHECKPOINT"])
-"""
 
 
 def write(container: str, files: tuple[File, ...]) -> Command:
     """These files, durably, in a container that runs."""
-    written = Secret(document((), files, None))
-    return docker.exec_in(container, Command(("pgha-node", "prepare"), written, "root"))
+    return docker.exec_in(container, prepared((), files, None).command("root"))
 
 
-def write_then(container: str, files: tuple[File, ...], script: str, *words: str) -> Command:
-    """Write these files, and run a Python script as postgres, in one command."""
-    written = Secret(document((), files, None))
-    command = Command(
-        session.privileged("python3", "-IS", "-c", _WRITE_FIRST + script, *words), written, "root"
-    )
-    return docker.exec_in(container, command)
+def write_then(container: str, files: tuple[File, ...], action: str, *words: str) -> Command:
+    """Write these files, and have them reloaded, in one command."""
+    return _run(container, action, words, prepared((), files, None).stdin, "root")
 
 
-def _python(container: str, script: str, *words: str) -> Command:
-    command = Command(session.privileged("python3", "-IS", "-c", script, *words), user="postgres")
-    return docker.exec_in(container, command)
+def _run(container: str, action: str, words: Sequence[str], stdin: Stdin, user: str) -> Command:
+    line = session.privileged(*program("node_files.py"), action, str(paths.NODE), *words)
+    return docker.exec_in(container, Command(line, stdin, user))
 
 
 def reloaded(provision: Provision, due: Mapping[str, Renewal], tried: Stage = ()) -> Plan:
@@ -106,10 +61,10 @@ def reloaded(provision: Provision, due: Mapping[str, Renewal], tried: Stage = ()
 
 def _reload(provision: Provision, name: str, renewal: Renewal) -> Step:
     container = provision.topology.node(name).container
-    agent = "agent" if renewal.agent else ""
+    agent = str(paths.AGENT) if renewal.agent else ""
     rules = str(pgpool.PID_FILE) if any(f.path == POOL_RULES for f in renewal.files) else ""
-    places = (rules, str(paths.POSTMASTER_PID), str(paths.AGENT), str(paths.NODE))
-    command = write_then(container, renewal.files, _RELOAD, agent, *places)
+    places = (rules, str(paths.POSTMASTER_PID))
+    command = write_then(container, renewal.files, "reload", agent, *places)
     return Step(
         f"Update the settings on {name}",
         name,
@@ -131,7 +86,7 @@ def pgpool_anew(
         f"Stop Pgpool-II on {name}",
         name,
         container_runs(name),
-        verb("halt", services="doors", timeout_s=HALT_S),
+        verb(verbs.Halt("doors"), HALT_S),
         doors_closed(name),
     )
     begin = steer(name, primary, state.attached)
@@ -151,7 +106,7 @@ def in_place(provision: Provision, renewal: Renewal, state: ClusterState) -> Pla
         f"Checkpoint {name}",
         name,
         has_role(name, Role.PRIMARY),
-        Run((_python(container, _CHECKPOINT, str(paths.NODE)),)),
+        Run((_run(container, "checkpoint", (), None, "postgres"),)),
         has_role(name, Role.PRIMARY),
     )
     again = _started_again(provision, name, renewal, state, is_primary(name, term))
@@ -175,14 +130,14 @@ def _started_again(
         f"Stop PostgreSQL on {name}",
         name,
         needs,
-        verb("halt", services="all", reason="new settings", timeout_s=HALT_S),
+        verb(verbs.Halt("all", reason="new settings"), HALT_S),
         services_stopped(name),
     )
     serve = Step(
         f"Start PostgreSQL on {name}",
         name,
         container_runs(name),
-        verb("serve", term=term, timeout_s=PROMOTE_S),
+        verb(verbs.Serve(term), PROMOTE_S),
         is_primary(name, term),
     )
     # While no primary runs, nobody streams.
@@ -198,7 +153,7 @@ def rewritten(provision: Provision, now: Actual, name: str, renewal: Renewal, wh
     node = provision.topology.node(name)
     gone = [node.container] if now.made and (renewal.anew or whole) else []
     gone += [before(node.container)] if now.before else []
-    written = Secret(document((), renewal.files, None))
+    call = prepared((), renewal.files, None)
     return Step(
         f"Update the settings on {name}",
         name,
@@ -206,7 +161,7 @@ def rewritten(provision: Provision, now: Actual, name: str, renewal: Renewal, wh
         Run(
             (
                 *((docker.remove(*gone),) if gone else ()),
-                provision.helper(node, ("pgha-node", "prepare"), written),
+                provision.helper(node, call.words, call.stdin),
             )
         ),
         anything(),

@@ -19,6 +19,8 @@ from pgha.operations.failover.switchover import failover
 from pgha.operations.plan import Plan, Run, Stage, Step, stages, verb
 from pgha.operations.poolers import without_pooler
 from pgha.operations.recovery.rejoin import primary_of
+from pgha.programs.sending import program
+from pgha.protocol import verbs
 from pgha.provision.files import AUTHORIZED, KNOWN_HOSTS
 from pgha.settings.topology import Kind, Node
 from pgha.status.state import ClusterState, ContainerStatus
@@ -52,23 +54,16 @@ def among(state: ClusterState, electorate: Electorate) -> ClusterState:
     return ClusterState(topology, tuple(state.node(n.name) for n in nodes))
 
 
-# The files, and by what a line in each is known to be the node's: its last word, its first one.
-_FORGET = r"""
-forget() { awk -v "name=$2" "$3 != name" "$1" > "$1.new" && mv "$1.new" "$1"; }
-umask 077; forget "$1" "$2" '$NF' && forget "$3" "$4" '$1'
-"""
-
-
 def gone(state: ClusterState, node: Node, after: Electorate) -> tuple[Stage, ...]:
     """Its services end for good, its container is stopped and stays; the others forget its keys."""
     seen = state.node(node.name)
     places = (AUTHORIZED, node.name, KNOWN_HOSTS, node.address)
-    words = Command(("sh", "-c", _FORGET, "forget", *places), user="postgres")
+    words = Command((*program("node_keys.sh"), *places), user="postgres")
     halt = Step(
         f"Stop {node.name}'s services",
         node.name,
         container_runs(node.name),
-        verb("halt", services="all", reason="it left the cluster", timeout_s=HALT_S),
+        verb(verbs.Halt("all", reason="it left the cluster"), HALT_S),
         services_stopped(node.name),
     )
     stop = Step(

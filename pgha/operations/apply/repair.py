@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from pgha.node.report import Role
 from pgha.operations.apply.changes import Work
 from pgha.operations.apply.differences import (
     LOGIN_RULES,
@@ -21,6 +20,7 @@ from pgha.operations.change import merged
 from pgha.operations.conditions import container_runs
 from pgha.operations.plan import Plan, Run, Step, stages
 from pgha.operations.recovery.rejoin import recovery
+from pgha.protocol.report import Role
 from pgha.provision.certified import FILES as CERTIFICATES
 from pgha.provision.container import Provision
 from pgha.provision.files import File

@@ -20,7 +20,7 @@ from pgha.operations.plan import Plan, Run, Step, stages
 from pgha.operations.primary import require_primary
 from pgha.provision.actual import Actual, before
 from pgha.provision.container import Provision
-from pgha.provision.files import File, document
+from pgha.provision.files import File, prepared
 from pgha.settings.topology import Kind, Node
 from pgha.status.state import ClusterState
 
@@ -203,7 +203,8 @@ def _written(
     if not made:
         return ()
     able = replace(provision, image=now.image) if now.image else provision
-    return (able.helper(node, ("pgha-node", "prepare"), Secret(document((), made, None))),)
+    call = prepared((), made, None)
+    return (able.helper(node, call.words, call.stdin),)
 
 
 def is_there(primary: str) -> Condition:

@@ -11,8 +11,8 @@ from types import MappingProxyType
 
 from pgha.checks.drift import MOST_CLUSTERS
 from pgha.commands.base import Secret
-from pgha.node import paths
 from pgha.operations.apply import monitoring
+from pgha.protocol import paths
 from pgha.provision.actual import Actual, to_make_with
 from pgha.provision.certified import FILES as CERTIFICATES
 from pgha.provision.container import Provision

@@ -17,6 +17,7 @@ from pgha.operations.cleanup import ownership
 from pgha.operations.cleanup.ownership import holds_more, nodes_on, owned, repositories, within
 from pgha.operations.conditions import anything
 from pgha.operations.plan import Plan, Run, Stage, Step, stages, verb
+from pgha.protocol import verbs
 from pgha.provision.container import CLUSTER_LABEL, Provision
 from pgha.settings.topology import Node
 from pgha.status.state import ClusterState, ContainerStatus
@@ -33,7 +34,7 @@ def stop_and_ship(state: ClusterState) -> Plan:
     plan, primary = startstop.stop(state), shipper(state)
     if not (plan.stages and primary):
         return plan
-    ship = verb("ship_last", timeout_s=BACKUPS_S)
+    ship = verb(verbs.ShipLast(), BACKUPS_S)
     last = Step(f"Archive the last WAL of {primary}", primary, anything(), ship, anything())
     return replace(plan, stages=stages(*plan.stages[:-1], last, plan.stages[-1]))
 

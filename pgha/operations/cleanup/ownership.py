@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from pgha.checks.inventory import Inventory
 from pgha.commands.docker_answers import ContainerInfo
-from pgha.node import paths
+from pgha.protocol import paths
 from pgha.provision.backups import backup_directory
 from pgha.provision.container import CLUSTER_LABEL, HELPER_LABEL, NODE_LABEL, Provision
 from pgha.settings.topology import Node

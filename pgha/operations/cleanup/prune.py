@@ -10,13 +10,13 @@ from datetime import UTC, datetime
 from pgha.checks.inventory import Inventory, on_directories
 from pgha.commands import docker
 from pgha.commands.docker_answers import ImageInfo
-from pgha.hosts.directory_program import STAMP
 from pgha.limits import DIRECTORIES_S
-from pgha.node import paths
-from pgha.node.report import Role
 from pgha.operations.cleanup.ownership import nodes_on, objections, owned, repositories, within
 from pgha.operations.conditions import anything
 from pgha.operations.plan import Plan, Run, Step, stages
+from pgha.programs.directory_program import STAMP
+from pgha.protocol import paths
+from pgha.protocol.report import Role
 from pgha.provision.container import Provision
 from pgha.settings.topology import Node
 from pgha.shown import size_shown

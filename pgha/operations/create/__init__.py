@@ -1,1 +1,1 @@
-"""The plans that make a cluster: empty, from a backup, or from another server. Pure."""
+"""The plans that make a cluster: empty, or from another server. Pure."""

@@ -12,6 +12,7 @@ from pgha.limits import COPY_S, SQL_S
 from pgha.operations.conditions import serves
 from pgha.operations.create import left_out
 from pgha.operations.plan import Plan, Step, Verb, stages, verb
+from pgha.protocol import verbs
 from pgha.shown import size_shown
 from pgha.status.state import ClusterState
 
@@ -79,23 +80,21 @@ def taking(found: Elsewhere, server: Secret) -> Callable[[ClusterState], Plan]:
     def plan(state: ClusterState) -> Plan:
         # A dry run plans it before there is a cluster.
         name = state.primary.name if state.primary else state.topology.home
-        passwords = "true" if found.superuser else None
 
         def step(title: str, action: Verb) -> Step:
             return Step(title, name, serves(name), action, serves(name))
 
-        secrets = {"server": server}
         return Plan(
             "Copy the source server",
             stages(
                 step(
                     "Copy the roles",
-                    verb("take_roles", passwords=passwords, timeout_s=SQL_S, secrets=secrets),
+                    verb(verbs.TakeRoles(server, passwords=found.superuser), SQL_S),
                 ),
                 *(
                     step(
                         f"Copy the database {database}, {size_shown(size)}",
-                        verb("take_database", name=database, timeout_s=COPY_S, secrets=secrets),
+                        verb(verbs.TakeDatabase(server, database), COPY_S),
                     )
                     for database, size in found.databases.items()
                 ),

@@ -14,11 +14,12 @@ from pgha.commands.lsn import SEGMENT_BYTES
 from pgha.commands.postgres import PAGE_BYTES
 from pgha.errors import Refused
 from pgha.limits import COPY_S
-from pgha.node.report import Mirror, Role
 from pgha.operations.conditions import Condition, container_runs, has_role
 from pgha.operations.create import init, left_out
 from pgha.operations.plan import Plan, Stage, Step, stages, verb
 from pgha.operations.steps import create_container, start_container
+from pgha.protocol import verbs
+from pgha.protocol.report import Mirror, Role
 from pgha.provision.container import Provision
 from pgha.provision.keys import Birth
 from pgha.provision.sorting import LIBRARIES, Sorted
@@ -156,7 +157,7 @@ def _following(
             f"Set up {node.name} as a standby of the source server",
             node.name,
             container_runs(node.name),
-            verb("mirror", timeout_s=COPY_S, secrets={"server": theirs.server}),
+            verb(verbs.Mirror(theirs.server), COPY_S),
             has_role(node.name, Role.STANDBY),
         )
         for node in state.topology.data_nodes
@@ -191,12 +192,12 @@ def _taking_over(state: ClusterState, provision: Provision, theirs: Original) ->
     topology, term = provision.topology, theirs.timeline + 1
     home = topology.home
     _require_ready(state, theirs)
-    password = {"superuser": provision.settings.postgres_password}
+    password = provision.settings.postgres_password
     promote = Step(
         f"Promote {home}'s copy",
         home,
         container_runs(home),
-        verb("take_over", term=term, timeout_s=COPY_S, secrets=password),
+        verb(verbs.TakeOver(term, password), COPY_S),
         Condition(
             f"{home} is on timeline {term}", (home,), lambda s: s.node(home).timeline == term
         ),
@@ -279,7 +280,7 @@ def _leave(name: str, theirs: Original) -> Step:
         f"Fetch the source server's last WAL on {name}",
         name,
         container_runs(name),
-        verb("leave_mirror", timeout_s=COPY_S, secrets={"server": theirs.server}),
+        verb(verbs.LeaveMirror(theirs.server), COPY_S),
         Condition(f"{name} is detached from the source", (name,), lambda s: _has_left(s, name)),
     )
 

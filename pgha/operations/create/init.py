@@ -24,12 +24,12 @@ from pgha.commands.base import Command, Secret
 from pgha.errors import Refused
 from pgha.limits import INITDB_S, PROMOTE_S
 from pgha.operations.conditions import Condition, anything, container_runs, is_primary
-from pgha.operations.create.restore import Origin, staged, swapped
 from pgha.operations.last_primary import last_primary
 from pgha.operations.membership import require_no_mirror
 from pgha.operations.networks import network_notes, network_stages
 from pgha.operations.plan import Plan, Run, Stage, Step, stages, verb
 from pgha.operations.poolers import poolers
+from pgha.operations.restore.staging import Origin, staged, swapped
 from pgha.operations.steps import (
     begin_container,
     complete,
@@ -40,8 +40,9 @@ from pgha.operations.steps import (
     start_container,
     steer,
 )
+from pgha.protocol import verbs
 from pgha.provision.container import Provision
-from pgha.provision.files import prepare_document
+from pgha.provision.files import prepare_node
 from pgha.provision.keys import Birth
 from pgha.settings.topology import Node, Topology
 from pgha.status.state import NOT_RUNNING, ClusterState, ContainerStatus, NodeState
@@ -307,12 +308,12 @@ def _prepare(
     facts = site.of(node)
     stamp = birth.stamp if aside else None
     memory = {h.name: h.memory_for(provision.topology.cluster) for h in site.hosts}
-    document = prepare_document(provision, birth, node, memory, stamp, forced=force)
+    call = prepare_node(provision, birth, node, memory, stamp, forced=force)
     commands: list[Command] = []
     if node.container in dict(facts.containers):
         # A container holds nothing of its own: what counts is in the volumes.
         commands.append(docker.remove(node.container, force=cut_off(site, node)))
-    commands.append(provision.helper(node, ("pgha-node", "prepare"), Secret(document)))
+    commands.append(provision.helper(node, call.words, call.stdin))
     title = f"Prepare {node.name}'s directories and files"
     return Step(
         f"{title}, moving old files aside" if aside else title,
@@ -328,12 +329,7 @@ def _initdb(primary: Node, birth: Birth, past_xid: int) -> Step:
         f"Run initdb on {primary.name}",
         primary.name,
         container_runs(primary.name),
-        verb(
-            "initdb",
-            past_xid=past_xid or None,
-            timeout_s=INITDB_S,
-            secrets={"superuser": birth.superuser, "replication": birth.replication},
-        ),
+        verb(verbs.Initdb(birth.superuser, birth.replication, past_xid=past_xid), INITDB_S),
         Condition(
             f"{primary.name} has data",
             (primary.name,),
@@ -358,7 +354,7 @@ def pgpools_know(provision: Provision) -> Iterator[Step]:
             f"Add roles {' and '.join(roles)} to Pgpool-II on {node.name}",
             node.name,
             container_runs(node.name),
-            verb("door_users_set", secrets={"roles": Secret(json.dumps(roles))}),
+            verb(verbs.DoorUsersSet(Secret(json.dumps(roles)))),
             container_runs(node.name),
         )
 
@@ -368,7 +364,7 @@ def _serve(primary: Node, term: int) -> Step:
         f"Start {primary.name} as the primary",
         primary.name,
         container_runs(primary.name),
-        verb("serve", term=term, timeout_s=PROMOTE_S),
+        verb(verbs.Serve(term), PROMOTE_S),
         is_primary(primary.name, term),
     )
 

@@ -12,15 +12,15 @@ from dataclasses import dataclass
 from pgha.commands import docker
 from pgha.commands.base import Command, Secret
 from pgha.commands.postgres import quote_identifier, quote_literal
+from pgha.commands.session import SILENT
 from pgha.errors import Refused, Usage
 from pgha.limits import LOGIN_S
-from pgha.node.pooler.pooler import OWN, USERS
-from pgha.node.postgres.server.users import SILENT
 from pgha.operations import users
 from pgha.operations.conditions import container_runs
 from pgha.operations.databases.catalog import UNTOLD, Catalog, DatabaseEntry, Right, check_name
 from pgha.operations.databases.psql import Psql, block
 from pgha.operations.plan import Plan, Run, Stage, Step, stages
+from pgha.protocol import paths
 from pgha.settings.load import Settings
 from pgha.status.state import ClusterState
 
@@ -47,8 +47,8 @@ class Wanted:
 def check(settings: Settings, name: str, owner: str) -> None:
     """Raise Usage or Refused for names that cannot work."""
     check_name(name)
-    if name == OWN:
-        raise Usage(f"PgBouncer reserves the name {OWN}.")
+    if name == paths.POOLER_ADMIN:
+        raise Usage(f"PgBouncer reserves the name {paths.POOLER_ADMIN}.")
     if owner.startswith(tuple(right.prefix for right in Right)) or owner.startswith("pgha_owns_"):
         raise Usage(f"pgha reserves names like {owner} for its own roles.")
     users.check(settings, owner, None)
@@ -123,7 +123,7 @@ def _open(name: str, owner: str, psql: Psql) -> Step:
 
 def _poolers(wanted: Wanted, settings: Settings, state: ClusterState) -> Stage:
     """Return the steps that wait until the URL works at each pooler."""
-    words = ("timeout", f"{LOGIN_S:g}", "sh", "-c", _UNTIL_LISTED, "sh", str(USERS))
+    words = ("timeout", f"{LOGIN_S:g}", "sh", "-c", _UNTIL_LISTED, "sh", str(paths.POOLER_USERS))
     wait = Command(words, Secret(f"{wanted.verifier.reveal()}\n"), "postgres")
     primary = state.primary.name if state.primary else ""
     return tuple(

@@ -15,8 +15,6 @@ from pgha.commands import session
 from pgha.commands.base import Command
 from pgha.commands.postgres import quote_identifier, quote_literal
 from pgha.errors import Refused
-from pgha.node import paths
-from pgha.node.report import Role
 from pgha.operations.databases.catalog import DatabaseEntry
 from pgha.operations.databases.psql import PSQL, Psql, block
 from pgha.operations.databases.rights import grants
@@ -24,6 +22,8 @@ from pgha.operations.plan import Plan, Step, stages
 from pgha.programs.load.job import Job
 from pgha.programs.load.roles import CUSTODIAN_PREFIX
 from pgha.programs.sending import program
+from pgha.protocol import paths
+from pgha.protocol.report import Role
 from pgha.status.state import ClusterState
 
 # PostgreSQL 17, "System Catalog Initial Data": what initdb makes has an OID below 16384.
@@ -32,11 +32,6 @@ HAS_OBJECTS = """SELECT EXISTS (SELECT FROM pg_class WHERE oid >= 16384 AND relp
  OR EXISTS (SELECT FROM pg_type WHERE oid >= 16384 AND typtype IN ('d', 'e', 'r'))
  OR EXISTS (SELECT FROM pg_namespace WHERE nspname !~ '^(pg_|public$|information_schema$)')
  OR EXISTS (SELECT FROM pg_largeobject_metadata)"""
-
-# The rename keeps new sessions out, and waits five seconds for those that are there to end.
-_SWITCH = f"""{shlex.join(PSQL)} --single-transaction --file=- <&0 &
-while kill -0 $! 2>/dev/null; do {shlex.join(PSQL)} --command="$1" >/dev/null; sleep 0.1; done
-wait $!"""
 
 
 @dataclass(frozen=True)
@@ -130,7 +125,7 @@ def switch(found: DatabaseEntry, aside: str, psql: Psql, state: ClusterState) ->
     """Plan that the loaded database takes the place of `found`, which is called `aside` then."""
     name = found.name
     end = f"SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datid = {found.oid}"
-    words = ("PGCLIENTENCODING=UTF8", "bash", "-c", _SWITCH, "switch", end)
+    words = ("PGCLIENTENCODING=UTF8", *program("switch_database.sh"), end, *PSQL)
     steps = stages(
         psql.step(
             f"Terminate sessions in {name} and swap in the new database",

@@ -8,9 +8,9 @@ from pgha.commands import docker, session
 from pgha.commands.base import Command, Stdin
 from pgha.commands.postgres import quote_literal
 from pgha.limits import DATABASE_S
-from pgha.node import paths
 from pgha.operations.conditions import container_runs, serves
 from pgha.operations.plan import Run, Step
+from pgha.protocol import paths
 from pgha.settings.load import Settings
 from pgha.settings.topology import Node
 

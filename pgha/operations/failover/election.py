@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from pgha.commands.lsn import is_beginning_of
 from pgha.errors import Refused
-from pgha.node.report import Role
+from pgha.protocol.report import Role
 from pgha.settings.topology import Kind
 from pgha.status.state import ClusterState, ContainerStatus, NodeState
 

@@ -11,7 +11,6 @@ from dataclasses import replace
 from pgha.commands.lsn import is_beginning_of
 from pgha.errors import Refused
 from pgha.limits import FETCH_S, START_S
-from pgha.node.report import Role
 from pgha.operations.conditions import Condition, caught_up, has_role, is_primary, pledged
 from pgha.operations.failover.election import (
     Election,
@@ -22,7 +21,7 @@ from pgha.operations.failover.election import (
     within_reach,
 )
 from pgha.operations.last_primary import has_last_primary
-from pgha.operations.plan import Plan, PositionOf, Stage, Step, stages, verb
+from pgha.operations.plan import Plan, PositionOf, Stage, Step, stages, verb, verb_at
 from pgha.operations.steps import (
     fence_for_good,
     may_be_a_primary,
@@ -31,6 +30,8 @@ from pgha.operations.steps import (
     take_over,
     vote,
 )
+from pgha.protocol import verbs
+from pgha.protocol.report import Role
 from pgha.settings.topology import Kind
 from pgha.status import links
 from pgha.status.state import ClusterState, NodeState
@@ -216,12 +217,13 @@ def _steps_of_the_heir(state: ClusterState, election: Election) -> tuple[Stage, 
         f"Promote {heir.name}",
         heir.name,
         pledged(heir.name, term),
-        verb(
-            "promote",
-            term=term,
-            lsn=PositionOf((heir.name, *(n.name for n in sources if n.name not in election.spare))),
-            voters=",".join(n.name for n in election.voters) if _given(state, election) else None,
-            timeout_s=FETCH_S,
+        verb_at(
+            verbs.Promote(
+                term,
+                voters=tuple(n.name for n in election.voters) if _given(state, election) else (),
+            ),
+            PositionOf((heir.name, *(n.name for n in sources if n.name not in election.spare))),
+            FETCH_S,
         ),
         is_primary(heir.name, term),
     )
@@ -254,7 +256,7 @@ def _stand_by(name: str, term: int) -> Step:
         f"Start {name} as a standby without a primary",
         name,
         pledged(name, term),
-        verb("stand_by", timeout_s=START_S),
+        verb(verbs.StandBy(), START_S),
         has_role(name, Role.STANDBY),
         timeout_s=START_S,
     )
@@ -283,7 +285,7 @@ def _fetch(heir: str, source: str, term: int) -> Step:
         f"Fetch missing WAL from {source} to {heir}",
         heir,
         pledged(heir, term) & pledged(source, term),
-        verb("fetch", source=source, timeout_s=FETCH_S),
+        verb(verbs.Fetch(source), FETCH_S),
         _has_log_of(heir, source),
         if_needed=True,
     )

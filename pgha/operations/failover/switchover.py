@@ -7,11 +7,10 @@ from dataclasses import replace
 from pgha.advice import AGAIN
 from pgha.errors import Refused
 from pgha.limits import FENCE_S, PROMOTE_S
-from pgha.node.report import Role
 from pgha.operations.conditions import fenced_at_known_lsn, has_role, in_sync, is_primary
 from pgha.operations.failover.promotion import barred, promotion
 from pgha.operations.membership import require_undrained
-from pgha.operations.plan import Plan, PositionOf, Stage, Step, stages, verb
+from pgha.operations.plan import Plan, PositionOf, Stage, Step, stages, verb, verb_at
 from pgha.operations.poolers import pauses
 from pgha.operations.primary import in_no_time
 from pgha.operations.steps import (
@@ -27,6 +26,8 @@ from pgha.operations.steps import (
     take_over,
     vote,
 )
+from pgha.protocol import verbs
+from pgha.protocol.report import Role
 from pgha.settings.topology import Kind
 from pgha.status.drains import without_drained
 from pgha.status.lag import to_receive, to_replay
@@ -247,12 +248,12 @@ def _fencing(state: ClusterState, old: str, new: str, *, written: bool) -> tuple
     """written: a step before has made the checkpoint, so writes stop at once. Every Pgpool-II stops
     first then: greeting the clients that try again takes the processors from the shutdown. In
     older images the fence makes the checkpoint, while clients go on."""
-    reason, flag = f"hand-over to {new}", "true" if written else None
+    reason = f"hand-over to {new}"
     fence = Step(
         f"Fence {old}",
         old,
         in_sync(new, old),
-        verb("fence", to=new, reason=reason, written=flag, timeout_s=FENCE_S),
+        verb(verbs.Fence(to=new, reason=reason, written=written), FENCE_S),
         has_role(old, Role.FENCED),
     )
     return stages(tuple(close(n.name) for n in state.answering if written), fence)
@@ -269,7 +270,7 @@ def _hand_over(state: ClusterState, primary: NodeState, heir: NodeState) -> Plan
         f"Promote {new}",
         new,
         fenced_at_known_lsn(old),
-        verb("promote", term=term, lsn=PositionOf((old,)), timeout_s=PROMOTE_S),
+        verb_at(verbs.Promote(term), PositionOf((old,)), PROMOTE_S),
         is_primary(new, term),
     )
     # Only who streams now surely can follow: another one would fail the rest of the move.

@@ -11,7 +11,6 @@ from dataclasses import replace
 from functools import partial
 
 from pgha.errors import Refused
-from pgha.node.report import Drain, Drains, Role, to_json
 from pgha.operations.apply.changes import Work
 from pgha.operations.apply.rolling import Turn
 from pgha.operations.conditions import Condition, container_runs, services_stopped
@@ -23,6 +22,8 @@ from pgha.operations.primary import require_primary
 from pgha.operations.recovery.rejoin import recovery
 from pgha.operations.startstop import halt
 from pgha.operations.steps import start_container
+from pgha.protocol import verbs
+from pgha.protocol.report import Drain, Drains, Role, to_json
 from pgha.provision.container import Provision
 from pgha.status.drains import described, drained, drains_of, end_drain, outdated_lists, with_list
 from pgha.status.problems import shortage
@@ -163,7 +164,7 @@ def _return(state: ClusterState, name: str) -> tuple[tuple[Stage, ...], tuple[st
         (name,),
         lambda s: (report := s.node(name).report) is not None and not report.assignment.stopped,
     )
-    wake = Step(f"Reactivate {name}", name, container_runs(name), verb("wake"), awake)
+    wake = Step(f"Reactivate {name}", name, container_runs(name), verb(verbs.Wake()), awake)
     start = None if node.running else start_container(state.topology, name)
     return stages(start, wake), ("Writes have not resumed yet. Next: inv status --watch",)
 
@@ -186,6 +187,6 @@ def _tell(name: str, drains: Drains, what: str) -> Step:
         f"Notify {name} that {what}",
         name,
         container_runs(name),
-        verb("drains", document=json.dumps(to_json(replace(drains, serial=serial)))),
+        verb(verbs.Drains(json.dumps(to_json(replace(drains, serial=serial))))),
         Condition(f"{name} has recorded that {what}", (name,), has_it),
     )

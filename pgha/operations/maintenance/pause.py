@@ -9,8 +9,9 @@ from datetime import timedelta
 
 from pgha.errors import Refused, Usage
 from pgha.operations.conditions import Condition, anything, container_runs
-from pgha.operations.create.times import duration_s
 from pgha.operations.plan import Plan, Step, stages, verb
+from pgha.operations.restore.times import duration_s
+from pgha.protocol import verbs
 from pgha.status.candidates import pauses_of
 from pgha.status.state import ClusterState
 
@@ -61,7 +62,7 @@ def pause(state: ClusterState, for_s: int, by: str, reason: str) -> Plan:
             f"{' and '.join(away)} are unreachable and could elect a primary. Nothing was changed.",
             next="inv status",
         )
-    action = verb("pause", for_s=for_s, who=by, reason=reason or None)
+    action = verb(verbs.Pause(for_s, by, reason=reason))
     steps = tuple(
         Step(f"Pause elections on {n.name}", n.name, container_runs(n.name), action, _is(n.name))
         for n in state.answering
@@ -82,7 +83,7 @@ def resume(state: ClusterState) -> Plan:
             f"Resume elections on {name}",
             name,
             anything(),
-            verb("resume"),
+            verb(verbs.Resume()),
             _is(name, paused=False),
             may_fail=name in late,
         )

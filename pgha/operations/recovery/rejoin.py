@@ -6,7 +6,6 @@ from dataclasses import replace
 
 from pgha.errors import Refused
 from pgha.limits import COPY_S, FOLLOW_S, HALT_S
-from pgha.node.report import Role, WalFault
 from pgha.operations.conditions import Condition, container_runs, has_role, is_primary
 from pgha.operations.keeping import TITLE, Limits, keeping
 from pgha.operations.last_primary import has_last_primary
@@ -24,6 +23,8 @@ from pgha.operations.steps import (
     start_container,
     steer,
 )
+from pgha.protocol import verbs
+from pgha.protocol.report import Role, WalFault
 from pgha.settings.topology import Kind
 from pgha.status import links
 from pgha.status.drains import drained, without_drained
@@ -177,7 +178,7 @@ def _follow(node: NodeState, primary: str, term: int) -> Step:
     return replace(
         step,
         title=f"Move {name}'s unreadable WAL aside and replicate from {primary}",
-        action=verb("follow", upstream=primary, term=term, anew="true", timeout_s=FOLLOW_S),
+        action=verb(verbs.Follow(primary, term, anew=True), FOLLOW_S),
         ensures=step.ensures & reads,
     )
 
@@ -237,7 +238,7 @@ def _check(name: str, primary: str, term: int) -> Step:
         f"Check that {name} can be rewound onto {primary}",
         name,
         container_runs(name) & is_primary(primary, term),
-        verb("rewind", upstream=primary, check="true", timeout_s=COPY_S),
+        verb(verbs.Rewind(primary, check=True), COPY_S),
         container_runs(name),
     )
 
@@ -247,7 +248,7 @@ def _rewind(name: str, primary: str, term: int) -> Step:
         f"Rewind {name} onto {primary}",
         name,
         container_runs(name) & is_primary(primary, term),
-        verb("rewind", upstream=primary, timeout_s=COPY_S),
+        verb(verbs.Rewind(primary), COPY_S),
         _stopped_or_standby(name),
     )
 
@@ -257,7 +258,7 @@ def copy(node: NodeState, primary: str, term: int) -> Step:
         f"Copy {primary} to {node.name}, moving its old data aside",
         node.name,
         container_runs(node.name) & is_primary(primary, term),
-        verb("copy", upstream=primary, timeout_s=COPY_S),
+        verb(verbs.Copy(primary), COPY_S),
         _stopped_or_standby(node.name),
         timeout_s=HALT_S,
     )
@@ -289,7 +290,7 @@ def keep_wal(state: ClusterState, name: str) -> Step:
         f"Retain WAL for {name} on {primary}",
         primary,
         has_role(primary, Role.PRIMARY),
-        verb("admit", node=name, voice=None if counted(state, name) else "false"),
+        verb(verbs.Admit(name, voice=counted(state, name))),
         Condition(f"{primary} keeps WAL for {name}", (primary,), lambda s: kept(s, name)),
     )
 
@@ -300,7 +301,7 @@ def admit(state: ClusterState, name: str) -> Step:
         f"Retain WAL for {name} on {primary} and add it to the quorum",
         primary,
         has_role(primary, Role.PRIMARY),
-        verb("admit", node=name),
+        verb(verbs.Admit(name)),
         Condition(
             f"{primary} keeps WAL for {name} and includes it in the quorum",
             (primary,),

@@ -22,6 +22,7 @@ from pgha.operations.plan import Plan, Run, Step, stages
 from pgha.operations.poolers import pooler_as_others
 from pgha.operations.recovery.rejoin import admit, counted, keep_wal, kept, pgpools_to, primary_of
 from pgha.operations.steps import begin_container, complete, first_copy, follow, opening
+from pgha.programs.sending import program
 from pgha.provision.certificates import names_of
 from pgha.provision.container import Provision
 from pgha.provision.files import (
@@ -31,10 +32,10 @@ from pgha.provision.files import (
     POOL_PASSWD,
     File,
     directories,
-    document,
     files,
     host_line,
     peer_line,
+    prepared,
     sizing_beside,
 )
 from pgha.provision.keys import Birth
@@ -138,21 +139,11 @@ def _notes(
         )
 
 
-# The files, and by what a line in each is known to be the node's: its last word, its first one.
-_KNOW = r"""
-know() {
-    awk -v "name=$2" "$3 != name" "$1" > "$1.new" && cat >> "$1.new" && mv "$1.new" "$1"
-}
-umask 077; IFS= read -r key; IFS= read -r host
-printf '%s\n' "$key" | know "$1" "$2" '$NF' && printf '%s\n' "$host" | know "$3" "$4" '$1'
-"""
-
-
 def introduce(to: Node, birth: Birth, node: Node) -> Step:
     """The keys of `node`, with which it asks others for WAL."""
     keys = Secret(f"{peer_line(birth, node)}\n{host_line(birth, node)}\n")
     places = (AUTHORIZED, node.name, KNOWN_HOSTS, node.address)
-    command = Command(("sh", "-c", _KNOW, "know", *places), keys, "postgres")
+    command = Command((*program("node_keys.sh"), *places), keys, "postgres")
     return Step(
         f"Add {node.name}'s new SSH keys to {to.name}",
         to.name,
@@ -169,7 +160,7 @@ def prepare(site: Site, provision: Provision, heritage: Heritage, node: Node, as
     size = sizing_beside(provision, node, memory, heritage.max_connections)
     made = _as_others(files(provision, heritage.birth, node, size), heritage, provision, node)
     stamp = heritage.birth.stamp if aside else None
-    written = Secret(document(directories(provision, node), made, stamp))
+    call = prepared(directories(provision, node), made, stamp)
     there = node.container in dict(facts.containers)
     title = f"Prepare {node.name}'s directories and files"
     return Step(
@@ -179,7 +170,7 @@ def prepare(site: Site, provision: Provision, heritage: Heritage, node: Node, as
         Run(
             (
                 *((docker.remove(node.container),) if there else ()),
-                provision.helper(node, ("pgha-node", "prepare"), written),
+                provision.helper(node, call.words, call.stdin),
             )
         ),
         anything(),

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from pgha.errors import Refused
 from pgha.limits import COPY_S
-from pgha.node.report import Role
 from pgha.operations.conditions import container_runs
 from pgha.operations.plan import Plan, Step, stages, verb
+from pgha.protocol import verbs
+from pgha.protocol.report import Role
 from pgha.status.state import ClusterState
 
 
@@ -18,7 +19,7 @@ def verification(state: ClusterState, name: str | None) -> Plan:
         raise Refused(f"PostgreSQL is not running on {name or 'any node'}.", next="inv status")
     for node in (node for node in nodes if node.report and node.report.health is None):
         raise Refused(f"The image of {node.name} is too old.", next="inv build, then inv apply")
-    names, action = [node.name for node in nodes], verb("verify", timeout_s=COPY_S)
+    names, action = [node.name for node in nodes], verb(verbs.Verify(), COPY_S)
     steps = (
         Step(f"Read all data pages on {n}", n, container_runs(n), action, container_runs(n))
         for n in names

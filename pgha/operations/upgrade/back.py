@@ -10,13 +10,11 @@ from dataclasses import replace
 from pgha.commands import docker
 from pgha.errors import Refused
 from pgha.limits import START_AGAIN_S, START_S
-from pgha.node.report import Phase, Upgrade
 from pgha.operations.conditions import Condition, anything, container_runs, pledged
 from pgha.operations.plan import Plan, Run, Step, stages
 from pgha.operations.steps import start_container
 from pgha.operations.upgrade.forward import stanza_of
 from pgha.operations.upgrade.steps import (
-    document,
     end_helper,
     helper,
     in_a_helper,
@@ -24,6 +22,8 @@ from pgha.operations.upgrade.steps import (
     on_node,
     resume,
 )
+from pgha.protocol import verbs
+from pgha.protocol.report import Phase, Upgrade
 from pgha.provision.actual import before
 from pgha.provision.container import Provision
 from pgha.provision.earlier import earlier_image
@@ -90,9 +90,7 @@ def _undo(state: ClusterState, old: Provision, course: Course, due: list[str]) -
     if course.opened:
         asked = replace(asked, opened=True, left=left or stanza_of(state))
     told = {
-        name: on_node(
-            f"Stop all services on {name}", name, "back", _turned(name), mark=document(asked)
-        )
+        name: on_node(f"Stop all services on {name}", name, verbs.UpgradeBack(asked), _turned(name))
         for name in due
         if state.node(name).answers
     }
@@ -136,7 +134,7 @@ def _undone(old: Provision, name: str, asked: Upgrade) -> Step:
         docker.image_inspect(old.image),
         end_helper(node),
         docker.remove(node.container, before(node.container), force=True),
-        helper(old, node, "undo", mark=document(asked)),
+        helper(old, node, verbs.UpgradeUndo(asked)),
     )
 
 
@@ -152,7 +150,9 @@ def _release(state: ClusterState, old: Provision, course: Course) -> Plan:
     stopped at one checkpoint, and any whole data will do. Once a node is without its mark, the old
     version may have acknowledged writes again, and only an election can choose."""
     names = tuple(course.marks)
-    released = tuple(on_node(f"Reactivate {n}", n, "release", _unmarked(n)) for n in names)
+    released = tuple(
+        on_node(f"Reactivate {n}", n, verbs.UpgradeRelease(), _unmarked(n)) for n in names
+    )
     if course.left_behind or state.term == course.mark.term:
         return Plan("Reactivate the nodes", stages(released))
     whole = (state.node(name) for name, mark in course.marks.items() if mark.kept)
@@ -165,14 +165,12 @@ def _release(state: ClusterState, old: Provision, course: Course) -> Plan:
         on_node(
             f"Request {n}'s vote for {heir} in term {term}",
             n,
-            "pledge",
+            verbs.UpgradePledge(term, heir),
             pledged(n, term),
-            term=term,
-            heir=heir,
         )
         for n in names
     )
-    leads = end_helper(node), helper(old, node, "lead", term=term)
+    leads = end_helper(node), helper(old, node, verbs.UpgradeLead(term))
     return Plan(
         f"Continue with the old data of {heir}",
         stages(

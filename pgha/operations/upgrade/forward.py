@@ -8,10 +8,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from pgha.commands import docker
-from pgha.commands.base import Command
 from pgha.errors import Refused
 from pgha.limits import BACKUPS_S, COPY_S, FENCE_S, START_AGAIN_S, START_S
-from pgha.node.report import Phase, Upgrade
 from pgha.operations.conditions import (
     Condition,
     anything,
@@ -19,7 +17,7 @@ from pgha.operations.conditions import (
     hears,
     services_stopped,
 )
-from pgha.operations.plan import Plan, PositionOf, Relay, Run, Stage, Step, stages, verb
+from pgha.operations.plan import Plan, PositionOf, Relay, Run, Stage, Step, stages, verb, verb_at
 from pgha.operations.poolers import pauses
 from pgha.operations.steps import (
     confirm,
@@ -31,7 +29,6 @@ from pgha.operations.steps import (
 )
 from pgha.operations.upgrade.rehearsal import Roles, require_ready, roles_of
 from pgha.operations.upgrade.steps import (
-    document,
     helper,
     in_a_helper,
     in_phase,
@@ -39,6 +36,8 @@ from pgha.operations.upgrade.steps import (
     resume,
     serve,
 )
+from pgha.protocol import verbs
+from pgha.protocol.report import Phase, Upgrade
 from pgha.provision.actual import before
 from pgha.provision.container import Provision
 from pgha.provision.earlier import earlier_image
@@ -88,7 +87,8 @@ def _stop(state: ClusterState, mark: Upgrade) -> tuple[Stage, ...]:
     def stop(node: NodeState, ensures: Condition, lsn: PositionOf | None) -> Step:
         stopped = in_phase(node.name, Phase.STOPPED) & services_stopped(node.name) & ensures
         title = f"Stop all services on {node.name}"
-        return on_node(title, node.name, "stop", stopped, mark=document(mark), lsn=lsn)
+        action = verb_at(verbs.UpgradeStop(mark), lsn, COPY_S)
+        return Step(title, node.name, container_runs(node.name), action, stopped)
 
     return stages(
         (*(_keep_image(state, node, mark) for node in state.nodes), _flush(name)),
@@ -110,7 +110,7 @@ def _keep_image(state: ClusterState, node: NodeState, mark: Upgrade) -> Step:
 
 
 def _flush(name: str) -> Step:
-    action = verb("checkpoint", standby="true", timeout_s=FENCE_S)
+    action = verb(verbs.Checkpoint(standby=True), FENCE_S)
     title = f"Checkpoint {name}"
     return Step(title, name, container_runs(name), action, anything())
 
@@ -134,8 +134,8 @@ def _convert(
     topology, shipper = state.topology, (*roles.first, *roles.later)[0]
     primary, how = topology.node(mark.primary), "hard links" if mark.shared else "a dump"
     title = f"Upgrade the data of {primary.name} using {how}"
-    converts = in_a_helper(title, primary.name, helper(provision, primary, "convert"))
-    action = verb("ship_last", timeout_s=BACKUPS_S)
+    converts = in_a_helper(title, primary.name, helper(provision, primary, verbs.UpgradeConvert()))
+    action = verb(verbs.ShipLast(), BACKUPS_S)
     title = f"Archive the last WAL of PostgreSQL {mark.old}"
     ships = Step(title, shipper, container_runs(shipper), action, anything())
     linked = (topology.node(name) for name in mark.shared if name != primary.name)
@@ -145,10 +145,8 @@ def _convert(
 
 
 def _seed(primary: Node, standby: Node) -> Step:
-    pack, unpack = (
-        docker.exec_in(node.container, Command(("pgha-node", action), user="postgres"))
-        for node, action in ((primary, "upgrade_pack"), (standby, "upgrade_unpack"))
-    )
+    pack = docker.exec_in(primary.container, verbs.UpgradePack().command())
+    unpack = docker.exec_in(standby.container, verbs.UpgradeUnpack().command())
     title = f"Upgrade the data of {standby.name} using hard links"
     return Step(
         title, standby.name, anything(), Relay(primary.name, pack, unpack, COPY_S), anything()
@@ -157,7 +155,7 @@ def _seed(primary: Node, standby: Node) -> Step:
 
 def _swap(name: str, image: str) -> Step:
     title = f"Move the old data and WAL of {name} aside"
-    return on_node(title, name, "swap", in_phase(name, Phase.SWITCHED), image=image)
+    return on_node(title, name, verbs.UpgradeSwap(image), in_phase(name, Phase.SWITCHED))
 
 
 def _replace(provision: Provision, node: Node) -> Step:
@@ -190,7 +188,9 @@ def _start(state: ClusterState, mark: Upgrade, roles: Roles) -> tuple[Stage, ...
 
 
 def _open(name: str) -> Step:
-    return on_node(f"Reactivate {name}", name, "open", in_phase(name, Phase.OPEN, Phase.DONE))
+    return on_node(
+        f"Reactivate {name}", name, verbs.UpgradeOpen(), in_phase(name, Phase.OPEN, Phase.DONE)
+    )
 
 
 def go_on(state: ClusterState, provision: Provision) -> Plan:
@@ -230,7 +230,7 @@ def clean_up(state: ClusterState) -> Plan:
     return Plan(
         "Finish the upgrade",
         stages(
-            on_node("Gather statistics", name, "analyze", anything()),
+            on_node("Gather statistics", name, verbs.UpgradeAnalyze(), anything()),
             tuple(
                 Step(f"Remove {each}'s old container", each, anything(), run, anything())
                 for each, run in removals
@@ -241,12 +241,17 @@ def clean_up(state: ClusterState) -> Plan:
 
 
 def tidy(name: str) -> Step:
-    return on_node(f"Remove temporary upgrade files on {name}", name, "tidy", anything())
+    return on_node(
+        f"Remove temporary upgrade files on {name}", name, verbs.UpgradeTidy(), anything()
+    )
 
 
 def done(state: ClusterState) -> Plan:
     """Plan the last word: `status` says `upgrade-unfinished` until then."""
     course = course_of(state)
     names = (n for n in (course.having(Phase.OPEN) if course else ()) if state.node(n).answers)
-    steps = (on_node(f"Mark {n} as upgraded", n, "done", in_phase(n, Phase.DONE)) for n in names)
+    steps = (
+        on_node(f"Mark {n} as upgraded", n, verbs.UpgradeDone(), in_phase(n, Phase.DONE))
+        for n in names
+    )
     return Plan("Complete the upgrade", stages(tuple(steps)))

@@ -8,15 +8,14 @@ from dataclasses import dataclass
 
 from pgha.commands import docker
 from pgha.errors import Refused
-from pgha.node import paths
-from pgha.node.postgres.disk.room import SPARE_BYTES
-from pgha.node.upgrade.convert import Rehearsed
-from pgha.node.upgrade.facts import Facts
 from pgha.operations.apply.refusals import require_all, require_empty
 from pgha.operations.conditions import anything
 from pgha.operations.membership import require_undrained
 from pgha.operations.plan import Plan, Run, Step, stages
 from pgha.operations.upgrade.steps import end_helper, helper, in_a_helper, on_node
+from pgha.protocol import paths, verbs
+from pgha.protocol.room import SPARE_BYTES
+from pgha.protocol.upgrade import Facts, Rehearsed
 from pgha.provision.container import Provision
 from pgha.provision.fingerprint import fingerprint
 from pgha.settings.topology import Kind
@@ -137,20 +136,20 @@ def lacks_room(state: ClusterState, facts: Facts, *, by_dump: bool) -> Iterator[
 def rehearsal(state: ClusterState, provision: Provision, old: int, *, by_dump: bool) -> Plan:
     """Plan an upgrade of a copy: of the schema, or by dump of all data."""
     node, new = state.topology.node(roles_of(state).primary), provision.settings.postgres_version
-    name, what, dump = node.name, "data" if by_dump else "schema", str(by_dump).lower()
+    name, what = node.name, "data" if by_dump else "schema"
     work = f"{node.volumes.postgres_data}/{paths.UPGRADE_WORK.name}"
     mounts = (
         docker.Mount(node.volumes.etc_pgpool, str(paths.CONFIG.parent), read_only=True),
         docker.Mount(work, str(paths.UPGRADE_WORK)),
     )
-    tried = helper(provision, node, "rehearse", mounts, old=old, new=new, dump=dump)
+    tried = helper(provision, node, verbs.UpgradeRehearse(old, new, by_dump), mounts)
     return Plan(
         f"Rehearse upgrading PostgreSQL {old} to {new} in {'dump' if by_dump else 'link'} mode",
         stages(
             Step(
                 "Stop any earlier rehearsal", name, anything(), Run((end_helper(node),)), anything()
             ),
-            on_node(f"Dump the {what} of {name}", name, "export", anything(), dump=dump),
+            on_node(f"Dump the {what} of {name}", name, verbs.UpgradeExport(by_dump), anything()),
             in_a_helper(f"Upgrade a copy of the {what}", name, tried),
         ),
     )

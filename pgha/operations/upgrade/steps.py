@@ -2,26 +2,23 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Sequence
 
 from pgha.commands import docker
 from pgha.commands.base import Command
 from pgha.limits import COPY_S, PROMOTE_S
-from pgha.node.report import Phase, Role, Upgrade, to_json
 from pgha.operations.conditions import Condition, anything, container_runs, is_primary
 from pgha.operations.failover.switchover import failover
 from pgha.operations.last_primary import FailoverDecides, last_primary
-from pgha.operations.plan import Argument, Plan, Run, Step, stages, verb
+from pgha.operations.plan import Plan, Run, Step, stages, verb
 from pgha.operations.recovery.rejoin import recovery
+from pgha.protocol import verbs
+from pgha.protocol.calls import Job, Operation
+from pgha.protocol.report import Phase, Role
 from pgha.provision.container import HELPER_LABEL, Provision
 from pgha.settings.topology import Kind, Node
 from pgha.status.drains import drained
 from pgha.status.state import ClusterState, NodeState
-
-
-def document(mark: Upgrade) -> str:
-    return json.dumps(to_json(mark), separators=(",", ":"))
 
 
 def in_phase(name: str, *phases: Phase) -> Condition:
@@ -32,12 +29,8 @@ def in_phase(name: str, *phases: Phase) -> Condition:
     return Condition(f"{name}'s upgrade phase is {' or '.join(phases)}", (name,), test)
 
 
-def on_node(
-    title: str, name: str, action: str, ensures: Condition, /, **args: Argument | None
-) -> Step:
-    """Call `upgrade_ACTION` in a node's container."""
-    call = verb(f"upgrade_{action}", timeout_s=COPY_S, secrets=None, **args)
-    return Step(title, name, container_runs(name), call, ensures)
+def on_node(title: str, name: str, call: Operation, ensures: Condition) -> Step:
+    return Step(title, name, container_runs(name), verb(call, COPY_S), ensures)
 
 
 def end_helper(node: Node) -> Command:
@@ -46,17 +39,12 @@ def end_helper(node: Node) -> Command:
 
 
 def helper(
-    provision: Provision,
-    node: Node,
-    action: str,
-    mounts: Sequence[docker.Mount] = (),
-    /,
-    **args: object,
+    provision: Provision, node: Node, call: Job, mounts: Sequence[docker.Mount] = ()
 ) -> Command:
-    """Call `upgrade_ACTION` in a container of its own; without `mounts` it has all volumes."""
+    """Run a verb in a container of its own; without `mounts` it has all volumes."""
     return docker.run_helper(
         provision.image,
-        ("pgha-node", f"upgrade_{action}", *(f"{key}={value}" for key, value in args.items())),
+        call.words,
         name=f"{node.container}-upgrade",
         labels={HELPER_LABEL: provision.topology.cluster},
         mounts=mounts or provision.mounts(node),
@@ -70,7 +58,7 @@ def in_a_helper(title: str, name: str, *commands: Command) -> Step:
 
 
 def serve(name: str, term: int) -> Step:
-    action = verb("serve", term=term, timeout_s=PROMOTE_S)
+    action = verb(verbs.Serve(term), PROMOTE_S)
     title = f"Start {name} as the primary of term {term}"
     return Step(title, name, container_runs(name), action, is_primary(name, term))
 

@@ -6,8 +6,8 @@ import json
 
 from pgha.commands.base import Secret
 from pgha.commands.receivers import receivers
-from pgha.node.monitoring import Monitoring, Place
-from pgha.node.report import to_json
+from pgha.protocol.monitoring import Monitoring, Place
+from pgha.protocol.report import to_json
 from pgha.provision.container import Provision
 from pgha.provision.trusted import plain_sources
 from pgha.settings.topology import Node

@@ -14,9 +14,9 @@ from pgha.checks.repository import (
     require_shared,
 )
 from pgha.errors import Refused
-from pgha.node import paths
-from pgha.node.backup.inspection import is_stanza_of
 from pgha.problem import Level
+from pgha.programs.inspection import is_stanza_of
+from pgha.protocol import paths
 from pgha.provision.backups import backup_config
 from tests.unit.builders import provision_of
 

@@ -21,10 +21,11 @@ from pgha.hosts.host import Host, Result, Stream, unobserved
 from pgha.hosts.locking import Note
 from pgha.hosts.processes import OnLine
 from pgha.hosts.reach import Reach
-from pgha.node.report import Role
 from pgha.operations.conditions import anything
 from pgha.operations.execute import Listener
 from pgha.operations.plan import Plan, Step, verb
+from pgha.protocol import verbs
+from pgha.protocol.report import Role
 from pgha.settings.load import parse
 from pgha.status.state import ClusterState
 from pgha.waiting import Deadline
@@ -190,7 +191,7 @@ def test_no_step_begins_after_a_lock_was_lost(
     def work(*given: object, **more: object) -> None:
         listener = next(each for each in given if isinstance(each, Listener))
         for name in NAMES:
-            listener.started(Step(name, name, anything(), verb("probe"), anything()))
+            listener.started(Step(name, name, anything(), verb(verbs.Probe()), anything()))
             begun.append(name)
             site.machines["node-1"].lost = True
 

@@ -13,9 +13,10 @@ import pytest
 from pgha.cluster.env_source import Source, exposures
 from pgha.errors import Refused
 from pgha.hosts.processes import run_here
-from pgha.node import paths
 from pgha.node.state import write_durably
-from pgha.operations.users import WRITE, own_passwords
+from pgha.operations.users import own_passwords
+from pgha.programs.sending import program
+from pgha.protocol import paths
 from pgha.settings.load import load, parse
 from pgha.waiting import Deadline
 from tests.unit.builders import cluster, missing, primary, silent, standby, witness
@@ -175,7 +176,7 @@ def test_a_node_that_is_away_learns_them_from_others_with_today_s_image():
 
 def test_the_files_of_a_node_are_written_whole_for_its_owner_alone(tmp_path: Path) -> None:
     one, other = tmp_path / "one", tmp_path / "other"
-    words = ("sh", "-c", WRITE, "write", str(one), str(other))
+    words = (*program("write_lines.sh"), str(one), str(other))
     status, _, said = run_here(words, b"a\\b \nc:d\n", Deadline(10.0), None)
     assert (status, said) == (0, "")
     assert (one.read_text(), other.read_text()) == ("a\\b \n", "c:d\n")
@@ -185,7 +186,7 @@ def test_the_files_of_a_node_are_written_whole_for_its_owner_alone(tmp_path: Pat
 
 def test_an_agent_that_writes_the_same_file_meanwhile_is_not_in_the_way(tmp_path: Path) -> None:
     file = tmp_path / "pgpass"
-    stops_at_sync = f"sync() {{ echo written; read -r _; }}\n{WRITE}"
+    stops_at_sync = f"sync() {{ echo written; read -r _; }}\n{program('write_lines.sh')[2]}"
     words = ("sh", "-c", stops_at_sync, "write", str(file))
     with subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as shell:
         shell.stdin.write(b"given\n")

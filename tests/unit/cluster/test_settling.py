@@ -8,7 +8,7 @@ import pytest
 
 from pgha.cluster.settling import settled
 from pgha.limits import SETTLES_S
-from pgha.node.report import Agent
+from pgha.protocol.report import Agent
 from tests.unit.builders import LSN, cluster, fenced, primary, silent, standby, witness
 
 HOUR = 3600

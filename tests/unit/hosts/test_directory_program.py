@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from pgha.hosts import directory_program as program
+from pgha.programs import directory_program as program
 
 
 def made(top: Path, *files: str) -> None:

@@ -4,8 +4,8 @@ import os
 
 import pytest
 
-from pgha.logs import archive_program
-from pgha.logs.archive_program import read, save
+from pgha.programs import archive_program
+from pgha.programs.archive_program import read, save
 
 MOST = 100_000
 

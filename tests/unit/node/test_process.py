@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 
 from pgha.hosts.host import last_lines
-from pgha.node import paths
 from pgha.node.errors import Failed
 from pgha.node.postgres.roles import rebuild
 from pgha.node.postgres.transfer import upstream
 from pgha.node.process import LATE, Done, run
+from pgha.protocol import paths
 
 BACKUP = """pg_basebackup: initiating base backup, waiting for checkpoint to complete
 pg_basebackup: error: could not write to file "base.tar": No space left on device

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import threading
-from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
@@ -12,11 +11,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pgha.node import lock, paths, process, state
+from pgha.node import lock, process, state
 from pgha.node.errors import Failed
 from pgha.node.postgres.disk import archive
-from pgha.node.report import Assignment, Role, from_json, to_json
-from pgha.node.verbs.verbs import Args
+from pgha.protocol import paths
+from pgha.protocol.report import Assignment, Role, from_json, to_json
 
 NODE = {
     "cluster": "c",
@@ -174,22 +173,6 @@ def test_the_archive_is_pruned_by_position_and_not_by_timeline(tmp_path):
         (tmp_path / name).write_bytes(b"x" * 100)
     assert archive.prune(tmp_path, 400) == 6
     assert {f.name for f in tmp_path.iterdir()} == {older[5], *newer[1:]}
-
-
-def test_arguments_that_do_not_fit_are_told() -> None:
-    cases: tuple[tuple[dict[str, str], Callable[[Args], object]], ...] = (
-        ({}, lambda a: a.text("x")),
-        ({"term": "0"}, lambda a: a.term()),
-        ({"term": "1.5"}, lambda a: a.term()),
-        ({"lsn": "zz"}, lambda a: a.lsn("lsn")),
-        ({"more": "1"}, lambda a: a.only(["term"])),
-    )
-    for values, read in cases:
-        with pytest.raises(Failed) as error:
-            read(Args(values))
-        assert error.value.code == "usage"
-    args = Args({"lsn": "1/0", "names": "a,b", "flag": "true"})
-    assert (args.lsn("lsn"), args.names("names"), args.flag("flag")) == (1 << 32, ("a", "b"), True)
 
 
 def test_a_lock_is_handed_on_by_the_thread_alone_that_has_it(

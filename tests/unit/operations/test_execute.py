@@ -9,11 +9,12 @@ import pytest
 
 from pgha.errors import Failed, PghaError, Refused, Unreachable
 from pgha.limits import FRESH_S, NEEDED_S, UNTOLD_S
-from pgha.node.report import Role
 from pgha.operations.conditions import Condition, anything, has_role
 from pgha.operations.execute import Listener, StepDone, after, execute
 from pgha.operations.failover.switchover import failover
 from pgha.operations.plan import Plan, Step, stages, verb
+from pgha.protocol import verbs
+from pgha.protocol.report import Role
 from pgha.status.state import ClusterState, NodeState
 from tests.unit.builders import (
     cluster,
@@ -85,7 +86,7 @@ def step(
         title,
         node,
         needs or anything(),
-        verb("probe"),
+        verb(verbs.Probe()),
         ensures or anything(),
         timeout_s=5.0,
         if_needed=if_needed,
@@ -273,7 +274,7 @@ def test_steps_of_one_node_have_time_for_one_after_the_other() -> None:
 
     def taking(limit_s: float, node: str) -> Step:
         return replace(
-            step(f"{node} {limit_s}", node=node), action=verb("probe", timeout_s=limit_s)
+            step(f"{node} {limit_s}", node=node), action=verb(verbs.Probe(), timeout_s=limit_s)
         )
 
     world = Told(HEALTHY)

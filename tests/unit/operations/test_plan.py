@@ -6,9 +6,10 @@ import pytest
 
 from pgha.commands.base import Command, Secret
 from pgha.errors import Failed
-from pgha.node.report import Role
 from pgha.operations.conditions import Condition, anything, has_role
-from pgha.operations.plan import Plan, PositionOf, Run, Step, Verb, stages, verb
+from pgha.operations.plan import Plan, PositionOf, Run, Step, Verb, stages, verb, verb_at
+from pgha.protocol import verbs
+from pgha.protocol.report import Role
 from tests.unit.builders import LSN, cluster, idle_witness, primary, standby, unknown, witness
 
 STATE = cluster(primary("node-0"), standby("node-1", lsn=LSN - 16), witness("node-2"))
@@ -16,7 +17,7 @@ STATE = cluster(primary("node-0"), standby("node-1", lsn=LSN - 16), witness("nod
 
 def step(title: str, holds: bool = False) -> Step:
     ensures = Condition("it is so", (), lambda _: holds)
-    return Step(title, "node-0", anything(), verb("probe"), ensures)
+    return Step(title, "node-0", anything(), verb(verbs.Probe()), ensures)
 
 
 def test_a_docker_command_without_a_limit_of_its_own_has_the_operators() -> None:
@@ -42,7 +43,7 @@ def test_a_witness_that_kept_no_wal_has_no_say_in_a_position() -> None:
 
 
 def test_in_a_dry_run_a_position_is_in_words() -> None:
-    action = verb("promote", term=2, lsn=PositionOf(("node-0",)))
+    action = verb_at(verbs.Promote(2), PositionOf(("node-0",)), 60)
     assert action.command().words == (
         "pgha-node",
         "promote",
@@ -54,11 +55,11 @@ def test_in_a_dry_run_a_position_is_in_words() -> None:
 def test_a_position_that_nobody_tells_is_never_sent_in_words() -> None:
     state = cluster(unknown("node-0"), standby("node-1"), witness("node-2"))
     with pytest.raises(Failed, match="The last lsn of node-0 is not known"):
-        verb("promote", lsn=PositionOf(("node-0",))).command(state)
+        verb_at(verbs.Promote(2), PositionOf(("node-0",)), 60).command(state)
 
 
 def test_an_argument_that_is_none_is_left_out() -> None:
-    assert verb("promote", term=2, voters=None).args == (("term", 2),)
+    assert verb(verbs.Promote(2, voters=())).args == (("term", 2),)
 
 
 def test_secrets_travel_on_standard_input_only() -> None:

@@ -14,12 +14,12 @@ from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
 from pgha.errors import Refused
-from pgha.node.report import Role
 from pgha.operations import startstop as startstop_module
 from pgha.operations.conditions import anything
 from pgha.operations.failover import promotion
 from pgha.operations.failover import switchover as failover_module
 from pgha.operations.recovery import rejoin as recovery_module
+from pgha.protocol.report import Role
 from pgha.settings.topology import Topology
 from pgha.status.state import ClusterState, NodeState
 from tests.extent import ALL, extent

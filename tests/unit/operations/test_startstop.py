@@ -7,10 +7,10 @@ from dataclasses import replace
 import pytest
 
 from pgha.errors import Refused
-from pgha.node.report import Role
 from pgha.operations.conditions import anything
 from pgha.operations.plan import Plan, Run, Step
 from pgha.operations.startstop import ELECTING, start, stop
+from pgha.protocol.report import Role
 from pgha.status.state import ClusterState
 from tests.unit.builders import (
     cluster,

@@ -7,7 +7,7 @@ from ipaddress import IPv4Address, IPv4Network
 
 import pytest
 
-from pgha.node.pgpool.sources import source_for
+from pgha.protocol.sources import source_for
 from pgha.provision.allow import allowed_by
 from pgha.provision.following import following
 from pgha.settings.allow import read_allow

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import subprocess
-import sys
 from ipaddress import IPv4Address, IPv4Network
 
-from pgha.operations.peers import ADMIT
+from pgha.programs.sending import program
 from pgha.provision.following import following
 from pgha.provision.trusted import plain_sources
 from tests.unit.builders import provision_of
@@ -32,7 +31,7 @@ def test_nodes_and_applications_go_without_tls_but_no_gateway():
 def admitted(tmp_path, text, *addresses):
     file = tmp_path / "pg_hba.conf"
     file.write_text(text)
-    subprocess.run((sys.executable, "-c", ADMIT, file, tmp_path / "none", *addresses), check=True)
+    subprocess.run((*program("admit_peers.py"), file, tmp_path / "none", *addresses), check=True)
     return file.read_text()
 
 

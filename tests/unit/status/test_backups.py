@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from pgha.errors import Refused
-from pgha.node.report import BackupRun, Backups, Rehearsal
 from pgha.operations.backup import backup, rehearsal
+from pgha.protocol.report import BackupRun, Backups, Rehearsal
 from pgha.status.backups import as_dict, in_a_line, of_backups, promised, repository
 from pgha.status.state import ClusterState
 from tests.unit.builders import cluster, primary, standby, witness

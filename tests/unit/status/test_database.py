@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from pgha.node.report import Backups, IdleSlot, Waiting
+from pgha.protocol.report import Backups, IdleSlot, Waiting
 from pgha.status.document import status_of
 from pgha.status.margin import failures_tolerated, one_more_loss
 from pgha.status.sessions import Session, in_chains, masked

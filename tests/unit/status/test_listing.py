@@ -7,9 +7,8 @@ from dataclasses import replace
 
 from rich.console import Console
 
-from pgha.node.backup.catalog import Backup
-from pgha.node.backup.finding import Summary
-from pgha.node.report import Backups, to_json
+from pgha.protocol.recovery import Backup, Summary
+from pgha.protocol.report import Backups, to_json
 from pgha.status.listing import Listing, listing_of
 from pgha.status.listing_view import print_listing
 

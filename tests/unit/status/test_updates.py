@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from pgha.node.report import PoolerProgram
+from pgha.protocol.report import PoolerProgram
 from pgha.status.document import status_of
 from pgha.status.updates import of_image_age, packages_dates
 from tests.unit.builders import cluster, primary, standby, witness

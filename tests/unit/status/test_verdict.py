@@ -7,11 +7,11 @@ from dataclasses import replace
 import pytest
 
 from pgha.errors import Refused
-from pgha.node import paths
-from pgha.node.report import Agent, Disk, Door, Role
 from pgha.operations.membership import require_members
 from pgha.operations.recovery.rejoin import primary_of
 from pgha.problem import Problem
+from pgha.protocol import paths
+from pgha.protocol.report import Agent, Disk, Door, Role
 from pgha.settings.topology import LOCAL_HOST
 from pgha.status.links import alive_unseen, lacks_a_word, late
 from pgha.status.state import ClusterState

@@ -14,11 +14,12 @@ from rich.table import Table
 from pgha.commands.base import Command, Secret
 from pgha.commands.pgpool import Backend
 from pgha.errors import Failed, Locked, PghaError, Refused
-from pgha.node.report import Assignment, Door, Follower, Postgres, Report, Role, Wal
 from pgha.operations.conditions import anything
 from pgha.operations.execute import Outcome, StepDone
-from pgha.operations.plan import Plan, Run, Step, stages, verb
+from pgha.operations.plan import Plan, Run, Step, Verb, stages, verb
 from pgha.problem import Problem
+from pgha.protocol import verbs
+from pgha.protocol.report import Assignment, Door, Follower, Postgres, Report, Role, Wal
 from pgha.settings.load import parse
 from pgha.settings.topology import LOCAL_HOST, Kind, topology
 from pgha.shown import seconds_shown, size_shown
@@ -104,9 +105,9 @@ STOPPED = cluster(
 
 def plan(loses: str = "") -> Plan:
     secret = {"password": Secret("hunter2")}
-    fence = Step("Fence node-0", "node-0", anything(), verb("fence", reason="a b"), anything())
+    fence = Step("Fence node-0", "node-0", anything(), verb(verbs.Fence(reason="a b")), anything())
     create = Step(
-        "Create bob", "node-1", anything(), verb("sql_user_create", secrets=secret), anything()
+        "Create bob", "node-1", anything(), Verb("sql_user_create", secrets=secret), anything()
     )
     run = Step(
         "Start node-2", "node-2", anything(), Run((Command(("docker", "start", "x")),)), anything()

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from pgha.node.report import Door
+from pgha.protocol.report import Door
 from pgha.status.document import status_of
 from pgha.tasks.commands import status
 from pgha.tasks.console import Printer

@@ -13,7 +13,7 @@ ROOT = Path(__file__).parents[3]
 NOT_NEEDED = (
     *("rich", "fabric", "paramiko", "cryptography", "jinja2", "pg8000"),
     *("pgha.operations", "pgha.tasks.progress", "pgha.cluster.locks", "pgha.commands.postgres"),
-    *("pgha.provision.keys", "pgha.node.backup", "pgha.node.certificates"),
+    *("pgha.provision.keys", "pgha.node", "pgha.protocol.certificates"),
 )
 # Root on one machine asks the agents' sockets; everybody else needs Fabric.
 PROGRAM = """

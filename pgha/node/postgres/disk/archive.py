@@ -9,7 +9,7 @@ from pathlib import Path
 
 from pgha.commands import postgres as commands
 from pgha.commands.lsn import SEGMENT_BYTES
-from pgha.node.postgres.disk import room
+from pgha.protocol import room
 
 MIB = 1024 * 1024
 # Below this the next segments would not fit: what is old makes room.

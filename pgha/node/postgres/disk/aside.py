@@ -9,7 +9,8 @@ from pathlib import Path
 from pgha.commands import postgres as commands
 from pgha.commands.lsn import segment_start
 from pgha.node.postgres.disk.wal import SEGMENT_BYTES
-from pgha.node.state import stamp, sync_directory
+from pgha.node.state import sync_directory
+from pgha.protocol.paths import stamp
 
 NAME = "aside"
 NOT_MOVED = {NAME, "lost+found"}

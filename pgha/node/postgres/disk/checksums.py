@@ -10,10 +10,11 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from pgha.commands.lsn import SEGMENT_BYTES, parse_lsn
-from pgha.node import paths, process
+from pgha.node import process
 from pgha.node.errors import Failed
 from pgha.node.postgres import sql
 from pgha.node.state import Node, write_durably
+from pgha.protocol import paths
 
 LAST_FAILURE = "SELECT extract(epoch FROM max(checksum_last_failure)) FROM pg_stat_database"
 PAGE_BYTES, SILENT_S, SHOWN = 8192, 600.0, 5

@@ -6,9 +6,10 @@ from pathlib import Path
 
 from pgha.commands import lsn
 from pgha.commands import postgres as commands
-from pgha.node import paths, process
+from pgha.node import process
 from pgha.node.errors import Failed, Refused
 from pgha.node.state import sync_directory, write_durably
+from pgha.protocol import paths
 
 LIBRARY = Path("/usr/lib/postgresql")
 SEGMENT_BYTES = lsn.SEGMENT_BYTES

@@ -8,9 +8,10 @@ import shutil
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from pgha.node import paths
 from pgha.node.errors import Refused
-from pgha.node.state import stamp, sync_directory
+from pgha.node.state import sync_directory
+from pgha.protocol import paths
+from pgha.protocol.paths import stamp
 
 LOCATIONS_SQL = (
     "SELECT oid, pg_tablespace_location(oid) FROM pg_tablespace"

@@ -19,8 +19,8 @@ from pgha.commands.postgres import LONG_HEADER_BYTES, PAGE_BYTES, SHORT_HEADER_B
 from pgha.node import process
 from pgha.node.errors import Failed
 from pgha.node.postgres.disk import data, wal
-from pgha.node.report import LATE, Wal, WalFault
 from pgha.node.state import Node
+from pgha.protocol.report import LATE, Wal, WalFault
 
 # xlp_magic, xlp_pageaddr, xlp_rem_len.
 _HEADER = struct.Struct("<H6xQI")

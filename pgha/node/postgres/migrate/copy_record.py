@@ -10,8 +10,8 @@ from __future__ import annotations
 import json
 from dataclasses import asdict, dataclass, field
 
-from pgha.node import paths
 from pgha.node.state import write_durably
+from pgha.protocol import paths
 
 _FILE = paths.DATA / "pgha_copied.json"
 

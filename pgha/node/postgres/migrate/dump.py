@@ -13,9 +13,9 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from pgha.commands import dump
+from pgha.commands.dump import MOST_XIDS
 from pgha.commands.postgres import quote_identifier, quote_literal
 from pgha.commands.source import Source
-from pgha.node import paths
 from pgha.node.lock import locked
 from pgha.node.postgres import sql
 from pgha.node.postgres.migrate import copy_record
@@ -24,10 +24,10 @@ from pgha.node.postgres.migrate.other_server import NEXT_XID, USED, ask_json
 from pgha.node.postgres.migrate.programs import MARK, Here, OtherDatabase, fingerprint, other_roles
 from pgha.node.postgres.server import needs
 from pgha.node.state import Node
+from pgha.protocol import paths
 
 # A database has this name until it is made and marked.
 _INCOMING = "pgha_incoming_copy"
-MOST_XIDS = 5_000_000
 _LOCK = paths.RUN / "take.lock"
 _SORTING = "encoding, datlocprovider, datcollate, datctype, datlocale, daticurules"
 

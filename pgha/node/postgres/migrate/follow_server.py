@@ -17,17 +17,19 @@ from pathlib import Path
 
 from pgha.commands import postgres as commands
 from pgha.commands.lsn import parse_lsn
+from pgha.commands.session import SILENT
 from pgha.commands.source import Source, WalPosition
-from pgha.node import paths, process
+from pgha.node import process
 from pgha.node.errors import Failed, Refused
 from pgha.node.postgres import sql
-from pgha.node.postgres.disk import aside, data, room
+from pgha.node.postgres.disk import aside, data
 from pgha.node.postgres.migrate.other_server import ask, ask_json, is_pgha, login
 from pgha.node.postgres.roles import lead, rebuild
 from pgha.node.postgres.server import server as postgres
 from pgha.node.postgres.server import users as roles
-from pgha.node.report import Copy, Mirror, Role, from_json, to_json
 from pgha.node.state import Node, change, write_durably
+from pgha.protocol import paths, room
+from pgha.protocol.report import Copy, Mirror, Role, from_json, to_json
 
 # A replay that has WAL and does not get on; a receiver that gets none.
 STUCK_S, UNSENT_S = 600.0, 30.0
@@ -126,7 +128,7 @@ def take_over(node: Node, term: int, superuser_password: str) -> str:
         user = commands.quote_identifier(node.postgres_user)
         password = commands.quote_literal(roles.verifier_of(superuser_password))
         text = (
-            f"{roles.SILENT}SELECT pg_promote(true, {STUCK_S:.0f}) WHERE pg_is_in_recovery();\n"
+            f"{SILENT}SELECT pg_promote(true, {STUCK_S:.0f}) WHERE pg_is_in_recovery();\n"
             f"ALTER ROLE {user} PASSWORD {password};\nIDENTIFY_SYSTEM;\n"
         )
         timeline = int(sql.sql(node, text, timeout_s=STUCK_S, replication=True)[-1].split("|")[1])

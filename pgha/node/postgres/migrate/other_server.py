@@ -13,9 +13,10 @@ from pgha.commands import postgres as commands
 from pgha.commands import probing, session
 from pgha.commands.owner_code import OWNER_CODE
 from pgha.commands.source import Source
-from pgha.node import paths, process
+from pgha.node import process
 from pgha.node.errors import Failed
 from pgha.node.postgres.disk.data import bindir
+from pgha.protocol import paths
 
 ASK_S = 60.0
 APPLICATION = "pgha copy"

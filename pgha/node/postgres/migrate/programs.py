@@ -14,14 +14,15 @@ from typing import IO, Any
 
 from pgha.commands import dump, session
 from pgha.commands import postgres as commands
+from pgha.commands.session import SILENT
 from pgha.commands.source import Source
-from pgha.node import paths, process
+from pgha.node import process
 from pgha.node.errors import Failed
 from pgha.node.postgres import sql
 from pgha.node.postgres.disk.data import bindir
 from pgha.node.postgres.migrate import other_server
-from pgha.node.postgres.server.users import SILENT
 from pgha.node.state import Node
+from pgha.protocol import paths
 
 # While a database is copied it has this setting.
 MARK = "pgha.copied_from_elsewhere"

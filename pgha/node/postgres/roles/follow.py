@@ -7,7 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from pgha.commands.lsn import show_lsn
-from pgha.node import paths, process
+from pgha.node import process
 from pgha.node.errors import Failed, Refused
 from pgha.node.postgres import sql
 from pgha.node.postgres.disk import archive, data, placeholders, wal, wal_check
@@ -17,8 +17,9 @@ from pgha.node.postgres.server import server as postgres
 from pgha.node.postgres.server.receiving import disconnect, drain, receiver_runs
 from pgha.node.postgres.sql import SqlFailed
 from pgha.node.postgres.transfer import fetch, upstream
-from pgha.node.report import Assignment, Role
 from pgha.node.state import Node, change, read_assignment
+from pgha.protocol import paths
+from pgha.protocol.report import Assignment, Role
 
 STREAM_S = 60.0
 # How long a command waits for a busy primary to let this node in. The agent gives `follow` less

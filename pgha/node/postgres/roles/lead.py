@@ -9,7 +9,7 @@ from pathlib import Path
 
 from pgha.commands import postgres as commands
 from pgha.commands.lsn import show_lsn
-from pgha.node import paths, process
+from pgha.node import process
 from pgha.node.errors import Failed, Refused
 from pgha.node.postgres import sql
 from pgha.node.postgres.disk import archive, data, placeholders, wal
@@ -18,8 +18,9 @@ from pgha.node.postgres.roles.past import require_newest
 from pgha.node.postgres.server import gate, needs, replay, slots
 from pgha.node.postgres.server import server as postgres
 from pgha.node.postgres.sql import SqlFailed
-from pgha.node.report import Assignment, Role
 from pgha.node.state import Node, change, read_assignment, sync_directory, try_change
+from pgha.protocol import paths
+from pgha.protocol.report import Assignment, Role
 
 PROMOTE_S = 60.0
 # Until pg_control says of data that they are consistent, once all their WAL is read.

@@ -14,14 +14,15 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from pgha.commands import postgres as commands
-from pgha.node import paths, process
+from pgha.node import process
 from pgha.node.errors import Failed, Refused
 from pgha.node.postgres import sql
 from pgha.node.postgres.disk import data
 from pgha.node.postgres.server import gate
 from pgha.node.postgres.server import server as postgres
-from pgha.node.report import Role
 from pgha.node.state import Member, Node, read_assignment, write_durably
+from pgha.protocol import paths
+from pgha.protocol.report import Role
 
 # On a busy machine main may take a while to have another agent at work.
 AGENT_S = 30.0

@@ -12,11 +12,12 @@ import threading
 import time
 
 from pgha.commands.lsn import show_lsn
-from pgha.node import paths, upgrade_mark
+from pgha.node import upgrade_mark
 from pgha.node.errors import Failed, Refused
 from pgha.node.postgres.disk import data, wal
 from pgha.node.postgres.transfer import wal_client as courier
 from pgha.node.state import Node
+from pgha.protocol import paths
 
 # Who is not reached is not waited for: our agent has heard a majority, or an operator has.
 ANSWER_S = 2.0

@@ -9,17 +9,18 @@ from dataclasses import replace
 from pathlib import Path
 
 from pgha.commands import postgres as commands
-from pgha.node import paths, process
+from pgha.node import process
 from pgha.node.errors import Failed, Refused
 from pgha.node.postgres import sql
-from pgha.node.postgres.disk import aside, data, room, tablespaces, transaction_ids, wal
+from pgha.node.postgres.disk import aside, data, tablespaces, transaction_ids, wal
 from pgha.node.postgres.roles import lead
 from pgha.node.postgres.server import needs
 from pgha.node.postgres.server import server as postgres
 from pgha.node.postgres.server import users as roles
 from pgha.node.postgres.transfer import upstream
-from pgha.node.report import Role
 from pgha.node.state import Node, change, read_assignment, sync_directory
+from pgha.protocol import paths, room
+from pgha.protocol.report import Role
 
 INITDB_S = 600.0
 # A copy that does not get on.

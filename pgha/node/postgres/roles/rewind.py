@@ -9,7 +9,7 @@ from pathlib import Path
 
 from pgha.commands import postgres as commands
 from pgha.commands.lsn import is_beginning_of, segment_start, show_lsn
-from pgha.node import paths, process
+from pgha.node import process
 from pgha.node.errors import Failed, Refused
 from pgha.node.postgres import sql
 from pgha.node.postgres.disk import aside, data, tablespaces, wal
@@ -17,8 +17,9 @@ from pgha.node.postgres.disk.wal import SEGMENT_BYTES, End
 from pgha.node.postgres.roles import lead
 from pgha.node.postgres.server import server as postgres
 from pgha.node.postgres.transfer import fetch, gaps, upstream
-from pgha.node.report import Role
 from pgha.node.state import Node, change, sync_directory, write_durably
+from pgha.protocol import paths
+from pgha.protocol.report import Role
 
 # Of a rewind or a recovery that does not get on; and for a slow disk to take all of it.
 SILENT_S, SYNC_S = 600.0, 24 * 3600.0

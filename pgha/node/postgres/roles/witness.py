@@ -10,14 +10,15 @@ from pathlib import Path
 
 from pgha.commands import postgres as commands
 from pgha.commands.lsn import is_beginning_of, segment_name, segment_start
-from pgha.node import paths, process
+from pgha.node import process
 from pgha.node.errors import Failed
 from pgha.node.postgres import sql
 from pgha.node.postgres.disk import aside, data, wal, wal_check
 from pgha.node.postgres.sql import SqlFailed
 from pgha.node.postgres.transfer import upstream
-from pgha.node.report import WalFault
 from pgha.node.state import Node, sync_directory
+from pgha.protocol import paths
+from pgha.protocol.report import WalFault
 
 PROGRAM = "pg_receivewal"
 

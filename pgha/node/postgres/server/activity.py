@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from pgha.node.report import Activity, from_json
+from pgha.protocol.report import Activity, from_json
 
 # jsonb prints on one line. pg_locks is read only if somebody waits: that takes the lock manager's
 # own locks. A dump's transaction is long on purpose, and so is a VACUUM's.

@@ -7,11 +7,11 @@ ask it themselves, and who know that it is one.
 
 from __future__ import annotations
 
-from pgha.node import paths
 from pgha.node.errors import Refused
 from pgha.node.postgres.server import server as postgres
-from pgha.node.report import Role
 from pgha.node.state import Node, only_writer, read_assignment
+from pgha.protocol import paths
+from pgha.protocol.report import Role
 
 
 def is_open() -> bool:

@@ -17,6 +17,7 @@ from typing import Any
 from pgha.commands import scram
 from pgha.commands.pgpool import users_in
 from pgha.commands.postgres import quote_identifier, quote_literal
+from pgha.commands.session import SILENT
 from pgha.node.passfile import password_of
 from pgha.node.pgpool import passwords as door_roles
 from pgha.node.postgres import sql
@@ -157,7 +158,7 @@ def put_right(node: Node) -> None:
         *(f"{grant};" for grant in grants(node)),
         f"GRANT pg_monitor TO {name} WITH INHERIT TRUE;",
     )
-    text = "\n".join((f"{roles.SILENT}SET synchronous_commit = local;", *lines, ""))
+    text = "\n".join((f"{SILENT}SET synchronous_commit = local;", *lines, ""))
     sql.sql(node, text, timeout_s=SQL_S, database=HOME)
 
 

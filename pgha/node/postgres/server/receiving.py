@@ -6,13 +6,14 @@ import re
 import signal
 
 from pgha.commands.lsn import parse_lsn
-from pgha.node import paths, process
+from pgha.node import process
 from pgha.node.postgres import sql
 from pgha.node.postgres.disk import data, wal
 from pgha.node.postgres.disk.wal import End
 from pgha.node.postgres.server import gate, slots
 from pgha.node.postgres.server import server as postgres
 from pgha.node.state import Node, read_assignment
+from pgha.protocol import paths
 
 # A title begins with the cluster's name, where it has one (PostgreSQL 17, "cluster_name").
 _RECEIVER = re.compile(r"postgres: (\S+: )?walreceiver\b")

@@ -12,7 +12,7 @@ from pathlib import Path
 from pgha.commands import postgres as commands
 from pgha.commands.limits_of_standbys import too_low
 from pgha.commands.lsn import segment_start
-from pgha.node import log, paths, process
+from pgha.node import log, process
 from pgha.node.errors import Failed
 from pgha.node.postgres.disk import archive, tablespaces
 from pgha.node.postgres.disk.data import (
@@ -29,6 +29,7 @@ from pgha.node.postgres.server import slots, stillness
 from pgha.node.postgres.sql import connection_to
 from pgha.node.process import Done
 from pgha.node.state import Node, read_node, write_durably
+from pgha.protocol import paths
 
 FAST_STOP_S = 20.0
 IMMEDIATE_STOP_S = 10.0

@@ -7,10 +7,11 @@ import signal
 from pathlib import Path
 
 from pgha.commands import logical
-from pgha.node import paths, process
+from pgha.node import process
 from pgha.node.postgres import sql
 from pgha.node.postgres.disk import data
 from pgha.node.state import Node
+from pgha.protocol import paths
 
 # PostgreSQL's process on a standby that copies slots.
 _WORKER = re.compile(r"postgres: (\S+: )?slotsync worker\b")

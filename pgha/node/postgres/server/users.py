@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from pgha.commands.postgres import quote_identifier, quote_literal
+from pgha.commands.session import SILENT
 from pgha.node.errors import Failed, Refused
 from pgha.node.postgres import sql
 from pgha.node.postgres.sql import SqlFailed
@@ -14,16 +15,6 @@ from pgha.node.state import Node
 MAX_OBJECTS = 20
 SQL_S = 30.0
 
-# No limit on statements: a cancelled one that waits for the quorum would be told as done.
-SILENT = """SET statement_timeout = 0;
-SET log_statement = 'none';
-SET log_min_error_statement = 'panic';
-SET log_min_duration_statement = -1;
-SET log_min_duration_sample = -1;
-SET log_transaction_sample_rate = 0;
-SET log_duration = off;
-SET track_activities = off;
-"""
 
 # PostgreSQL 17, "PostgreSQL Error Codes".
 DUPLICATE_OBJECT, UNDEFINED_OBJECT, DEPENDENT_OBJECTS = "42710", "42704", "2BP01"

@@ -5,17 +5,12 @@ from __future__ import annotations
 import json
 import re
 
-from pgha.node import paths
 from pgha.node.postgres.server import server as postgres
 from pgha.node.state import write_durably
+from pgha.protocol import paths
+from pgha.protocol.room import BASE_MB, FOLLOWERS_MB, SEGMENT_MB
 
 MIB = 1024 * 1024
-SEGMENT_MB = 16
-# What postgresql.conf says where the disk decides: the keeper of WAL has the last word, and a node
-# of an older image has none.
-BASE_MB = 4096
-# For followers without a slot: those that come back after a promotion.
-FOLLOWERS_MB = 512
 
 
 def with_wal_kept(conf: str, wal_keep_max_mb: int) -> str:

@@ -19,7 +19,7 @@ from typing import IO
 
 from pgha.commands import postgres as commands
 from pgha.commands.lsn import is_beginning_of, segment_start, show_lsn
-from pgha.node import paths, process
+from pgha.node import process
 from pgha.node.errors import Failed, Refused, VerbError
 from pgha.node.postgres import sql
 from pgha.node.postgres.disk import archive, data, placeholders, wal
@@ -28,6 +28,7 @@ from pgha.node.postgres.server import replay
 from pgha.node.postgres.server import server as postgres
 from pgha.node.postgres.server.receiving import disconnect
 from pgha.node.state import Node, change, sync_directory, write_durably
+from pgha.protocol import paths
 
 CHUNK_BYTES = 1024 * 1024
 # Half a gigabyte is asked for at a time, and PostgreSQL replays one part while the next one comes.

@@ -14,12 +14,12 @@ from pathlib import Path
 
 from pgha.commands import postgres as commands
 from pgha.commands.lsn import segment_start, show_lsn
-from pgha.node import paths
 from pgha.node.errors import Refused, VerbError
 from pgha.node.postgres.disk import archive
 from pgha.node.postgres.disk.wal import SEGMENT_BYTES, End
 from pgha.node.postgres.transfer import fetch
 from pgha.node.state import Node, write_durably
+from pgha.protocol import paths
 
 # Characters of a segment's name; one that is not complete has a suffix.
 WHOLE = 24

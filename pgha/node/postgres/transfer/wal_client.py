@@ -18,9 +18,9 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import IO, Any, cast
 
-from pgha.node import paths
 from pgha.node.errors import Failed
 from pgha.node.state import Node
+from pgha.protocol import paths
 
 PORT = 5439
 NONCE_BYTES = MAC_BYTES = 32

@@ -10,8 +10,9 @@ import pytest
 from pgha.commands.docker_answers import parse_inspect
 from pgha.errors import Unreachable
 from pgha.hosts.near_agent import NearAgent, near_agent
-from pgha.node import hold, paths
+from pgha.node import hold
 from pgha.node.agent.desk import Desk
+from pgha.protocol import paths
 from pgha.waiting import wait_until
 
 CONTAINER = parse_inspect('{"Id": "4f", "Name": "/pg-node-0", "State": {"Status": "running"}}')

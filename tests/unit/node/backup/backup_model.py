@@ -9,11 +9,12 @@ import math
 from dataclasses import dataclass, field, replace
 
 from pgha.commands.lsn import SEGMENT_BYTES, parse_lsn, segment_name, show_lsn
-from pgha.node.backup import lineage, lives, route
-from pgha.node.backup.catalog import Backup
-from pgha.node.backup.lineage import Legs, Mark, Segment
+from pgha.node.backup import lives, route
 from pgha.node.backup.lives import Life
 from pgha.node.backup.route import Record, Route
+from pgha.protocol import lineage
+from pgha.protocol.lineage import Legs, Mark, Segment
+from pgha.protocol.recovery import Backup, RecoveryTarget
 
 HEADER_BYTES, RECORD_BYTES = 40, 64
 # The kinds of record that `waldump` tells.
@@ -166,7 +167,7 @@ def restore(there: Repository, life: Life, found: Route) -> tuple[Route, Server]
     Raises Refused("lost"), Broken.
     """
     wal, lost = Wal(there, life), found.lost
-    found = route.route(life, wal, "lsn", show_lsn(found.stop))
+    found = route.route(life, wal, RecoveryTarget("lsn", show_lsn(found.stop)))
     while isinstance(reached := replay(there, life, found), int):
         require(reached not in wal.damaged, "the replay gets the files that it needs")
         wal.damaged.add(reached)

@@ -7,11 +7,12 @@ from pathlib import Path
 from types import SimpleNamespace
 
 from pgha.commands.lsn import SEGMENT_BYTES, segment_name
-from pgha.node import paths
-from pgha.node.backup import lineage, repository
-from pgha.node.backup.catalog import Backup, Catalog
-from pgha.node.backup.lineage import Segment
+from pgha.node.backup import repository
+from pgha.node.backup.catalog import Catalog
 from pgha.node.errors import Failed
+from pgha.protocol import lineage, paths
+from pgha.protocol.lineage import Segment
+from pgha.protocol.recovery import Backup
 
 SYSTEM = 7400
 STANZA = lineage.stanza_of("db", lineage.life_of(str(SYSTEM), ()))

@@ -12,12 +12,13 @@ from dataclasses import replace
 from datetime import UTC, datetime
 
 from pgha.node.backup import finding, lives
-from pgha.node.backup.catalog import Backup
-from pgha.node.backup.finding import Answer, Question
-from pgha.node.backup.lineage import Mark
+from pgha.node.backup.finding import Answer
 from pgha.node.backup.lives import Life
 from pgha.node.backup.route import Route
 from pgha.node.errors import Refused
+from pgha.protocol import verbs
+from pgha.protocol.lineage import Mark
+from pgha.protocol.recovery import Backup, RecoveryTarget
 from tests.stories import ledger
 from tests.stories.ledger import Ledger, Numbers
 from tests.unit.node.backup import backup_model as model
@@ -32,10 +33,10 @@ WEIGHTS = {
 DECK = tuple(step for step, weight in WEIGHTS.items() for _ in range(weight))
 
 
-def question(at: float | None, present: str = "", chosen: str = "") -> Question:
+def question(at: float | None, present: str = "", chosen: str = "") -> verbs.Repository:
     """at: None for `latest`."""
     moment = ("", "") if at is None else ("time", datetime.fromtimestamp(at, UTC).isoformat())
-    return Question(*moment, present, False, chosen)
+    return verbs.Repository("db", RecoveryTarget(*moment, chosen=chosen), present)
 
 
 class Story:
@@ -249,10 +250,12 @@ class Story:
 
     # --- what is promised -------------------------------------------------------------------------
 
-    def _made(self, asked: Question) -> tuple[Answer, Route, Server] | None:
+    def _made(self, asked: verbs.Repository) -> tuple[Answer, Route, Server] | None:
         return self._restore(self.there.lives_of(self.cluster), asked)
 
-    def _restore(self, found: list[Life], asked: Question) -> tuple[Answer, Route, Server] | None:
+    def _restore(
+        self, found: list[Life], asked: verbs.Repository
+    ) -> tuple[Answer, Route, Server] | None:
         """Restore and compare with the ledger; None if it is refused."""
         try:
             answer = finding.find(found, asked, lambda life: Wal(self.there, life))
@@ -261,20 +264,22 @@ class Story:
             self.seen[refusal.code] += 1
             return None
         rows, right = rows_of(server.data), self._right(asked)
-        self.seen["loss" if way.lost else asked.kind or "latest"] += 1
+        self.seen["loss" if way.lost else asked.until.kind or "latest"] += 1
         if way.lost:
             require(way.lost in {file.name for file in self.there.broken}, "a loss has a cause")
             require(any(rows == each[: len(rows)] for each in right), "a loss leaves older rows")
         else:
-            what = "a time gives its rows" if asked.kind else "latest gives the cluster's rows"
+            what = (
+                "a time gives its rows" if asked.until.kind else "latest gives the cluster's rows"
+            )
             require(rows in right, what)
         return answer, way, server
 
-    def _right(self, asked: Question) -> set[Numbers]:
+    def _right(self, asked: verbs.Repository) -> set[Numbers]:
         """A life that is named means its own history."""
-        at = asked.at
-        if asked.chosen:
-            life = self.ledger.lives[self.stanzas.index(asked.chosen)]
+        at = asked.until.timestamp
+        if asked.until.chosen:
+            life = self.ledger.lives[self.stanzas.index(asked.until.chosen)]
             return {life.numbers} if at is None else life.at(at)
         if at is None:
             return self.ledger.at(None)
@@ -301,12 +306,16 @@ class Story:
         points = [record for record in data if record.kind == "point"]
         name = self.random.choice(points or data).name
         count, record = max((n, each) for n, each in enumerate(data, start=1) if each.name == name)
-        asked = Question("name" if record.kind == "point" else "xid", record.name, life.stanza)
+        asked = verbs.Repository(
+            "db",
+            RecoveryTarget("name" if record.kind == "point" else "xid", record.name),
+            life.stanza,
+        )
         try:
             answer = finding.find(found, asked, lambda life: Wal(self.there, life))
             way, server = model.restore(self.there, life, answer.route)
         except Refused:
             require(self.there.broken or record.lsn < life.backups[0].stop, "a name is found")
             return
-        self.seen[asked.kind] += 1
+        self.seen[asked.until.kind] += 1
         require(way.lost or server.data == data[:count], "a name gives the rows up to it")

@@ -7,9 +7,10 @@ import hashlib
 import pytest
 
 from pgha.commands.lsn import SEGMENT_BYTES
-from pgha.node.backup import lineage, local, repository, store
+from pgha.node.backup import local, repository, store
 from pgha.node.backup.audit import Audit
 from pgha.node.backup.catalog import Catalog
+from pgha.protocol import lineage
 
 LEGS = lineage.legs_of("db", 1, "")
 DAY = 1440

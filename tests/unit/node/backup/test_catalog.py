@@ -9,7 +9,7 @@ import pytest
 
 from pgha.commands.lsn import SEGMENT_BYTES
 from pgha.node.backup import catalog
-from pgha.node.backup.catalog import Backup
+from pgha.protocol.recovery import Backup
 
 DAY = 86_400
 FULL = Backup("20260101-020000F", "full", 1000, 2000, 1, 5 * SEGMENT_BYTES, 6 * SEGMENT_BYTES, 9, 3)

@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from pgha.node.backup import lending
-from pgha.node.report import Role
 from pgha.node.state import Member, Node
+from pgha.protocol.report import Role
 
 # As pgBackRest 2.55 writes it.
 ASKED = (

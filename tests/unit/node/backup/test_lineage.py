@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from pgha.commands.lsn import SEGMENT_BYTES, segment_name
-from pgha.node.backup import lineage
-from pgha.node.backup.lineage import Leg, Mark, Segment
+from pgha.protocol import lineage
+from pgha.protocol.lineage import Leg, Mark, Segment
 
 MARK = Mark("0000bbbb", 1000, "db.0000aaaa", "db.0000aaaa", ended=True, whole=False)
 FAILOVER = "no recovery target specified"

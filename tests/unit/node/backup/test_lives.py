@@ -9,11 +9,11 @@ import pytest
 
 from pgha.commands.lsn import SEGMENT_BYTES, segment_name
 from pgha.node.backup import finding, lives, route
-from pgha.node.backup.catalog import Backup
-from pgha.node.backup.finding import Question
-from pgha.node.backup.lineage import Leg, Mark, Segment
 from pgha.node.backup.lives import Life
 from pgha.node.errors import Refused
+from pgha.protocol.lineage import Leg, Mark, Segment
+from pgha.protocol.recovery import Backup, RecoveryTarget
+from pgha.protocol.verbs import Repository
 from tests.unit.node.backup.backup_story import question
 
 FIRST = Backup("first", "full", 1000, 2000, 1, 0x5000028, 0x5000100, 0, 0, stanza="a")
@@ -43,7 +43,7 @@ def fault(stanza: str, timeline: int, number: int) -> frozenset[Segment]:
     return frozenset({Segment(stanza, name)})
 
 
-def find(asked: Question, *found: Life) -> finding.Answer:
+def find(asked: Repository, *found: Life) -> finding.Answer:
     return finding.find(found or (A,), asked, lambda _: Quiet())
 
 
@@ -72,16 +72,16 @@ def test_a_time_outside_the_range_is_refused(at: int) -> None:
 
 def test_an_lsn_is_restored_from_the_newest_backup_before_it() -> None:
     lsns = ("0/5000100", "0/80000FE", "0/8000100")
-    found = [route.route(A, Quiet(), "lsn", lsn).backup.label for lsn in lsns]
+    found = [route.route(A, Quiet(), RecoveryTarget("lsn", lsn)).backup.label for lsn in lsns]
     assert found == ["first", "first", "second"]
     for lsn in ("0/50000FE", "0/A000001"):
         with pytest.raises(Refused, match="restorable range is 0/5000100 to 0/A000000"):
-            route.route(A, Quiet(), "lsn", lsn)
+            route.route(A, Quiet(), RecoveryTarget("lsn", lsn))
 
 
 def test_a_point_that_is_nowhere_is_refused() -> None:
     with pytest.raises(Refused, match="no restore point release"):
-        find(Question("name", "release"))
+        find(Repository("db", RecoveryTarget("name", "release")))
 
 
 def test_a_point_before_a_segment_that_cannot_be_read_may_not_be_the_newest_of_its_name() -> None:
@@ -89,23 +89,26 @@ def test_a_point_before_a_segment_that_cannot_be_read_may_not_be_the_newest_of_i
     wal = SimpleNamespace(
         has=lambda start: start != 0x7000000, records=lambda s: records.get(s, ())
     )
-    found = route.route(A, wal, "name", "release")
+    found = route.route(A, wal, RecoveryTarget("name", "release"))
     assert (found.stop, found.lost) == (0x6000028, "000000010000000000000007")
     with pytest.raises(Refused, match="unless it is in 000000010000000000000007"):
-        route.route(A, wal, "xid", "812")
+        route.route(A, wal, RecoveryTarget("xid", "812"))
 
 
 def test_after_a_drill_latest_is_refused_unless_nodes_or_the_operator_tell() -> None:
     drill = restored("b", 6500, "a", ended=False)
     with pytest.raises(Refused) as raised:
-        find(Question(), A, drill)
+        find(Repository("db"), A, drill)
     assert raised.value.code == "which-life"
-    assert find(Question(present="a"), A, drill).life == A
-    assert find(Question(chosen="b"), A, drill).life == drill
+    assert find(Repository("db", present="a"), A, drill).life == A
+    assert find(Repository("db", RecoveryTarget(chosen="b")), A, drill).life == drill
 
 
 def test_a_restore_from_an_old_life_comes_after_the_one_that_ran_last() -> None:
-    assert find(Question(chosen="a"), A, restored("b", 7000, "a")).before == "b"
+    assert (
+        find(Repository("db", RecoveryTarget(chosen="a")), A, restored("b", 7000, "a")).before
+        == "b"
+    )
 
 
 def test_no_life_stands_in_for_one_that_has_no_backup() -> None:

@@ -13,7 +13,7 @@ from pgha.node.backup.shipping import Shipping
 from pgha.node.backup.store import Shipped, Store
 from pgha.node.errors import Failed
 from pgha.node.process import Done
-from pgha.node.report import Assignment
+from pgha.protocol.report import Assignment
 from tests.unit.node.backup.backup_storage import (
     FULL,
     STANZA,

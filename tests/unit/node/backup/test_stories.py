@@ -10,8 +10,9 @@ from dataclasses import replace
 
 import pytest
 
-from pgha.node.backup import finding, lineage, lives, route
-from pgha.node.backup.catalog import Backup
+from pgha.node.backup import finding, lives, route
+from pgha.protocol import lineage
+from pgha.protocol.recovery import Backup
 from tests.unit.node.backup.backup_model import Broken
 from tests.unit.node.backup.backup_story import Story
 

@@ -8,9 +8,9 @@ import types
 
 import pytest
 
-from pgha.node import paths
 from pgha.node.backup import worker
-from pgha.node.report import BackupRun, Backups
+from pgha.protocol import paths
+from pgha.protocol.report import BackupRun, Backups
 
 DAY, TIME = 86_400, 2.5 * 3600
 MEMBERS = tuple(types.SimpleNamespace(name=f"node-{n}", kind="data") for n in range(2))

@@ -10,13 +10,13 @@ import pytest
 
 from pgha.commands.base import Secret
 from pgha.errors import Refused, Usage
-from pgha.node.certificates import renewal
-from pgha.node.certificates.making import AUTHORITY_LASTS, LASTS, issue, make_authority, read
-from pgha.node.report import Certificate
+from pgha.node.agent import renewal
 from pgha.operations.apply.changes import apply
 from pgha.operations.apply.pair import Pair
 from pgha.operations.apply.wanted import wanted
 from pgha.operations.change import Cost
+from pgha.protocol.certificates.making import AUTHORITY_LASTS, LASTS, issue, make_authority, read
+from pgha.protocol.report import Certificate
 from pgha.provision.certified import FILES, new_certificates
 from pgha.status.certificates import of_certificates
 from tests.unit.builders import cluster, primary, provision_of, standby, witness

@@ -7,7 +7,7 @@ from pgha.node.election.messages import Beat
 from pgha.node.election.pauses import Pauses
 from pgha.node.election.pgpool import Pgpool
 from pgha.node.election.types import LEAVE, Config, Local, Server, Voter
-from pgha.node.report import Role
+from pgha.protocol.report import Role
 
 CONFIG = Config("b", (Voter("a"), Voter("b"), Voter("w", data=False)), election_timeout_s=1.0)
 FOLLOWER = Local(term=3, role=Role.STANDBY, upstream="a", doors=True, server=Server.STANDBY)

@@ -20,7 +20,7 @@ from pgha.node.election.messages import (
     from_document,
     to_document,
 )
-from pgha.node.report import Role
+from pgha.protocol.report import Role
 
 NUMBER = st.integers(0, 2**64)
 NAMES = st.lists(st.text(max_size=8), max_size=3).map(tuple)

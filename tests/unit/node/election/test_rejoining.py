@@ -8,7 +8,7 @@ from random import Random
 from pgha.node.election.election import Election
 from pgha.node.election.messages import Beat
 from pgha.node.election.types import Action, Config, Do, Local, Result, Say, Server, Voter
-from pgha.node.report import Role
+from pgha.protocol.report import Role
 
 CONFIG = Config("b", (Voter("a"), Voter("b"), Voter("w", data=False)))
 PRIMARYS = Beat(1, Role.PRIMARY, leads=True, serving=True, opened=True, up=("a",))

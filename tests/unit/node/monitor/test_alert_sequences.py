@@ -13,7 +13,7 @@ from pgha.node.monitor.failovers import Failover
 from pgha.node.monitor.ledger import merged
 from pgha.node.monitor.messages import Notifier, is_safe
 from pgha.node.monitor.metrics import metrics
-from pgha.node.report import Endpoint, Health, Incident
+from pgha.protocol.report import Endpoint, Health, Incident
 from pgha.status.margin import failures_tolerated, one_more_loss
 from tests.extent import extent
 from tests.unit.builders import cluster, down, four_and_a_witness, primary, standby, witness

@@ -7,7 +7,7 @@ from dataclasses import replace
 from pgha.node.monitor.failovers import Failover
 from pgha.node.monitor.ledger import KEPT, Message, believed, merged
 from pgha.node.monitor.messages import Notifier, is_safe
-from pgha.node.report import Agent, Backups, Disk, Drain, Drains
+from pgha.protocol.report import Agent, Backups, Disk, Drain, Drains
 from tests.unit.builders import cluster, down, silent, witness
 from tests.unit.node.monitor.views import (
     ALONE,

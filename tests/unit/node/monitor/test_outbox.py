@@ -5,10 +5,10 @@ from types import SimpleNamespace
 import pytest
 
 from pgha.commands.receivers import SERVICES, receivers
-from pgha.node import paths
 from pgha.node.monitor import outbox
 from pgha.node.monitor.ledger import Message
-from pgha.node.monitoring import Monitoring
+from pgha.protocol import paths
+from pgha.protocol.monitoring import Monitoring
 from pgha.waiting import wait_until
 from tests.unit.node.monitor.services import Services
 from tests.unit.node.monitor.views import HEALTHY, NOON, view_of

@@ -13,7 +13,7 @@ from pgha.node.monitor.curves import Curves
 from pgha.node.monitor.failovers import Failover, failovers_in
 from pgha.node.monitor.metrics import metrics
 from pgha.node.monitor.page import page
-from pgha.node.report import Agent, Disk
+from pgha.protocol.report import Agent, Disk
 from tests.unit.node.monitor.views import HEALTHY, NOON, TAKEN_OVER, doing, view_of, with_report
 
 ODD = '<script>alert("x")</script>\\\n'

@@ -7,7 +7,7 @@ from dataclasses import replace
 from pgha.node.monitor.ledger import merged
 from pgha.node.monitor.messages import Notifier
 from pgha.node.monitor.view import View, judged
-from pgha.node.report import Activity
+from pgha.protocol.report import Activity
 from tests.unit.builders import cluster, primary, silent, standby, witness
 
 NOON = 1_800_000_000.0 - 1_800_000_000 % 86_400 + 12 * 3600

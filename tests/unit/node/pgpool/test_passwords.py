@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from pgha.node import paths
 from pgha.node.pgpool import passwords as door_roles
+from pgha.protocol import paths
 
 
 @pytest.fixture(autouse=True)

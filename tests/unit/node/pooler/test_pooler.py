@@ -11,7 +11,6 @@ from dataclasses import replace
 
 import pytest
 
-from pgha.node import paths
 from pgha.node.agent.pooling import MOST_S, Pooling
 from pgha.node.errors import Failed
 from pgha.node.pooler import databases, login_service, logins, names, pooler, seeking, users
@@ -19,6 +18,7 @@ from pgha.node.pooler.rationing import Rationing
 from pgha.node.pooler.stand_in import AWAY_S, ELECTION_S, GONE_S, LATE_S, StandIn
 from pgha.node.talk import Server, ask
 from pgha.operations.poolers import pauses, poolers
+from pgha.protocol import paths
 from tests.unit.builders import cluster, primary, provision_of, standby, witness
 
 MEMBERS = tuple(types.SimpleNamespace(name=f"node-{n}", kind="data") for n in range(2))

@@ -9,10 +9,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from pgha.node import paths, upgrade_mark
+from pgha.node import upgrade_mark
 from pgha.node.errors import Refused
-from pgha.node.report import Assignment, Phase, Role, Upgrade
 from pgha.node.upgrade import switch
+from pgha.protocol import paths
+from pgha.protocol.report import Assignment, Phase, Role, Upgrade
 
 MARK = Upgrade("20261228T100000.0Z", 17, 18, "node-0", 4, ("node-0",), image="old")
 

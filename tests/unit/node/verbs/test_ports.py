@@ -7,7 +7,7 @@ import threading
 import time
 from typing import Any
 
-from pgha.node.verbs.ports import ports
+from pgha.programs.ports import ports
 
 SHORT_S = 1.0
 LONG_S = 30.0

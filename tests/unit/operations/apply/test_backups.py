@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from pgha.node import paths
 from pgha.operations.apply.wanted import wanted
 from pgha.operations.change import Cost
+from pgha.protocol import paths
 from tests.unit.builders import provision_of
 from tests.unit.operations.apply.test_changes import applied, nodes, titles
 

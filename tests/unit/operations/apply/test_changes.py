@@ -9,13 +9,13 @@ import pytest
 
 from pgha.commands.scram import verifier
 from pgha.errors import Failed, Refused
-from pgha.node import paths
-from pgha.node.report import Role
 from pgha.operations.apply.changes import Work, apply, restart
 from pgha.operations.apply.pair import Pair
 from pgha.operations.apply.rolling import Back, Renewal, put_back, renewed, require_led, roll
 from pgha.operations.apply.wanted import BEGUN, VERSION, wanted
 from pgha.operations.change import Cost
+from pgha.protocol import paths
+from pgha.protocol.report import Role
 from pgha.provision.actual import Actual, before, made_with, to_make_with
 from pgha.provision.following import following
 from tests.unit.builders import (

@@ -7,11 +7,11 @@ from dataclasses import replace
 import pytest
 
 from pgha.errors import Refused
-from pgha.node.report import Agent, Role
 from pgha.operations.apply.electorate import Electorate, Joining, course, in_order, way
 from pgha.operations.apply.members import changes, count, require_ready
 from pgha.operations.apply.remove_node import hand_over
 from pgha.operations.membership import require_members
+from pgha.protocol.report import Agent, Role
 from pgha.status.links import unheard
 from tests.unit.builders import (
     cluster,

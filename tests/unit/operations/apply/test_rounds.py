@@ -9,7 +9,6 @@ import pytest
 from pgha.commands import scram
 from pgha.commands.base import Secret
 from pgha.errors import Refused
-from pgha.node.report import Disk, LogicalSlot
 from pgha.operations.apply import risks
 from pgha.operations.apply.changes import apply
 from pgha.operations.apply.differences import SETTINGS
@@ -17,6 +16,7 @@ from pgha.operations.apply.pair import Pair
 from pgha.operations.apply.rounds import first_round
 from pgha.operations.apply.wanted import wanted
 from pgha.operations.failover.switchover import failover
+from pgha.protocol.report import Disk, LogicalSlot
 from pgha.settings import server_settings
 from pgha.settings.remarks import remarks
 from pgha.settings.variables import Tls

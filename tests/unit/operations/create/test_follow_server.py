@@ -9,9 +9,9 @@ import pytest
 from pgha.checks.site import Site
 from pgha.commands.base import Secret
 from pgha.errors import Refused
-from pgha.node.report import Mirror, Role
 from pgha.operations.create.follow_server import Original, go_on, original, sorted_by, take_over
 from pgha.operations.membership import require_no_mirror
+from pgha.protocol.report import Mirror, Role
 from pgha.status.verdict import Verdict, judge
 from tests.unit.builders import cluster, idle_witness, primary, provision, standby, stopped, witness
 

@@ -19,12 +19,11 @@ from pgha.checks.site import HostFacts, Site, VolumeFacts
 from pgha.commands.base import Command, Secret
 from pgha.commands.docker_answers import EngineInfo, NetworkInfo
 from pgha.errors import PghaError, Refused, Unreachable
-from pgha.node.paths import INITIALISING
-from pgha.node.report import Agent, Assignment, Postgres, Role
-from pgha.node.verbs.survey import FORCED
 from pgha.operations.create.init import FIRST_TERM, init
 from pgha.operations.execute import Listener, execute
 from pgha.operations.plan import Plan, Relay, Run, Step
+from pgha.protocol.paths import FORCED, INITIALISING
+from pgha.protocol.report import Agent, Assignment, Postgres, Role
 from pgha.provision.keys import Birth, make_birth
 from pgha.settings.topology import Kind, Topology
 from pgha.status.state import ClusterState, ContainerStatus, NodeState

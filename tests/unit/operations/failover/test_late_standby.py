@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 
 from pgha.errors import Refused
-from pgha.node.report import Postgres
 from pgha.operations.failover.switchover import failover
+from pgha.protocol.report import Postgres
 from pgha.status.links import alive_unseen, lacks_a_word, late
 from pgha.status.verdict import judge
 from tests.unit.builders import cluster, primary, standby, witness

@@ -7,10 +7,10 @@ from dataclasses import replace
 import pytest
 
 from pgha.errors import Refused, Usage
-from pgha.node.report import Role
 from pgha.operations.failover import promotion
 from pgha.operations.failover.switchover import failback, failover
 from pgha.operations.plan import Plan, PositionOf, Step, Verb
+from pgha.protocol.report import Role
 from pgha.settings.variables import BIRTHS
 from pgha.status.state import ClusterState, ContainerStatus
 from pgha.status.verdict import judge

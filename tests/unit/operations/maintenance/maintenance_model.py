@@ -10,8 +10,8 @@ from pgha.cluster.changing import Changing
 from pgha.cluster.procedures.drain import drain, end_drain
 from pgha.cluster.procedures.reboot import cancel_reboot, reboot
 from pgha.errors import PghaError
-from pgha.node.report import Drains, from_json
 from pgha.operations.execute import Listener, execute
+from pgha.protocol.report import Drains, from_json
 from pgha.status.verdict import judge
 from tests.unit import simulation
 from tests.unit.model import Broken, Cut, Model

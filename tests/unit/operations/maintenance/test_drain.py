@@ -6,12 +6,12 @@ from dataclasses import replace
 import pytest
 
 from pgha.errors import Refused
-from pgha.node.report import Drain, Drains, Role, from_json
 from pgha.operations.failover.switchover import failover
 from pgha.operations.maintenance import reboot
 from pgha.operations.maintenance.drain import drain, end
 from pgha.operations.recovery.rejoin import recovery
 from pgha.operations.startstop import start
+from pgha.protocol.report import Drain, Drains, Role, from_json
 from pgha.status.document import status_of
 from tests.unit.builders import (
     cluster,

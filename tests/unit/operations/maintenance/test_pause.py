@@ -4,8 +4,8 @@ from datetime import timedelta
 import pytest
 
 from pgha.errors import Refused, Usage
-from pgha.node.report import Pause
 from pgha.operations.maintenance.pause import one_line, pause, resume, seconds_of
+from pgha.protocol.report import Pause
 from pgha.status.document import status_of
 from pgha.status.margin import one_more_loss
 from tests.unit.builders import cluster, primary, silent, standby, unknown, witness

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from pgha.errors import Refused
-from pgha.node.report import Role
 from pgha.operations.plan import Verb
 from pgha.operations.recovery.rejoin import recovery
+from pgha.protocol.report import Role
 from tests.unit.builders import (
     LSN,
     cluster,

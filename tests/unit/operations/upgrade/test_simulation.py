@@ -6,7 +6,7 @@ import itertools
 import pytest
 
 from pgha.errors import PghaError, Refused
-from pgha.node.report import Phase
+from pgha.protocol.report import Phase
 from pgha.status.upgrade import course_of
 from tests.extent import extent
 from tests.unit import simulation

@@ -7,10 +7,10 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from pgha.errors import PghaError, Unreachable
-from pgha.node.report import Phase, Role, Upgrade, from_json
 from pgha.operations.execute import Listener, execute
 from pgha.operations.plan import Relay, Run
 from pgha.operations.upgrade import back, forward
+from pgha.protocol.report import Phase, Role, Upgrade, from_json
 from pgha.settings.topology import Kind
 from pgha.status.state import ContainerStatus
 from pgha.status.upgrade import course_of

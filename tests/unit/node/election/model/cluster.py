@@ -9,7 +9,7 @@ from random import Random
 from pgha.commands.lsn import is_beginning_of
 from pgha.node.election.election import Election
 from pgha.node.election.types import Config, Do, Rest, Say, Server, Voter
-from pgha.node.report import Role
+from pgha.protocol.report import Role
 from tests.unit.node.election.model import server
 from tests.unit.node.election.model.node import Node
 from tests.unit.node.election.model.rules import Rules

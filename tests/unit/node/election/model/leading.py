@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from pgha.node.election.types import Rest, Server
-from pgha.node.report import Role
+from pgha.protocol.report import Role
 from tests.unit.node.election.model import server
 from tests.unit.node.election.model.server import timeline_of
 from tests.unit.node.election.model.verbs import (

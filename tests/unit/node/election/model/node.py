@@ -11,7 +11,7 @@ from pgha.node.agent.waking import ASLEEP
 from pgha.node.election.election import Election
 from pgha.node.election.messages import Message
 from pgha.node.election.types import WAKES, Config, Do, Local, Rest, Result, Say, Send, Server
-from pgha.node.report import Role
+from pgha.protocol.report import Role
 from tests.unit.node.election.model import leading, server
 from tests.unit.node.election.model.rules import Entry
 from tests.unit.node.election.model.server import Connection, Pending, timeline_of

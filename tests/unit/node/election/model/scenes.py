@@ -8,7 +8,7 @@ from random import Random
 
 from pgha.node.election.election import Election
 from pgha.node.election.types import Server
-from pgha.node.report import Role
+from pgha.protocol.report import Role
 from tests.unit.node.election.model import leading
 from tests.unit.node.election.model.cluster import Cluster, Maker, Shape
 from tests.unit.node.election.model.node import Node

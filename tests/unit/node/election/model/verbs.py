@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from pgha.commands.lsn import is_beginning_of
 from pgha.node.election.types import Rest, Server
-from pgha.node.report import Role
+from pgha.protocol.report import Role
 from tests.unit.node.election.model import server
 from tests.unit.node.election.model.rules import Entry
 from tests.unit.node.election.model.server import history_of, timeline_of

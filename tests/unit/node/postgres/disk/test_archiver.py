@@ -11,7 +11,7 @@ import pytest
 
 from bench.archiving import command_of
 from pgha.node.postgres.disk.archiver import Archiver, Round, decide
-from pgha.node.report import Keeper
+from pgha.protocol.report import Keeper
 from pgha.status.wal_news import of_kept_wal
 from tests.unit.builders import cluster, primary, standby, witness
 

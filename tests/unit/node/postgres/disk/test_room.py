@@ -6,12 +6,12 @@ import pytest
 
 from pgha.cluster.copying import tellers
 from pgha.errors import Refused
-from pgha.node.postgres.disk.room import GIB, LEAST_BYTES, Disk, Slot, keeps, needs_more, shortage
 from pgha.node.postgres.server.wal_limits import with_limits, with_wal_kept
-from pgha.node.report import Copy, Keeper
 from pgha.node.state import node_from_json
 from pgha.operations.keeping import Limits
 from pgha.operations.recovery.rejoin import recovery
+from pgha.protocol.report import Copy, Keeper
+from pgha.protocol.room import GIB, LEAST_BYTES, Disk, Slot, keeps, needs_more, shortage
 from pgha.provision.files import files, node_sizing
 from pgha.provision.keys import make_birth
 from pgha.status.wal_news import of_kept_wal

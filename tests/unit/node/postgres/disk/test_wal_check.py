@@ -12,8 +12,8 @@ from pgha.commands.postgres import PAGE_BYTES
 from pgha.node.errors import Failed
 from pgha.node.postgres.disk import data, wal_check
 from pgha.node.postgres.disk.wal import SEGMENT_BYTES
-from pgha.node.report import LATE, Wal, from_json
 from pgha.operations.recovery.rejoin import recovery
+from pgha.protocol.report import LATE, Wal, from_json
 from pgha.status.verdict import Verdict, judge
 from tests.unit.node.postgres.disk.test_wal import FIVE, history, lay
 from tests.unit.status.test_verdict import healthy_but, problem

@@ -7,10 +7,10 @@ from dataclasses import replace
 import pytest
 
 from pgha.errors import Refused
-from pgha.node.report import Data, Role
 from pgha.operations.failover.switchover import failover
 from pgha.operations.recovery.rejoin import recovery
 from pgha.operations.startstop import start
+from pgha.protocol.report import Data, Role
 from pgha.status.state import ClusterState
 from pgha.status.verdict import Verdict, judge
 from tests.unit.builders import (

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from pgha.node import paths
 from pgha.node.postgres.roles import rebuild
+from pgha.protocol import paths
 
 
 def test_it_goes_as_soon_as_no_verb_is_at_work(

@@ -11,12 +11,12 @@ import pytest
 from pgha.commands import scram
 from pgha.commands.postgres import pgpass_line
 from pgha.errors import Refused
-from pgha.node import paths
 from pgha.node.postgres.server import needs
-from pgha.node.report import Postgres
 from pgha.node.state import Node
 from pgha.operations.failover.switchover import failover
 from pgha.operations.recovery.rejoin import recovery
+from pgha.protocol import paths
+from pgha.protocol.report import Postgres
 from pgha.status.state import ClusterState
 from pgha.status.verdict import Verdict, judge
 from tests.unit.builders import cluster, hung, primary, silent, standby, witness

@@ -18,15 +18,15 @@ import pytest
 
 from pgha.commands.lsn import segment_name, segment_start
 from pgha.commands.postgres import history_name, is_segment
-from pgha.node import paths
 from pgha.node.agent import wal_server
-from pgha.node.certificates.making import issue, make_authority
 from pgha.node.election.messages import Deny, to_document
 from pgha.node.errors import Failed, Refused
 from pgha.node.postgres.disk import wal
 from pgha.node.postgres.disk.wal import End
 from pgha.node.postgres.transfer import fetch, gaps
 from pgha.node.postgres.transfer import wal_client as courier
+from pgha.protocol import paths
+from pgha.protocol.certificates.making import issue, make_authority
 
 KEY = b"k" * 32
 # Real ones have 16 MiB. What is tested here is counted in segments.

@@ -2,22 +2,21 @@
 
 from __future__ import annotations
 
-import json
 import shlex
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from pgha.commands import docker
-from pgha.commands.base import Command, Secret
+from pgha.commands.base import Command
 from pgha.commands.lsn import show_lsn
 from pgha.errors import PghaError, Refused
 from pgha.limits import RESTORE_S
-from pgha.node import paths
-from pgha.node.backup.route import loss
 from pgha.operations.conditions import Condition, container_runs
-from pgha.operations.create.recovery_target import Moment
 from pgha.operations.plan import Run, Step
+from pgha.protocol import paths, verbs
+from pgha.protocol.calls import Job
+from pgha.protocol.recovery import RecoveryTarget, loss
 from pgha.provision.backups import backup_directory
 from pgha.provision.container import HELPER_LABEL, Provision
 from pgha.status.backups import shown
@@ -42,7 +41,7 @@ class Origin:
     label: str
     timeline: int
     term: int
-    until: Moment
+    until: RecoveryTarget
     least: int = 0
     older: tuple[str, ...] = ()
     end: int = 0
@@ -65,10 +64,10 @@ class Origin:
         return f"{cluster} as of {self.moment if self.lost else self.until}"
 
 
-def origin(found: Mapping[str, Any], until: Moment, *, term: int, accepts_loss: bool) -> Origin:
+def origin(found: Mapping[str, Any], until: RecoveryTarget, *, term: int) -> Origin:
     """Read the `found` of the verb `repository`. term: the highest that a node knows."""
     term = max(term, int(found["timeline"])) + 1
-    return Origin(**found, term=term, until=until, accepts_loss=accepts_loss)
+    return Origin(**found, term=term, until=until, accepts_loss=until.accepts_loss)
 
 
 def require_whole(source: Origin, *, nodes_run: bool) -> None:
@@ -98,7 +97,7 @@ def advise_on_loss(error: PghaError, *, nodes_run: bool) -> None:
         error.again = (ACCEPT,)
 
 
-def refusal(refused: Mapping[str, str], listing: Listing, until: Moment) -> Refused:
+def refusal(refused: Mapping[str, str], listing: Listing, until: RecoveryTarget) -> Refused:
     """Explain the `refused` of the verb `repository`, with what can be restored."""
     code, row = refused["code"], listing.row
     lives = tuple(map(life_in_a_line, listing.lives))
@@ -122,15 +121,9 @@ def staged(provision: Provision, name: str, source: Origin, *, quiet: bool) -> S
     quiet: subscriptions and scheduled jobs are switched off.
     """
     node, password = provision.topology.node(name), provision.settings.postgres_password
-    known = source.stop is not None
-    values = {
-        **{"stanza": source.stanza, "timeline": source.timeline, "term": source.term},
-        "end": show_lsn(source.end),
-        "kind": "lsn" if known else source.until.kind,
-        "value": show_lsn(source.stop or 0) if known else source.until.value,
-        **{"accepts_loss": source.accepts_loss, "quiet": quiet},
-        "target": source.until.typed,
-    }
+    stop = source.until if source.stop is None else RecoveryTarget("lsn", show_lsn(source.stop))
+    stop, end = replace(stop, accepts_loss=source.accepts_loss), (source.timeline, source.end)
+    call = verbs.Stage(source.stanza, stop, source.term, password, *end, quiet, source.until.typed)
     # Its VOLUME is an empty directory within the node's: see `pgha.node.backup.replay`.
     place = f"{node.volumes.postgres_data}/{paths.RESTORING.name}"
     mounts = (
@@ -139,11 +132,10 @@ def staged(provision: Provision, name: str, source: Origin, *, quiet: bool) -> S
         *(m for m in provision.mounts(node) if m.target == str(paths.BACKUPS)),
     )
     make = Command(("mkdir", "--mode=700", str(paths.RESTORING)), user="postgres")
-    secret = Secret(json.dumps({"superuser": password.reveal()}))
     commands = (
         *unstage(provision, name),
         docker.exec_in(node.container, make),
-        _helper(provision, name, "stage", values, mounts, secret),
+        _helper(provision, name, call, mounts),
     )
     runs = container_runs(name)
     action = Run(commands, each_s=RESTORE_S, answers=True)
@@ -168,38 +160,31 @@ def swapped(
 ) -> Step:
     """The staged data become the node's, and begin a life. ends: the life before it was stopped for
     this. unmarked: the nodes know no lives, and go on in the same stanza."""
-    values = {"term": source.term, "before": source.before, "ended": ends}
-    action = in_a_helper(
-        provision, name, "swap", **values, cut=bool(source.lost), unmarked=unmarked
-    )
+    call = verbs.Swap(source.term, source.before, ends, cut=bool(source.lost), unmarked=unmarked)
+    action = in_a_helper(provision, name, call)
     has_data = Condition(f"{name} has data", (name,), lambda s: s.node(name).has_data)
     return Step(f"Put the restored data in place on {name}", name, needs, action, has_data)
 
 
-def in_a_helper(provision: Provision, name: str, verb: str, /, **values: object) -> Run:
+def in_a_helper(provision: Provision, name: str, call: Job) -> Run:
     """Run a verb of the newest image on the node's volumes."""
     mounts = provision.mounts(provision.topology.node(name))
-    command = _helper(provision, name, verb, values, mounts, None)
+    command = _helper(provision, name, call, mounts)
     return Run((command,), each_s=RESTORE_S, answers=True)
 
 
 def _helper(
-    provision: Provision,
-    name: str,
-    verb: str,
-    values: Mapping[str, object],
-    mounts: tuple[docker.Mount, ...],
-    stdin: Secret | None,
+    provision: Provision, name: str, call: Job, mounts: tuple[docker.Mount, ...]
 ) -> Command:
     container = provision.topology.node(name).container
     return docker.run_helper(
         provision.image,
-        ("pgha-node", verb, *(f"{key}={value}" for key, value in values.items() if value)),
+        call.words,
         name=f"{container}-restore",
         labels={HELPER_LABEL: provision.topology.cluster},
         mounts=mounts,
         user="postgres",
         # A node may know the storage by a name that only its own networks have.
         network="none" if backup_directory(provision.settings) else f"container:{container}",
-        stdin=stdin,
+        stdin=call.stdin,
     )

@@ -12,10 +12,10 @@ from collections.abc import Iterable
 from datetime import UTC, datetime, timedelta
 
 from pgha.commands.base import Secret
-from pgha.node import paths
-from pgha.node.certificates.chain import first_to_expire
-from pgha.node.certificates.making import Issued, Told, issue, read
 from pgha.node.state import read_node, write_durably
+from pgha.protocol import paths
+from pgha.protocol.certificates.chain import first_to_expire
+from pgha.protocol.certificates.making import Issued, Told, issue, read
 
 # Long before `status` would warn.
 BEFORE = timedelta(days=60)
@@ -42,6 +42,10 @@ def main() -> int:
     document = {"ends": ends.timestamp(), "names": sorted(told.names), "former": former}
     print(json.dumps({**document, "issuer": issuer, "supplied": not key.reveal()}))
     return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
 
 
 if __name__ == "__main__":

@@ -16,6 +16,12 @@ LEAST_BYTES = 4 * GIB
 SPARE_BYTES = GIB // 4
 # A copy that has just ended is about to follow.
 GRACE_S = 600.0
+SEGMENT_MB = 16
+# What postgresql.conf says where the disk decides: the keeper of WAL has the last word, and a node
+# of an older image has none.
+BASE_MB = 4096
+# For followers without a slot: those that come back after a promotion.
+FOLLOWERS_MB = 512
 
 
 @dataclass(frozen=True)

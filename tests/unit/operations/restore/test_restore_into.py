@@ -15,10 +15,15 @@ from pgha.cluster.env_source import Source
 from pgha.cluster.procedures.restore_into import for_copy
 from pgha.commands.base import Command
 from pgha.errors import Refused, Usage
-from pgha.node import paths
-from pgha.operations.create.recovery_target import LATEST
-from pgha.operations.create.restore import Origin
-from pgha.operations.create.restore_into import CopyExists, CopyRequest, require_apart, restore_copy
+from pgha.operations.restore.restore_into import (
+    CopyExists,
+    CopyRequest,
+    require_apart,
+    restore_copy,
+)
+from pgha.operations.restore.staging import Origin
+from pgha.protocol import paths
+from pgha.protocol.recovery import LATEST
 from pgha.settings.beside import beside
 from pgha.settings.load import parse
 from pgha.settings.topology import topology

@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 from dataclasses import dataclass, field
 
-from pgha.node import paths
-from pgha.node.report import from_json
+from pgha.protocol import paths
+from pgha.protocol.report import from_json
 
 
 @dataclass(frozen=True)

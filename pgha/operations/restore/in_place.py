@@ -10,14 +10,14 @@ from dataclasses import dataclass
 
 from pgha.errors import Refused
 from pgha.limits import COPY_S, PROMOTE_S
-from pgha.node import paths
-from pgha.node.postgres.disk.room import SPARE_BYTES
-from pgha.node.report import Role
 from pgha.operations.conditions import container_runs, is_primary, services_stopped
-from pgha.operations.create.restore import Origin, in_a_helper, staged, swapped
 from pgha.operations.plan import Plan, Step, stages, verb
+from pgha.operations.restore.staging import Origin, in_a_helper, staged, swapped
 from pgha.operations.startstop import halt
 from pgha.operations.steps import confirm, follow, steer
+from pgha.protocol import paths, verbs
+from pgha.protocol.report import Role
+from pgha.protocol.room import SPARE_BYTES
 from pgha.provision.container import Provision
 from pgha.shown import size_shown
 from pgha.status.state import ClusterState
@@ -137,7 +137,7 @@ def swap(state: ClusterState, provision: Provision, source: Origin, where: Layou
                 f"Start {name} as the primary",
                 name,
                 services_stopped(name),
-                verb("serve", term=term, timeout_s=PROMOTE_S),
+                verb(verbs.Serve(term), PROMOTE_S),
                 is_primary(name, term),
             ),
             tuple(_copied(n.name, name, term) for n in others if n.carries_data),
@@ -150,16 +150,14 @@ def swap(state: ClusterState, provision: Provision, source: Origin, where: Layou
 
 
 def _rest_shipped(provision: Provision, name: str) -> Step:
-    action, stopped = in_a_helper(provision, name, "ship_rest"), services_stopped(name)
+    action, stopped = in_a_helper(provision, name, verbs.ShipRest()), services_stopped(name)
     return Step(f"Archive the last WAL of {name}", name, stopped, action, stopped)
 
 
 def _retired(provision: Provision, name: str, *, deletes: bool) -> Step:
     title = f"Delete the data of {name}" if deletes else f"Move the archive of {name} aside"
     stopped = services_stopped(name)
-    return Step(
-        title, name, stopped, in_a_helper(provision, name, "retire", deletes=deletes), stopped
-    )
+    return Step(title, name, stopped, in_a_helper(provision, name, verbs.Retire(deletes)), stopped)
 
 
 def _copied(name: str, primary: str, term: int) -> Step:
@@ -168,6 +166,6 @@ def _copied(name: str, primary: str, term: int) -> Step:
         f"Copy {primary} to {name}",
         name,
         is_primary(primary, term),
-        verb("copy", upstream=primary, timeout_s=COPY_S),
+        verb(verbs.Copy(primary), COPY_S),
         container_runs(name),
     )

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
 from pgha.commands.base import Secret
-from pgha.node import paths
+from pgha.protocol import paths
 
 
 @dataclass(frozen=True)

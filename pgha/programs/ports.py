@@ -6,7 +6,9 @@ when all its knocks were answered and everybody has knocked, or after a time.
 
 from __future__ import annotations
 
+import json
 import socket
+import sys
 import threading
 import time
 from collections.abc import Iterator, Mapping, Sequence
@@ -172,3 +174,7 @@ def _try(name: str, peer: Peer, port: str) -> bool:
         knocker.connect((peer.address, number))
         knocker.send(greeting)
         return knocker.recv(len(ANSWER)) == ANSWER
+
+
+if __name__ == "__main__":
+    print(json.dumps(ports(**json.load(sys.stdin))))

@@ -17,8 +17,8 @@ from pgha.checks.preflight import cut_off, held, in_words, may_have_served
 from pgha.checks.site import Site
 from pgha.errors import Refused
 from pgha.operations.create.init import init
-from pgha.operations.create.restore import Origin
 from pgha.operations.plan import Plan, stages
+from pgha.operations.restore.staging import Origin
 from pgha.operations.startstop import stop
 from pgha.provision.container import Provision
 from pgha.provision.keys import Birth

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from datetime import UTC, datetime
 from pathlib import Path
 
 # When the image's packages were downloaded, in seconds since 1970.
@@ -41,6 +42,9 @@ AUTHORITY, AUTHORITY_KEY = CONFIG / "ca.crt", CONFIG / "ca.key"
 CERTIFICATE = CONFIG / "node.pem"
 # What this node shares with its pooler, which is a container of its own.
 POOLER = CONFIG / "pooler"
+POOLER_USERS = POOLER / "users.txt"
+# PgBouncer's console user, and the name server that the pooler's container runs for it.
+POOLER_ADMIN, POOLER_RESOLVER = "pgbouncer", ("127.0.0.1", 5353)
 # pg_hba.conf includes the gate: empty, and PostgreSQL lets no client in; open, it includes clients.
 GATE = CONFIG / "gate_hba.conf"
 CLIENTS_HBA = CONFIG / "clients_hba.conf"
@@ -121,3 +125,10 @@ BACKUP_LOCKS = RUN / "backup-locks"
 DESK = RUN / "agent.sock"
 RECEIVER_PID = RUN / "pg_receivewal.pid"
 SOCKETS = Path("/var/run/postgresql")
+# What INITIALISING contains during `init -f`.
+FORCED = "forced\n"
+
+
+def stamp() -> str:
+    """The time as a directory's name."""
+    return datetime.now(UTC).strftime("%Y%m%dT%H%M%S.%fZ")

@@ -7,12 +7,12 @@ from dataclasses import replace
 import pytest
 
 from pgha.errors import Refused
-from pgha.node import paths
-from pgha.node.postgres.disk.room import SPARE_BYTES
-from pgha.node.report import Backups, Disk
-from pgha.operations.create.in_place import Layout, layout, preparation, swap
-from pgha.operations.create.recovery_target import moment_of
-from pgha.operations.create.restore import Origin
+from pgha.operations.restore.in_place import Layout, layout, preparation, swap
+from pgha.operations.restore.recovery_target import moment_of
+from pgha.operations.restore.staging import Origin
+from pgha.protocol import paths
+from pgha.protocol.report import Backups, Disk
+from pgha.protocol.room import SPARE_BYTES
 from pgha.status.state import ClusterState
 from tests.unit.builders import cluster, primary, provision, silent, standby, three_hosts, witness
 

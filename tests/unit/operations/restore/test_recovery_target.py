@@ -11,8 +11,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pgha.errors import Usage
-from pgha.operations.create import times
-from pgha.operations.create.recovery_target import exact, moment_of, read_as
+from pgha.operations.restore import times
+from pgha.operations.restore.recovery_target import moment_of, read_as
+from pgha.protocol.recovery import exact
 
 NOW = datetime(2026, 12, 21, 12, 0, 0, 500000, tzinfo=UTC)
 

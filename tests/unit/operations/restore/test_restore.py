@@ -12,10 +12,10 @@ from pgha.cluster import repository
 from pgha.cluster.procedures.restore import is_lost
 from pgha.cluster.verbs import Answer
 from pgha.errors import Refused
-from pgha.node.backup.finding import Summary
-from pgha.node.report import Backups, Postgres, to_json
-from pgha.operations.create.recovery_target import LATEST, Moment, at_time
-from pgha.operations.create.restore import Origin, origin, refusal, require_whole, staged
+from pgha.operations.restore.recovery_target import at_time
+from pgha.operations.restore.staging import Origin, origin, refusal, require_whole, staged
+from pgha.protocol.recovery import LATEST, RecoveryTarget, Summary
+from pgha.protocol.report import Backups, Postgres, to_json
 from pgha.status.listing import Listing
 from tests.unit.builders import (
     LSN,
@@ -40,11 +40,11 @@ DRILL = Summary("0000d111", False, 3000.0, "5c1e09aa")
 LISTING = Listing((), Backups(restores_from=2000.0, shipped_to=7000.0), 6, (), (OWN,))
 
 
-def at(seconds: float) -> Moment:
+def at(seconds: float) -> RecoveryTarget:
     return at_time(datetime.fromtimestamp(seconds, UTC))
 
 
-def source(until: Moment = LATEST, **more: object) -> Origin:
+def source(until: RecoveryTarget = LATEST, **more: object) -> Origin:
     return replace(origin(FOUND, until, term=4, accepts_loss=False), **more)
 
 

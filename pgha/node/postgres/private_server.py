@@ -1,0 +1,98 @@
+"""A PostgreSQL that only its starter can reach, and in which nothing runs by itself.
+
+Restores, rehearsals and upgrades use it. None of its settings is left in the data directory.
+"""
+
+from __future__ import annotations
+
+import signal
+import subprocess
+import time
+from collections.abc import Mapping
+from pathlib import Path
+
+from pgha.commands import postgres as commands
+from pgha.node import process
+from pgha.node.postgres import sql
+from pgha.node.postgres.disk import data
+
+PORT, SQL_S, LOOK_S = "5434", 600.0, 0.05
+_PRIVATE = {
+    "listen_addresses": "",
+    "port": PORT,
+    "ssl": "off",
+    "ident_file": "/dev/null",
+    "archive_mode": "off",
+    "synchronous_standby_names": "",
+    "synchronized_standby_slots": "",
+    "sync_replication_slots": "off",
+    # With it on, replay stops where the primary's limits were raised.
+    "hot_standby": "off",
+    "max_worker_processes": "0",
+    "autovacuum": "off",
+    "jit": "off",
+    "huge_pages": "off",
+    "logging_collector": "off",
+    "log_destination": "stderr",
+    "log_min_messages": "warning",
+    "log_min_error_statement": "panic",
+    "log_min_duration_statement": "-1",
+    "log_statement": "none",
+    "lc_messages": "C",
+}
+
+
+def configuration(place: Path, base: str, more: Mapping[str, str]) -> Path:
+    """Write the configuration into `place`, which also takes the socket. base: its first lines."""
+    (place / "pg_hba.conf").write_text("local all all trust\n")
+    own = {"hba_file": f"{place}/pg_hba.conf", "unix_socket_directories": str(place)}
+    settings = {**_PRIVATE, **own, **more}
+    lines = (f"{name} = {commands.quote_setting(value)}\n" for name, value in settings.items())
+    file = place / "postgresql.conf"
+    file.write_text(f"{base}\n{''.join(lines)}")
+    return file
+
+
+class PrivateServer:
+    """place: a directory with a `configuration`, which nobody else can enter. log: the file for
+    its messages. calm: it and the programs for its data run at low priority."""
+
+    def __init__(self, user: str, place: Path, log: Path, *, calm: bool = False) -> None:
+        self.user, self.place, self._log = user, place, log
+        self.nice = ("/usr/bin/nice", "-n", "10") if calm else ()
+        self._child: subprocess.Popen[bytes] | None = None
+        self._said_from = 0
+
+    def start(self, bindir: str, directory: Path, *flags: str, **env: str) -> bool:
+        """Run it until it accepts connections; False if it exits before that."""
+        words = commands.postmaster(bindir, str(directory), f"{self.place}/postgresql.conf")
+        # One that was killed in another container left it, with a number that may be ours now.
+        (directory / "postmaster.pid").unlink(missing_ok=True)
+        with self._log.open("ab") as log:
+            self._said_from = log.tell()
+            self._child = child = subprocess.Popen(
+                ("/usr/bin/setpriv", "--pdeathsig", "QUIT", "--", *self.nice, *words, *flags),
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                env=process.environment(env),
+            )
+        while child.poll() is None and not data.accepting(directory):
+            time.sleep(LOOK_S)
+        return child.poll() is None
+
+    @property
+    def said(self) -> str:
+        """Its log since the last start."""
+        return self._log.read_bytes()[self._said_from :].decode(errors="replace")
+
+    def sql(self, text: str, database: str) -> list[str]:
+        """Run statements as the superuser. Raises Failed."""
+        values = {"host": str(self.place), "port": PORT, "user": self.user, "dbname": database}
+        return sql.ask(commands.conninfo(values), text, timeout_s=SQL_S, superuser=True)
+
+    def stop(self, *, at_once: bool = False) -> bool:
+        """Shut it down, if it is running; return whether it exited without an error."""
+        if self._child is not None:
+            self._child.send_signal(signal.SIGQUIT if at_once else signal.SIGINT)
+        return self._child is None or self._child.wait() == 0

@@ -1,0 +1,86 @@
+"""The verbs for Pgpool-II, and for the database roles that it must know."""
+
+import json
+from collections.abc import Mapping
+from dataclasses import replace
+
+from pgha.commands.base import Secret
+from pgha.node import state
+from pgha.node.errors import Failed
+from pgha.node.pgpool import passwords, pgpool
+from pgha.node.postgres.roles import lead
+from pgha.node.postgres.server import users
+from pgha.node.state import read_node
+from pgha.node.verbs.handlers import on
+from pgha.protocol import paths, verbs
+
+
+def _steer(c: verbs.Steer) -> str:
+    state.change(lambda a: replace(a, doors=True))
+    pgpool.steer(c.primary, c.up)
+    return f"Pgpool-II sends writes to {c.primary}"
+
+
+def _close(_: verbs.Close) -> str:
+    pgpool.close()
+    return "Pgpool-II is stopped until a primary is reachable"
+
+
+def _halt(c: verbs.Halt) -> str:
+    if c.services not in ("doors", "all"):
+        raise Failed("usage", "services= is `doors` or `all`.")
+    unsaid = state.try_change(lambda a: replace(a, doors=False))
+    did = "; ".join(filter(None, ("Pgpool-II is stopped", unsaid)))
+    try:
+        pgpool.stop()
+    finally:
+        # Trouble with the one must not keep the other running.
+        if c.services == "all":
+            did += "; " + lead.halt(read_node(), c.reason)
+    return did
+
+
+def _roles(listed: Secret) -> Mapping[str, str]:
+    found = json.loads(listed.reveal())
+    if not isinstance(found, dict) or not all(isinstance(each, str) for each in found.values()):
+        raise Failed("usage", "roles= must be a JSON object of names and passwords.")
+    return found
+
+
+def _check(c: verbs.SqlUserCheck) -> str:
+    if c.expect not in ("absent", "free"):
+        raise Failed("usage", "expect= is `absent` or `free`.")
+    return users.check(read_node(), c.name, c.expect)
+
+
+def _set(c: verbs.DoorUserSet) -> str:
+    passwords.put({c.name: c.password.reveal()})
+    return f"Pgpool-II has the role {c.name}"
+
+
+def _set_all(c: verbs.DoorUsersSet) -> str:
+    passwords.put(roles := _roles(c.roles))
+    return f"Pgpool-II has passwords for {len(roles)} roles"
+
+
+def _drop(c: verbs.DoorUserDrop) -> str:
+    passwords.drop(c.name)
+    return f"Pgpool-II no longer has the role {c.name}"
+
+
+# Pgpool-II has its own lock, so that a verb for PostgreSQL can run meanwhile.
+on(verbs.Steer, _steer, lock=paths.DOOR_LOCK, full=True)
+on(verbs.Close, _close, lock=paths.DOOR_LOCK)
+on(verbs.Halt, _halt, full=True)
+on(verbs.SqlUserCreate, lambda c: users.create(read_node(), c.name, c.password.reveal()), lock=None)
+on(
+    verbs.SqlUserPassword,
+    lambda c: users.set_password(read_node(), c.name, c.password.reveal()),
+    lock=None,
+)
+on(verbs.SqlUserPasswords, lambda c: users.set_passwords(read_node(), _roles(c.roles)), lock=None)
+on(verbs.SqlUserCheck, _check, lock=None)
+on(verbs.SqlUserDelete, lambda c: users.delete(read_node(), c.name), lock=None)
+on(verbs.DoorUserSet, _set, full=True)
+on(verbs.DoorUsersSet, _set_all, full=True)
+on(verbs.DoorUserDrop, _drop, full=True)

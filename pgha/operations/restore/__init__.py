@@ -1,0 +1,8 @@
+"""The plans of `restore`. Pure."""
+
+from typing import TYPE_CHECKING
+
+from pgha.released import names_of
+
+if not TYPE_CHECKING:
+    __getattr__ = names_of(__name__)

@@ -1,0 +1,11 @@
+# Lists the databases whose text search does not fold the case of non-ASCII letters.
+# Whether it is so is asked in the database itself: it depends on PostgreSQL's version as well.
+ask() { PGDATABASE=$1 psql -XAtq -h /var/run/postgresql -p "$port" -U "$user" -c "$2" < /dev/null; }
+port=$1 user=$2
+ask template1 "SELECT datname FROM pg_database WHERE datallowconn AND datname <> 'template1'
+    AND datctype IN ('C', 'POSIX') AND datlocprovider <> 'c'
+    AND pg_encoding_to_char(encoding) = 'UTF8' ORDER BY oid LIMIT 20" |
+    while IFS= read -r name; do
+        ask "$name" "SELECT current_database()
+            WHERE NOT to_tsvector('simple', 'Привет') @@ to_tsquery('simple', 'привет')"
+    done

@@ -1,0 +1,92 @@
+"""Reads a node's files, or writes them and has them reloaded: `ACTION NODE_JSON ARGUMENT…`.
+
+One program writes and reloads, and goes on if its caller is cut off. Files that nobody has read
+would look as if nothing were left to do.
+"""
+
+import contextlib
+import json
+import os
+import pwd
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+
+def psql(sql: str, *login: str) -> subprocess.CompletedProcess[str]:
+    node = json.loads(Path(sys.argv[2]).read_text())
+    own = ("/var/run/postgresql", str(node["pgport"]), node["postgres_user"], "template1")
+    host, port, user, name = login or own
+    words = (
+        "psql",
+        "-XAtqw",
+        "-F",
+        "\t",
+        "-h",
+        host,
+        "-p",
+        port,
+        "-U",
+        user,
+        "-d",
+        name,
+        "-c",
+        sql,
+    )
+    return subprocess.run(words, capture_output=True, text=True, stdin=subprocess.DEVNULL)
+
+
+def require_silent(done: subprocess.CompletedProcess[str]) -> None:
+    if done.returncode or done.stdout:
+        sys.exit(done.stdout or done.stderr)
+
+
+def read(asks: str, *paths: str) -> None:
+    def rows(sql: str) -> list[list[str]]:
+        lines = psql(sql).stdout.splitlines() if asks and sys.argv[2] in files else ()
+        return [line.split("\t") for line in lines]
+
+    files = {p: Path(p).read_text() for p in (sys.argv[2], *paths) if Path(p).exists()}
+    settings = rows("SELECT name, context, pending_restart FROM pg_settings")
+    roles = rows("SELECT rolname, rolpassword FROM pg_authid WHERE rolpassword IS NOT NULL")
+    print(json.dumps({"files": files, "settings": settings, "roles": roles}))
+
+
+def write() -> None:
+    if subprocess.run(["pgha-node", "prepare"]).returncode:
+        sys.exit("The files could not be written.")
+    postgres = pwd.getpwnam("postgres")
+    os.setgid(postgres.pw_gid)
+    os.setuid(postgres.pw_uid)
+
+
+def hang_up(pid_file: str, name: str) -> bool:
+    """A killed process leaves its file. Pgpool-II ends its number with a zero byte."""
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+        pid = Path(pid_file).read_text().partition("\n")[0].strip("\0 ") if pid_file else ""
+        if pid and Path(f"/proc/{pid}/comm").read_text() == f"{name}\n":
+            os.kill(int(pid), signal.SIGHUP)
+            return True
+    return False
+
+
+match sys.argv[1], *sys.argv[3:]:
+    case "read", *words:
+        read(*words)
+    case ("checkpoint",):
+        require_silent(psql("CHECKPOINT"))
+    case "reload", agent, pgpool, postmaster:
+        write()
+        hang_up(pgpool, "pgpool")
+        if hang_up(postmaster, "postgres"):
+            errors = "SELECT name || ': ' || error FROM pg_file_settings WHERE error IS NOT NULL"
+            require_silent(psql(errors))
+        if agent:  # It reads its file when it starts, and main starts another one at once.
+            os.kill(json.loads(Path(agent).read_text())["pid"], signal.SIGKILL)
+    case "reload-pooler", directory, port:
+        write()
+        os.environ.pop("PGOPTIONS", None)  # They are for PostgreSQL; PgBouncer refuses them.
+        require_silent(psql("RELOAD", directory, port, "pgbouncer", "pgbouncer"))
+    case _:
+        sys.exit(__doc__)

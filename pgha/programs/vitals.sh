@@ -1,0 +1,14 @@
+# One round trip. `date` comes first: what follows must not count as a difference of clocks. A
+# directory that is not there yet is on the file system of the nearest one above it.
+echo "now $(date +%s.%N)"
+echo "user $(id -un)"
+echo "synchronised $(timedatectl show --property=NTPSynchronized --value 2>/dev/null)"
+echo "systemd $(test -d /run/systemd/system && echo yes)"
+echo "overcommit $(cat /proc/sys/vm/overcommit_memory)"
+echo "swappiness $(cat /proc/sys/vm/swappiness)"
+sed -n 's/^\(MemTotal\|MemAvailable\|SwapTotal\): *\([0-9]*\) kB$/\1 \2/p' /proc/meminfo
+for path do
+    above=$path
+    while [ ! -e "$above" ]; do above=$(dirname "$above"); done
+    echo "disk $(stat -f -c '%S|%a|%b|%T' "$above")|$path"
+done

@@ -1,0 +1,138 @@
+"""A call of a verb, and its wire format: `pgha-node NAME key=value … [< JSON]`.
+
+An argument that has its default value is not sent, so that an image which predates it still
+accepts the call. Secrets and `Json` arguments travel on standard input.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any, ClassVar, Generic, Self, TypeAlias, TypeVar, cast, dataclass_transform
+
+from pgha.commands.base import Command, Secret
+from pgha.commands.lsn import parse_lsn, show_lsn
+from pgha.protocol.recovery import RecoveryTarget
+from pgha.protocol.report import Upgrade, from_json, to_json
+
+R = TypeVar("R")
+# The name of an argument's type selects its encoding.
+Term: TypeAlias = int
+Lsn: TypeAlias = int | None
+Names: TypeAlias = tuple[str, ...]
+Json: TypeAlias = Any
+# Any call may carry these. `ok` comes with an answer that is relayed as the input of another verb.
+_ENVELOPE = {"by", "why", "offline", "report", "ok"}
+_TARGET = {"kind": "str", "value": "str", "chosen": "str", "accepts_loss": "bool"}
+
+
+def _checked(value: R, is_valid: bool) -> R:
+    if not is_valid:
+        raise ValueError
+    return value
+
+
+_READ: Mapping[str, Callable[[Any], object]] = {
+    "str": lambda value: _checked(value, isinstance(value, str)),
+    "Secret": lambda value: Secret(_checked(value, isinstance(value, str))),
+    "int": lambda value: int(str(value)),
+    "float": float,
+    "bool": lambda value: str(value).lower() in ("true", "1", "yes", "on"),
+    "Term": lambda value: _checked(int(value), 0 < int(str(value)) < 0xFFFFFFFF),
+    "Lsn": lambda value: value if isinstance(value, int) else parse_lsn(value) if value else None,
+    "Names": lambda v: tuple(filter(None, v.split(",") if isinstance(v, str) else v)),
+    "list[str]": lambda value: list(json.loads(value)),
+    "Upgrade": lambda value: from_json(json.loads(value), Upgrade),
+    "Json": lambda value: value,
+}
+_WRITE: Mapping[str, Callable[[Any], str | int]] = {
+    "float": lambda value: int(value) if value == int(value) else str(value),
+    "bool": lambda value: str(value).lower(),
+    "Lsn": show_lsn,
+    "Names": ",".join,
+    "list[str]": json.dumps,
+    "Upgrade": lambda value: json.dumps(to_json(value), separators=(",", ":")),
+}
+
+
+@dataclass_transform(frozen_default=True)
+class Call(Generic[R]):
+    """A subclass declares a verb: its name in snake case, its arguments, and its result R.
+
+    It reads like a dataclass. Real ones generate code, which every start of `pgha-node` would pay
+    for. A trailing underscore is not part of an argument's name on the wire.
+    """
+
+    verb: ClassVar[str]
+
+    def __init_subclass__(cls) -> None:
+        super().__init_subclass__()
+        cls.verb = re.sub(r"\B(?=[A-Z])", "_", cls.__name__).lower()
+
+    def __init__(self, *values: object, **named: object) -> None:
+        vars(self).update(zip(type(self).__annotations__, values, strict=False), **named)
+
+    def _sent(self) -> Iterator[tuple[str, str, Any]]:
+        for name, kind in type(self).__annotations__.items():
+            value = getattr(self, name)
+            if kind == "RecoveryTarget":
+                yield from ((n, k, v) for n, k in _TARGET.items() if (v := getattr(value, n)))
+            elif value != getattr(type(self), name, ...):
+                yield name.removesuffix("_"), kind, value
+
+    @property
+    def args(self) -> dict[str, str | int]:
+        public = (each for each in self._sent() if each[1] not in ("Secret", "Json"))
+        return {name: _WRITE[kind](v) if kind in _WRITE else v for name, kind, v in public}
+
+    @property
+    def secrets(self) -> dict[str, Secret]:
+        return {name: value for name, kind, value in self._sent() if kind == "Secret"}
+
+    @property
+    def words(self) -> tuple[str, ...]:
+        return ("pgha-node", self.verb, *(f"{name}={value}" for name, value in self.args.items()))
+
+    @property
+    def stdin(self) -> Secret | None:
+        values = {name: value for name, kind, value in self._sent() if kind == "Json"}
+        values |= {name: value.reveal() for name, value in self.secrets.items()}
+        return Secret(json.dumps(values)) if values else None
+
+    def command(self, user: str = "postgres") -> Command:
+        return Command(self.words, self.stdin, user)
+
+    @classmethod
+    def parse(cls, values: Mapping[str, Any]) -> Self:
+        """Read a call from the wire. Raises ValueError for a missing, unknown or bad argument."""
+        left, found = dict(values), dict[str, object]()
+
+        def take(key: str, kind: str) -> Any:
+            try:
+                return _READ[kind](left.pop(key))
+            except (KeyError, TypeError, ValueError, AttributeError) as error:
+                raise ValueError(f"{key}= is missing or is not a valid {kind}.") from error
+
+        for name, kind in cls.__annotations__.items():
+            if kind == "RecoveryTarget":
+                found[name] = RecoveryTarget(
+                    **{n: take(n, k) for n, k in _TARGET.items() if n in left}
+                )
+            elif name.removesuffix("_") in left or not hasattr(cls, name):
+                found[name] = take(name.removesuffix("_"), kind)
+        if unknown := sorted(left.keys() - _ENVELOPE):
+            raise ValueError(f"Unknown arguments: {', '.join(unknown)}.")
+        return cls(**found)
+
+    def result(self, document: Any) -> R:
+        """Return the result of a verb that answers with a document of its own."""
+        return cast(R, document)
+
+
+class Operation(Call[str]):
+    """Runs on a node. The answer is a sentence and the node's report."""
+
+
+class Job(Call[str]):
+    """Also runs in a helper container. The answer is a sentence."""
