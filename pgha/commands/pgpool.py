@@ -215,11 +215,6 @@ def passwd_line(name: str, entry: str) -> str:
     return f"{_escaped(name)}:{entry}\n"
 
 
-def with_user(passwd: str, name: str, entry: str) -> str:
-    """pool_passwd with the role's entry set: in its old place, or at the end."""
-    return with_users(passwd, {name: entry})
-
-
 def with_users(passwd: str, entries: Mapping[str, str]) -> str:
     """The same of many roles."""
     new = {_escaped(name): passwd_line(name, entry) for name, entry in entries.items()}

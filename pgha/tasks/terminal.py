@@ -12,7 +12,7 @@ from pgha.plain_text import visible
 if TYPE_CHECKING:
     from rich.console import Console
 
-BOLD, RED, GREEN, DIM = "1", "31;1", "32", "2"
+BOLD, RED, GREEN = "1", "31;1", "32"
 # Without a terminal a table is as wide as it needs to be: who pipes it wants whole lines.
 UNLIMITED = 400
 

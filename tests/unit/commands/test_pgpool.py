@@ -146,8 +146,8 @@ def test_files_of_the_control_user() -> None:
 
 def test_a_roles_entry_is_replaced_where_it_stands() -> None:
     before = "a:AES1\nb\\:c:AES2\nd:AES3\n"
-    assert pgpool.with_user(before, "b:c", "AES9") == "a:AES1\nb\\:c:AES9\nd:AES3\n"
-    assert pgpool.with_user(before, "b", "AES9") == before + "b:AES9\n"
+    assert pgpool.with_users(before, {"b:c": "AES9"}) == "a:AES1\nb\\:c:AES9\nd:AES3\n"
+    assert pgpool.with_users(before, {"b": "AES9"}) == before + "b:AES9\n"
 
 
 names = st.text(st.characters(codec="utf-8"), min_size=1, max_size=15).filter(
@@ -160,9 +160,9 @@ def test_setting_and_dropping_a_role_touches_no_other(entries: dict[str, str], n
     entries.pop(name, None)
     passwd = ""
     for other, entry in entries.items():
-        passwd = pgpool.with_user(passwd, other, entry)
-    with_it = pgpool.with_user(passwd, name, "AESx")
-    assert pgpool.with_user(with_it, name, "AESx") == with_it
+        passwd = pgpool.with_users(passwd, {other: entry})
+    with_it = pgpool.with_users(passwd, {name: "AESx"})
+    assert pgpool.with_users(with_it, {name: "AESx"}) == with_it
     assert pgpool.without_user(with_it, name) == passwd
     assert pgpool.without_user(passwd, name) == passwd
 
@@ -204,5 +204,5 @@ def test_the_roles_of_pool_passwd_are_read_as_they_were_written() -> None:
     names = ("app", "a:b", "back\\slash", "ümlaut\x85", "-")
     text = ""
     for name in names:
-        text = pgpool.with_user(text, name, "AESxyz==")
+        text = pgpool.with_users(text, {name: "AESxyz=="})
     assert pgpool.users_in(text) == names
