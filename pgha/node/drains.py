@@ -3,28 +3,23 @@ host is away."""
 
 from __future__ import annotations
 
-import json
 from dataclasses import replace
 
 from pgha.node.errors import Failed
 from pgha.node.state import change, only_writer, write_durably
 from pgha.protocol import paths
-from pgha.protocol.report import Drains, from_json
+from pgha.protocol.report import Drains, parse_json, read_json
 
 
 def read() -> Drains:
     """Return the list. A file that cannot be read hides no failure: it counts as empty."""
-    try:
-        found: Drains = from_json(json.loads(paths.DRAINS.read_bytes()), Drains)
-    except (OSError, ValueError):
-        return Drains()
-    return found
+    return read_json(paths.DRAINS, Drains) or Drains()
 
 
 def write(document: str) -> str:
     """Store a list, unless this node has a later one. Raises Failed("usage")."""
     try:
-        new: Drains = from_json(json.loads(document), Drains)
+        new = parse_json(document, Drains)
     except ValueError as error:
         raise Failed("usage", f"Invalid list of drained nodes in document=: {error}.") from error
     with only_writer():

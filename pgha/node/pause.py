@@ -7,7 +7,7 @@ import time
 
 from pgha.node.state import only_writer, sync_directory, write_durably
 from pgha.protocol import paths
-from pgha.protocol.report import Pause, from_json, to_json
+from pgha.protocol.report import Pause, read_json, to_json
 
 
 def begin(for_s: float, by: str, reason: str) -> str:
@@ -27,8 +27,5 @@ def end() -> str:
 
 def current() -> Pause | None:
     """Return the pause that lasts now. A file that cannot be read is none: it would never end."""
-    try:
-        pause: Pause = from_json(json.loads(paths.PAUSE.read_bytes()), Pause)
-    except (OSError, ValueError):
-        return None
-    return pause if time.time() < pause.until else None
+    pause = read_json(paths.PAUSE, Pause)
+    return pause if pause and time.time() < pause.until else None

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from pgha.node.errors import Failed
 from pgha.protocol import paths
-from pgha.protocol.report import Assignment, from_json, to_json
+from pgha.protocol.report import Assignment, from_json, parse_json, to_json
 
 JOURNAL_MAX_BYTES = 1_000_000
 
@@ -125,10 +125,7 @@ def now() -> str:
 
 def node_from_json(text: str) -> Node:
     """Raises ValueError where something is missing or of another type."""
-    node = from_json(json.loads(text), Node)
-    if not isinstance(node, Node):
-        raise ValueError("not a valid node.json")
-    return node
+    return parse_json(text, Node)
 
 
 def read_node(file: Path = paths.NODE) -> Node:
@@ -155,10 +152,9 @@ def read_assignment(file: Path = paths.STATE) -> Assignment:
         # The defaults are those of a node that was never told anything: never guessed.
         if not isinstance(document, dict) or not {"term", "role"} <= document.keys():
             raise ValueError("the term or role is missing")
-        found = from_json(document, Assignment)
+        found: Assignment = from_json(document, Assignment)
     except ValueError as error:
         raise Failed("state", f"{file} is not a valid role assignment: {error}.") from error
-    assert isinstance(found, Assignment)
     return found
 
 
@@ -180,6 +176,13 @@ def write_durably(file: Path, content: bytes, mode: int = 0o600) -> None:
     sync_directory(file.parent)
 
 
+def write_atomically(file: Path, content: bytes) -> None:
+    """Replace a file so that no reader sees a part of it. It may not survive a power cut."""
+    beside = file.with_name(file.name + ".new")
+    beside.write_bytes(content)
+    beside.replace(file)
+
+
 def sync_directory(directory: Path) -> None:
     """Make a rename or a new file in it durable."""
     handle = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
@@ -187,6 +190,15 @@ def sync_directory(directory: Path) -> None:
         os.fsync(handle)
     finally:
         os.close(handle)
+
+
+def file_stamp(file: Path) -> int:
+    """What changes when a file is replaced or written; 0 where there is none."""
+    try:
+        found = file.stat()
+    except OSError:
+        return 0
+    return hash((found.st_ino, found.st_mtime_ns, found.st_size))
 
 
 def write_assignment(assignment: Assignment, file: Path = paths.STATE) -> Assignment:

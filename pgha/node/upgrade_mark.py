@@ -9,7 +9,7 @@ from pathlib import Path
 from pgha.node.errors import Failed, Refused
 from pgha.node.state import Node, read_assignment, write_durably
 from pgha.protocol import paths
-from pgha.protocol.report import Phase, Upgrade, from_json, to_json
+from pgha.protocol.report import Phase, Upgrade, parse_json, to_json
 
 # These start PostgreSQL, change its data, or take part in an election.
 _BARRED = frozenset(
@@ -22,10 +22,9 @@ _STARTS = frozenset(("serve", "follow", "copy"))
 def parse(document: str) -> Upgrade:
     """Raises Failed("upgrade"): a guess could start data that must not run."""
     try:
-        found: Upgrade = from_json(json.loads(document), Upgrade)
+        return parse_json(document, Upgrade)
     except ValueError as error:
         raise Failed("upgrade", f"Could not read the upgrade state file: {error}.") from error
-    return found
 
 
 def read() -> Upgrade | None:

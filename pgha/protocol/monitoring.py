@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import json
 from dataclasses import dataclass, field
 
 from pgha.protocol import paths
-from pgha.protocol.report import from_json
+from pgha.protocol.report import parse_json
 
 
 @dataclass(frozen=True)
@@ -48,7 +47,6 @@ class Monitoring:
 def read_monitoring() -> Monitoring:
     """Read the file; a node without it has no monitor. Raises OSError, ValueError."""
     try:
-        found: Monitoring = from_json(json.loads(paths.MONITOR.read_text()), Monitoring)
+        return parse_json(paths.MONITOR.read_text(), Monitoring)
     except FileNotFoundError:
         return Monitoring()
-    return found

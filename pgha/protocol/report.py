@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import json
 import types
 import typing
 from dataclasses import dataclass, field, fields, is_dataclass
 from enum import Enum, StrEnum
 from functools import cache
-from typing import Any, ClassVar, get_args, get_origin, get_type_hints
+from pathlib import Path
+from typing import Any, ClassVar, TypeVar, get_args, get_origin, get_type_hints
 
 from pgha.commands.pgpool import Backend
+
+T = TypeVar("T")
 
 
 class Role(StrEnum):
@@ -628,6 +632,19 @@ def from_json(document: Any, kind: Any = Report) -> Any:
         return _build(document, kind)
     except (TypeError, KeyError, AttributeError) as error:
         raise ValueError(f"not a report: {error}") from error
+
+
+def parse_json(text: str | bytes, kind: type[T]) -> T:
+    """Return JSON text as that dataclass. Raises ValueError."""
+    return typing.cast(T, from_json(json.loads(text), kind))
+
+
+def read_json(file: Path, kind: type[T]) -> T | None:
+    """Return a JSON file as that dataclass; None if it is missing, unreadable or invalid."""
+    try:
+        return parse_json(file.read_bytes(), kind)
+    except (OSError, ValueError):
+        return None
 
 
 @cache

@@ -415,9 +415,7 @@ class Agent:
         if text != self._told:
             self._told = text
             with contextlib.suppress(OSError):
-                beside = paths.AGENT.with_name("agent.json.new")
-                beside.write_text(text)
-                beside.replace(paths.AGENT)
+                state.write_atomically(paths.AGENT, text.encode())
 
 
 def config(node: Node) -> Config:

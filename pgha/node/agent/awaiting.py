@@ -47,8 +47,6 @@ class Awaiting:
                 return
         except FileNotFoundError:
             pass
-        beside = paths.AWAITED_CONF.with_name("awaited.conf.new")
-        beside.write_text(text)
-        beside.replace(paths.AWAITED_CONF)
+        state.write_atomically(paths.AWAITED_CONF, text.encode())
         postgres.reload()
         self._say(f"logical replication waits for {' and '.join(names) or 'no other node'}")

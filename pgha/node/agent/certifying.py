@@ -23,7 +23,7 @@ from pgha.node.postgres.server import server as postgres
 from pgha.node.state import Node, write_durably
 from pgha.node.verbs import verbs
 from pgha.protocol import paths
-from pgha.protocol.report import Certificate, from_json, to_json
+from pgha.protocol.report import Certificate, parse_json, read_json, to_json
 
 LOOK_S, EVERY_S, READS_S = 10.0, 3600.0, 60.0
 # The last days of a certificate, in which Pgpool-II is not let go on with it.
@@ -73,7 +73,7 @@ class Certifying:
         done = process.run(_PROGRAM, timeout_s=READS_S)
         if done.status:
             raise Failed("certificate", f"Could not renew the certificate: {done.reason}")
-        told = from_json(json.loads(done.stdout), Certificate)
+        told = parse_json(done.stdout, Certificate)
         if told.former is not None:
             self._say("this node has a new certificate")
             postgres.reload()
@@ -111,8 +111,4 @@ def _changed_at() -> float:
 
 def _known() -> Certificate:
     """What the agent before this one has written."""
-    with contextlib.suppress(OSError, ValueError):
-        found = from_json(json.loads(paths.CERTIFIED.read_text()), Certificate)
-        assert isinstance(found, Certificate)
-        return found
-    return Certificate(0.0)
+    return read_json(paths.CERTIFIED, Certificate) or Certificate(0.0)

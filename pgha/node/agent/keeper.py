@@ -91,9 +91,7 @@ class Account:
             word = Keeper(self._left_out, self._error, self._keeps)
             if word == self._told:
                 return
-            beside = paths.KEEPER.with_name("keeper.json.new")
-            beside.write_text(json.dumps(to_json(word)))
-            beside.replace(paths.KEEPER)
+            state.write_atomically(paths.KEEPER, json.dumps(to_json(word)).encode())
             self._told = word
 
 
@@ -185,9 +183,8 @@ class Fitting:
         disk = archive.disk_of(paths.DATA / "pg_wal", seen["burst"])
         keeps = room.keeps(disk, wanted, lifted=lifted, before_bytes=self._keeps)
         if keeps != self._keeps:
-            beside = paths.KEPT_CONF.with_name("kept.conf.new")
-            beside.write_text(f"max_slot_wal_keep_size = {keeps >> 20}MB\n")
-            beside.replace(paths.KEPT_CONF)
+            setting = f"max_slot_wal_keep_size = {keeps >> 20}MB\n"
+            state.write_atomically(paths.KEPT_CONF, setting.encode())
             postgres.reload()
             self._keeps = keeps
             self._account.keeps(keeps)

@@ -29,7 +29,7 @@ from pgha.node.lock import claim
 from pgha.node.postgres.disk import archive
 from pgha.node.postgres.roles import rebuild
 from pgha.node.postgres.server import server as postgres
-from pgha.node.state import Node, read_assignment, read_node
+from pgha.node.state import Node, file_stamp, read_assignment, read_node
 from pgha.node.supervision.child import Kept, Watched
 from pgha.node.supervision.fork import Offspring
 from pgha.node.supervision.records import Incidents, record_probes, say
@@ -104,7 +104,7 @@ class Main:
 
     def _read_again(self) -> None:
         """Who this node is and what it was told, where a file is another one."""
-        stamps = tuple(_stamp(file) for file in (paths.NODE, paths.STATE))
+        stamps = tuple(file_stamp(file) for file in (paths.NODE, paths.STATE))
         if self._read is None or self._read[0] != stamps:
             self._read = stamps, read_node(), read_assignment()
 
@@ -145,7 +145,7 @@ class Main:
             self.backups.rest()
 
     def _look_after_monitor(self) -> None:
-        if (stamp := _stamp(paths.MONITOR)) != self._monitored[0]:
+        if (stamp := file_stamp(paths.MONITOR)) != self._monitored[0]:
             self._monitored = stamp, read_monitoring().is_on
         if self._monitored[1]:
             self.monitor.tend()
@@ -232,15 +232,6 @@ def _monitor() -> int:
     from pgha.node.monitor.main import main
 
     return main()
-
-
-def _stamp(file: Path) -> int:
-    """What changes when a file is replaced; 0 where there is none."""
-    try:
-        found = file.stat()
-    except OSError:
-        return 0
-    return hash((found.st_ino, found.st_mtime_ns, found.st_size))
 
 
 def _make_log() -> int:

@@ -6,7 +6,6 @@ import os
 import re
 import time
 from collections.abc import Callable
-from pathlib import Path
 
 from pgha.node import hold, pause, process, upgrade_mark
 from pgha.node.agent.disk import Disk
@@ -18,7 +17,7 @@ from pgha.node.postgres.disk import data
 from pgha.node.postgres.roles import witness
 from pgha.node.postgres.server import gate
 from pgha.node.postgres.server import server as postgres
-from pgha.node.state import Node, read_assignment
+from pgha.node.state import Node, file_stamp, read_assignment
 from pgha.protocol import paths, room
 from pgha.protocol.report import Assignment, Role
 
@@ -97,7 +96,7 @@ class Sight:
         return told.term == 0 and server not in (Server.PRIMARY, Server.STARTING)
 
     def _told(self) -> Assignment:
-        stamp = _stamp(paths.STATE)
+        stamp = file_stamp(paths.STATE)
         if self._assignment is None or self._assignment[0] != stamp:
             self._assignment = stamp, read_assignment()
         return self._assignment[1]
@@ -107,7 +106,7 @@ class Sight:
         between the two leaves a standby that takes WAL from nobody."""
         if told.upstream is None or told.role is not Role.STANDBY:
             return told.upstream
-        stamp = _stamp(paths.ROLE_CONF)
+        stamp = file_stamp(paths.ROLE_CONF)
         if self._role_conf is None or self._role_conf[0] != stamp:
             self._role_conf = stamp, paths.ROLE_CONF.read_text()
         address = re.escape(self._node.member(told.upstream).address)
@@ -156,7 +155,7 @@ class Sight:
         if self._node.kind == "witness" or server is not Server.NONE:
             return (self._rest[1], self._rest[2]) if self._rest else (Rest.NOTHING, 0)
         places = (paths.DATA / "global/pg_control", paths.DATA / "standby.signal", paths.REWINDING)
-        key = (told.role, *(_stamp(place) for place in places))
+        key = (told.role, *(file_stamp(place) for place in places))
         if self._rest is None or self._rest[0] != key:
             try:
                 self._rest = key, *self._read_data(told)
@@ -228,15 +227,6 @@ def disk_is_full() -> bool:
     except OSError:
         return False
     return disk.f_bavail * disk.f_frsize < room.FULL_BYTES
-
-
-def _stamp(file: Path) -> int:
-    """What changes when a file is replaced or written; 0 where there is none."""
-    try:
-        found = file.stat()
-    except OSError:
-        return 0
-    return hash((found.st_ino, found.st_mtime_ns, found.st_size))
 
 
 def complaint(look: Callable[[], Local]) -> tuple[Local | None, str]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 from pathlib import Path
 
@@ -12,7 +11,7 @@ from pgha.node.postgres.disk import archive
 from pgha.node.state import Node
 from pgha.protocol import paths, room
 from pgha.protocol.lineage import start_of
-from pgha.protocol.report import Backups, from_json
+from pgha.protocol.report import Backups, read_json
 
 
 def most_bytes(node: Node, limit_bytes: int) -> int:
@@ -40,9 +39,4 @@ def _unshipped(directory: Path) -> int:
 
 def told() -> Backups:
     """What this node's worker says; nothing yet where it has just started."""
-    try:
-        found = from_json(json.loads(paths.BACKUP.read_text()), Backups)
-    except (OSError, ValueError):
-        return Backups(life="")
-    assert isinstance(found, Backups)
-    return found
+    return read_json(paths.BACKUP, Backups) or Backups(life="")

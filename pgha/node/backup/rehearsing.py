@@ -25,7 +25,7 @@ from pgha.node.postgres import private_server
 from pgha.node.state import Node, write_durably
 from pgha.protocol import paths
 from pgha.protocol.recovery import LATEST, Backup
-from pgha.protocol.report import Rehearsal, from_json, to_json
+from pgha.protocol.report import Rehearsal, read_json, to_json
 
 # Reading terabytes.
 LIMIT_S = 7 * 86_400.0
@@ -87,12 +87,7 @@ def _volume(node: Node) -> Iterator[None]:
 
 def last() -> Rehearsal | None:
     """The last one that was tried here."""
-    try:
-        found = from_json(json.loads(paths.REHEARSED.read_text()), Rehearsal)
-    except (OSError, ValueError):
-        return None
-    assert isinstance(found, Rehearsal)
-    return found
+    return read_json(paths.REHEARSED, Rehearsal)
 
 
 def _require_room(node: Node, backup: Backup) -> None:

@@ -27,7 +27,7 @@ from pgha.protocol import paths
 from pgha.protocol.lineage import Mark
 from pgha.protocol.paths import stamp
 from pgha.protocol.recovery import loss
-from pgha.protocol.report import Role, from_json, to_json
+from pgha.protocol.report import Role, parse_json, to_json
 from pgha.protocol.verbs import Stage
 
 # The cluster is down meanwhile.
@@ -127,9 +127,7 @@ def swap(node: Node, term: int, mark: Mark | None) -> str:
 
 def _staged(term: int) -> Staged:
     file = paths.RESTORING / _STAGED
-    found: Staged | None = (
-        from_json(json.loads(file.read_text()), Staged) if file.exists() else None
-    )
+    found = parse_json(file.read_text(), Staged) if file.exists() else None
     if found is None or found.term != term:
         raise Refused("not-staged", "The restored data is missing or is from a different restore.")
     return found

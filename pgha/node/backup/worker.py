@@ -178,9 +178,7 @@ class Worker:
             self._said = told.error
             text = json.dumps(to_json(told))
             if text != self._told:
-                beside = paths.BACKUP.with_name("backup.json.new")
-                beside.write_text(text)
-                beside.replace(paths.BACKUP)
+                state.write_atomically(paths.BACKUP, text.encode())
                 self._told = text
 
 

@@ -24,7 +24,7 @@ from pgha.node.monitor.peers import Own, Word, ask_all
 from pgha.node.monitor.view import View, judged, topology_of
 from pgha.node.monitor.web import Answer, Server
 from pgha.node.pgpool import process as pgpool
-from pgha.node.state import read_node
+from pgha.node.state import read_node, write_atomically
 from pgha.node.supervision import progress, records
 from pgha.node.supervision.fork import exit_with_thread
 from pgha.node.verbs import probe
@@ -123,9 +123,7 @@ class Watcher:
         with contextlib.suppress(OSError):  # The disk is full, which `probe` tells itself.
             paths.MONITORED.touch()
             if told != self._told:
-                beside = paths.MONITORED.with_suffix(".new")
-                beside.write_text(json.dumps(to_json(told)))
-                beside.replace(paths.MONITORED)
+                write_atomically(paths.MONITORED, json.dumps(to_json(told)).encode())
                 self._told = told
 
     def _is_member(self, address: str) -> bool:

@@ -23,7 +23,7 @@ from pgha.node.state import Node, write_durably
 from pgha.node.supervision.records import say
 from pgha.protocol import paths
 from pgha.protocol.monitoring import Monitoring
-from pgha.protocol.report import from_json, to_json
+from pgha.protocol.report import read_json, to_json
 from pgha.status.backups import iso
 
 # Another node sends what the speaker has not, each a minute after the one before it: only the
@@ -190,8 +190,4 @@ def _document(cluster: str, message: Message) -> dict[str, str]:
 
 
 def _read() -> Ledger:
-    try:
-        found: Ledger = from_json(json.loads(paths.MESSAGES.read_text()), Ledger)
-    except (OSError, ValueError):
-        return ()
-    return found
+    return read_json(paths.MESSAGES, Ledger) or ()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import socket
 import threading
 import time
@@ -15,7 +14,7 @@ from pgha.node.monitor.ledger import Message
 from pgha.node.state import Member
 from pgha.node.verbs import probe
 from pgha.protocol import paths
-from pgha.protocol.report import Report, from_json
+from pgha.protocol.report import Report, parse_json
 
 # At its priority a probe may have to wait on a busy machine.
 PROBE_S, CONNECT_S, ANSWER_S = 4.0, 2.0, 6.0
@@ -87,7 +86,6 @@ def _ask(address: str, age_s: float) -> Word | None:
             peer.sendall(f"GET /{age_s:.0f} HTTP/1.0\r\n\r\n".encode())
             with peer.makefile("rb") as answer:
                 body = answer.read(MOST_BYTES).partition(b"\r\n\r\n")[2]
-        word: Word = from_json(json.loads(body), Word)
+        return parse_json(body, Word)
     except (OSError, ValueError):
         return None
-    return word

@@ -187,9 +187,7 @@ def _is_free(port: int) -> bool:
 def _restart(primary: int, count: int) -> tuple[Backend, ...]:
     stop()
     # It reads this when it starts, and asks who is primary only those that are up in it.
-    beside = _STATUS.with_suffix(".new")
-    beside.write_text(commands.status_file(primary, count))
-    beside.replace(_STATUS)
+    state.write_atomically(_STATUS, commands.status_file(primary, count).encode())
     return _wait_for_answer(_spawn())
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from pgha.node.errors import Failed
 from pgha.node.pooler import databases
-from pgha.node.state import Node, write_durably
+from pgha.node.state import Node, write_atomically, write_durably
 from pgha.node.talk import Server, ask
 from pgha.protocol import paths
 
@@ -162,9 +162,7 @@ def hold(node: Node, wait_s: float, leaves: str = "") -> str:
 
 def _mark(leaves: str) -> None:
     """Whole at once, since the agent reads it at any time; no disk is waited for."""
-    beside = HELD.with_suffix(".new")
-    beside.write_text(leaves)
-    beside.replace(HELD)
+    write_atomically(HELD, leaves.encode())
 
 
 @dataclass(frozen=True)

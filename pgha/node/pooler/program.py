@@ -7,7 +7,7 @@ from pathlib import Path
 
 from pgha.node.pooler import pooler
 from pgha.protocol import paths
-from pgha.protocol.report import PoolerProgram, from_json, to_json
+from pgha.protocol.report import PoolerProgram, read_json, to_json
 
 PATCHED, PACKAGED = Path("/usr/lib/pgbouncer/pgbouncer"), Path("/usr/sbin/pgbouncer")
 VERSION = PATCHED.with_name("source-version")
@@ -22,8 +22,4 @@ def record() -> None:
 
 def recorded() -> PoolerProgram | None:
     """Return what the node's pooler recorded; None if its image is from 0.2.0 or earlier."""
-    try:
-        found: PoolerProgram = from_json(json.loads(RECORD.read_text()), PoolerProgram)
-    except (OSError, ValueError):
-        return None
-    return found
+    return read_json(RECORD, PoolerProgram)

@@ -23,7 +23,7 @@ from pgha.node.upgrade import dump, facts, links, programs, server
 from pgha.node.upgrade.programs import Programs
 from pgha.node.upgrade.server import MODEST, UNSYNCED, Server
 from pgha.protocol import lineage, paths
-from pgha.protocol.report import Phase, Upgrade, from_json, to_json
+from pgha.protocol.report import Phase, Upgrade, parse_json, to_json
 from pgha.protocol.upgrade import Facts, Rehearsed
 
 WORK, NEXT = paths.UPGRADE_WORK, paths.UPGRADE_NEXT
@@ -58,8 +58,7 @@ def _note(result: Rehearsed) -> None:
 
 
 def _facts() -> Facts:
-    found: Facts = from_json(json.loads(_FACTS.read_text()), Facts)
-    return found
+    return parse_json(_FACTS.read_text(), Facts)
 
 
 def rehearse(node: Node, old: int, new: int, *, by_dump: bool) -> str:

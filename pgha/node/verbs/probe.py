@@ -44,7 +44,8 @@ from pgha.protocol.report import (
     Role,
     Slot,
     Wal,
-    from_json,
+    parse_json,
+    read_json,
 )
 
 SQL_S = 0.9
@@ -218,32 +219,22 @@ def agent() -> Agent:
 
 def _keeper() -> Keeper | None:
     """What the keeper of a primary's WAL says, by its file."""
-    try:
-        if _assignment().role is not Role.PRIMARY:
-            return None
-        found = from_json(json.loads(paths.KEEPER.read_text()), Keeper)
-    except (OSError, ValueError):
-        return None
-    return found if isinstance(found, Keeper) else None
+    return read_json(paths.KEEPER, Keeper) if _assignment().role is Role.PRIMARY else None
 
 
 def _certificate() -> Certificate | None:
     """As the agent has read it."""
-    try:
-        found = from_json(json.loads(paths.CERTIFIED.read_text()), Certificate)
-    except (OSError, ValueError):
-        return None
-    return found if isinstance(found, Certificate) else None
+    return read_json(paths.CERTIFIED, Certificate)
 
 
 def _monitor() -> Monitor | None:
     """As the monitor has written it."""
     try:
-        found = from_json(json.loads(paths.MONITORED.read_text()), Monitor)
+        found = parse_json(paths.MONITORED.read_text(), Monitor)
         age_s = time.time() - paths.MONITORED.stat().st_mtime
     except (OSError, ValueError):
         return None
-    return replace(found, age_s=age_s) if isinstance(found, Monitor) else None
+    return replace(found, age_s=age_s)
 
 
 def _rewound(node: Node) -> Copy | None:

@@ -29,7 +29,7 @@ from pgha.node.postgres.server import server as postgres
 from pgha.node.postgres.server import users as roles
 from pgha.node.state import Node, change, write_durably
 from pgha.protocol import paths, room
-from pgha.protocol.report import Copy, Mirror, Role, from_json, to_json
+from pgha.protocol.report import Copy, Mirror, Role, parse_json, to_json
 
 # A replay that has WAL and does not get on; a receiver that gets none.
 STUCK_S, UNSENT_S = 600.0, 30.0
@@ -56,7 +56,7 @@ class Diverged(Failed):
 def told(node: Node) -> Mirror | None:
     """For `probe`. None: the node mirrors nobody."""
     try:
-        found: Mirror = from_json(json.loads(paths.MIRROR.read_text()), Mirror)
+        found = parse_json(paths.MIRROR.read_text(), Mirror)
     except FileNotFoundError:
         return None
     with contextlib.suppress(FileNotFoundError):

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import json
-
-from pgha.protocol.report import Activity, from_json
+from pgha.protocol.report import Activity, parse_json
 
 # jsonb prints on one line. pg_locks is read only if somebody waits: that takes the lock manager's
 # own locks. A dump's transaction is long on purpose, and so is a VACUUM's.
@@ -41,5 +39,4 @@ SELECT (SELECT jsonb_build_object('xid_age', age(datfrozenxid), 'oldest_database
 
 def read(line: str) -> Activity:
     """Read the answer to QUERY. Raises ValueError."""
-    found: Activity = from_json(json.loads(line), Activity)
-    return found
+    return parse_json(line, Activity)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from pgha.node.errors import Refused
 from pgha.node.postgres.server import server as postgres
-from pgha.node.state import Node, only_writer, read_assignment
+from pgha.node.state import Node, only_writer, read_assignment, write_atomically
 from pgha.protocol import paths
 from pgha.protocol.report import Role
 
@@ -72,7 +72,5 @@ def _write(content: bytes) -> bool:
             return False
     except OSError:
         pass
-    beside = paths.GATE.with_name(paths.GATE.name + ".new")
-    beside.write_bytes(content)
-    beside.replace(paths.GATE)
+    write_atomically(paths.GATE, content)
     return True
