@@ -186,6 +186,16 @@ def at_once(
     return {key: answers[key] if key in answers else unreachable(key) for key in jobs}
 
 
+def results_of(jobs: Mapping[K, Callable[[], T]], *, timeout_s: float) -> dict[K, T]:
+    """Run jobs as `at_once` does. Raises the first error, in the order of the jobs."""
+    results = dict[K, T]()
+    for key, answer in at_once(jobs, timeout_s=timeout_s).items():
+        if isinstance(answer, PghaError):
+            raise answer
+        results[key] = answer
+    return results
+
+
 def _await(finished: queue.SimpleQueue[tuple[K, T | BaseException]], running: int) -> None:
     """Give so many jobs _STOP_S to end."""
     deadline = Deadline(_STOP_S)

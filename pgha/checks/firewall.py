@@ -12,7 +12,6 @@ from pgha.checks.site import HostFacts, Site
 from pgha.checks.swarm import SWARM_PORT
 from pgha.commands.base import Command, Secret
 from pgha.commands.swarm_answers import NO_SWARM
-from pgha.errors import PghaError
 from pgha.hosts.host import Host
 from pgha.hosts.reach import Reach
 from pgha.hosts.root import Root, root_on
@@ -20,7 +19,7 @@ from pgha.limits import DOCKER_S
 from pgha.problem import Problem
 from pgha.provision.container import Provision
 from pgha.provision.templating import render
-from pgha.waiting import at_once
+from pgha.waiting import results_of
 
 NFT = ("env", "PATH=/usr/local/sbin:/usr/sbin:/sbin:/usr/bin", "nft")
 
@@ -128,12 +127,7 @@ def look_at_firewalls(
 ) -> dict[str, Firewall]:
     """Ask these hosts. Raises the error of the first that does not answer."""
     jobs = {h: partial(_look, reach.host(h), Names(cluster), sudo, wanted) for h in hosts}
-    found = dict[str, Firewall]()
-    for name, answer in at_once(jobs, timeout_s=2 * DOCKER_S).items():
-        if isinstance(answer, PghaError):
-            raise answer
-        found[name] = answer
-    return found
+    return results_of(jobs, timeout_s=2 * DOCKER_S)
 
 
 def _look(host: Host, names: Names, sudo: Secret, wanted: bool) -> Firewall:

@@ -8,14 +8,13 @@ from dataclasses import replace
 
 from pgha.checks.ports import Doorbell, doorbells
 from pgha.checks.site import PortFacts, Site
-from pgha.commands import docker
 from pgha.commands.base import Command
 from pgha.errors import CommandFailed
 from pgha.hosts.host import Host
 from pgha.hosts.reach import Reach
 from pgha.limits import HELPER_S, PORTS_S
 from pgha.programs.sending import program
-from pgha.provision.container import HELPER_LABEL, Provision
+from pgha.provision.container import Provision
 from pgha.waiting import at_once
 
 
@@ -56,12 +55,10 @@ def _knock(
         "limit_s": PORTS_S,
     }
     cluster = provision.topology.cluster
-    command = docker.run_helper(
-        provision.image,
+    command = provision.run_helper(
         program("ports.py"),
         # It takes the ports that it looks at.
         name=f"{cluster}-ports",
-        labels={HELPER_LABEL: cluster},
         network="host",
         stdin=json.dumps(request),
     )

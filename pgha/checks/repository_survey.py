@@ -19,7 +19,7 @@ from pgha.limits import HELPER_S, REPOSITORY_S
 from pgha.programs.sending import program
 from pgha.protocol import paths
 from pgha.provision.backups import backup_config, backup_directory, login
-from pgha.provision.container import HELPER_LABEL, Provision
+from pgha.provision.container import Provision
 from pgha.status.state import ClusterState, ContainerStatus
 from pgha.waiting import at_once
 
@@ -41,10 +41,8 @@ def try_key(reach: Reach, provision: Provision, state: ClusterState) -> KeyTrial
     # A node may know the storage by a name that only its own networks have.
     container = provision.topology.node(node.name).container
     network = f"container:{container}" if node.running else "bridge"
-    command = docker.run_helper(
-        provision.image,
+    command = provision.run_helper(
         program("inspection.py"),
-        labels={HELPER_LABEL: provision.topology.cluster},
         mounts=(docker.Mount(directory, str(paths.BACKUPS), read_only=True),) if directory else (),
         user="postgres",
         network="none" if directory else network,
@@ -127,10 +125,8 @@ def _about_directory(provision: Provision, **asked: str) -> str:
 
 def _on_host(provision: Provision, asked: str, *, read_only: bool) -> Command:
     """The host's root is mounted, since Docker would make a directory that is missing."""
-    return docker.run_helper(
-        provision.image,
+    return provision.run_helper(
         program("inspection.py"),
-        labels={HELPER_LABEL: provision.topology.cluster},
         mounts=(docker.Mount("/", _ROOT, read_only=read_only),),
         stdin=Secret(asked),
     )

@@ -161,10 +161,8 @@ def _directories(
     known = [n for n in nodes if n.outside and not n.outside.is_interface]
     doors = [door for n in known for door in provision.doors(n)]
     call = verbs.Survey("/host", paths, provision.libc_locale, doors)
-    command = docker.run_helper(
-        provision.image,
+    command = provision.run_helper(
         call.words,
-        labels={HELPER_LABEL: provision.topology.cluster},
         mounts=(docker.Mount("/", "/host", read_only=True),),
         network="host",
         stdin=call.stdin,
@@ -195,10 +193,8 @@ def _with_clusters(
     if not places:
         return volumes
     files = (f"{place}/{CONFIG.name}/{NODE.name}" for place in places.values())
-    command = docker.run_helper(
-        provision.image,
+    command = provision.run_helper(
         (*program("cluster_names.py"), *files),
-        labels={HELPER_LABEL: provision.topology.cluster},
         mounts=tuple(docker.Mount(a, b, read_only=True) for a, b in places.items()),
     )
     named = dict(zip(places, json.loads(host.run(command, timeout_s=SURVEY_S).stdout), strict=True))

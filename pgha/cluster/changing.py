@@ -104,29 +104,22 @@ class Changing:
         prepare: what to do, from the state at the beginning. A node that does not come back from
         its turn gets back what it had; then the rest is left alone.
         """
+        from pgha.operations import membership
         from pgha.operations.execute import Outcome, StepDone, after
-        from pgha.operations.membership import (
-            require_a_host,
-            require_members,
-            require_no_mirror,
-            require_no_upgrade,
-            require_own_directories,
-            require_undrained,
-        )
         from pgha.operations.plan import Plan
 
         with self.locked(command, dry_run=dry_run) as hosts:
             self._access.admit(hosts)
             begun = time.monotonic()
             state = self.settled()
-            require_a_host(state)
-            require_own_directories(state)
-            require_no_mirror(state)
-            require_no_upgrade(state)
+            membership.require_a_host(state)
+            membership.require_own_directories(state)
+            membership.require_no_mirror(state)
+            membership.require_no_upgrade(state)
             if not self._moves_members:
-                require_members(state)
+                membership.require_members(state)
             if command in NEED_ALL:
-                require_undrained(state)
+                membership.require_undrained(state)
             title, work = prepare(state)
             plans = [turn.operation(state) for turn in work.turns if not turn.later]
             found = tuple(stage for plan in plans for stage in plan.stages)
@@ -281,34 +274,26 @@ class Changing:
 
     def _planned(self, command: str, operation: Operation, rest: bool) -> tuple[ClusterState, Plan]:
         """What is true, and what an operation makes of it. Raises Refused."""
-        from pgha.operations.membership import (
-            require_a_host,
-            require_members,
-            require_no_mirror,
-            require_no_upgrade,
-            require_own_directories,
-            require_undrained,
-            require_version,
-        )
+        from pgha.operations import membership
         from pgha.status.state import ContainerStatus
 
         state, settings = self._access.whole(rest=rest, patient=True), self._access.settings
-        require_a_host(state)
+        membership.require_a_host(state)
         if command not in ("init", "stop") and not self._moves_members:
-            require_own_directories(state)
-            require_no_mirror(state)
-            require_members(state)
+            membership.require_own_directories(state)
+            membership.require_no_mirror(state)
+            membership.require_members(state)
         if command in NEED_ALL:
-            require_undrained(state)
+            membership.require_undrained(state)
         if command in ("init", "stop", "upgrade"):
             return state, operation(state).within(settings.compose_http_timeout)
-        require_no_upgrade(state)
+        membership.require_no_upgrade(state)
         # Without any container, all nodes were read by the image that the settings name.
         if command == "restore" or all(n.container is ContainerStatus.MISSING for n in state.nodes):
-            require_version(state, settings.postgres_version)
+            membership.require_version(state, settings.postgres_version)
         plan = operation(state)
         if any(docker.creates(each) for step in plan.steps for each in step.commands()):
-            require_version(state, settings.postgres_version)
+            membership.require_version(state, settings.postgres_version)
         return state, plan.within(settings.compose_http_timeout)
 
     def _carried_out(self, command: str, plan: Plan, state: ClusterState) -> Outcome:

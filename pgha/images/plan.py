@@ -10,8 +10,7 @@ from pgha.commands.base import Command
 from pgha.commands.docker_answers import EngineInfo, ImageInfo
 from pgha.errors import PghaError, Refused
 from pgha.images.inputs import BASE_LABEL, BUILD_LABEL, image_name
-from pgha.operations.conditions import anything
-from pgha.operations.plan import Plan, Run, Stage, Step, stages
+from pgha.operations.plan import Plan, Run, Stage, Step, stages, unchecked
 from pgha.settings.topology import LOCAL_HOST
 from pgha.settings.variables import ImageDistribution, Settings
 
@@ -165,7 +164,7 @@ def about_pulling(settings: Settings) -> tuple[str, ...]:
 
 
 def _step(title: str, host: HostImages, *commands: Command) -> Step:
-    return Step(title, host.node, anything(), Run(commands), anything())
+    return unchecked(title, host.node, Run(commands))
 
 
 def registry(settings: Settings) -> str:

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from pgha.errors import Refused
-from pgha.operations.conditions import Condition, container_runs
-from pgha.operations.plan import Plan, Step, stages, verb
+from pgha.operations.conditions import Condition
+from pgha.operations.plan import Plan, Step, stages, verb, while_up
 from pgha.protocol import verbs
 from pgha.protocol.report import BackupRun, Role
 from pgha.settings.topology import Kind
@@ -44,10 +44,9 @@ def rehearsal(state: ClusterState, request: str) -> Plan:
 
 def _begin(name: str, title: str, request: str, kind: str) -> Step:
     """The node's worker goes on by itself once it has begun."""
-    return Step(
+    return while_up(
         title,
         name,
-        container_runs(name),
         verb(verbs.Backup(request, kind=kind)),
         Condition(f"{name} has started the job", (name,), lambda s: _begun(s.node(name), request)),
     )

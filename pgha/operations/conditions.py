@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 
-from pgha.protocol.report import Role
+from pgha.protocol.report import Report, Role
 from pgha.settings.topology import Kind
 from pgha.status.state import NOT_RUNNING, ClusterState, ContainerStatus
 
@@ -45,15 +45,24 @@ def container_runs(name: str) -> Condition:
     )
 
 
+def reports(words: str, name: str, test: Callable[[Report], bool]) -> Condition:
+    """`name` has sent a report, and it passes the test."""
+
+    def holds(state: ClusterState) -> bool:
+        report = state.node(name).report
+        return report is not None and test(report)
+
+    return Condition(words, (name,), holds)
+
+
+def has_data(name: str) -> Condition:
+    return Condition(f"{name} has data", (name,), lambda s: s.node(name).has_data)
+
+
 def hears(name: str, others: tuple[str, ...]) -> Condition:
     """The agents of these nodes reach that of `name`, on the backend network."""
-
-    def test(state: ClusterState) -> bool:
-        report = state.node(name).report
-        agent = report.agent if report else None
-        return agent is not None and set(others) <= set(agent.hears)
-
-    return Condition(f"{name} gets heartbeats from {' and '.join(others)}", (name,), test)
+    words = f"{name} gets heartbeats from {' and '.join(others)}"
+    return reports(words, name, lambda r: r.agent is not None and set(others) <= set(r.agent.hears))
 
 
 def container_stopped(name: str) -> Condition:
@@ -101,12 +110,7 @@ def serves(name: str) -> Condition:
 
 def pledged(name: str, term: int) -> Condition:
     """`name` takes WAL from nobody below `term`, durably (DESIGN section 4, "Voting")."""
-
-    def test(state: ClusterState) -> bool:
-        report = state.node(name).report
-        return report is not None and report.assignment.term >= term
-
-    return Condition(f"{name} has voted in term {term}", (name,), test)
+    return reports(f"{name} has voted in term {term}", name, lambda r: r.assignment.term >= term)
 
 
 def comes_back(name: str, all_names: tuple[str, ...]) -> Condition:

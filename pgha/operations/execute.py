@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Protocol
 
@@ -74,6 +74,11 @@ def joined(first: Outcome, then: Outcome) -> Outcome:
         changes=changes,
     )
     return Outcome(plan, (*first.done, *then.done), then.state, first.seconds + then.seconds)
+
+
+def with_notes(outcome: Outcome, *notes: str) -> Outcome:
+    """Return the outcome with these notes instead of its plan's."""
+    return replace(outcome, plan=replace(outcome.plan, notes=notes))
 
 
 def unseen(topology: Topology) -> ClusterState:

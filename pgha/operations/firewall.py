@@ -10,8 +10,7 @@ from pgha.checks.site import Site
 from pgha.commands.base import Command
 from pgha.errors import Refused
 from pgha.limits import DOCKER_S
-from pgha.operations.conditions import anything
-from pgha.operations.plan import Plan, Run, Step, stages
+from pgha.operations.plan import Plan, Run, Step, stages, unchecked
 from pgha.provision.container import Provision
 
 _RELOAD = Command(("systemctl", "daemon-reload"))
@@ -80,6 +79,4 @@ def _step(title: str, host: str, has: Firewall, commands: Sequence[Command]) -> 
             details=("Log in as root there, or set SUDO_PASSWORD.",),
             next=AGAIN,
         )
-    return Step(
-        title, host, anything(), Run(tuple(map(has.root.of, commands)), DOCKER_S), anything()
-    )
+    return unchecked(title, host, Run(tuple(map(has.root.of, commands)), DOCKER_S))

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from pgha.operations.conditions import Condition, container_runs
-from pgha.operations.plan import Step, verb
+from pgha.operations.conditions import Condition
+from pgha.operations.plan import Step, verb, while_up
 from pgha.protocol import verbs
 from pgha.status.state import ClusterState, NodeState
 
@@ -42,10 +42,9 @@ def told(node: NodeState) -> Limits | None:
 def _keep(name: str, limits: Limits) -> Step:
     kept = limits.wal_keep_max_mb
     much = f"{kept} MB" if kept else "available disk space"
-    return Step(
+    return while_up(
         f"Limit retained WAL on {name} to {much}, and its archive to {limits.archive_max_mb} MB",
         name,
-        container_runs(name),
         verb(verbs.Keep(kept, limits.archive_max_mb)),
         Condition(f"{name} has the new limits", (name,), lambda s: told(s.node(name)) == limits),
     )

@@ -12,8 +12,7 @@ from pgha.commands import swarm
 from pgha.commands.base import Command
 from pgha.commands.swarm_answers import SwarmNode
 from pgha.limits import SWARM_CHANGE_S
-from pgha.operations.conditions import anything
-from pgha.operations.plan import Plan, Run, Step, stages
+from pgha.operations.plan import Plan, Run, Step, stages, unchecked
 from pgha.provision.container import Provision
 
 
@@ -81,6 +80,4 @@ def _promotions(site: Site, head: HostFacts, managers: int) -> list[Step]:
 
 def _step(title: str, host: str, *commands: Command) -> Step:
     """Swarm changes a role in the background, and refuses the next change until then."""
-    return Step(
-        title, host, anything(), Run(commands, again_s=SWARM_CHANGE_S, insists=True), anything()
-    )
+    return unchecked(title, host, Run(commands, again_s=SWARM_CHANGE_S, insists=True))

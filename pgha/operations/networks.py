@@ -13,9 +13,8 @@ from pgha.checks.swarm import CLUSTER_ROLE_LABEL, ROLE_LABEL, Joining, SwarmPlan
 from pgha.commands import docker, swarm
 from pgha.commands.base import Command
 from pgha.limits import DOCKER_S, SWARM_AGAIN_S
-from pgha.operations.conditions import anything
 from pgha.operations.managers import eviction
-from pgha.operations.plan import Relay, Run, Stage, Step, stages
+from pgha.operations.plan import Relay, Run, Stage, Step, stages, unchecked
 from pgha.provision.container import CLUSTER_LABEL, Provision
 
 
@@ -144,17 +143,15 @@ def _make_swarm(plan: SwarmPlan, provision: Provision) -> Step:
 
 def _join(joining: Joining, plan: SwarmPlan, provision: Provision) -> Step:
     role = _role(joining)
-    return Step(
+    return unchecked(
         f"Add {joining.host} to the Swarm as a {role}, at {joining.address}",
         _node(joining.host, provision),
-        anything(),
         Relay(
             _node(plan.head, provision),
             swarm.join_token(role),
             swarm.join(joining.address, plan.remote),
             DOCKER_S,
         ),
-        anything(),
     )
 
 
@@ -170,18 +167,16 @@ def _label(host: HostFacts, plan: SwarmPlan, provision: Provision) -> Step:
     node = topology.node(_node(host.name, provision))
     kind = node.kind.value
     labels = {ROLE_LABEL: kind, f"{CLUSTER_ROLE_LABEL}{topology.cluster}": kind}
-    return Step(
+    return unchecked(
         f"Label {host.name} in the Swarm: {ROLE_LABEL}={kind}",
         _node(plan.head, provision),
-        anything(),
         # Who joined a moment ago is still being changed by the Swarm itself.
         Relay(node.name, swarm.own_id(), swarm.label(labels), DOCKER_S, again_s=SWARM_AGAIN_S),
-        anything(),
     )
 
 
 def _run(title: str, host: str, provision: Provision, *commands: Command) -> Step:
-    return Step(title, _node(host, provision), anything(), Run(commands), anything())
+    return unchecked(title, _node(host, provision), Run(commands))
 
 
 def _node(host: str, provision: Provision) -> str:

@@ -10,8 +10,7 @@ from pgha.checks.system import System
 from pgha.commands.base import Command
 from pgha.errors import Refused
 from pgha.limits import APT_LOCK_S, INSTALL_S
-from pgha.operations.conditions import anything
-from pgha.operations.plan import Plan, Run, Step, stages
+from pgha.operations.plan import Plan, Run, Step, stages, unchecked
 from pgha.settings.topology import LOCAL_HOST, Node, Topology
 
 DISTRIBUTIONS = ("debian", "ubuntu")
@@ -189,4 +188,4 @@ def _step(
 ) -> Step:
     assert system.root is not None
     run = Run(tuple(system.root.of(Command(words)) for words in commands), INSTALL_S, fails=fails)
-    return Step(title, node.name, anything(), run, anything())
+    return unchecked(title, node.name, run)

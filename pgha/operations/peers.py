@@ -6,8 +6,7 @@ from collections.abc import Iterable
 
 from pgha.commands import docker
 from pgha.commands.base import Command
-from pgha.operations.conditions import container_runs
-from pgha.operations.plan import Run, Step
+from pgha.operations.plan import Run, Step, while_up
 from pgha.programs.sending import program
 from pgha.protocol import paths
 from pgha.settings.topology import Node
@@ -17,10 +16,8 @@ def admit_peers(node: Node, peers: Iterable[Node]) -> Step:
     """Let all of `peers` replicate from `node`, should it be or become the primary."""
     places = (str(paths.CONFIG / "pg_hba.conf"), str(paths.POSTMASTER_PID))
     words = (*program("admit_peers.py"), *places, *sorted({peer.address for peer in peers}))
-    return Step(
+    return while_up(
         f"Allow the other nodes to replicate from {node.name}",
         node.name,
-        container_runs(node.name),
         Run((docker.exec_in(node.container, Command(words, user="postgres")),)),
-        container_runs(node.name),
     )

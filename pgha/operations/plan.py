@@ -11,7 +11,7 @@ from pgha.commands.lsn import show_lsn
 from pgha.errors import Failed
 from pgha.limits import COMPOSE_HTTP_TIMEOUT_S
 from pgha.operations.change import Change
-from pgha.operations.conditions import Condition
+from pgha.operations.conditions import Condition, anything, container_runs
 from pgha.protocol.calls import Operation
 from pgha.protocol.verbs import Promote, UpgradeStop
 from pgha.status.state import ClusterState
@@ -177,6 +177,16 @@ class Step:
             fed = replace(action.command, stdin=Secret(""))
             return (action.source, action.ask), (self.node, fed)
         return tuple((self.node, command) for command in action.commands)
+
+
+def unchecked(title: str, node: str, action: Action) -> Step:
+    """Return a step without conditions: only the action's result shows that it succeeded."""
+    return Step(title, node, anything(), action, anything())
+
+
+def while_up(title: str, node: str, action: Action, ensures: Condition | None = None) -> Step:
+    """Return a step that needs the node's container up; by default it ensures the same."""
+    return Step(title, node, container_runs(node), action, ensures or container_runs(node))
 
 
 Stage = tuple[Step, ...]

@@ -8,7 +8,7 @@ from dataclasses import replace
 from pgha.commands import docker, pgbouncer
 from pgha.commands.base import Command
 from pgha.operations.conditions import Condition, anything, container_runs
-from pgha.operations.plan import Run, Step, verb
+from pgha.operations.plan import Run, Step, unchecked, verb, while_up
 from pgha.protocol import paths, verbs
 from pgha.provision.container import Provision
 from pgha.settings.topology import Node
@@ -23,10 +23,9 @@ _DRAIN_S = pgbouncer.CLIENTS_S + pgbouncer.TRANSACTIONS_S + 60.0
 def run_pooler(provision: Provision, node: Node) -> Step:
     """One that is there is replaced: it keeps nothing, but its clients' sessions end."""
     made = docker.remove(node.pooler, force=True), docker.run_service(provision.pooler(node))
-    return Step(
+    return while_up(
         f"Start {node.name}'s pooler",
         node.name,
-        container_runs(node.name),
         Run(made),
         Condition(f"{node.name}'s pooler is up", (node.name,), lambda s: _answers(s, node.name)),
     )
@@ -53,13 +52,13 @@ def finish_clients(node: Node, port: str) -> Step:
     """Have a pooler take no more clients, and end when its own have finished."""
     commands = pgbouncer.drain(f"{node.container}-pooler", paths.POOLER / f".s.PGSQL.{port}")
     title = f"Drain the clients of {node.name}'s pooler"
-    return Step(title, node.name, anything(), Run(commands, each_s=_DRAIN_S), anything())
+    return unchecked(title, node.name, Run(commands, each_s=_DRAIN_S))
 
 
 def end_pooler(node: Node) -> Step:
     """One that the settings do not ask for any more."""
     gone = docker.remove(f"{node.container}-pooler", force=True)
-    return Step(f"Remove {node.name}'s pooler", node.name, anything(), Run((gone,)), anything())
+    return unchecked(f"Remove {node.name}'s pooler", node.name, Run((gone,)))
 
 
 def without_pooler(node: Node) -> tuple[Command, ...]:

@@ -7,23 +7,23 @@ from dataclasses import replace
 
 from pgha.commands import docker
 from pgha.errors import Refused
-from pgha.limits import HALT_S, PROMOTE_S
+from pgha.limits import HALT_S
 from pgha.operations.conditions import (
     anything,
-    container_runs,
     container_stopped,
     doors_closed,
     serves,
     services_stopped,
 )
 from pgha.operations.last_primary import FailoverDecides, last_primary
-from pgha.operations.plan import Plan, Run, Stage, Step, stages, verb
+from pgha.operations.plan import Plan, Run, Stage, Step, stages, verb, while_up
 from pgha.operations.poolers import end_pooler, poolers, without_pooler
 from pgha.operations.recovery.rejoin import copy, gone_note
 from pgha.operations.steps import (
     create_container,
     follow,
     opening,
+    serve,
     start_container,
     steer,
     was_following,
@@ -31,6 +31,7 @@ from pgha.operations.steps import (
 from pgha.protocol import verbs
 from pgha.protocol.report import Role
 from pgha.provision.container import Provision
+from pgha.settings.topology import Node
 from pgha.status import links
 from pgha.status.candidates import pauses_of
 from pgha.status.drains import described, drained, end_drain
@@ -175,13 +176,6 @@ def _services(
     """The primary, its followers, every Pgpool-II."""
     name, term = primary.name, primary.timeline or 0
     serving = serves(name)
-    serve = Step(
-        f"Start {name} as the primary of term {term}",
-        name,
-        container_runs(name),
-        verb(verbs.Serve(term), PROMOTE_S),
-        serving,
-    )
     up = state.to_attach(name, (*state.attached, *(n.name for n in joining)))
     steering = tuple(
         steer(n.name, name, up, needs=serving)
@@ -189,7 +183,7 @@ def _services(
         if n.name not in left_out and (n.answers or n.container in NOT_RUNNING)
     )
     return stages(
-        None if serving.holds(state) else serve,
+        None if serving.holds(state) else replace(serve(name, term), ensures=serving),
         tuple(copy(n, name, term) for n in joining if _lost_with_container(n)),
         tuple(follow(n.name, name, term, serving) for n in joining),
         opening(state, primary, (n.name for n in joining)),
@@ -214,22 +208,7 @@ def stop(state: ClusterState) -> Plan:
         unseen = [n for n in state.nodes if n.container is ContainerStatus.UNKNOWN]
         return Plan("The cluster is stopped.", notes=tuple(map(_left_as_it_is, unseen)))
     topology, answering = state.topology, [n for n in up if n.answers]
-    ends = tuple(
-        Step(
-            f"Stop {n.name}'s container",
-            n.name,
-            anything(),
-            Run(
-                (
-                    docker.stop(topology.node(n.name).container, timeout_s=int(HALT_S)),
-                    *without_pooler(topology.node(n.name)),
-                ),
-                HALT_S + 30,
-            ),
-            container_stopped(n.name),
-        )
-        for n in up
-    )
+    ends = tuple(stop_container(topology.node(n.name), HALT_S + 30) for n in up)
     alone = tuple(
         end_pooler(topology.node(n.name))
         for n in state.nodes
@@ -262,10 +241,10 @@ def _left_as_it_is(node: NodeState) -> str:
 def halt(name: str, services: str) -> Step:
     ensures = doors_closed(name) if services == "doors" else services_stopped(name)
     what = "Pgpool-II" if services == "doors" else "PostgreSQL or the WAL receiver"
-    return Step(
-        f"Stop {what} on {name}",
-        name,
-        container_runs(name),
-        verb(verbs.Halt(services), HALT_S),
-        ensures,
-    )
+    return while_up(f"Stop {what} on {name}", name, verb(verbs.Halt(services), HALT_S), ensures)
+
+
+def stop_container(node: Node, each_s: float | None = None) -> Step:
+    commands = (docker.stop(node.container, timeout_s=int(HALT_S)), *without_pooler(node))
+    title = f"Stop {node.name}'s container"
+    return Step(title, node.name, anything(), Run(commands, each_s), container_stopped(node.name))

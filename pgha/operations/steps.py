@@ -15,6 +15,7 @@ from pgha.limits import (
     COPY_S,
     FENCE_S,
     FOLLOW_S,
+    PROMOTE_S,
     START_AGAIN_S,
     START_S,
     STEER_S,
@@ -26,6 +27,7 @@ from pgha.operations.conditions import (
     anything,
     container_runs,
     door_leads_to,
+    has_data,
     has_role,
     hears,
     in_sync,
@@ -34,7 +36,7 @@ from pgha.operations.conditions import (
     pledged,
     replays,
 )
-from pgha.operations.plan import Run, Stage, Step, stages, verb
+from pgha.operations.plan import Run, Stage, Step, stages, verb, while_up
 from pgha.protocol import verbs
 from pgha.protocol.report import Role
 from pgha.provision.container import Provision
@@ -70,30 +72,27 @@ def fence_for_good(name: str, primary: str) -> Step:
 
 def fence_at_once(name: str, reason: str) -> Step:
     """Without a checkpoint."""
-    return Step(
+    return while_up(
         f"Fence {name}",
         name,
-        container_runs(name),
         verb(verbs.Fence(reason=reason, checkpoint_s=0), FENCE_S),
         has_role(name, Role.FENCED),
     )
 
 
 def checkpoint(name: str) -> Step:
-    return Step(
-        f"Checkpoint {name}",
-        name,
-        container_runs(name),
-        verb(verbs.Checkpoint(), FENCE_S),
-        anything(),
-    )
+    return while_up(f"Checkpoint {name}", name, verb(verbs.Checkpoint(), FENCE_S), anything())
+
+
+def serve(name: str, term: int, title: str = "") -> Step:
+    title = title or f"Start {name} as the primary of term {term}"
+    return while_up(title, name, verb(verbs.Serve(term), PROMOTE_S), is_primary(name, term))
 
 
 def vote(name: str, term: int, heir: str) -> Step:
-    return Step(
+    return while_up(
         f"Request {name}'s vote for {heir} in term {term}",
         name,
-        container_runs(name),
         verb(verbs.Vote(term, heir), VOTE_S),
         pledged(name, term),
     )
@@ -309,19 +308,13 @@ def first_copy(name: str, primary: str, term: int) -> Step:
         name,
         container_runs(name) & is_primary(primary, term),
         verb(verbs.Copy(primary), COPY_S),
-        Condition(f"{name} has data", (name,), lambda s: s.node(name).has_data),
+        has_data(name),
     )
 
 
 def complete(name: str) -> Step:
     """From now on its volumes are a cluster's: another `init` is refused without -f."""
-    return Step(
-        f"Mark {name} as initialized",
-        name,
-        container_runs(name),
-        verb(verbs.Complete()),
-        anything(),
-    )
+    return while_up(f"Mark {name} as initialized", name, verb(verbs.Complete()), anything())
 
 
 def create_container(provision: Provision, node: Node, *, instead: bool = False) -> Step:

@@ -14,18 +14,17 @@ from functools import partial
 from pgha.commands import docker
 from pgha.commands.base import Command, Secret
 from pgha.commands.docker_answers import parse_ps
-from pgha.errors import Failed, PghaError, Refused
+from pgha.errors import Failed, Refused
 from pgha.hosts.host import Host
 from pgha.hosts.reach import Reach
 from pgha.hosts.root import NO_PASSWORD, Root, root_on
 from pgha.limits import DOCKER_S, SURVEY_S
-from pgha.operations.conditions import anything
 from pgha.operations.execute import Listener, Outcome, World, execute, unseen
-from pgha.operations.plan import Plan, Run, Step
+from pgha.operations.plan import Plan, Run, Step, unchecked
 from pgha.provision.container import CLUSTER_LABEL, Provision, unit_name
 from pgha.provision.templating import render
 from pgha.settings.topology import LOCAL_HOST, Node, Topology
-from pgha.waiting import at_once
+from pgha.waiting import results_of
 
 DIRECTORY = "/etc/systemd/system"
 UNIT_S = 60.0
@@ -195,7 +194,7 @@ def _step(title: str, node: Node, commands: Sequence[Command], facts: HostUnits)
     if not commands:
         return None
     run = Run(tuple(map(Root(facts.as_root or (), facts.password).of, commands)), UNIT_S)
-    return Step(title, node.name, anything(), run, anything())
+    return unchecked(title, node.name, run)
 
 
 def _notes(node: Node, facts: HostUnits) -> tuple[str, ...]:
@@ -255,11 +254,7 @@ def look_at_units(
     names = topology.hosts if hosts is None else hosts
     first = {n.host: reach.host(n.name) for n in reversed(topology.nodes)}
     jobs = {name: partial(_look_at, first[name], topology, name, password) for name in names}
-    answers = at_once(jobs, timeout_s=SURVEY_S + DOCKER_S)
-    for answer in answers.values():
-        if isinstance(answer, PghaError):
-            raise answer
-    return tuple(a for a in answers.values() if isinstance(a, HostUnits))
+    return tuple(results_of(jobs, timeout_s=SURVEY_S + DOCKER_S).values())
 
 
 def _look_at(host: Host, topology: Topology, name: str, password: Secret) -> HostUnits:

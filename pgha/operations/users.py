@@ -14,8 +14,8 @@ from pgha.commands import docker, pgpool
 from pgha.commands.base import Command, Secret
 from pgha.errors import Refused, Usage
 from pgha.limits import SQL_S
-from pgha.operations.conditions import container_runs, serves
-from pgha.operations.plan import Plan, Run, Stage, Step, Verb, stages, verb
+from pgha.operations.conditions import serves
+from pgha.operations.plan import Plan, Run, Stage, Step, Verb, stages, verb, while_up
 from pgha.operations.primary import require_primary
 from pgha.programs.sending import program
 from pgha.protocol import paths, verbs
@@ -208,12 +208,8 @@ def _write(node: Node, files: tuple[File, ...]) -> Command:
 def _password_files(settings: Settings, node: Node) -> Step:
     """With which this node follows others, and steers its Pgpool-II."""
     files = (File(str(paths.PASSWORDS_BEGUN), Secret("yes\n")), *password_files(settings))
-    return Step(
-        f"Update the password files on {node.name}",
-        node.name,
-        container_runs(node.name),
-        Run((_write(node, files),)),
-        container_runs(node.name),
+    return while_up(
+        f"Update the password files on {node.name}", node.name, Run((_write(node, files),))
     )
 
 
@@ -221,12 +217,10 @@ def _end_of_change(settings: Settings, node: Node) -> Step:
     """The files once more: an agent that had missed a change of a role takes them over from another
     node, and that one may still have had the old ones."""
     command = Command(("rm", "-f", str(paths.PASSWORDS_BEGUN)), user="postgres")
-    return Step(
+    return while_up(
         f"Finish the password change on {node.name}",
         node.name,
-        container_runs(node.name),
         Run((_write(node, password_files(settings)), docker.exec_in(node.container, command))),
-        container_runs(node.name),
     )
 
 
@@ -273,16 +267,7 @@ def _on_primary(primary: NodeState, title: str, action: Verb) -> Step:
 
 
 def _at_pgpools(state: ClusterState, title: str, action: Verb) -> Stage:
-    return tuple(
-        Step(
-            title.replace("{}", n.name, 1),
-            n.name,
-            container_runs(n.name),
-            action,
-            container_runs(n.name),
-        )
-        for n in state.answering
-    )
+    return tuple(while_up(title.replace("{}", n.name, 1), n.name, action) for n in state.answering)
 
 
 def left_out(state: ClusterState) -> tuple[str, ...]:

@@ -20,7 +20,7 @@ from pgha.commands.documents import (
     texts_of,
 )
 from pgha.commands.documents import text_of as text
-from pgha.errors import Failed, PghaError
+from pgha.errors import Failed
 from pgha.hosts.engine import ask_engine, image_of
 from pgha.hosts.host import Host
 from pgha.hosts.reach import Reach
@@ -30,7 +30,7 @@ from pgha.protocol import paths
 from pgha.provision.backups import backup_directory
 from pgha.provision.container import Provision
 from pgha.settings.topology import Kind, Node
-from pgha.waiting import Deadline, at_once
+from pgha.waiting import Deadline, results_of
 
 MEGABYTE = 1024 * 1024
 _TOLD_LINES = 10
@@ -78,12 +78,7 @@ def read_actual(reach: Reach, provision: Provision, wanted: tuple[str, ...]) -> 
     what a node has must not be guessed. wanted: paths of files."""
     nodes = provision.topology.nodes
     jobs = {n.name: (lambda n=n: read_node(reach, provision, n, wanted)) for n in nodes}
-    found = dict[str, Actual]()
-    for name, answer in at_once(jobs, timeout_s=2 * DOCKER_S).items():
-        if isinstance(answer, PghaError):
-            raise answer
-        found[name] = answer
-    return found
+    return results_of(jobs, timeout_s=2 * DOCKER_S)
 
 
 def before(container: str) -> str:

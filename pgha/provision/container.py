@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from pgha.commands import docker
@@ -130,6 +130,28 @@ class Provision:
             front, node.container
         )
 
+    def run_helper(
+        self,
+        words: Sequence[str],
+        *,
+        name: str | None = None,
+        mounts: Sequence[docker.Mount] = (),
+        user: str = "root",
+        network: str = "none",
+        stdin: Stdin = None,
+    ) -> Command:
+        """Return `docker.run_helper` with this cluster's image and label."""
+        return docker.run_helper(
+            self.image,
+            words,
+            labels={HELPER_LABEL: self.topology.cluster},
+            name=name,
+            mounts=mounts,
+            user=user,
+            network=network,
+            stdin=stdin,
+        )
+
     def helper(
         self,
         node: Node,
@@ -144,11 +166,9 @@ class Provision:
         does without BACKUP_REPO's directory, which the settings may name before it exists.
         """
         mounts = self.mounts(node, must_exist=reads)
-        return docker.run_helper(
-            self.image,
+        return self.run_helper(
             words,
             name=None if reads else f"{node.container}-helper",
-            labels={HELPER_LABEL: self.topology.cluster},
             mounts=tuple(m for m in mounts if not reads or m.target != str(paths.BACKUPS)),
             stdin=stdin,
         )

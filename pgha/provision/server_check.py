@@ -25,7 +25,7 @@ from pgha.limits import DOCKER_S, INITDB_S
 from pgha.programs.sending import program
 from pgha.protocol import paths
 from pgha.protocol.certificates.making import make_authority
-from pgha.provision.container import CLUSTER_LABEL, HELPER_LABEL, Provision
+from pgha.provision.container import CLUSTER_LABEL, Provision
 from pgha.provision.files import certificate_files
 from pgha.provision.following import following
 from pgha.provision.keys import issued
@@ -156,15 +156,13 @@ def check(provision: Provision, trial: Trial) -> Command:
         "PGOPTIONS": session.options(superuser=False, local_preload_libraries=None),
     }
     mounts = container.mounts.items() if container else ()
-    command = docker.run_helper(
-        provision.image,
+    command = provision.run_helper(
         (
             *("env", "-i", *(f"{name}={value}" for name, value in environment(login).items())),
             *(*program("check_settings.sh"), f"/usr/lib/postgresql/{settings.postgres_version}"),
             *(_DIRECTORY, str(beside), container.state if container else "missing"),
             *("" if settings.memory_mb else str(paths.POSTGRESQL_CONF), node.host, *names),
         ),
-        labels={HELPER_LABEL: provision.topology.cluster},
         mounts=[
             docker.Mount(source, target, read_only=True)
             for target, source in mounts

@@ -7,13 +7,13 @@ import json
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
-from pgha.commands import docker, session
+from pgha.commands import session
 from pgha.commands.base import Command
 from pgha.errors import Refused
 from pgha.hosts.reach import Reach
 from pgha.limits import DOCKER_S
 from pgha.programs.sending import program
-from pgha.provision.container import HELPER_LABEL, Provision
+from pgha.provision.container import Provision
 from pgha.settings.load import Settings
 
 LIBRARIES = {"c": "the C library", "i": "ICU"}
@@ -55,11 +55,8 @@ def ask_offered(provision: Provision, found: Iterable[Sorted]) -> Command:
     """Which versions the image has, in the same order: a helper container without volumes."""
     postgres = f"/usr/lib/postgresql/{provision.settings.postgres_version}/bin/postgres"
     asked = (each.provider + each.locale for each in found)
-    return docker.run_helper(
-        provision.image,
-        (*program("collation_versions.py"), postgres, *asked),
-        labels={HELPER_LABEL: provision.topology.cluster},
-        user="postgres",
+    return provision.run_helper(
+        (*program("collation_versions.py"), postgres, *asked), user="postgres"
     )
 
 

@@ -14,7 +14,7 @@ from pgha.operations.apply import risks
 from pgha.operations.apply.changes import Work
 from pgha.operations.apply.rounds import MOST_ROUNDS, next_round, pairs_of
 from pgha.operations.apply.wanted import READ
-from pgha.operations.execute import Outcome, after, joined
+from pgha.operations.execute import Outcome, after, joined, with_notes
 from pgha.provision.actual import read_actual
 from pgha.provision.certified import new_certificates
 from pgha.provision.server_check import check_server_settings
@@ -78,7 +78,7 @@ class Applying:
         prepare = guarded(self._access, self._prepare)
         first = self._changing.in_turn("apply", prepare, dry_run=dry_run, confirm=confirm)
         if dry_run and self._goes_on:
-            return replace(first, plan=replace(first.plan, notes=(ROUNDS, *first.plan.notes)))
+            return with_notes(first, ROUNDS, *first.plan.notes)
         whole = first
         for _ in range(MOST_ROUNDS - 1):
             if self._goes_on:

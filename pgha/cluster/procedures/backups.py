@@ -12,8 +12,8 @@ from pgha.cluster.repository import LOOK_S, listing, ship_newest
 from pgha.errors import Failed, Usage
 from pgha.limits import BACKUP_S, BACKUPS_S
 from pgha.operations.backup import backup, rehearsal, run_of
-from pgha.operations.conditions import anything
-from pgha.operations.plan import Step, verb
+from pgha.operations.execute import with_notes
+from pgha.operations.plan import unchecked, verb
 from pgha.protocol import verbs
 from pgha.protocol.report import BackupRun
 from pgha.provision.backups import login
@@ -48,7 +48,7 @@ def make_backup(context: Context, kind: str, *, dry_run: bool) -> Outcome:
     outcome, run = _done(access, listener, begun, request, "Back up {} to the repository")
     sizes = f"{size_shown(run.total_bytes or 0)}, {size_shown(run.done_bytes)} in the repository"
     _open_range(access)
-    return _noted(outcome, f"The backup {run.label} is complete: {sizes}.")
+    return with_notes(outcome, f"The backup {run.label} is complete: {sizes}.")
 
 
 def _open_range(access: Access) -> None:
@@ -71,7 +71,9 @@ def try_backup(context: Context, *, dry_run: bool) -> Outcome:
     if dry_run:
         return begun
     outcome, run = _done(access, listener, begun, request, "Test-restore the latest backup on {}")
-    return _noted(outcome, f"The backup {run.label} can be restored, and all tables are readable.")
+    return with_notes(
+        outcome, f"The backup {run.label} can be restored, and all tables are readable."
+    )
 
 
 def list_backups(context: Context, life: str | None, *, verify: bool) -> Listing:
@@ -88,10 +90,6 @@ def public_key(context: Context) -> str:
     return key.public
 
 
-def _noted(outcome: Outcome, note: str) -> Outcome:
-    return replace(outcome, plan=replace(outcome.plan, notes=(note,)))
-
-
 def _done(
     access: Access, listener: Listener, begun: Outcome, request: str, title: str
 ) -> tuple[Outcome, BackupRun]:
@@ -100,7 +98,7 @@ def _done(
     from pgha.operations.execute import StepDone
 
     name, since = next(begun.plan.steps).node, time.monotonic()
-    step = Step(title.format(name), name, anything(), verb(verbs.Probe()), anything())
+    step = unchecked(title.format(name), name, verb(verbs.Probe()))
     listener.started(step)
     run = _waited_for(access, listener, name, request)
     if run.error:

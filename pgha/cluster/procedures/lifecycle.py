@@ -10,7 +10,7 @@ from pgha.cluster.context import Context
 from pgha.cluster.procedures.recovery import site_of_unread
 from pgha.hosts.engine import image_of
 from pgha.operations import startstop
-from pgha.operations.execute import Outcome
+from pgha.operations.execute import Outcome, with_notes
 from pgha.operations.networks import cut_loose, lost_networks
 from pgha.operations.plan import Plan
 from pgha.operations.recovery.replace import lost_nodes
@@ -32,7 +32,7 @@ def start(context: Context, *, dry_run: bool) -> Outcome:
         return _start(_with_applied_image(context, found), dry_run)
     earlier = context.with_settings(as_applied(settings, found))
     outcome = _start(_with_applied_image(earlier, found), dry_run)
-    return replace(outcome, plan=replace(outcome.plan, notes=(*outcome.plan.notes, _UNAPPLIED)))
+    return with_notes(outcome, *outcome.plan.notes, _UNAPPLIED)
 
 
 def _with_applied_image(context: Context, found: Mapping[str, Applied]) -> Context:

@@ -11,7 +11,6 @@ from pgha.cluster.context import Context
 from pgha.cluster.procedures.create import make
 from pgha.cluster.procedures.sql import run_privileged
 from pgha.cluster.verbs import VerbError, result_of
-from pgha.commands import docker
 from pgha.commands.base import Secret, secret
 from pgha.commands.dump import MOST_XIDS
 from pgha.commands.source import source_of
@@ -21,10 +20,9 @@ from pgha.operations.create import dump, follow_server
 from pgha.operations.create.dump import Elsewhere
 from pgha.operations.create.follow_server import Original, original, sorted_by
 from pgha.operations.create.init import init
-from pgha.operations.execute import Outcome, joined
+from pgha.operations.execute import Outcome, joined, with_notes
 from pgha.operations.owner_code import require_no_owner_code
 from pgha.protocol import verbs
-from pgha.provision.container import HELPER_LABEL
 from pgha.provision.sorting import offered_on
 from pgha.status.mirroring import mirrored
 
@@ -139,14 +137,7 @@ def _seen(
     access: Access, server: Secret, trust_owners: bool, follows: bool = False
 ) -> verbs.Document:
     provision, home, call = access.provision, access.topology.home, verbs.LookAt(server, follows)
-    command = docker.run_helper(
-        provision.image,
-        call.words,
-        labels={HELPER_LABEL: access.topology.cluster},
-        user="postgres",
-        network="bridge",
-        stdin=call.stdin,
-    )
+    command = provision.run_helper(call.words, user="postgres", network="bridge", stdin=call.stdin)
     answer = access.reach.host(home).run(command, timeout_s=BACKUPS_S, check=False)
     try:
         document = result_of(call, home, answer)
@@ -165,7 +156,7 @@ def verified(access: Access, server: Secret, outcome: Outcome, found: Elsewhere)
     """Compare a dump's copy with the other server. Raises Failed with all that it lacks."""
     facts = _asked(access, server, outcome, verbs.Compare, found)
     user = access.settings.replication_user
-    return _with_notes(outcome, dump.after_dump(found, facts, outcome.plan.notes, user))
+    return with_notes(outcome, *dump.after_dump(found, facts, outcome.plan.notes, user))
 
 
 def taken_over(access: Access, server: Secret, outcome: Outcome, found: Elsewhere) -> Outcome:
@@ -176,7 +167,7 @@ def taken_over(access: Access, server: Secret, outcome: Outcome, found: Elsewher
         return outcome
     rows, plan = _asked(access, server, outcome, verbs.Rows, found), outcome.plan
     notes = dump.after_take_over(found, rows, plan.notes, at_risk=bool(plan.loses))
-    return _with_notes(outcome, notes)
+    return with_notes(outcome, *notes)
 
 
 def _asked(
@@ -197,7 +188,3 @@ def _asked(
     except VerbError as error:
         remedy = "inv apply" if error.code == "usage" else ""
         raise Failed(f"{what}: {error.sentence}", next=remedy) from error
-
-
-def _with_notes(outcome: Outcome, notes: tuple[str, ...]) -> Outcome:
-    return replace(outcome, plan=replace(outcome.plan, notes=notes))

@@ -31,10 +31,9 @@ from pgha.cluster.procedures.swarm import tend_swarm
 from pgha.errors import Refused, Usage
 from pgha.operations.apply.electorate import Electorate
 from pgha.operations.apply.members import require_ready
-from pgha.operations.conditions import anything
 from pgha.operations.execute import Outcome, unseen
 from pgha.operations.membership import require_a_host, require_members, require_no_upgrade
-from pgha.operations.plan import Plan, Run, Step, stages
+from pgha.operations.plan import Plan, Run, stages, unchecked
 from pgha.plain_text import decoded
 from pgha.settings import replacing
 from pgha.settings.new_file import read_host
@@ -149,7 +148,7 @@ def _outline(
         f"Install the systemd unit on {name}",
         *[f"Remove {old} from the cluster and the Swarm; keep its data"] * (old != name),
     )
-    later = (Step(title, name, anything(), Run(()), anything()) for title in titles)
+    later = (unchecked(title, name, Run(())) for title in titles)
     node = context.located().topology.node(name)
     return Plan(
         f"Replace {old} with {name}" if old != name else f"Rebuild {name} on its reinstalled host",

@@ -17,7 +17,7 @@ from pgha.commands.base import Command
 from pgha.errors import Failed, PghaError, Refused, Unreachable
 from pgha.limits import DOCKER_S
 from pgha.operations.create.init import init
-from pgha.operations.execute import Outcome, after, joined
+from pgha.operations.execute import Outcome, after, joined, with_notes
 from pgha.operations.restore import in_place as plans
 from pgha.operations.restore import staging
 from pgha.operations.restore.recovery_target import as_text, moment_of, read_as
@@ -79,7 +79,7 @@ def init_from_backup(
     staging.require_same_major(found, "latest")
     made = make_anew(context, partial(init, force=force, source=found), dry_run, None)
     note = "For clients that connect to Pgpool-II without TLS: inv user.passwords"
-    return replace(made, plan=replace(made.plan, notes=(*made.plan.notes, note)))
+    return with_notes(made, *made.plan.notes, note)
 
 
 def make_anew(
@@ -262,5 +262,4 @@ def finished(access: Access, outcome: Outcome, *notes: str, dry_run: bool) -> Ou
             repository.ship(access, name)  # the others began behind a segment that was full
         except PghaError as error:
             first.append(f"The cluster's new WAL is not in the repository yet: {error.message}")
-    plan = replace(outcome.plan, notes=(*first, *notes, *outcome.plan.notes))
-    return replace(outcome, plan=plan)
+    return with_notes(outcome, *first, *notes, *outcome.plan.notes)

@@ -15,9 +15,8 @@ from pgha.errors import Unreachable
 from pgha.hosts.engine import ask_engine
 from pgha.limits import DOCKER_S, HALT_S
 from pgha.operations import managers
-from pgha.operations.conditions import anything
 from pgha.operations.execute import Outcome, execute, unseen
-from pgha.operations.plan import Plan, Run, Step, stages
+from pgha.operations.plan import Plan, Run, stages, unchecked
 from pgha.operations.units import look_at_units, plan_units
 from pgha.provision.container import CLUSTER_LABEL
 
@@ -52,9 +51,7 @@ def _planned(wide: Access, site: Site, old: str) -> Plan:
         f"Retire {old}",
         stages(
             *plan_units(wide.provision, seen, remove=True).stages,
-            Step(f"Stop the containers on {old}", old, anything(), stop, anything())
-            if ours
-            else None,
+            unchecked(f"Stop the containers on {old}", old, stop) if ours else None,
             *leaving.stages,
             # A host that stays in the Swarm still needs it.
             *(firewall_removal(wide, (old,)).stages if leaving.stages or not member else ()),

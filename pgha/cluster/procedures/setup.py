@@ -31,7 +31,6 @@ from pgha.images.base import tool_here
 from pgha.images.build import lacks_base, look_at_images
 from pgha.images.plan import named
 from pgha.limits import DOCKER_S, HEALTHY_S, SETTLES_PAUSE_S
-from pgha.operations.conditions import anything
 from pgha.operations.execute import Outcome, StepDone, after, execute, unseen
 from pgha.operations.packages import (
     Needs,
@@ -41,7 +40,7 @@ from pgha.operations.packages import (
     together,
     wants_root,
 )
-from pgha.operations.plan import Plan, Run, Step, stages
+from pgha.operations.plan import Plan, Run, stages, unchecked
 from pgha.operations.units import look_at_units, units
 from pgha.provision.container import unit_name
 from pgha.settings.topology import LOCAL_HOST
@@ -182,7 +181,7 @@ def _foreseen(context: Context, plan: Plan, systems: Sequence[System]) -> Outcom
         plans.append(units_part(context, systems, dry_run=True).plan)
     elif taking := _taking_units(systems):
         waiting.append(f"Install the missing systemd units on {named(taking)}")
-    later = (Step(title, topology.home, anything(), Run(()), anything()) for title in waiting)
+    later = (unchecked(title, topology.home, Run(())) for title in waiting)
     whole = _as_one(access, (*plans, Plan("", stages(*later))), systems)
     if not whole.stages:
         _healthy(access)

@@ -22,7 +22,7 @@ from pgha.errors import Failed, PghaError, Refused
 from pgha.images.inputs import about_testing
 from pgha.limits import BACKUP_S, DATABASE_S, SETTLES_PAUSE_S, SQL_S
 from pgha.operations.backup import run_of
-from pgha.operations.execute import Outcome, after, joined
+from pgha.operations.execute import Outcome, after, joined, with_notes
 from pgha.operations.owner_code import require_no_owner_code
 from pgha.operations.plan import Plan
 from pgha.operations.upgrade import back, forward, rehearsal
@@ -79,7 +79,7 @@ def undo_upgrade(context: Context, *, dry_run: bool, confirm: Confirm | None) ->
     if dry_run:
         return whole
     old, backs_up = course.mark.old, course.opened and context.settings.backup_repo
-    return _noted(
+    return with_notes(
         whole,
         f"The cluster is running PostgreSQL {old} again. To stay on it, set "
         f"POSTGRES_VERSION={old} and the matching EXTRA_PACKAGES in the env file, then: inv build",
@@ -116,7 +116,7 @@ def _anew(
             mark = forward.mark_of(state, stamp(), old, new, by_dump=by_dump)
             warnings = about_testing(context.settings)
             if dry_run:
-                return _noted(_planned(state, provision, mark, rehearses), *warnings)
+                return with_notes(_planned(state, provision, mark, rehearses), *warnings)
             for warning in warnings:
                 context.listener.said(warning)
             whole = _prepared(context, state, mark, rehearses, confirm)
@@ -256,7 +256,7 @@ def _finish(context: Context, course: Course, *, dry_run: bool) -> Outcome:
     if not course.having(Phase.DONE):
         _remember(context, whole, f"Upgrade from PostgreSQL {mark.old} to {mark.new}")
     pooled = any(node.pooler for node in whole.state.nodes)
-    return _noted(
+    return with_notes(
         whole,
         f"The cluster is running PostgreSQL {mark.new}. Each node keeps the old data in "
         f"aside/{mark.stamp} for {BACK}, until inv prune deletes it.",
@@ -304,10 +304,6 @@ def _joined(first: Outcome, then: Outcome) -> Outcome:
     return replace(
         whole, plan=replace(whole.plan, loses=loses, notes=then.plan.notes, changes=None)
     )
-
-
-def _noted(outcome: Outcome, *notes: str) -> Outcome:
-    return replace(outcome, plan=replace(outcome.plan, notes=notes))
 
 
 def _extension_notes(context: Context, name: str) -> list[str]:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import json
 from collections.abc import Iterator
-from dataclasses import replace
 from functools import partial
 
 from pgha.cluster.context import Context
@@ -15,11 +14,11 @@ from pgha.commands.owner_code import OWNER_CODE
 from pgha.errors import PghaError, Refused
 from pgha.hosts.engine import image_of
 from pgha.limits import DATABASE_S, DOCKER_S
-from pgha.operations.execute import Outcome
+from pgha.operations.execute import Outcome, with_notes
 from pgha.operations.upgrade import rehearsal as planning
 from pgha.operations.upgrade.steps import end_helper
 from pgha.protocol import paths, verbs
-from pgha.protocol.report import from_json
+from pgha.protocol.report import parse_json
 from pgha.protocol.upgrade import Rehearsed
 from pgha.provision.server_check import check_server_settings
 from pgha.provision.sorting import sorted_otherwise
@@ -52,7 +51,7 @@ def rehearse(context: Context, state: ClusterState, old: int, *, by_dump: bool) 
         against = planning.failure(result, facts)
         if not against:
             notes = planning.costs(state, facts, result, by_dump=by_dump)
-            return replace(outcome, plan=replace(outcome.plan, notes=notes))
+            return with_notes(outcome, *notes)
     if by_dump:
         _require_none(*against)
     if against_dump:
@@ -82,7 +81,7 @@ def _tried(context: Context, primary: str, old: int, *, by_dump: bool) -> tuple[
     outcome = context.changing.change("upgrade", plan, dry_run=False, hold=False)
     read = Command(("cat", str(paths.UPGRADE_REHEARSED)), user="postgres")
     said = context.access.reach.container(primary).run(read, timeout_s=DOCKER_S).stdout
-    result: Rehearsed = from_json(json.loads(said), Rehearsed)
+    result = parse_json(said, Rehearsed)
     planning.require_extensions(result, provision.settings.postgres_version)
     return outcome, result
 

@@ -8,8 +8,7 @@ from pgha.commands import docker, session
 from pgha.commands.base import Command, Secret
 from pgha.commands.postgres import pgpass_line
 from pgha.limits import LOGIN_S
-from pgha.operations.conditions import container_runs
-from pgha.operations.plan import Run, Stage, Step
+from pgha.operations.plan import Run, Stage, Step, while_up
 from pgha.programs.sending import program
 from pgha.provision.container import Provision
 from pgha.provision.trusted import gateway
@@ -59,8 +58,7 @@ def _step(provision: Provision, name: str, ways: tuple[str, ...]) -> Step:
     command = docker.exec_in(
         provision.topology.node(name).container, Command(words, line, "postgres")
     )
-    there = container_runs(name)
     # The last try at each way in may begin just before the limit.
     limit_s = 2 * LOGIN_S * len(ways) + LOGIN_S
     action = Run((command,), each_s=limit_s, fails=f"{user} cannot log in on {name}.")
-    return Step(f"Test logins on {name}", name, there, action, there)
+    return while_up(f"Test logins on {name}", name, action)

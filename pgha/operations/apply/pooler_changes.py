@@ -12,8 +12,7 @@ from pgha.operations.apply.reload import write, write_then
 from pgha.operations.apply.rolling import Renewal, Turn
 from pgha.operations.apply.wanted import Wanted
 from pgha.operations.change import Change, Cost, about_ports
-from pgha.operations.conditions import container_runs
-from pgha.operations.plan import Plan, Run, Step, stages
+from pgha.operations.plan import Plan, Run, Step, stages, while_up
 from pgha.operations.poolers import end_pooler, finish_clients, run_pooler
 from pgha.protocol import paths
 from pgha.provision.actual import Actual, pooler_to_make_with
@@ -162,8 +161,8 @@ def _reloads(poolers: Sequence[PoolerPair]) -> Turn:
 def _reload(pooler: PoolerPair, files: tuple[File, ...]) -> Step:
     node, port = pooler.node, str(pooler.provision.settings.pooler_port)
     command = write_then(node.container, files, "reload-pooler", str(paths.POOLER), port)
-    title, there = f"Update the pooler settings on {node.name}", container_runs(node.name)
-    return Step(title, node.name, there, Run((command,)), there)
+    title = f"Update the pooler settings on {node.name}"
+    return while_up(title, node.name, Run((command,)))
 
 
 def _replace(pooler: PoolerPair, state: ClusterState) -> Plan:
@@ -175,8 +174,8 @@ def _replace(pooler: PoolerPair, state: ClusterState) -> Plan:
         return Plan(f"Remove {node.name}'s pooler", stages(finish, end_pooler(node)))
     written = None
     if pooler.stays and pooler.files:
-        title, there = f"Update the pooler settings on {node.name}", container_runs(node.name)
-        written = Step(title, node.name, there, Run((write(node.container, pooler.files),)), there)
+        title = f"Update the pooler settings on {node.name}"
+        written = while_up(title, node.name, Run((write(node.container, pooler.files),)))
     begin = run_pooler(pooler.provision, node)
     return Plan(begin.title, stages(written, finish, begin))
 

@@ -7,23 +7,22 @@ from dataclasses import replace
 
 from pgha.commands import docker, pgpool, session
 from pgha.commands.base import Command, Stdin
-from pgha.limits import HALT_S, PROMOTE_S
+from pgha.limits import HALT_S
 from pgha.operations.apply.differences import POOL_RULES
 from pgha.operations.apply.logins import logins
 from pgha.operations.apply.rolling import Renewal
 from pgha.operations.conditions import (
     Condition,
-    anything,
     container_runs,
-    doors_closed,
     has_role,
     is_primary,
     services_stopped,
 )
-from pgha.operations.plan import Plan, Run, Stage, Step, stages, verb
+from pgha.operations.plan import Plan, Run, Stage, Step, stages, unchecked, verb, while_up
 from pgha.operations.poolers import pauses
 from pgha.operations.primary import require_primary
-from pgha.operations.steps import confirm, steer
+from pgha.operations.startstop import halt
+from pgha.operations.steps import confirm, serve, steer
 from pgha.programs.sending import program
 from pgha.protocol import paths, verbs
 from pgha.protocol.report import Role
@@ -65,12 +64,10 @@ def _reload(provision: Provision, name: str, renewal: Renewal) -> Step:
     rules = str(pgpool.PID_FILE) if any(f.path == POOL_RULES for f in renewal.files) else ""
     places = (rules, str(paths.POSTMASTER_PID))
     command = write_then(container, renewal.files, "reload", agent, *places)
-    return Step(
+    return while_up(
         f"Update the settings on {name}",
         name,
-        container_runs(name),
         Run((command,), fails=f"{name} cannot use these settings."),
-        container_runs(name),
     )
 
 
@@ -82,17 +79,11 @@ def pgpool_anew(
     It stops first: one that runs has always read the files that are there. tried: a login follows.
     """
     primary = _primary(state)
-    halt = Step(
-        f"Stop Pgpool-II on {name}",
-        name,
-        container_runs(name),
-        verb(verbs.Halt("doors"), HALT_S),
-        doors_closed(name),
-    )
+    stop = halt(name, "doors")
     begin = steer(name, primary, state.attached)
     login = logins(provision, state, (name,)) if tried else None
     title = f"Restart Pgpool-II on {name} with its new settings"
-    return Plan(title, stages(halt, _reload(provision, name, renewal), begin, login))
+    return Plan(title, stages(stop, _reload(provision, name, renewal), begin, login))
 
 
 def in_place(provision: Provision, renewal: Renewal, state: ClusterState) -> Plan:
@@ -133,18 +124,12 @@ def _started_again(
         verb(verbs.Halt("all", reason="new settings"), HALT_S),
         services_stopped(name),
     )
-    serve = Step(
-        f"Start PostgreSQL on {name}",
-        name,
-        container_runs(name),
-        verb(verbs.Serve(term), PROMOTE_S),
-        is_primary(name, term),
-    )
+    begin = serve(name, term, f"Start PostgreSQL on {name}")
     # While no primary runs, nobody streams.
     up = state.attached or state.to_attach(name, (n.name for n in state.having(Role.STANDBY)))
     steering = tuple(replace(steer(n.name, name, up), if_needed=True) for n in state.answering)
     settle = replace(_reload(provision, name, renewal), needs=services_stopped(name))
-    return stages(end, settle, serve, confirm(name, term), steering)
+    return stages(end, settle, begin, confirm(name, term), steering)
 
 
 def rewritten(provision: Provision, now: Actual, name: str, renewal: Renewal, whole: bool) -> Step:
@@ -154,17 +139,15 @@ def rewritten(provision: Provision, now: Actual, name: str, renewal: Renewal, wh
     gone = [node.container] if now.made and (renewal.anew or whole) else []
     gone += [before(node.container)] if now.before else []
     call = prepared((), renewal.files, None)
-    return Step(
+    return unchecked(
         f"Update the settings on {name}",
         name,
-        anything(),
         Run(
             (
                 *((docker.remove(*gone),) if gone else ()),
                 provision.helper(node, call.words, call.stdin),
             )
         ),
-        anything(),
     )
 
 
@@ -172,12 +155,10 @@ def without_networks(provision: Provision) -> Step:
     """They are made with their subnets; `start` makes them again."""
     topology = provision.topology
     names = tuple(name for name, _ in topology.networks)
-    return Step(
+    return unchecked(
         "Remove the networks to change their subnets",
         topology.home,
-        anything(),
         Run((docker.network_remove(*names),)),
-        anything(),
     )
 
 

@@ -10,15 +10,12 @@ from pgha.errors import Refused
 from pgha.limits import HALT_S
 from pgha.operations.apply.electorate import Electorate
 from pgha.operations.conditions import (
-    anything,
-    container_runs,
-    container_stopped,
     services_stopped,
 )
 from pgha.operations.failover.switchover import failover
-from pgha.operations.plan import Plan, Run, Stage, Step, stages, verb
-from pgha.operations.poolers import without_pooler
+from pgha.operations.plan import Plan, Run, Stage, stages, verb, while_up
 from pgha.operations.recovery.rejoin import primary_of
+from pgha.operations.startstop import stop_container
 from pgha.programs.sending import program
 from pgha.protocol import verbs
 from pgha.provision.files import AUTHORIZED, KNOWN_HOSTS
@@ -59,30 +56,20 @@ def gone(state: ClusterState, node: Node, after: Electorate) -> tuple[Stage, ...
     seen = state.node(node.name)
     places = (AUTHORIZED, node.name, KNOWN_HOSTS, node.address)
     words = Command((*program("node_keys.sh"), *places), user="postgres")
-    halt = Step(
+    halt = while_up(
         f"Stop {node.name}'s services",
         node.name,
-        container_runs(node.name),
         verb(verbs.Halt("all", reason="it left the cluster"), HALT_S),
         services_stopped(node.name),
     )
-    stop = Step(
-        f"Stop {node.name}'s container",
-        node.name,
-        anything(),
-        Run((docker.stop(node.container, timeout_s=int(HALT_S)), *without_pooler(node))),
-        container_stopped(node.name),
-    )
     return stages(
         halt if seen.answers else None,
-        stop if seen.running else None,
+        stop_container(node) if seen.running else None,
         tuple(
-            Step(
+            while_up(
                 f"Remove {node.name}'s SSH keys from {n.name}",
                 n.name,
-                container_runs(n.name),
                 Run((docker.exec_in(n.container, words),)),
-                container_runs(n.name),
             )
             for n in after.nodes
             if n.address != node.address and state.node(n.name).answers

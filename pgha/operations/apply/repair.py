@@ -17,8 +17,7 @@ from pgha.operations.apply.refusals import require_changeable
 from pgha.operations.apply.reload import write
 from pgha.operations.apply.rolling import Turn
 from pgha.operations.change import merged
-from pgha.operations.conditions import container_runs
-from pgha.operations.plan import Plan, Run, Step, stages
+from pgha.operations.plan import Plan, Run, Step, stages, while_up
 from pgha.operations.recovery.rejoin import recovery
 from pgha.protocol.report import Role
 from pgha.provision.certified import FILES as CERTIFICATES
@@ -55,5 +54,5 @@ def _lacking(pair: Pair) -> tuple[File, ...]:
 
 
 def _written(provision: Provision, name: str, files: tuple[File, ...]) -> Step:
-    command, there = write(provision.topology.node(name).container, files), container_runs(name)
-    return Step(f"Update the settings on {name}", name, there, Run((command,)), there)
+    command = write(provision.topology.node(name).container, files)
+    return while_up(f"Update the settings on {name}", name, Run((command,)))

@@ -15,8 +15,7 @@ from pgha.limits import BACKUPS_S, DIRECTORIES_S, GONE_S
 from pgha.operations import startstop
 from pgha.operations.cleanup import ownership
 from pgha.operations.cleanup.ownership import holds_more, nodes_on, owned, repositories, within
-from pgha.operations.conditions import anything
-from pgha.operations.plan import Plan, Run, Stage, Step, stages, verb
+from pgha.operations.plan import Plan, Run, Stage, Step, stages, unchecked, verb
 from pgha.protocol import verbs
 from pgha.provision.container import CLUSTER_LABEL, Provision
 from pgha.settings.topology import Node
@@ -35,7 +34,7 @@ def stop_and_ship(state: ClusterState) -> Plan:
     if not (plan.stages and primary):
         return plan
     ship = verb(verbs.ShipLast(), BACKUPS_S)
-    last = Step(f"Archive the last WAL of {primary}", primary, anything(), ship, anything())
+    last = unchecked(f"Archive the last WAL of {primary}", primary, ship)
     return replace(plan, stages=stages(*plan.stages[:-1], last, plan.stages[-1]))
 
 
@@ -105,7 +104,7 @@ class Removal:
         claims = filter(None, (self._claim(host, n) for n in nodes_on(host, self.provision)))
         removal = docker.remove(*(each.name for each in containers), force=True)
         run = Run((*claims, removal), again_s=GONE_S)
-        return _step(f"Remove the containers on {host.host}", host.node, run)
+        return unchecked(f"Remove the containers on {host.host}", host.node, run)
 
     def _claim(self, host: Inventory, node: Node) -> Command | None:
         """Have the node's directories noted: only its container knows them for sure."""
@@ -140,7 +139,7 @@ class Removal:
         run = Run(
             (words,), DIRECTORIES_S, fails=f"Not all of {node.name}'s files could be deleted."
         )
-        return _step(f"Delete the directories of {node.name} on {host.host}", node.name, run)
+        return unchecked(f"Delete the directories of {node.name} on {host.host}", node.name, run)
 
     def _labels(self) -> Step | None:
         """`pgha.role` stays on a host while another cluster has a node there."""
@@ -153,7 +152,9 @@ class Removal:
                 commands.append(swarm.unlabel(host_id, (ours, *role)))
         if manager is None or not commands:
             return None
-        return _step("Remove the hosts' labels in the Swarm", manager.node, Run(tuple(commands)))
+        return unchecked(
+            "Remove the hosts' labels in the Swarm", manager.node, Run(tuple(commands))
+        )
 
     def _own_networks(self) -> dict[str, Inventory]:
         """Return each network that we made, with the host to tell: of a Swarm, a manager."""
@@ -176,7 +177,7 @@ class Removal:
 
     def _networks(self) -> Stage:
         return tuple(
-            _step(
+            unchecked(
                 f"Remove the network {name}",
                 host.node,
                 Run(
@@ -269,7 +270,3 @@ def _briefly(paths: tuple[str, ...], root: str) -> str:
     below = (p.removeprefix(f"{root}/").partition("/")[0] for p in paths if within(p, root))
     tops = dict.fromkeys(f"{root}/{name}" if name else root for name in below)
     return ", ".join((*tops, *(path for path in paths if not within(path, root))))
-
-
-def _step(title: str, node: str, run: Run) -> Step:
-    return Step(title, node, anything(), run, anything())

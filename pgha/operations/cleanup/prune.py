@@ -12,8 +12,7 @@ from pgha.commands import docker
 from pgha.commands.docker_answers import ImageInfo
 from pgha.limits import DIRECTORIES_S
 from pgha.operations.cleanup.ownership import nodes_on, objections, owned, repositories, within
-from pgha.operations.conditions import anything
-from pgha.operations.plan import Plan, Run, Step, stages
+from pgha.operations.plan import Plan, Run, Step, stages, unchecked
 from pgha.programs.directory_program import STAMP
 from pgha.protocol import paths
 from pgha.protocol.report import Role
@@ -120,10 +119,10 @@ def prune(due: Sequence[Leftover], hosts: Sequence[Inventory], cluster: str) -> 
         if old := [each.name for each in here if each.kind == ASIDE]:
             run = Run((on_directories(host.image, cluster, "remove", paths=old),), DIRECTORIES_S)
             title = f"Delete the data moved aside on {host.host}"
-            steps[ASIDE].append(Step(title, host.node, anything(), run, anything()))
+            steps[ASIDE].append(unchecked(title, host.node, run))
         if old := [each.name for each in here if each.kind == IMAGE]:
             run, title = Run((docker.image_remove(*old),)), f"Remove old images on {host.host}"
-            steps[IMAGE].append(Step(title, host.node, anything(), run, anything()))
+            steps[IMAGE].append(unchecked(title, host.node, run))
     counted = {kind: sum(each.kind == kind for each in due) for kind in steps}
     return Plan(
         f"Prune the hosts of {cluster}",

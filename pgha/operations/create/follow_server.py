@@ -14,9 +14,9 @@ from pgha.commands.lsn import SEGMENT_BYTES
 from pgha.commands.postgres import PAGE_BYTES
 from pgha.errors import Refused
 from pgha.limits import COPY_S
-from pgha.operations.conditions import Condition, container_runs, has_role
+from pgha.operations.conditions import Condition, has_role
 from pgha.operations.create import init, left_out
-from pgha.operations.plan import Plan, Stage, Step, stages, verb
+from pgha.operations.plan import Plan, Stage, Step, stages, verb, while_up
 from pgha.operations.steps import create_container, start_container
 from pgha.protocol import verbs
 from pgha.protocol.report import Mirror, Role
@@ -153,10 +153,9 @@ def _following(
     state: ClusterState, theirs: Original, before: tuple[Stage, ...], notes: tuple[str, ...]
 ) -> Plan:
     follows = tuple(
-        Step(
+        while_up(
             f"Set up {node.name} as a standby of the source server",
             node.name,
-            container_runs(node.name),
             verb(verbs.Mirror(theirs.server), COPY_S),
             has_role(node.name, Role.STANDBY),
         )
@@ -193,10 +192,9 @@ def _taking_over(state: ClusterState, provision: Provision, theirs: Original) ->
     home = topology.home
     _require_ready(state, theirs)
     password = provision.settings.postgres_password
-    promote = Step(
+    promote = while_up(
         f"Promote {home}'s copy",
         home,
-        container_runs(home),
         verb(verbs.TakeOver(term, password), COPY_S),
         Condition(
             f"{home} is on timeline {term}", (home,), lambda s: s.node(home).timeline == term
@@ -276,10 +274,9 @@ def _containers(state: ClusterState, provision: Provision) -> tuple[Stage, ...]:
 
 
 def _leave(name: str, theirs: Original) -> Step:
-    return Step(
+    return while_up(
         f"Fetch the source server's last WAL on {name}",
         name,
-        container_runs(name),
         verb(verbs.LeaveMirror(theirs.server), COPY_S),
         Condition(f"{name} is detached from the source", (name,), lambda s: _has_left(s, name)),
     )

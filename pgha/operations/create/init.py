@@ -22,12 +22,12 @@ from pgha.checks.site import Site
 from pgha.commands import docker
 from pgha.commands.base import Command, Secret
 from pgha.errors import Refused
-from pgha.limits import INITDB_S, PROMOTE_S
-from pgha.operations.conditions import Condition, anything, container_runs, is_primary
+from pgha.limits import INITDB_S
+from pgha.operations.conditions import container_runs, has_data
 from pgha.operations.last_primary import last_primary
 from pgha.operations.membership import require_no_mirror
 from pgha.operations.networks import network_notes, network_stages
-from pgha.operations.plan import Plan, Run, Stage, Step, stages, verb
+from pgha.operations.plan import Plan, Run, Stage, Step, stages, unchecked, verb, while_up
 from pgha.operations.poolers import poolers
 from pgha.operations.restore.staging import Origin, staged, swapped
 from pgha.operations.steps import (
@@ -37,6 +37,7 @@ from pgha.operations.steps import (
     create_container,
     first_copy,
     follow,
+    serve,
     start_container,
     steer,
 )
@@ -315,26 +316,17 @@ def _prepare(
         commands.append(docker.remove(node.container, force=cut_off(site, node)))
     commands.append(provision.helper(node, call.words, call.stdin))
     title = f"Prepare {node.name}'s directories and files"
-    return Step(
-        f"{title}, moving old files aside" if aside else title,
-        node.name,
-        anything(),
-        Run(tuple(commands)),
-        anything(),
+    return unchecked(
+        f"{title}, moving old files aside" if aside else title, node.name, Run(tuple(commands))
     )
 
 
 def _initdb(primary: Node, birth: Birth, past_xid: int) -> Step:
-    return Step(
+    return while_up(
         f"Run initdb on {primary.name}",
         primary.name,
-        container_runs(primary.name),
         verb(verbs.Initdb(birth.superuser, birth.replication, past_xid=past_xid), INITDB_S),
-        Condition(
-            f"{primary.name} has data",
-            (primary.name,),
-            lambda s: s.node(primary.name).has_data,
-        ),
+        has_data(primary.name),
     )
 
 
@@ -350,23 +342,15 @@ def pgpools_know(provision: Provision) -> Iterator[Step]:
         settings.replication_user: settings.replication_password.reveal(),
     }
     for node in provision.topology.nodes:
-        yield Step(
+        yield while_up(
             f"Add roles {' and '.join(roles)} to Pgpool-II on {node.name}",
             node.name,
-            container_runs(node.name),
             verb(verbs.DoorUsersSet(Secret(json.dumps(roles)))),
-            container_runs(node.name),
         )
 
 
 def _serve(primary: Node, term: int) -> Step:
-    return Step(
-        f"Start {primary.name} as the primary",
-        primary.name,
-        container_runs(primary.name),
-        verb(verbs.Serve(term), PROMOTE_S),
-        is_primary(primary.name, term),
-    )
+    return serve(primary.name, term, f"Start {primary.name} as the primary")
 
 
 def _completed(others: Iterable[Node], primary: Node) -> tuple[Stage, ...]:

@@ -16,10 +16,9 @@ from pgha.commands.session import SILENT
 from pgha.errors import Refused, Usage
 from pgha.limits import LOGIN_S
 from pgha.operations import users
-from pgha.operations.conditions import container_runs
 from pgha.operations.databases.catalog import UNTOLD, Catalog, DatabaseEntry, Right, check_name
 from pgha.operations.databases.psql import Psql, block
-from pgha.operations.plan import Plan, Run, Stage, Step, stages
+from pgha.operations.plan import Plan, Run, Stage, Step, stages, while_up
 from pgha.protocol import paths
 from pgha.settings.load import Settings
 from pgha.status.state import ClusterState
@@ -127,15 +126,13 @@ def _poolers(wanted: Wanted, settings: Settings, state: ClusterState) -> Stage:
     wait = Command(words, Secret(f"{wanted.verifier.reveal()}\n"), "postgres")
     primary = state.primary.name if state.primary else ""
     return tuple(
-        Step(
+        while_up(
             f"Wait for the pooler on {node.name} to load role {wanted.owner}",
             node.name,
-            container_runs(node.name),
             Run(
                 (docker.exec_in(node.container, wait),),
                 fails=f"The pooler on {node.name} did not load the password within {LOGIN_S:g} s.",
             ),
-            container_runs(node.name),
         )
         for node in (state.topology.data_nodes if settings.pooler_port else ())
         if node.name == primary or (state.node(node.name).answers and state.streams(node.name))

@@ -13,10 +13,10 @@ from functools import partial
 from pgha.errors import Refused
 from pgha.operations.apply.changes import Work
 from pgha.operations.apply.rolling import Turn
-from pgha.operations.conditions import Condition, container_runs, services_stopped
+from pgha.operations.conditions import Condition, reports, services_stopped
 from pgha.operations.failover.switchover import failover, slots_ending
 from pgha.operations.maintenance.pause import require_image
-from pgha.operations.plan import Plan, Stage, Step, stages, verb
+from pgha.operations.plan import Plan, Stage, Step, stages, verb, while_up
 from pgha.operations.poolers import end_pooler, finish_clients, poolers
 from pgha.operations.primary import require_primary
 from pgha.operations.recovery.rejoin import recovery
@@ -164,7 +164,7 @@ def _return(state: ClusterState, name: str) -> tuple[tuple[Stage, ...], tuple[st
         (name,),
         lambda s: (report := s.node(name).report) is not None and not report.assignment.stopped,
     )
-    wake = Step(f"Reactivate {name}", name, container_runs(name), verb(verbs.Wake()), awake)
+    wake = while_up(f"Reactivate {name}", name, verb(verbs.Wake()), awake)
     start = None if node.running else start_container(state.topology, name)
     return stages(start, wake), ("Writes have not resumed yet. Next: inv status --watch",)
 
@@ -178,15 +178,9 @@ def tell_all(state: ClusterState, drains: Drains, what: str, *started: str) -> S
 
 def _tell(name: str, drains: Drains, what: str) -> Step:
     serial = drains.serial + 1
-
-    def has_it(state: ClusterState) -> bool:
-        report = state.node(name).report
-        return report is not None and report.drains.serial >= serial
-
-    return Step(
+    return while_up(
         f"Notify {name} that {what}",
         name,
-        container_runs(name),
         verb(verbs.Drains(json.dumps(to_json(replace(drains, serial=serial))))),
-        Condition(f"{name} has recorded that {what}", (name,), has_it),
+        reports(f"{name} has recorded that {what}", name, lambda r: r.drains.serial >= serial),
     )

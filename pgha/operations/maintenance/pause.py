@@ -8,8 +8,8 @@ from __future__ import annotations
 from datetime import timedelta
 
 from pgha.errors import Refused, Usage
-from pgha.operations.conditions import Condition, anything, container_runs
-from pgha.operations.plan import Plan, Step, stages, verb
+from pgha.operations.conditions import Condition, anything
+from pgha.operations.plan import Plan, Step, stages, verb, while_up
 from pgha.operations.restore.times import duration_s
 from pgha.protocol import verbs
 from pgha.status.candidates import pauses_of
@@ -64,7 +64,7 @@ def pause(state: ClusterState, for_s: int, by: str, reason: str) -> Plan:
         )
     action = verb(verbs.Pause(for_s, by, reason=reason))
     steps = tuple(
-        Step(f"Pause elections on {n.name}", n.name, container_runs(n.name), action, _is(n.name))
+        while_up(f"Pause elections on {n.name}", n.name, action, _is(n.name))
         for n in state.answering
     )
     return Plan(

@@ -16,9 +16,8 @@ from pgha.checks.site import Site
 from pgha.commands import docker
 from pgha.commands.base import Command, Secret
 from pgha.errors import Refused
-from pgha.operations.conditions import anything, container_runs
 from pgha.operations.networks import network_stages
-from pgha.operations.plan import Plan, Run, Step, stages
+from pgha.operations.plan import Plan, Run, Step, stages, unchecked, while_up
 from pgha.operations.poolers import pooler_as_others
 from pgha.operations.recovery.rejoin import admit, counted, keep_wal, kept, pgpools_to, primary_of
 from pgha.operations.steps import begin_container, complete, first_copy, follow, opening
@@ -144,12 +143,10 @@ def introduce(to: Node, birth: Birth, node: Node) -> Step:
     keys = Secret(f"{peer_line(birth, node)}\n{host_line(birth, node)}\n")
     places = (AUTHORIZED, node.name, KNOWN_HOSTS, node.address)
     command = Command((*program("node_keys.sh"), *places), keys, "postgres")
-    return Step(
+    return while_up(
         f"Add {node.name}'s new SSH keys to {to.name}",
         to.name,
-        container_runs(to.name),
         Run((docker.exec_in(to.container, command),)),
-        container_runs(to.name),
     )
 
 
@@ -163,17 +160,15 @@ def prepare(site: Site, provision: Provision, heritage: Heritage, node: Node, as
     call = prepared(directories(provision, node), made, stamp)
     there = node.container in dict(facts.containers)
     title = f"Prepare {node.name}'s directories and files"
-    return Step(
+    return unchecked(
         f"{title}, moving old files aside" if aside else title,
         node.name,
-        anything(),
         Run(
             (
                 *((docker.remove(node.container),) if there else ()),
                 provision.helper(node, call.words, call.stdin),
             )
         ),
-        anything(),
     )
 
 

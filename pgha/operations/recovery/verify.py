@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from pgha.errors import Refused
 from pgha.limits import COPY_S
-from pgha.operations.conditions import container_runs
-from pgha.operations.plan import Plan, Step, stages, verb
+from pgha.operations.plan import Plan, stages, verb, while_up
 from pgha.protocol import verbs
 from pgha.protocol.report import Role
 from pgha.status.state import ClusterState
@@ -20,8 +19,5 @@ def verification(state: ClusterState, name: str | None) -> Plan:
     for node in (node for node in nodes if node.report and node.report.health is None):
         raise Refused(f"The image of {node.name} is too old.", next="inv build, then inv apply")
     names, action = [node.name for node in nodes], verb(verbs.Verify(), COPY_S)
-    steps = (
-        Step(f"Read all data pages on {n}", n, container_runs(n), action, container_runs(n))
-        for n in names
-    )
+    steps = (while_up(f"Read all data pages on {n}", n, action) for n in names)
     return Plan(f"Verify the data checksums on {' and '.join(names)}", stages(tuple(steps)))

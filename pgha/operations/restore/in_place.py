@@ -6,15 +6,15 @@ act. The second stops all nodes, since two with the present data could elect one
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from pgha.errors import Refused
-from pgha.limits import COPY_S, PROMOTE_S
+from pgha.limits import COPY_S
 from pgha.operations.conditions import container_runs, is_primary, services_stopped
 from pgha.operations.plan import Plan, Step, stages, verb
 from pgha.operations.restore.staging import Origin, in_a_helper, staged, swapped
 from pgha.operations.startstop import halt
-from pgha.operations.steps import confirm, follow, steer
+from pgha.operations.steps import confirm, follow, serve, steer
 from pgha.protocol import paths, verbs
 from pgha.protocol.report import Role
 from pgha.protocol.room import SPARE_BYTES
@@ -124,6 +124,7 @@ def swap(state: ClusterState, provision: Provision, source: Origin, where: Layou
     topology, term, name = state.topology, source.term, where.node
     others, up = topology.others(name), state.to_attach(name, topology.names)
     old = _know_no_lives(state)
+    start = serve(name, term, f"Start {name} as the primary")
     return Plan(
         "Stop the cluster, and start it with the restored data",
         stages(
@@ -133,13 +134,7 @@ def swap(state: ClusterState, provision: Provision, source: Origin, where: Layou
             _rest_shipped(provision, state.primary.name) if state.primary else None,
             swapped(provision, name, source, services_stopped(name), ends=True, unmarked=old),
             tuple(_retired(provision, n.name, deletes=n.name in where.cramped) for n in others),
-            Step(
-                f"Start {name} as the primary",
-                name,
-                services_stopped(name),
-                verb(verbs.Serve(term), PROMOTE_S),
-                is_primary(name, term),
-            ),
+            replace(start, needs=services_stopped(name)),
             tuple(_copied(n.name, name, term) for n in others if n.carries_data),
             tuple(follow(n.name, name, term) for n in others),
             confirm(name, term),

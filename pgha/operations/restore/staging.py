@@ -12,13 +12,13 @@ from pgha.commands.base import Command
 from pgha.commands.lsn import show_lsn
 from pgha.errors import PghaError, Refused
 from pgha.limits import RESTORE_S
-from pgha.operations.conditions import Condition, container_runs
-from pgha.operations.plan import Run, Step
+from pgha.operations.conditions import Condition, has_data
+from pgha.operations.plan import Run, Step, while_up
 from pgha.protocol import paths, verbs
 from pgha.protocol.calls import Job
 from pgha.protocol.recovery import RecoveryTarget, loss
 from pgha.provision.backups import backup_directory
-from pgha.provision.container import HELPER_LABEL, Provision
+from pgha.provision.container import Provision
 from pgha.status.backups import shown
 from pgha.status.listing import Listing, life_in_a_line
 
@@ -137,9 +137,8 @@ def staged(provision: Provision, name: str, source: Origin, *, quiet: bool) -> S
         docker.exec_in(node.container, make),
         _helper(provision, name, call, mounts),
     )
-    runs = container_runs(name)
     action = Run(commands, each_s=RESTORE_S, answers=True)
-    return Step(f"Restore {source.words}, on {name}", name, runs, action, runs)
+    return while_up(f"Restore {source.words}, on {name}", name, action)
 
 
 def unstage(provision: Provision, name: str) -> tuple[Command, ...]:
@@ -162,8 +161,7 @@ def swapped(
     this. unmarked: the nodes know no lives, and go on in the same stanza."""
     call = verbs.Swap(source.term, source.before, ends, cut=bool(source.lost), unmarked=unmarked)
     action = in_a_helper(provision, name, call)
-    has_data = Condition(f"{name} has data", (name,), lambda s: s.node(name).has_data)
-    return Step(f"Put the restored data in place on {name}", name, needs, action, has_data)
+    return Step(f"Put the restored data in place on {name}", name, needs, action, has_data(name))
 
 
 def in_a_helper(provision: Provision, name: str, call: Job) -> Run:
@@ -177,11 +175,9 @@ def _helper(
     provision: Provision, name: str, call: Job, mounts: tuple[docker.Mount, ...]
 ) -> Command:
     container = provision.topology.node(name).container
-    return docker.run_helper(
-        provision.image,
+    return provision.run_helper(
         call.words,
         name=f"{container}-restore",
-        labels={HELPER_LABEL: provision.topology.cluster},
         mounts=mounts,
         user="postgres",
         # A node may know the storage by a name that only its own networks have.

@@ -10,8 +10,8 @@ from dataclasses import replace
 from pgha.commands import docker
 from pgha.errors import Refused
 from pgha.limits import START_AGAIN_S, START_S
-from pgha.operations.conditions import Condition, anything, container_runs, pledged
-from pgha.operations.plan import Plan, Run, Step, stages
+from pgha.operations.conditions import Condition, anything, container_runs, pledged, reports
+from pgha.operations.plan import Plan, Run, Step, stages, unchecked
 from pgha.operations.steps import start_container
 from pgha.operations.upgrade.forward import stanza_of
 from pgha.operations.upgrade.steps import (
@@ -57,7 +57,7 @@ def _make_readable(state: ClusterState, course: Course) -> Plan:
     stops = ((n, Run((docker.stop(topology.node(n).container, timeout_s=0),))) for n in silent)
     others = (n for n in state.nodes if n.report and n.name not in course.marks)
     steps = (
-        *(Step(f"Stop {n}'s container", n, anything(), run, anything()) for n, run in stops),
+        *(unchecked(f"Stop {n}'s container", n, run) for n, run in stops),
         *(
             start_container(topology, node.name)
             for node in others
@@ -180,8 +180,4 @@ def _release(state: ClusterState, old: Provision, course: Course) -> Plan:
 
 
 def _unmarked(name: str) -> Condition:
-    def test(state: ClusterState) -> bool:
-        report = state.node(name).report
-        return report is not None and report.upgrade is None
-
-    return Condition(f"{name} has no upgrade marker", (name,), test)
+    return reports(f"{name} has no upgrade marker", name, lambda r: r.upgrade is None)

@@ -24,6 +24,7 @@ from pgha.operations.steps import (
     create_container,
     first_copy,
     follow,
+    serve,
     start_container,
     steer,
 )
@@ -34,7 +35,6 @@ from pgha.operations.upgrade.steps import (
     in_phase,
     on_node,
     resume,
-    serve,
 )
 from pgha.protocol import verbs
 from pgha.protocol.report import Phase, Upgrade

@@ -11,7 +11,7 @@ from pgha.errors import Refused
 from pgha.operations.apply.refusals import require_all, require_empty
 from pgha.operations.conditions import anything
 from pgha.operations.membership import require_undrained
-from pgha.operations.plan import Plan, Run, Step, stages
+from pgha.operations.plan import Plan, Run, stages, unchecked
 from pgha.operations.upgrade.steps import end_helper, helper, in_a_helper, on_node
 from pgha.protocol import paths, verbs
 from pgha.protocol.room import SPARE_BYTES
@@ -146,9 +146,7 @@ def rehearsal(state: ClusterState, provision: Provision, old: int, *, by_dump: b
     return Plan(
         f"Rehearse upgrading PostgreSQL {old} to {new} in {'dump' if by_dump else 'link'} mode",
         stages(
-            Step(
-                "Stop any earlier rehearsal", name, anything(), Run((end_helper(node),)), anything()
-            ),
+            unchecked("Stop any earlier rehearsal", name, Run((end_helper(node),))),
             on_node(f"Dump the {what} of {name}", name, verbs.UpgradeExport(by_dump), anything()),
             in_a_helper(f"Upgrade a copy of the {what}", name, tried),
         ),

@@ -6,31 +6,28 @@ from collections.abc import Sequence
 
 from pgha.commands import docker
 from pgha.commands.base import Command
-from pgha.limits import COPY_S, PROMOTE_S
-from pgha.operations.conditions import Condition, anything, container_runs, is_primary
+from pgha.limits import COPY_S
+from pgha.operations.conditions import Condition, reports
 from pgha.operations.failover.switchover import failover
 from pgha.operations.last_primary import FailoverDecides, last_primary
-from pgha.operations.plan import Plan, Run, Step, stages, verb
+from pgha.operations.plan import Plan, Run, Step, stages, unchecked, verb, while_up
 from pgha.operations.recovery.rejoin import recovery
-from pgha.protocol import verbs
+from pgha.operations.steps import serve
 from pgha.protocol.calls import Job, Operation
 from pgha.protocol.report import Phase, Role
-from pgha.provision.container import HELPER_LABEL, Provision
+from pgha.provision.container import Provision
 from pgha.settings.topology import Kind, Node
 from pgha.status.drains import drained
 from pgha.status.state import ClusterState, NodeState
 
 
 def in_phase(name: str, *phases: Phase) -> Condition:
-    def test(state: ClusterState) -> bool:
-        report = state.node(name).report
-        return report is not None and report.upgrade is not None and report.upgrade.phase in phases
-
-    return Condition(f"{name}'s upgrade phase is {' or '.join(phases)}", (name,), test)
+    words = f"{name}'s upgrade phase is {' or '.join(phases)}"
+    return reports(words, name, lambda r: r.upgrade is not None and r.upgrade.phase in phases)
 
 
 def on_node(title: str, name: str, call: Operation, ensures: Condition) -> Step:
-    return Step(title, name, container_runs(name), verb(call, COPY_S), ensures)
+    return while_up(title, name, verb(call, COPY_S), ensures)
 
 
 def end_helper(node: Node) -> Command:
@@ -42,11 +39,9 @@ def helper(
     provision: Provision, node: Node, call: Job, mounts: Sequence[docker.Mount] = ()
 ) -> Command:
     """Run a verb in a container of its own; without `mounts` it has all volumes."""
-    return docker.run_helper(
-        provision.image,
+    return provision.run_helper(
         call.words,
         name=f"{node.container}-upgrade",
-        labels={HELPER_LABEL: provision.topology.cluster},
         mounts=mounts or provision.mounts(node),
         user="postgres",
     )
@@ -54,13 +49,7 @@ def helper(
 
 def in_a_helper(title: str, name: str, *commands: Command) -> Step:
     """The last command is a `helper`. What comes after it verifies its result."""
-    return Step(title, name, anything(), Run(commands, COPY_S, answers=True), anything())
-
-
-def serve(name: str, term: int) -> Step:
-    action = verb(verbs.Serve(term), PROMOTE_S)
-    title = f"Start {name} as the primary of term {term}"
-    return Step(title, name, container_runs(name), action, is_primary(name, term))
+    return unchecked(title, name, Run(commands, COPY_S, answers=True))
 
 
 def resume(state: ClusterState) -> Plan:

@@ -23,7 +23,7 @@ from pgha.limits import SQL_S
 from pgha.operations.databases.catalog import Catalog
 from pgha.operations.databases.create import Wanted, check, db_create, told
 from pgha.operations.databases.psql import Psql
-from pgha.operations.execute import Outcome
+from pgha.operations.execute import Outcome, with_notes
 from pgha.operations.plan import Plan
 from pgha.settings.dsn import URL_OF
 from pgha.settings.dsn_notes import omissions
@@ -153,6 +153,5 @@ def _marked_as_told(context: Context, psql: Psql, made: CreatedDatabase) -> Crea
             f"The URL works, but {psql.node.name} could not record that you received it. Running "
             "this command again may reset the password."
         )
-        plan = replace(made.outcome.plan, notes=(*made.outcome.plan.notes, note))
-        return replace(made, outcome=replace(made.outcome, plan=plan))
+        return replace(made, outcome=with_notes(made.outcome, *made.outcome.plan.notes, note))
     return made
