@@ -4,7 +4,12 @@ from __future__ import annotations
 
 import codecs
 import re
+from textwrap import TextWrapper
 
+# Text in backticks, or from a program's name or an SQL keyword to the end of the sentence.
+_PROGRAMS = "inv|fab|pgha|docker|systemctl|ssh|ssh-keygen|sudo|apt-get|psql|chmod|chown|ufw|newgrp"
+_SQL = "ALTER|CREATE|DROP|GRANT|REVOKE|SELECT|UPDATE|REINDEX|VACUUM|COMMIT|ROLLBACK"
+_COMMAND = re.compile(rf"`[^`]*`|\b(?:{_PROGRAMS}|{_SQL}) .*?(?=\. |$)")
 _MARKS = {
     codecs.BOM_UTF8: "utf-8-sig",
     codecs.BOM_UTF16_LE: "utf-16",
@@ -80,3 +85,10 @@ def _is_utf_16(data: bytes) -> bool:
     """Whether every other byte is zero, as in Latin letters of UTF-16, and no other is."""
     one, other = sorted((data[::2].count(0), data[1::2].count(0)))
     return one == 0 and other * 4 > len(data)
+
+
+def wrapped(line: str, columns: int, indent: str = "") -> list[str]:
+    """Break a line at spaces, but not within a command or an address: those must stay copyable."""
+    glued = _COMMAND.sub(lambda found: found[0].replace(" ", "\0"), line)
+    how = TextWrapper(columns, "", indent, break_long_words=False, break_on_hyphens=False)
+    return [part.replace("\0", " ") for part in how.wrap(glued)]

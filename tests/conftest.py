@@ -22,7 +22,9 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     if ALL or config.getoption("keyword"):
         return
-    later = [item for item in items if not _in_the_first_line(item)]
+    here = config.invocation_params.dir
+    named = {(here / word.partition("::")[0]).resolve() for word in config.args}
+    later = [i for i in items if i.path.resolve() not in named and not _in_the_first_line(i)]
     config.hook.pytest_deselected(items=later)
     items[:] = sorted((i for i in items if i not in later), key=lambda item: turn(item.nodeid))
 

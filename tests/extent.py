@@ -1,4 +1,4 @@
-"""How much is tested: what every change waits for (`bin/test`), all of it (`--all`), or all of it
+"""How much is tested: what every change waits for (`.ci/run`), all of it (`--all`), or all of it
 with more variations (`--nightly`)."""
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ ALL = NIGHTLY or bool(os.environ.get("PGHA_TEST_ALL"))
 T = TypeVar("T")
 
 # A test on real containers that every change waits for: one of each command, each fault and each
-# rule. Those without it are for `--all`. With `-k` either is run.
+# rule. Those without it are for `--all`. They also run with `-k`, or if their file is named.
 first_line = pytest.mark.first_line
 
 

@@ -11,12 +11,12 @@ from xdist.scheduler import LoadScopeScheduling
 
 from tests.extent import ALL
 
-# They need no cluster.
+# They share no cluster.
 _PROCESSES = (
     *("test_bad_inputs", "test_documents", "test_image", "test_invoke_traps", "test_machines"),
     *("test_packaging", "test_relay", "test_remote", "test_remote_containers"),
     *("test_fabfiles", "test_applications", "test_docker29", "test_ssh_servers"),
-    *("test_compiled", "test_updates"),
+    *("test_compiled", "test_updates", "test_released"),
 )
 
 

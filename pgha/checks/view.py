@@ -36,7 +36,7 @@ def print_checkup(checkup: Checkup, typed: Callable[[str], str], console: Consol
             line = Text.assemble(
                 (f"  {mark} ", style), f"{finding.check}, {where}{typed(finding.message)}"
             )
-            console.print(line, soft_wrap=not console.is_terminal)
+            console.print(line, soft_wrap=True)
             # A command that is broken into two lines cannot be copied.
             remedy = Text(f"→ {typed(finding.remedy)}", style="bold")
             console.print(Padding(remedy, (0, 0, 0, 4)), soft_wrap=True)

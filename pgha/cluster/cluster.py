@@ -375,7 +375,7 @@ class Cluster:
 
     def build(self, *, fresh: bool = False, dry_run: bool = False) -> Outcome:
         """The image on every host; a no-op where it is there as it would be built. fresh: it is
-        built anew from the newest packages."""
+        rebuilt from the newest packages."""
         from pgha.cluster.procedures.hosts import build_image
 
         return build_image(self._context, fresh=fresh, dry_run=dry_run)

@@ -40,7 +40,7 @@ def print_history(history: History, console: Console) -> None:
     else:
         console.print(_table(history.events, console.width), soft_wrap=not console.is_terminal)
     for note in history.notes:
-        console.print(Text(note), soft_wrap=not console.is_terminal)
+        console.print(Text(note), soft_wrap=True)
 
 
 def _table(events: Sequence[Event], columns: int) -> Table:

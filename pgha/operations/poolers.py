@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
-from pgha.commands import docker, pgbouncer
+from pgha.commands import docker
 from pgha.commands.base import Command
 from pgha.operations.conditions import Condition, anything, container_runs
 from pgha.operations.plan import Run, Step, unchecked, verb, while_up
+from pgha.programs.sending import program
 from pgha.protocol import paths, verbs
 from pgha.provision.container import Provision
 from pgha.settings.topology import Node
@@ -16,8 +17,10 @@ from pgha.status.state import ClusterState
 
 # For so long a move waits for transactions that are under way. It ends those that take longer.
 WAIT_S = 1.0
+# How long clients may stay at a pooler that is to end; then, how long their transactions may last.
+CLIENTS_S, TRANSACTIONS_S = 10, 60
 # Docker's own time, beside that for the clients.
-_DRAIN_S = pgbouncer.CLIENTS_S + pgbouncer.TRANSACTIONS_S + 60.0
+_DRAIN_S = CLIENTS_S + TRANSACTIONS_S + 60.0
 
 
 def run_pooler(provision: Provision, node: Node) -> Step:
@@ -50,7 +53,10 @@ def poolers(state: ClusterState, provision: Provision, names: Iterable[str]) -> 
 
 def finish_clients(node: Node, port: str) -> Step:
     """Have a pooler take no more clients, and end when its own have finished."""
-    commands = pgbouncer.drain(f"{node.container}-pooler", paths.POOLER / f".s.PGSQL.{port}")
+    name, console = f"{node.container}-pooler", f"{paths.POOLER}/.s.PGSQL.{port}"
+    words = (*program("drain_pooler.py"), console, str(CLIENTS_S), str(TRANSACTIONS_S))
+    drain = docker.exec_detached(name, Command(words, user="postgres"))
+    commands = docker.never_restart(name), drain, docker.wait(name)
     title = f"Drain the clients of {node.name}'s pooler"
     return unchecked(title, node.name, Run(commands, each_s=_DRAIN_S))
 

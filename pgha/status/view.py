@@ -6,11 +6,10 @@ It is laid out without Rich, whose import would be a sixth of the command's proc
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from math import ceil
-from textwrap import wrap
 from typing import Protocol
 
 from pgha.commands.lsn import show_lsn
+from pgha.plain_text import wrapped
 from pgha.problem import Problem
 from pgha.protocol.report import Door, Role
 from pgha.shown import size_shown
@@ -69,7 +68,7 @@ def status_lines(
 
     def indented(message: str) -> Iterator[Line]:
         for line in message.splitlines():
-            parts = wrap(line, max(columns - 2, 1), break_on_hyphens=False) if wraps else [line]
+            parts = wrapped(line, max(columns - 2, 1)) if wraps else [line]
             yield from (((f"  {part}", ""),) for part in parts)
 
     cluster, hosts = status.state.topology.cluster, {n.host for n in status.state.nodes}
@@ -98,26 +97,18 @@ def _table(state: ClusterState, columns: int, *, with_host: bool) -> Iterator[Li
     names, short = _fitting(rows, columns, with_host=with_host, host_says_more=not same)
     headers = {name: SHORT_HEADERS.get(name, name) if short else name for name in names}
     widths = {name: max(len(cells[name]) for cells in (headers, *rows)) for name in names}
-    too_many = sum(widths.values()) + GAP * (len(names) - 1) - columns
-    if "host" in names and too_many > 0:
-        widths["host"] = max(widths["host"] - too_many, min(widths["host"], FOLDED_HOST))
-    yield from _folded(headers, widths, dict.fromkeys(names, BOLD))
+    yield _padded(headers, widths, dict.fromkeys(names, BOLD))
     for node, cells in zip(state.nodes, rows, strict=True):
         styles = {name: _style(name, node) for name in names if node.name not in drained(state)}
-        yield from _folded(cells, widths, dict.fromkeys(names, "") | styles)
+        yield _padded(cells, widths, dict.fromkeys(names, "") | styles)
 
 
-def _folded(
-    cells: Mapping[str, str], widths: Mapping[str, int], styles: Mapping[str, str]
-) -> Iterator[Line]:
-    """Yield the lines of one row: more than one if a cell is wider than its column."""
-    for i in range(max(ceil(len(cells[name]) / width) for name, width in widths.items())):
-        spans = list[tuple[str, str]]()
-        for name, width in widths.items():
-            part = cells[name][i * width : (i + 1) * width]
-            padded = part.rjust(width) if name in RIGHT_ALIGNED else part.ljust(width)
-            spans += (" " * GAP, ""), (padded, styles[name])
-        yield tuple(spans[1:])
+def _padded(cells: Mapping[str, str], widths: Mapping[str, int], styles: Mapping[str, str]) -> Line:
+    spans = list[tuple[str, str]]()
+    for name, width in widths.items():
+        padded = cells[name].rjust(width) if name in RIGHT_ALIGNED else cells[name].ljust(width)
+        spans += (" " * GAP, ""), (padded, styles[name])
+    return tuple(spans[1:])
 
 
 def _fitting(
@@ -147,7 +138,6 @@ HEADERS = (
 )
 # What a terminal that is too narrow goes without, in this order; `--json` always has it.
 FIRST_TO_GO = ("LSN", "Pgpool-II", "container", "host", "timeline")
-FOLDED_HOST = 8
 RIGHT_ALIGNED = ("timeline", "lag")
 SHORT_HEADERS = {"timeline": "TL", "replication": "repl.", "Pgpool-II": "pgpool"}
 
@@ -202,10 +192,9 @@ def _style(name: str, node: NodeState) -> str:
 def _width(
     names: tuple[str, ...], rows: Sequence[Mapping[str, str]], *, short: bool = False
 ) -> int:
-    """The columns that the table takes. short: with short headers, and hosts folded."""
+    """The columns that the table takes. short: with short headers."""
     widest = []
     for name in names:
         header = SHORT_HEADERS.get(name, name) if short else name
-        width = max(len(header), *(len(cells[name]) for cells in rows))
-        widest.append(min(width, FOLDED_HOST) if short and name == "host" else width)
+        widest.append(max(len(header), *(len(cells[name]) for cells in rows)))
     return sum(widest) + GAP * (len(names) - 1)

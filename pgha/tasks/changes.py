@@ -24,5 +24,5 @@ def print_changes(changes: Sequence[Change], console: Console) -> None:
     for change in changes:
         if change.warning:
             line = Text(visible(f"! {change.name}: {change.warning}"), style="bold yellow")
-            console.print(line, soft_wrap=not console.is_terminal)
+            console.print(line, soft_wrap=True)
     console.print()

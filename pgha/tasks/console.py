@@ -11,14 +11,13 @@ import json
 import os
 import shutil
 import sys
-import textwrap
 import time
 from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Protocol, TextIO
 
 from pgha.advice import AGAIN
 from pgha.errors import PghaError, Refused
-from pgha.plain_text import visible, visible_json
+from pgha.plain_text import visible, visible_json, wrapped
 from pgha.shown import seconds_shown
 from pgha.tasks.terminal import BOLD, GREEN, RED, animated, coloured, columns_of, rich_console
 
@@ -277,13 +276,7 @@ class Printer:
         line = visible(line)
         if self.err.isatty() and not line.startswith("→"):
             indent = "  " if line.startswith("  ") else ""
-            line = textwrap.fill(
-                line,
-                _columns(),
-                subsequent_indent=indent,
-                break_long_words=False,
-                break_on_hyphens=False,
-            )
+            line = "\n".join(wrapped(line, _columns(), indent))
         # Where the terminal is gone (SIGHUP) there is nobody to tell.
         with contextlib.suppress(OSError):
             print(self._paint(line, style, self.err), file=self.err, flush=True)

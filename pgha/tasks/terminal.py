@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, TextIO
+from typing import TYPE_CHECKING, Any, TextIO
 
 from pgha.plain_text import visible
 
@@ -36,10 +36,18 @@ def columns_of(stream: TextIO) -> int:
 
 def rich_console(stream: TextIO) -> Console:
     """A Rich console that is as plain as the stream demands, whatever FORCE_COLOR says."""
-    from rich import console, segment
+    from rich import console, segment, table
 
     class Console(console.Console):
         """Nobody's text steers the terminal."""
+
+        def print(self, *objects: Any, **how: Any) -> None:
+            """A table grows wider than the terminal rather than split an address."""
+            for column in (c for o in objects if isinstance(o, table.Table) for c in o.columns):
+                if column.overflow == "fold":
+                    words = " ".join(map(str, column.cells)).split()
+                    column.min_width, how["crop"] = max(map(len, words), default=1), False
+            super().print(*objects, **how)
 
         def render(
             self, renderable: console.RenderableType, options: console.ConsoleOptions | None = None

@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
-from pgha.commands.pgbouncer import CLIENTS_S
 from pgha.node.pooler.pooler import DATABASES
 from pgha.operations.apply.differences import values_of
+from pgha.operations.poolers import CLIENTS_S
 from pgha.provision.pooler import CONFIG
 from pgha.waiting import wait_until
 from tests.client.client import docker

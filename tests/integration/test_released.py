@@ -11,6 +11,7 @@ import pytest
 
 from pgha.images.inputs import image_name
 from tests.client.engine import docker
+from tests.extent import first_line
 from tests.integration.image import PREFIX
 from tests.integration.real_cluster import LIMIT_S, ROOT, RealCluster, environment
 from tests.integration.releases import check_out, inv_of, released_env
@@ -72,9 +73,10 @@ with Cluster.load("prod") as cluster:
 """
 # By release: its data are format version 1, 2 and 3.
 PROGRAMS = {"721147317fbf": FIRST, "d96b176f1f16": SECOND, "6c21e23b49cc": THIRD}
+*OLDER, LATEST = PROGRAMS
 
 
-@pytest.fixture(scope="module", params=PROGRAMS)
+@pytest.fixture(scope="module", params=[*OLDER, pytest.param(LATEST, marks=first_line)])
 def release(request: pytest.FixtureRequest) -> str:
     return request.param
 

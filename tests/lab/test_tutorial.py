@@ -7,6 +7,7 @@ import re
 import subprocess
 import sys
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -33,7 +34,7 @@ pgha() {{
 }}
 psql() {{
     docker run --rm --network host --volume "$PWD:$PWD:ro" --workdir "$PWD" \\
-        --entrypoint psql {IMAGE} "$@"
+        --env PGPASSWORD --entrypoint psql {IMAGE} "$@"
 }}
 trap 'echo "failed: $BASH_COMMAND" >&2' ERR
 """
@@ -77,10 +78,9 @@ def test_so_they_do_from_a_wheel_on_hosts_without_docker(bare: Lab, tmp_path: Pa
     follow(bare, tmp_path / "shop", installed(tmp_path))
 
 
-def follow(lab: Lab, folder: Path, programs: Path) -> None:
+def shell(lab: Lab, folder: Path, programs: Path, typed: str) -> str:
     (folder / "ssh_config").write_text(ssh_config(lab))
-    typed = [b.text for b in blocks("sh") if b.document == TUTORIAL and b.commands != SET_UP]
-    script = READERS_MACHINE + "".join(typed)
+    script = READERS_MACHINE + typed
     machine = {
         **SOURCE,
         "PATH": f"{programs}{os.pathsep}{os.environ['PATH']}",
@@ -101,9 +101,53 @@ def follow(lab: Lab, folder: Path, programs: Path) -> None:
     )
     print(done.stdout)
     assert done.returncode == 0
-    assert re.search(r"orders\s+-+\s+3\b", done.stdout)
+    return done.stdout
+
+
+def follow(lab: Lab, folder: Path, programs: Path) -> None:
+    typed = [b.text for b in blocks("sh") if b.document == TUTORIAL and b.commands != SET_UP]
+    assert re.search(r"orders\s+-+\s+3\b", shell(lab, folder, programs, "".join(typed)))
     name = load("prod", environ={}, cwd=folder).compose_project_name
     # Other tests have containers on these hosts.
     left = f"docker ps -aqf name={name}; find /data /etc/systemd -name '*{name}*'"
     for host in ("node-0", "node-1", "node-2"):
         assert lab.on(host, "sh", "-c", left).stdout == ""
+
+
+BEFORE_THE_DISASTER = """
+pgha new prod node-0 node-1 node-2
+printf '%s\\n' PUBLISH=eth0 BACKUP_REPO=/shared/backups >> env/prod.env
+pgha setup -e prod
+pgha db.create shop --for libpq --write .env -e prod
+. ./.env
+psql "$DATABASE_URL" -c 'CREATE TABLE orders AS SELECT 42 AS id'
+pgha backup -e prod
+"""
+
+
+def test_the_disaster_runbook_leads_to_units_and_a_client_that_verifies_tls(fresh, folder):
+    run, ca = (
+        partial(shell, fresh.lab, folder, Path(sys.executable).parent),
+        folder / "env/prod.ca.crt",
+    )
+    run(BEFORE_THE_DISASTER)
+    lost, old_ca = Hosts(OfTheTutorial(fresh.lab, folder / "env/prod.env")), ca.read_text()
+    for node in filter(lambda each: each.pooler, lost.nodes):
+        lost.docker(node.host, "rm", "-f", node.pooler)
+    lost.wipe()
+
+    guide = (TUTORIAL.parent / "guides/backups.md").read_text()
+    runbook = guide[guide.index("## Disaster recovery") : guide.index("Without `PUBLISH`, run")]
+    typed = "".join(re.findall(r"```text\n(.*?)```", runbook, re.DOTALL))
+    password = re.search(r"shop:([^@]+)@", (folder / ".env").read_text())[1]
+    # The reader has other host names, a known_hosts file of their own, and knows the password.
+    reader = f"""cp {fresh.lab.files.known_hosts} known; export PGPASSWORD={password}
+        ssh-keygen() {{ command ssh-keygen -f known "$@"; }}\n"""
+    assert "SSL connection" in run(reader + typed.replace("db1 db2 db3", " ".join(lost.names)))
+
+    url = run("pgha dsn shop --user shop --for libpq -e prod 2> /dev/null").strip()
+    assert "sslmode=verify-full" in url
+    assert ca.read_text() != old_ca
+    assert run(f"{reader}psql '{url}' -Atc 'TABLE orders'") == "42\n"
+    for node in lost.nodes:
+        fresh.lab.on(node.host, "systemctl", "is-enabled", f"pgha-{node.container}.service")

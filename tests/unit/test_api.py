@@ -86,7 +86,7 @@ def test_a_datetime_is_a_time_to_the_microsecond():
         (lambda c: c.restore(datetime(2026, 3, 4), "copy"), "no time zone"),
         (lambda c: c.restore_in_place(datetime(2026, 3, 4)), "no time zone"),
         (lambda c: c.backup("differential"), "'full', 'incremental' or 'due'"),
-        (lambda c: c.dsn("odbc"), "one of uri, service"),
+        (lambda c: c.dsn("odbc"), "one of: uri, service"),
         (lambda c: c.user_passwords({"app": ""}), "password"),
     ],
 )

@@ -75,5 +75,6 @@ def test_only_the_transport_spells_a_verb_call_and_only_the_loader_starts_python
     calling = {name for name, found in others.items() if "pgha-node" in found}
     assert calling == {"pgha.cluster.verbs", "pgha.operations.plan"}
     assert [name for name, found in others.items() if "-IS" in found] == []
+    del others["pgha.images.inputs"]  # It generates the image's four launchers.
     script = re.compile(r"\n\s*(import \w+|done$|fi$|esac$)", re.MULTILINE)
     assert [name for name, found in others.items() if any(map(script.search, found))] == []

@@ -19,6 +19,7 @@ CONNECTS = re.compile(
     rf"""['"/](?:{PROGRAMS})\\?['"]|\b(?:{PROGRAMS}) +[-"$]|\b(?:pg8000|psycopg2?) import"""
     r"|import (?:pg8000|psycopg)|\b(?:commands|postgres)\.(?:psql|rewind|basebackup|backup)\("
     r"|\btalk\.(?:greeting|ask)\(|talk import .*\b(?:Server|greeting)\b|lending\.lent\(|\bPSQL\b"
+    r"|program\('(?:node_files|logins|collations|case_folding|check_settings)\."
 )
 USES = re.compile(r"\bsession\.(?:options|privileged|statements)\(|session import options")
 OWN_SETTINGS = re.compile(
@@ -29,7 +30,6 @@ EXEMPT = {
     "cluster/procedures/databases/dump.py": "through Psql.program",
     "cluster/procedures/databases/dump_file.py": "only names a command",
     "cluster/procedures/psql.py": "the user's own SQL",
-    "commands/pgbouncer.py": "PgBouncer's console",
     "commands/postgres.py": "builds command lines, whose callers are checked",
     "node/pooler/main.py": "PgBouncer's console",
     "node/pooler/pooler.py": "PgBouncer's console",
@@ -44,6 +44,12 @@ EXEMPT = {
     "node/upgrade/facts.py": "through Programs.run",
     "node/upgrade/links.py": "with programs.SESSION",
     "node/upgrade/server.py": "through Programs.run_words",
+    "operations/upgrade/rehearsal.py": "only names a command",
+    "programs/drain_pooler.py": "PgBouncer's console",
+    "programs/logins.py": "its callers are checked",
+    "programs/node_files.py": "its callers are checked",
+    "provision/shared.py": "only reads files",
+    "tasks/commands/upgrade.py": "only names a command",
     "programs/load/roles.py": "only names a command",
     "programs/load/sources.py": "inherits the environment from Psql.program",
     "status/database.py": "only names a command",

@@ -180,13 +180,13 @@ def test_a_terminal_that_is_too_narrow_loses_whole_columns_and_never_who_is_what
     ]
 
 
-def test_a_host_that_is_too_long_is_folded_and_nothing_of_it_is_lost() -> None:
+def test_a_host_that_is_too_long_is_left_out_rather_than_split() -> None:
     host = "a-very-long-name.of-a-host.in-frankfurt.example.com"
     state = cluster(primary("node-0", host=host), standby("node-1"), witness("node-2"))
     table = printed(status_of(state), 80).split("\n\n")[0].splitlines()
     assert max(map(len, table)) <= 80
-    left, right = table[0].index("host"), table[0].index("role")
-    assert "".join(line[left:right].strip() for line in table[1:-2]) == host
+    assert (len(table), "host" in table[0]) == (4, False)
+    assert host in printed(status_of(state), 160)
 
 
 def test_at_a_terminal_roles_have_colours_and_sentences_are_wrapped_but_no_command(

@@ -39,6 +39,10 @@ def question(at: float | None, present: str = "", chosen: str = "") -> verbs.Rep
     return verbs.Repository("db", RecoveryTarget(*moment, chosen=chosen), present)
 
 
+def current(asked):
+    return verbs.Repository(asked.cluster, asked.until, asked.present, current=True)
+
+
 class Story:
     """steps: what has happened. seen: how often each kind of result came. stanzas: of the ledger's
     lives. given_up: from when to when a loss was accepted, with the rows that were left."""
@@ -119,7 +123,7 @@ class Story:
         self._ship(self.server)
         chosen = self.random.choice(self.stanzas) if self._chance(0.2) else ""
         asked = question(self._target(), self.server.stanza, chosen)
-        if made := self._made(replace(asked, current=True)):
+        if made := self._made(current(asked)):
             self._maybe_commit(self.server)  # it serves while the data are made
             self._ship(self.server)
             self._go_on(*made, ended=True)
@@ -150,7 +154,7 @@ class Story:
     def copy(self) -> None:
         """The story goes on with the copy, whose past is that of its rows."""
         self._ship(self.server)
-        if made := self._made(replace(question(self._target(), self.server.stanza), current=True)):
+        if made := self._made(current(question(self._target(), self.server.stanza))):
             answer, found, server = made
             self.cluster = f"copy{self._number()}"
             self.server = self._life(self.cluster, replace(answer, before=""), found, server, False)

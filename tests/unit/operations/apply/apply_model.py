@@ -25,6 +25,7 @@ from pgha.operations.apply.differences import (
 from pgha.operations.apply.rounds import MOST_ROUNDS, next_round, pairs_of
 from pgha.operations.execute import Listener, execute
 from pgha.operations.plan import Run
+from pgha.protocol import paths
 from pgha.provision.actual import Actual, ActualPooler, pooler_to_make_with, to_make_with
 from pgha.provision.certified import CERTIFICATE
 from pgha.provision.container import Provision
@@ -154,19 +155,19 @@ class ApplyModel(Model):
                 raise Cut
 
     def _command(self, node: ModelNode, machine: Machine, command: Command) -> None:
-        words, text = command.words, " ".join(command.words)
-        if "prepare" in text:
+        words = command.words
+        if {"prepare", "reload", "reload-pooler"} & {*words}:
             files = json.loads(command.stdin.reveal())["files"]
             machine.files |= {file["path"]: file["content"] for file in files}
-            if "SIGHUP" in text:
-                machine.reads("postgres", *["agent"] * ("agent" in words))
+            if "reload" in words:
+                machine.reads("postgres", *["agent"] * (str(paths.AGENT) in words))
             if str(pgpool.PID_FILE) in words:
                 machine.read["pgpool"][POOL_RULES] = machine.files[POOL_RULES]
-            if "RELOAD" in text:
+            if "reload-pooler" in words:
                 machine.reads("pooler")
-        elif "write" in words:
+        elif "pgha-write_lines" in words:
             lines = command.stdin.reveal().splitlines(keepends=True)
-            machine.files |= zip(words[words.index("write") + 1 :], lines, strict=True)
+            machine.files |= zip(words[words.index("pgha-write_lines") + 1 :], lines, strict=True)
         elif "exec" in words[:3]:
             if words[-3:-1] == ("rm", "-f"):
                 machine.files.pop(words[-1], None)

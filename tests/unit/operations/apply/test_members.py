@@ -155,7 +155,7 @@ def test_who_goes_is_stopped_while_somebody_still_counts_it() -> None:
     assert titles.index("Stop node-3's container") > titles.index(
         "Set node-1's voters to node-0, node-1, node-2"
     )
-    assert not any("remove" in " ".join(c.words) for s in count(state, FOUR, THREE).steps
+    assert not any({"rm", "remove"} & {*c.words} for s in count(state, FOUR, THREE).steps
                    for c in s.commands())  # fmt: skip
 
 

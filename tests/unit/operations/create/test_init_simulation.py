@@ -219,7 +219,7 @@ class Hosts(Model):
         volumes = self.topology.node(node.name).volumes.all()
         if node.up:
             raise Broken(f"{node.name} runs while its files are made anew")
-        if document["stamp"]:
+        if document.get("stamp"):
             for path in volumes:
                 self.aside[path] |= set(self.volumes[path].items())
                 self.volumes[path].clear()

@@ -107,14 +107,14 @@ def test_every_node_stops_and_the_last_wal_is_shipped_before_one_has_older_data(
 
 def test_the_swap_deletes_only_the_data_of_nodes_without_room() -> None:
     plan = swap(running(), provision(), SOURCE, Layout("node-1", ("node-0",)))
-    assert "deletes=True" in words_of(plan, "Delete the data of node-0")
-    assert "deletes=True" not in words_of(plan, "Move the archive of node-2")
+    assert "deletes=true" in words_of(plan, "Delete the data of node-0")
+    assert "deletes=true" not in words_of(plan, "Move the archive of node-2")
 
 
 def test_the_swap_says_which_life_it_ends_and_whether_a_loss_was_accepted() -> None:
     source = replace(SOURCE, before="db.0000aaaa", lost="000000040000000000000006")
     plan = swap(running(), provision(), source, Layout("node-0"))
-    assert {"term=15", "before=db.0000aaaa", "ended=True", "cut=True"} <= words_of(plan, "Put")
+    assert {"term=15", "before=db.0000aaaa", "ended=true", "cut=true"} <= words_of(plan, "Put")
 
 
 @pytest.mark.parametrize("plan", [preparation, swap])
@@ -136,4 +136,4 @@ def test_nodes_that_know_no_lives_go_on_only_in_their_own_stanza() -> None:
     with pytest.raises(Refused, match="too old"):
         layout(state, SOURCE, deletes=False)
     own = replace(SOURCE, stanza=state.topology.cluster)
-    assert "unmarked=True" in words_of(swap(state, provision(), own, Layout("node-0")), "Put")
+    assert "unmarked=true" in words_of(swap(state, provision(), own, Layout("node-0")), "Put")

@@ -45,7 +45,7 @@ def at(seconds: float) -> RecoveryTarget:
 
 
 def source(until: RecoveryTarget = LATEST, **more: object) -> Origin:
-    return replace(origin(FOUND, until, term=4, accepts_loss=False), **more)
+    return replace(origin(FOUND, until, term=4), **more)
 
 
 def refused(code: str, listing: Listing = LISTING) -> Refused:
@@ -54,7 +54,7 @@ def refused(code: str, listing: Listing = LISTING) -> Refused:
 
 @pytest.mark.parametrize(("known", "term"), [(4, 7), (9, 10)])
 def test_the_data_go_on_on_a_timeline_that_neither_the_log_nor_a_node_has_used(known, term) -> None:
-    assert origin(FOUND, LATEST, term=known, accepts_loss=False).term == term
+    assert origin(FOUND, LATEST, term=known).term == term
 
 
 def test_the_replay_is_told_the_record_that_was_found_and_not_the_time() -> None:
@@ -120,11 +120,11 @@ def test_the_newest_wal_is_waited_for_where_a_session_of_the_primary_takes_secon
     report = state.node("node-0").report
     late = replace(report, postgres=Postgres(True, error="it did not answer in time"))
 
-    def ask(name, verb, args, *, timeout_s):
-        return Answer("", report if 5.0 < float(args.get("report", 0)) < timeout_s else late)
+    def ask(name, call, timeout_s):
+        return Answer("", report if 5.0 < float(call.report or 0) < timeout_s else late)
 
     monkeypatch.setattr(repository, "ship", lambda *_: {"row": to_json(Backups(keeps_from=LSN))})
-    access = SimpleNamespace(world=SimpleNamespace(nodes=SimpleNamespace(ask=ask)))
+    access = SimpleNamespace(world=SimpleNamespace(nodes=SimpleNamespace(call=ask)))
     assert repository.ship_newest(access, state, "node-0") == (1, 0x3000000)
 
 
