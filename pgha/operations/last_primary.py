@@ -83,7 +83,7 @@ def _require_majority(state: ClusterState) -> None:
     late = [n for n in state.nodes if n.may_be_busy]
     if len(known) < majority <= len(known) + len(late):
         raise Refused(
-            f"{in_no_time(late)} The last primary cannot be determined without a response.",
+            f"{in_no_time(late)} Until then, the most recent primary is unknown.",
             next=AGAIN,
         )
     if len(known) < majority:

@@ -20,7 +20,7 @@ def require_members(state: ClusterState) -> None:
     if node is None or node.report is None or _is_under_way(state):
         return
     counted, named = ", ".join(node.report.members), ", ".join(state.topology.names)
-    message = f"{node.name} has the members {counted}, but the settings list {named}"
+    message = f"{node.name}'s member list is {counted}, but the settings list {named}"
     if not state.answering:
         raise Refused(
             f"{message}. The cluster must be running to change members. Nothing was changed.",

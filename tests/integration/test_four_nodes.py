@@ -177,5 +177,5 @@ def test_settings_that_name_other_nodes_than_were_made_change_nothing(
     assert status["problems"][0]["code"] == "other-nodes"
     for words in (("failover", "--force", "--yes"), ("recovery",)):
         refusal = healthy.inv(*words, check=3, environ=environ).stderr
-        assert "has the members node-0, node-1, node-3, node-2" in refusal
+        assert "member list is node-0, node-1, node-3, node-2" in refusal
     assert healthy.fingerprint() == before

@@ -615,7 +615,8 @@ def test_a_fence_that_was_cut_off_is_finished_by_the_agent(attended: Nodes) -> N
     attended.sh(
         "a",
         'python3 -IS -c \'import sys; sys.path.append("/usr/lib/pgha");'
-        "from dataclasses import replace; from pgha.node import state, report;"
+        "from dataclasses import replace; from pgha.node import state;"
+        "from pgha.protocol import report;"
         "state.change(lambda a: replace(a, role=report.Role.FENCED))'",
     )
     journal = "cat /etc/pgpool2/pgha/journal.jsonl"

@@ -83,7 +83,7 @@ def test_a_doctor_that_is_killed_leaves_no_marker(hosts: Hosts) -> None:
         wait_until(marked, timeout_s=SOON_S, what="there is a marker", pause_s=0.05)
         process.kill()
 
-    hosts.cluster.interrupted("doctor", at="exec(json.loads", by=kill)
+    hosts.cluster.interrupted("doctor", at="-c SCRIPT < ***", by=kill)
     assert ".pgha-shared-" in seen[-1]
     wait_until(lambda: not traces(hosts), timeout_s=SOON_S, what="the marker is gone")
 

@@ -42,7 +42,7 @@ def destroy(context: Context, *, data: bool, dry_run: bool, confirm: Confirm | N
         if dry_run:
             return Outcome(plan, (), state, 0.0)
         if plan.loses and not (confirm and confirm(plan)):
-            raise Refused(f"{plan.loses} This was not confirmed: nothing was changed.")
+            raise Refused(f"{plan.loses} You did not confirm, so nothing was changed.")
         done = list[StepDone]()
         for part in _parts(context, removal, state):
             with after(done):

@@ -70,7 +70,7 @@ def replace_host(
         return Outcome(plan, (), unseen(after.access.topology), 0.0)
     with after.changing.locked_for_all("replace"):
         if plan.loses and not (confirm and confirm(plan)):
-            raise Refused(f"{plan.loses} This was not confirmed: nothing was changed.")
+            raise Refused(f"{plan.loses} You did not confirm, so nothing was changed.")
         outcomes, state = run_parts(after.access, _parts(after, found, old, name, edits, confirm))
     if old != name:
         others = {node: way for node, way in after.settings.leaving_ssh if node != old}

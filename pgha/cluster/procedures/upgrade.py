@@ -155,7 +155,7 @@ def _prepared(
         title = f"Upgrade from PostgreSQL {mark.old} to {mark.new}"
         question = Plan(title, loses=" ".join(whole.plan.notes))
         if not (confirm and confirm(question)):
-            raise Refused(f"{question.loses} This was not confirmed: nothing was changed.")
+            raise Refused(f"{question.loses} You did not confirm, so nothing was changed.")
         context.listener.said(question.loses)
         whole = replace(whole, plan=replace(question, stages=whole.plan.stages))
         if context.settings.backup_repo:

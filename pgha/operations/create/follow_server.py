@@ -145,7 +145,7 @@ def go_on(state: ClusterState, provision: Provision, theirs: Original) -> Plan:
     """The same for nodes that have begun: what they have copied stays. Raises Refused."""
     _require_same(state, theirs)
     if _has_left(state, state.topology.home):
-        raise Refused("The takeover has already started. Nothing was changed.", next=TAKE_OVER)
+        raise Refused("--take-over has already started. Nothing was changed.", next=TAKE_OVER)
     return _following(state, theirs, _containers(state, provision), ())
 
 

@@ -208,11 +208,11 @@ def test_other_commands_work_while_a_change_is_under_way_and_not_before_it() -> 
     )
     require_members(knowing(state, THREE, node_0=FOUR, node_3=FOUR))
     with pytest.raises(
-        Refused, match="node-0 has the members node-0, node-1, node-2, but"
+        Refused, match="node-0's member list is node-0, node-1, node-2, but"
     ) as refusal:
         require_members(knowing(state, THREE))
     assert refusal.value.next == "inv apply"
-    with pytest.raises(Refused, match="node-1 has the members"):
+    with pytest.raises(Refused, match="node-1's member list is"):
         require_members(knowing(state, TWO, node_0=FOUR))
 
 

@@ -60,8 +60,8 @@ def test_the_data_go_on_on_a_timeline_that_neither_the_log_nor_a_node_has_used(k
 def test_the_replay_is_told_the_record_that_was_found_and_not_the_time() -> None:
     command = staged(provision(), "node-0", source(at(2400.25)), quiet=False).commands()[-1]
     assert command.words[command.words.index("pgha-node") :] == (
-        *("pgha-node", "stage", "stanza=db.5c1e09aa", "timeline=6", "term=7", "end=0/9000000"),
-        *("kind=lsn", "value=0/5000028", "target=1970-01-01 00:40:00.250000Z"),
+        *("pgha-node", "stage", "stanza=db.5c1e09aa", "kind=lsn", "value=0/5000028", "term=7"),
+        *("timeline=6", "end=0/9000000", "target=1970-01-01 00:40:00.250000Z"),
     )
 
 
