@@ -28,7 +28,7 @@ TUTORIAL = ROOT / "docs" / "tutorial.md"
 SET_UP = ("python3 -m venv .venv && .venv/bin/pip install -e .", ". .venv/bin/activate")
 
 # Flags before the command's name.
-INVOKES_OWN = ("--help", "--list", "--list-depth", "--dry", "-e", "-R")
+INVOKES_OWN = ("--help", "--version", "--list", "--list-depth", "--dry", "-e", "-R")
 
 # Variables that the documents speak of and no environment file has.
 FOREIGN_VARIABLES = {
