@@ -56,7 +56,6 @@ class ContainerInfo:
     networks: Mapping[str, str]
     started_at: str | None
     finished_at: str | None
-    oom_killed: bool
     pid: int = 0
 
     @property
@@ -281,7 +280,6 @@ def _container(document: Table) -> ContainerInfo:
         networks={name: text_of(as_table(end), "NetworkID") for name, end in networks.items()},
         started_at=_moment(text_of(state, "StartedAt")),
         finished_at=_moment(text_of(state, "FinishedAt")),
-        oom_killed=flag(state, "OOMKilled"),
         pid=number(state, "Pid"),
     )
 

@@ -41,7 +41,7 @@ def take(reason: str) -> str:
         fcntl.flock(lock, fcntl.LOCK_SH)
         _mine.locks.append(lock)
     _write(_mine.locks[0], reason)
-    return "the agent is on hold during this command"
+    return "automatic failover is suspended on this node during this command"
 
 
 def release() -> str:

@@ -46,6 +46,11 @@ class Done:
         errors = (line for line in lines if _ERROR.search(line))
         return next(errors, lines[-1] if lines else f"status {self.status}")
 
+    def require(self, code: str, what: str) -> None:
+        """Raise Failed(code), with `what` and the reason, unless the program succeeded."""
+        if self.status != 0:
+            raise Failed(code, f"{what}: {self.reason}")
+
 
 class _Held(threading.local):
     """The locks of the verb that this thread does: what it runs holds them with it, so that a verb

@@ -146,7 +146,7 @@ def read_assignment(file: Path = paths.STATE) -> Assignment:
     except FileNotFoundError:
         return Assignment()
     except (OSError, UnicodeDecodeError) as error:
-        raise Failed("state", f"Could not read this node's role assignment: {error}.") from error
+        raise Failed("state", f"Could not read this node's role file: {error}.") from error
     try:
         document = json.loads(text)
         # The defaults are those of a node that was never told anything: never guessed.
@@ -154,7 +154,7 @@ def read_assignment(file: Path = paths.STATE) -> Assignment:
             raise ValueError("the term or role is missing")
         found: Assignment = from_json(document, Assignment)
     except ValueError as error:
-        raise Failed("state", f"{file} is not a valid role assignment: {error}.") from error
+        raise Failed("state", f"This node's role file {file} is corrupt: {error}.") from error
     return found
 
 
@@ -204,7 +204,7 @@ def file_stamp(file: Path) -> int:
 def write_assignment(assignment: Assignment, file: Path = paths.STATE) -> Assignment:
     """Durable before anybody is told. Raises Failed("old-term") rather than lower the term."""
     if assignment.term < read_assignment(file).term:
-        raise Failed("old-term", "The election term cannot be decreased.")
+        raise Failed("old-term", "Internal error: the election term would decrease.")
     dated = replace(assignment, since=now())
     write_durably(file, json.dumps(to_json(dated)).encode() + b"\n")
     return dated

@@ -112,7 +112,9 @@ class Call(Generic[R]):
             try:
                 return _READ[kind](left.pop(key))
             except (KeyError, TypeError, ValueError, AttributeError) as error:
-                raise ValueError(f"{key}= is missing or is not a valid {kind}.") from error
+                raise ValueError(
+                    f"Internal error: {key}= is missing or not a valid {kind}."
+                ) from error
 
         for name, kind in cls.__annotations__.items():
             if kind == "RecoveryTarget":
@@ -122,7 +124,7 @@ class Call(Generic[R]):
             elif name.removesuffix("_") in left or not hasattr(cls, name):
                 found[name] = take(name.removesuffix("_"), kind)
         if unknown := sorted(left.keys() - _ENVELOPE):
-            raise ValueError(f"Unknown arguments: {', '.join(unknown)}.")
+            raise ValueError(f"Internal error: unknown arguments: {', '.join(unknown)}.")
         return cls(**found)
 
     def result(self, document: Any) -> R:

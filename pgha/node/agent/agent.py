@@ -219,7 +219,7 @@ class Agent:
         """TLS may have changed: agents start again then. Another verb may be at work first."""
         process.be_calm()
         while tend.replicates_otherwise(self._node, state.read_assignment()):
-            verbs.run("tend", {"by": "agent", "why": "TLS has changed"}, report=False)
+            verbs.run("tend", {"by": "agent", "why": "the TLS settings changed"}, report=False)
             time.sleep(1.0)
 
     def _now(self) -> float:
@@ -255,9 +255,9 @@ class Agent:
     def _be_blind(self, why: str, now: float) -> None:
         """Nothing is said or done for a node that cannot be seen; the others take it for dead after
         the election timeout, and so its primary ends by then."""
-        self._once("sight", f"cannot read this node's state: {why}")
+        self._once("sight", f"the agent cannot check PostgreSQL on this node: {why}")
         if now - self._saw_at > self._node.election_timeout_s and self._quit_primary():
-            say(f"{self._node.node} is stepping down: its agent cannot read its state")
+            say(f"{self._node.node} is stepping down: its agent cannot check PostgreSQL")
         self._drop_all()
         with contextlib.suppress(OSError):
             os.read(self._woken, 4096)

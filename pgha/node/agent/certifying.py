@@ -17,7 +17,7 @@ from pathlib import Path
 
 from pgha.commands import pgpool as commands
 from pgha.node import process
-from pgha.node.errors import Failed, VerbError
+from pgha.node.errors import VerbError
 from pgha.node.pgpool import process as pgpool_process
 from pgha.node.postgres.server import server as postgres
 from pgha.node.state import Node, write_durably
@@ -71,8 +71,7 @@ class Certifying:
 
     def _look(self) -> None:
         done = process.run(_PROGRAM, timeout_s=READS_S)
-        if done.status:
-            raise Failed("certificate", f"Could not renew the certificate: {done.reason}")
+        done.require("certificate", "Could not renew the certificate")
         told = parse_json(done.stdout, Certificate)
         if told.former is not None:
             self._say("this node has a new certificate")

@@ -10,7 +10,6 @@ from pathlib import Path
 
 from pgha.commands import pgpool
 from pgha.node import process
-from pgha.node.errors import Failed
 from pgha.node.state import write_durably
 from pgha.protocol import paths
 
@@ -24,8 +23,7 @@ def _cipher(text: str, *more: str) -> str:
     key = ("-pbkdf2", "-pass", f"file:{paths.AGENT_KEY}")
     words = ("openssl", "enc", "-aes-256-ctr", *key, "-a", "-A", *more)
     done = process.run(words, timeout_s=CIPHER_S, stdin=text)
-    if done.status:
-        raise Failed("cipher", f"openssl: {done.reason}")
+    done.require("cipher", "openssl")
     return done.stdout
 
 

@@ -31,7 +31,7 @@ def find(found: Sequence[Life], asked: Repository, wal_of: Callable[[Life], Wal]
     # An earlier life has no commit after its last one, unless hosts were lost with it.
     ended = life is not meant or (asked.current and life.stanza == asked.present)
     if at is not None and life.backups and not ended and at > (life.complete or 0.0):
-        raise Refused("outside", "The repository's WAL does not reach that time.")
+        raise Refused("outside", "The repository's WAL ends before the target time.")
     way = route.route(life, wal_of(life), asked.until)
     return Answer(life, way, asked.present or _last(found, meant, asked).stanza)
 
@@ -42,9 +42,12 @@ def remark(answer: Answer, asked: Repository) -> str:
     if at is None:
         return ""
     if life.mark and life.mark.before and at < life.mark.at:
-        return f"Backup history {life.stanza} began after that time: it has only its initial data."
+        return (
+            f"Backup history {life.stanza} began after the target time, so only the data that it "
+            "started with is restored."
+        )
     if at > (life.complete or 0.0) and not (asked.current and life.stanza == asked.present):
-        return f"The WAL of {life.stanza} in the repository ends before that time."
+        return f"The WAL of {life.stanza} in the repository ends before the target time."
     return ""
 
 

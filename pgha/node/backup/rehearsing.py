@@ -34,7 +34,7 @@ LIMIT_S = 7 * 86_400.0
 def ask_for(node: Node, request: str) -> str:
     """Have the witness's worker try the newest backup. Raises Refused."""
     if node.kind != "witness":
-        raise Refused("not-witness", f"{node.node} is not a witness.")
+        raise Refused("not-witness", f"Test restores run on the witness, not on {node.node}.")
     making.leave(node, request, rehearse=True)
     return "restore rehearsal started"
 
@@ -127,5 +127,4 @@ def _read_all(made: Replay) -> None:
 def _check(made: Replay, program: str, *words: str) -> None:
     command = session.privileged(*made.server.nice, f"{made.bindir}/{program}", *words)
     done = process.run(command, timeout_s=LIMIT_S)
-    if done.status != 0:
-        raise Failed("rehearsal", f"The restored data is corrupt: {done.reason}")
+    done.require("rehearsal", "The restored data is corrupt")

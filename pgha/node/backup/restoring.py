@@ -17,7 +17,7 @@ from pgha.commands.session import SILENT
 from pgha.node import process
 from pgha.node.backup import databases, local, quiet, replay, route
 from pgha.node.backup.replay import DATA, Replay
-from pgha.node.errors import Failed, Refused
+from pgha.node.errors import Refused
 from pgha.node.postgres.disk import aside, tablespaces
 from pgha.node.postgres.roles import lead, rebuild
 from pgha.node.postgres.server import server as postgres
@@ -67,8 +67,7 @@ def stage(node: Node, asked: Stage) -> str:
         made.stop()
         _mark_finished(made.term)
         done = process.run(("sync", "--file-system", str(DATA)), timeout_s=rebuild.SYNC_S)
-        if done.status != 0:
-            raise Failed("restore", f"Could not sync the data to disk: {done.reason}")
+        done.require("restore", "Could not sync the data to disk")
         at = found.last_commit
         last = datetime.fromtimestamp(at, UTC).isoformat(sep=" ") if at else ""
         parent = route.legs_to(made.life, found)[-1].stanza
@@ -129,7 +128,7 @@ def _staged(term: int) -> Staged:
     file = paths.RESTORING / _STAGED
     found = parse_json(file.read_text(), Staged) if file.exists() else None
     if found is None or found.term != term:
-        raise Refused("not-staged", "The restored data is missing or is from a different restore.")
+        raise Refused("not-staged", "The restored data is missing, or another restore replaced it.")
     return found
 
 

@@ -24,14 +24,16 @@ def ship(node: Node) -> str:
     """Ship all WAL, this segment as `.partial`: should a primary finish it after all, the whole one
     wins. Raises Refused("primary"), Refused("no-wal"), Failed("repository")."""
     if node.kind != "witness" and sql.runs_as_primary(node):
-        raise Refused("primary", "This node is a running primary and completes its own segments.")
+        raise Refused("primary", "Cannot upload the partial WAL segment of a running primary.")
     end, now = wal.end_on_disk(node), time.time()
     if end is None:
         raise Refused("no-wal", "This node has no WAL.")
     shipping = Shipping(node)
     shipping.ship_all()
     if shipping.place is None:
-        raise Failed("repository", "The repository has no backup history for this node's data.")
+        raise Failed(
+            "repository", "Cannot upload WAL: the repository is not set up for this node's data."
+        )
     name = segment_name(end.timeline, lineage.floor(max(0, end.lsn - 1)), SEGMENT_BYTES)
     segment = Segment(shipping.place.stanza, name)
     _push(node, segment)

@@ -136,7 +136,7 @@ class Worker:
     def _do(self, wanted: Request, primary: str) -> None:
         stanza, began = self._stanza(wanted), time.time()
         if stanza is None:
-            why = self._shipping.told.error or "The primary is not using the repository yet"
+            why = self._shipping.told.error or "The primary has not set up the repository yet"
             self._run, did = BackupRun(wanted.request, running=False, error=why), ""
         elif wanted.rehearse:
             self._rehearsal = found = rehearsing.rehearse(self._node, stanza)

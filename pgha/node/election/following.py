@@ -97,7 +97,7 @@ class Rejoining:
                 return None
             return Do("rewind", {"upstream": leader.name}, f"its WAL diverged from {leader.name}'s")
         args = {"upstream": leader.name, "term": leader.term, "timeout_s": FOLLOW_S}
-        return Do("follow", args, f"{leader.name} is the primary of term {leader.term}")
+        return Do("follow", args, f"{leader.name} is the primary (election term {leader.term})")
 
     def _left_out(self, leader: Leader) -> bool:
         """Whether it was made the primary by force, and does not count this node."""

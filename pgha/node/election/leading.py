@@ -81,7 +81,7 @@ class Tenure:
         if why or local.role is not Role.PRIMARY or local.stopped:
             return None
         if local.serving and not local.opened and self._pauses.ready("confirm", now):
-            return Do("confirm", {"term": local.term}, "the first commit of its term")
+            return Do("confirm", {"term": local.term}, "a majority must replicate its first commit")
         return None
 
     def _must_fence(self, now: float, local: Local) -> str:
@@ -98,7 +98,7 @@ class Tenure:
             # Also of one that does not count: an operator may have gone on without this node.
             for name, peer in peers.items():
                 if peer.beat is not None and peer.beat.term > local.term:
-                    return f"{name} is in term {peer.beat.term}"
+                    return f"{name} has seen a newer election (term {peer.beat.term})"
         # Who is held still answers nobody meanwhile, and has more time.
         woke_at = self._woke_at + (WAKES - 1.0) * self.config.election_timeout_s * self._still
         since = max(now if self._lead_since is None else self._lead_since, woke_at)
@@ -196,9 +196,9 @@ class Tenure:
         if now - self._down_since < grace:
             return None
         self._outage.lasts()
-        self._outage.caused("it was down, and resumed as the primary in the same term")
+        self._outage.caused("it was down, and resumed as the primary without a failover")
         if local.rest is Rest.PRIMARY and local.server is Server.NONE:
-            why = f"{' and '.join(here)} reported no later term"
+            why = f"{' and '.join(here)} reported no newer election"
             return Do("serve", {"term": local.term}, why)
         return Do("promote", {"term": local.term}, "its promotion was interrupted")
 

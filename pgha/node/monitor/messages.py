@@ -287,7 +287,10 @@ def _of_trouble(view: View, state: str, env: str, new: list[str]) -> _Draft:
         text = f"{_listed(faults)} {one_more_loss(seen.state)}"
         return _Draft(state, text, _remedy(view, env), topics, _conditions(view))
     away = ", ".join(node.name for node in seen.state.nodes if not node.answers)
-    text = f"{view.me} cannot reach {away}. Writes have stopped unless a primary is up there."
+    text = (
+        f"{view.me} cannot reach {away}. Writes have stopped unless an unreachable node is the "
+        "primary."
+    )
     own = [p for p in _faults(view) if p.node and seen.state.node(p.node).answers]
     text = f"{text} {_listed(own)}"
     return _Draft(state, text, typed("inv status", env), topics, _conditions(view))

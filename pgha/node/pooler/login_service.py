@@ -62,7 +62,7 @@ class _Direction:
         try:
             return self._aead.decrypt(next(self._nonces), record, None)
         except InvalidTag:
-            raise OSError("it does not have the poolers' key") from None
+            raise OSError("a message could not be decrypted with the poolers' key") from None
 
 
 class _Session:

@@ -67,7 +67,7 @@ def _start_pgbouncer() -> subprocess.Popen[bytes]:
     logins.forget_barred()
     binary = program.PATCHED if program.PATCHED.exists() else program.PACKAGED
     if binary == program.PACKAGED:
-        say("PgBouncer is missing pgha's patch, so a failure disconnects clients")
+        say("PgBouncer is missing pgha's patch, so clients are disconnected if the primary fails")
     return subprocess.Popen((binary, pooler.CONFIG))
 
 

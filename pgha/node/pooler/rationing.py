@@ -89,7 +89,9 @@ class Rationing:
             self._turn(now)
         except (ValueError, IndexError) as error:
             # The caller's thread also leads the pooler to the primary, and must go on.
-            raise Failed("pooler", f"could not read its pools: {error}") from error
+            raise Failed(
+                "pooler", f"could not read PgBouncer's pool statistics: {error}"
+            ) from error
 
     def closes(self, now: float) -> bool:
         """Whether it has had connections closed just now, so that none may be left."""

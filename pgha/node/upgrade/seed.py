@@ -17,7 +17,7 @@ from typing import Any
 from pgha.commands import postgres as commands
 from pgha.node import process
 from pgha.node.backup import local
-from pgha.node.errors import Failed, Refused
+from pgha.node.errors import Refused
 from pgha.node.postgres.disk import tablespaces
 from pgha.node.state import write_durably
 from pgha.node.upgrade.convert import NEXT, WHOLE, WORK
@@ -85,7 +85,6 @@ def unpack(mark: Upgrade, seed: Mapping[str, Any]) -> str:
     (NEXT / "standby.signal").touch()
     places = (str(NEXT), *seed["places"].values())
     synced = process.run(("sync", "--file-system", *places), timeout_s=LONG_S)
-    if synced.status != 0:
-        raise Failed("upgrade", f"Could not sync the new data to disk: {synced.reason}")
+    synced.require("upgrade", "Could not sync the new data to disk")
     write_durably(WHOLE, mark.stamp.encode())
     return f"has PostgreSQL {mark.new} data alongside its old data"

@@ -88,6 +88,6 @@ def begin_term(
     with running(programs, directory, "", {**more, **recovery}):
         pass
     if (taken := programs.control(directory).timeline) != term:
-        raise Failed("upgrade", f"PostgreSQL selected timeline {taken}, not {term}.")
+        raise Failed("upgrade", f"Promotion created timeline {taken} instead of {term}.")
     if life is not None:
         local.begin_life(pg_wal, term, life)

@@ -39,14 +39,14 @@ def require(*phases: Phase) -> Upgrade:
     """Return the mark. Raises Refused("upgrade") unless it is in one of these phases."""
     mark = upgrade_mark.read()
     if mark is None or mark.phase not in phases:
-        raise Refused("upgrade", f"This node's upgrade is not in the phase {' or '.join(phases)}.")
+        raise Refused("upgrade", "This node has not reached this upgrade step, or is past it.")
     return mark
 
 
 def stop(node: Node, mark: Upgrade, lsn: int | None) -> str:
     """Take the mark, and stop all services. lsn: a standby first replays up to there."""
     if read_assignment().term != mark.term:
-        raise Refused("old-term", f"This node is no longer in term {mark.term}.")
+        raise Refused("old-term", "A primary election was held after the upgrade was planned.")
     write_durably(paths.UPGRADE_PASSWORDS, passwords.known()[1].encode())
     upgrade_mark.write(replace(mark, image=node.image))
     if lsn is not None and node.kind != "witness":
@@ -80,7 +80,7 @@ def swap(node: Node, image: str) -> str:
             _move(NEXT, paths.DATA)
     aside.move_all(Path(node.archive), mark.stamp)
     _assign(node, image, _idle(node), None)
-    return f"its data and WAL of PostgreSQL {mark.old} are in aside/{mark.stamp}"
+    return f"moved its PostgreSQL {mark.old} data and WAL to aside/{mark.stamp}"
 
 
 def _idle(node: Node) -> Role:
@@ -152,7 +152,7 @@ def _turned(node: Node, asked: Upgrade) -> Upgrade:
     if mark is own and mark.phase in (Phase.BACK, Phase.RETURNED):
         return mark
     if mark.opened and not asked.opened and node.node == mark.primary:
-        raise Refused("opened", f"PostgreSQL {mark.new} has already accepted clients.")
+        raise Refused("opened", f"Cannot roll back: PostgreSQL {mark.new} may have new writes.")
     if mark is own and asked.opened and paths.UPGRADE_PASSWORDS.exists():
         # The old data has the old passwords. The cluster's own roles follow the env file.
         own_roles = node.postgres_user, node.replication_user
@@ -233,19 +233,19 @@ def lead(node: Node, term: int) -> str:
     life, as after a restore."""
     mark, told = require(Phase.RETURNED), read_assignment()
     if (told.term, told.voted_for) != (term, node.node):
-        raise Refused("voted", f"This node was not chosen for term {term}.")
+        raise Refused("voted", "This node was not chosen as the primary for the rollback.")
     life = lineage.Mark(parent=mark.stanza, before=mark.left, ended=bool(mark.left))
     by = programs.of_image(mark.old)
     server.begin_term(by, paths.DATA, term, life if mark.opened else None, {})
     change(lambda a: replace(a, role=Role.PRIMARY, led=term))
-    return f"is the primary of term {term}, with its old data"
+    return f"is the primary, with its data from before the upgrade (election term {term})"
 
 
 def release() -> str:
     """Take the mark from a node that has returned."""
     if upgrade_mark.read() is not None:
         require(Phase.RETURNED)
-        change(lambda a: replace(a, doors=True, reason="its upgrade was taken back"))
+        change(lambda a: replace(a, doors=True, reason="its upgrade was rolled back"))
         paths.UPGRADE.unlink()
         sync_directory(paths.UPGRADE.parent)
     return "is active again"

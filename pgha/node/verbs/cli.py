@@ -61,7 +61,7 @@ def arguments(words: Sequence[str]) -> dict[str, str]:
     for word in words:
         key, equals, value = word.partition("=")
         if not equals or not key:
-            raise Failed("usage", f"{word!r} is not in the form key=value.")
+            raise Failed("usage", f"Internal error: argument {word!r} is not key=value.")
         found[key] = value
     return found
 
@@ -80,9 +80,9 @@ def _stdin_values() -> dict[str, Any]:
     try:
         values = json.loads(text)
     except ValueError as error:
-        raise Failed("usage", "Standard input is not valid JSON.") from error
+        raise Failed("usage", "Internal error: pgha-node's input is not valid JSON.") from error
     if not isinstance(values, dict):
-        raise Failed("usage", "Standard input is not a JSON object.")
+        raise Failed("usage", "Internal error: pgha-node's input is not a JSON object.")
     return values
 
 

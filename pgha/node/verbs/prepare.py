@@ -45,7 +45,7 @@ def prepare(document: Mapping[str, Any]) -> str:
     except OSError as error:
         raise Failed("prepare", f"{error.filename}: {error.strerror}") from error
     except (KeyError, TypeError, ValueError) as error:
-        raise Failed("prepare", f"The node's setup document is invalid: {error}") from error
+        raise Failed("prepare", f"Internal error: invalid node setup request: {error}") from error
     return "prepared" + (f"; moved the previous contents to {', '.join(moved)}" if moved else "")
 
 

@@ -43,7 +43,7 @@ def _halt(c: verbs.Halt) -> str:
 def _roles(listed: Secret) -> Mapping[str, str]:
     found = json.loads(listed.reveal())
     if not isinstance(found, dict) or not all(isinstance(each, str) for each in found.values()):
-        raise Failed("usage", "roles= must be a JSON object of names and passwords.")
+        raise Failed("usage", "Internal error: Pgpool-II was sent an invalid list of roles.")
     return found
 
 

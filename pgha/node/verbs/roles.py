@@ -42,7 +42,7 @@ def _members(c: verbs.Members) -> str:
 
 def _put_right(_: verbs.PutRight) -> str:
     if not sql.runs_as_primary(node := read_node()):
-        raise Refused("not-primary", "Only a primary can change roles and databases.")
+        raise Refused("not-primary", "Cannot change roles or databases: this is not the primary.")
     return needs.check(node) or "the cluster's own role and database are configured correctly"
 
 

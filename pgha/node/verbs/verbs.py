@@ -33,9 +33,9 @@ def answer(line: str | bytes, *, only: Collection[str] = ()) -> dict[str, Any]:
         request = json.loads(line)
         name, values = str(request["verb"]), dict(request.get("args") or {})
     except (ValueError, KeyError, TypeError):
-        code, told = failure(Failed("usage", "The line is not a valid request."))
+        code, told = failure(Failed("usage", "Internal error: the node got an invalid request."))
     else:
-        unknown = Failed("usage", f"Only these requests are supported here: {', '.join(only)}.")
+        unknown = Failed("usage", f"Internal error: request is not one of {', '.join(only)}.")
         code, told = failure(unknown) if only and name not in only else run(name, values)
     return {**told, "exit": code}
 
@@ -45,7 +45,7 @@ def run(name: str, values: Mapping[str, Any], *, report: bool = True) -> tuple[i
     cause. report: add the node's state, which its own agent does not need."""
     handler = find(name)
     if handler is None or not issubclass(handler.declared, Operation):
-        return failure(Failed("usage", f"Unknown node operation {name}."))
+        return failure(Failed("usage", f"Internal error: unknown node operation {name}."))
     offline, reported = values.get("offline") in (True, "true"), str(values.get("report", ""))
     light = not handler.full and reported != "full"
     look = partial(probe.probe, offline=offline, light=light, limit_s=_seconds(reported))

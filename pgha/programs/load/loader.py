@@ -208,7 +208,7 @@ class Loader:
                     raise
             else:
                 if row_security == "on":
-                    self._notes.add("Refreshed with only the rows visible to the owner", view)
+                    self._notes.add("Materialized views limited by row-level security", view)
                 return
         self._notes.add("Materialized views not populated (owner cannot read sources)", view)
 

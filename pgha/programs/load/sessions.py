@@ -90,7 +90,8 @@ class Sessions:
         if kinds.TRANSACTION.match(statement.mask):
             if self._committed_early and kinds.ROLLBACK.match(statement.mask):
                 raise LoadError(
-                    f"line {statement.line}: db.load cannot roll this transaction back."
+                    f"line {statement.line}: cannot run ROLLBACK, because db.load had to commit "
+                    "part of this transaction."
                 )
             self.user.run(statement.text)
             self._committed_early &= self.user.in_transaction

@@ -145,7 +145,7 @@ def _read_key(key: Secret) -> EllipticCurvePrivateKey:
 
     found = serialization.load_pem_private_key(key.reveal().encode(), None)
     if not isinstance(found, EllipticCurvePrivateKey):
-        raise ValueError("The CA's key is not of the type that pgha generates.")
+        raise ValueError("The CA's private key is not an ECDSA key, so pgha cannot sign with it.")
     return found
 
 

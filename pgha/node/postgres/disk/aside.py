@@ -68,4 +68,4 @@ def move_diverged(archive: Path, history: commands.History, timeline: int) -> st
     wrong = diverged(archive, history, timeline) if archive.is_dir() else []
     if not wrong:
         return ""
-    return move_files(archive, wrong, f"No part of the history of timeline {timeline}.")
+    return move_files(archive, wrong, f"This WAL diverged from timeline {timeline}.")

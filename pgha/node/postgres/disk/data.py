@@ -93,7 +93,11 @@ def need_control() -> commands.ControlData:
 def require_whole() -> None:
     """Raises Refused("rewinding") where a rewind was cut off."""
     if paths.REWINDING.exists():
-        raise Refused("rewinding", "A rewind was interrupted. Rewind or copy the node again first.")
+        raise Refused(
+            "rewinding",
+            "pg_rewind was interrupted, so this node's data is unusable until it is rewound or "
+            "copied again.",
+        )
 
 
 def become_standby_at_start() -> None:

@@ -34,8 +34,8 @@ def require_there() -> None:
     if gone:
         raise Refused(
             "no-data",
-            f"Missing tablespace directory {' and '.join(gone)}. Only a new copy can restore its "
-            "data.",
+            f"Missing tablespace directory {' and '.join(gone)}. This node must be copied from "
+            "the primary again.",
         )
 
 

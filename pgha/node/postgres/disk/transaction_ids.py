@@ -8,7 +8,6 @@ from __future__ import annotations
 from pathlib import Path
 
 from pgha.node import process
-from pgha.node.errors import Failed
 
 # The IDs in one file of pg_xact. PostgreSQL creates that file when it assigns the first of them.
 PER_FILE, PER_EPOCH = 2**20, 2**32
@@ -52,5 +51,4 @@ def _in_each_database(bindir: str, data: Path, statement: str) -> None:
 
 def _run(words: tuple[str, ...], stdin: str = "") -> None:
     done = process.run(words, timeout_s=RUN_S, stdin=stdin, dies_with_us=True)
-    if done.status:
-        raise Failed("initdb", f"Could not set the next transaction ID: {done.reason}")
+    done.require("initdb", "Could not set the next transaction ID")

@@ -49,8 +49,8 @@ class Diverged(Failed):
     """The copy has WAL that the other server lost in a failover."""
 
     def __init__(self) -> None:
-        what = "The copy has WAL that the source server lost in a failover"
-        super().__init__("diverged", f"{what}. Rerun this command with --follow to copy it again.")
+        what = "This node has WAL that the source server lost in a failover"
+        super().__init__("diverged", f"{what}. Rerun with --follow to copy the source again.")
 
 
 def told(node: Node) -> Mirror | None:
@@ -119,7 +119,11 @@ def take_over(node: Node, term: int, superuser_password: str) -> str:
     superuser. PostgreSQL is stopped afterwards. Raises Refused("no-mirror"), Failed."""
     found = told(node)
     if found is None or not found.left:
-        raise Refused("no-mirror", "This node has no copy that was detached from a source server.")
+        raise Refused(
+            "no-mirror",
+            "Cannot take over from the source server: this node has not copied it, or is still "
+            "replicating from it.",
+        )
     _keep_agent_out()
     postgres.stop(STUCK_S)
     _start({})
@@ -135,7 +139,7 @@ def take_over(node: Node, term: int, superuser_password: str) -> str:
     finally:
         postgres.stop(STUCK_S)
     if timeline != term:
-        raise Failed("timeline", f"PostgreSQL selected timeline {timeline}, not {term}.")
+        raise Failed("timeline", f"Promotion created timeline {timeline} instead of {term}.")
     return f"took over from {found.server}, on timeline {term}"
 
 
@@ -203,8 +207,7 @@ def _add_checksums() -> None:
     postgres.stop(STUCK_S)
     words = (f"{data.bindir()}/pg_checksums", "--enable", "--pgdata", str(paths.DATA))
     done = process.run(words, timeout_s=rebuild.SYNC_S, dies_with_us=True, moves_data=True)
-    if done.status != 0:
-        raise Failed("copy", f"pg_checksums failed: {done.reason}")
+    done.require("copy", "pg_checksums failed")
 
 
 def _follow(node: Node, source: Source, *, temporary_slot: bool = False) -> None:

@@ -11,7 +11,7 @@ from pgha.node import process
 from pgha.node.errors import Failed, Refused
 from pgha.node.postgres import sql
 from pgha.node.postgres.disk import archive, data, placeholders, wal, wal_check
-from pgha.node.postgres.roles import witness
+from pgha.node.postgres.roles import lead, witness
 from pgha.node.postgres.server import gate, slots
 from pgha.node.postgres.server import server as postgres
 from pgha.node.postgres.server.receiving import disconnect, drain, receiver_runs
@@ -39,12 +39,11 @@ def vote(node: Node, term: int, candidate: str) -> str:
     node.member(candidate)
     before = read_assignment()
     if node.kind != "witness" and sql.runs_as_primary(node):
-        raise Refused("primary", "A running primary cannot vote. Fence it first.")
-    if before.term > term:
-        raise Refused("old-term", f"This node is already in term {before.term}, later than {term}.")
+        raise Refused("primary", "This node cannot vote for a new primary while it runs as one.")
+    lead.require_current(before, term)
     if before.term == term and (before.voted_for != candidate or before.upstream is not None):
         said = f"voted for {before.voted_for}" if before.voted_for else "already participated"
-        raise Refused("voted", f"This node {said} in term {term}.")
+        raise Refused("voted", f"This node {said} in this election (term {term}).")
     if node.kind != "witness":
         data.require_whole()
     end: wal.End | None = None
@@ -82,7 +81,7 @@ def stand_aside(node: Node, primary: str, term: int) -> str:
     if primary:
         node.member(primary)
     change(lambda a: replace(a, left_out_by=primary, left_out_in=term if primary else 0))
-    return f"cannot vote: {primary} was promoted without it" if primary else "can vote again"
+    return f"cannot vote: {primary} was force-promoted without it" if primary else "can vote again"
 
 
 def follow(
@@ -102,8 +101,7 @@ def follow(
     "other-cluster"; Failed("upstream"), Failed("not-streaming").
     """
     before = read_assignment()
-    if before.term > term:
-        raise Refused("old-term", f"This node is already in term {before.term}, later than {term}.")
+    lead.require_current(before, term)
     if source == node.node:
         raise Refused("unknown-node", "A node cannot replicate from itself.")
     node.member(source)
@@ -191,13 +189,14 @@ def _check(
 ) -> tuple[wal.End, upstream.Upstream]:
     """Refuse what must not follow; nothing durable is changed yet. A receiver from another node is
     ended first: a log that still grows cannot be compared. Both logs, as they were compared."""
-    if sql.runs_as_primary(node):
-        raise Refused("primary", "This node is running as a primary. Fence it first.")
+    lead.require_not_primary(node)
     data.require_whole()
     theirs = upstream.look(node, source, term, wait_s=wait_s)
     control = data.need_control()
     if control.system_identifier != theirs.system_identifier:
-        raise Refused("other-cluster", f"{source} has a different cluster's system identifier.")
+        raise Refused(
+            "other-cluster", f"{source} belongs to a different cluster (system identifier)."
+        )
     runs, end = data.pid() is not None, None
     if runs and before.upstream != source:
         end = disconnect(node)
@@ -227,10 +226,8 @@ def stand_by(node: Node) -> str:
 
     Raises Refused: "primary", "rewinding", "no-data".
     """
-    if node.kind == "witness":
-        raise Refused("witness", f"{node.node} is the witness and has no database.")
-    if sql.runs_as_primary(node):
-        raise Refused("primary", "This node is running as a primary. Fence it first.")
+    lead.require_data_node(node)
+    lead.require_not_primary(node)
     data.require_whole()
     data.need_control()
     disconnect(node)

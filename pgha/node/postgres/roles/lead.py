@@ -34,6 +34,16 @@ def require_data_node(node: Node) -> None:
         raise Refused("witness", f"{node.node} is the witness and has no database.")
 
 
+def require_not_primary(node: Node) -> None:
+    if sql.runs_as_primary(node):
+        raise Refused("primary", "This node is still running as a primary, and must stop first.")
+
+
+def require_current(told: Assignment, term: int, code: str = "old-term") -> None:
+    if told.term > term:
+        raise Refused(code, f"A newer primary election has begun (term {told.term}, not {term}).")
+
+
 def slots_sql(node: Node) -> str:
     """Slots for every other node."""
     return commands.slots_sql(m.slot for m in node.others)
@@ -47,10 +57,7 @@ def serve(node: Node, term: int, voters: tuple[str, ...] = ()) -> str:
     """
     require_data_node(node)
     assignment = read_assignment()
-    if assignment.term > term:
-        raise Refused(
-            "passed-over", f"This node has seen term {assignment.term}, later than {term}."
-        )
+    require_current(assignment, term, "passed-over")
     running = data.pid() is not None
     if running and not sql.runs_as_primary(node):
         raise Refused("not-primary", "This node is running as a standby.")
@@ -66,7 +73,7 @@ def serve(node: Node, term: int, voters: tuple[str, ...] = ()) -> str:
             role=Role.PRIMARY,
             upstream=None,
             stopped=False,
-            reason=f"serves term {term}",
+            reason=f"runs as the primary (election term {term})",
             voters=voters or a.voters,
             position=None,
         )
@@ -81,7 +88,7 @@ def serve(node: Node, term: int, voters: tuple[str, ...] = ()) -> str:
     # Also where an earlier call did not wait for the end of a long recovery.
     postgres.start()
     needs.ensure(node, sql.sql(node, slots_sql(node) + needs.look_sql(node)))
-    return f"is the primary in term {term}" if not running else "was already the primary"
+    return f"is the primary (election term {term})" if not running else "was already the primary"
 
 
 def _require_own_log(term: int) -> None:
@@ -89,9 +96,17 @@ def _require_own_log(term: int) -> None:
     data.require_whole()
     control = data.need_control()
     if not control.was_primary or (paths.DATA / "backup_label").exists():
-        raise Refused("not-primary", f"This node did not last run as a primary: {control.state}.")
+        raise Refused(
+            "not-primary",
+            "Cannot start as the primary: this node's data is from a standby or a backup "
+            f"(pg_control: {control.state}).",
+        )
     if control.timeline > term:
-        raise Refused("passed-over", f"Its data is on timeline {control.timeline}.")
+        raise Refused(
+            "passed-over",
+            f"Cannot start as the primary: this node's data is on timeline {control.timeline}, "
+            "newer than expected.",
+        )
 
 
 def revive(node: Node, term: int) -> str:
@@ -103,19 +118,19 @@ def revive(node: Node, term: int) -> str:
     require_data_node(node)
     told = read_assignment()
     if (told.role, told.term, told.stopped) != (Role.PRIMARY, term, False):
-        raise Refused("not-primary", f"This node is not the primary of term {term}.")
+        raise Refused("not-primary", f"This node is no longer the primary (election term {term}).")
     if data.pid() is None:
         _require_own_log(term)
         gate.close()
         postgres.launch()
-    return f"is recovering as the primary of term {term}"
+    return f"is running crash recovery as the primary (election term {term})"
 
 
 def admit(node: Node, name: str, voice: bool = True) -> str:
     """On the primary: `name` has its slot and, where it has a `voice`, counts for the quorum."""
     member = node.member(name)
     if not sql.runs_as_primary(node):
-        raise Refused("not-primary", "Only the primary can admit other nodes.")
+        raise Refused("not-primary", "Cannot create a replication slot: this is not the primary.")
 
     def with_it(a: Assignment) -> Assignment:
         if not voice or not a.voters or name in a.voters:
@@ -137,7 +152,7 @@ def confirm(node: Node, term: int, wait_s: float = 0.5) -> str:
     """
     assignment = read_assignment()
     if (assignment.role, assignment.term) != (Role.PRIMARY, term) or data.pid() is None:
-        raise Refused("not-primary", f"This node is not the primary of term {term}.")
+        raise Refused("not-primary", f"This node is no longer the primary (election term {term}).")
     names = assignment.voters or tuple(m.name for m in node.nodes)
     others = ", ".join(commands.quote_literal(name) for name in names if name != node.node)
     needed = len(names) // 2 if node.quorum_commit else 0
@@ -166,9 +181,11 @@ def confirm(node: Node, term: int, wait_s: float = 0.5) -> str:
         )
         if lines != ["t"]:
             needs.check(node)
-            raise Failed("waiting", f"No commit of term {term} has reached a majority yet.")
+            raise Failed(
+                "waiting", "The primary rejects clients until enough nodes replicate from it."
+            )
     gate.open_to_all(term)
-    return f"a commit of term {term} reached a majority; accepting clients"
+    return f"a majority has the primary's first commit (election term {term}); accepting clients"
 
 
 def finish_segment(node: Node) -> str:
@@ -198,10 +215,9 @@ def promote(node: Node, term: int, lsn: int | None, voters: tuple[str, ...] = ()
     """
     require_data_node(node)
     assignment = read_assignment()
-    if assignment.term > term:
-        raise Refused("old-term", f"This node has seen term {assignment.term}, later than {term}.")
+    require_current(assignment, term)
     if assignment.term == term and assignment.voted_for not in (None, node.node):
-        raise Refused("voted", f"This node voted for {assignment.voted_for} in term {term}.")
+        raise Refused("voted", f"Cannot promote this node: it voted for {assignment.voted_for}.")
     if data.pid() is None:
         _start_standby(assignment)
     if _recovers():
@@ -214,7 +230,7 @@ def promote(node: Node, term: int, lsn: int | None, voters: tuple[str, ...] = ()
         if not in_recovery:
             if timeline == term and assignment.role is Role.PRIMARY:
                 sql.sql(node, slots_sql(node))
-                return f"was already promoted to term {term}"
+                return f"was already promoted (election term {term})"
             what = f"This node is running as a primary on timeline {timeline}."
             raise Refused("not-standby", what)
         if lsn is not None and replayed < lsn:
@@ -233,7 +249,7 @@ def promote(node: Node, term: int, lsn: int | None, voters: tuple[str, ...] = ()
             role=Role.PRIMARY,
             upstream=None,
             stopped=False,
-            reason=f"promoted to term {term}",
+            reason=f"promoted to primary (election term {term})",
             # Those of an earlier promotion by force were its own: a majority's word makes it the
             # primary of all. (One that was cut off goes on with those that it was told.)
             voters=voters or (a.voters if a.led == term else ()),
@@ -252,8 +268,8 @@ def promote(node: Node, term: int, lsn: int | None, voters: tuple[str, ...] = ()
     taken = promotes(node, barrier=new_quorum)
     paths.INITIALISING.unlink(missing_ok=True)  # in use, whatever became of its `init`
     if taken != term:
-        raise Failed("timeline", f"PostgreSQL selected timeline {taken}, not {term}.")
-    return f"promoted to term {term}, timeline {taken}"
+        raise Failed("timeline", f"Promotion created timeline {taken} instead of {term}.")
+    return f"promoted to primary on timeline {taken}"
 
 
 def _start_standby(assignment: Assignment) -> None:
@@ -268,7 +284,7 @@ def _start_standby(assignment: Assignment) -> None:
 def _require_wal(here: int, lsn: int | None) -> None:
     if lsn is not None and here < lsn:
         raise Refused(
-            "behind", f"It has WAL up to {show_lsn(here)}, and {show_lsn(lsn)} is needed."
+            "behind", f"Cannot promote: WAL ends at {show_lsn(here)}, short of {show_lsn(lsn)}."
         )
 
 
@@ -312,10 +328,10 @@ def _reserve_numbers(node: Node, timeline: int, term: int) -> None:
     in pg_wal, where followers fetch every number's file from, and in the archive.
     """
     if term <= timeline:
-        raise Refused("old-term", f"This node is already on timeline {timeline}.")
+        raise Refused("old-term", f"Cannot promote to timeline {term}: already on {timeline}.")
     pg_wal, archive = paths.DATA / "pg_wal", Path(node.archive)
     if (pg_wal / commands.history_name(term)).exists():
-        raise Refused("timeline-taken", f"Timeline {term} already exists. Use a later term.")
+        raise Refused("timeline-taken", f"Cannot promote: timeline {term} already exists.")
     numbers = range(timeline + 1, term)
     placeholders.lay(pg_wal, timeline, numbers)
     # PostgreSQL looks into pg_wal where the archive has none: a full one keeps nobody from being

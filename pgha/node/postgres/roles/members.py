@@ -34,13 +34,13 @@ def members_from_json(text: str) -> tuple[Member, ...]:
     try:
         return tuple(Member(**entry) for entry in json.loads(text))
     except (TypeError, ValueError) as error:
-        raise Failed("usage", f"nodes= is not a valid list of nodes: {error}.") from error
+        raise Failed("usage", f"Internal error: invalid node list: {error}.") from error
 
 
 def expect(node: Node, coming: Member) -> str:
     """On the primary: WAL is kept for a node that is about to join, and that nobody counts yet."""
     if not sql.runs_as_primary(node):
-        raise Refused("not-primary", "Only the primary retains WAL for other nodes.")
+        raise Refused("not-primary", "Cannot retain WAL for a new node: this is not the primary.")
     others = tuple(member for member in node.joining if member.name != coming.name)
     # First: a slot that nobody knows of would keep WAL for ever.
     _write(replace(node, joining=(*others, coming)))
@@ -60,7 +60,7 @@ def count(
     coming = tuple(m for m in node.joining if m.name in joining and m.name not in names)
     after = replace(node, nodes=members, quorum_commit=quorum_commit, joining=coming)
     if node.node not in names:
-        raise Refused("unknown-node", f"{node.node} is missing from its own new member list.")
+        raise Refused("unknown-node", f"Internal error: {node.node} is not in its new node list.")
     if not paths.INITIALISING.exists():
         _require_one_step(node, names)
     leads = node.kind != "witness" and sql.runs_as_primary(node)
@@ -82,7 +82,8 @@ def _require_one_step(node: Node, names: set[str]) -> None:
         if known and len(known ^ names) > 1:
             raise Refused(
                 "two-changes",
-                f"{node.node} has members {', '.join(sorted(known))}. Add or remove one at a time.",
+                f"Cannot add or remove several nodes at once. {node.node} currently lists "
+                f"{', '.join(sorted(known))}.",
             )
 
 

@@ -36,7 +36,7 @@ def require_newest(node: Node) -> None:
         if timeline == end.timeline and lsn > end.lsn:
             raise Refused(
                 "set-back",
-                f"{node.node}'s data is out of date: its WAL of term {timeline} ends at "
+                f"{node.node}'s data is out of date: its WAL on timeline {timeline} ends at "
                 f"{show_lsn(end.lsn)}, but {name} has it up to {show_lsn(lsn)}.",
             )
 

@@ -57,8 +57,7 @@ def initdb(
         locale=node.locale,
     )
     done = process.run(words, timeout_s=INITDB_S, dies_with_us=True)
-    if done.status != 0:
-        raise Failed("initdb", f"initdb failed: {done.reason}")
+    done.require("initdb", "initdb failed")
     if past_xid:
         transaction_ids.advance(data.bindir(), paths.INCOMING_DATA, past_xid)
     postgres.write_role_conf(node, None, ())
@@ -114,8 +113,7 @@ def copy(node: Node, source: str) -> str:
     acknowledges meanwhile goes along. Raises Refused: "primary", "no-room"; Failed("copy").
     """
     lead.require_data_node(node)
-    if sql.runs_as_primary(node):
-        raise Refused("primary", "This node is running as a primary. Fence it first.")
+    lead.require_not_primary(node)
     # A primary's timeline does not change; should it end as one, the backup fails.
     theirs = upstream.look(node, source)
     shutil.rmtree(paths.INCOMING_DATA, ignore_errors=True)
@@ -186,8 +184,7 @@ def _receive(node: Node, theirs: upstream.Upstream, places: Mapping[str, Path]) 
     (paths.INCOMING_DATA / "standby.signal").touch()
     copied = (paths.INCOMING_DATA, *map(tablespaces.incoming, places.values()))
     synced = process.run(("sync", "--file-system", *map(str, copied)), timeout_s=SYNC_S)
-    if synced.status != 0:
-        raise Failed("copy", f"Could not sync the copy to disk: {synced.reason}")
+    synced.require("copy", "Could not sync the copy to disk")
 
 
 def _require_source(node: Node, source: str) -> None:
@@ -236,5 +233,5 @@ def _carry_over(node: Node, copied_to: int | None, theirs: upstream.Upstream) ->
     except (Failed, OSError) as error:
         why = error.message if isinstance(error, Failed) else str(error)
         raise Failed(
-            "copy", f"Could not preserve WAL that this node acknowledged: {why}"
+            "copy", f"Could not carry this node's latest WAL over to the new data: {why}"
         ) from error

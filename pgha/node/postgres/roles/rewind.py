@@ -11,7 +11,6 @@ from pgha.commands import postgres as commands
 from pgha.commands.lsn import is_beginning_of, segment_start, show_lsn
 from pgha.node import process
 from pgha.node.errors import Failed, Refused
-from pgha.node.postgres import sql
 from pgha.node.postgres.disk import aside, data, tablespaces, wal
 from pgha.node.postgres.disk.wal import SEGMENT_BYTES, End
 from pgha.node.postgres.roles import lead
@@ -36,8 +35,7 @@ def rewind(node: Node, source: str, check_only: bool) -> str:
     Refused("cannot-rewind"), Failed("rewind").
     """
     lead.require_data_node(node)
-    if sql.runs_as_primary(node):
-        raise Refused("primary", "This node is running as a primary. Fence it first.")
+    lead.require_not_primary(node)
     theirs = upstream.look(node, source)
     control = data.need_control()
     if control.system_identifier != theirs.system_identifier:
@@ -53,7 +51,7 @@ def rewind(node: Node, source: str, check_only: bool) -> str:
         return "no rewind is required"
     apart = _require_possible(control, upstream.divergence(end, theirs))
     if apart // SEGMENT_BYTES * SEGMENT_BYTES < theirs.oldest:
-        why = f"{source} no longer has the WAL from the point of divergence."
+        why = f"{source} no longer has the WAL that pg_rewind needs."
         raise Refused("cannot-rewind", why)
     if check_only:
         if control.clean and data.pid() is None and (why := _dry_run(node, source)):
@@ -95,7 +93,7 @@ def _go_on(
         control.timeline, control.minimum_lsn, theirs.history, theirs.timeline
     )
     if timeline != theirs.timeline and not goes_on:
-        why = f"It was partly rewound to timeline {timeline}, but {theirs.name} is on another."
+        why = f"Cannot resume pg_rewind: {theirs.name} is not on timeline {timeline} any more."
         raise Refused("cannot-rewind", why)
     if check_only:
         return "the interrupted rewind can be resumed"
@@ -217,7 +215,7 @@ def _keep_common_wal(theirs: upstream.Upstream) -> None:
 def _require_possible(control: commands.ControlData, apart: int | None) -> int:
     """What can be known without pg_rewind; where the logs part."""
     if not control.checksums:
-        raise Refused("cannot-rewind", "Data checksums are disabled, so changed pages are unknown.")
+        raise Refused("cannot-rewind", "pg_rewind needs data checksums, which are disabled.")
     if apart is None:
         raise Refused("cannot-rewind", "The two nodes have no timeline in common.")
     return apart
@@ -233,7 +231,7 @@ def _recover(node: Node) -> None:
     control = data.need_control()
     if not control.consistent or (paths.DATA / "backup_label").exists():
         # Without its source's WAL it would come up all the same, and be corrupt.
-        raise Refused("cannot-rewind", "This copy of the data never reached a consistent state.")
+        raise Refused("cannot-rewind", "Cannot rewind: this node's data never became consistent.")
     if control.state == "shut down":
         return
     paths.POSTMASTER_PID.unlink(missing_ok=True)

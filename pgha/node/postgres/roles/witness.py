@@ -156,11 +156,11 @@ def make_way(node: Node, source: upstream.Upstream, end: wal.End | None) -> str:
         at = left.get(timeline, 0)
         if at is not None and (start >= at or (not fits and start + wal.SEGMENT_BYTES > at)):
             wrong.append(file)
-    note = f"No part of the history of {source.name}, timeline {source.timeline}."
+    note = f"This WAL diverged from {source.name}'s timeline {source.timeline}."
     if not wrong and _is_behind(end, source):
         # What is missing is nowhere any more. It goes on where its slot is.
         wrong = [f for f in Path(node.archive).iterdir() if commands.is_segment(f.name)]
-        note = f"{source.name} no longer has the WAL that comes next."
+        note = f"This WAL is too old to resume streaming from {source.name}."
     if not wrong:
         return ""
     return aside.move_files(Path(node.archive), wrong, note)
@@ -179,7 +179,7 @@ def set_aside_unreadable(node: Node) -> str:
     archive = Path(node.archive)
     # The oldest first: if this is cut off, the log still ends where it did.
     files = sorted(file for file in archive.iterdir() if commands.is_segment(file.name))
-    return aside.move_files(archive, files, f"It could not be read: {found.unreadable}")
+    return aside.move_files(archive, files, f"This WAL is unreadable: {found.unreadable}")
 
 
 def enter(archive: Path, source: upstream.Upstream) -> None:

@@ -37,7 +37,9 @@ def open_to_all(term: int) -> None:
     with only_writer():
         told = read_assignment()
         if (told.role, told.term) != (Role.PRIMARY, term):
-            raise Refused("not-primary", f"This node is not the primary of term {term}.")
+            raise Refused(
+                "not-primary", f"This node is no longer the primary (election term {term})."
+            )
         _write(_lets_in())
     postgres.reload()
 

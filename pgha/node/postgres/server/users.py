@@ -24,32 +24,16 @@ RESERVED_NAME = "42939"
 def create(node: Node, name: str, password: str) -> str:
     """A login role. Raises Refused("exists"), Refused("name"), Refused("password")."""
     quoted, verifier = _name(node, name), verifier_of(password)
-    try:
-        _run(
-            node,
-            f"CREATE ROLE {quoted} LOGIN PASSWORD {quote_literal(verifier)};",
-            _stored(name, verifier),
-        )
-    except SqlFailed as error:
-        if error.sqlstate == DUPLICATE_OBJECT:
-            raise Refused("exists", f"The role {name} already exists.") from error
-        raise _other(error, name) from error
+    statement = f"CREATE ROLE {quoted} LOGIN PASSWORD {quote_literal(verifier)};"
+    _change_role(node, name, statement, _stored(name, verifier))
     return f"created the role {name}"
 
 
 def set_password(node: Node, name: str, password: str) -> str:
     """Another password. Raises Refused("missing"), Refused("name"), Refused("password")."""
     quoted, verifier = _name(node, name), verifier_of(password)
-    try:
-        _run(
-            node,
-            f"ALTER ROLE {quoted} PASSWORD {quote_literal(verifier)};",
-            _stored(name, verifier),
-        )
-    except SqlFailed as error:
-        if error.sqlstate == UNDEFINED_OBJECT:
-            raise Refused("missing", f"The role {name} does not exist.") from error
-        raise _other(error, name) from error
+    statement = f"ALTER ROLE {quoted} PASSWORD {quote_literal(verifier)};"
+    _change_role(node, name, statement, _stored(name, verifier))
     return f"changed the password of {name}"
 
 
@@ -98,18 +82,8 @@ def delete(node: Node, name: str) -> str:
     of the objects, over all databases)."""
     _not_ours(node, name)
     quoted = _name(node, name)
-    try:
-        _run(
-            node,
-            f"DROP ROLE {quoted};",
-            f"SELECT NOT EXISTS (SELECT FROM pg_roles WHERE rolname = {quote_literal(name)});",
-        )
-    except SqlFailed as error:
-        if error.sqlstate == UNDEFINED_OBJECT:
-            raise Refused("missing", f"The role {name} does not exist.") from error
-        if error.sqlstate == DEPENDENT_OBJECTS:
-            raise Refused("owns", _owned(node, name)) from error
-        raise _other(error, name) from error
+    gone = f"SELECT NOT EXISTS (SELECT FROM pg_roles WHERE rolname = {quote_literal(name)});"
+    _change_role(node, name, f"DROP ROLE {quoted};", gone)
     return f"deleted the role {name}"
 
 
@@ -153,7 +127,7 @@ def _stored(name: str, verifier: str) -> str:
 def _run(node: Node, statement: str, check: str) -> None:
     """A statement, and a question to the catalog that must answer yes afterwards."""
     if sql.sql(node, f"{SILENT}{statement}\n{check}\n", timeout_s=SQL_S) != ["t"]:
-        raise Failed("not-done", "The statement ran, but the catalog does not show the change.")
+        raise Failed("not-done", "The role change ran, but pg_authid does not show it.")
 
 
 def _name(node: Node, name: str) -> str:
@@ -179,10 +153,20 @@ def verifier_of(password: str) -> str:
         raise Refused("password", str(error)) from error
 
 
-def _other(error: SqlFailed, name: str) -> Failed | Refused:
-    if error.sqlstate == RESERVED_NAME:
-        return Refused("reserved", f"PostgreSQL reserves the name {name}.")
-    return error
+def _change_role(node: Node, name: str, statement: str, check: str) -> None:
+    """Run a statement about one role. Raises Refused for the errors that a user can correct."""
+    try:
+        _run(node, statement, check)
+    except SqlFailed as error:
+        if error.sqlstate == DUPLICATE_OBJECT:
+            raise Refused("exists", f"The role {name} already exists.") from error
+        if error.sqlstate == UNDEFINED_OBJECT:
+            raise Refused("missing", f"The role {name} does not exist.") from error
+        if error.sqlstate == DEPENDENT_OBJECTS:
+            raise Refused("owns", _owned(node, name)) from error
+        if error.sqlstate == RESERVED_NAME:
+            raise Refused("reserved", f"PostgreSQL reserves the name {name}.") from error
+        raise
 
 
 def _owned(node: Node, name: str) -> str:

@@ -132,7 +132,7 @@ def fetch(node: Node, source: str) -> str:
     its bytes.
     """
     if not data.in_recovery_by_file() or sql.runs_as_primary(node):
-        raise Refused("not-standby", "Only a standby can fetch WAL.")
+        raise Refused("not-standby", "Cannot fetch WAL: this node is not a standby.")
     mine = disconnect(node) or wal.end_on_disk(node)
     if mine is None:
         raise Refused("no-data", "This node has no WAL.")

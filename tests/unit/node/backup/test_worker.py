@@ -93,5 +93,5 @@ def test_an_operator_is_told_if_that_part_does_not_come(made):
     run = json.loads(paths.BACKUP.read_text())["run"]
     assert (run["running"], run["error"]) == (
         False,
-        "The primary is not using the repository yet",
+        "The primary has not set up the repository yet",
     )
