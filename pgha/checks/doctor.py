@@ -11,6 +11,7 @@ from pgha.checks.facts import Facts, HostFacts, NodeFacts
 from pgha.checks.findings import Checkup, fine, warning, wrong
 from pgha.checks.managers import CODE as MANAGERS
 from pgha.checks.vitals import Disk, Vitals
+from pgha.commands.docker_answers import EngineInfo
 from pgha.commands.pgpool import is_ours
 from pgha.errors import PghaError
 from pgha.problem import Level, Problem
@@ -38,7 +39,9 @@ def checkup(facts: Facts) -> Checkup:
         facts.cluster,
         (
             *(finding for host in facts.hosts for finding in _host(facts, host)),
-            *_between(facts),
+            *_clocks(facts),
+            *_images(facts),
+            *_networks(facts),
             *facts.exposure,
             *(warning("image", None, m, "See docs/reference/images.md.") for m in facts.testing),
             *_passwords(facts),
@@ -73,7 +76,7 @@ def _host(facts: Facts, host: HostFacts) -> Iterator[Problem]:
         yield from _memory(host.name, host.vitals)
         yield from _disks(host.name, host.vitals)
     yield from _docker(host)
-    if host.engine is not None and not isinstance(host.engine, PghaError) and not host.image_id:
+    if isinstance(host.engine, EngineInfo) and not host.image_id:
         yield wrong("image", host.name, f"Image {facts.image} is missing.", "inv build")
 
 
@@ -113,7 +116,7 @@ def _memory(name: str, vitals: Vitals) -> Iterator[Problem]:
             "out responds slowly and can appear to be down.",
             f"sysctl -w vm.swappiness={_SWAPPINESS}, and persist it in /etc/sysctl.d",
         )
-    yield fine("memory", name, f"{total} MB total, {free} MB available.")
+    yield fine("memory", name, f"{total} MB of memory, {free} MB available.")
 
 
 def _disks(name: str, vitals: Vitals) -> Iterator[Problem]:
@@ -142,23 +145,13 @@ def _disk(name: str, disk: Disk) -> Problem:
 # --- between hosts -------------------------------------------------------------------------------
 
 
-def _between(facts: Facts) -> Iterator[Problem]:
-    yield from _clocks(facts)
-    yield from _images(facts)
-    yield from _networks(facts)
-
-
 def _clocks(facts: Facts) -> Iterator[Problem]:
     told = [h for h in facts.hosts if isinstance(h.vitals, Vitals)]
     for host in told:
         assert isinstance(host.vitals, Vitals)
         if host.vitals.synchronised is False:
-            yield warning(
-                "clock",
-                host.name,
-                "The clock is not synchronised.",
-                "timedatectl set-ntp true (or chrony)",
-            )
+            remedy = "timedatectl set-ntp true (or chrony)"
+            yield warning("clock", host.name, "The clock is not synchronised.", remedy)
     if len(told) < 2:
         return
     middle = statistics.median(h.offset_s for h in told)
@@ -180,7 +173,7 @@ def _images(facts: Facts) -> Iterator[Problem]:
     elif ids:
         each = next(iter(ids.values()))
         where = "" if facts.single else " on every host that has it"
-        yield fine("image", None, f"{facts.image} is {short_id(each)}{where}.")
+        yield fine("image", None, f"Image {facts.image} has ID {short_id(each)}{where}.")
 
 
 def _networks(facts: Facts) -> Iterator[Problem]:
@@ -217,7 +210,7 @@ def _node(facts: Facts, node: NodeFacts) -> Iterator[Problem]:
         message = f"The node will not start automatically when {host.name} boots."
         yield warning("units", node.name, message, "inv units")
     if node.name in host.units_off and node.held is not None:
-        message = "The systemd unit is off, so the container will not be restarted if it exits."
+        message = "The node's systemd unit is inactive, so its container will not be restarted."
         yield warning("units", node.name, message, "inv units")
     if node.pgpool and not is_ours(node.pgpool):
         message = f"Pgpool-II {node.pgpool} has known bugs that affect applications."
@@ -232,35 +225,31 @@ def _node(facts: Facts, node: NodeFacts) -> Iterator[Problem]:
 def _configuration(name: str, held: Held, wanted: Mapping[str, str]) -> Problem:
     files = drifted(held, wanted)
     if not files:
-        return fine("configuration", name, "The configuration files match the settings.")
-    return warning(
-        "configuration",
-        name,
-        f"These files do not match the settings: {', '.join(files)}.",
-        "inv apply --dry-run",
-    )
+        return fine("configuration", name, "The configuration files match the env file.")
+    message = f"These configuration files do not match the env file: {', '.join(files)}."
+    return warning("configuration", name, message, "inv apply --dry-run")
 
 
 def _keys(facts: Facts, name: str, held: Held) -> Iterator[Problem]:
     written = [held.written_s[path] for path in KEYS if path in held.written_s]
     missing = [path for path in KEYS if path not in held.written_s]
     if missing:
-        message = f"These keys are missing: {', '.join(missing)}."
+        message = f"These key files are missing from the node's container: {', '.join(missing)}."
         yield wrong("keys", name, message, "inv status")
     if not written:
         return
     days = int((facts.now_s - min(written)) // DAY_S)
+    message = f"The oldest of the node's SSH, agent and Pgpool-II keys is {days} days old."
     if days > KEY_WARNING_DAYS:
-        message = f"The oldest key is {days} days old."
         yield warning("keys", name, message, "Plan to rotate it (docs/reference/doctor.md).")
     else:
-        yield fine("keys", name, f"The oldest key is {days} days old.")
+        yield fine("keys", name, message)
 
 
 def _outside(facts: Facts) -> Iterator[Problem]:
     for name, silent in facts.outside.items():
         if silent:
-            message = f"Unreachable from this machine: {'; '.join(silent)}."
+            message = f"Published ports are unreachable from this machine: {'; '.join(silent)}."
             remedy = "inv apply, if PUBLISH is new; otherwise open these ports in the firewalls"
             yield wrong("publish", name, message, remedy)
         else:

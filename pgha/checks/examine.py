@@ -5,9 +5,10 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
+from functools import partial
 from typing import TypeVar
 
-from pgha.checks.drift import Held, ask_held, expected, fitted, parse_held
+from pgha.checks.drift import Held, ask_held, fitted, parse_held
 from pgha.checks.facts import Facts, HostFacts, NodeFacts
 from pgha.checks.findings import warning
 from pgha.checks.firewall import look_at_firewalls, of_firewall
@@ -59,7 +60,7 @@ def examine(
     topology = provision.topology
     on = {host: tuple(n for n in topology.nodes if n.host == host) for host in topology.hosts}
     seen = at_once(
-        {host: _job(reach, provision, state, nodes) for host, nodes in on.items()},
+        {host: partial(_host, reach, provision, state, nodes) for host, nodes in on.items()},
         timeout_s=HOST_S,
     )
     hosts, nodes = list[HostFacts](), list[NodeFacts]()
@@ -73,7 +74,7 @@ def examine(
     memory = {h.name: h.engine.memory_bytes for h in hosts if isinstance(h.engine, EngineInfo)}
     nodes = [_with_wanted(provision, n, memory) for n in nodes]
     status = status_with_hosts(reach, state)
-    site = _tried(lambda: survey(reach, provision)) if _all_look(hosts) else None
+    site = _tried(lambda: survey(reach, provision)) if len(memory) == len(hosts) else None
     ids = common_ids({host.name: host.image for host in hosts if host.image})
     at_work = (node for node in without_drained(state).nodes if node.running)
     return Facts(
@@ -148,11 +149,6 @@ def _of_primary(
     return () if isinstance(told, PghaError) else read(told.stdout)
 
 
-def _all_look(hosts: list[HostFacts]) -> bool:
-    """Whether every host has an engine that answers."""
-    return all(isinstance(h.engine, EngineInfo) for h in hosts)
-
-
 def _exposure(
     reach: Reach, provision: Provision, site: Site | PghaError | None, sudo: Secret
 ) -> Iterator[Problem]:
@@ -166,15 +162,9 @@ def _exposure(
     hosts = topology.hosts if provision.settings.swarm_firewall else ()
     seen = _tried(lambda: look_at_firewalls(reach, topology.cluster, hosts, sudo, wanted=True))
     if isinstance(seen, PghaError):
-        yield warning("firewall", None, f"The check could not run: {seen.message}", "inv doctor")
+        yield warning("firewall", None, f"Firewall check failed: {seen.message}", "inv doctor")
     else:
         yield from of_firewall(site, provision, seen)
-
-
-def _job(
-    reach: Reach, provision: Provision, state: ClusterState, nodes: tuple[Node, ...]
-) -> Callable[[], tuple[HostFacts, list[NodeFacts]]]:
-    return lambda: _host(reach, provision, state, nodes)
 
 
 def _host(
@@ -242,9 +232,7 @@ def _node(reach: Reach, node: Node, seen: NodeState) -> NodeFacts:
 
 def _with_wanted(provision: Provision, node: NodeFacts, memory: Mapping[str, int]) -> NodeFacts:
     """What its files should be follows from the memory of all hosts."""
-    if not node.exists or node.host not in memory:
+    if not isinstance(node.held, Held) or node.host not in memory:
         return node
     its = provision.topology.node(node.name)
-    if isinstance(node.held, Held):
-        return replace(node, wanted=fitted(provision, its, memory, node.held))
-    return replace(node, wanted=expected(provision, its, memory))
+    return replace(node, wanted=fitted(provision, its, memory, node.held))

@@ -115,7 +115,8 @@ def of_firewall(
     names = Names(provision.topology.cluster)
     for host in site.hosts if knows_members(site, provision) else ():
         if seen[host.name].matches(rules_text(site, provision, host), names):
-            state = "is loaded" if seen[host.name].loaded else "exists (need root to see if loaded)"
+            unverified = "is configured, but checking that it is loaded needs root"
+            state = "is loaded" if seen[host.name].loaded else unverified
             yield fine("firewall", host.name, f"The nftables table for Swarm's ports {state}.")
         elif host.engine and host.engine.swarm.state != "inactive":
             message = "The nftables table that closes Swarm's ports is missing or out of date."

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 
 from pgha.checks.ports import Doorbell, doorbells
 from pgha.checks.site import PortFacts, Site
@@ -29,28 +29,28 @@ def look_at_ports(reach: Reach, provision: Provision, site: Site, *, bare: bool 
         return site
     node = {n.host: n.name for n in provision.topology.nodes}
 
-    def job(bell: Doorbell) -> Callable[[], PortFacts]:
-        others = tuple(b for b in bells if b is not bell)
-        return lambda: _knock(reach.host(node[bell.host]), provision, bell, others, bare)
-
-    answers = at_once({b.host: job(b) for b in bells}, timeout_s=PORTS_S + HELPER_S + 1)
-    for host, answer in answers.items():
+    jobs = {
+        b.host: partial(_knock, reach.host(node[b.host]), provision, b, bells, bare) for b in bells
+    }
+    found = dict[str, PortFacts]()
+    for host, answer in at_once(jobs, timeout_s=PORTS_S + HELPER_S + 1).items():
         if not isinstance(answer, PortFacts):
-            answer.message = f"Could not check the ports of {host}: {answer.message}"
+            answer.message = f"Could not check the Swarm ports of {host}: {answer.message}"
             raise answer
-    found = {host: answer for host, answer in answers.items() if isinstance(answer, PortFacts)}
+        found[host] = answer
     return Site(tuple(replace(h, ports=found.get(h.name)) for h in site.hosts))
 
 
 def _knock(
-    host: Host, provision: Provision, bell: Doorbell, others: tuple[Doorbell, ...], bare: bool
+    host: Host, provision: Provision, bell: Doorbell, bells: tuple[Doorbell, ...], bare: bool
 ) -> PortFacts:
     request = {
         "name": bell.host,
         "listen": bell.ports if bell.listens else (),
         "peers": [
             {"name": o.host, "address": o.address, "ports": o.ports, "listens": o.listens}
-            for o in others
+            for o in bells
+            if o is not bell
         ],
         "limit_s": PORTS_S,
     }
@@ -74,5 +74,5 @@ def _knock(
         )
     except (ValueError, KeyError, TypeError) as error:
         raise CommandFailed(
-            f"The port check on {bell.host} returned unexpected output.", status=0
+            f"Internal error: the port check on {bell.host} returned unexpected output.", status=0
         ) from error

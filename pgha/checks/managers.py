@@ -28,8 +28,8 @@ def of_managers(members: Sequence[SwarmNode], hosts: int) -> Iterator[Problem]:
     down = ", ".join(each.hostname for each in managers if each not in alive)
     message = (
         f"{len(alive)} of {len(managers)} Swarm managers {'is' if len(alive) == 1 else 'are'} live"
-        f"{down and f' ({down}: unreachable)'}. If one more is lost, no container can start, even "
-        "after a power cut."
+        f"{down and f' ({down}: unreachable)'}. If one more is lost, Swarm loses its quorum, "
+        "and no container can start."
     )
     yield Problem(CODE, None, message, "inv apply")
 

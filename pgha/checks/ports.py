@@ -63,7 +63,7 @@ def port_obstacles(site: Site, provision: Provision) -> Iterator[str]:
             missing = _missing(facts[other.host], facts[bell.host], bell)
             if other is not bell and missing:
                 yield (
-                    f"{other.host} cannot reach {_listed(missing)} on {bell.host} "
+                    f"{other.host} cannot reach {' and '.join(missing)} on {bell.host} "
                     f"({bell.address}). Allow this traffic in the firewalls between them."
                 )
 
@@ -78,10 +78,10 @@ def _in_use(host: HostFacts, bell: Doorbell) -> Iterator[str]:
     if not bell.listens:
         return
     *listening, data = bell.ports
-    taken = tuple(port for port in listening if port in host.ports.taken)
+    taken = " and ".join(port for port in listening if port in host.ports.taken)
     if taken:
         yield (
-            f"{bell.host} is not in a Swarm, but is using {_listed(taken)}. Docker can hold ports "
+            f"{bell.host} is not in a Swarm, but is using {taken}. Docker can hold ports "
             f"after leaving a Swarm. To release them, run systemctl restart docker on {bell.host}."
         )
     if data in host.ports.taken:
@@ -108,7 +108,3 @@ def _missing(knocker: HostFacts, host: HostFacts, bell: Doorbell) -> tuple[str, 
 def _data_port(site: Site, head: str) -> int:
     engine = next(h for h in site.hosts if h.name == head).engine
     return engine.swarm.data_port if engine else 4789
-
-
-def _listed(ports: tuple[str, ...]) -> str:
-    return " and ".join(ports)

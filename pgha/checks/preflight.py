@@ -134,7 +134,7 @@ def _of_host(facts: HostFacts, provision: Provision) -> Iterator[str]:
         needed = facts.engine.too_old
         yield f"{facts.name} has Docker {facts.engine.version}; {needed} or later is required."
     if not facts.image:
-        yield f"{facts.name} has no image {provision.image}: inv build"
+        yield f"{facts.name} has no image {provision.image}. Run inv build"
     elif not facts.locale:
         name = provision.libc_locale
         yield f"The image on {facts.name} has no locale {name}: set LOCALES={name}, then inv build"
@@ -169,7 +169,7 @@ def _of_container(
                 "interrupted (inv init completes it). Stop it first: inv stop"
             )
     elif state.node(node.name).container not in NOT_RUNNING:
-        yield f"{node.name}'s container is running{': inv stop' if force else '.'}"
+        yield f"{node.name}'s container is running{'. Stop it first: inv stop' if force else '.'}"
     elif not force:
         yield f"{node.name}'s container already exists on {facts.name} (stopped)."
 

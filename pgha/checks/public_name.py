@@ -49,16 +49,16 @@ def judge_records(name: str, records: Set[str], nodes: Mapping[str, Set[str]]) -
         yield fine(_CHECK, None, f"{name} resolves to all {len(nodes)} hosts.")
     elif len(foreign) == len(missing) and all(_may_be(own, foreign) for own in missing.values()):
         message = (
-            f"Could not verify that {', '.join(foreign)}, in the records of {name}, lead to "
+            f"Could not verify that {', '.join(foreign)}, in the DNS records of {name}, lead to "
             f"{', '.join(missing)}. That is expected for hosts that are down or behind NAT."
         )
         yield warning(_CHECK, None, message, "compare the records with the hosts' public addresses")
     else:
         for node, own in missing.items():
             remedy = f"add an A record of {name} for {own[0] if own else node}"
-            yield wrong(_CHECK, node, f"{name} has no record for {node}.", remedy)
+            yield wrong(_CHECK, node, f"{name} has no DNS record for {node}.", remedy)
         for address in foreign:
-            message = f"{name} resolves to {address}, where no node is published."
+            message = f"{name} resolves to {address}, which is not the address of any node."
             yield wrong(_CHECK, None, message, f"remove the record of {name} for {address}")
 
 

@@ -17,7 +17,7 @@ def exposed(settings: Settings) -> Iterator[str]:
         return
     if public := public_passwords(settings):
         names = ", ".join(public)
-        yield f"With PUBLISH, anyone could log in using the default {names} (inv passwords)."
+        yield f"PUBLISH would let anyone log in with the default {names}. Run inv passwords first."
     if settings.tls is Tls.OFF:
         yield "PUBLISH requires encrypted connections. Set TLS=on or TLS=required in the env file."
 

@@ -98,7 +98,7 @@ def of_sharing(directory: str, sharing: Sharing) -> Problem:
     if sharing.unwritable:
         told = f"{unknown}: {writer} cannot write to {directory} ({sharing.unwritable})."
         return warning(CHECK, None, told, "Make it writable; no backup can be taken until then.")
-    return fine(CHECK, None, f"{', '.join(views)} share {directory}.")
+    return fine(CHECK, None, f"{', '.join(views)} share the backup directory {directory}.")
 
 
 def of_key(provision: Provision, trial: KeyTrial) -> Problem:
@@ -125,7 +125,7 @@ def of_key(provision: Provision, trial: KeyTrial) -> Problem:
 def _access(provision: Provision) -> str:
     """Say what makes an unreadable repository readable."""
     if provision.settings.backup_repo.startswith("sftp://"):
-        return "Check that the server is running and accepts the key from inv backups --key."
+        return "Check that the server is running and accepts the SSH key from inv backups --key."
     return "Check the storage and the BACKUP_* variables in the env file."
 
 
@@ -153,8 +153,8 @@ def require_key(
     kept = tuple(_kept(provision, name) for name in others[:1] if _KEY in had[name])
     if trial.error and others:
         raise Refused(
-            f"BACKUP_KEY differs from the key on {others[0]}, and the repository could not be "
-            "checked for backups that use that node's key. Nothing was changed.",
+            f"BACKUP_KEY differs from the key on {others[0]}. Existing backups may need the old "
+            "key, and the repository could not be read to check. Nothing was changed.",
             next=f"Restore the old BACKUP_KEY in the env file. For a new location: {found.remedy}",
             details=(found.message, *kept),
         )
@@ -179,7 +179,7 @@ def _kept(provision: Provision, name: str) -> str:
     """Say where a key can be read that the env file no longer has."""
     node = provision.topology.node(name)
     file = f"{node.volumes.etc_pgpool}/{paths.BACKUP_CONF.relative_to(ETC)}"
-    return f"{name}'s key is {_KEY} in {file} on {node.host}."
+    return f"{name}'s current BACKUP_KEY is the value of {_KEY} in {file} on {node.host}."
 
 
 def _options(config: str) -> dict[str, str]:

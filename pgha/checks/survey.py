@@ -59,7 +59,7 @@ def survey_networks(reach: Reach, provision: Provision) -> Site:
         host = reach.host(node.name)
         engine = ask_engine(host, timeout_s=DOCKER_S)
         if topology.swarm and trouble(node.host, engine.swarm):
-            return HostFacts(node.host, error="Docker cannot list the networks on this host.")
+            return HostFacts(node.host, error="Cannot list networks: this host's Swarm is down.")
         listed = _swarm_nodes(host) if engine.swarm.manager else ()
         containers = [n.container for n in topology.nodes if n.host == node.host]
         facts = HostFacts(
@@ -178,7 +178,7 @@ def _directories(
         not_offered = tuple(document.get("not_offered", {}).items())
     except (ValueError, KeyError, TypeError) as error:
         raise CommandFailed(
-            f"The host check on {node.host} returned unexpected output.", status=0
+            f"Internal error: the host check on {node.host} returned unexpected output.", status=0
         ) from error
     volumes = _with_clusters(host, provision, volumes)
     facts = replace(facts, volumes=volumes, routes=routes, addresses=addresses, esp=esp)

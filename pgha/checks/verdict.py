@@ -29,6 +29,6 @@ def of_lost_hosts(state: ClusterState) -> Iterator[Problem]:
         return
     for name in (node.name for node in state.nodes if node.container is ContainerStatus.UNKNOWN):
         if not is_heard(state, name) and name not in drained(state):
-            message = f"No node can reach {name} either. If it will not come back, replace it."
+            message = f"Neither this machine nor any node can reach {name}. Its host may be lost."
             remedy = f"inv replace {name} NEW_HOST"
             yield Problem("host-lost", name, message, remedy, is_news=True)

@@ -8,7 +8,7 @@ import subprocess
 import tempfile
 import threading
 import time
-from collections.abc import Iterator
+from contextlib import AbstractContextManager
 
 from pgha.commands.base import Command
 from pgha.errors import Unreachable
@@ -55,11 +55,9 @@ class LocalHost(Host):
         """Ended with its process group, by `close`."""
         return LocalStream(self.name, command)
 
-    @contextlib.contextmanager
-    def lock(self, cluster: str, note: Note, *, wary: bool = True) -> Iterator[None]:
+    def lock(self, cluster: str, note: Note, *, wary: bool = True) -> AbstractContextManager[None]:
         """An flock of this process."""
-        with lock_here(cluster, self.name, note, wary=wary):
-            yield
+        return lock_here(cluster, self.name, note, wary=wary)
 
     def lock_note(self, cluster: str, timeout_s: float) -> str:
         return note_here(cluster)

@@ -13,6 +13,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
@@ -192,12 +193,9 @@ class _Relay:
     def run(self, moved: Moved) -> None:
         source = self._source
 
-        def feeding(leg: _Leg) -> Callable[[], None]:
-            return lambda: self._feed(leg, moved)
-
-        jobs = {leg: feeding(leg) for leg in self._targets}
+        jobs = {leg: partial(self._feed, leg, moved) for leg in self._targets}
         if source is not None:
-            jobs[source] = lambda: self._fetch(source)
+            jobs[source] = partial(self._fetch, source)
         legs = list(jobs)
         threading.Thread(target=self._watch, args=(legs,), daemon=True).start()
         try:

@@ -76,7 +76,7 @@ class SshHost(Host):
             if answer.startswith("barred"):
                 raise barred_error(cluster, answer.removeprefix("barred").strip(), self.name)
             if answer != "locked":
-                raise Failed(f"Could not acquire the lock on {self.name}.", details=(answer,))
+                raise Failed(f"Could not lock the cluster on {self.name}.", details=(answer,))
             self._hold = hold
             threading.Thread(target=hold.keep, daemon=True).start()
             yield

@@ -140,7 +140,7 @@ def _mmdebstrap(local: Host, suite: str, command: Callable[..., Command], report
             raise
         # Its status does not tell an expired Release file from other failures. Signatures are
         # still checked; what is given up is the notice that a mirror stands still.
-        report("Retry, accepting an expired Release file")
+        report("Retry the build, accepting an expired Release file from the Debian mirror")
         run_watched(local, command(any_age=True), report, what, BASE_S)
 
 

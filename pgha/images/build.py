@@ -7,7 +7,6 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Protocol
 
 from pgha.commands import docker
 from pgha.commands.base import Command, Secret
@@ -15,12 +14,21 @@ from pgha.commands.docker_answers import EngineInfo, ImageInfo, common_ids
 from pgha.errors import Failed, PghaError, Refused
 from pgha.hosts.engine import engine_of, image_of
 from pgha.hosts.host import Host
+from pgha.hosts.reach import Reach
 from pgha.hosts.relay import relay
 from pgha.hosts.root import NO_PASSWORD, Root
 from pgha.images import on_host as image
 from pgha.images.base import base_maker, require_our_kind, run_watched
-from pgha.images.inputs import about_testing, base_name, base_suite, is_pulled
-from pgha.images.on_host import build_commands, build_inputs, image_name, node_files
+from pgha.images.inputs import (
+    about_testing,
+    base_name,
+    base_suite,
+    build_inputs,
+    image_name,
+    is_pulled,
+    node_files,
+)
+from pgha.images.on_host import build_commands
 from pgha.images.plan import (
     Delivery,
     HostImages,
@@ -42,14 +50,8 @@ from pgha.settings.topology import Topology
 from pgha.waiting import at_once
 
 
-class Hosts(Protocol):
-    """Where nodes are; `ssh.connect.Reach`."""
-
-    def host(self, node: str) -> Host: ...
-
-
 def build(
-    reach: Hosts,
+    reach: Reach,
     settings: Settings,
     topology: Topology,
     listener: Listener,
@@ -90,7 +92,7 @@ def lacks_base(seen: tuple[HostImages, ...], settings: Settings) -> bool:
 
 
 def _planned(
-    reach: Hosts,
+    reach: Reach,
     seen: tuple[HostImages, ...],
     settings: Settings,
     fresh: bool,
@@ -115,14 +117,14 @@ def _planned(
     return replace(plan, notes=(*about_pulling(settings), *plan.notes)), given, maker
 
 
-def _having(reach: Hosts, hosts: tuple[HostImages, ...], image_id: str) -> set[str]:
+def _having(reach: Reach, hosts: tuple[HostImages, ...], image_id: str) -> set[str]:
     """The hosts that have an image of this id, whatever they call it."""
     jobs = {each.host: partial(image_of, reach.host(each.node), image_id) for each in hosts}
     answers = at_once(jobs, timeout_s=LOOK_AT_IMAGES_S)
     return {host for host, answer in answers.items() if isinstance(answer, ImageInfo)}
 
 
-def look_at_images(reach: Hosts, settings: Settings, topology: Topology) -> tuple[HostImages, ...]:
+def look_at_images(reach: Reach, settings: Settings, topology: Topology) -> tuple[HostImages, ...]:
     """What every host has; all questions to all of them at once."""
     first = {n.host: n.name for n in reversed(topology.nodes)}
     names = {"image": image_name(settings)}
@@ -159,7 +161,7 @@ class _Work:
     done: the steps that were done. failed: the hosts that are without the image, and why.
     """
 
-    reach: Hosts
+    reach: Reach
     settings: Settings
     listener: Listener
     seen: tuple[HostImages, ...]
@@ -282,17 +284,11 @@ class _Work:
 
     def _ids(self) -> dict[str, str]:
         """What every host has now, by its own word (rule 6)."""
-        jobs = {each.host: partial(self._image, each) for each in self._having}
+        name, host = image_name(self.settings), self.reach.host
+        jobs = {each.host: partial(image.existing, host(each.node), name) for each in self._having}
         answers = at_once(jobs, timeout_s=LOOK_AT_IMAGES_S)
         self.failed |= {h: a for h, a in answers.items() if isinstance(a, PghaError)}
         return common_ids({h: a for h, a in answers.items() if not isinstance(a, PghaError)})
-
-    def _image(self, each: HostImages) -> ImageInfo:
-        name = image_name(self.settings)
-        found = image_of(self.reach.host(each.node), name)
-        if found is None:
-            raise Failed(f"{each.host} has no image {name}, though it reported no error.")
-        return found
 
     def _require_one(self, ids: dict[str, str]) -> None:
         """Raise Failed where not all have the same."""

@@ -10,14 +10,14 @@ import tarfile
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Protocol
 
 from pgha.errors import Refused, Usage
 from pgha.hosts.account import expanded
 from pgha.plain_text import NoText, decoded
 from pgha.protocol.paths import POOLER_RESOLVER
 from pgha.provision.templating import render, text_of
-from pgha.settings.locales import Locale, of_image
+from pgha.settings.load import Settings
+from pgha.settings.locales import of_image
 from pgha.settings.variables import UNOWNED_IMAGE
 
 BASE_NAME = "pgha-base"
@@ -53,33 +53,6 @@ _LAUNCHED = {
 }
 
 
-class ImageSettings(Protocol):
-    """The variables of the same names that an image depends on."""
-
-    @property
-    def postgres_version(self) -> int: ...
-    @property
-    def base_image(self) -> str: ...
-    @property
-    def apt_source(self) -> str: ...
-    @property
-    def apt_source_key(self) -> str: ...
-    @property
-    def pgdg(self) -> bool: ...
-    @property
-    def pgpool_suite(self) -> str: ...
-    @property
-    def locales(self) -> tuple[Locale, ...]: ...
-    @property
-    def extra_packages(self) -> tuple[str, ...]: ...
-    @property
-    def docker_hub_image(self) -> bool: ...
-    @property
-    def docker_hub_image_name(self) -> str: ...
-    @property
-    def docker_hub_image_version(self) -> str: ...
-
-
 @dataclass(frozen=True)
 class File:
     """A file of the build's context; path within it, permission bits."""
@@ -105,12 +78,12 @@ class Build:
         return hashlib.sha256(self.context).hexdigest()
 
 
-def is_pulled(settings: ImageSettings) -> bool:
+def is_pulled(settings: Settings) -> bool:
     """Whether hosts pull the image. Never by the default name: anybody could publish under it."""
     return settings.docker_hub_image and settings.docker_hub_image_name != UNOWNED_IMAGE
 
 
-def image_name(settings: ImageSettings) -> str:
+def image_name(settings: Settings) -> str:
     """The image that nodes are made of: the published one, or the one that `build` makes.
 
     The latter has a tag of its own: what was published is never taken for it. An image that is
@@ -133,7 +106,7 @@ def image_name(settings: ImageSettings) -> str:
     return f"{settings.docker_hub_image_name}:built-{settings.postgres_version}{variant}"
 
 
-def base_name(settings: ImageSettings) -> str:
+def base_name(settings: Settings) -> str:
     """The image that the node's image starts from.
 
     Raises Refused where none is named and no Debian suite is known for POSTGRES_VERSION.
@@ -141,7 +114,7 @@ def base_name(settings: ImageSettings) -> str:
     return settings.base_image or f"{BASE_NAME}:{base_suite(settings)}"
 
 
-def base_suite(settings: ImageSettings) -> str:
+def base_suite(settings: Settings) -> str:
     """The Debian suite of a base that we make ourselves; raises Refused where none is known."""
     version = settings.postgres_version
     if settings.pgdg:
@@ -155,7 +128,7 @@ def base_suite(settings: ImageSettings) -> str:
     return SUITES[version]
 
 
-def about_testing(settings: ImageSettings) -> tuple[str, ...]:
+def about_testing(settings: Settings) -> tuple[str, ...]:
     """Return a warning if the image is based on Debian testing; else nothing."""
     suite = STABLE if settings.pgdg else SUITES.get(settings.postgres_version, "")
     tag = settings.base_image.rpartition(":")[2] or suite
@@ -168,7 +141,7 @@ def about_testing(settings: ImageSettings) -> tuple[str, ...]:
     )
 
 
-def build_inputs(settings: ImageSettings, node_files: Mapping[str, bytes]) -> Build:
+def build_inputs(settings: Settings, node_files: Mapping[str, bytes]) -> Build:
     """What the image is built from. node_files: path below the package `pgha` → content."""
     base, apt_files = base_name(settings), _apt_files(settings)
     pgpool_stage = _pgpool_stage(settings)
@@ -218,7 +191,7 @@ def node_files() -> dict[str, bytes]:
     return dict(sorted({**found, "status/__init__.py": b""}.items()))
 
 
-def _pgpool_stage(settings: ImageSettings) -> tuple[File, ...]:
+def _pgpool_stage(settings: Settings) -> tuple[File, ...]:
     """The files of the stage that makes Pgpool-II; none if the image takes the base's package."""
     suite = settings.pgpool_suite
     if suite == AUTO:
@@ -228,7 +201,7 @@ def _pgpool_stage(settings: ImageSettings) -> tuple[File, ...]:
     return (File("build/build.sh", render("pgpool_of_suite.sh.j2", suite=suite).encode()),)
 
 
-def _apt_files(settings: ImageSettings) -> tuple[File, ...]:
+def _apt_files(settings: Settings) -> tuple[File, ...]:
     """Return APT_SOURCE and its key, which is trusted for that source alone. Raises Usage."""
     if not (line := settings.apt_source.strip()):
         return ()

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable
 from dataclasses import dataclass
 
 from pgha.commands import docker
@@ -17,6 +16,7 @@ from pgha.hosts.local import LocalHost
 from pgha.hosts.relay import Moved, Silence, unmoved
 from pgha.hosts.root import Root
 from pgha.images.base import (
+    Report,
     base_there_command,
     make_base,
     make_base_there,
@@ -38,25 +38,6 @@ from pgha.images.inputs import (
 from pgha.limits import IMAGE_S, STALLED_S
 from pgha.settings.load import Settings
 from pgha.waiting import Patience
-
-__all__ = [
-    "BuildResult",
-    "build",
-    "build_commands",
-    "build_inputs",
-    "engine_of",
-    "ensure_base",
-    "image_name",
-    "image_of",
-    "node_files",
-    "patience",
-    "silence",
-    "told",
-    "unpublished",
-]
-
-
-Report = Callable[[str], None]
 
 
 @dataclass(frozen=True)
@@ -115,14 +96,13 @@ def build(
     settings: Settings,
     report: Report,
     *,
-    local: Host | None = None,
     fresh: bool = False,
     moved: Moved = unmoved,
     maker: Root | None = None,
 ) -> BuildResult:
     """See to it that the host's engine has the image; a no-op where it has what would be built.
 
-    local: the machine we run on, where a base is made. fresh: base and packages are fetched anew.
+    fresh: base and packages are fetched anew.
     moved: told how far a base is on its way. maker: root of the host, if that makes the base.
     Raises Refused where no engine answers or nothing can make a base, Failed on the way.
     """
@@ -131,18 +111,16 @@ def build(
     if is_pulled(settings):
         before, after = _pull_published(host, settings, report)
     else:
-        base = ensure_base(
-            host, settings, report, local=local, fresh=fresh, moved=moved, maker=maker
-        )
+        base = ensure_base(host, settings, report, fresh=fresh, moved=moved, maker=maker)
         before, after = _build_ours(host, settings, report, base, fresh)
     changed = before is None or before.id != after.id
     return BuildResult(image_name(settings), after.id, changed, time.monotonic() - started)
 
 
-def _existing(host: Host, name: str) -> ImageInfo:
+def existing(host: Host, name: str) -> ImageInfo:
     image = image_of(host, name)
     if image is None:
-        raise Failed(f"{host.name} has no image {name}, although creating it reported no error.")
+        raise Failed(f"{host.name} has no image {name}, although Docker reported success.")
     return image
 
 
@@ -157,7 +135,7 @@ def _pull_published(
         run_watched(host, docker.pull(name), report, failed, patience(settings))
     except Failed as failure:
         raise unpublished(host.name, name, failure) from failure
-    return before, _existing(host, name)
+    return before, existing(host, name)
 
 
 def unpublished(host: str, name: str, failure: Failed) -> Failed:
@@ -192,7 +170,7 @@ def _build_ours(
     command = docker.build(inputs.context, inputs.tag, labels=labels, cached=not fresh)
     failed = f"{inputs.tag} could not be built"
     run_watched(host, command, report, failed, patience(settings))
-    return before, _existing(host, inputs.tag)
+    return before, existing(host, inputs.tag)
 
 
 def ensure_base(
@@ -230,4 +208,4 @@ def ensure_base(
         suite, limits = base_suite(settings), silence(settings)
         require_our_kind(host.name, engine_of(host).architecture, suite)
         make_base(host, name, suite, report, local or LocalHost(), limits, moved)
-    return _existing(host, name)
+    return existing(host, name)

@@ -115,7 +115,9 @@ def build_plan(given: Delivery, making: tuple[Command, ...], settings: Settings)
             tuple(_naming(h, source, name) for h in given.unnamed),
             *(_ways(name, source, targets, settings) if targets else ()),
         ),
-        notes=(f"The base image for {source.host} is built locally.",) if sends_base else (),
+        notes=(f"The base image for {source.host} is built on this machine.",)
+        if sends_base
+        else (),
     )
 
 
@@ -158,8 +160,8 @@ def about_pulling(settings: Settings) -> tuple[str, ...]:
     if not settings.docker_hub_image:
         return ()
     return (
-        f"The image is built, not pulled, because the name {settings.docker_hub_image_name} is "
-        "unclaimed on Docker Hub. To pull an image, set DOCKER_HUB_IMAGE_NAME.",
+        f"The image is built, not pulled: anyone could publish {settings.docker_hub_image_name} "
+        "on Docker Hub, where that name is unclaimed. To pull an image, set DOCKER_HUB_IMAGE_NAME.",
     )
 
 

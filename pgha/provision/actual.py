@@ -147,7 +147,7 @@ def _read(
         return as_table(json.loads(answer.stdout))
     except ValueError as error:
         why = answer.stderr.strip().rpartition("\n")[2]
-        raise Failed(f"{node.name}'s files cannot be read: {why}", next="inv doctor") from error
+        raise Failed(f"Cannot read {node.name}'s config files: {why}", next="inv doctor") from error
 
 
 def _rows(told: Table, key: str) -> Iterator[tuple[str, ...]]:

@@ -81,7 +81,8 @@ def require_name(crt: PemFile, issued: Issued, hosts: Sequence[str], of: str) ->
     leaf = x509.load_pem_x509_certificate(issued.certificate.encode())
     if not any(chain.is_for(leaf, host) for host in hosts):
         raise crt.refusal(
-            f"it is not valid for {of} ({', '.join(hosts)}), so sslmode=verify-full would fail"
+            f"the certificate is not valid for {of} ({', '.join(hosts)}), so "
+            "sslmode=verify-full would fail"
         )
 
 

@@ -14,12 +14,7 @@ from pgha.protocol.certificates.making import Issued
 from pgha.protocol.paths import FORCED
 from pgha.protocol.verbs import Prepare
 from pgha.provision.allow import pgpool_rules, postgres_rules
-from pgha.provision.backups import (
-    backup_config,
-    backup_values,
-    for_backups,
-    login,
-)
+from pgha.provision.backups import backup_config, backup_values, for_backups, login
 from pgha.provision.certificates import names_of
 from pgha.provision.container import Provision
 from pgha.provision.fingerprint import fingerprint

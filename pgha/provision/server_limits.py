@@ -41,7 +41,7 @@ def shortfalls(server: ServerSettings, settings: Settings, topology: Topology) -
         ),
         ("max_wal_senders", senders, "the nodes need them for replication"),
         ("max_replication_slots", senders, "the nodes need them for replication"),
-        ("superuser_reserved_connections", RESERVED, "the nodes' own sessions need them"),
+        ("superuser_reserved_connections", RESERVED, "pgha's own sessions need them"),
     ):
         if server.number(name, least) < least:
             text = f"{name} = {server.values[name]}: must be at least {least}, because {why}"

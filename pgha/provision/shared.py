@@ -59,7 +59,7 @@ def read_heritage(reach: Reach, topology: Topology, name: str) -> Heritage:
     except ValueError as error:
         why = str(error) if answer.status == 0 else answer.stderr.strip().rpartition("\n")[2]
         raise Failed(
-            f"Could not read from {name} the configuration needed to create a node: {why}.",
+            f"Could not copy the cluster's configuration from {name} for the new node: {why}.",
             next="inv doctor",
         ) from error
 
@@ -92,7 +92,7 @@ def heritage_of(files: Mapping[str, str], topology: Topology) -> Heritage:
     node = json.loads(files[NODE])
     lacking = sorted({*topology.names} - ({*nodes} & {*hosts}))
     if lacking:
-        raise ValueError(f"it has no keys for {' and '.join(lacking)}")
+        raise ValueError(f"it has no SSH keys for {' and '.join(lacking)}")
     if connections is None or not isinstance(node, dict):
         raise ValueError("its files are not in the format that `init` writes")
     return Heritage(

@@ -62,7 +62,7 @@ def of_backups(state: ClusterState) -> Iterator[Problem]:
     found = repository(state)
     if found is None:
         if state.topology.swarm and state.is_made:
-            message = "Backups are not configured. An accidental DELETE replicates to every node."
+            message = "Backups are not configured, so data deleted by mistake cannot be restored."
             yield Problem("no-repository", None, message, "set BACKUP_REPO, then inv apply")
         return
     if found.error:
@@ -90,7 +90,7 @@ def of_backups(state: ClusterState) -> Iterator[Problem]:
     if found.newest is None:
         yield Problem("no-backup", None, "There is no backup yet.", "inv backup")
     elif found.checked_at - found.newest > (LATE_S if _scheduled(state) else OLD_S):
-        message = f"The last backup was taken at {shown(found.newest)}."
+        message = f"A backup is overdue: the last one was taken at {shown(found.newest)}."
         yield Problem("backup-old", None, message, "inv backup")
 
 

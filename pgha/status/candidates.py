@@ -23,7 +23,7 @@ def of_candidates(state: ClusterState) -> Iterator[Problem]:
         yield Problem("never-primary", primary.name, message, "inv failover")
     for node in state.answering if topology.prefer or topology.never_primary else ():
         if node.report and not node.report.knows_maintenance:
-            message = f"{node.name}'s image ignores PREFER and NEVER_PRIMARY."
+            message = f"{node.name}'s image is too old to support PREFER and NEVER_PRIMARY."
             yield Problem("image", node.name, message, "inv build, then inv apply")
 
 

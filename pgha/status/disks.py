@@ -12,7 +12,6 @@ from pgha.protocol.room import FULL_BYTES
 from pgha.shown import size_shown
 from pgha.status.state import ClusterState, NodeState
 
-MAKE_ROOM = "delete files you no longer need from {}, or enlarge the disk"
 # Little room: less than this share free, or less than this much.
 DISK_WARNING_SHARE = 0.10
 DISK_WARNING_BYTES = 1024 * 1024 * 1024
@@ -73,7 +72,8 @@ def make_room(state: ClusterState, node: NodeState, disk: Disk) -> str:
     volumes = state.topology.node(node.name).volumes
     mounted = {str(paths.VOLUME): volumes.postgres_data, str(paths.CONFIG): volumes.etc_pgpool}
     place = mounted.get(disk.path) or volumes.postgres_archive
-    return MAKE_ROOM.format(f"{place}/aside/ on {node.host}")
+    aside = f"{place}/aside/ on {node.host}"
+    return f"delete files you no longer need from {aside}, or enlarge the disk"
 
 
 def room_for(state: ClusterState, node: NodeState) -> str:

@@ -117,10 +117,10 @@ def _of_outdated_lists(state: ClusterState) -> Iterator[Problem]:
     earlier = {drain.node for each in outdated_lists(state).values() for drain in each.nodes}
     ended = earlier - {drain.node for drain in drains_of(state).nodes}
     for name in (each for each in state.topology.names if each in ended):
-        message = f"Some nodes have not recorded that the drain of {name} has ended."
+        message = f"The drain of {name} has ended, but some nodes still list it as drained."
         yield Problem("drain-unfinished", name, message, end_drain(name))
     if reboot_lingers(state):
-        message = "Some nodes have not recorded that the rolling reboot has ended."
+        message = "The rolling reboot has ended, but some nodes still list it as in progress."
         yield Problem("rebooting", None, message, "inv reboot --cancel")
 
 

@@ -59,7 +59,7 @@ def of_failing_endpoints(state: ClusterState) -> Iterator[Problem]:
             yield Problem(code, node.name, f"{what} {how.rstrip('.')}.", remedy)
     reports = (node.report for node in state.nodes if node.kind is Kind.DATA)
     if all(report is not None and report.pooler is False for report in reports):
-        yield Problem("no-pooler", None, "No pooler is running.", "inv start")
+        yield Problem("no-pooler", None, "PgBouncer is not running on any node.", "inv start")
 
 
 def of_unwritable_disks(state: ClusterState) -> Iterator[Problem]:

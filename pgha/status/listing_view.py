@@ -31,7 +31,7 @@ def print_listing(listing: Listing, console: Console) -> None:
         say(f"Cannot upload WAL to the repository: {listing.row.error}", markup=False)
     say(in_a_line(listing.row) or "There is no backup yet.")
     if len(listing.lives) > 1 and not any(life.present for life in listing.lives):
-        say("Several backup histories match this cluster. Use --life to show or restore one.")
+        say("The repository has several backup histories for this cluster. Pick one with --life.")
 
 
 def _lives(lives: tuple[Summary, ...]) -> Table:

@@ -30,7 +30,10 @@ def of_mirrors(state: ClusterState) -> Iterator[Problem]:
             message = f"{node.name} has copied {size_shown(mirror.copy.done_bytes)} from {server}."
             yield Problem("copying", node.name, message, "inv status --watch")
         elif not _is_ready(node, mirror):
-            message = f"{node.name} is not streaming from {server}. Its slot, if any, retains WAL."
+            message = (
+                f"{node.name} is not streaming from the source server {server}. If it has a "
+                "replication slot there, WAL accumulates on that server's disk."
+            )
             yield Problem("not-following-server", node.name, message, FOLLOW)
     message = f"The nodes are standbys of {server} and are not serving clients yet."
     yield Problem("following-server", None, message, TAKE_OVER)

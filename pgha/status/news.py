@@ -51,7 +51,7 @@ def unapplied(state: ClusterState, fingerprint: str) -> Iterator[Problem]:
     told = [n.name for n in state.nodes if n.report and n.report.settings not in ("", fingerprint)]
     if told:
         who = "The nodes do" if len(told) == len(state.nodes) else f"{' and '.join(told)} may"
-        message = f"{who} not have the current settings yet."
+        message = f"{who} not have the env file's current settings yet."
         yield Problem("unapplied", None, message, "inv apply --dry-run")
 
 
@@ -114,7 +114,8 @@ def _of_slots(state: ClusterState) -> Iterator[Problem]:
         slots = state.slots_lacking(node.name) if state.streams(node.name) else ()
         if slots and node.kind is Kind.DATA:
             message = (
-                f"{node.name} has no usable copy of these logical slots yet: {', '.join(slots)}."
+                f"A failover to {node.name} would lose these logical replication slots, which are "
+                f"not synchronised to it yet: {', '.join(slots)}."
             )
             remedy = "wait for the subscribers to advance them (docs/reference/postgresql.md)"
             yield Problem("slots-lacking", node.name, message, remedy)

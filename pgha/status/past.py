@@ -18,8 +18,9 @@ def from_the_past(state: ClusterState, primary: NodeState) -> str:
     if mine is None or most is None or most.log_end is None:
         return ""
     return (
-        f"{primary.name}'s data was reverted to an earlier state: its WAL of term {mine[0]} ends "
-        f"at {show_lsn(mine[1])}, but {most.name} has that WAL up to {show_lsn(most.log_end[1])}."
+        f"{primary.name}'s data was reverted to an earlier state, perhaps by a disk snapshot. Its "
+        f"WAL on timeline {mine[0]} ends at {show_lsn(mine[1])}, but {most.name} has that WAL up "
+        f"to {show_lsn(most.log_end[1])}."
     )
 
 

@@ -11,7 +11,6 @@ from pgha.problem import Problem
 from pgha.protocol.report import LATE, Disk, Role, WalFault
 from pgha.status import links
 from pgha.status.disks import (
-    MAKE_ROOM,
     full_disk,
     limits_passed,
     make_room,
@@ -183,15 +182,15 @@ def _of_primary(state: ClusterState, node: NodeState) -> Iterator[Problem]:
             whole = state.topology.node(behind).carries_data
             yield Problem("slot-lost", behind, message, _bring_back(state, behind, whole=whole))
     for fault in report.postgres.faults:
-        message = f"{fault} No node would be able to replicate from a new primary."
+        message = f"{fault} After a failover, this would break replication."
         yield Problem("cluster-role", node.name, message, "inv recovery")
     if report.postgres.accepting and not report.postgres.opened:
-        message = f"{node.name} rejects clients until a majority has stored its first commit."
+        message = f"New primary {node.name} rejects clients until a majority replicates from it."
         yield Problem("not-open", node.name, message, "inv status --watch")
     voters = report.assignment.voters
     left_out = [n for n in state.topology.names if voters and n not in voters]
     for name in left_out:
-        message = f"{name} has been excluded from the quorum since a forced failover."
+        message = f"{name} has not rejoined since a forced failover, so it cannot confirm commits."
         yield Problem("not-counted", name, message, _bring_back(state, name))
 
 
@@ -212,14 +211,9 @@ def _of_pgpool(state: ClusterState, node: NodeState) -> Iterator[Problem]:
         leads_to = pgpool.primary or "no node"
         message = f"Pgpool-II on {node.name} routes clients to {leads_to}, not to {primary.name}."
         yield Problem("door-astray", node.name, message, remedy)
-    else:
-        wrong = state.misplaced(pgpool, state.attached)
-        if wrong:
-            names = " and ".join(wrong)
-            message = (
-                f"Pgpool-II on {node.name} has the wrong status (attached or detached) for {names}."
-            )
-            yield Problem("door-view", node.name, message, remedy)
+    elif wrong := " and ".join(state.misplaced(pgpool, state.attached)):
+        message = f"Pgpool-II on {node.name} has the wrong backend status (up or down) for {wrong}."
+        yield Problem("door-view", node.name, message, remedy)
 
 
 def _of_hanging_disk(node: NodeState) -> Iterator[Problem]:
@@ -241,23 +235,20 @@ def _free(disk: Disk) -> str:
     return f"{_size(disk.free_bytes)} of {_size(disk.total_bytes)} free at {disk.path}"
 
 
-def of_disks(
-    node: NodeState, state: ClusterState | None = None, *, grave: bool = True
-) -> Iterator[Problem]:
+def of_disks(node: NodeState, state: ClusterState, *, grave: bool = True) -> Iterator[Problem]:
     """grave: the disks that are below both limits, which count for the verdict; else those that
-    are below one. A full one is left to `of_full_disks`. With `state` the advice names the path."""
+    are below one. A full one is left to `of_full_disks`."""
     for disk in node.report.disks if node.report else ():
         if limits_passed(disk) == (2 if grave else 1) and disk != full_disk(node):
-            message = f"{node.name}: {_free(disk)}.{time_left(disk)}"
-            remedy = make_room(state, node, disk) if state else MAKE_ROOM.format("its aside/")
-            yield Problem("disk-low", node.name, message, remedy)
+            message = f"{node.name} is low on disk space: {_free(disk)}.{time_left(disk)}"
+            yield Problem("disk-low", node.name, message, make_room(state, node, disk))
 
 
 def _of_links(state: ClusterState, node: NodeState) -> Iterator[Problem]:
     """Who does not hear the others cannot vote for them in time, nor follow them."""
     name, remedy = node.name, links.remedy(state, node.name)
     if links.left_out(state, name):
-        message = f"{name} gets no heartbeats: its host is up, but its networks are partitioned."
+        message = f"{name} gets no heartbeats over Docker's overlay network, but its host is up."
         yield Problem("unheard", name, message + links.mended(state), remedy)
         return
     for other in links.unheard(state, name):
@@ -300,7 +291,7 @@ def of_images(state: ClusterState) -> Iterator[Problem]:
     for node in state.nodes:
         name = node.name
         if node.outdated:
-            message = f"{name}'s container is not using the current image on its host."
+            message = f"{name}'s container uses an outdated image; its host has the current one."
             yield Problem("image", name, message, "inv apply")
         elif node in current and node.image_id != usual:
             has, others = short_id(node.image_id), short_id(usual)

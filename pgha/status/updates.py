@@ -23,8 +23,8 @@ def of_image_age(dates: Mapping[str, float], now: float) -> Iterator[Problem]:
     days = {name: (now - date) / 86_400 for name, date in dates.items()}
     if names := [name for name, age in days.items() if age > OLD_DAYS]:
         message = (
-            f"The image on {', '.join(names)} is {int(max(days.values()))} days old, and probably "
-            "is missing security updates."
+            f"The image on {', '.join(names)} is {int(max(days.values()))} days old, and is "
+            "probably missing security updates."
         )
         yield Problem("image-old", None, message, UPDATE)
 

@@ -75,20 +75,12 @@ def judge(state: ClusterState) -> tuple[Verdict, tuple[Problem, ...]]:
 def _of_nodes(state: ClusterState) -> tuple[Verdict, tuple[Problem, ...]]:
     primaries = state.having(Role.PRIMARY)
     if len(primaries) > 1:
-        first = (_split_brain(state, primaries),)
-        return Verdict.SPLIT_BRAIN, (
-            *first,
-            *of_full_disks(state),
-            *of_all_nodes(state),
-            *of_images(state),
-        )
-    if not any(n.has_data or n.container is not ContainerStatus.MISSING for n in state.nodes):
-        unknown = any(n.container is ContainerStatus.UNKNOWN for n in state.nodes)
-        if not unknown:
-            # What the volumes hold is not read here: `init` refuses where they hold something.
-            remedy = "inv init, or inv start if the cluster's data directories still exist"
-            nothing = Problem("not-initialised", None, "No node has a container.", remedy)
-            return Verdict.DOWN, (nothing,)
+        others = (*of_full_disks(state), *of_all_nodes(state), *of_images(state))
+        return Verdict.SPLIT_BRAIN, (_split_brain(state, primaries), *others)
+    if all(n.container is ContainerStatus.MISSING and not n.has_data for n in state.nodes):
+        # What the volumes hold is not read here: `init` refuses where they hold something.
+        remedy = "inv init, or inv start if the cluster's data directories still exist"
+        return Verdict.DOWN, (Problem("not-initialised", None, "No node has a container.", remedy),)
     down = (*_no_primary(state), *_no_quorum(state))
     coming = state.uncounted
     of_nodes = (*of_all_nodes(state), *of_failing_endpoints(state), *of_corrupt_data(state))
@@ -154,8 +146,8 @@ def _members(state: ClusterState) -> Iterator[Problem]:
         yield Problem(
             "other-nodes",
             node.name,
-            f"{node.name}'s member list is {', '.join(node.report.members)}, but the settings list "
-            f"{', '.join(state.topology.names)}.",
+            f"{node.name} is configured with the nodes {', '.join(node.report.members)}, but the "
+            f"env file lists {', '.join(state.topology.names)}.",
             "inv apply, or revert the node list (MASTER_NODE, STANDBY_…_NODE, WITNESS_NODE)",
         )
 
@@ -184,13 +176,11 @@ def _initialising(state: ClusterState) -> Iterator[Problem]:
 def _overtaken(state: ClusterState) -> Iterator[Problem]:
     primary = state.primary
     if primary is not None and state.overtaken:
-        yield Problem(
-            "overtaken",
-            primary.name,
-            f"{primary.name} is the primary of term {primary.timeline}, but a failover to term "
-            f"{state.term} was started and did not finish.",
-            "inv failover",
+        message = (
+            f"A failover was started and did not finish. {primary.name} is still the primary, but "
+            f"nodes that voted (election term {state.term}) no longer replicate from it."
         )
+        yield Problem("overtaken", primary.name, message, "inv failover")
 
 
 def _set_back(state: ClusterState) -> Iterator[Problem]:
@@ -203,18 +193,12 @@ def _no_quorum(state: ClusterState) -> Iterator[Problem]:
     short = shortage(state)
     if state.primary is not None and short is not None:
         name = state.primary.name
-        yield Problem(
-            "no-quorum",
-            name,
-            f"{name} needs {_followers(short.wanted)} to disk. Writes are blocked until "
-            f"{_come_back(short.lacking, short.away)}.",
-            _bring_back(state, short.away[0]),
+        nodes = "1 other node" if short.wanted == 1 else f"{short.wanted} other nodes"
+        message = (
+            f"{name} needs {nodes} to confirm each commit. Writes are blocked until "
+            f"{_come_back(short.lacking, short.away)}."
         )
-
-
-def _followers(count: int) -> str:
-    nodes = "1 other node" if count == 1 else f"{count} other nodes"
-    return f"{nodes} to flush its commits"
+        yield Problem("no-quorum", name, message, _bring_back(state, short.away[0]))
 
 
 def _come_back(count: int, away: Sequence[str]) -> str:

@@ -6,14 +6,13 @@ It is laid out without Rich, whose import would be a sixth of the command's proc
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Protocol
 
 from pgha.commands.lsn import show_lsn
 from pgha.plain_text import wrapped
-from pgha.problem import Problem
 from pgha.protocol.report import Door, Role
 from pgha.shown import size_shown
 from pgha.status import backups
+from pgha.status.document import Status
 from pgha.status.drains import drained
 from pgha.status.margin import one_more_loss
 from pgha.status.state import NOT_RUNNING, ClusterState, ContainerStatus, NodeState
@@ -39,27 +38,8 @@ UNKNOWN = "?"
 GAP = 2
 
 
-class StatusLike(Protocol):
-    """What `Cluster.status` returns."""
-
-    @property
-    def state(self) -> ClusterState: ...
-
-    @property
-    def verdict(self) -> Verdict: ...
-
-    @property
-    def problems(self) -> Sequence[Problem]: ...
-
-    @property
-    def exit_code(self) -> int: ...
-
-    def as_dict(self) -> Mapping[str, object]:
-        """The document of `status --json`."""
-
-
 def status_lines(
-    status: StatusLike, typed: Callable[[str], str], *, columns: int, wraps: bool
+    status: Status, typed: Callable[[str], str], *, columns: int, wraps: bool
 ) -> Iterator[Line]:
     """Yield the whole answer. typed: a text with its commands as this operator types them.
 

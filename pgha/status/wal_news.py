@@ -24,11 +24,11 @@ def of_kept_wal(state: ClusterState) -> Iterator[Problem]:
         for copy in report.postgres.copies if report.postgres else ():
             whole = f" of {_size(copy.total_bytes)}" if copy.total_bytes else ""
             who = copy.node or "A client"
-            message = f"{who} is copying {node.name}: {_size(copy.done_bytes)}{whole} done."
+            message = f"{who} is cloning {node.name}: {_size(copy.done_bytes)}{whole} done."
             yield Problem("copying", copy.node, message, "inv status --watch")
         if (rewound := report.rewound) is not None:
             message = (
-                f"{node.name} is being rewound: {_size(rewound.done_bytes)} of "
+                f"{node.name} is running pg_rewind: {_size(rewound.done_bytes)} of "
                 f"{_size(rewound.total_bytes or 0)} done."
             )
             yield Problem("copying", node.name, message, "inv status --watch")
@@ -40,7 +40,7 @@ def _of_archive(name: str, keeper: Keeper) -> Iterator[Problem]:
         yield Problem("archive-stuck", name, message, "free up disk space for CLUSTER_ARCHIVE")
     if keeper.left_out:
         message = (
-            f"The archive of {name} is missing {keeper.left_out * SEGMENT_MB} MB of WAL from the "
+            f"{name}'s WAL archive is missing {keeper.left_out * SEGMENT_MB} MB of WAL from the "
             "last hour, because WAL was written faster than it could be archived. A node that must "
             "be rewound to before that gap may need a full copy instead."
         )

@@ -153,12 +153,8 @@ def _start(name: str, channel: paramiko.Channel, line: str, deadline: Deadline) 
         with _ending(deadline, channel.close):
             channel.exec_command(line)
     except (paramiko.SSHException, EOFError, OSError):
-        why = (
-            f"did not start a command within {deadline}"
-            if deadline.passed
-            else "did not start a command"
-        )
-        raise Unreachable(f"{name} {why}.") from None
+        within = f" within {deadline}" if deadline.passed else ""
+        raise Unreachable(f"The SSH server of {name} did not start a command{within}.") from None
 
 
 def _dial_host(machine: Machine, credentials: Credentials, deadline: Deadline) -> _Wire:

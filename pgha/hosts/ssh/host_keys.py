@@ -137,7 +137,7 @@ def explained(
         return _changed(error, name) if error.changed else _unknown(error, name, look)
     if isinstance(error, paramiko.BadHostKeyException):
         # A container's: its engine has told us the key.
-        return Unreachable(f"The host key of {name} does not match the key read through Docker.")
+        return Unreachable(f"The SSH host key of {name} differs from the one in its container.")
     if isinstance(error, TimeoutError) or limit.passed:
         # An agent may have taken the time.
         message = f"The connection to {name} timed out after {limit}."

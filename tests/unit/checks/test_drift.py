@@ -49,4 +49,6 @@ def test_a_node_of_another_image_than_most_is_named() -> None:
 def test_a_node_whose_host_has_a_newer_image_gets_it_by_apply(name) -> None:
     (found,) = told(made_from(A, A, A, outdated=(name,)))
     assert (found.node, found.remedy) == (name, "inv apply")
-    assert found.message == f"{name}'s container is not using the current image on its host."
+    assert (
+        found.message == f"{name}'s container uses an outdated image; its host has the current one."
+    )

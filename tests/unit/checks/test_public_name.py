@@ -40,4 +40,6 @@ def test_records_that_cannot_be_verified_are_only_a_warning(records, nodes):
 def test_the_name_is_resolved_on_this_machine():
     settings = parse("PUBLISH=127.0.0.1,127.0.0.2\nPUBLIC_NAME=localhost", source="t", environ={})
     found = check_public_name(Provision(settings, topology(settings), "image"))
-    assert [each.message for each in found if each.node] == ["localhost has no record for node-1."]
+    assert [each.message for each in found if each.node] == [
+        "localhost has no DNS record for node-1."
+    ]

@@ -293,7 +293,7 @@ def without_a_base(monkeypatch: pytest.MonkeyPatch, ours: str) -> Site:
 def test_where_a_base_is_made_the_plan_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
     site = without_a_base(monkeypatch, "x86_64")
     plan = site.build(dry_run=True).plan
-    assert plan.notes == ("The base image for node-0 is built locally.",)
+    assert plan.notes == ("The base image for node-0 is built on this machine.",)
     assert next(plan.steps).commands()[0].words[0] == "mmdebstrap"
 
 

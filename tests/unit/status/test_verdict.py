@@ -391,7 +391,7 @@ def test_a_primary_that_nobody_follows_stands_still() -> None:
     state = cluster(primary("node-0"), stopped("node-1"), stopped("node-2", Role.WITNESS))
     assert judge(state)[0] is Verdict.DOWN
     assert problem(state, "no-quorum").message == (
-        "node-0 needs 1 other node to flush its commits to disk. Writes are blocked until node-1 "
+        "node-0 needs 1 other node to confirm each commit. Writes are blocked until node-1 "
         "or node-2 is back."
     )
 
@@ -416,7 +416,7 @@ def test_of_four_voters_a_primary_waits_for_two_others(there: tuple[str, ...], s
     state = cluster(primary("node-0"), *others, of=three_and_a_witness())
     assert judge(state)[0] is Verdict.DOWN
     found = problem(state, "no-quorum").message
-    assert found.startswith("node-0 needs 2 other nodes to flush its commits to disk. ")
+    assert found.startswith("node-0 needs 2 other nodes to confirm each commit. ")
     assert found.endswith(says)
 
 
@@ -426,7 +426,7 @@ def test_nodes_that_were_made_with_others_than_the_settings_name() -> None:
     found = problem(state, "other-nodes")
     assert judge(state)[0] is Verdict.DEGRADED
     assert found.node == "node-1"
-    assert "member list is node-0, node-1, node-2, node-8, node-9" in found.message
+    assert "configured with the nodes node-0, node-1, node-2, node-8, node-9" in found.message
     with pytest.raises(Refused, match="the settings list node-0, node-1, node-2"):
         require_members(state)
 
