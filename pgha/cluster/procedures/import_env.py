@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 
 from pgha.errors import Usage
+from pgha.settings.envfile import read
 from pgha.settings.import_env import Imported, imported
 from pgha.settings.load import file_text
 from pgha.settings.placing import Placed, place
@@ -41,5 +43,21 @@ def import_env(
     if root != Path.cwd():
         target = root / target
     stamp = datetime.now(UTC).strftime("%Y%m%dT%H%M%S.%fZ")
-    placed = place(target, found.text(), stamp=stamp, force=force, dry_run=dry_run)
+    placed = place(
+        target, _text_for(target, found.text()), stamp=stamp, force=force, dry_run=dry_run
+    )
     return ImportedFile(target, found, placed)
+
+
+def _text_for(target: Path, text: str) -> str:
+    """The target's own text if it sets the same variables: comments differ between releases."""
+    with contextlib.suppress(OSError, UnicodeError, Usage):
+        if target.is_file() and _variables(file_text(target, str(target))) == _variables(text):
+            return target.read_bytes().decode()
+    return text
+
+
+def _variables(text: str) -> object:
+    """What a file sets, and whatever makes it invalid."""
+    assignments, bad = read(text)
+    return {each.name: (each.value, each.doubt, each.tab) for each in assignments}, bad

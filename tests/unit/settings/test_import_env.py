@@ -282,6 +282,20 @@ def test_it_writes_the_file_once_and_then_nothing_more(
     assert SECRET not in said + captured.out + captured.err
 
 
+@pytest.mark.parametrize(
+    ("more", "code"), [("", 0), ("PGPORT=1\n", 3), ("FOO=1\n", 3), ("not a variable\n", 3)]
+)
+def test_an_earlier_import_is_compared_by_its_variables(desk: Path, more: str, code: int) -> None:
+    assert run("etc/env.sh", into="prod") == 0
+    file = desk / "env" / "prod.env"
+    earlier = file.read_text().replace("# ", "# In other words: ") + more
+    file.write_text(earlier)
+
+    assert run("etc/env.sh", into="prod") == code
+    assert file.read_text() == earlier
+    assert list(file.parent.iterdir()) == [file]
+
+
 def test_another_file_is_refused_with_3_unless_it_is_forced(
     desk: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
