@@ -117,7 +117,6 @@ def wait_until(
     """
     deadline = Deadline(timeout_s)
     while True:
-        seen = ""
         try:
             answer = condition()
         except Unreachable as error:

@@ -206,10 +206,7 @@ class Changing:
             if plan.stages:
                 self._carried_out(command, plan, state)
         except PghaError as other:
-            error.details = (
-                *error.details,
-                f"Could not roll back {name}: {other.message}",
-            )
+            error.details += (f"Could not roll back {name}: {other.message}",)
             return
         if plan.stages:
             error.details = (*told, *error.details)
@@ -263,14 +260,10 @@ class Changing:
                     next="inv status",
                 )
 
-    @contextlib.contextmanager
-    def _held(self, command: str, hold: bool) -> Iterator[None]:
+    def _held(self, command: str, hold: bool) -> AbstractContextManager[None]:
         """No agent changes the cluster meanwhile."""
-        if not hold:
-            yield
-            return
-        with self._access.world.nodes.held(f"{self._by}: {command}"):
-            yield
+        reason = f"{self._by}: {command}"
+        return self._access.world.nodes.held(reason) if hold else contextlib.nullcontext()
 
     def _planned(self, command: str, operation: Operation, rest: bool) -> tuple[ClusterState, Plan]:
         """What is true, and what an operation makes of it. Raises Refused."""

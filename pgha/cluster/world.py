@@ -78,9 +78,7 @@ class RealWorld:
         )
 
     def act(self, step: Step, state: ClusterState) -> NodeState | None:
-        from pgha.cluster import (
-            on_hosts as hosting,  # `status`, which is to be quick, does nothing on hosts
-        )
+        from pgha.cluster import on_hosts  # `status`, which is to be quick, does nothing on hosts
         from pgha.logs.archive import save_logs
         from pgha.operations.plan import Relay, Run
 
@@ -90,17 +88,17 @@ class RealWorld:
             most_mb = self._provision.settings.log_max_mb
             save_logs(self._reach.host(step.node), action.commands, most_mb, action.command_s)
         if isinstance(action, Run) and action.answers:
-            hosting.run_verb(self._reach.host(step.node), step.node, action)
+            on_hosts.run_verb(self._reach.host(step.node), step.node, action)
             return None
         if isinstance(action, Run):
             try:
-                hosting.run(self._reach.host(step.node), action)
+                on_hosts.run(self._reach.host(step.node), action)
             finally:
                 if action.restarts:
                     self.nodes.forget(step.node)
             return None
         if isinstance(action, Relay):
-            hosting.relay(self._reach.host(action.source), self._reach.host(step.node), action)
+            on_hosts.relay(self._reach.host(action.source), self._reach.host(step.node), action)
             return None
         answer = self.nodes.ask(
             step.node,

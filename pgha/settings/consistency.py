@@ -24,6 +24,7 @@ from pgha.settings.variables import (
 
 # A label of the DNS has 63 characters at most; `-frontend` comes behind the project's name.
 MOST_PORT = 65535
+_APART = "the directories must be different and not nested"
 PORTS = ("PGPORT", "PGPOOL_PORT", "POOLER_PORT", "MONITOR_PORT")
 _MOST_IN_A_SWARM = 63 - len("-frontend")
 
@@ -190,10 +191,7 @@ def _passwords(settings: Settings) -> Iterator[Clash]:
 
 def _container_directories(settings: Settings) -> Iterator[Clash]:
     if nested(settings.pgdata, settings.cluster_archive):
-        yield Clash(
-            ("PGDATA", "CLUSTER_ARCHIVE"),
-            "the directories must be different and not nested",
-        )
+        yield Clash(("PGDATA", "CLUSTER_ARCHIVE"), _APART)
 
 
 def _host_directories(settings: Settings) -> Iterator[Clash]:
@@ -204,10 +202,7 @@ def _host_directories(settings: Settings) -> Iterator[Clash]:
     for paths in hosts:
         for one, other in combinations(paths, 2):
             if nested(paths[one], paths[other]):
-                yield Clash(
-                    (one, other),
-                    "the directories must be different and not nested",
-                )
+                yield Clash((one, other), _APART)
 
 
 def _locale(settings: Settings) -> Iterator[Clash]:
@@ -244,10 +239,7 @@ def _backups(settings: Settings) -> Iterator[Clash]:
     for volumes in used_volumes(settings).values():
         for name, path in volumes.items():
             if nested(found.path, path):
-                yield Clash(
-                    ("BACKUP_REPO", name),
-                    "the directories must be different and not nested",
-                )
+                yield Clash(("BACKUP_REPO", name), _APART)
 
 
 def _of_s3(settings: Settings, bucket: str) -> Iterator[Clash]:

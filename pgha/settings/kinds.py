@@ -5,7 +5,6 @@ Everything here is pure. What two variables must be to one another is in `consis
 
 from __future__ import annotations
 
-import math
 import posixpath
 import re
 from collections.abc import Callable
@@ -65,7 +64,7 @@ def seconds(low: float, high: float) -> Kind[float]:
         if not re.fullmatch(r"[0-9]{1,9}(\.[0-9]{1,9})?|\.[0-9]{1,9}", text):
             raise Unfit
         number = float(text)
-        if not math.isfinite(number) or not low <= number <= high:
+        if not low <= number <= high:
             raise Unfit
         return number
 
@@ -233,12 +232,10 @@ def _host_name(text: str) -> str:
     return text
 
 
-def _maybe(read: Callable[[str], str]) -> Callable[[str], str]:
-    return lambda text: read(text) if text else text
-
-
 HOST_NAME = Kind("a host name (up to 63 letters, digits and inner '-', '_', '.')", _host_name)
-MAYBE_HOST_NAME = Kind(f"{HOST_NAME.expected}, or an empty value", _maybe(_host_name))
+MAYBE_HOST_NAME = Kind(
+    f"{HOST_NAME.expected}, or an empty value", lambda text: text and _host_name(text)
+)
 NODE_NAMES = Kind("comma-separated node names, or an empty value", _several(_host_name))
 
 
@@ -339,13 +336,7 @@ HOST_DIRECTORY = Kind("an absolute path on the host", _host_directory)
 CONTAINER_DIRECTORY = Kind("an absolute path in the container", _container_directory)
 
 
-def _maybe_file(text: str) -> str:
-    if not _printable(text):
-        raise Unfit
-    return text
-
-
-MAYBE_FILE = Kind("a file path, or an empty value", _maybe_file)
+MAYBE_FILE = pattern(r"[^\x00-\x1f\x7f]*", "a file path, or an empty value")
 MAYBE_COMMAND = pattern(r"[^\x00]*", "a shell command, or an empty value")
 
 

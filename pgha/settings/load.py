@@ -18,31 +18,14 @@ from pgha.settings.giving import Overrides, default_of, given_by, value_of
 from pgha.settings.mistakes import COMMAND, Mask, Mistake, blamed, looks_ours, near, usage
 from pgha.settings.remarks import public_passwords, remarks
 from pgha.settings.secrets_command import with_secrets
-from pgha.settings.variables import (
-    BY_NAME,
-    VARIABLES,
-    ImageDistribution,
-    LocaleProvider,
-    Mode,
-    Settings,
-    SynchronousMode,
-    Variable,
-)
-
-__all__ = [
-    "VARIABLES",
-    "ImageDistribution",
-    "LocaleProvider",
-    "Mode",
-    "Settings",
-    "SynchronousMode",
-    "Variable",
-    "file_text",
-    "find",
-    "judged",
-    "load",
-    "parse",
-]
+from pgha.settings.variables import BY_NAME
+from pgha.settings.variables import VARIABLES as VARIABLES
+from pgha.settings.variables import ImageDistribution as ImageDistribution
+from pgha.settings.variables import LocaleProvider as LocaleProvider
+from pgha.settings.variables import Mode as Mode
+from pgha.settings.variables import Settings as Settings
+from pgha.settings.variables import SynchronousMode as SynchronousMode
+from pgha.settings.variables import Variable as Variable
 
 # No env file is larger; who names a disk image by mistake need not wait for it.
 _MAX_BYTES = 1_000_000

@@ -9,6 +9,7 @@ import stat
 import tempfile
 from collections.abc import Iterator
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from pathlib import Path
 
 from pgha.errors import Refused
@@ -26,10 +27,10 @@ class Placed:
     aside: Path | None = None
 
 
-def place(target: Path, text: str, *, stamp: str, force: bool, dry_run: bool) -> Placed:
+def place(target: Path, text: str, *, stamp: str = "", force: bool, dry_run: bool) -> Placed:
     """Have `target` hold `text`, with mode 0600.
 
-    stamp: when, for the name under which another file of that name is kept.
+    stamp: when, for the name under which another file of that name is kept; by default now.
     Raises Occupied where there is another file and not `force`; Refused where it cannot be written.
     """
     with _refusing(target):
@@ -40,13 +41,14 @@ def place(target: Path, text: str, *, stamp: str, force: bool, dry_run: bool) ->
             return Placed(changed=False)
         if there and not force:
             raise Occupied(f"{target} already exists with other contents; nothing was changed.")
+        stamp = stamp or datetime.now(UTC).strftime("%Y%m%dT%H%M%S.%fZ")
         aside = target.with_name(f"{target.name}.{stamp}") if there else None
         if not dry_run:
             _write(target, text.encode(), aside)
         return Placed(changed=True, aside=aside)
 
 
-def place_public(target: Path, text: str, *, stamp: str) -> Path | None:
+def place_public(target: Path, text: str) -> Path | None:
     """Write a file without secrets, which programs of other users must read.
 
     Returns where a file with different contents was moved. Raises Refused.
@@ -55,7 +57,7 @@ def place_public(target: Path, text: str, *, stamp: str) -> Path | None:
         if _holds(target, text):
             return None
         target.parent.mkdir(parents=True, exist_ok=True)
-        placed = place(target, text, stamp=stamp, force=True, dry_run=False)
+        placed = place(target, text, force=True, dry_run=False)
         target.chmod(0o644)
         return placed.aside
 

@@ -69,7 +69,8 @@ class Printer:
     # Answers, on stdout
 
     def document(self, document: Mapping[str, object]) -> None:
-        text = json.dumps(document, ensure_ascii=not _knows_unicode(self.out))
+        is_utf_8 = (self.out.encoding or "").lower().replace("-", "") == "utf8"
+        text = json.dumps(document, ensure_ascii=not is_utf_8)
         print(visible_json(text), file=self.out, flush=True)
 
     def text(self, name: str, text: str) -> None:
@@ -393,10 +394,6 @@ def _changes(plan: Plan) -> dict[str, object]:
 def _open(stream: TextIO | None) -> TextIO:
     """A stream that was closed before we started (`>&-`) takes everything and shows nothing."""
     return stream or open(os.devnull, "w", encoding="utf-8")
-
-
-def _knows_unicode(stream: TextIO) -> bool:
-    return (stream.encoding or "").lower().replace("-", "") == "utf8"
 
 
 def _columns() -> int:

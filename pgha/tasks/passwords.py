@@ -54,7 +54,7 @@ def _checked(password: str) -> Secret:
     if not password:
         raise Usage("The password is empty.")
     if not _is_text(password):
-        raise Usage("The password is not valid UTF-8.")
+        raise Usage(NOT_UTF_8)
     if "\0" in password:
         raise Usage("The password contains a NUL character, which PostgreSQL does not accept.")
     return _minded(password)

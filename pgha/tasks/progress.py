@@ -151,9 +151,7 @@ class Progress(Listener):
             print(line, file=self._stream, flush=True)
 
     def _animate(self) -> None:
-        if self._live is not None or self._stream is None or not animated(self._stream):
-            return
-        if self._closed:
+        if self._closed or self._live or self._stream is None or not animated(self._stream):
             return
         from rich.live import Live
 

@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-
-from rich.table import Table
-from rich.text import Text
+from collections.abc import Sequence
 
 from pgha.operations.databases.catalog import Database, User
-from pgha.plain_text import visible
 from pgha.shown import size_shown
 from pgha.tasks.console import Printer
-from pgha.tasks.terminal import rich_console
+from pgha.tasks.terminal import print_table, rich_console
 
 
 def print_databases(databases: Sequence[Database], printer: Printer) -> None:
@@ -28,7 +24,7 @@ def print_databases(databases: Sequence[Database], printer: Printer) -> None:
         )
         for d in databases
     )
-    _print(("database", "owner", "size", "connections"), rows, printer)
+    print_table(("database", "owner", "size", "connections"), rows, rich_console(printer.out))
 
 
 def print_users(users: Sequence[User], printer: Printer) -> None:
@@ -37,21 +33,10 @@ def print_users(users: Sequence[User], printer: Printer) -> None:
         printer.document({"ok": True, "users": [each.as_dict() for each in users]})
         return
     rows = ((u.name, _kind(u), *map(", ".join, (u.owns, u.reads, u.writes))) for u in users)
-    _print(("role", "kind", "owns", "reads", "writes"), rows, printer)
+    print_table(("role", "kind", "owns", "reads", "writes"), rows, rich_console(printer.out))
 
 
 def _kind(user: User) -> str:
     if user.superuser:
         return "superuser"
     return "login" if user.login else "no login"
-
-
-def _print(heads: Sequence[str], rows: Iterable[Sequence[str]], printer: Printer) -> None:
-    table = Table(box=None, pad_edge=False, header_style="bold")
-    for head in heads:
-        number = head in ("size", "connections")
-        table.add_column(head, justify="right" if number else "left", overflow="fold")
-    for row in rows:
-        table.add_row(*(Text(visible(word)) for word in row))
-    console = rich_console(printer.out)
-    console.print(table, soft_wrap=not console.is_terminal)

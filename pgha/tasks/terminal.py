@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, TextIO
 
 from pgha.plain_text import visible
@@ -65,3 +65,17 @@ def rich_console(stream: TextIO) -> Console:
         markup=False,
         width=None if terminal else UNLIMITED,
     )
+
+
+def print_table(heads: Sequence[str], rows: Iterable[Sequence[str]], console: Console) -> None:
+    """Print the rows below their heads; long cells are folded."""
+    from rich.table import Table
+    from rich.text import Text
+
+    table = Table(box=None, pad_edge=False, header_style="bold")
+    for head in heads:
+        number = head in ("size", "connections")
+        table.add_column(head, justify="right" if number else "left", overflow="fold")
+    for row in rows:
+        table.add_row(*(Text(visible(word)) for word in row))
+    console.print(table, soft_wrap=not console.is_terminal)

@@ -98,8 +98,11 @@ class Applying:
         now = read_actual(reach, provision, READ)
         certificates = new_certificates(provision, now)
         pairs = pairs_of(provision, now, certificates)
-        if any(pair.new_server_settings for pair in pairs.values()):
-            _require_right(check_server_settings(reach, provision))
+        is_new = any(pair.new_server_settings for pair in pairs.values())
+        if is_new and (mistakes := check_server_settings(reach, provision)):
+            raise Refused(
+                "PostgreSQL cannot use its new settings; nothing was changed.", details=mistakes
+            )
         due = next_round(state, provision, pairs, certificates)
         work, self._goes_on = due.work, not due.last
         if state.primary and any(p.now.image != p.now.newest for p in pairs.values()):
@@ -107,11 +110,3 @@ class Applying:
         work = replace(work, loses=risks.loses(state, provision, pairs, work, self._doubts))
         title = "Apply the configuration"
         return (title if work.turns else "The cluster matches its configuration"), work
-
-
-def _require_right(mistakes: tuple[str, ...]) -> None:
-    """Raises Refused with what PostgreSQL itself says against its new settings."""
-    if mistakes:
-        raise Refused(
-            "PostgreSQL cannot use its new settings; nothing was changed.", details=mistakes
-        )

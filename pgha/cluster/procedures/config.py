@@ -10,7 +10,7 @@ from pgha.errors import Usage
 from pgha.settings.envfile import Assignment, read
 from pgha.settings.giving import given_by
 from pgha.settings.load import file_text
-from pgha.settings.mistakes import Given, place
+from pgha.settings.mistakes import place
 from pgha.settings.variables import BY_NAME, births
 
 _OF_A_NODE = re.compile(r"(WITNESS|STANDBY_[0-9]+)_(?:SSH|IP|VOLUME_\w+)")
@@ -38,7 +38,7 @@ def config(context: Context) -> tuple[Setting, ...]:
         Setting(
             name,
             "***" if name in masked else given[name].value or "",
-            _origin(given[name], source.shown),
+            "default" if given[name].line is None else place(given[name].line, source.shown),
         )
         for name in BY_NAME
         if not (of := _OF_A_NODE.fullmatch(name)) or of[1] in nodes
@@ -52,7 +52,3 @@ def _masked(assignments: tuple[Assignment, ...]) -> set[str]:
         if masked.intersection(re.findall(r"\$\{(\w+)", each.value or "")):
             masked.add(each.name)
     return masked
-
-
-def _origin(given: Given, file: str) -> str:
-    return "default" if given.line is None else place(given.line, file)

@@ -12,6 +12,7 @@ from pgha.checks.inventory import take_stock
 from pgha.cluster.changing import Confirm
 from pgha.cluster.context import Context
 from pgha.cluster.procedures.certificates import authority_file
+from pgha.cluster.procedures.hosts import change_units
 from pgha.cluster.procedures.swarm import firewall_removal, run_on_hosts
 from pgha.cluster.repository import ship_newest
 from pgha.errors import Failed, PghaError, Refused
@@ -21,7 +22,7 @@ from pgha.operations.cleanup.destroy import Removal, shipper, stop_and_ship
 from pgha.operations.execute import Outcome, StepDone, after, execute, unseen
 from pgha.operations.packages import together
 from pgha.operations.plan import Plan
-from pgha.operations.units import look_at_units, units
+from pgha.operations.units import look_at_units
 from pgha.settings.variables import Settings
 from pgha.status.state import ClusterState, ContainerStatus
 from pgha.waiting import Deadline
@@ -130,16 +131,7 @@ def _units(context: Context, removal: Removal, *, dry_run: bool) -> Outcome:
         seen = look_at_units(access.reach, access.topology, hosts)
         having = (h for h in seen if any(unit.text for _, unit in h.units))
         access.ask_for_sudo(h.host for h in having if h.as_root is None)
-    return units(
-        access.reach,
-        access.provision,
-        access.world,
-        context.changing.guarded(),
-        remove=True,
-        dry_run=dry_run,
-        hosts=hosts,
-        password=access.credentials.sudo,
-    )
+    return change_units(context, hosts, remove=True, dry_run=dry_run)
 
 
 def _remove(context: Context, removal: Removal, state: ClusterState) -> Outcome:

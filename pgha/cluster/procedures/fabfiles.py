@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
 from typing import Any
 
 from pgha.cluster.choosing import named_or_primary
@@ -22,8 +21,6 @@ def connection(context: Context, node: str | None) -> Any:
     return made
 
 
-@contextlib.contextmanager
-def locked(context: Context, reason: str) -> Iterator[None]:
+def locked(context: Context, reason: str) -> contextlib.AbstractContextManager[None]:
     """Hold the cluster's lock for the block. Raises Locked; Refused if no host answers."""
-    with context.changing.locked_for_all(reason):
-        yield
+    return context.changing.locked_for_all(reason)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from pgha.cluster.context import Context
 from pgha.images.build import build
 from pgha.operations.execute import Outcome
@@ -35,13 +37,21 @@ def install_units(context: Context, *, remove: bool, dry_run: bool) -> Outcome:
         if access.can_ask_for_sudo:
             seen = look_at_units(access.reach, access.topology)
             access.ask_for_sudo(h.host for h in seen if h.booted and h.as_root is None)
-        listener = changing.guarded()
-        return units(
-            access.reach,
-            access.provision,
-            access.world,
-            listener,
-            remove=remove,
-            dry_run=dry_run,
-            password=access.credentials.sudo,
-        )
+        return change_units(context, None, remove=remove, dry_run=dry_run)
+
+
+def change_units(
+    context: Context, hosts: Sequence[str] | None, *, remove: bool, dry_run: bool
+) -> Outcome:
+    """Install or remove the units of these hosts; None: of all. The caller holds the lock."""
+    access = context.access
+    return units(
+        access.reach,
+        access.provision,
+        access.world,
+        context.changing.guarded(),
+        remove=remove,
+        dry_run=dry_run,
+        hosts=hosts,
+        password=access.credentials.sudo,
+    )

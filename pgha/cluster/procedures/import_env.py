@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import re
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from pathlib import Path
 
 from pgha.errors import Usage
@@ -42,10 +41,7 @@ def import_env(
     target = Path("env") / f"{name.removesuffix('.env')}.env"
     if root != Path.cwd():
         target = root / target
-    stamp = datetime.now(UTC).strftime("%Y%m%dT%H%M%S.%fZ")
-    placed = place(
-        target, _text_for(target, found.text()), stamp=stamp, force=force, dry_run=dry_run
-    )
+    placed = place(target, _text_for(target, found.text()), force=force, dry_run=dry_run)
     return ImportedFile(target, found, placed)
 
 

@@ -194,7 +194,6 @@ def _leave_first(
     wide: Access, state: ClusterState, will_be: Electorate, gone: tuple[Node, ...]
 ) -> frozenset[str]:
     """Those that do not answer, and those whose address or directories another node gets."""
-    known = {n.name for n in gone}
     coming = [n for n in will_be.nodes if not state.node(n.name).answers]
     addresses = {n.address for n in coming}
     places = {path for n in coming for path in n.volumes.all()}
@@ -207,7 +206,7 @@ def _leave_first(
             mounts = (m for d in documents(told.stdout) for m in rows(d, "Mounts"))
             if places & {text_of(mount, "Source") for mount in mounts}:
                 found.add(node.name)
-    return frozenset(found & known)
+    return frozenset(found)
 
 
 def _ground(

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from pathlib import Path
 
 from pgha.cluster.context import Context
@@ -40,9 +39,8 @@ def write_files(context: Context, into: Path | str, *, dry_run: bool) -> tuple[P
         "dashboard.json": dashboard_file(topology.cluster),
     }
     files = {Path(into, f"{topology.cluster}.{end}"): text for end, text in texts.items()}
-    stamp = datetime.now(UTC).strftime("%Y%m%dT%H%M%S.%fZ")
     for file, text in files.items():
-        place(file, text, stamp=stamp, force=True, dry_run=dry_run)
+        place(file, text, force=True, dry_run=dry_run)
         if not dry_run:
             file.chmod(0o644)  # Prometheus runs as a user of its own.
     return tuple(files)

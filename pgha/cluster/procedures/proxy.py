@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from pathlib import Path
 
 from pgha.checks.publishing import without_address
@@ -53,9 +52,8 @@ def write_proxy(
     source = context.source
     authority = authority_file(source) if dry_run and source else local_authority(context)
     ca_file, notes = directory / authority.name, list(_notes(context, address.host))
-    stamp = datetime.now(UTC).strftime("%Y%m%dT%H%M%S.%fZ")
     for file, text in () if dry_run else (*texts.items(), (ca_file, authority.read_text())):
-        if aside := place_public(file, text, stamp=stamp):
+        if aside := place_public(file, text):
             notes.append(f"The previous {file.name} was kept as {aside}.")
     ports = {"primary": address.port, "read": address.read_port}
     ports |= {"pooler": address.pooler_port} if settings.pooler_port else {}

@@ -244,7 +244,7 @@ def advising(*, nodes_run: bool) -> Iterator[None]:
         raise
 
 
-def finished(access: Access, outcome: Outcome, *notes: str, dry_run: bool) -> Outcome:
+def finished(access: Access, outcome: Outcome, *, dry_run: bool) -> Outcome:
     """Add what the restored cluster has, and have its first WAL shipped."""
     state, first = outcome.state, list[str]()
     if not dry_run and state.primary is not None and state.primary.report is not None:
@@ -262,4 +262,4 @@ def finished(access: Access, outcome: Outcome, *notes: str, dry_run: bool) -> Ou
             repository.ship(access, name)  # the others began behind a segment that was full
         except PghaError as error:
             first.append(f"The cluster's new WAL is not in the repository yet: {error.message}")
-    return with_notes(outcome, *first, *notes, *outcome.plan.notes)
+    return with_notes(outcome, *first, *outcome.plan.notes)

@@ -60,7 +60,7 @@ def restore_into(
     access, said, to = context.access, context.listener.said, as_text(when)
     target = target_of(access.topology.cluster, to, life, accept_loss, said)
     own, file = _env_files(access, context.source, into)
-    written = _settings_in(access, file) if exists(file.path) else None
+    written = _apart(access, file, file_text(file.path, file.shown)) if exists(file.path) else None
     origin = replace(find(access, target, said, dry_run=dry_run), before="")
     content = file.path.read_bytes() if written else _new_env_file(access, own, into, origin.major)
     settings = written or _apart(access, file, decoded(content))
@@ -102,10 +102,6 @@ def _env_files(access: Access, source: Source | None, name: str) -> tuple[Source
     if file.path == source.own or name == access.settings.compose_project_name:
         raise Usage(f"--into needs a different name: {name} is the source cluster.")
     return source, file
-
-
-def _settings_in(access: Access, file: Source) -> Settings:
-    return _apart(access, file, file_text(file.path, file.shown))
 
 
 def _apart(access: Access, file: Source, text: str) -> Settings:

@@ -23,7 +23,7 @@ from pgha.cluster.connections import Access
 from pgha.cluster.context import Context
 from pgha.cluster.procedures.apply import apply
 from pgha.cluster.procedures.create import create
-from pgha.cluster.procedures.hosts import build_image
+from pgha.cluster.procedures.hosts import build_image, change_units
 from pgha.cluster.procedures.lifecycle import start
 from pgha.cluster.procedures.swarm import settled, tend_swarm
 from pgha.errors import Failed, PghaError, Refused
@@ -41,7 +41,7 @@ from pgha.operations.packages import (
     wants_root,
 )
 from pgha.operations.plan import Plan, Run, stages, unchecked
-from pgha.operations.units import look_at_units, units
+from pgha.operations.units import look_at_units
 from pgha.provision.container import unit_name
 from pgha.settings.topology import LOCAL_HOST
 from pgha.status.document import status_of
@@ -278,17 +278,7 @@ def _taking_units(systems: Sequence[System]) -> list[str]:
 
 
 def units_part(context: Context, systems: Sequence[System], *, dry_run: bool) -> Outcome:
-    access = context.access
-    return units(
-        access.reach,
-        access.provision,
-        access.world,
-        context.changing.guarded(),
-        remove=False,
-        dry_run=dry_run,
-        hosts=_taking_units(systems),
-        password=access.credentials.sudo,
-    )
+    return change_units(context, _taking_units(systems), remove=False, dry_run=dry_run)
 
 
 def _healthy(access: Access) -> ClusterState:

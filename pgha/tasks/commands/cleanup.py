@@ -6,11 +6,10 @@ from typing import TYPE_CHECKING
 
 from invoke.context import Context
 
-from pgha.plain_text import visible
 from pgha.shown import size_shown
 from pgha.tasks.session import Ended, Session, Work, changes
 from pgha.tasks.task import Group, cluster_task
-from pgha.tasks.terminal import rich_console
+from pgha.tasks.terminal import print_table, rich_console
 
 if TYPE_CHECKING:
     from pgha.cluster.procedures.prune import Pruned
@@ -88,7 +87,7 @@ def _show(session: Session, pruned: Pruned, older_than: str | None) -> None:
     if pruned.found:
         _table(session, pruned)
     if not pruned.found:
-        last = "Found no moved-aside data and no old images."
+        last = "Found no old data directories or images to delete."
     elif older_than is None:
         last = f"Total: {total(pruned.found)}. To delete older items: inv prune --older-than 30d"
     elif not pruned.removed:
@@ -102,14 +101,10 @@ def _show(session: Session, pruned: Pruned, older_than: str | None) -> None:
 
 
 def _table(session: Session, pruned: Pruned) -> None:
-    from rich.table import Table
-    from rich.text import Text
 
     from pgha.operations.cleanup.prune import IMAGE
 
-    table = Table(box=None, pad_edge=False, header_style="bold")
-    for head in ("host", "since (UTC)", "size", "item", ""):
-        table.add_column(head, overflow="fold", justify="right" if head == "size" else "left")
+    rows = []
     gone = "would be deleted" if session.dry_run else "deleted"
     for each in pruned.found:
         what = (
@@ -117,6 +112,7 @@ def _table(session: Session, pruned: Pruned) -> None:
         )
         fate = gone if each in pruned.removed else each.kept and f"kept: {each.kept}"
         words = (each.host, f"{each.since:%Y-%m-%d %H:%M}", size_shown(each.size_bytes), what, fate)
-        table.add_row(*(Text(visible(word)) for word in words))
-    console = rich_console(session.printer.out)
-    console.print(table, soft_wrap=not console.is_terminal)
+        rows.append(words)
+    print_table(
+        ("host", "since (UTC)", "size", "item", ""), rows, rich_console(session.printer.out)
+    )

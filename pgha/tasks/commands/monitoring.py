@@ -106,19 +106,15 @@ def dashboard(c: Context, port: str = "0", env: str | None = None, json: bool = 
                 session.printer.text("url", url)
                 session.printer.aside("Press Ctrl-C to stop.")
                 if session.printer.out.isatty():
-                    _browse(url)
+                    import webbrowser
+
+                    webbrowser.open(url)
                 threading.Event().wait()
             except Interrupted:
                 session.printer.quieten()
         return opened
 
     return work
-
-
-def _browse(url: str) -> None:
-    import webbrowser
-
-    webbrowser.open(url)
 
 
 def _done(session: Session, title: str, **more: object) -> None:

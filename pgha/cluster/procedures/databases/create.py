@@ -6,7 +6,6 @@ import secrets
 from collections.abc import Callable
 from contextlib import nullcontext
 from dataclasses import dataclass, replace
-from datetime import UTC, datetime
 from pathlib import Path
 
 from pgha.advice import AGAIN
@@ -134,8 +133,7 @@ def _written(file: DotenvFile, url: Secret | None, authority: Path | None) -> Pa
     """Copy the CA file even if the URL stays: the cluster may have a new one."""
     try:
         if authority is not None:
-            stamp = datetime.now(UTC).strftime("%Y%m%dT%H%M%S.%fZ")
-            place_public(file.path.with_name(authority.name), authority.read_text(), stamp=stamp)
+            place_public(file.path.with_name(authority.name), authority.read_text())
         if url is None:
             return None
         file.set(url)
