@@ -184,7 +184,7 @@ class Changing:
             state, plan = self._planned(command, undo, False)
             self._carried_out(command, plan, state)
         except PghaError as other:
-            error.details = (*error.details, f"The rollback failed: {other.message}")
+            error.details += (f"Restoring the previous settings also failed: {other.message}",)
         else:
             error.message = f"The new settings failed and were rolled back: {error.message}"
 
@@ -256,7 +256,7 @@ class Changing:
         for host in self._hosts_of_lock or self._access.reach.hosts():
             if host.lock_lost:
                 raise Failed(
-                    f"This command lost its lock on {host.name}: another command may be running.",
+                    f"Stopped: lost the lock on {host.name} that keeps other pgha commands out.",
                     next="inv status",
                 )
 

@@ -59,7 +59,7 @@ def _enter(held: contextlib.ExitStack, host: Host, cluster: str, note: Note, ima
             # As before anybody looked: an operator may be at work.
             freed = False
             told = (why.message, *why.details)[-1]
-            error.details += (f"Could not check whether the lock holder has Docker access: {told}",)
+            error.details += (f"Could not check if an unauthorized user holds pgha's lock: {told}",)
         if not freed and not isinstance(error, Barred):
             raise
     held.enter_context(host.lock(cluster, note, wary=freed))

@@ -170,7 +170,7 @@ def at_rest(reach: Reach, provision: Provision, seen: NodeState) -> NodeState:
     except PghaError as error:
         return replace(seen, error=error.in_full)
     except (ValueError, KeyError):
-        return replace(seen, error=f"The volumes of {node.name} contain no node files.")
+        return replace(seen, error=f"Found no readable pgha data in the volumes of {node.name}.")
     if not report.node:
         # Directories without a node's files: nobody knows what it has promised.
         return replace(seen, error=report.busy)

@@ -90,7 +90,7 @@ def ship_newest(access: Access, state: ClusterState, primary: str) -> tuple[int,
             if failures == TRIES:
                 raise
         time.sleep(LOOK_S)
-    raise Failed("The latest WAL did not reach the repository.", next="inv status")
+    raise Failed("Timed out uploading the latest WAL to the backup repository.", next="inv status")
 
 
 def ship_unfinished(access: Access, state: ClusterState) -> tuple[int, int] | None:
@@ -194,7 +194,7 @@ def listing(access: Access, *, life: str = "", verify: bool = False) -> Listing:
             raise
         return listing_of(document)
     if life and life not in (each.life for each in found.lives):
-        raise Refused(f"No backup history (--life) {life} found for {cluster}.", next="inv backups")
+        raise Refused(f"--life {life} matches no backup history of {cluster}.", next="inv backups")
     if row is None or life:
         return found
     said = replace(found.row, error=row.error, waiting=row.waiting, rehearsal=row.rehearsal)
@@ -224,7 +224,7 @@ def _explained(node: str) -> Iterator[None]:
         raise Failed(why, next=remedy, details=error.details[-1:]) from error
     except VerbError as error:
         if error.code == "usage":
-            why = "The hosts' image is from an older version of pgha."
+            why = "The Docker image on the hosts is too old for this backup operation."
             raise OldImage(why, next="inv build") from error
         why = error.message if node else f"{error.sentence.rstrip('.')}."
         raise Failed(why, next=remedy) from error

@@ -111,7 +111,7 @@ class _Post:
 def _turn(line: _Line, node: str, timeout_s: float | None) -> Iterator[None]:
     """One at a time. None: however long it takes. Raises Unreachable."""
     if not line.lock.acquire(timeout=-1 if timeout_s is None else max(timeout_s, 0.0)):
-        raise Unreachable(f"{node} has not responded to an earlier request yet.")
+        raise Unreachable(f"{node} is not responding: pgha's previous request is still pending.")
     try:
         yield
     finally:
@@ -310,7 +310,7 @@ def result_of(call: Call[R], node: str, done: Result) -> R:
 
 def _no_answer(node: str, verb: str, done: Result) -> CommandFailed:
     said = [line for line in done.stderr.splitlines() if line and "--help" not in line]
-    message = f"{node}: `pgha-node {verb}` exited with code {done.status} and no output."
+    message = f"{node}: the helper `pgha-node {verb}` exited with code {done.status} and no output."
     return CommandFailed(message, status=done.status, stderr=done.stderr, details=tuple(said[-3:]))
 
 
@@ -327,7 +327,7 @@ def _understood(node: str, verb: str, line: str, status: int | None) -> Answer:
         document = json.loads(line)
         report = from_json(document["report"]) if document.get("report") is not None else None
     except (ValueError, KeyError, TypeError) as error:
-        raise Failed(f"{node}: `pgha-node {verb}` returned an invalid report.") from error
+        raise Failed(f"Internal error: invalid `pgha-node {verb}` output on {node}.") from error
     if document.get("ok") and report is not None:
         return Answer(str(document.get("did", "")), report)
     refused = (document.get("exit") if status is None else status) == Refused.exit_code
@@ -355,7 +355,7 @@ NEXT = {
     "waiting": "inv status",
     "busy": "inv status",
     "usage": "inv build",
-    "start": "if the node's log names a setting, correct it in your file and run inv apply",
+    "start": "if PostgreSQL's log reports an invalid setting, correct it and run inv apply",
 }
 OLDER = "If {node} uses an older image, replace its container (docs/guides/changes.md)."
 

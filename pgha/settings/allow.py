@@ -82,7 +82,7 @@ def _network(text: str) -> IPv4Network:
         raise Unfit(f"{EVERYWHERE} for every address, not {text}")
     if given.network.subnet_of(LOOPBACK):
         raise Unfit(
-            "the address of Docker's gateway, from which the host's own clients connect"
+            "the address of Docker's gateway, which PostgreSQL sees for clients on localhost"
             f" (docs/reference/security.md), not {text}"
         )
     return given.network

@@ -61,7 +61,7 @@ def _ports(settings: Settings) -> Iterator[Clash]:
             yield Clash((one, other), "the ports must be different")
     if settings.monitor_port or settings.notify_url or settings.heartbeat_url:
         for name in (name for name in PORTS if ports[name] == PEER_PORT):
-            yield Clash((name,), "this port is reserved for the nodes' monitors")
+            yield Clash((name,), "this port is reserved for monitoring between the nodes")
     if settings.monitor_publish and not (settings.monitor_port and settings.publish):
         lacking = "PUBLISH" if settings.monitor_port else "MONITOR_PORT"
         yield Clash(("MONITOR_PUBLISH", lacking), f"MONITOR_PUBLISH requires {lacking}")
@@ -104,7 +104,7 @@ def _published(settings: Settings) -> Iterator[Clash]:
     if not apart or any(port > MOST_PORT for _, port in ports):
         yield Clash(
             ("PUBLISH", *used),
-            f"ports collide or exceed {MOST_PORT} with an offset of {PORTS_APART} per node",
+            f"published ports collide or exceed {MOST_PORT} (each node adds {PORTS_APART})",
         )
 
 

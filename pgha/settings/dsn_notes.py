@@ -33,7 +33,7 @@ def omissions(door: Door, form: str) -> Iterator[str]:
         if node.outside and node.outside.unknown:
             alone = ", so it depends on one host" if len(door.addresses(form)) == 1 else ""
             yield (
-                f"Warning: {node.host} is missing from the host list{alone}. "
+                f"Warning: {node.host} is missing from the URL's host list{alone}. "
                 f"{node.outside.unknown} When that is fixed, inv dsn prints the full list."
             )
 
@@ -41,7 +41,7 @@ def omissions(door: Door, form: str) -> Iterator[str]:
 def notes(door: Door, form: str, ca_file: str) -> Iterator[str]:
     """ca_file: the local CA file, if the form verifies certificates."""
     if not door.is_outside:
-        yield f"This works for containers on the network {door.topology.frontend_network}."
+        yield f"This address is for containers on the network {door.topology.frontend_network}."
     if door.lists_nodes(form) and form in _ONE_HOST:
         name = ", or set PUBLIC_NAME" if door.is_outside and not door.direct else ""
         yield (
@@ -49,7 +49,7 @@ def notes(door: Door, form: str, ca_file: str) -> Iterator[str]:
             f"For a single address, run inv proxy --write proxy{name}."
         )
     if ca_file and door.authority in ("", ca_file):
-        yield f"The application needs {ca_file}. If its copy has another path, add --ca-path."
+        yield f"The application needs the CA file {ca_file}. For another path, add --ca-path."
     elif ca_file:
         yield f"Copy {ca_file} to {door.authority} on the application's machine."
     elif form in _DEFAULT and door.settings.tls is Tls.REQUIRED:

@@ -147,7 +147,7 @@ def _note(quoted: re.Match[str]) -> str:
 def _escape(match: re.Match[str]) -> str:
     sign = match[1]
     if sign in "'0":
-        raise Doubt(f"\\{sign} in double quotes is ambiguous; write {sign}, or \\\\{sign} for both")
+        raise Doubt(f"\\{sign} in double quotes is ambiguous; remove or double the backslash")
     if sign == "$":
         return _DOLLAR
     return sign if sign in '"\\' else _CONTROL.get(sign, match[0])
@@ -235,7 +235,7 @@ def _resolved(text: str, known: Mapping[str, str | None], defaults: Mapping[str,
     if mark.endswith("-"):
         other = interpolate(word, known, defaults)
         if value is None and defaults.get(name, other) != other:
-            raise Doubt(f"{name} is unset and has a different default; set it above this line")
+            raise Doubt(f"this fallback differs from pgha's default for {name}; set {name} above")
         return other
     if mark or name not in defaults:
         raise Undefined(name)

@@ -114,7 +114,7 @@ class Imported:
         for name, line, final in self.twice:
             yield f"Line {final}: {name} is also set on line {line}; the last value is used."
         for line in self.passed:
-            yield f"Line {line}: ignored, as in db_ctl.sh. A shell might interpret it."
+            yield f"Line {line}: ignored, as in db_ctl.sh, because it is not NAME=value."
         if self.settings.secrets_command:
             yield "SECRETS_COMMAND was not run. Review it: every command using this file runs it."
         yield from self._about_mode()
@@ -141,7 +141,7 @@ class Imported:
         if settings.mode is Mode.HA:
             yield (
                 f"MODE=ha: {settings.master_node} and {settings.standby_node} are two Docker hosts,"
-                " like db_ctl.sh's docker-machine names. Use --single for one machine."
+                " reached over SSH by these names. Use --single for one machine."
             )
         else:
             yield "MODE=single: all nodes are on this machine, in the directories of *_VOLUME_*."

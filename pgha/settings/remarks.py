@@ -53,7 +53,7 @@ def remarks(text: str, *, source: str, environ: Mapping[str, str]) -> Iterator[s
             yield f"{place(by.line, source)}: {name} {found}."
         if by.line and by.value and BY_NAME[name].kind.hidden and _FETCHES.fullmatch(by.value):
             where = place(by.line, source)
-            yield f"{where}: {name} is used literally; no command or vault lookup is run."
+            yield f"{where}: {name} looks like a command or vault lookup, but is used literally."
         if by.value and BY_NAME[name].kind.hidden and _MISSING.fullmatch(by.value):
             yield (
                 f"{place(by.line, source)}: {name} looks like a placeholder for a missing value"

@@ -82,7 +82,7 @@ _WAL_KEPT = "use WAL_KEEP_MAX_MB in the env file instead"
 _ARCHIVE = "pgha manages WAL archiving; ARCHIVE_MAX_MB in the env file sets the archive size"
 _TARGET = "a standby must replay all WAL to be able to become the primary"
 _LOG = "all messages go to the container log (docker logs), limited by LOG_MAX_MB in the env file"
-_DAMAGE = "it hides corruption, which would reach all copies; SET it only in a repair session"
+_DAMAGE = "it hides corruption, which would reach the standbys; SET it only in a repair session"
 _CRASH = "must be on, or a crash could lose or corrupt acknowledged writes"
 _QUERY = "with -1 a query on a standby could delay a failover for as long as it runs"
 
@@ -122,10 +122,10 @@ GUARDS: dict[str, Guard] = {
         "use SYNCHRONOUS_MODE in the env file; a session may SET it for writes that may be lost",
         _is("on"),
     ),
-    "synchronous_standby_names": Guard("SYNCHRONOUS_MODE in the env file sets the quorum"),
+    "synchronous_standby_names": Guard("use SYNCHRONOUS_MODE in the env file instead"),
     "restart_after_crash": Guard(
-        "must be off: pgha restarts PostgreSQL itself, and admits clients once a majority of nodes"
-        " has their writes",
+        "must be off: after a crash pgha restarts PostgreSQL itself, so that clients cannot read"
+        " commits that are not yet replicated",
         is_off,
     ),
     "ignore_checksum_failure": Guard(_DAMAGE, is_off),
@@ -156,7 +156,7 @@ GUARDS: dict[str, Guard] = {
     "archive_command": Guard(_ARCHIVE),
     "archive_library": Guard(_ARCHIVE),
     "archive_cleanup_command": Guard(_ARCHIVE),
-    "archive_timeout": Guard("standbys stream WAL and do not wait for archived segments", _is_zero),
+    "archive_timeout": Guard("must be 0: standbys stream WAL, so they do not need it", _is_zero),
     "wal_receiver_status_interval": Guard(
         "with 0, commits would wait for status updates that standbys do not send", _is_not_zero
     ),

@@ -83,7 +83,7 @@ def _meant(
     fallback = os.environ.get("PGHA_ENV") or project.env
     if named and (named != [fallback or "default"]):
         raise Usage(
-            f"The command line selects {' and '.join(named)}, but"
+            f"The command line selects the cluster {' and '.join(named)}, but"
             f" {invocation.called_as or 'a task'} has no -e of its own and was not run.",
             next=f"{invocation.again()} -e {named[0]}" if is_typed else "",
         )

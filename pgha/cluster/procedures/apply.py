@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from pgha.cluster.context import Context
     from pgha.status.state import ClusterState
 
-ROUNDS = "These changes need several passes over the nodes. Only the first pass is shown."
+ROUNDS = "These changes are applied in several stages. This dry run shows only the first."
 
 
 def apply(context: Context, *, dry_run: bool, confirm: Confirm | None) -> Outcome:
@@ -85,7 +85,7 @@ class Applying:
                 with after(whole.done):
                     whole = joined(whole, self._next_round())
         if self._goes_on:
-            raise Failed("The nodes still have settings pending a restart.", next="inv doctor")
+            raise Failed("Some new settings still need a PostgreSQL restart.", next="inv doctor")
         return replace(whole, plan=replace(whole.plan, loses=first.plan.loses))
 
     def _next_round(self) -> Outcome:

@@ -86,7 +86,7 @@ def public_key(context: Context) -> str:
     """Return the key that an SFTP server has to let in. Raises Usage."""
     key = login(context.settings)
     if key is None:
-        raise Usage("An SSH key is used only when BACKUP_REPO starts with sftp://.")
+        raise Usage("There is no SSH key for backups, because BACKUP_REPO is not an sftp:// URL.")
     return key.public
 
 

@@ -33,7 +33,7 @@ def certificates(context: Context) -> Certificates:
 def local_authority(context: Context) -> Path:
     """Return the file with the authority's certificate; fetch it if it is missing."""
     if context.source is None:
-        raise Refused("Certificates are stored next to the env file, but no env file is in use.")
+        raise Refused("Cannot save the CA certificate next to the env file: no env file is in use.")
     file = authority_file(context.source)
     if not file.exists():
         certificates(context)
@@ -52,7 +52,7 @@ def read_certificates(access: Access) -> Certificates:
     )
     authority = _any_authority(access, [name for name, _ in nodes])
     if not authority:
-        raise Refused("No node reported a certificate.", next="inv apply")
+        raise Refused("Could not read the TLS CA certificate from any node.", next="inv apply")
     return Certificates(nodes, authority)
 
 

@@ -120,7 +120,7 @@ def _ship(context: Context, state: ClusterState, primary: str) -> None:
         raise Refused(
             "Could not upload the latest WAL to the repository; nothing was changed.",
             next="inv status",
-            details=(error.message, "To skip that WAL: inv stop, then run this command again."),
+            details=(error.message, "To destroy without that upload: inv stop, then retry."),
         ) from error
 
 
@@ -152,12 +152,12 @@ def _require_gone(context: Context, data: bool, known: Removal | None) -> None:
         left = _look(context, data)
     if left.hindrances:
         raise Failed(
-            "The cluster's networks remain, and other parts may too. Retry when all hosts respond.",
+            "The cluster is not fully removed: its networks remain. Retry when all hosts respond.",
             next=AGAIN,
             details=left.hindrances,
         )
     if left.remains:
-        raise Failed(f"These steps had no effect: {', '.join(left.remains)}.", next=AGAIN)
+        raise Failed(f"These removal steps had no effect: {', '.join(left.remains)}.", next=AGAIN)
 
 
 def _forget(context: Context, data: bool) -> None:

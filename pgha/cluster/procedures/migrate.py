@@ -59,8 +59,9 @@ def _with_xid_warning(context: Context, found: Elsewhere) -> Elsewhere:
     if found.next_xid - ours <= MOST_XIDS:
         return found
     warning = (
-        f"Warning: transaction IDs fall from {found.next_xid} to {ours}, which stalls consumers "
-        "that order by them. To keep them rising, add --force, which creates the cluster again."
+        f"Warning: this cluster's transaction IDs ({ours}) are lower than the source server's "
+        f"({found.next_xid}), which stalls applications that expect them to rise. To avoid that, "
+        "add --force, which creates the cluster again."
     )
     context.listener.said(warning)
     return replace(found, remarks=(*found.remarks, warning))

@@ -82,17 +82,17 @@ def notify(context: Context, *, dry_run: bool) -> tuple[Delivery, ...]:
     answer = json.loads(said.stdout)
     if "deliveries" not in answer:
         if answer["ok"]:
-            return (Delivery(name, "URL 1", True, "accepted; the older image tests only this URL"),)
+            return (Delivery(name, "URL 1", True, "accepted; the image is too old to test others"),)
         then = {"unset": "inv apply", "monitor": "inv status"}.get(answer["code"], "")
         raise Failed(f"{name} could not send to NOTIFY_URL: {answer['error']}.", next=then)
     results = answer["deliveries"]
     if [each["key"] for each in results] != [each.key for each in wanted]:
-        raise Failed(f"The URLs on {name} differ from those in the env file.", next="inv apply")
+        raise Failed(f"The alert URLs on {name} differ from the env file's.", next="inv apply")
     found = tuple(Delivery(name, each["receiver"], each["ok"], each["answer"]) for each in results)
     if failed := " and ".join(each.receiver for each in found if not each.ok):
         details = tuple(f"{each.receiver}: {each.answer}" for each in found)
         then = "correct the URL in the env file, then inv apply"
-        raise Failed(f"{name} could not send to {failed}.", details=details, next=then)
+        raise Failed(f"Test alert from {name} to {failed} failed.", details=details, next=then)
     return found
 
 
@@ -109,7 +109,7 @@ def _with_monitor(state: ClusterState) -> NodeState:
     """Raises Refused if no node has one."""
     found = [node for node in state.answering if node.report and node.report.monitor]
     if not found and state.answering:
-        raise Refused("No node is running the monitor yet.", next="inv build, then inv apply")
+        raise Refused("No node serves metrics or alerts yet.", next="inv build, then inv apply")
     if not found:
         raise Refused("No node is responding.", next="inv status")
     return next((node for node in found if node is state.primary), found[0])

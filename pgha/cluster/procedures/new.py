@@ -146,7 +146,7 @@ def _about_the_project(root: Path, path: Path, *, secret: bool) -> Iterator[str]
     if secret and gitignore is not None and not ignores(gitignore, f"env/{path.name}"):
         yield f".gitignore does not cover env/{path.name}, which holds passwords: add /env/*.env"
     if tasks is not None and "pgha" not in tasks:
-        yield "tasks.py was not changed. For `inv`, add pgha.tasks.namespace to its collection."
+        yield "tasks.py was not changed. To run pgha through `inv`, add pgha.tasks.namespace to it."
     if os.path.exists(root / "env" / "pyvenv.cfg"):
         yield f"env/ is also a virtual environment: deleting it would delete {path.name}."
 

@@ -42,7 +42,7 @@ def write_proxy(
     topology = context.located().topology
     if unknown := without_address(topology.data_nodes):
         raise Refused(
-            "The proxy needs the address of every node that can become the primary.",
+            "Cannot configure the proxy: the address of a data node is unknown.",
             details=unknown,
             next="start that host, or list the hosts' addresses in PUBLISH",
         )
@@ -85,6 +85,6 @@ def _notes(context: Context, host: str) -> Iterator[str]:
         yield "Warning: the env file has changes that are not applied yet. Run inv apply first."
     networks = [entry.network for entry in context.settings.allow if entry.role is None]
     if networks and all(network.prefixlen for network in networks):
-        yield f"ALLOW admits the proxy only from {', '.join(map(str, networks))}."
+        yield f"The proxy must connect from a network in ALLOW: {', '.join(map(str, networks))}."
     if context.settings.tls_files:
         yield f"The certificates in TLS_FILES must be valid for {host}; --address sets that name."

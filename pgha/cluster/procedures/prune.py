@@ -73,7 +73,7 @@ def prune(
         execute(plan, unseen(access.topology), access.world, context.changing.guarded())
         still = {(each.host, each.name) for each in _look(access)[1].found}
         if left := [f"{e.name} on {e.host}" for e in due if (e.host, e.name) in still]:
-            raise Failed("Some items could not be removed.", next=AGAIN, details=tuple(left))
+            raise Failed("Could not delete this old data:", next=AGAIN, details=tuple(left))
     return replace(seen, removed=due)
 
 

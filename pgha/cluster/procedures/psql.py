@@ -34,7 +34,7 @@ def psql(
         # A replication connection runs SQL too, and does not count against max_connections.
         words.append("--dbname=replication=database application_name=pgha")
     elif full:
-        raise Refused(f"All connections to {chosen.name} are in use.", next="inv top")
+        raise Refused(f"PostgreSQL on {chosen.name} has no free connection slots.", next="inv top")
     return _run(context, chosen, words, database, terminal)
 
 

@@ -68,7 +68,7 @@ def _require_hosts(access: Access) -> None:
             next="inv stop, reboot this machine, then inv start",
         )
     if held_here(access.topology) is not None:
-        raise Refused("A reboot would release the cluster lock. Call it outside `locked`.")
+        raise Refused("Cannot reboot inside `with cluster.locked()`: the lock would be lost.")
 
 
 def _look_at_hosts(access: Access) -> dict[str, str]:
@@ -76,7 +76,7 @@ def _look_at_hosts(access: Access) -> dict[str, str]:
     for seen in look_at_units(access.reach, access.topology):
         if not seen.booted:
             raise Refused(
-                f"{seen.host} is not running systemd. No host was rebooted.",
+                f"{seen.host} is not running systemd, which pgha needs. No host was rebooted.",
                 details=("Drain each node, and reboot its host yourself.",),
                 next=f"inv drain {seen.host}",
             )

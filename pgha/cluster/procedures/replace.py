@@ -112,7 +112,7 @@ def _edited(context: Context, source: Source, edits: Mapping[str, str]) -> Conte
     if overridden := [name for name in edits if name in source.environ]:
         raise Refused(
             f"replace must change {' and '.join(overridden)} in {source.shown}, but your shell or "
-            "SECRETS_COMMAND overrides that. Move it into the file. Nothing was changed."
+            "SECRETS_COMMAND overrides the file. Set the value only there. Nothing was changed."
         )
     return context.with_settings(source.parsed(decoded(source.with_values(edits))))
 
@@ -129,9 +129,9 @@ def _published(context: Context, site: Site, name: str) -> dict[str, str]:
     best = [each for each in alike if each == was] or [e for e in alike if e == inner] or alike
     if len(best) != 1:
         raise Refused(
-            f"PUBLISH lists {was} for the old host, and {name} has "
+            f"Cannot choose an address to replace {was} in PUBLISH: {name} has "
             f"{' and '.join(best) or 'no address of that kind'}. Nothing was changed.",
-            details=(f"Replace that address with {name}'s interface, and run this command again.",),
+            details=(f"In PUBLISH, replace {was} with {name}'s network interface, then retry.",),
         )
     return {"PUBLISH": ",".join((*settings.publish[:index], *best, *settings.publish[index + 1 :]))}
 

@@ -80,7 +80,7 @@ def _tried(part: Callable[[], str]) -> str:
     except PghaError:
         raise
     except Exception as error:
-        raise Refused(f"pgha failed with {type(error).__name__}: {error}") from error
+        raise Refused(f"Internal error: {type(error).__name__}: {error}") from error
 
 
 def _secrets(context: Context) -> Iterator[str]:

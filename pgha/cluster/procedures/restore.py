@@ -78,7 +78,7 @@ def init_from_backup(
     found = replace(find_of(context.access, name, target), before="")
     staging.require_same_major(found, "latest")
     made = make_anew(context, partial(init, force=force, source=found), dry_run, None)
-    note = "For clients that connect to Pgpool-II without TLS: inv user.passwords"
+    note = "To let clients log in to Pgpool-II without TLS, re-enter passwords: inv user.passwords"
     return with_notes(made, *made.plan.notes, note)
 
 
@@ -140,7 +140,7 @@ def find(access: Access, target: RecoveryTarget, tell: Tell, *, dry_run: bool) -
     if dry_run and ours and _may_be_unshipped(state, target):
         with contextlib.suppress(Refused):
             return _found(access, state, ask(target))
-        tell(f"The repository is missing {target}; a restore would upload new WAL first.")
+        tell(f"The backups do not reach {target} yet; a real restore would upload new WAL first.")
         latest = replace(target, kind="", value="")
         return replace(_found(access, state, ask(latest)), until=target)
     return _found(access, state, ask(target, timeline=timeline, end=lsn or None))
@@ -190,7 +190,7 @@ def _ship_newest(
             raise Refused(
                 "Could not upload the latest WAL to the repository; nothing was changed.",
                 next="inv backups",
-                details=(error.message, f"Restore to an earlier time, or latest {staging.ACCEPT}."),
+                details=(error.message, f"Use an earlier time or --to latest {staging.ACCEPT}."),
             ) from error
         tell(f"The latest WAL is not in the repository: {error.message}")
         return None

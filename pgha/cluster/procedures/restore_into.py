@@ -85,7 +85,7 @@ def restore_into(
     copy = context.beside(settings, file)
     with _advising(file.flag, command), contextlib.closing(copy.access):
         made = make_anew(copy, making, dry_run, confirm, nodes_run=True)
-    told = (*made.plan.notes, f"The copy's env file is {file.path}.")
+    told = (*made.plan.notes, f"The restored cluster's env file is {file.path}.")
     notes = tuple(for_copy(note, file.flag) for note in told)
     return replace(made, plan=replace(made.plan, notes=notes))
 
@@ -93,7 +93,7 @@ def restore_into(
 def _env_files(access: Access, source: Source | None, name: str) -> tuple[Source, Source]:
     """Return the original's env file and the copy's, which need not exist. Raises Usage."""
     if source is None:
-        raise Usage("Cannot create the copy's env file: the source cluster has no env file.")
+        raise Usage("--into needs the source cluster's env file, but no env file is in use.")
     try:
         PREFIX.read(name)
     except Unfit as error:
@@ -121,12 +121,12 @@ def _new_env_file(access: Access, source: Source, name: str, major: int) -> byte
         values["POSTGRESQL_CONF"] = str(named)
     if clash := sorted(values.keys() & source.environ.keys() - shell_of(source.environ).keys()):
         raise Refused(
-            f"SECRETS_COMMAND prints {', '.join(clash)}, which would override the copy's env file.",
+            f"SECRETS_COMMAND prints {', '.join(clash)}, overriding the new cluster's env file.",
             details=(f"Move those settings to {source.shown}, and restore again.",),
         )
     if clash := sorted(values.keys() & source.environ.keys()):
         raise Refused(
-            f"{', '.join(clash)} in the environment would override the copy's env file.",
+            f"{', '.join(clash)} in the environment would override the new cluster's env file.",
             next=f"unset {' '.join(clash)}",
         )
     return source.with_values(values)
@@ -163,7 +163,7 @@ def _advising(env: str, command: str) -> Iterator[None]:
         elif isinstance(error, Failed) and error.next in ("", "inv status", "inv init"):
             # `status` would advise `init`, which makes an empty cluster.
             error.next, error.again = command, ()
-            error.details += ("The copy is incomplete. Fix the cause and restore again.",)
+            error.details += ("The new cluster is incomplete. Fix the cause and restore again.",)
         else:
             error.next = for_copy(error.next, env)
         error.message = for_copy(error.message, env)

@@ -29,9 +29,7 @@ def retire(context: Context, old: str) -> Outcome:
         try:
             plan = _planned(wide, survey_networks(access.reach, access.provision), old)
         except Unreachable:
-            note = (
-                f"{old} is unreachable. Its disk still has the data and keys: erase it if you can."
-            )
+            note = f"{old} is unreachable. Erase its disk: it still has data and private keys."
             plan = Plan("", notes=(note,))
         if not plan.stages:
             return Outcome(plan, (), unseen(topology), 0.0)
@@ -56,5 +54,5 @@ def _planned(wide: Access, site: Site, old: str) -> Plan:
             # A host that stays in the Swarm still needs it.
             *(firewall_removal(wide, (old,)).stages if leaving.stages or not member else ()),
         ),
-        notes=(f"{old} is stopped. Its disk still has the data and keys.", *leaving.notes),
+        notes=(f"{old} is stopped. Its disk still has data and private keys.", *leaving.notes),
     )

@@ -175,8 +175,8 @@ def _foreseen(context: Context, plan: Plan, systems: Sequence[System]) -> Outcom
         plans.append(build_image(context, fresh=False, dry_run=True).plan)
         plans.append(create(context, force=False, dry_run=True, confirm=None).plan)
     else:
-        waiting.append(f"Copy the image {access.provision.image} to every host, as build does")
-        waiting.append(f"Create the cluster {topology.cluster} as init does; start it if it exists")
+        waiting.append(f"Copy the image {access.provision.image} to every host; build it if needed")
+        waiting.append(f"Create the cluster {topology.cluster}, or start it if it exists")
     if exists and not plans[-1].stages:
         plans.append(units_part(context, systems, dry_run=True).plan)
     elif taking := _taking_units(systems):

@@ -76,7 +76,7 @@ def login_name(context: Context, role: str | None, node: str | None) -> str:
         raise Usage(f"Invalid role name. {error}") from None
     if not run_privileged(context, _ANY_ROLE, (), node):
         raise Refused(
-            f"Cannot log in as {role}: the node has the login rules of an earlier version of pgha.",
+            f"Cannot log in as {role}: the node's pg_ident.conf is from an older pgha version.",
             next="inv apply",
         )
     return role

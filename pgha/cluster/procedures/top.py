@@ -57,9 +57,9 @@ def cancel(
         if terminate:
             raise Refused(f"Session {pid} did not terminate within 10 s.", next="inv top" + at)
         raise Refused(
-            f"Session {pid} has ended, or its commit is waiting for a quorum. Cancelling that "
-            "wait would report success to the client, although a failover could still lose the "
-            "commit.",
+            f"Nothing was cancelled: session {pid} has ended, or its commit is waiting for a "
+            "quorum of nodes. Cancelling such a wait would report success for a commit that a "
+            "failover could still lose.",
             next="inv status",
         )
     return found

@@ -259,7 +259,7 @@ def _finish(context: Context, course: Course, *, dry_run: bool) -> Outcome:
     return with_notes(
         whole,
         f"The cluster is running PostgreSQL {mark.new}. Each node keeps the old data in "
-        f"aside/{mark.stamp} for {BACK}, until inv prune deletes it.",
+        f"aside/{mark.stamp}. Until inv prune deletes it, you can roll back with {BACK}.",
         *(_extension_notes(context, primary.name) if primary else ()),
         *(("The poolers still run the old image. To replace them: inv apply",) if pooled else ()),
         *away(whole.state, FORWARD),

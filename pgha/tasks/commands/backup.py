@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from pgha.cluster.cluster import Cluster
     from pgha.operations.execute import Outcome
 
-LIFE = "Restore from another life (backup history); `backups` lists them."
+LIFE = "Restore from another backup history; `backups` lists their IDs."
 ACCEPT_LOSS = "If WAL is missing or damaged, restore up to the gap."
 
 
@@ -130,7 +130,7 @@ def restore(
     },
     help={
         "key": "Print the public key to authorize on the SFTP server; contacts no host.",
-        "life ID": "List the backups of this life instead of the current one.",
+        "life ID": "List the backups of this backup history instead of the current one.",
         "verify": "Read all archived WAL, and repair it from the nodes; exit code 1 if damage "
         "remains.",
     },

@@ -22,7 +22,7 @@ BACKUP = "backup:"
     "setup",
     group=Group.SETUP,
     examples={
-        "setup -e prod": "Install Docker, build the image, create the cluster and its units.",
+        "setup -e prod": "Install Docker, build the image, create the cluster and systemd units.",
         "setup --dry-run -e prod": "Check the hosts, and show what is missing.",
     },
 )
@@ -85,7 +85,7 @@ def build(
         "follow": "Replicate from the source server while its applications keep running.",
         "take-over": "After --follow: catch up with the source server, and promote this cluster.",
         "password-file FILE": "Read the source's password from this file (-: standard input).",
-        "life ID": "With backup:CLUSTER: the life (backup history) to restore, if several overlap"
+        "life ID": "With backup:CLUSTER: the backup history to restore, if several overlap"
         " (see `backups`).",
         "accept-loss": "With backup:CLUSTER: if WAL is damaged, restore up to the damage.",
         "trust-owners": "Continue although constraints, indexes or generated columns may "

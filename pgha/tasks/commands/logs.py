@@ -88,7 +88,7 @@ def _print(session: Session, found: Logs) -> None:
     help={
         "to FILE": "The output file or directory. Default: ./pgha-report-CLUSTER-TIME.txt.",
         "since TIME": f"Limits the logs. {SINCE} Default: 1d.",
-        "include-data": "Include statements and unknown messages, which may contain user data.",
+        "include-data": "Include SQL and unrecognized log messages, which may contain user data.",
     },
 )
 def report(

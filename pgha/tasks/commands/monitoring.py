@@ -40,7 +40,7 @@ def notify(
         with session.cluster() as cluster:
             found = cluster.test_alerts(dry_run=session.dry_run)
         node = found[0].node
-        title = f"{node} {'would send' if session.dry_run else 'sent'} a test to each URL."
+        title = f"{node} {'would send' if session.dry_run else 'sent'} a test alert to each URL."
         _done(session, title, node=node, deliveries=[asdict(each) for each in found])
         for each in () if json else found:
             session.printer.say(f"  {each.receiver}: {each.answer}")
@@ -52,7 +52,7 @@ def notify(
 @cluster_task(
     "monitoring",
     group=Group.INSPECT,
-    examples={"monitoring -e prod": "Write the three files into monitoring/."},
+    examples={"monitoring -e prod": "Write the Prometheus and Grafana files into monitoring/."},
     help={"into DIRECTORY": "The output directory. Default: monitoring/."},
 )
 def monitoring(

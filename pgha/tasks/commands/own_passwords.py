@@ -11,7 +11,7 @@ from pgha.tasks.task import Group, cluster_task
 @cluster_task(
     "passwords",
     group=Group.DATABASES,
-    examples={"passwords -e prod": "Replace the defaults with random passwords."},
+    examples={"passwords -e prod": "Replace the default passwords with random ones."},
 )
 def passwords(
     c: Context,

@@ -104,7 +104,7 @@ def recovery(
 @cluster_task(
     "verify",
     group=Group.INSPECT,
-    examples={"verify --node db2 -e prod": "Check the standby's copy before a switchover to it."},
+    examples={"verify --node db2 -e prod": "Check the standby's data before a switchover to it."},
     help={"node NODE": "Check only this node."},
 )
 def verify(

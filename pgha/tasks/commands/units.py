@@ -11,8 +11,8 @@ from pgha.tasks.task import Group, cluster_task
 @cluster_task(
     "units",
     group=Group.SETUP,
-    examples={"units -e prod": "Install the units on every host."},
-    help={"remove": "Remove the units; running containers keep running."},
+    examples={"units -e prod": "Install the systemd units on every host."},
+    help={"remove": "Remove the systemd units; running containers keep running."},
 )
 def units(
     c: Context,

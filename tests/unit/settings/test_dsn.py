@@ -159,4 +159,4 @@ def test_a_host_that_is_down_is_left_out_with_a_warning():
     short = replace(whole, topology=replace(whole.topology, nodes=nodes))
     assert "@10.1.0.2:5433/" in short.uri()
     (warning,) = omissions(short, "uri")
-    assert "node-0 is missing from the host list, so it depends on one host." in warning
+    assert "node-0 is missing from the URL's host list, so it depends on one host." in warning

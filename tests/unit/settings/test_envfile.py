@@ -81,7 +81,7 @@ def test_a_name_may_stand_as_docker_compose_takes_it(line: str) -> None:
         (r'''SSH_PASSPHRASE="a\'b"''', "in double quotes is ambiguous"),
         ("SSH_PASSPHRASE=a\t# b", "Docker Compose would read the comment as part of the value"),
         ("SSH_PASSPHRASE= # none", "Docker Compose would read the comment as part of the value"),
-        ("STANDBY_NODE=${PGPOOL_ALIAS:-x}", "PGPOOL_ALIAS is unset and has a different default"),
+        ("STANDBY_NODE=${PGPOOL_ALIAS:-x}", "differs from pgha's default for PGPOOL_ALIAS"),
         # What Docker Compose refuses too.
         ("SSH_PASSPHRASE=a${SITE", "unterminated ${…}"),
         ("SSH_PASSPHRASE=${EMPTY:?}", "is not set above this line"),

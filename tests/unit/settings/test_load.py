@@ -294,8 +294,8 @@ BAD = [
     ),
     (
         "PUBLISH=127.0.0.1\nPGPORT=5532",
-        "PUBLISH=127.0.0.1 and PGPORT=5532 and PGPOOL_PORT=5432 (default): ports collide or exceed "
-        "65535 with an offset of 100 per node",
+        "PUBLISH=127.0.0.1 and PGPORT=5532 and PGPOOL_PORT=5432 (default): published ports "
+        "collide or exceed 65535 (each node adds 100)",
     ),
     wrong("DOCKER_REGISTRY_PORT=http", PORT),
     wrong("ELECTION_TIMEOUT=0", "a number of seconds from 1 to 60"),

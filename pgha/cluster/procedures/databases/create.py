@@ -148,7 +148,7 @@ def _marked_as_told(context: Context, psql: Psql, made: CreatedDatabase) -> Crea
         context.access.reach.host(psql.node.name).run(told(made.owner, psql), timeout_s=SQL_S)
     except PghaError:
         note = (
-            f"The URL works, but {psql.node.name} could not record that you received it. Running "
+            "The database URL works, but pgha could not mark its password as delivered. Running "
             "this command again may reset the password."
         )
         return replace(made, outcome=with_notes(made.outcome, *made.outcome.plan.notes, note))

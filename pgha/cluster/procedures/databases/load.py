@@ -77,7 +77,7 @@ def _load(
     first = changing.change("db.load", prepare, dry_run=dry_run, confirm=confirm, hold=False)
     psql, feed = seen[-1].psql, plans.feed(seen[-1].found, seen[-1].psql)
     job = plans.preamble(seen[-1].found, psql, dump.format, dump.tail, accepts_no_footer=lenient)
-    remains = f"The database {plans.staging_name(name)} is left over; the next load drops it."
+    remains = f"The temporary database {plans.staging_name(name)} remains until the next db.load."
     fed: tuple[StepDone, ...] = ()
     if dry_run:
         last = replace(first, plan=switch(first.state))
