@@ -82,12 +82,15 @@ def _notes(
     for record in records:
         name = record.node
         if record.error:
-            yield f"{name}'s journal is unavailable, so some events may be missing: {record.error}"
+            yield (
+                f"{name}'s event journal is unavailable, so some events may be missing: "
+                f"{record.error}"
+            )
         if bad[name]:
             lines = "1 line" if bad[name] == 1 else f"{bad[name]} lines"
-            yield f"{name}'s journal has {lines} that cannot be read."
+            yield f"{name}'s event journal has {lines} that cannot be read."
         if record.cut:
-            yield f"{name}'s journal is too long, so its oldest events are omitted."
+            yield f"{name}'s event journal is too long, so its oldest events are omitted."
         if record.ahead_s is not None and abs(record.ahead_s) > CLOCK_S:
             way = "ahead of" if record.ahead_s > 0 else "behind"
             yield (
@@ -95,7 +98,7 @@ def _notes(
                 "shown as each node recorded them."
             )
     if times_go_back(events, clocks):
-        yield "Clock skew between nodes put some times out of order. Events are sorted by term."
+        yield "Some timestamps look out of order because the nodes' clocks differed."
 
 
 # --- one node's journal -------------------------------------------------------------------------
@@ -119,7 +122,7 @@ def _events_of(
             if event is not None and not _part_of_a_vote(event, moves):
                 yield event
         elif entry.verb == "revive":
-            revived = entry if entry.ok else None
+            revived = entry
             was_full, full = full, False
         elif entry.verb == "halt":
             stopped = True
@@ -149,7 +152,7 @@ def _recovered(opened: Event, revived: Entry, clocks: Clocks, disk_full: bool) -
     """The same primary in the same term, after a crash of PostgreSQL's."""
     cause = _DISK_FULL if disk_full else "one of PostgreSQL's processes was killed"
     out_s = clocks.between_s(clocks.began(revived), clocks.at(opened.entry))
-    text = f"{revived.node} recovered in place: {cause}"
+    text = f"{revived.node} recovered without a failover: {cause}"
     return replace(opened, text=text, cause=cause, out_s=out_s)
 
 
@@ -200,11 +203,11 @@ def _part_of_a_move(
 
 def _fenced(entry: Entry) -> Event:
     to = entry.text("to")
-    why = f"for {to}, which did not take over" if to else entry.text("reason")
+    why = f"a switchover to {to} was started but not finished" if to else entry.text("reason")
     return Event(
         Kind.FENCED,
         entry,
-        f"{entry.node} was fenced{f': {why}' if why else ''}",
+        f"{entry.node} was stopped and demoted{f': {why}' if why else ''}",
         tuple(n for n in (entry.node, to) if n),
         entry.by if entry.by.who is Who.OPERATOR else None,
         entry.known_term,
@@ -228,18 +231,13 @@ def _of_agent(entry: Entry) -> Event | None:
     if entry.event == "applied":
         return replace(event, kind=Kind.APPLIED, text=entry.text("text"), by=entry.by, nodes=())
     if entry.event == "elected":
-        text = f"{node} was elected for term {entry.term} but did not take over"
+        text = f"{node} was elected primary but did not take over (election term {entry.term})"
         return replace(event, kind=Kind.ELECTED, text=text, by=entry.by, to=node)
     if entry.event == "opened":
-        text = f"{node} resumed serving clients in term {entry.term}"
-        cause = entry.text("cause")
+        text = f"{node} resumed serving clients (election term {entry.term})"
+        cause, out_s = entry.text("cause"), entry.seconds_of("out_s")
         return replace(
-            event,
-            kind=Kind.REOPENED,
-            text=told or text,
-            cause=cause,
-            to=node,
-            out_s=entry.seconds_of("out_s"),
+            event, kind=Kind.REOPENED, text=told or text, cause=cause, to=node, out_s=out_s
         )
     if entry.event == "stepped-down":
         text = f"{node} stepped down{f': {why}' if why else ''}"
@@ -248,11 +246,12 @@ def _of_agent(entry: Entry) -> Event | None:
         text = f"{node} resumed after being suspended"
         return replace(event, kind=Kind.WENT_ON, text=told or text)
     if entry.event == "passed-over":
-        text = f"{node} came back and found a different primary, in term {entry.term}"
+        text = f"{node} came back and found a different primary (election term {entry.term})"
         return replace(event, kind=Kind.PASSED_OVER, text=told or text)
     if entry.event == "rejoined":
         how, upstream = entry.text("how"), entry.text("upstream")
-        text = f"{node} resumed following {upstream or 'the primary'}{f' ({how})' if how else ''}"
+        text = f"{node} resumed replicating from {upstream or 'the primary'}"
+        text += f" ({how})" if how else ""
         nodes = tuple(n for n in (node, upstream) if n)
         return replace(
             event, kind=Kind.REJOINED, text=told or text, cause=how, nodes=nodes, to=upstream

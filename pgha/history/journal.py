@@ -133,14 +133,12 @@ def read(node: str, lines: tuple[str, ...]) -> tuple[tuple[Entry, ...], int]:
 def _entries(node: str, lines: tuple[str, ...]) -> Iterator[Entry]:
     for index, line in enumerate(lines):
         try:
-            entry = _entry(node, index, json.loads(line))
+            yield _entry(node, index, json.loads(line))
         except (ValueError, TypeError, KeyError, AttributeError, OverflowError):
             continue
-        if entry is not None:
-            yield entry
 
 
-def _entry(node: str, index: int, document: Mapping[str, Any]) -> Entry | None:
+def _entry(node: str, index: int, document: Mapping[str, Any]) -> Entry:
     at = datetime.fromisoformat(document["at"])
     at = at.replace(tzinfo=UTC) if at.tzinfo is None else at.astimezone(UTC)
     by = By.of(str(document.get("by") or ""))

@@ -86,10 +86,9 @@ class Told:
 
 def take_overs(entries: Sequence[Entry], clocks: Clocks) -> Told:
     """Who became primary, one event a term: `init`, `failover`, or `reopened` (the same node)."""
-    all_terms = leaderships(entries)
     events, used = list[Event](), set[tuple[str, int]]()
     before: Leadership | None = None
-    for this in all_terms:
+    for this in leaderships(entries):
         marks = _before(entries, clocks, before, this)
         event = _restore(entries, this) or _event(entries, clocks, before, this, marks)
         if event is not None:
@@ -167,7 +166,7 @@ def _event(
     return Event(
         Kind.REOPENED if again else Kind.FAILOVER,
         this.first,
-        _text(this, None if again else old, cause, again),
+        _text(this, old, cause, again),
         tuple(dict.fromkeys(n for n in (old, this.node) if n)),
         by,
         this.term,
@@ -213,7 +212,7 @@ def _cause(this: Leadership, fence: Entry | None, lost: list[Entry], recorded: b
 
 def _text(this: Leadership, old: str | None, cause: str, again: bool) -> str:
     if again:
-        text = f"{this.node} became the primary again, in term {this.term}"
+        text = f"{this.node} became the primary again (election term {this.term})"
     elif old is None:
         text = f"{this.node} became the primary"
     else:
@@ -221,7 +220,7 @@ def _text(this: Leadership, old: str | None, cause: str, again: bool) -> str:
     text += f": {cause}" if cause else ""
     by_agent = this.promoted is not None and this.promoted.by.who is Who.AGENT
     if by_agent and this.opened is None:
-        text += "; its first commit is not known to have reached a majority"
+        text += "; no node recorded that it began accepting writes"
     return text
 
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Callable
 from dataclasses import replace
 from datetime import UTC, datetime
+from functools import partial
 from typing import Any
 
 from pgha.commands.base import Command
@@ -28,12 +28,8 @@ def read_records(reach: Reach, provision: Provision) -> tuple[Record, ...]:
 
     Raises Refused where none can.
     """
-    nodes = provision.topology.nodes
-
-    def job(node: Node) -> Callable[[], Record]:
-        return lambda: _read(reach, provision, node)
-
-    answers = at_once({n.name: job(n) for n in nodes}, timeout_s=RECORD_S + AT_REST_S + 1)
+    jobs = {n.name: partial(_read, reach, provision, n) for n in provision.topology.nodes}
+    answers = at_once(jobs, timeout_s=RECORD_S + AT_REST_S + 1)
     records = tuple(
         Record(name, error=answer.message) if isinstance(answer, PghaError) else answer
         for name, answer in answers.items()
@@ -59,13 +55,9 @@ def _read(reach: Reach, provision: Provision, node: Node) -> Record:
         try:
             result = reach.host(node.name).run(command, timeout_s=AT_REST_S)
         except PghaError as error:
-            raise Unreachable(f"{away.message} {_why(error)}") from error
+            said = f": {error.details[-1]}" if error.details else ""
+            raise Unreachable(f"{away.message} Its volumes cannot be read either{said}.") from error
     return _record(node.name, result, asked_at, time.time())
-
-
-def _why(error: PghaError) -> str:
-    said = f": {error.details[-1]}" if error.details else ""
-    return f"Its volumes cannot be read either{said}."
 
 
 def _record(node: str, result: Result, asked_at: float, told_at: float) -> Record:
@@ -75,10 +67,10 @@ def _record(node: str, result: Result, asked_at: float, told_at: float) -> Recor
     try:
         told: dict[str, Any] = json.loads(head)
         if not told.get("ok"):
-            raise Unreachable(str(told.get("error") or "The node refused without giving a reason."))
+            raise Unreachable(str(told.get("error") or "The node did not send its event journal."))
         now = datetime.fromisoformat(told["now"])
     except (ValueError, KeyError, TypeError, AttributeError) as error:
-        raise Unreachable(f"`{' '.join(_VERB)}` did not return a journal.") from error
+        raise Unreachable("Internal error: the node sent an unreadable event journal.") from error
     record = Record(node, tuple(filter(None, rest.split("\n"))), cut=bool(told.get("cut")))
     # What the question and the answer took on their way is no clock's fault: the nearest that it
     # can have been.

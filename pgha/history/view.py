@@ -69,13 +69,13 @@ def _table(events: Sequence[Event], columns: int) -> Table:
 
 def row(event: Event) -> dict[str, str]:
     """An event's cells, by header. `?` is what is not known, "" what it does not have."""
-    moved = event.kind is Kind.FAILOVER
+    unknown = UNKNOWN if event.kind is Kind.FAILOVER else ""
     return {
         "time (UTC)": event.at.strftime("%Y-%m-%d %H:%M:%S"),
         "event": event.kind.value,
         "timeline": "" if event.timeline is None else str(event.timeline),
-        "LSN": show_lsn(event.lsn) if event.lsn is not None else UNKNOWN if moved else "",
-        "downtime": _out(event, UNKNOWN if moved else ""),
+        "LSN": show_lsn(event.lsn) if event.lsn is not None else unknown,
+        "downtime": _out(event, unknown),
         "asked by": asked_by(event),
         "what": event.text + _again(event),
     }
@@ -102,10 +102,8 @@ def _out(event: Event, unknown: str) -> str:
 def asked_by(event: Event) -> str:
     """`vote`, or `user@host: command`."""
     by = event.by
-    if by is None or by.who is Who.NODE:
-        return ""
-    if by.who is Who.AGENT:
-        return "vote"
+    if by is None or by.who is not Who.OPERATOR:
+        return event.asked_by or ""
     return f"{by.operator}: {by.command}" if by.command else by.operator
 
 

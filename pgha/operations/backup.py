@@ -33,12 +33,12 @@ def rehearsal(state: ClusterState, request: str) -> Plan:
     witness = next((n for n in state.nodes if n.kind is Kind.WITNESS and n.answers), None)
     if witness is None or witness.report is None:
         raise Refused(
-            "A restore rehearsal in a running cluster needs a witness, but none is reachable.",
+            "Cannot test the restore: the test runs on the witness node, and none is reachable.",
             next="inv restore --to latest --into rehearsal",
         )
     if witness.report.backups is None:
         raise Refused("The nodes have no backup repository configured.", next="inv apply")
-    begin = _begin(witness.name, f"Start a rehearsal on {witness.name}", request, "rehearsal")
+    begin = _begin(witness.name, f"Start a test restore on {witness.name}", request, "rehearsal")
     return Plan(f"Test restoring the latest backup on {witness.name}", stages(begin))
 
 
@@ -48,7 +48,9 @@ def _begin(name: str, title: str, request: str, kind: str) -> Step:
         title,
         name,
         verb(verbs.Backup(request, kind=kind)),
-        Condition(f"{name} has started the job", (name,), lambda s: _begun(s.node(name), request)),
+        Condition(
+            f"{name} has begun the backup job", (name,), lambda s: _begun(s.node(name), request)
+        ),
     )
 
 

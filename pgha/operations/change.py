@@ -59,18 +59,14 @@ def merged(found: Iterable[Change]) -> tuple[Change, ...]:
     """Each once, with all its nodes: what differs on three nodes is one change."""
     by_name = dict[str, Change]()
     for change in found:
-        known = by_name.get(change.name)
-        if known is None:
-            by_name[change.name] = change
-        else:
-            nodes = tuple(dict.fromkeys(known.nodes + change.nodes))
-            more = "" if change.warning in known.warning else change.warning
-            by_name[change.name] = replace(
-                known,
-                nodes=nodes,
-                cost=max(known.cost, change.cost),
-                warning=f"{known.warning} {more}".strip(),
-            )
+        known = by_name.get(change.name, change)
+        more = "" if change.warning in known.warning else change.warning
+        by_name[change.name] = replace(
+            known,
+            nodes=tuple(dict.fromkeys(known.nodes + change.nodes)),
+            cost=max(known.cost, change.cost),
+            warning=f"{known.warning} {more}".strip(),
+        )
     return tuple(by_name.values())
 
 

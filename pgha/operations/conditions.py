@@ -81,7 +81,7 @@ def is_primary(name: str, term: int) -> Condition:
 
     def test(state: ClusterState) -> bool:
         node = state.node(name)
-        return node.role is Role.PRIMARY and node.timeline is not None and node.timeline == term
+        return node.role is Role.PRIMARY and node.timeline == term
 
     return Condition(f"{name} is the primary on timeline {term}", (name,), test)
 
@@ -110,7 +110,7 @@ def serves(name: str) -> Condition:
 
 def pledged(name: str, term: int) -> Condition:
     """`name` takes WAL from nobody below `term`, durably (DESIGN section 4, "Voting")."""
-    return reports(f"{name} has voted in term {term}", name, lambda r: r.assignment.term >= term)
+    return reports(f"{name} has voted for a new primary", name, lambda r: r.assignment.term >= term)
 
 
 def comes_back(name: str, all_names: tuple[str, ...]) -> Condition:
@@ -164,23 +164,17 @@ def fenced_at_known_lsn(name: str) -> Condition:
         node = state.node(name)
         return node.role is Role.FENCED and node.position is not None
 
-    return Condition(f"{name} is fenced and its last LSN is known", (name,), test)
+    return Condition(f"{name} is demoted and its last LSN is known", (name,), test)
 
 
 def door_leads_to(name: str, primary: str, up: tuple[str, ...]) -> Condition:
     """Pgpool-II on `name` runs, sends writes to `primary`, and has exactly `up` attached."""
 
-    def test(state: ClusterState) -> bool:
-        report = state.node(name).report
-        door = report.door if report else None
-        return (
-            door is not None
-            and door.running
-            and door.primary == primary
-            and set(door.up) == set(up)
-        )
+    def test(report: Report) -> bool:
+        door = report.door
+        return bool(door and door.running and door.primary == primary and set(door.up) == set(up))
 
-    return Condition(f"Pgpool-II on {name} points to {primary}", (name,), test)
+    return reports(f"Pgpool-II on {name} points to {primary}", name, test)
 
 
 def doors_closed(name: str) -> Condition:

@@ -234,15 +234,10 @@ def _run_stage(
             course.fail(step, errors[step.title])
     if grave:
         course.finish(carried, world.now() - begun)
-        raise _together(grave)
+        first, *others = grave
+        first.details += tuple(other.message for other in others)
+        raise first
     return _verify(carried, state, world, course, begun)
-
-
-def _together(errors: list[PghaError]) -> PghaError:
-    """The first error, which tells of the others."""
-    first, *others = errors
-    first.details = (*first.details, *(other.message for other in others))
-    return first
 
 
 def _waited_for(needs: Condition, state: ClusterState, world: World) -> ClusterState:

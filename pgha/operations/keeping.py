@@ -46,5 +46,5 @@ def _keep(name: str, limits: Limits) -> Step:
         f"Limit retained WAL on {name} to {much}, and its archive to {limits.archive_max_mb} MB",
         name,
         verb(verbs.Keep(kept, limits.archive_max_mb)),
-        Condition(f"{name} has the new limits", (name,), lambda s: told(s.node(name)) == limits),
+        Condition(f"{name} uses the WAL limits", (name,), lambda s: told(s.node(name)) == limits),
     )

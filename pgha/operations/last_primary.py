@@ -32,15 +32,11 @@ def last_primary(state: ClusterState) -> NodeState:
         fenced = [
             n.name for n in state.readable if n.report and n.report.assignment.role is Role.FENCED
         ]
-        why = (
-            f": {' and '.join(fenced)} {'is' if len(fenced) == 1 else 'are'} fenced"
-            if fenced
-            else ""
-        )
+        why = f" (stopped and demoted: {' and '.join(fenced)})" if fenced else ""
         unread = [n for n in state.nodes if n not in state.readable]
-        who = "No readable node" if unread else "No node"
+        who = "No reachable node" if unread else "No node"
         raise FailoverDecides(
-            f"{who} was the primary when it stopped{why}. A standby must be promoted.",
+            f"{who} was last running as the primary{why}. A standby must be promoted.",
             next="inv failover",
             details=tuple(f"{n.name}: {n.silence}." for n in unread),
         )
@@ -49,13 +45,13 @@ def last_primary(state: ClusterState) -> NodeState:
     later = [n for n in state.readable if (n.term or 0) > newest]
     if later:
         raise FailoverDecides(
-            f"{last[0].name} was the primary of term {newest}, but {later[0].name} has seen term "
-            f"{later[0].term}, so a failover was started.",
+            f"{last[0].name} cannot start as the primary: {later[0].name} reports that a failover "
+            f"was started since (election term {later[0].term}).",
             next="inv failover",
         )
     if len(last) > 1:
         names = " and ".join(n.name for n in last)
-        raise Refused(f"{names} were both the primary of term {newest}.", next="inv status")
+        raise Refused(f"Split brain: {names} both claim to be the last primary.", next="inv status")
     older = from_the_past(state, last[0])
     if older:
         raise FailoverDecides(
@@ -83,7 +79,7 @@ def _require_majority(state: ClusterState) -> None:
     late = [n for n in state.nodes if n.may_be_busy]
     if len(known) < majority <= len(known) + len(late):
         raise Refused(
-            f"{in_no_time(late)} Until then, the most recent primary is unknown.",
+            f"{in_no_time(late)} The last primary cannot be determined without a response.",
             next=AGAIN,
         )
     if len(known) < majority:

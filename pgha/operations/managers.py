@@ -43,7 +43,9 @@ def retirement(site: Site, cluster: str, old: str, member_id: str, *, is_idle: b
         return Plan("")
     others = {k for k in member.labels if k.startswith(CLUSTER_ROLE_LABEL)}
     if not is_idle or others - {f"{CLUSTER_ROLE_LABEL}{cluster}"}:
-        stays = f"{old} has other containers and stays in the Swarm. After retiring it: inv apply"
+        stays = (
+            f"{old} has other containers and stays in the Swarm. Once it is shut down: inv apply"
+        )
         return Plan("", notes=(stays,))
     demote = _step(f"Demote {old} in the Swarm", head.name, swarm.set_role(member.id, swarm.WORKER))
     return Plan(

@@ -24,7 +24,7 @@ def require_members(state: ClusterState) -> None:
     if not state.answering:
         raise Refused(
             f"{message}. The cluster must be running to change members. Nothing was changed.",
-            next="name the earlier nodes in the file, then inv start",
+            next="revert the node list in the env file, then inv start",
         )
     raise Refused(f"{message}. Nothing was changed.", next="inv apply")
 

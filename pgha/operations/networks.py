@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import replace
 from ipaddress import IPv4Address, IPv4Network
 
 from pgha.checks.addresses import is_public, link_mtu
@@ -74,10 +73,11 @@ def network_notes(site: Site, provision: Provision) -> tuple[str, ...]:
         return (f"Swarm uses the public address {plan.address}: set SWARM_FIREWALL=on.",) * exposed
     notes = list[str]()
     if plan.joining:
+        names = " and ".join(j.host for j in plan.joining)
         join = "joins" if len(plan.joining) == 1 else "join"
         notes.append(
             f"The join tokens of the Swarm on {plan.head} are rotated afterwards, because they are "
-            f"visible in process lists while {_names(plan.joining)} {join}."
+            f"visible in process lists while {names} {join}."
         )
     engine = next(h for h in site.hosts if h.name == plan.head).engine
     managers = engine.swarm.managers if engine else 0
@@ -158,8 +158,8 @@ def _join(joining: Joining, plan: SwarmPlan, provision: Provision) -> Step:
 def _rotate(plan: SwarmPlan, provision: Provision, roles: list[str]) -> Step:
     """Each token stood in a process list while a host joined."""
     commands = tuple(swarm.rotate_token(role) for role in roles)
-    step = _run("Rotate the Swarm's join tokens", plan.head, provision, *commands)
-    return replace(step, action=Run(commands, hidden=True))
+    run = Run(commands, hidden=True)
+    return unchecked("Rotate the Swarm's join tokens", _node(plan.head, provision), run)
 
 
 def _label(host: HostFacts, plan: SwarmPlan, provision: Provision) -> Step:
@@ -186,7 +186,3 @@ def _node(host: str, provision: Provision) -> str:
 
 def _role(joining: Joining) -> str:
     return swarm.MANAGER if joining.manager else swarm.WORKER
-
-
-def _names(joining: Iterable[Joining]) -> str:
-    return " and ".join(j.host for j in joining)

@@ -14,8 +14,8 @@ def require_no_owner_code(found: Mapping[str, Sequence[str]]) -> None:
     lines = [f"Database {name}: {each}" for name, objects in found.items() for each in objects]
     if lines:
         error = Refused(
-            "PostgreSQL could run code in these objects as the superuser, and roles that are not "
-            "superusers control that code. Nothing was changed.",
+            "Restoring these objects could run code written by ordinary roles with superuser "
+            "privileges. Nothing was changed.",
             details=(*lines, f"Review them and the functions that they call, then add {FLAG}."),
         )
         error.again = (FLAG,)

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from pgha.commands import docker
 from pgha.commands.base import Command
-from pgha.operations.conditions import Condition, anything, container_runs
+from pgha.operations.conditions import Condition, anything
 from pgha.operations.plan import Run, Step, unchecked, verb, while_up
 from pgha.programs.sending import program
 from pgha.protocol import paths, verbs
@@ -67,11 +67,6 @@ def end_pooler(node: Node) -> Step:
     return unchecked(f"Remove {node.name}'s pooler", node.name, Run((gone,)))
 
 
-def without_pooler(node: Node) -> tuple[Command, ...]:
-    """What ends it, where there is one."""
-    return (docker.remove(node.pooler, force=True),) if node.pooler else ()
-
-
 def _answers(state: ClusterState, name: str) -> bool:
     """Whether the node has reached its pooler."""
     report = state.node(name).report
@@ -81,15 +76,9 @@ def _answers(state: ClusterState, name: str) -> bool:
 def pauses(state: ClusterState, leaves: str = "") -> tuple[Step, ...]:
     """The poolers' clients end their transactions, and begin none. The agents let them go on.
     leaves: the primary that is to be one no more; "": it only restarts."""
+    pause = verb(verbs.PauseClients(wait_s=WAIT_S, leaves=leaves))
     return tuple(
-        Step(
-            f"Pause {n.name}'s pooler",
-            n.name,
-            container_runs(n.name),
-            verb(verbs.PauseClients(wait_s=WAIT_S, leaves=leaves)),
-            anything(),
-            may_fail=True,
-        )
+        replace(while_up(f"Pause {n.name}'s pooler", n.name, pause, anything()), may_fail=True)
         for n in state.answering
         if n.pooler or _answers(state, n.name)
     )

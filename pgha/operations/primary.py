@@ -23,6 +23,16 @@ def require_primary(state: ClusterState, refused: str) -> NodeState:
     raise Refused(f"There is no primary. {refused}", next="inv status")
 
 
+def require_not_overtaken(state: ClusterState) -> None:
+    """Raise Refused if the primary still runs although a later election has begun."""
+    if state.primary is not None and state.overtaken:
+        raise Refused(
+            f"A failover away from {state.primary.name} was started but not finished (election "
+            f"term {state.term}).",
+            next="inv failover",
+        )
+
+
 def might_lead(state: ClusterState) -> tuple[NodeState, ...]:
     """Nodes that may be the primary, and had no time to tell. None where a majority tells: it would
     hear one, unless that was just elected."""

@@ -17,7 +17,8 @@ from pgha.operations.conditions import (
 )
 from pgha.operations.last_primary import FailoverDecides, last_primary
 from pgha.operations.plan import Plan, Run, Stage, Step, stages, verb, while_up
-from pgha.operations.poolers import end_pooler, poolers, without_pooler
+from pgha.operations.poolers import end_pooler, poolers
+from pgha.operations.primary import require_not_overtaken
 from pgha.operations.recovery.rejoin import copy, gone_note
 from pgha.operations.steps import (
     create_container,
@@ -37,8 +38,8 @@ from pgha.status.candidates import pauses_of
 from pgha.status.drains import described, drained, end_drain
 from pgha.status.state import NOT_RUNNING, ClusterState, ContainerStatus, NodeState
 
-MAKE_ONLY = "Create missing resources without starting any container"
-JOIN_THEM = "Start the stopped nodes, which the partitioned nodes need to elect a primary"
+MAKE_ONLY = "Create the missing networks and containers without starting them"
+JOIN_THEM = "Start the stopped nodes so that a primary can be elected despite the network partition"
 # Agents leave the cluster to a command as long as that runs.
 ELECTING = "The nodes are electing a primary. Next: inv status --watch"
 
@@ -121,7 +122,7 @@ def _left_note(node: NodeState, auto_recovery: bool) -> str:
     """What becomes of a node that this command does not bring back: its own agent may do it."""
     recover = f"inv recovery --node {node.name}"
     if auto_recovery and node.has_data:
-        return f"{node.name} will rejoin automatically. If status still reports it: {recover}"
+        return f"{node.name} will rejoin automatically. If it does not: {recover}"
     return f"{node.name} will not rejoin automatically. To recover it: {recover}"
 
 
@@ -141,18 +142,9 @@ def _each_by_itself(all_stages: Iterable[Stage], but: str = "") -> tuple[Stage, 
 def _to_serve(state: ClusterState) -> NodeState:
     """The node that is to be the primary: who is, else who was last. Raises Refused."""
     if state.primary is None and state.having(Role.PRIMARY):
-        raise Refused("Two nodes are running as primaries on the same timeline.", next="inv status")
-    paused = [n for n in state.nodes if n.container is ContainerStatus.PAUSED]
-    if paused:
-        raise Refused(
-            f"{paused[0].name}'s container is paused. Unpause it first.", next="inv status"
-        )
-    if state.primary is not None and state.overtaken:
-        raise Refused(
-            f"{state.primary.name} is the primary of term {state.primary.timeline}, but a failover "
-            f"to term {state.term} is unfinished.",
-            next="inv failover",
-        )
+        raise Refused("Split brain: two nodes are running as primaries.", next="inv status")
+    _require_unpaused(state)
+    require_not_overtaken(state)
     primary = state.primary or last_primary(state)
     lacks = _lost_with_container(primary)
     if lacks:
@@ -162,6 +154,11 @@ def _to_serve(state: ClusterState) -> NodeState:
             next="inv failover",
         )
     return primary
+
+
+def _require_unpaused(state: ClusterState) -> None:
+    if paused := [n.name for n in state.nodes if n.container is ContainerStatus.PAUSED]:
+        raise Refused(f"{paused[0]}'s container is paused. Unpause it first.", next="inv status")
 
 
 def _lost_with_container(node: NodeState) -> tuple[str, ...]:
@@ -200,11 +197,7 @@ def stop(state: ClusterState) -> Plan:
     """
     up = [n for n in state.nodes if n.container is ContainerStatus.RUNNING]
     if not up:
-        paused = [n.name for n in state.nodes if n.container is ContainerStatus.PAUSED]
-        if paused:
-            raise Refused(
-                f"{paused[0]}'s container is paused. Unpause it first.", next="inv status"
-            )
+        _require_unpaused(state)
         unseen = [n for n in state.nodes if n.container is ContainerStatus.UNKNOWN]
         return Plan("The cluster is stopped.", notes=tuple(map(_left_as_it_is, unseen)))
     topology, answering = state.topology, [n for n in up if n.answers]
@@ -240,11 +233,12 @@ def _left_as_it_is(node: NodeState) -> str:
 
 def halt(name: str, services: str) -> Step:
     ensures = doors_closed(name) if services == "doors" else services_stopped(name)
-    what = "Pgpool-II" if services == "doors" else "PostgreSQL or the WAL receiver"
+    what = "Pgpool-II" if services == "doors" else "all services"
     return while_up(f"Stop {what} on {name}", name, verb(verbs.Halt(services), HALT_S), ensures)
 
 
 def stop_container(node: Node, each_s: float | None = None) -> Step:
-    commands = (docker.stop(node.container, timeout_s=int(HALT_S)), *without_pooler(node))
+    pooler = (docker.remove(node.pooler, force=True),) if node.pooler else ()
+    commands = (docker.stop(node.container, timeout_s=int(HALT_S)), *pooler)
     title = f"Stop {node.name}'s container"
     return Step(title, node.name, anything(), Run(commands, each_s), container_stopped(node.name))

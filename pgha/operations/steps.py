@@ -35,8 +35,9 @@ from pgha.operations.conditions import (
     opened,
     pledged,
     replays,
+    reports,
 )
-from pgha.operations.plan import Run, Stage, Step, stages, verb, while_up
+from pgha.operations.plan import Run, Stage, Step, stages, unchecked, verb, while_up
 from pgha.protocol import verbs
 from pgha.protocol.report import Role
 from pgha.provision.container import Provision
@@ -73,7 +74,7 @@ def fence_for_good(name: str, primary: str) -> Step:
 def fence_at_once(name: str, reason: str) -> Step:
     """Without a checkpoint."""
     return while_up(
-        f"Fence {name}",
+        f"Stop and demote {name}",
         name,
         verb(verbs.Fence(reason=reason, checkpoint_s=0), FENCE_S),
         has_role(name, Role.FENCED),
@@ -85,13 +86,13 @@ def checkpoint(name: str) -> Step:
 
 
 def serve(name: str, term: int, title: str = "") -> Step:
-    title = title or f"Start {name} as the primary of term {term}"
+    title = title or f"Start {name} as the primary"
     return while_up(title, name, verb(verbs.Serve(term), PROMOTE_S), is_primary(name, term))
 
 
 def vote(name: str, term: int, heir: str) -> Step:
     return while_up(
-        f"Request {name}'s vote for {heir} in term {term}",
+        f"Request {name}'s vote to make {heir} the primary",
         name,
         verb(verbs.Vote(term, heir), VOTE_S),
         pledged(name, term),
@@ -150,31 +151,21 @@ def put_right(primary: NodeState) -> Step | None:
     if postgres is None or not postgres.faults:
         return None
     name = primary.name
-
-    def test(state: ClusterState) -> bool:
-        report = state.node(name).report
-        return report is not None and report.postgres is not None and not report.postgres.faults
-
+    words = f"{name} is ready for replication"
     return Step(
         f"Repair the role and database needed for replication on {name}",
         name,
         has_role(name, Role.PRIMARY),
         verb(verbs.PutRight()),
-        Condition(f"{name} is ready for replication", (name,), test),
+        reports(words, name, lambda r: r.postgres is not None and not r.postgres.faults),
     )
 
 
 def close(name: str) -> Step:
     """Stop Pgpool-II while there is no primary. It would greet each client that tries again, and
     take the processors from the promotion. If no `steer` follows, the node's agent starts it."""
-    return Step(
-        f"Stop Pgpool-II on {name}",
-        name,
-        anything(),
-        verb(verbs.Close(), STEER_S),
-        anything(),
-        may_fail=True,
-    )
+    step = unchecked(f"Stop Pgpool-II on {name}", name, verb(verbs.Close(), STEER_S))
+    return replace(step, may_fail=True)
 
 
 def steer(name: str, primary: str, up: Iterable[str], needs: Condition | None = None) -> Step:
@@ -184,7 +175,7 @@ def steer(name: str, primary: str, up: Iterable[str], needs: Condition | None = 
         f"Point Pgpool-II on {name} to {primary}",
         name,
         needs or container_runs(name) & has_role(primary, Role.PRIMARY),
-        verb(verbs.Steer(primary, up=tuple(attached)), STEER_S),
+        verb(verbs.Steer(primary, up=attached), STEER_S),
         door_leads_to(name, primary, attached),
     )
 
@@ -320,10 +311,7 @@ def complete(name: str) -> Step:
 def create_container(provision: Provision, node: Node, *, instead: bool = False) -> Step:
     """Make the node's container, its volumes as they are; instead: of one that does not run and is
     of no use."""
-
-    def test_exists(status: ContainerStatus) -> bool:
-        return status not in (ContainerStatus.MISSING, ContainerStatus.UNKNOWN)
-
+    absent = ContainerStatus.MISSING, ContainerStatus.UNKNOWN
     return Step(
         f"Create {node.name}'s container",
         node.name,
@@ -332,7 +320,7 @@ def create_container(provision: Provision, node: Node, *, instead: bool = False)
         Condition(
             f"{node.name}'s container exists",
             (node.name,),
-            lambda s: test_exists(s.node(node.name).container),
+            lambda s: s.node(node.name).container not in absent,
         ),
     )
 

@@ -20,7 +20,7 @@ from pgha.hosts.reach import Reach
 from pgha.hosts.root import NO_PASSWORD, Root, root_on
 from pgha.limits import DOCKER_S, SURVEY_S
 from pgha.operations.execute import Listener, Outcome, World, execute, unseen
-from pgha.operations.plan import Plan, Run, Step, unchecked
+from pgha.operations.plan import Plan, Run, Step, stages, unchecked
 from pgha.provision.container import CLUSTER_LABEL, Provision, unit_name
 from pgha.provision.templating import render
 from pgha.settings.topology import LOCAL_HOST, Node, Topology
@@ -91,11 +91,11 @@ def plan_units(provision: Provision, seen: Sequence[HostUnits], *, remove: bool 
     Raises Refused, before anything is changed: a host that systemd does not run, a host where we
     are not root, containers that `init` has not made.
     """
-    steps, notes = list[Step](), list[str]()
+    cluster, steps, notes = provision.topology.cluster, list[Step](), list[str]()
     for facts in seen:
         for node in (n for n in provision.topology.nodes if n.host == facts.host):
             if remove:
-                step = _removal(node, facts, provision.topology.cluster)
+                step = _removal(node, facts, cluster)
             else:
                 step = _installation(provision, node, facts)
                 notes += _notes(node, facts)
@@ -104,18 +104,21 @@ def plan_units(provision: Provision, seen: Sequence[HostUnits], *, remove: bool 
     for facts in seen:
         if any(provision.topology.node(name).host == facts.host for name in names):
             _require(facts, remove)
-    cluster = provision.topology.cluster
     if not steps:
         there = "No systemd units are installed" if remove else "Every node has its systemd unit"
         return Plan(f"{there} ({cluster}): nothing to do.", notes=tuple(notes))
-    title = f"Remove the units of {cluster}" if remove else f"Install the units of {cluster}"
-    return Plan(title, tuple((step,) for step in steps), notes=tuple(notes))
+    title = (
+        f"Remove the systemd units of {cluster}"
+        if remove
+        else f"Install the systemd units of {cluster}"
+    )
+    return Plan(title, stages(*steps), notes=tuple(notes))
 
 
 def _require(facts: HostUnits, remove: bool) -> None:
     if not facts.booted and not remove:
         raise Refused(
-            f"{facts.host} does not use systemd, which units require, so nothing was changed.",
+            f"{facts.host} does not use systemd, so no unit can be installed; nothing was changed.",
             details=("Configure its init system to `docker start` the containers at boot.",),
             next="inv status",
         )
@@ -138,7 +141,7 @@ def _require(facts: HostUnits, remove: bool) -> None:
 def _installation(provision: Provision, node: Node, facts: HostUnits) -> Step | None:
     if facts.runs(node.container) is None:
         raise Refused(
-            f"{node.name} has no container on {facts.host} that a unit could start.",
+            f"{node.name} has no container on {facts.host} for a systemd unit to start.",
             next="inv init",
         )
     name = unit_name(node)

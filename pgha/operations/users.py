@@ -43,16 +43,14 @@ def user_create(settings: Settings, name: str, password: Secret) -> Operation:
 
     def plan(state: ClusterState) -> Plan:
         primary = _primary(state)
+        absent = verb(verbs.SqlUserCheck(name, "absent"), SQL_S)
+        create = verb(verbs.SqlUserCreate(name, password))
         return Plan(
             f"Create the role {name}",
             stages(
-                _on_primary(primary, f"Check that there is no role {name}", _absent(name)),
+                _on_primary(primary, f"Check that there is no role {name}", absent),
                 tell_pgpools(state, name, password),
-                _on_primary(
-                    primary,
-                    f"Create the role {name} on {primary.name}",
-                    verb(verbs.SqlUserCreate(name, password)),
-                ),
+                _on_primary(primary, f"Create the role {name} on {primary.name}", create),
             ),
             notes=left_out(state),
         )
@@ -93,19 +91,13 @@ def user_passwords(settings: Settings, passwords: Mapping[str, Secret]) -> Opera
 
     def plan(state: ClusterState) -> Plan:
         primary = _primary(state)
+        change = verb(verbs.SqlUserPasswords(listed), limit_s)
+        tell = verb(verbs.DoorUsersSet(listed), limit_s)
         return Plan(
             f"Set the passwords of {count}",
             stages(
-                _on_primary(
-                    primary,
-                    f"Set the passwords that differ on {primary.name}",
-                    verb(verbs.SqlUserPasswords(listed), limit_s),
-                ),
-                _at_pgpools(
-                    state,
-                    f"Update {count} in Pgpool-II on {{}}",
-                    verb(verbs.DoorUsersSet(listed), limit_s),
-                ),
+                _on_primary(primary, f"Set the passwords that differ on {primary.name}", change),
+                _at_pgpools(state, f"Update {count} in Pgpool-II on {{}}", tell),
             ),
             notes=left_out(state),
         )
@@ -119,22 +111,14 @@ def user_delete(settings: Settings, name: str) -> Operation:
 
     def plan(state: ClusterState) -> Plan:
         primary = _primary(state)
+        free = verb(verbs.SqlUserCheck(name, "free"), SQL_S)
+        forget, drop = verb(verbs.DoorUserDrop(name)), verb(verbs.SqlUserDelete(name))
         return Plan(
             f"Delete the role {name}",
             stages(
-                _on_primary(
-                    primary,
-                    f"Check that {name} owns nothing",
-                    verb(verbs.SqlUserCheck(name, "free"), SQL_S),
-                ),
-                _at_pgpools(
-                    state,
-                    f"Remove role {name} from Pgpool-II on {{}}",
-                    verb(verbs.DoorUserDrop(name)),
-                ),
-                _on_primary(
-                    primary, f"Drop the role on {primary.name}", verb(verbs.SqlUserDelete(name))
-                ),
+                _on_primary(primary, f"Check that {name} owns nothing", free),
+                _at_pgpools(state, f"Remove role {name} from Pgpool-II on {{}}", forget),
+                _on_primary(primary, f"Drop the role on {primary.name}", drop),
             ),
             notes=left_out(state),
         )
@@ -189,9 +173,8 @@ def own_passwords(settings: Settings) -> Operation:
             notes=(
                 f"Clients that log in as {settings.postgres_user} need the new password.",
                 *(
-                    f"{node.name} is not responding. It will get the new passwords when it is back."
-                    for node in state.nodes
-                    if not node.answers
+                    f"{name} is not responding. It will get the new passwords when it is back."
+                    for name in away
                 ),
             ),
         )
@@ -249,10 +232,6 @@ def check(settings: Settings, name: str, password: Secret | None) -> None:
 
 def _primary(state: ClusterState) -> NodeState:
     return require_primary(state, "No role was changed.")
-
-
-def _absent(name: str) -> Verb:
-    return verb(verbs.SqlUserCheck(name, "absent"), SQL_S)
 
 
 def tell_pgpools(state: ClusterState, name: str, password: Secret) -> Stage:

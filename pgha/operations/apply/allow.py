@@ -17,14 +17,11 @@ def allow_change(node: str, now: str, after: str, superuser: str, *, opened: boo
     has, gets = allowed_by(now), allowed_by(after)
     if has == gets or not opened:
         return None
-    more = " and ".join(_who(entry) for entry in widening(has, gets, superuser))
+    wider = widening(has, gets, superuser)
+    more = " and ".join(f"{e.role or 'every ordinary role'} from {e.network}" for e in wider)
     warning = more and f"Opens the published ports to {more}."
     return Change("ALLOW", _shown(has), _shown(gets), Cost.RELOAD, (node,), warning=warning)
 
 
 def _shown(entries: Iterable[Allowed]) -> str:
     return ",".join(map(str, entries)) or "-"
-
-
-def _who(entry: Allowed) -> str:
-    return f"{entry.role or 'every ordinary role'} from {entry.network}"

@@ -237,16 +237,15 @@ def _restart_turns(
     pairs: Mapping[str, Pair],
     costs: Mapping[str, Cost | None],
 ) -> Iterator[Turn]:
-    due = {name: pair.renewal for name, pair in pairs.items()}
-    runs = [name for name, pair in pairs.items() if pair.now.runs]
-    hard = {n: due[n] for n, p in pairs.items() if costs[n] is Cost.RESTART or not p.now.runs}
+    hard = {n: p.renewal for n, p in pairs.items() if costs[n] is Cost.RESTART or not p.now.runs}
     if hard and (relaxed := _relaxed(pairs)):
         yield Turn(lambda _: reloaded(provision, relaxed))
     left = [n for n, pair in pairs.items() if pair.now.before and n not in hard]
     if left:
         yield Turn(lambda s: _forgotten(s, left))
     # A node that is new may take over while the others restart: each Pgpool-II has to know it.
-    for name in (n for n in hard if n in runs and knows_others(pairs[n].now, pairs[n].wanted)):
+    unaware = (n for n, p in pairs.items() if p.now.runs and knows_others(p.now, p.wanted))
+    for name in (n for n in unaware if n in hard):
         pool = Renewal(tuple(f for f in hard[name].files if f.path == PGPOOL))
         yield Turn(partial(pgpool_anew, provision, name, pool), hold=True)
     primary = state.primary
@@ -255,10 +254,8 @@ def _restart_turns(
         earlier = hard[primary.name].undone(pairs[primary.name].now)
         undo = partial(in_place_undone, provision, primary.name, earlier)
         yield Turn(partial(in_place, provision, hard[primary.name]), hold=True, undo=undo)
-        if hard[primary.name].anew:
-            hard = {**hard, primary.name: Renewal(anew=True)}
-        else:
-            hard = {name: each for name, each in hard.items() if name != primary.name}
+        if hard.pop(primary.name).anew:
+            hard[primary.name] = Renewal(anew=True)
     if hard:
         yield from roll(state, provision, {n: p.now for n, p in pairs.items()}, hard)
 
@@ -281,7 +278,7 @@ def _relaxed(pairs: Mapping[str, Pair]) -> dict[str, Renewal]:
 def _forgotten(state: ClusterState, names: Iterable[str]) -> Plan:
     """What an earlier run left when it was cut off."""
     steps = tuple(forget(state.topology.node(n), state.topology.names) for n in names)
-    return Plan("Clean up after an earlier run", stages(steps))
+    return Plan("Remove old containers left by an interrupted command", stages(steps))
 
 
 def _lowered(pair: Pair) -> bool:

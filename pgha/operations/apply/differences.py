@@ -103,10 +103,7 @@ def values_of(text: str) -> Mapping[str, str]:
 
 def server_values(files: Mapping[str, str]) -> dict[str, str]:
     """PostgreSQL's settings, the user's before ours."""
-    return {
-        **values_of(files.get(POSTGRESQL, "")),
-        **values_of(files.get(SETTINGS, "")),
-    }
+    return {**values_of(files.get(POSTGRESQL, "")), **values_of(files.get(SETTINGS, ""))}
 
 
 def differences(actual: Actual, wanted: Wanted) -> Iterator[Change]:

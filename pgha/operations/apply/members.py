@@ -63,11 +63,11 @@ def turns(now: Electorate, moves: Sequence[Move], ground: Callable[[], Ground]) 
         yield Turn(partial(hand_over, before=now, after=staying), hold=True)
     for move in moves:
         if isinstance(move, Joining):
-            yield _joining(move.node, now, ground())
+            yield Turn(partial(join, node=move.node, now=now, ground=ground()))
             continue
         if set(now.names) - set(move.names):
             yield Turn(partial(hand_over, before=now, after=move), hold=True, later=exchanges)
-        yield _counting(now, move)
+        yield Turn(partial(count, before=now, after=move))
         now = move
 
 
@@ -93,9 +93,8 @@ def _kind(node: Node) -> str:
 
 def counts(report: Report | None, electorate: Electorate) -> bool:
     """Whether a node and its agent count exactly these, and it waits for nobody else to join."""
-    return _has(report, electorate) and set(report.joining if report else ()) <= set(
-        electorate.joining
-    )
+    joining = set(report.joining if report else ())
+    return _has(report, electorate) and joining <= set(electorate.joining)
 
 
 def _has(report: Report | None, electorate: Electorate) -> bool:
@@ -132,28 +131,24 @@ def require_ready(state: ClusterState, now: Electorate, wanted: Electorate) -> N
         if node is not primary and known and not state.streams(node.name):
             raise Refused(
                 f"{node.name} is not replicating from {primary.name}. Nothing was changed.",
-                next="name the earlier nodes in the file, then inv recovery",
+                next="revert the node list in the env file, then inv recovery",
             )
     if primary.report is not None and primary.report.assignment.voters:
         raise Refused(
-            f"{primary.name} was promoted with --force, and not all nodes are voters again yet. "
+            f"{primary.name} was promoted with --force, and some nodes have not rejoined since. "
             "Nothing was changed.",
-            next="name the earlier nodes in the file, then inv recovery",
+            next="revert the node list in the env file, then inv recovery",
         )
     old = [n.name for n in stay if n.report and n.report.agent and not n.report.agent.members]
     if old:
         raise Refused(
             f"The image of {old[0]} is too old to support adding or removing nodes. Nothing was "
             "changed.",
-            next="name the earlier nodes in the file, then inv build, then inv apply",
+            next="revert the node list in the env file, then inv build, then inv apply",
         )
 
 
 # --- a node comes --------------------------------------------------------------------------------
-
-
-def _joining(node: Node, now: Electorate, ground: Ground) -> Turn:
-    return Turn(lambda state: join(state, node, now, ground))
 
 
 def join(state: ClusterState, node: Node, now: Electorate, ground: Ground) -> Plan:
@@ -193,13 +188,8 @@ def _made(state: ClusterState, node: Node, now: Electorate, ground: Ground) -> t
         remedy = "inv build" if any(line.endswith("inv build") for line in found) else ""
         remedy = "inv setup" if ground.site.of(node).engine is None else remedy
         raise Refused(f"Cannot create {node.name}.", next=remedy, details=found)
-    with_it = replace(now, nodes=(*now.nodes, node))
-    shared = ground.heritage
-    knows = {
-        **shared.node,
-        "nodes": _as_json(with_it.nodes),
-        "quorum_commit": with_it.quorum_commit,
-    }
+    shared, nodes = ground.heritage, _as_json((*now.nodes, node))
+    knows = {**shared.node, "nodes": nodes, "quorum_commit": now.quorum_commit}
     others = [n for n in now.nodes if state.node(n.name).answers]
     return stages(
         *network_stages(ground.site, ground.provision),
@@ -237,10 +227,6 @@ def _keep_for(node: Node, primary: str) -> Step:
 # --- others are counted --------------------------------------------------------------------------
 
 
-def _counting(before: Electorate, after: Electorate) -> Turn:
-    return Turn(lambda state: count(state, before, after))
-
-
 def count(state: ClusterState, before: Electorate, after: Electorate) -> Plan:
     """Every node counts `after`, one after the other. Who leaves is stopped before the last one
     does: as long as somebody counts it, an interrupted run is known to be one."""
@@ -252,7 +238,7 @@ def count(state: ClusterState, before: Electorate, after: Electorate) -> Plan:
     leaving = [n for n in before.nodes if n.name not in after.names]
     marked = [n for n in coming if _is_marked(state.node(n.name)) or n.name in due]
     if not due and not marked:
-        return Plan(f"All {len(after.nodes)} nodes have the same list of voters")
+        return Plan(f"All {len(after.nodes)} nodes have the same member list")
     first = [s for s in steps if s.node in {n.name for n in coming}]
     rest = [s for s in steps if s not in first]
     # Its agent attaches the standbys afterwards; some of those may be about to leave.
@@ -263,7 +249,7 @@ def count(state: ClusterState, before: Electorate, after: Electorate) -> Plan:
             # By the rule that counted until now.
             replace(
                 confirm(primary.name, primary.timeline or 0),
-                title=f"Confirm that a majority has {primary.name}'s commits",
+                title=f"Check that {primary.name}'s commits reach a majority of nodes",
             ),
             *first,
             tuple(steer(n.name, primary.name, up) for n in marked),
@@ -278,7 +264,7 @@ def count(state: ClusterState, before: Electorate, after: Electorate) -> Plan:
 
 def _title(coming: list[Node], leaving: list[Node], after: Electorate) -> str:
     if coming:
-        return f"Add {coming[0].name} as a voter"
+        return f"Add {coming[0].name} to the cluster's member list"
     if leaving:
         return f"Remove {leaving[0].name} from the cluster"
     return f"Switch to {'quorum commit' if after.quorum_commit else 'asynchronous replication'}"
@@ -297,9 +283,9 @@ def _count(name: str, before: Electorate, after: Electorate) -> Step:
         return all(_has(r, before) or _has(r, after) or _comes(r, before) for r in reports)
 
     return Step(
-        f"Set {name}'s voters to {', '.join(after.names)}",
+        f"Set {name}'s member list to {', '.join(after.names)}",
         name,
-        container_runs(name) & Condition("no other change is in progress", after.names, test),
+        container_runs(name) & Condition("the other member lists agree", after.names, test),
         verb(
             verbs.Members(
                 json.dumps(_as_json(after.nodes)),
@@ -309,7 +295,7 @@ def _count(name: str, before: Electorate, after: Electorate) -> Step:
             COUNT_S,
         ),
         Condition(
-            f"{name} has the voters {', '.join(after.names)}",
+            f"{name} lists the cluster members {', '.join(after.names)}",
             (name,),
             lambda s: counts(s.node(name).report, after),
         ),

@@ -34,7 +34,7 @@ def require_any(pairs: Mapping[str, Pair]) -> None:
         raise Refused(
             f"None of {', '.join(pairs)} has a container or directories. Nothing was changed.",
             details=("Only `inv init` creates a new cluster.",),
-            next="if the cluster exists, list its nodes in the env file; replace one at a time",
+            next="if the cluster exists, put its current nodes back in the env file",
         )
 
 
@@ -61,7 +61,8 @@ def require_empty(state: ClusterState, names: Iterable[str]) -> None:
         node, report = state.node(name), state.node(name).report
         if report is None and node.container is ContainerStatus.STOPPED:
             raise Refused(
-                f"Cannot read the state of {name}: {node.silence}. Nothing was changed.",
+                f"Cannot check whether replacing {name}'s stopped container would delete a "
+                f"tablespace: {node.silence}. Nothing was changed.",
                 next="inv status",
             )
         if report is not None and report.tablespaces_outside:
@@ -94,7 +95,9 @@ def require_all(state: ClusterState) -> None:
     primary = require_primary(state, "Nothing was changed.")
     if state.overtaken:
         raise Refused(
-            f"Unfinished failover from {primary.name}. Nothing was changed.", next="inv failover"
+            f"A failover away from {primary.name} was started but not finished. Nothing was "
+            "changed.",
+            next="inv failover",
         )
     others = [n.name for n in state.answering if n is not primary]
     astray = [name for name in others if not state.streams(name)]
@@ -113,7 +116,8 @@ def require_level(state: ClusterState, provision: Provision) -> None:
     slots = report.postgres.logical if report and report.postgres else ()
     if slots and not logical.is_logical(provision.server.text):
         raise Refused(
-            f"Logical slots need wal_level = logical: {', '.join(slots)}. Nothing was changed.",
+            "The new settings lower wal_level, but these replication slots need wal_level = "
+            f"logical: {', '.join(slots)}. Nothing was changed.",
             next="DROP SUBSCRIPTION …, or SELECT pg_drop_replication_slot('…')",
         )
 

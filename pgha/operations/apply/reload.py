@@ -67,7 +67,7 @@ def _reload(provision: Provision, name: str, renewal: Renewal) -> Step:
     return while_up(
         f"Update the settings on {name}",
         name,
-        Run((command,), fails=f"{name} cannot use these settings."),
+        Run((command,), fails=f"{name} failed to load the new settings."),
     )
 
 
@@ -93,13 +93,9 @@ def in_place(provision: Provision, renewal: Renewal, state: ClusterState) -> Pla
     term = state.node(name).timeline or 0
     container = provision.topology.node(name).container
     # Clients wait while it shuts down, so most is written before.
-    ready = Step(
-        f"Checkpoint {name}",
-        name,
-        has_role(name, Role.PRIMARY),
-        Run((_run(container, "checkpoint", (), None, "postgres"),)),
-        has_role(name, Role.PRIMARY),
-    )
+    flush = Run((_run(container, "checkpoint", (), None, "postgres"),))
+    leads = has_role(name, Role.PRIMARY)
+    ready = Step(f"Checkpoint {name}", name, leads, flush, leads)
     again = _started_again(provision, name, renewal, state, is_primary(name, term))
     return Plan(f"Restart PostgreSQL on the primary, {name}", stages(ready, pauses(state), *again))
 
@@ -139,16 +135,9 @@ def rewritten(provision: Provision, now: Actual, name: str, renewal: Renewal, wh
     gone = [node.container] if now.made and (renewal.anew or whole) else []
     gone += [before(node.container)] if now.before else []
     call = prepared((), renewal.files, None)
-    return unchecked(
-        f"Update the settings on {name}",
-        name,
-        Run(
-            (
-                *((docker.remove(*gone),) if gone else ()),
-                provision.helper(node, call.words, call.stdin),
-            )
-        ),
-    )
+    removal = (docker.remove(*gone),) if gone else ()
+    run = Run((*removal, provision.helper(node, call.words, call.stdin)))
+    return unchecked(f"Update the settings on {name}", name, run)
 
 
 def without_networks(provision: Provision) -> Step:

@@ -36,7 +36,7 @@ def hand_over(state: ClusterState, before: Electorate, after: Electorate) -> Pla
     ]
     if not heirs:
         raise Refused(
-            f"{primary.name} is the primary, and none of the remaining nodes can be promoted.",
+            f"{primary.name} cannot be removed: it is the primary, and no standby can take over.",
             next="inv status",
         )
     heir = max(heirs, key=lambda n: (state.topology.priority(n.name), n.position or 0)).name
@@ -80,5 +80,5 @@ def gone(state: ClusterState, node: Node, after: Electorate) -> tuple[Stage, ...
 def left(state: ClusterState, node: Node) -> str:
     where = f"{node.name}'s container and directories on {node.host} were kept"
     if state.node(node.name).container is ContainerStatus.UNKNOWN:
-        return f"{where}. The host is unreachable; if {node.name} is running, it has no vote."
+        return f"{where}. The host is unreachable, so the container may still be running."
     return f"{where}. The container is stopped."

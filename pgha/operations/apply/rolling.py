@@ -6,7 +6,7 @@ nobody. The agents are not held meanwhile: if the primary dies, the others elect
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 
 from pgha.advice import AGAIN
@@ -88,7 +88,7 @@ def roll(
     heirs = [n for n in allowed if state.streams(n.name) or n.name in restarted]
     if not heirs:
         raise Refused(
-            f"{primary.name} needs a restart, but no streaming standby can be promoted.",
+            f"Cannot restart the primary, {primary.name}: no streaming standby can take over.",
             next="inv recovery",
         )
     chosen = max(heirs, key=lambda n: fitness(state, n))
@@ -196,14 +196,13 @@ def put_back(provision: Provision, back: Back, now: Actual) -> Plan:
 
 
 def _written(
-    provision: Provision, now: Actual, node: Node, files: Iterable[File]
+    provision: Provision, now: Actual, node: Node, files: tuple[File, ...]
 ) -> tuple[Command, ...]:
     """By the image that the node has: the new one may be of no use."""
-    made = tuple(files)
-    if not made:
+    if not files:
         return ()
     able = replace(provision, image=now.image) if now.image else provision
-    call = prepared((), made, None)
+    call = prepared((), files, None)
     return (able.helper(node, call.words, call.stdin),)
 
 
@@ -220,7 +219,6 @@ def spared(names: tuple[str, ...], name: str, primary: str) -> Condition:
 
     def test(state: ClusterState) -> bool:
         others = [n.name for n in state.nodes if n.name != name and state.streams(n.name)]
-        there = state.primary is not None and state.primary.name == primary
-        return there and len(others) >= state.topology.acknowledgements
+        return is_there(primary).holds(state) and len(others) >= state.topology.acknowledgements
 
     return Condition(f"enough nodes other than {name} are streaming from {primary}", names, test)

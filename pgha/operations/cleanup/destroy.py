@@ -77,7 +77,8 @@ class Removal:
         ]
         if found:
             raise Refused(
-                f"Some directories do not belong solely to {self._cluster}; nothing was changed.",
+                f"Cannot delete the data of {self._cluster}: some directories may belong to "
+                "another cluster or container; nothing was changed.",
                 next="inv config",
                 details=(*dict.fromkeys(found), "Without --data, destroy deletes no directory."),
             )

@@ -85,12 +85,12 @@ def _needed(found: Inventory, node: Node, volume: str) -> str:
         return ""
     data = found.directory(node.volumes.postgres_data)
     if paths.DATA.name not in data.entries:
-        return f"{node.name} has no other data now"
+        return f"it may be {node.name}'s only data, since its data directory is missing"
     if data.staged:
         return f"a restore on {node.name} is not finished"
     rewinds = {paths.REWINDING.name, paths.REWOUND_WAL.name} & {*data.entries}
     if volume == node.volumes.postgres_archive and (rewinds or etc.role == Role.FENCED.value):
-        return f"the rewind of {node.name} may read this WAL"
+        return f"pg_rewind on {node.name} may still need this WAL"
     return ""
 
 
@@ -118,7 +118,7 @@ def prune(due: Sequence[Leftover], hosts: Sequence[Inventory], cluster: str) -> 
         here = [each for each in due if each.host == host.host]
         if old := [each.name for each in here if each.kind == ASIDE]:
             run = Run((on_directories(host.image, cluster, "remove", paths=old),), DIRECTORIES_S)
-            title = f"Delete the data moved aside on {host.host}"
+            title = f"Delete the old data in aside/ on {host.host}"
             steps[ASIDE].append(unchecked(title, host.node, run))
         if old := [each.name for each in here if each.kind == IMAGE]:
             run, title = Run((docker.image_remove(*old),)), f"Remove old images on {host.host}"
@@ -127,6 +127,8 @@ def prune(due: Sequence[Leftover], hosts: Sequence[Inventory], cluster: str) -> 
     return Plan(
         f"Prune the hosts of {cluster}",
         stages(*map(tuple, steps.values())),
-        loses=f"This permanently deletes {total(due)} (moved aside: {counted[ASIDE]}, images: "
-        f"{counted[IMAGE]}).",
+        loses=(
+            f"This permanently deletes {total(due)} (entries in aside/: {counted[ASIDE]}, images: "
+            f"{counted[IMAGE]})."
+        ),
     )

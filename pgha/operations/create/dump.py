@@ -54,12 +54,12 @@ def understood(document: Mapping[str, Any], version: int, *, follows: bool = Fal
     if lacking:
         raise Refused(
             "The image is missing extensions or locales that the source needs. Nothing was copied.",
-            next="add the packages and locales to these variables, then inv build",
+            next="add them to EXTRA_PACKAGES or LOCALES in the env file, then inv build",
             details=tuple(lacking),
         )
     if not follows and "prepared" not in document:
         raise Refused(
-            "The image is from an older pgha that does not copy everything. Nothing was copied.",
+            "The node image is too old to copy the source server completely. Nothing was copied.",
             next="inv build",
         )
     found = [each for each in document["databases"] if left_out.can_be_dumped(each)]
@@ -84,30 +84,20 @@ def taking(found: Elsewhere, server: Secret) -> Callable[[ClusterState], Plan]:
         def step(title: str, action: Verb) -> Step:
             return Step(title, name, serves(name), action, serves(name))
 
-        return Plan(
-            "Copy the source server",
-            stages(
-                step(
-                    "Copy the roles",
-                    verb(verbs.TakeRoles(server, passwords=found.superuser), SQL_S),
-                ),
-                *(
-                    step(
-                        f"Copy the database {database}, {size_shown(size)}",
-                        verb(verbs.TakeDatabase(server, database), COPY_S),
-                    )
-                    for database, size in found.databases.items()
-                ),
-            ),
-            notes=(*found.lacking, *_notes(found)),
-        )
+        roles = verb(verbs.TakeRoles(server, passwords=found.superuser), SQL_S)
+        steps = [step("Copy the roles", roles)]
+        for database, size in found.databases.items():
+            take = verb(verbs.TakeDatabase(server, database), COPY_S)
+            steps.append(step(f"Copy the database {database}, {size_shown(size)}", take))
+        notes = (*found.lacking, *_notes(found))
+        return Plan("Copy the source server", stages(*steps), notes=notes)
 
     return plan
 
 
 def _notes(found: Elsewhere) -> tuple[str, ...]:
     if found.superuser:
-        passwords = "For clients that connect to Pgpool-II without TLS: inv user.passwords"
+        passwords = "For logins without TLS, Pgpool-II needs each password: inv user.passwords"
     else:
         passwords = "Only a superuser can read role passwords. To set them: inv user.passwords"
     return (*found.remarks, "Not copied: the server configuration.", passwords)
@@ -153,8 +143,8 @@ def require_same_rows(facts: Mapping[str, Any]) -> None:
     that run may have been a trial."""
     if differing := tuple(left_out.other_rows(facts)):
         raise Refused(
-            "The cluster took over in an earlier run, and its rows now differ from the source "
-            "server. Nothing was changed.",
+            "An earlier --take-over ended replication from the source server, and the cluster's "
+            "rows now differ from the source's. Nothing was changed.",
             next="if that was a test run: inv stop, then this command with --follow -f instead of "
             "--take-over",
             details=differing,
@@ -163,7 +153,7 @@ def require_same_rows(facts: Mapping[str, Any]) -> None:
 
 def _incomplete(lacking: Sequence[str], notes: Sequence[str], advice: str) -> Failed:
     return Failed(
-        "The cluster is running, but the copy of the source server is incomplete.",
+        "The new cluster is running, but not everything was copied from the --from server.",
         next=advice,
         details=(*lacking, *(f"Note: {note}" for note in notes if note not in lacking)),
     )

@@ -97,8 +97,9 @@ def _obstacles(
         yield f"The source refused the replication connection: {files['refusal']}."
         if document["pgha"]:
             yield (
-                "The source is a pgha cluster: use its POSTGRES_USER and its nodes' PGPORT. It "
-                "needs PUBLISH, that role in ALLOW (if set), and an `apply` by this pgha version."
+                "The source is a pgha cluster, so --from must use its POSTGRES_USER and PGPORT. "
+                "In its env file, set PUBLISH and add that role to ALLOW (if set). Then run "
+                "`apply` on the source with this pgha version."
             )
     if files["standby"]:
         yield "The source is a standby. Specify its primary."
@@ -110,7 +111,7 @@ def _obstacles(
     if (files["page_bytes"], files["segment_bytes"]) != (PAGE_BYTES, SEGMENT_BYTES):
         yield "The source must use 8 kB pages and 16 MB WAL segments, but does not."
     if files["tablespaces"]:
-        yield f"The source has tablespaces: {', '.join(files['tablespaces'])}."
+        yield f"--follow cannot copy the source's tablespaces: {', '.join(files['tablespaces'])}."
     for each, version in offered.items():
         if version != each.actual:
             yield (
@@ -145,7 +146,9 @@ def go_on(state: ClusterState, provision: Provision, theirs: Original) -> Plan:
     """The same for nodes that have begun: what they have copied stays. Raises Refused."""
     _require_same(state, theirs)
     if _has_left(state, state.topology.home):
-        raise Refused("--take-over has already started. Nothing was changed.", next=TAKE_OVER)
+        raise Refused(
+            "Cannot --follow after --take-over began. Nothing was changed.", next=TAKE_OVER
+        )
     return _following(state, theirs, _containers(state, provision), ())
 
 
@@ -181,7 +184,7 @@ def take_over(
     Raises Refused."""
     _require_same(state, theirs)
     if state.is_made:
-        return Plan(f"{state.topology.cluster} has already taken over.")
+        return Plan(f"{state.topology.cluster} has already taken over from the source server.")
     if any(node.report and node.report.assignment.term for node in state.nodes):
         return init.init(state, site, provision, birth)
     return _taking_over(state, provision, theirs)
@@ -193,7 +196,7 @@ def _taking_over(state: ClusterState, provision: Provision, theirs: Original) ->
     _require_ready(state, theirs)
     password = provision.settings.postgres_password
     promote = while_up(
-        f"Promote {home}'s copy",
+        f"Promote {home} to primary",
         home,
         verb(verbs.TakeOver(term, password), COPY_S),
         Condition(
@@ -214,7 +217,7 @@ def _taking_over(state: ClusterState, provision: Provision, theirs: Original) ->
         loses=_at_risk(state, theirs),
         notes=(
             "Not copied: server configuration, replication slots, and rows of unlogged tables.",
-            "For clients that connect to Pgpool-II without TLS: inv user.passwords",
+            "For logins without TLS, Pgpool-II needs each password: inv user.passwords",
             "The source server is still running. Shut it down so that no client writes to it.",
         ),
     )
@@ -229,7 +232,7 @@ def _require_ready(state: ClusterState, theirs: Original) -> None:
             )
     if theirs.prepared:
         raise Refused(
-            "The source server has prepared transactions. Nothing was changed.",
+            "Cannot take over: the source server has prepared transactions. Nothing was changed.",
             next="commit or roll back the transactions in pg_prepared_xacts on the source server",
         )
 

@@ -110,13 +110,13 @@ def into_service(
     primary, others = topology.node(topology.home), topology.others(topology.home)
     up = state.to_attach(primary.name, topology.names)
     return stages(
-        _serve(primary, term),
+        serve(primary.name, term),
         tuple(first_copy(n.name, primary.name, term) for n in others if n.carries_data and copies),
         tuple(follow(n.name, primary.name, term) for n in others),
         confirm(primary.name, term),
         tuple(steer(n.name, primary.name, up) for n in topology.nodes),
         poolers(state, provision, topology.names),
-        *_completed(others, primary),
+        *_completed(others, primary.name),
     )
 
 
@@ -195,8 +195,8 @@ def _in_use(
     if state.primary is not None and names and (state.primary.name in names or not force):
         if state.overtaken:
             raise Refused(
-                f"Both init and a later failover to term {state.term} were interrupted; nothing "
-                "was changed.",
+                "Cannot resume init until an interrupted failover is finished; nothing was "
+                "changed.",
                 next="inv failover",
             )
         return state.primary
@@ -206,8 +206,8 @@ def _in_use(
     silent = [name for name in served if state.node(name).report is None]
     if silent:
         raise Refused(
-            f"{silent[0]} is not responding, and may have served clients since init was "
-            "interrupted; nothing was changed.",
+            f"Cannot resume the interrupted init: {silent[0]} is not responding, and may hold "
+            "data that clients have written since; nothing was changed.",
             next="inv status",
         )
     try:
@@ -217,7 +217,8 @@ def _in_use(
         raise
     if last.name not in names:
         raise Refused(
-            f"{last.name} was the primary after the interrupted init; nothing was changed.",
+            f"Cannot resume the interrupted init: {last.name} has since run as the primary and "
+            "may hold client data; nothing was changed.",
             next="inv start",
         )
     return last
@@ -229,14 +230,13 @@ def _rest(state: ClusterState, primary: NodeState, site: Site, provision: Provis
     Nothing is made anew: clients may have written to it.
     """
     topology, term = provision.topology, primary.timeline or FIRST_TERM
-    leader = topology.node(primary.name)
     joining = [n for n in topology.others(primary.name) if not state.streams(n.name)]
     lacking = [n for n in joining if n.carries_data and not has_database(site, n)]
-    missing = _those(state, ContainerStatus.MISSING)
+    missing = [n for n in state.nodes if n.container is ContainerStatus.MISSING]
     blocked = network_obstacles(site, provision) if missing else ()
     if blocked:
         raise _refusal(blocked, True)
-    stopped = _those(state, *NOT_RUNNING)
+    stopped = [n for n in state.nodes if n.container in NOT_RUNNING]
     up = state.to_attach(primary.name, topology.names)
     steering = tuple(steer(n.name, primary.name, up) for n in topology.nodes)
     return Plan(
@@ -244,24 +244,20 @@ def _rest(state: ClusterState, primary: NodeState, site: Site, provision: Provis
         stages(
             *(network_stages(site, provision) if missing else ()),
             tuple(
-                create_container(provision, n, instead=state.node(n.name).half_made)
+                create_container(provision, topology.node(n.name), instead=n.half_made)
                 for n in missing
             ),
             tuple(start_container(topology, n.name) for n in stopped),
             # Its `serve` may have died before it made the slots, without which nobody joins.
-            _serve(leader, term) if joining or state.primary is None else None,
-            tuple(first_copy(n.name, leader.name, term) for n in lacking),
+            serve(primary.name, term) if joining or state.primary is None else None,
+            tuple(first_copy(n.name, primary.name, term) for n in lacking),
             tuple(follow(n.name, primary.name, term) for n in joining),
             confirm(primary.name, term),
             tuple(step for step in steering if not step.ensures.holds(state)),
             poolers(state, provision, topology.names),
-            *_completed((n for n in topology.nodes if cut_off(site, n)), leader),
+            *_completed((n for n in topology.nodes if cut_off(site, n)), primary.name),
         ),
     )
-
-
-def _those(state: ClusterState, *statuses: ContainerStatus) -> tuple[Node, ...]:
-    return tuple(n for n in state.topology.nodes if state.node(n.name).container in statuses)
 
 
 def _require_no_foreign_directories(site: Site, topology: Topology) -> None:
@@ -349,12 +345,6 @@ def pgpools_know(provision: Provision) -> Iterator[Step]:
         )
 
 
-def _serve(primary: Node, term: int) -> Step:
-    return serve(primary.name, term, f"Start {primary.name} as the primary")
-
-
-def _completed(others: Iterable[Node], primary: Node) -> tuple[Stage, ...]:
+def _completed(others: Iterable[Node], primary: str) -> tuple[Stage, ...]:
     """The primary last: while it has its mark, its cluster is that of an `init` that goes on."""
-    return stages(
-        tuple(complete(n.name) for n in others if n.name != primary.name), complete(primary.name)
-    )
+    return stages(tuple(complete(n.name) for n in others if n.name != primary), complete(primary))

@@ -51,7 +51,7 @@ def _of_a_database(database: Mapping[str, Any], *, standby: bool) -> Iterator[st
     if servers := database["mappings"]:
         yield f"{name}: the user cannot read the options of user mappings for {listed(servers)}."
     if name == "postgres" and database["limit"] != -1:
-        yield "postgres: its connection limit is not copied because the nodes connect to it."
+        yield "The connection limit of database postgres is not copied: it could lock pgha out."
 
 
 def by_following(document: Mapping[str, Any]) -> Iterator[str]:

@@ -25,7 +25,7 @@ def db_delete(name: str, psql: Psql, catalog: Catalog) -> Plan:
     found = catalog.databases.get(name)
     if found is None:
         if any(role.group and role.unused for role in catalog.roles.values()):
-            return Plan(f"There is no database {name}; finish the last deletion", stages(groups))
+            return Plan(f"There is no database {name}; drop leftover group roles", stages(groups))
         raise Refused(f"There is no database {name}. Nothing was changed.", next="inv db.list")
     # FORCE ends the sessions, also those that Pgpool-II and PgBouncer keep; new ones wait.
     drop = psql.run(f"DROP DATABASE {quote_identifier(name)} WITH (FORCE)")
@@ -33,7 +33,7 @@ def db_delete(name: str, psql: Psql, catalog: Catalog) -> Plan:
     return Plan(
         f"Delete the database {name}",
         stages(
-            psql.step("Clean up an earlier load", drop_staging(name, psql)) if left_over else None,
+            psql.step("Clean up a failed db.load", drop_staging(name, psql)) if left_over else None,
             psql.step(f"Terminate sessions and drop {name}", drop),
             groups if any(role.group for role in catalog.roles.values()) else None,
         ),

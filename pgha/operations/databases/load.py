@@ -67,7 +67,7 @@ def prepare(found: DatabaseEntry, psql: Psql, *, has_objects: bool) -> Plan:
     name = found.name
     if found.replicated:
         raise Refused(
-            f"{name} has a logical replication slot or subscription, which a load cannot preserve. "
+            f"{name} has a logical replication slot or subscription, which db.load would lose. "
             "Drop it first. Nothing was changed.",
             next=f"inv psql {shlex.quote(name)}",
         )

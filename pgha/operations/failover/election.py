@@ -93,7 +93,7 @@ def mute(node: NodeState) -> str:
     would lose that (rule 2). "" where nothing is known against it."""
     report = node.report
     if report is not None and report.rewinding:
-        return "its rewind was interrupted"
+        return "its pg_rewind was interrupted"
     if report is None:
         return ""
     if node.kind is Kind.WITNESS:

@@ -193,7 +193,7 @@ def _vote(voter: NodeState, election: Election) -> Step:
     if voter.kind is not Kind.WITNESS:
         return step
     counts = Condition(
-        f"{name} has the WAL it needs to vote",
+        f"the witness {name} has voted and reported its WAL position",
         (name,),
         lambda s: step.ensures.holds(s) and s.node(name).position is not None,
         hopeless=lambda s: bool(mute(s.node(name))),
@@ -213,18 +213,13 @@ def _awaited(state: ClusterState, election: Election) -> int:
 
 def _steps_of_the_heir(state: ClusterState, election: Election) -> tuple[Stage, ...]:
     heir, term, sources = election.heir, election.term, election.sources
+    voters = tuple(n.name for n in election.voters) if _given(state, election) else ()
+    end = PositionOf((heir.name, *(n.name for n in sources if n.name not in election.spare)))
     promote = Step(
         f"Promote {heir.name}",
         heir.name,
         pledged(heir.name, term),
-        verb_at(
-            verbs.Promote(
-                term,
-                voters=tuple(n.name for n in election.voters) if _given(state, election) else (),
-            ),
-            PositionOf((heir.name, *(n.name for n in sources if n.name not in election.spare))),
-            FETCH_S,
-        ),
+        verb_at(verbs.Promote(term, voters=voters), end, FETCH_S),
         is_primary(heir.name, term),
     )
     stand_by = _stand_by(heir.name, term) if heir.role is not Role.STANDBY else None

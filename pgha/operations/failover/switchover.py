@@ -48,7 +48,7 @@ def failover(state: ClusterState, to: str | None = None, *, force: bool = False)
     Raises Refused where nobody may take over.
     """
     if to is not None and state.node(to).kind is Kind.WITNESS:
-        raise Refused(f"{to} is the witness and has no database.", next="inv status")
+        raise Refused(f"{to} cannot be promoted: a witness has no database.", next="inv status")
     if to in state.topology.never_primary and not force and state.node(to) is not state.primary:
         raise barred(to)
     _require_access(state)
@@ -61,7 +61,7 @@ def failover(state: ClusterState, to: str | None = None, *, force: bool = False)
     if primary is None and primaries:
         names = " and ".join(n.name for n in primaries)
         raise Refused(
-            f"Cannot switch over: {names} are both primaries on one timeline.", next="inv status"
+            f"Cannot switch over: {names} are both primaries (split brain).", next="inv status"
         )
     if len(primaries) > 1 and primary is not None:
         older = next(n for n in primaries if n is not primary)
@@ -215,8 +215,8 @@ def _require_slots(state: ClusterState, heir: str) -> None:
     """Raises Refused where subscribers would not find their place on the new primary."""
     if slots := state.slots_lacking(heir):
         raise Refused(
-            f"{heir} has no usable copy of these logical slots yet: {', '.join(slots)}. Their "
-            "subscribers would have to be resynchronized.",
+            f"{heir} has not synchronized these logical slots yet: {', '.join(slots)}. After a "
+            "switchover, their subscribers would have to be resynchronized.",
             next="inv status --watch",
             details=("To continue without them: inv failover --force",),
         )
@@ -250,7 +250,7 @@ def _fencing(state: ClusterState, old: str, new: str, *, written: bool) -> tuple
     older images the fence makes the checkpoint, while clients go on."""
     reason = f"hand-over to {new}"
     fence = Step(
-        f"Fence {old}",
+        f"Stop and demote {old}",
         old,
         in_sync(new, old),
         verb(verbs.Fence(to=new, reason=reason, written=written), FENCE_S),
@@ -279,8 +279,8 @@ def _hand_over(state: ClusterState, primary: NodeState, heir: NodeState) -> Plan
     words = 1 + len(before) + len(after)
     if state.topology.quorum_commit and words < state.topology.majority:
         raise Refused(
-            f"Only {words} of {len(state.nodes)} nodes can vote for {new}, but "
-            f"{state.topology.majority} are needed for it to acknowledge writes.",
+            f"Cannot switch over to {new}: only {words} of {len(state.nodes)} nodes are "
+            f"available, and a new primary needs {state.topology.majority} to commit writes.",
             next="inv recovery",
         )
     pgpools = [n.name for n in state.answering]

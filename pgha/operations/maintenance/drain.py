@@ -115,7 +115,7 @@ def _stop(state: ClusterState, provision: Provision, wanted: Drain) -> Plan:
             tell_all(state, replace(listed, nodes=(*others, wanted)), f"{name} is drained"),
             *_end_of_pooler(state, provision, name),
             # Looked at again: the pooler's clients may have taken a minute.
-            replace(halt(name, "all"), title=f"Stop all services on {name}", needs=spare),
+            replace(halt(name, "all"), needs=spare),
         ),
     )
 
@@ -159,12 +159,8 @@ def _return(state: ClusterState, name: str) -> tuple[tuple[Stage, ...], tuple[st
         return (), ()
     if state.primary is not None and not state.overtaken and shortage(state) is None:
         return recovery(state, name).stages, ()
-    awake = Condition(
-        f"{name} is active",
-        (name,),
-        lambda s: (report := s.node(name).report) is not None and not report.assignment.stopped,
-    )
-    wake = while_up(f"Reactivate {name}", name, verb(verbs.Wake()), awake)
+    awake = reports(f"{name} is back in service", name, lambda r: not r.assignment.stopped)
+    wake = while_up(f"Return {name} to service", name, verb(verbs.Wake()), awake)
     start = None if node.running else start_container(state.topology, name)
     return stages(start, wake), ("Writes have not resumed yet. Next: inv status --watch",)
 

@@ -59,12 +59,13 @@ def pause(state: ClusterState, for_s: int, by: str, reason: str) -> Plan:
     away = _away(state)
     if len(away) >= state.topology.majority:
         raise Refused(
-            f"{' and '.join(away)} are unreachable and could elect a primary. Nothing was changed.",
+            f"Cannot pause automatic failover: {' and '.join(away)} are unreachable and could "
+            "elect a primary on their own. Nothing was changed.",
             next="inv status",
         )
     action = verb(verbs.Pause(for_s, by, reason=reason))
     steps = tuple(
-        while_up(f"Pause elections on {n.name}", n.name, action, _is(n.name))
+        while_up(f"Pause automatic failover on {n.name}", n.name, action, _is(n.name))
         for n in state.answering
     )
     return Plan(
@@ -80,7 +81,7 @@ def resume(state: ClusterState) -> Plan:
     late = [node.name for node in state.nodes if node.is_late and node.may_be_busy]
     steps = tuple(
         Step(
-            f"Resume elections on {name}",
+            f"Resume automatic failover on {name}",
             name,
             anything(),
             verb(verbs.Resume()),
@@ -90,7 +91,8 @@ def resume(state: ClusterState) -> Plan:
         for name in (*pauses_of(state), *late)
     )
     notes = tuple(
-        f"{name} is not responding and may still be paused. When it is back: inv resume"
+        f"{name} is not responding, so failover may still be paused there. When it is back: inv "
+        "resume"
         for name in _away(state)
         if name not in late
     )
@@ -106,7 +108,7 @@ def _away(state: ClusterState) -> list[str]:
 
 def _is(name: str, *, paused: bool = True) -> Condition:
     return Condition(
-        f"{name} is {'paused' if paused else 'not paused'}",
+        f"automatic failover is {'paused' if paused else 'not paused'} on {name}",
         (name,),
         lambda state: state.node(name).answers and (name in pauses_of(state)) == paused,
     )

@@ -10,12 +10,13 @@ from pgha.operations.conditions import Condition, container_runs, has_role, is_p
 from pgha.operations.keeping import TITLE, Limits, keeping
 from pgha.operations.last_primary import has_last_primary
 from pgha.operations.plan import Plan, Stage, Step, stages, verb
-from pgha.operations.primary import might_lead, require_primary
+from pgha.operations.primary import might_lead, require_not_overtaken, require_primary
 from pgha.operations.steps import (
     can_follow,
     complete,
     fence_at_once,
     fence_for_good,
+    first_copy,
     follow,
     may_be_a_primary,
     opening,
@@ -67,21 +68,22 @@ def recovery(
     steering = pgpools_to(state, primary.name, joining)
     first = put_right(primary)
     kept_by = keeping(state, limits) if limits and not node else ()
-    if away and (node or not (joining or steering or first or kept_by)):
+    has_work = joining or steering or first or kept_by
+    if away and (node or not has_work):
         if away[0].name in lost:
             raise Refused(_gone(away[0]), next=_anew(away[0]))
         raise Refused(_out_of_reach(away[0]), next=_remedy(state, away[0]))
-    if not (joining or steering or first or kept_by):
+    if not has_work:
         who = node or f"Every node{' that is not drained' if out else ''}"
         return Plan(f"{who} is replicating from {primary.name}. Nothing to recover.")
     return Plan(
         _title(joining, primary.name) if joining or steering else first.title if first else TITLE,
-        (
-            *stages(first, kept_by),
+        stages(
+            first,
+            kept_by,
             *_returns(state, primary, joining, force),
-            *stages(
-                steering, tuple(complete(n.name) for n in joining if state.half_replaced(n.name))
-            ),
+            steering,
+            tuple(complete(n.name) for n in joining if state.half_replaced(n.name)),
         ),
         loses=f"Acknowledged writes may be lost: {older}" if older else "",
         notes=tuple(gone_note(n) if n.name in lost else _out_of_reach(n) for n in away),
@@ -128,19 +130,13 @@ def _returns(
 
 def primary_of(state: ClusterState) -> NodeState:
     """The primary to follow; others that run as one, on an older timeline, were replaced."""
-    primary = state.primary
-    if primary is not None and state.overtaken:
-        raise Refused(
-            f"{primary.name} is the primary of term {primary.timeline}, but a failover to term "
-            f"{state.term} is unfinished.",
-            next="inv failover",
-        )
-    if primary is not None:
-        return primary
+    require_not_overtaken(state)
+    if state.primary is not None:
+        return state.primary
     primaries = state.having(Role.PRIMARY)
     if primaries:
         names = " and ".join(n.name for n in primaries)
-        raise Refused(f"{names} are both primaries on the same timeline.", next="inv status")
+        raise Refused(f"Split brain: {names} are both running as primaries.", next="inv status")
     if links.heard_as_primary(state) is None and not might_lead(state):
         next_command = "inv start" if has_last_primary(state) else "inv failover"
         raise Refused("There is no primary to recover from.", next=next_command)
@@ -235,7 +231,7 @@ def _remedy(state: ClusterState, node: NodeState) -> str:
 def _check(name: str, primary: str, term: int) -> Step:
     """Found out before the node is touched (pg_rewind --dry-run); it changes nothing."""
     return Step(
-        f"Check that {name} can be rewound onto {primary}",
+        f"Check that pg_rewind can resync {name} with {primary}",
         name,
         container_runs(name) & is_primary(primary, term),
         verb(verbs.Rewind(primary, check=True), COPY_S),
@@ -245,7 +241,7 @@ def _check(name: str, primary: str, term: int) -> Step:
 
 def _rewind(name: str, primary: str, term: int) -> Step:
     return Step(
-        f"Rewind {name} onto {primary}",
+        f"Resync {name} with {primary} using pg_rewind",
         name,
         container_runs(name) & is_primary(primary, term),
         verb(verbs.Rewind(primary), COPY_S),
@@ -254,12 +250,10 @@ def _rewind(name: str, primary: str, term: int) -> Step:
 
 
 def copy(node: NodeState, primary: str, term: int) -> Step:
-    return Step(
-        f"Copy {primary} to {node.name}, moving its old data aside",
-        node.name,
-        container_runs(node.name) & is_primary(primary, term),
-        verb(verbs.Copy(primary), COPY_S),
-        _stopped_or_standby(node.name),
+    return replace(
+        first_copy(node.name, primary, term),
+        title=f"Copy {primary} to {node.name}, moving its old data aside",
+        ensures=_stopped_or_standby(node.name),
         timeout_s=HALT_S,
     )
 

@@ -158,18 +158,10 @@ def prepare(site: Site, provision: Provision, heritage: Heritage, node: Node, as
     made = _as_others(files(provision, heritage.birth, node, size), heritage, provision, node)
     stamp = heritage.birth.stamp if aside else None
     call = prepared(directories(provision, node), made, stamp)
-    there = node.container in dict(facts.containers)
+    removal = (docker.remove(node.container),) if node.container in dict(facts.containers) else ()
+    run = Run((*removal, provision.helper(node, call.words, call.stdin)))
     title = f"Prepare {node.name}'s directories and files"
-    return unchecked(
-        f"{title}, moving old files aside" if aside else title,
-        node.name,
-        Run(
-            (
-                *((docker.remove(node.container),) if there else ()),
-                provision.helper(node, call.words, call.stdin),
-            )
-        ),
-    )
+    return unchecked(f"{title}, moving old files aside" if aside else title, node.name, run)
 
 
 def _as_others(

@@ -17,7 +17,10 @@ def verification(state: ClusterState, name: str | None) -> Plan:
     if not nodes or nodes[0] not in running:
         raise Refused(f"PostgreSQL is not running on {name or 'any node'}.", next="inv status")
     for node in (node for node in nodes if node.report and node.report.health is None):
-        raise Refused(f"The image of {node.name} is too old.", next="inv build, then inv apply")
+        raise Refused(
+            f"The image of {node.name} is too old to verify checksums.",
+            next="inv build, then inv apply",
+        )
     names, action = [node.name for node in nodes], verb(verbs.Verify(), COPY_S)
     steps = (while_up(f"Read all data pages on {n}", n, action) for n in names)
     return Plan(f"Verify the data checksums on {' and '.join(names)}", stages(tuple(steps)))

@@ -9,12 +9,11 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from pgha.errors import Refused
-from pgha.limits import COPY_S
 from pgha.operations.conditions import container_runs, is_primary, services_stopped
-from pgha.operations.plan import Plan, Step, stages, verb
+from pgha.operations.plan import Plan, Step, stages
 from pgha.operations.restore.staging import Origin, in_a_helper, staged, swapped
 from pgha.operations.startstop import halt
-from pgha.operations.steps import confirm, follow, serve, steer
+from pgha.operations.steps import confirm, first_copy, follow, serve, steer
 from pgha.protocol import paths, verbs
 from pgha.protocol.report import Role
 from pgha.protocol.room import SPARE_BYTES
@@ -68,7 +67,7 @@ def _no_room(source: Origin, details: tuple[str, ...]) -> Refused:
     need = size_shown(source.size_bytes + SPARE_BYTES)
     error = Refused(
         f"The restore needs {need} of free disk space on each node; nothing was changed.",
-        details=(*details, f"Free up space, or add {DELETE} to delete the data (asks first)."),
+        details=(*details, f"Free up space, or add {DELETE} to delete the current data."),
     )
     error.again = (DELETE,)
     return error
@@ -79,10 +78,11 @@ def _require_all(state: ClusterState, source: Origin) -> None:
     if silent := [node.name for node in state.nodes if not node.answers]:
         raise Refused(f"All nodes must be reachable, but {silent[0]} is not.", next="inv status")
     if _know_no_lives(state) and source.stanza != state.topology.cluster:
-        raise Refused("The nodes' image is too old to switch backup histories.", next="inv apply")
+        raise Refused("The nodes' image is too old to restore this backup.", next="inv apply")
     if state.term >= source.term:
         raise Refused(
-            f"{SPARE_TERMS} elections took place during the restore. The nodes' data is unchanged.",
+            f"The restore was cancelled because the cluster attempted {SPARE_TERMS} or more "
+            "failovers meanwhile. The nodes' data is unchanged.",
             next="inv status",
         )
 
@@ -109,7 +109,10 @@ def preparation(state: ClusterState, provision: Provision, source: Origin, where
         make_room = (halt(name, "all"), _retired(provision, name, deletes=True))
         alone = sum(node.carries_data for node in state.topology.nodes) == 1
         if state.primary is not None and state.primary.name == name and not alone:
-            raise Refused(f"{name} has just become the primary.", next="inv status")
+            raise Refused(
+                f"Cannot delete {name}'s data to free disk space: it has just become the primary.",
+                next="inv status",
+            )
     return Plan(
         f"Restore {source.words}, in place",
         stages(*make_room, staged(provision, name, source, quiet=False)),
@@ -124,7 +127,6 @@ def swap(state: ClusterState, provision: Provision, source: Origin, where: Layou
     topology, term, name = state.topology, source.term, where.node
     others, up = topology.others(name), state.to_attach(name, topology.names)
     old = _know_no_lives(state)
-    start = serve(name, term, f"Start {name} as the primary")
     return Plan(
         "Stop the cluster, and start it with the restored data",
         stages(
@@ -134,7 +136,7 @@ def swap(state: ClusterState, provision: Provision, source: Origin, where: Layou
             _rest_shipped(provision, state.primary.name) if state.primary else None,
             swapped(provision, name, source, services_stopped(name), ends=True, unmarked=old),
             tuple(_retired(provision, n.name, deletes=n.name in where.cramped) for n in others),
-            replace(start, needs=services_stopped(name)),
+            replace(serve(name, term), needs=services_stopped(name)),
             tuple(_copied(n.name, name, term) for n in others if n.carries_data),
             tuple(follow(n.name, name, term) for n in others),
             confirm(name, term),
@@ -150,17 +152,12 @@ def _rest_shipped(provision: Provision, name: str) -> Step:
 
 
 def _retired(provision: Provision, name: str, *, deletes: bool) -> Step:
-    title = f"Delete the data of {name}" if deletes else f"Move the archive of {name} aside"
+    title = f"Delete the data of {name}" if deletes else f"Move the WAL archive of {name} aside"
     stopped = services_stopped(name)
     return Step(title, name, stopped, in_a_helper(provision, name, verbs.Retire(deletes)), stopped)
 
 
 def _copied(name: str, primary: str, term: int) -> Step:
     """Its own data are those of today: they go aside."""
-    return Step(
-        f"Copy {primary} to {name}",
-        name,
-        is_primary(primary, term),
-        verb(verbs.Copy(primary), COPY_S),
-        container_runs(name),
-    )
+    step = first_copy(name, primary, term)
+    return replace(step, needs=is_primary(primary, term), ensures=container_runs(name))

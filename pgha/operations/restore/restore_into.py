@@ -70,8 +70,8 @@ def restore_copy(
         return init(state, site, provision, birth, source=origin)
     if not request.replace:
         raise CopyExists(
-            f"{topology.cluster} already exists as an earlier copy of {request.original}; "
-            "nothing was changed.",
+            f"{topology.cluster} already exists as a restored copy of {request.original}; nothing "
+            "was changed.",
             details=("--replace stops that copy, moves its data aside and restores again.",),
         )
     return _replacement(state, site, provision, birth, origin)
@@ -170,7 +170,7 @@ def _mounted_elsewhere(site: Site, node: Node) -> Iterator[str]:
     # Docker Desktop tells a host's directory with a prefix of its own.
     ours = str(PurePosixPath(node.volumes.etc_pgpool))
     if sources and not any(str(PurePosixPath(path)).endswith(ours) for path in sources):
-        yield f"The container {node.container} on {node.host} uses different directories."
+        yield f"The container {node.container} on {node.host} belongs to a different cluster."
 
 
 def require_apart(original: Topology, copy: Topology, file: str) -> None:
@@ -180,7 +180,7 @@ def require_apart(original: Topology, copy: Topology, file: str) -> None:
     if shared := tuple(dict.fromkeys(_shared(original, copy))):
         raise Refused(
             f"{file} conflicts with the cluster {original.cluster}; nothing was changed.",
-            details=(*shared, f"Correct that file. Or: {ANOTHER_NAME}"),
+            details=(*shared, f"Correct {file}, or use --into with an unused cluster name."),
         )
 
 

@@ -93,7 +93,10 @@ def _absolute(text: str) -> datetime | None:
     if match := next(filter(None, matches), None):
         if not match["zone"]:
             raise _without_zone(text)
-        return _one_of(text, [_in_zone(text, wall, match["zone"]) for wall in _walls(match)])
+        times = [_in_zone(text, wall, match["zone"]) for wall in _walls(match)]
+        if len(times) > 1:
+            raise _choose(f"The order of day and month in {text} is ambiguous", times)
+        return times[0]
     if not re.fullmatch(_ISO, text, re.ASCII) or not re.match(r"\d{4}-?(W|\d\d-?\d\d)", text):
         return None
     found = datetime.fromisoformat(text)
@@ -121,12 +124,6 @@ def _walls(match: re.Match[str]) -> list[datetime]:
     hour, minute, second = (int(part[name] or 0) for name in ("hour", "minute", "second"))
     micro = int((part["fraction"] or "").ljust(6, "0")[:6])
     return [datetime(int(part["year"]), m, d, hour, minute, second, micro) for m, d in dates]
-
-
-def _one_of(text: str, times: list[datetime]) -> datetime:
-    if len(times) > 1:
-        raise _choose(f"The order of day and month in {text} is ambiguous", times)
-    return times[0]
 
 
 def _choose(why: str, times: Iterable[datetime]) -> Usage:

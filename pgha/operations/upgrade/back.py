@@ -9,10 +9,10 @@ from dataclasses import replace
 
 from pgha.commands import docker
 from pgha.errors import Refused
-from pgha.limits import START_AGAIN_S, START_S
-from pgha.operations.conditions import Condition, anything, container_runs, pledged, reports
-from pgha.operations.plan import Plan, Run, Step, stages, unchecked
-from pgha.operations.steps import start_container
+from pgha.limits import COPY_S, START_AGAIN_S, START_S
+from pgha.operations.conditions import Condition, anything, container_runs, reports
+from pgha.operations.plan import Plan, Run, Step, stages, unchecked, verb
+from pgha.operations.steps import start_container, vote
 from pgha.operations.upgrade.forward import stanza_of
 from pgha.operations.upgrade.steps import (
     end_helper,
@@ -72,7 +72,7 @@ def _require_way(state: ClusterState, course: Course) -> None:
     old, unread = course.mark.old, [n for n in state.nodes if n.report is None]
     details = tuple(f"{node.name}: {node.silence}." for node in unread)
     if len(state.readable) < state.topology.majority:
-        message = f"Rolling back to PostgreSQL {old} needs a majority of the nodes."
+        message = f"Cannot roll back to PostgreSQL {old}: no majority of the nodes is reachable."
         raise Refused(message, details=details, next=f"bring their hosts back, then {BACK}")
     if not course.has_old_data:
         message = f"No reachable node has a complete copy of the PostgreSQL {old} data."
@@ -89,8 +89,10 @@ def _undo(state: ClusterState, old: Provision, course: Course, due: list[str]) -
     asked = replace(asked, stanza=mark.stanza, image=mark.image, phase=Phase.OPEN)
     if course.opened:
         asked = replace(asked, opened=True, left=left or stanza_of(state))
+    turned = Phase.BACK, Phase.RETURNED
+    back = verbs.UpgradeBack(asked)
     told = {
-        name: on_node(f"Stop all services on {name}", name, verbs.UpgradeBack(asked), _turned(name))
+        name: on_node(f"Stop all services on {name}", name, back, in_phase(name, *turned))
         for name in due
         if state.node(name).answers
     }
@@ -110,10 +112,6 @@ def _undo(state: ClusterState, old: Provision, course: Course, due: list[str]) -
     )
 
 
-def _turned(name: str) -> Condition:
-    return in_phase(name, Phase.BACK, Phase.RETURNED)
-
-
 def _loss(course: Course) -> str:
     if not course.opened or course.left_behind or not course.having(Phase.OPEN, Phase.DONE):
         return ""
@@ -128,7 +126,7 @@ def _loss(course: Course) -> str:
 def _undone(old: Provision, name: str, asked: Upgrade) -> Step:
     node = old.topology.node(name)
     return in_a_helper(
-        f"Restore the old data and WAL on {name}",
+        f"Restore the pre-upgrade data and WAL on {name}",
         name,
         # Before anything is removed: without the image there would be no container afterwards.
         docker.image_inspect(old.image),
@@ -151,33 +149,28 @@ def _release(state: ClusterState, old: Provision, course: Course) -> Plan:
     version may have acknowledged writes again, and only an election can choose."""
     names = tuple(course.marks)
     released = tuple(
-        on_node(f"Reactivate {n}", n, verbs.UpgradeRelease(), _unmarked(n)) for n in names
+        on_node(f"Return {n} to service", n, verbs.UpgradeRelease(), _unmarked(n)) for n in names
     )
     if course.left_behind or state.term == course.mark.term:
-        return Plan("Reactivate the nodes", stages(released))
+        return Plan("Return the nodes to service", stages(released))
     whole = (state.node(name) for name, mark in course.marks.items() if mark.kept)
     barred, term = state.topology.never_primary, state.term + 1
     heir = max(
         whole, key=lambda n: (n.timeline or 0, n.name == course.mark.primary, n.name not in barred)
     ).name
     node = state.topology.node(heir)
-    pledges = (
-        on_node(
-            f"Request {n}'s vote for {heir} in term {term}",
-            n,
-            verbs.UpgradePledge(term, heir),
-            pledged(n, term),
-        )
-        for n in names
-    )
+    pledge = verb(verbs.UpgradePledge(term, heir), COPY_S)
+    pledges = (replace(vote(n, term, heir), action=pledge) for n in names)
     leads = end_helper(node), helper(old, node, verbs.UpgradeLead(term))
     return Plan(
-        f"Continue with the old data of {heir}",
+        f"Make {heir} the primary, with its pre-upgrade data",
         stages(
-            tuple(pledges), in_a_helper(f"Promote the old data of {heir}", heir, *leads), released
+            tuple(pledges),
+            in_a_helper(f"Promote {heir} on the old version", heir, *leads),
+            released,
         ),
     )
 
 
 def _unmarked(name: str) -> Condition:
-    return reports(f"{name} has no upgrade marker", name, lambda r: r.upgrade is None)
+    return reports(f"{name} has finished the rollback", name, lambda r: r.upgrade is None)

@@ -17,7 +17,19 @@ from pgha.operations.conditions import (
     hears,
     services_stopped,
 )
-from pgha.operations.plan import Plan, PositionOf, Relay, Run, Stage, Step, stages, verb, verb_at
+from pgha.operations.plan import (
+    Plan,
+    PositionOf,
+    Relay,
+    Run,
+    Stage,
+    Step,
+    stages,
+    unchecked,
+    verb,
+    verb_at,
+    while_up,
+)
 from pgha.operations.poolers import pauses
 from pgha.operations.steps import (
     confirm,
@@ -66,7 +78,9 @@ def switch(state: ClusterState, provision: Provision, mark: Upgrade) -> Plan:
     require_ready(state, provision)
     roles = roles_of(state)
     if (roles.primary, state.term) != (mark.primary, mark.term):
-        message = f"{roles.primary} has been elected since the rehearsal. Nothing was changed."
+        message = (
+            f"{roles.primary} was elected primary during the test upgrade. Nothing was changed."
+        )
         raise Refused(message, next=FORWARD)
     return Plan(
         f"Upgrade from PostgreSQL {mark.old} to {mark.new}",
@@ -88,7 +102,7 @@ def _stop(state: ClusterState, mark: Upgrade) -> tuple[Stage, ...]:
         stopped = in_phase(node.name, Phase.STOPPED) & services_stopped(node.name) & ensures
         title = f"Stop all services on {node.name}"
         action = verb_at(verbs.UpgradeStop(mark), lsn, COPY_S)
-        return Step(title, node.name, container_runs(node.name), action, stopped)
+        return while_up(title, node.name, action, stopped)
 
     return stages(
         (*(_keep_image(state, node, mark) for node in state.nodes), _flush(name)),
@@ -106,13 +120,12 @@ def _keep_image(state: ClusterState, node: NodeState, mark: Upgrade) -> Step:
         docker.image_tag(node.image_id, earlier_image(state.topology.cluster, mark.old)),
         docker.remove(before(container), force=True),
     )
-    return Step(f"Keep {node.name}'s image", node.name, anything(), Run(commands), anything())
+    return unchecked(f"Tag {node.name}'s current image for rollback", node.name, Run(commands))
 
 
 def _flush(name: str) -> Step:
     action = verb(verbs.Checkpoint(standby=True), FENCE_S)
-    title = f"Checkpoint {name}"
-    return Step(title, name, container_runs(name), action, anything())
+    return while_up(f"Checkpoint {name}", name, action, anything())
 
 
 def _level(name: str, primary: str) -> Condition:
@@ -137,7 +150,7 @@ def _convert(
     converts = in_a_helper(title, primary.name, helper(provision, primary, verbs.UpgradeConvert()))
     action = verb(verbs.ShipLast(), BACKUPS_S)
     title = f"Archive the last WAL of PostgreSQL {mark.old}"
-    ships = Step(title, shipper, container_runs(shipper), action, anything())
+    ships = while_up(title, shipper, action, anything())
     linked = (topology.node(name) for name in mark.shared if name != primary.name)
     return stages(
         (converts, ships) if mark.stanza else converts, tuple(_seed(primary, n) for n in linked)
@@ -148,9 +161,7 @@ def _seed(primary: Node, standby: Node) -> Step:
     pack = docker.exec_in(primary.container, verbs.UpgradePack().command())
     unpack = docker.exec_in(standby.container, verbs.UpgradeUnpack().command())
     title = f"Upgrade the data of {standby.name} using hard links"
-    return Step(
-        title, standby.name, anything(), Relay(primary.name, pack, unpack, COPY_S), anything()
-    )
+    return unchecked(title, standby.name, Relay(primary.name, pack, unpack, COPY_S))
 
 
 def _swap(name: str, image: str) -> Step:
@@ -189,7 +200,10 @@ def _start(state: ClusterState, mark: Upgrade, roles: Roles) -> tuple[Stage, ...
 
 def _open(name: str) -> Step:
     return on_node(
-        f"Reactivate {name}", name, verbs.UpgradeOpen(), in_phase(name, Phase.OPEN, Phase.DONE)
+        f"Return {name} to service",
+        name,
+        verbs.UpgradeOpen(),
+        in_phase(name, Phase.OPEN, Phase.DONE),
     )
 
 
@@ -198,7 +212,10 @@ def go_on(state: ClusterState, provision: Provision) -> Plan:
     follow; an empty Plan at its end. Raises Refused."""
     course = course_of(state)
     if course is None or course.goes_back:
-        raise Refused("Cannot continue the upgrade: the cluster state changed.", next="inv status")
+        raise Refused(
+            "Cannot continue the upgrade: no node reports one, or it is being rolled back.",
+            next="inv status",
+        )
     idle = [n for n in state.nodes if n.container in NOT_RUNNING and n.name not in drained(state)]
     gone = (n for n in idle if n.container is ContainerStatus.MISSING and n.name in course.marks)
     made = tuple(
@@ -208,7 +225,7 @@ def go_on(state: ClusterState, provision: Provision) -> Plan:
     if started := tuple(start_container(state.topology, node.name) for node in there):
         return Plan("Start the containers", stages(made, started))
     if waiting := [name for name in course.having(Phase.SWITCHED) if state.node(name).answers]:
-        return Plan("Reactivate the nodes", _opening(state, course, waiting))
+        return Plan("Return the nodes to service", _opening(state, course, waiting))
     return resume(state)
 
 
@@ -216,7 +233,7 @@ def _opening(state: ClusterState, course: Course, waiting: list[str]) -> tuple[S
     """The primary is last, behind a majority: so every majority knows that it may have opened."""
     name = course.mark.primary
     if name in waiting and len(state.answering) < state.topology.majority:
-        raise Refused("Cannot reach a majority of the nodes.", next="inv status")
+        raise Refused("Too few nodes are reachable to finish the upgrade.", next="inv status")
     followers = tuple(_open(each) for each in waiting if each != name)
     return stages(followers, _open(name) if name in waiting else None)
 
@@ -230,11 +247,8 @@ def clean_up(state: ClusterState) -> Plan:
     return Plan(
         "Finish the upgrade",
         stages(
-            on_node("Gather statistics", name, verbs.UpgradeAnalyze(), anything()),
-            tuple(
-                Step(f"Remove {each}'s old container", each, anything(), run, anything())
-                for each, run in removals
-            ),
+            on_node("Gather planner statistics", name, verbs.UpgradeAnalyze(), anything()),
+            tuple(unchecked(f"Remove {each}'s old container", each, run) for each, run in removals),
             tuple(tidy(node.name) for node in nodes if node.carries_data),
         ),
     )

@@ -78,13 +78,13 @@ def require_ready(state: ClusterState, provision: Provision) -> None:
     require_all(state)
     verdict, problems = judge(state)
     if verdict is not Verdict.HEALTHY:
-        message = "Only a healthy cluster can be upgraded. Nothing was changed."
+        message = "Cannot upgrade: the cluster is not healthy. Nothing was changed."
         raise Refused(message, details=(problems[0].message,), next=problems[0].remedy)
     require_empty(state, state.topology.names)
     if any(unapplied(state, fingerprint(provision.settings, provision.server.text))):
         raise Refused(
-            "The settings have unapplied changes besides the version. Nothing was changed.",
-            details=("An upgrade gives the nodes a new image, and keeps their settings.",),
+            "Cannot upgrade while other settings changes are unapplied. Nothing was changed.",
+            details=("An upgrade changes only the image. It does not apply other settings.",),
             next="apply them with the old POSTGRES_VERSION, or revert them until after the upgrade",
         )
 
@@ -106,13 +106,16 @@ def against_links(state: ClusterState, sorted_otherwise: Sequence[str]) -> Itera
     """Yield why links are out of the question."""
     yield from sorted_otherwise
     if not roles_of(state).later:
-        yield "Link mode makes the old data unusable, and no standby can keep a copy for rollback."
+        yield "Rollback would be impossible: --link needs a spare standby to keep the old data."
 
 
 def against_dump(state: ClusterState, facts: Facts) -> Iterator[str]:
     """Yield why a dump is out of the question."""
     if facts.subscriptions:
-        yield f"A dump loses the position of these subscriptions: {_listed(facts.subscriptions)}."
+        yield (
+            "A dump loses the replication progress of these subscriptions: "
+            f"{_listed(facts.subscriptions)}."
+        )
     yield from lacks_room(state, facts, by_dump=True)
 
 
@@ -146,9 +149,9 @@ def rehearsal(state: ClusterState, provision: Provision, old: int, *, by_dump: b
     return Plan(
         f"Rehearse upgrading PostgreSQL {old} to {new} in {'dump' if by_dump else 'link'} mode",
         stages(
-            unchecked("Stop any earlier rehearsal", name, Run((end_helper(node),))),
+            unchecked("Stop any earlier test upgrade", name, Run((end_helper(node),))),
             on_node(f"Dump the {what} of {name}", name, verbs.UpgradeExport(by_dump), anything()),
-            in_a_helper(f"Upgrade a copy of the {what}", name, tried),
+            in_a_helper(f"Test the upgrade on a copy of the {what}", name, tried),
         ),
     )
 
@@ -196,7 +199,7 @@ def costs(
     if by_dump:
         said.append("Types and tables get new OIDs. Reconnect applications that cache them.")
     if roles.later:
-        said.append(f"Failover is unavailable until the copy to {roles.later[0]} is complete.")
+        said.append(f"Failover is unavailable until the standby {roles.later[0]} is rebuilt.")
     return tuple(said)
 
 

@@ -22,7 +22,7 @@ from pgha.status.state import ClusterState, NodeState
 
 
 def in_phase(name: str, *phases: Phase) -> Condition:
-    words = f"{name}'s upgrade phase is {' or '.join(phases)}"
+    words = f"{name} has completed this upgrade step (status: {' or '.join(phases)})"
     return reports(words, name, lambda r: r.upgrade is not None and r.upgrade.phase in phases)
 
 

@@ -19,8 +19,8 @@ def test_a_primary_that_recovered_from_a_full_disk_was_not_killed():
         journals.event("node-0", "opened", 1)
     assert texts(journals) == [
         ENDED,
-        "node-0 recovered in place: the disk of its data was full",
-        "node-0 recovered in place: one of PostgreSQL's processes was killed",
+        "node-0 recovered without a failover: the disk of its data was full",
+        "node-0 recovered without a failover: one of PostgreSQL's processes was killed",
     ]
 
 

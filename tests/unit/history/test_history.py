@@ -122,7 +122,7 @@ def test_a_hand_over_that_nobody_finished_is_a_fence() -> None:
     journals.verb("node-0", "fence", "fenced (fast) at 0/4", to="node-1", reason="hand-over")
     told = journals.told()
     assert kinds(told) == ["init", "fenced"]
-    assert "node-1, which did not take over" in last(told).text
+    assert "to node-1 was started but not finished" in last(told).text
 
 
 def test_the_same_node_leading_again_is_no_failover() -> None:
@@ -141,7 +141,10 @@ def test_a_primary_that_recovered_in_place_says_why_and_for_how_long() -> None:
     journals.event("node-0", "opened", 1)
     event = last(journals.told())
     assert (event.kind, event.to) == (Kind.REOPENED, "node-0")
-    assert event.text == "node-0 recovered in place: one of PostgreSQL's processes was killed"
+    assert (
+        event.text
+        == "node-0 recovered without a failover: one of PostgreSQL's processes was killed"
+    )
     assert event.out_s == pytest.approx(0.5)
     journals.event("node-0", "opened", 1)
     assert "killed" not in last(journals.told()).text
@@ -150,7 +153,7 @@ def test_a_primary_that_recovered_in_place_says_why_and_for_how_long() -> None:
 def test_an_agent_that_promoted_and_never_opened_is_said() -> None:
     journals = made()
     journals.verb("node-1", "promote", by="agent", term="2", lsn="0/5000000")
-    assert "its first commit is not known to have reached a majority" in last(journals.told()).text
+    assert "no node recorded that it began accepting writes" in last(journals.told()).text
 
 
 def test_a_hand_over_to_another_node_than_the_one_that_took_over_is_none() -> None:
@@ -401,7 +404,7 @@ def moves_and_returns() -> Journals:
 def test_terms_give_the_order_where_a_clock_was_wrong_for_a_while() -> None:
     told = moves_and_returns().told()
     assert [e.term for e in told.events] == [1, 2, 3, 4, 5]
-    assert any("put some times out of order" in note for note in told.notes)
+    assert any("timestamps look out of order" in note for note in told.notes)
 
 
 def test_a_node_s_own_order_holds_when_its_clock_was_set_back() -> None:
@@ -481,7 +484,7 @@ def test_a_missing_record_is_said_and_the_others_tell_what_they_know(missing: st
     moved = [(e.from_, e.to) for e in told.events if e.kind is Kind.FAILOVER]
     assert ("node-1", "node-0") in moved
     assert told.missing == (missing,)
-    assert f"{missing}'s journal is unavailable" in told.notes[0]
+    assert f"{missing}'s event journal is unavailable" in told.notes[0]
     assert not any("no primary" in e.text for e in told.events)
 
 
@@ -491,7 +494,7 @@ def test_lines_that_cannot_be_read_are_counted_and_the_others_are_read() -> None
     journals.lines["node-1"] = [*lines, '{"at": "2026-11', "null", "[]", '{"at": 1, "verb": "x"}']
     told = journals.told()
     assert kinds(told) == ["init"]
-    assert told.notes == ("node-1's journal has 4 lines that cannot be read.",)
+    assert told.notes == ("node-1's event journal has 4 lines that cannot be read.",)
 
 
 def test_a_record_that_begins_later_guesses_nothing() -> None:
@@ -574,7 +577,7 @@ def test_without_events_the_table_is_a_sentence() -> None:
     print_history(history("c", [Record("a"), Record("b", error="away.")]), rich_console(out))
     assert out.getvalue().splitlines() == [
         "c: no events have been recorded.",
-        "b's journal is unavailable, so some events may be missing: away.",
+        "b's event journal is unavailable, so some events may be missing: away.",
     ]
 
 

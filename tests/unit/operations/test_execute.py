@@ -373,7 +373,7 @@ def test_a_hand_over_observes_nothing_between_the_fence_and_the_open_doors() -> 
     model.log = []
     state = model.whole()
     execute(failover(state), state, model, Listener())
-    fence = model.log.index("Fence node-0")
+    fence = model.log.index("Stop and demote node-0")
     last_door = max(i for i, entry in enumerate(model.log) if entry.startswith("Point Pgpool-II"))
     assert "observe" not in model.log[fence : last_door + 1]
 

@@ -49,7 +49,7 @@ def test_the_last_primary_first_then_its_followers_then_the_doors() -> None:
     plan = begin(STOPPED)
     assert [sorted(s.title for s in stage) for stage in plan.stages] == [
         ["Start node-0's container", "Start node-1's container", "Start node-2's container"],
-        ["Start node-0 as the primary of term 3"],
+        ["Start node-0 as the primary"],
         ["Start replication from node-0 to node-1", "Start replication from node-0 to node-2"],
         ["Accept connections on node-0"],
         [f"Point Pgpool-II on node-{i} to node-0" for i in range(3)],
@@ -80,7 +80,7 @@ def test_without_a_majority_of_followers_nobody_is_let_in() -> None:
     fenced_one = fenced("node-1", timeline=3, term=3)
     state = cluster(stopped("node-0", Role.PRIMARY, timeline=3), fenced_one, unknown("node-2"))
     titles = begin(state).titles
-    assert "Start node-0 as the primary of term 3" in titles
+    assert "Start node-0 as the primary" in titles
     assert "Accept connections on node-0" not in titles
 
 
@@ -133,7 +133,7 @@ def test_who_was_left_out_by_a_promotion_by_force_is_not_started_as_the_last_pri
     out = {"left_out_by": "node-1", "left_out_in": 100}
     old = stopped("node-0", Role.PRIMARY, timeline=3, **out)
     error = refusal(cluster(old, unknown("node-1"), stopped("node-2", Role.WITNESS, **out)))
-    assert "node-0 has seen term 100, so a failover was started" in error.message
+    assert "node-0 reports that a failover was started since (election term 100)" in error.message
     assert error.next == "inv failover"
 
 
@@ -141,7 +141,7 @@ def test_a_crashed_primary_is_started_where_it_was() -> None:
     state = cluster(
         crashed("node-0", timeline=3), standby("node-1", timeline=3), idle_witness("node-2")
     )
-    assert "Start node-0 as the primary of term 3" in begin(state).titles
+    assert "Start node-0 as the primary" in begin(state).titles
 
 
 def test_without_a_majority_nobody_knows_who_was_the_last_primary() -> None:
@@ -157,7 +157,7 @@ def test_two_that_were_the_primary_of_one_term_are_refused() -> None:
         stopped("node-1", Role.PRIMARY),
         stopped("node-2", Role.WITNESS),
     )
-    assert "node-0 and node-1 were both the primary of term 1" in refusal(state).message
+    assert "node-0 and node-1 both claim to be the last primary" in refusal(state).message
 
 
 def test_the_primary_of_the_later_term_wins() -> None:
@@ -167,7 +167,7 @@ def test_the_primary_of_the_later_term_wins() -> None:
         stopped("node-2", Role.WITNESS, timeline=4),
     )
     plan = begin(state)
-    assert "Start node-1 as the primary of term 4" in plan.titles
+    assert "Start node-1 as the primary" in plan.titles
     assert "Start replication from node-1 to node-0" not in plan.titles
     (note,) = plan.notes
     assert note.startswith("node-0 will rejoin automatically.")
@@ -188,7 +188,7 @@ def test_a_failover_that_was_begun_must_be_finished(voted: int) -> None:
 
 def test_where_the_primary_was_fenced_a_standby_must_be_promoted() -> None:
     error = refusal(cluster(fenced("node-0"), standby("node-1"), idle_witness("node-2")))
-    assert "node-0 is fenced" in error.message
+    assert "demoted: node-0" in error.message
     assert error.next == "inv failover"
 
 
@@ -236,8 +236,8 @@ def test_doors_then_the_primary_then_its_followers_then_the_containers() -> None
     """The followers last: a primary that shuts down waits until they have all its WAL."""
     assert [sorted(s.title for s in stage) for stage in stop(HEALTHY).stages] == [
         [f"Stop Pgpool-II on node-{i}" for i in range(3)],
-        ["Stop PostgreSQL or the WAL receiver on node-0"],
-        [f"Stop PostgreSQL or the WAL receiver on node-{i}" for i in (1, 2)],
+        ["Stop all services on node-0"],
+        [f"Stop all services on node-{i}" for i in (1, 2)],
         [f"Stop node-{i}'s container" for i in range(3)],
     ]
 
@@ -249,7 +249,7 @@ def test_what_is_stopped_is_not_stopped_again() -> None:
 
 def test_a_node_that_does_not_answer_is_stopped_by_its_container() -> None:
     plan = stop(cluster(primary("node-0"), silent("node-1"), witness("node-2")))
-    assert "Stop PostgreSQL or the WAL receiver on node-1" not in plan.titles
+    assert "Stop all services on node-1" not in plan.titles
     assert "Stop node-1's container" in plan.titles
     assert plan.notes == (
         "node-1 is not responding, so it can only be stopped with `docker stop`.",

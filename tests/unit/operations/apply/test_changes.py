@@ -96,7 +96,10 @@ def test_a_file_of_settings_that_changes_no_value_is_written_all_the_same() -> N
 
 def test_logical_slots_keep_wal_level_where_it_is() -> None:
     state = cluster(primary("node-0", logical=("shop",)), standby("node-1"), witness("node-2"))
-    with pytest.raises(Refused, match="Logical slots need wal_level = logical: shop"):
+    with pytest.raises(
+        Refused,
+        match="slots need wal_level = logical: shop",
+    ):
         applied(state=state)
 
 

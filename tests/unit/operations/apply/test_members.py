@@ -130,18 +130,18 @@ def test_a_node_is_counted_by_one_after_the_other() -> None:
     state = knowing(state, THREE, node_3=FOUR)
     whole = "node-0, node-1, node-2, node-3"
     assert count(state, THREE, FOUR).titles == (
-        "Confirm that a majority has node-0's commits",
+        "Check that node-0's commits reach a majority of nodes",
         "Point Pgpool-II on node-3 to node-0",
         "Mark node-3 as initialized",
-        f"Set node-1's voters to {whole}",
-        f"Set node-2's voters to {whole}",
-        f"Set node-0's voters to {whole}",
+        f"Set node-1's member list to {whole}",
+        f"Set node-2's member list to {whole}",
+        f"Set node-0's member list to {whole}",
     )
     # Cut off after the first of them: the rest.
     state = knowing(state, THREE, node_3=FOUR, node_1=FOUR)
     assert count(state, THREE, FOUR).titles[-2:] == (
-        f"Set node-2's voters to {whole}",
-        f"Set node-0's voters to {whole}",
+        f"Set node-2's member list to {whole}",
+        f"Set node-0's member list to {whole}",
     )
 
 
@@ -151,9 +151,9 @@ def test_who_goes_is_stopped_while_somebody_still_counts_it() -> None:
         of=three_and_a_witness(),
     )
     titles = count(knowing(state, FOUR), FOUR, THREE).titles
-    assert titles[-1] == "Set node-2's voters to node-0, node-1, node-2"
+    assert titles[-1] == "Set node-2's member list to node-0, node-1, node-2"
     assert titles.index("Stop node-3's container") > titles.index(
-        "Set node-1's voters to node-0, node-1, node-2"
+        "Set node-1's member list to node-0, node-1, node-2"
     )
     assert not any({"rm", "remove"} & {*c.words} for s in count(state, FOUR, THREE).steps
                    for c in s.commands())  # fmt: skip
@@ -235,4 +235,4 @@ def test_a_stopped_cluster_is_started_with_its_own_nodes_first() -> None:
     )
     with pytest.raises(Refused) as refusal:
         require_members(knowing(state, THREE))
-    assert refusal.value.next == "name the earlier nodes in the file, then inv start"
+    assert refusal.value.next == "revert the node list in the env file, then inv start"

@@ -218,5 +218,5 @@ def test_a_take_over_fails_without_the_rows_of_unlogged_tables():
 
 def test_a_take_over_of_an_earlier_trial_is_not_todays():
     require_same_rows(facts())
-    with pytest.raises(Refused, match="earlier run"):
+    with pytest.raises(Refused, match="earlier --take-over"):
         require_same_rows(facts(app={"differing": ["a.t"]}))

@@ -134,7 +134,7 @@ def test_a_node_that_was_stopped_has_to_follow_again_first():
 
 
 def test_no_node_follows_again_once_the_primary_has_left():
-    with pytest.raises(Refused, match="take-over has already started"):
+    with pytest.raises(Refused, match="after --take-over began"):
         go_on(mirrors(left=True), provision(), theirs())
 
 

@@ -82,7 +82,7 @@ def test_only_copies_of_a_primary_s_logical_slots_stay_on_a_node_that_becomes_a_
 
 def test_a_standby_without_the_logical_slots_takes_over_by_force_only() -> None:
     state = cluster(primary("node-0", logical=("sub",)), standby("node-1"), witness("node-2"))
-    with pytest.raises(Refused, match="node-1 has no usable copy of these logical slots yet: sub"):
+    with pytest.raises(Refused, match="node-1 has not synchronized these logical slots yet: sub"):
         failover(state)
     assert failover(state, force=True).stages
     (problem,) = [p for p in news(state) if p.code == "slots-lacking"]

@@ -61,15 +61,15 @@ def test_a_hand_over_without_a_majority_s_word_is_refused_before_anything_is_fen
         unknown("node-3"),
         of=three_and_a_witness(),
     )
-    with pytest.raises(Refused, match="2 of 4 nodes can vote for node-1, but 3 are"):
+    with pytest.raises(Refused, match="2 of 4 nodes are available, and a new primary needs 3"):
         failover(state)
 
 
 def test_the_primary_is_fenced_the_standby_promoted_and_the_rest_follows() -> None:
     plan = failover(HEALTHY)
     assert [sorted(s.title for s in stage) for stage in plan.stages] == [
-        ["Request node-2's vote for node-1 in term 4"],
-        ["Fence node-0"],
+        ["Request node-2's vote to make node-1 the primary"],
+        ["Stop and demote node-0"],
         ["Promote node-1"],
         [
             "Point Pgpool-II on node-0 to node-1",
@@ -93,14 +93,14 @@ def test_every_pgpool_stops_after_the_checkpoint_and_before_the_fence() -> None:
     plan = failover(HEALTHY.with_nodes(replace(old, report=replace(old.report, checkpoints=True))))
     assert [[s.title for s in stage] for stage in plan.stages[:5]] == [
         ["Checkpoint node-0"],
-        ["Request node-2's vote for node-1 in term 4"],
+        ["Request node-2's vote to make node-1 the primary"],
         [f"Stop Pgpool-II on node-{number}" for number in range(3)],
-        ["Fence node-0"],
+        ["Stop and demote node-0"],
         ["Promote node-1"],
     ]
-    assert argument(plan, "Fence node-0", "written") == "true"
+    assert argument(plan, "Stop and demote node-0", "written") == "true"
     # An older image would refuse it.
-    assert argument(failover(HEALTHY), "Fence node-0", "written") is None
+    assert argument(failover(HEALTHY), "Stop and demote node-0", "written") is None
 
 
 def test_the_promotion_is_of_the_next_term_and_waits_for_the_last_lsn_of_the_old_primary() -> None:
@@ -110,12 +110,12 @@ def test_the_promotion_is_of_the_next_term_and_waits_for_the_last_lsn_of_the_old
 
 
 def test_the_fence_is_for_the_one_that_takes_over() -> None:
-    assert argument(failover(HEALTHY), "Fence node-0", "to") == "node-1"
+    assert argument(failover(HEALTHY), "Stop and demote node-0", "to") == "node-1"
 
 
 def test_nobody_is_fenced_once_the_heir_streams_no_more() -> None:
     """It may lose its connection between the plan and the step."""
-    fence = step(failover(HEALTHY), "Fence node-0")
+    fence = step(failover(HEALTHY), "Stop and demote node-0")
     assert fence.needs.holds(HEALTHY)
     lost = cluster(primary("node-0"), standby("node-1", follows=False), witness("node-2"))
     assert not fence.needs.holds(lost)
@@ -125,8 +125,8 @@ def test_without_the_witness_the_fenced_primary_gives_its_word_before_the_promot
     """Else a later election without node-1 could use the number of its timeline again."""
     plan = failover(cluster(primary("node-0"), standby("node-1"), unknown("node-2")))
     assert plan.titles[:3] == (
-        "Fence node-0",
-        "Request node-0's vote for node-1 in term 2",
+        "Stop and demote node-0",
+        "Request node-0's vote to make node-1 the primary",
         "Promote node-1",
     )
 
@@ -173,9 +173,9 @@ def test_of_four_voters_one_follows_the_old_primary_until_the_fence_beside_the_h
     """A commit waits for two of them: writes would stand still from the votes on."""
     plan = failover(four(), "node-2")
     assert [sorted(s.title for s in stage) for stage in plan.stages[:5]] == [
-        ["Request node-3's vote for node-2 in term 2"],
-        ["Fence node-0"],
-        ["Request node-1's vote for node-2 in term 2"],
+        ["Request node-3's vote to make node-2 the primary"],
+        ["Stop and demote node-0"],
+        ["Request node-1's vote to make node-2 the primary"],
         ["Promote node-2"],
         [
             *(f"Point Pgpool-II on node-{i} to node-2" for i in range(4)),
@@ -190,10 +190,10 @@ def test_of_four_voters_one_follows_the_old_primary_until_the_fence_beside_the_h
 def test_of_four_voters_one_of_which_is_away_all_others_are_waited_for() -> None:
     plan = failover(four(unknown("node-3")))
     assert [sorted(s.title for s in stage) for stage in plan.stages[:3]] == [
-        ["Fence node-0"],
+        ["Stop and demote node-0"],
         [
-            "Request node-0's vote for node-1 in term 2",
-            "Request node-2's vote for node-1 in term 2",
+            "Request node-0's vote to make node-1 the primary",
+            "Request node-2's vote to make node-1 the primary",
         ],
         ["Promote node-1"],
     ]
@@ -208,8 +208,8 @@ def test_of_five_voters_two_vote_before_the_fence_and_a_third_is_not_asked() -> 
     drafts = (*(standby(f"node-{i}") for i in (1, 2, 3)), witness("node-4"))
     plan = failover(cluster(primary("node-0"), *drafts, of=four_and_a_witness()), "node-3")
     assert [t for t in plan.titles if "vote" in t] == [
-        "Request node-1's vote for node-3 in term 2",
-        "Request node-4's vote for node-3 in term 2",
+        "Request node-1's vote to make node-3 the primary",
+        "Request node-4's vote to make node-3 the primary",
     ]
     assert [t for t in plan.titles if "Start replication" in t] == [
         *(f"Start replication from node-3 to node-{i}" for i in (1, 2, 4)),
@@ -228,11 +228,11 @@ def test_failback_of_a_primary_that_is_at_home_does_nothing() -> None:
 
 def test_failback_moves_it_home() -> None:
     away = cluster(standby("node-0"), primary("node-1", timeline=4), witness("node-2"))
-    assert failback(away).titles[1:3] == ("Fence node-1", "Promote node-0")
+    assert failback(away).titles[1:3] == ("Stop and demote node-1", "Promote node-0")
 
 
 def test_the_witness_cannot_take_over() -> None:
-    with pytest.raises(Refused, match="node-2 is the witness"):
+    with pytest.raises(Refused, match="node-2 cannot be promoted"):
         failover(HEALTHY, "node-2")
 
 
@@ -331,7 +331,7 @@ def test_of_two_running_primaries_the_older_is_to_be_recovered_first() -> None:
 
 
 def test_two_primaries_on_one_timeline_are_not_touched() -> None:
-    with pytest.raises(Refused, match="on one timeline"):
+    with pytest.raises(Refused, match="split brain"):
         failover(cluster(primary("node-0"), primary("node-1"), witness("node-2")))
 
 
@@ -384,7 +384,7 @@ def test_a_run_cut_off_before_the_last_door_finishes_with_that_door() -> None:
 def test_a_door_that_is_broken_by_itself_does_not_hold_a_move_back() -> None:
     dead = door("")
     state = cluster(primary("node-0"), standby("node-1"), witness("node-2", door=type(dead)(False)))
-    assert "Fence node-0" in failover(state).titles
+    assert "Stop and demote node-0" in failover(state).titles
 
 
 def test_an_election_that_was_cut_off_while_the_primary_lived_is_held_again() -> None:
@@ -395,7 +395,7 @@ def test_an_election_that_was_cut_off_while_the_primary_lived_is_held_again() ->
         idle_witness("node-2", timeline=3, term=4),
     )
     plan = failover(state)
-    assert plan.titles[0] == "Fence node-0"
+    assert plan.titles[0] == "Stop and demote node-0"
     assert argument(plan, "Promote node-1", "term") == 5
 
 
@@ -407,8 +407,8 @@ def test_a_majority_gives_its_word_before_the_standby_is_promoted() -> None:
     plan = failover(state)
     assert [sorted(s.title for s in stage) for stage in plan.stages] == [
         [
-            "Request node-1's vote for node-1 in term 4",
-            "Request node-2's vote for node-1 in term 4",
+            "Request node-1's vote to make node-1 the primary",
+            "Request node-2's vote to make node-1 the primary",
         ],
         ["Fetch missing WAL from node-2 to node-1"],
         ["Promote node-1"],
@@ -495,19 +495,19 @@ def test_a_crashed_primary_is_not_needed_where_others_are_a_majority() -> None:
 
 def test_a_crashed_primary_gives_its_word_where_the_witness_is_gone() -> None:
     plan = failover(cluster(crashed("node-0"), standby("node-1"), unknown("node-2")))
-    assert "Request node-0's vote for node-1 in term 2" in plan.titles
+    assert "Request node-0's vote to make node-1 the primary" in plan.titles
     assert "Fetch missing WAL from node-0 to node-1" in plan.titles
     assert "Start replication from node-1 to node-0" in plan.titles
 
 
 def test_a_primary_that_hangs_is_fenced_after_the_doors_are_open_again() -> None:
     plan = failover(cluster(hung("node-0"), standby("node-1"), idle_witness("node-2")))
-    assert plan.titles[-1] == "Fence node-0"
+    assert plan.titles[-1] == "Stop and demote node-0"
 
 
 def test_a_primary_that_hangs_is_fenced_first_where_its_word_is_needed() -> None:
     plan = failover(cluster(hung("node-0"), standby("node-1"), unknown("node-2")))
-    assert plan.titles[0] == "Fence node-0"
+    assert plan.titles[0] == "Stop and demote node-0"
 
 
 def test_two_asynchronous_nodes_fail_over_alone_when_the_old_primary_answers() -> None:
@@ -561,10 +561,10 @@ def test_voters_that_are_not_needed_keep_nobody_from_being_promoted() -> None:
     """A disk that is full takes no vote; two of the others are a majority."""
     plan = failover(cluster(fenced("node-0"), standby("node-1"), idle_witness("node-2")))
     may_fail = {s.title for s in plan.steps if s.may_fail}
-    assert "Request node-0's vote for node-1 in term 2" in may_fail
+    assert "Request node-0's vote to make node-1 the primary" in may_fail
     assert "Fetch missing WAL from node-0 to node-1" in may_fail
     assert {s.node for s in plan.steps if s.may_fail} == {"node-0", "node-1"}
-    for needed in ("Request node-2's vote for node-1 in term 2", "Promote node-1"):
+    for needed in ("Request node-2's vote to make node-1 the primary", "Promote node-1"):
         assert needed not in may_fail
     # What only node-0 has was acknowledged by nobody else, and is not waited for.
     position = argument(plan, "Promote node-1", "lsn")
@@ -590,7 +590,7 @@ def test_a_node_whose_rewind_was_cut_off_is_asked_for_nothing(force: bool) -> No
     if not force:
         with pytest.raises(Refused, match=r"2 of 4 nodes can vote \(3 needed\)") as refusal:
             failover(state)
-        assert "node-0: its rewind was interrupted." in refusal.value.details
+        assert "node-0: its pg_rewind was interrupted." in refusal.value.details
         assert refusal.value.next == "inv failover --to node-2 --force"
         return
     plan = failover(state, "node-2", force=True)
@@ -643,7 +643,7 @@ def test_the_vote_of_a_witness_counts_only_once_its_log_was_seen() -> None:
 
     late = {"lsn": None, "error": "it did not answer in time"}
     plan = failover(cluster(GONE, standby("node-1"), idle_witness("node-2", **late)))
-    counts = step(plan, "Request node-2's vote for node-1 in term 2").ensures
+    counts = step(plan, "Request node-2's vote to make node-1 the primary").ensures
     assert counts.holds(voted())
     assert (counts.holds(voted(**late)), counts.hopeless(voted(**late))) == (False, False)
     assert (counts.holds(voted(lsn=None)), counts.hopeless(voted(lsn=None))) == (False, True)
@@ -652,7 +652,7 @@ def test_the_vote_of_a_witness_counts_only_once_its_log_was_seen() -> None:
 def test_a_witness_whose_log_cannot_be_read_is_left_out_by_force() -> None:
     """Its vote would fail; without force it is needed, and says why."""
     state = cluster(GONE, standby("node-1"), idle_witness("node-2", lsn=None, error="EIO"))
-    assert "Request node-2's vote for node-1 in term 2" in failover(state).titles
+    assert "Request node-2's vote to make node-1 the primary" in failover(state).titles
     forced = failover(state, "node-1", force=True)
     assert argument(forced, "Promote node-1", "voters") == "node-1"
 
@@ -690,7 +690,7 @@ def test_of_four_voters_whose_primary_is_gone_three_vote_and_both_others_follow(
     behind = standby("node-1", lsn=LSN - 8)
     plan = failover(four(GONE, behind, idle_witness("node-3")))
     assert [t for t in plan.titles if "vote" in t] == [
-        f"Request node-{i}'s vote for node-2 in term 2" for i in (1, 2, 3)
+        f"Request node-{i}'s vote to make node-2 the primary" for i in (1, 2, 3)
     ]
     assert [t for t in plan.titles if "Start replication" in t] == [
         "Start replication from node-2 to node-1",

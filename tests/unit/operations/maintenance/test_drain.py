@@ -146,14 +146,14 @@ def test_a_listed_node_that_takes_part_needs_a_person():
 def test_if_the_primary_is_lost_too_the_drained_node_is_woken_to_vote():
     state = seen(unknown("node-0"), halted("node-1"), witness("node-2"), out=("node-1",))
     assert status_of(state).problems[0].remedy == "inv drain node-1 --end"
-    assert end(state, provision(), "node-1").titles[-1] == "Reactivate node-1"
+    assert end(state, provision(), "node-1").titles[-1] == "Return node-1 to service"
     assert "Promote node-1" in failover(state).titles
 
 
 def test_the_end_does_not_count_on_a_primary_that_has_just_lost_its_majority():
     state = seen(primary("node-0"), stopped("node-1"), unknown("node-2"), out=("node-1",))
     titles = end(state, provision(), "node-1").titles
-    assert "Reactivate node-1" in titles
+    assert "Return node-1 to service" in titles
     assert "Start replication from node-0 to node-1" not in titles
 
 

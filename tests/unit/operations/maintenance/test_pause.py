@@ -72,8 +72,8 @@ def test_an_old_image_is_told_what_brings_it_up_to_date():
 
 def test_resume_ends_what_is_left_and_names_who_may_have_missed_it():
     plan = resume(able(primary("node-0"), unknown("node-1"), witness("node-2"), paused=("node-2",)))
-    assert plan.titles == ("Resume elections on node-2",)
-    assert "node-1 is not responding and may still be paused" in plan.notes[0]
+    assert plan.titles == ("Resume automatic failover on node-2",)
+    assert "node-1 is not responding, so failover may still" in plan.notes[0]
     assert resume(able(*HEALTHY)).stages == ()
 
 

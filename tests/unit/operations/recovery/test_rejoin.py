@@ -62,22 +62,22 @@ def test_a_stopped_node_that_could_not_be_read_is_not_copied_over_unasked() -> N
     unread = cluster(stopped("node-0", readable=False), NEW, WITNESS)
     titles = recovery(unread).titles
     assert titles[:2] == ("Start node-0's container", "Start replication from node-1 to node-0")
-    assert not any(title.startswith(("Copy", "Check", "Rewind")) for title in titles)
+    assert not any(title.startswith(("Copy", "Check", "Resync")) for title in titles)
     assert any(title.startswith("Copy") for title in recovery(unread, "node-0", force=True).titles)
 
 
 def test_an_old_primary_with_more_wal_than_the_new_one_took_over_is_rewound() -> None:
     plan = recovery(cluster(fenced("node-0", timeline=3, lsn=LSN + 8), NEW, WITNESS))
     assert plan.titles[:3] == (
-        "Check that node-0 can be rewound onto node-1",
-        "Rewind node-0 onto node-1",
+        "Check that pg_rewind can resync node-0 with node-1",
+        "Resync node-0 with node-1 using pg_rewind",
         "Start replication from node-1 to node-0",
     )
 
 
 def test_a_crashed_node_is_checked_since_the_end_of_its_wal_is_not_known() -> None:
     plan = recovery(cluster(crashed("node-0", timeline=3), NEW, WITNESS))
-    assert plan.titles[0] == "Check that node-0 can be rewound onto node-1"
+    assert plan.titles[0] == "Check that pg_rewind can resync node-0 with node-1"
 
 
 def test_a_follower_whose_postgresql_died_goes_on_without_a_rewind() -> None:
@@ -133,9 +133,9 @@ def test_of_several_those_within_reach_are_recovered_and_the_others_named() -> N
 def test_an_old_primary_that_still_runs_is_fenced_rewound_and_follows() -> None:
     state = cluster(primary("node-0", timeline=3, lsn=LSN + 8), NEW, WITNESS)
     assert recovery(state).titles[:4] == (
-        "Fence node-0",
-        "Check that node-0 can be rewound onto node-1",
-        "Rewind node-0 onto node-1",
+        "Stop and demote node-0",
+        "Check that pg_rewind can resync node-0 with node-1",
+        "Resync node-0 with node-1 using pg_rewind",
         "Start replication from node-1 to node-0",
     )
 
@@ -163,7 +163,7 @@ def test_an_overtaken_primary_is_nobody_to_follow() -> None:
         standby("node-1", timeline=3, term=4, follows=False),
         idle_witness("node-2", timeline=3, term=4),
     )
-    with pytest.raises(Refused, match="is unfinished") as refusal:
+    with pytest.raises(Refused, match="not finished") as refusal:
         recovery(state)
     assert refusal.value.next == "inv failover"
 
@@ -192,7 +192,7 @@ def test_a_standby_that_asks_for_lost_wal_is_stopped_before_its_slot_is_made_ane
     state = cluster(standby("node-0", follows=streams), keeper, WITNESS)
     titles = recovery(state, "node-0", force=True).titles
     before = titles[: titles.index("Retain WAL for node-0 on node-1")]
-    assert list(before) == ([] if streams else ["Fence node-0"])
+    assert list(before) == ([] if streams else ["Stop and demote node-0"])
 
 
 def test_who_does_not_count_is_not_counted_for_its_slot_before_its_copy() -> None:

@@ -19,7 +19,7 @@ from tests.unit.builders import cluster, primary, provision, silent, standby, th
 GIB = 1 << 30
 SOURCE = Origin("db.5c1e09aa", "first", 4, 15, moment_of("1970-01-01 00:50:00Z"), size_bytes=GIB)
 ENOUGH = GIB + SPARE_BYTES
-STOP = "Stop PostgreSQL or the WAL receiver on"
+STOP = "Stop all services on"
 
 
 def disk(free_bytes: int, total_bytes: int = 100 * GIB) -> tuple[Disk, ...]:
@@ -71,7 +71,7 @@ def test_without_any_room_a_standby_gives_up_its_data_while_the_primary_serves()
 
 
 def test_the_data_of_a_node_that_has_become_the_primary_are_not_deleted() -> None:
-    with pytest.raises(Refused, match="node-0 has just become the primary"):
+    with pytest.raises(Refused, match=r"node-0.* has just become the primary"):
         preparation(running(), provision(), SOURCE, Layout("node-0", ("node-0", "node-1")))
 
 
@@ -96,8 +96,8 @@ def test_every_node_stops_and_the_last_wal_is_shipped_before_one_has_older_data(
         *(f"{STOP} node-{number}" for number in range(3)),
         "Archive the last WAL of node-0",
         "Put the restored data in place on node-0",
-        "Move the archive of node-1 aside",
-        "Move the archive of node-2 aside",
+        "Move the WAL archive of node-1 aside",
+        "Move the WAL archive of node-2 aside",
         "Start node-0 as the primary",
         "Copy node-0 to node-1",
         "Start replication from node-0 to node-1",
@@ -108,7 +108,7 @@ def test_every_node_stops_and_the_last_wal_is_shipped_before_one_has_older_data(
 def test_the_swap_deletes_only_the_data_of_nodes_without_room() -> None:
     plan = swap(running(), provision(), SOURCE, Layout("node-1", ("node-0",)))
     assert "deletes=true" in words_of(plan, "Delete the data of node-0")
-    assert "deletes=true" not in words_of(plan, "Move the archive of node-2")
+    assert "deletes=true" not in words_of(plan, "Move the WAL archive of node-2")
 
 
 def test_the_swap_says_which_life_it_ends_and_whether_a_loss_was_accepted() -> None:
@@ -120,7 +120,7 @@ def test_the_swap_says_which_life_it_ends_and_whether_a_loss_was_accepted() -> N
 @pytest.mark.parametrize("plan", [preparation, swap])
 def test_the_new_term_is_later_than_all_that_a_node_has_heard_of(plan) -> None:
     assert plan(running(timeline=14), provision(), SOURCE, Layout("node-0")).titles
-    with pytest.raises(Refused, match="elections took place during the restore"):
+    with pytest.raises(Refused, match="or more failovers meanwhile"):
         plan(running(timeline=15), provision(), SOURCE, Layout("node-0"))
 
 
