@@ -109,15 +109,12 @@ def names_of(module: str) -> Callable[[str], Any]:
         for home in () if inside else MOVED[module]:
             found = importlib.import_module(home)
             if hasattr(found, name):
-                _warn(f"{module}.{name} has moved to {home}.{name}", 3)
+                moved = f"{module}.{name} has moved to {home}.{name}"
+                warnings.warn(moved, DeprecationWarning, stacklevel=2)
                 return getattr(found, name)
         raise AttributeError(f"module {module!r} has no attribute {name!r}")
 
     return find
-
-
-def _warn(text: str, level: int) -> None:
-    warnings.warn(text, DeprecationWarning, stacklevel=level)
 
 
 class _Finder(MetaPathFinder, Loader):

@@ -39,10 +39,6 @@ def is_off(value: str) -> bool:
     )
 
 
-def _never(value: str) -> bool:
-    return False
-
-
 def _is(*words: str) -> Callable[[str], bool]:
     return lambda value: value.strip().lower() in words
 
@@ -61,17 +57,13 @@ def _has_an_end(value: str) -> bool:
     return re.fullmatch(r"\s*-0*1\s*[a-zA-Z]*\s*", value) is None
 
 
-def _is_number(value: str) -> bool:
-    return whole_number(value) is not None
-
-
 @dataclass(frozen=True)
 class Guard:
     """reason: the end of a sentence that begins with the setting's name. fits: whether a value is
     all the same all right."""
 
     reason: str
-    fits: Callable[[str], bool] = _never
+    fits: Callable[[str], bool] = lambda _: False
 
 
 _FILES = "pgha manages this file and uses it to block clients when necessary"
@@ -169,7 +161,7 @@ GUARDS: dict[str, Guard] = {
     # The log.
     "logging_collector": Guard(_LOG, is_off),
     "log_destination": Guard(_LOG, _is("stderr")),
-    **dict.fromkeys(NUMBERS, Guard("expected an integer", _is_number)),
+    **dict.fromkeys(NUMBERS, Guard("expected an integer", lambda v: whole_number(v) is not None)),
 }
 
 

@@ -27,9 +27,9 @@ if TYPE_CHECKING:
     from pgha.operations.execute import Outcome
     from pgha.operations.plan import Plan, Step
     from pgha.status.certificates import Certificates
+    from pgha.status.document import Status
     from pgha.status.listing import Listing
     from pgha.status.state import ClusterState
-    from pgha.status.view import StatusLike
     from pgha.tasks.progress import Progress
 
 
@@ -80,13 +80,13 @@ class Printer:
         else:
             print(visible(text), file=self.out, flush=True)
 
-    def status(self, status: StatusLike) -> None:
+    def status(self, status: Status) -> None:
         if self.caller.as_json:
             self.document(self._as_typed(status.as_dict(), "problems"))
             return
         print(self._status_text(status), file=self.out, flush=True)
 
-    def _status_text(self, status: StatusLike) -> str:
+    def _status_text(self, status: Status) -> str:
         from pgha.status.view import status_lines
 
         columns, wraps = columns_of(self.out), animated(self.out)
@@ -128,7 +128,7 @@ class Printer:
         print_certificates(found, rich_console(self.out))
 
     @contextlib.contextmanager
-    def watching(self) -> Iterator[Callable[[StatusLike], None]]:
+    def watching(self) -> Iterator[Callable[[Status], None]]:
         """Shows one status after the other: in place at a terminal, below one another elsewhere."""
         if not animated(self.out):
             yield self.status
@@ -140,7 +140,7 @@ class Printer:
         console = rich_console(self.out)
         live = Live(console=console, auto_refresh=False, vertical_overflow="crop")
 
-        def show(status: StatusLike) -> None:
+        def show(status: Status) -> None:
             view = Text.from_ansi(self._status_text(status))
             foot = Text(
                 time.strftime("%H:%M:%S, refreshed every second; Ctrl-C to quit"), style="dim"

@@ -89,7 +89,7 @@ def test_a_standby_that_was_away_for_too_long_is_told_of_a_new_copy(cluster: Rea
     wait_until(lambda: cluster.role("node-1") == "standby", timeout_s=BECOMES_S, what="node-1 asks")
     # Otherwise it goes on asking for the lost WAL, and sets its new slot back.
     done = cluster.inv("recovery", "--node", "node-1", "--force", "--yes")
-    assert "✓ Fence node-1" in done.stderr
+    assert "✓ Stop and demote node-1" in done.stderr
     cluster.becomes("healthy")
 
 

@@ -41,8 +41,8 @@ def test_a_fresh_cluster_is_what_its_settings_make_of_it(cluster: RealCluster) -
     cluster.inv("init")
     assert findings(cluster, code=0) == []
     said = cluster.inv("doctor").stdout
-    assert said.count("The configuration files match the settings.") == 3
-    assert said.count("The oldest key is 0 days old.") == 3
+    assert said.count("The configuration files match the env file.") == 3
+    assert said.count("Pgpool-II keys is 0 days old.") == 3
 
 
 def test_other_settings_than_at_init_are_told_file_by_file(cluster: RealCluster) -> None:

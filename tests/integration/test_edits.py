@@ -99,7 +99,7 @@ def test_a_primary_that_does_not_start_with_its_new_settings_serves_with_the_old
     with written(cluster):
         said = cluster.inv("apply", check=1)
         assert "were rolled back" in said.stderr
-        assert "correct it in your file" in said.stderr
+        assert "invalid setting, correct it" in said.stderr
         cluster.follow_advice()
     assert cluster.status()["primary"] == primary
     assert shown(cluster, primary, "max_connections") == cluster.values["max_connections"]
@@ -115,7 +115,7 @@ def test_a_node_that_cannot_start_is_given_better_settings(cluster, every) -> No
         cluster.inv("stop")
     else:
         docker("restart", cluster.container(standby))
-    with pytest.raises(NeedsAPerson, match="correct it in your file and run inv apply"):
+    with pytest.raises(NeedsAPerson, match="correct it and run inv apply"):
         cluster.follow_advice()
     cluster.inv("apply")
     cluster.follow_advice()
@@ -165,5 +165,5 @@ def test_another_authority_needs_one_command_though_tls_is_required(cluster, tmp
     subprocess.run(("sh", "-ec", script), cwd=own, check=True, capture_output=True)
     cluster.change(TLS_FILES=str(own))
     with written(cluster):
-        assert "! Unencrypted connections are briefly accepted" in cluster.inv("apply").stderr
+        assert "! While the CA is being replaced" in cluster.inv("apply").stderr
     assert cluster.inv("apply", "--dry-run", "--json").json["changes"] == []

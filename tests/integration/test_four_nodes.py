@@ -158,7 +158,7 @@ def test_with_two_of_four_gone_a_failover_starts_one_of_them_for_its_word(
     done = healthy.inv("failover", "--to", "node-1", "--json").json
     titles = [step["title"] for step in done["steps"]]
     assert titles[0] == f"Start {WITNESS}'s container"
-    assert sum("vote for node-1" in title for title in titles) == 3
+    assert sum("vote to make node-1" in title for title in titles) == 3
     healthy.inv("recovery")
     all_follow(healthy, "node-1")
 

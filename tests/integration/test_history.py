@@ -102,7 +102,7 @@ def test_a_record_that_cannot_be_had_is_said_and_the_others_tell(cluster: RealCl
     finally:
         away.rename(place)
     assert done.json["missing"] == ["node-1"]
-    assert done.json["notes"][0].startswith("node-1's journal is unavailable")
+    assert done.json["notes"][0].startswith("node-1's event journal is unavailable")
     assert [e["to"] for e in done.json["events"] if e["event"] == "failover"] == [
         "node-1",
         "node-0",

@@ -144,4 +144,4 @@ def test_where_a_stranger_cannot_be_told_from_an_operator_nobody_is_passed_over(
     made_for_all()
     with holding(), pytest.raises(Locked) as locked, lock_all((host,), CLUSTER, "me", "no/image"):
         pass
-    assert "Could not check whether the lock holder" in locked.value.details[0]
+    assert "Could not check if an unauthorized user" in locked.value.details[0]

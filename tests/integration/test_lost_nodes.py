@@ -58,7 +58,7 @@ def assert_whole(cluster: RealCluster, name: str) -> None:
             assert '"code": "usage"' in asked(here, there, "pgha-node hand_out")
             assert asked(here, there, "pgha-node probe; pgha-node hand_out") == ""
     said = cluster.inv("doctor", check=None).stdout
-    assert said.count("The configuration files match the settings.") == 3, said
+    assert said.count("The configuration files match the env file.") == 3, said
 
 
 @pytest.mark.parametrize("role", ["primary", *at_night("standby", "witness")])

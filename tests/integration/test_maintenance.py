@@ -50,7 +50,7 @@ def test_a_pause_outlasts_restarts_and_after_resume_the_nodes_elect(cluster):
     with cluster.scenario() as s, faults.kill(cluster, "node-0"):
         s.watch.nothing_is_acknowledged(for_s=6.0)
         assert {"no-primary", "paused"} <= set(codes(cluster))
-        assert "node-0 is not responding and may still be paused" in cluster.inv("resume").stderr
+        assert "node-0 is not responding, so failover may still" in cluster.inv("resume").stderr
         assert next_primary(cluster) in ("node-1", "node-2")
     assert "paused on node-0" in cluster.inv("status").stdout
     cluster.inv("resume")

@@ -27,8 +27,8 @@ def refused(what: str, line: str, says: str, code: int = 3) -> Case:
 
 RUNNING = (
     refused("init where a cluster runs", "init", "already exists"),
-    refused("init -f where a cluster runs", "init -f", "node-2's container is running: inv stop"),
-    refused("failover to the witness", "failover --to node-2", "witness and has no database"),
+    refused("init -f where a cluster runs", "init -f", "node-2's container is running. Stop it"),
+    refused("failover to the witness", "failover --to node-2", "witness has no database"),
     refused("failover to nobody", "failover --to node-7", "There is no node 'node-7'", 2),
     refused("recovery of the primary", "recovery --node node-0", "Recovery is for the other nodes"),
     refused("recovery of the primary, forced", "recovery --node node-0 -f", "for the other nodes"),
@@ -59,7 +59,7 @@ PAUSED = (
     refused("a user without a primary", "user.create ben pw", "There is no primary"),
     refused("a password without a primary", "user.password there pw", "There is no primary"),
     refused("deleting without a primary", "user.delete there", "There is no primary"),
-    refused("init beside paused nodes", "init -f", "node-1's container is running: inv stop"),
+    refused("init beside paused nodes", "init -f", "node-1's container is running. Stop it"),
 )
 
 STANDBY_AWAY = (

@@ -184,4 +184,4 @@ def test_the_rehearsal_names_what_is_in_the_way(tmp_path):
         assert re.search(r"postgres uses collation version \S+ of ICU", said)
         assert "A rehearsal with dump and restore succeeded" in said
         cluster.change(SHM_SIZE_MB="300")
-        assert "changes besides the version" in cluster.inv("upgrade", check=3).stderr
+        assert "settings changes are unapplied" in cluster.inv("upgrade", check=3).stderr

@@ -145,7 +145,7 @@ def test_dsn_and_db_create_work_while_a_host_is_down(
     with host_faults.silence(cluster.lab, "node-1"):
         for words, role in ((("dsn",), "postgres"), (("db.create", "meanwhile"), "meanwhile")):
             done = cluster.inv(*words)
-            assert "node-1 is missing from the host list" in done.stderr
+            assert "node-1 is missing from the URL's host list" in done.stderr
             url = done.stdout.strip().removeprefix("DATABASE_URL=")
             assert outside["direct"].says("SELECT user", url) == role
     cluster.heals()

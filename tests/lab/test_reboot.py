@@ -86,6 +86,6 @@ def test_each_host_reboots_once_and_only_the_sessions_of_its_pooler_end(four, tm
         unit = f"pgha-{cluster.container('node-2')}.service"
         four.on("node-2", "systemctl", "stop", unit)
         cluster.follow_advice()
-        assert "The systemd unit is off" in cluster.inv("doctor", check=None).stdout
+        assert "systemd unit is inactive" in cluster.inv("doctor", check=None).stdout
         cluster.inv("units")
-        assert "The systemd unit is off" not in cluster.inv("doctor", check=None).stdout
+        assert "systemd unit is inactive" not in cluster.inv("doctor", check=None).stdout

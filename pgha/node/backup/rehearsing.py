@@ -66,11 +66,7 @@ def clear(node: Node) -> None:
     """Remove a rehearsal's data, also those of one that was killed."""
     if node.kind == "witness":
         paths.VOLUME.unlink(missing_ok=True)
-        shutil.rmtree(_place(node), ignore_errors=True)
-
-
-def _place(node: Node) -> Path:
-    return Path(node.archive, "rehearsal")
+        shutil.rmtree(Path(node.archive, "rehearsal"), ignore_errors=True)
 
 
 @contextlib.contextmanager
@@ -78,8 +74,8 @@ def _volume(node: Node) -> Iterator[None]:
     """A witness has no volume for data: a link to the archive's disk stands for it meanwhile."""
     clear(node)
     try:
-        _place(node).mkdir(mode=0o700)
-        paths.VOLUME.symlink_to(_place(node))
+        Path(node.archive, "rehearsal").mkdir(mode=0o700)
+        paths.VOLUME.symlink_to(Path(node.archive, "rehearsal"))
         yield
     finally:
         clear(node)

@@ -81,7 +81,7 @@ class Outbox:
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self.ledger = self._stored = _read()
+        self.ledger = self._stored = read_json(paths.MESSAGES, Ledger) or ()
         self._known_since, self._lanes = dict[str, float](), dict[str, _Lane]()
         self._receivers: tuple[Receiver, ...] = ()
 
@@ -187,7 +187,3 @@ def _document(cluster: str, message: Message) -> dict[str, str]:
         "verdict": message.verdict,
         "remedy": message.remedy,
     }
-
-
-def _read() -> Ledger:
-    return read_json(paths.MESSAGES, Ledger) or ()

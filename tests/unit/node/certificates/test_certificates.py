@@ -174,5 +174,5 @@ def test_another_name_of_the_cluster_is_a_reload():
 def test_no_port_is_published_with_a_password_that_everybody_knows(state):
     now, made = nodes(""), provision_of("PUBLISH=127.0.0.1\nPOSTGRES_PASSWORD=secret")
     will = wanted(made, now)
-    with pytest.raises(Refused, match="anyone could log in"):
+    with pytest.raises(Refused, match="let anyone log in"):
         apply(state, made, {name: Pair(now[name], will[name]) for name in now})

@@ -153,7 +153,7 @@ def test_status_tells_how_far_a_copy_is() -> None:
     state = cluster(primary("node-0", copies=copies), standby("node-1"), witness("node-2"))
     (told,) = of_kept_wal(state)
     assert (told.code, told.node) == ("copying", "node-1")
-    assert told.message == "node-1 is copying node-0: 12.0 GB of 800.0 GB done."
+    assert told.message == "node-1 is cloning node-0: 12.0 GB of 800.0 GB done."
 
 
 def test_a_plan_that_copies_is_shown_by_whom_it_copies() -> None:

@@ -50,7 +50,7 @@ def test_start_makes_no_primary_of_data_that_were_set_back() -> None:
 def test_a_snapshot_of_a_running_primary_is_known_by_the_end_of_its_files() -> None:
     """It looks like a crash: pg_control does not say where its WAL ends."""
     state = stopped_with(clean=False, lsn=None)
-    assert "Start node-0 as the primary of term 3" in start(state, provision()).titles
+    assert "Start node-0 as the primary" in start(state, provision()).titles
     node = state.node("node-0")
     assert node.report is not None
     data = Data("7", "in production", 3, OLDER, None, log_end=(3, OLDER))

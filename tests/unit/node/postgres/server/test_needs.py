@@ -90,7 +90,7 @@ def test_status_says_it_before_the_next_failover() -> None:
 def test_a_hand_over_puts_it_right_before_the_old_primary_is_fenced() -> None:
     titles = failover(changed()).titles
     assert titles[0] == "Repair the role and database needed for replication on node-0"
-    assert titles.index("Fence node-0") > 0
+    assert titles.index("Stop and demote node-0") > 0
 
 
 def test_nobody_is_fenced_where_the_clusters_superuser_was_renamed() -> None:
