@@ -31,11 +31,9 @@ def print_checkup(checkup: Checkup, typed: Callable[[str], str], console: Consol
     console.print(Text(checkup.summary, style="bold"), soft_wrap=True)
     for finding in checkup.findings:
         if finding.level is not Level.FINE:
-            where = f"{finding.where}: " if finding.where else ""
+            check = f"{finding.check} check{finding.where and f' on {finding.where}'}"
             mark, style = MARKS[finding.level]
-            line = Text.assemble(
-                (f"  {mark} ", style), f"{finding.check}, {where}{typed(finding.message)}"
-            )
+            line = Text.assemble((f"  {mark} ", style), f"{check}: {typed(finding.message)}")
             console.print(line, soft_wrap=True)
             # A command that is broken into two lines cannot be copied.
             remedy = Text(f"→ {typed(finding.remedy)}", style="bold")

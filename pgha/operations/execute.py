@@ -229,14 +229,15 @@ def _run_stage(
     state = state.with_nodes(*world.observe(untold)) if untold else state
     carried = tuple(step for step in stage if step.title not in errors)
     grave = [errors[s.title] for s in stage if s.title in errors and not s.may_fail]
-    for step in stage:
-        if step.may_fail and step.title in errors:
-            course.fail(step, errors[step.title])
+    for step, error in ((s, errors[s.title]) for s in stage if s.title in errors):
+        if error.message.startswith(f"{step.node}: "):  # A node does not know what it was for.
+            error.message = f'Step "{step.title}" failed on {error.message}'
+        if step.may_fail:
+            course.fail(step, error)
     if grave:
         course.finish(carried, world.now() - begun)
-        first, *others = grave
-        first.details += tuple(other.message for other in others)
-        raise first
+        grave[0].details += tuple(other.message for other in grave[1:])
+        raise grave[0]
     return _verify(carried, state, world, course, begun)
 
 

@@ -86,7 +86,8 @@ class NodeState:
     @property
     def silence(self) -> str:
         """Why it tells nothing, as it stands behind its name and a colon."""
-        return self.error.removeprefix(f"{self.name} ").rstrip(".") or self.container.value
+        error = self.error.removeprefix(f"{self.name} ").rstrip(".")
+        return error or f"its container is {self.container.value}"
 
     @property
     def may_be_busy(self) -> bool:
