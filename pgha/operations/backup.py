@@ -32,10 +32,8 @@ def rehearsal(state: ClusterState, request: str) -> Plan:
     """Have the witness try the newest backup. Raises Refused."""
     witness = next((n for n in state.nodes if n.kind is Kind.WITNESS and n.answers), None)
     if witness is None or witness.report is None:
-        raise Refused(
-            "Cannot test the restore: the test runs on the witness node, and none is reachable.",
-            next="inv restore --to latest --into rehearsal",
-        )
+        why = "No witness node is reachable to run the test restore. Restore into a copy instead."
+        raise Refused(why, next="inv restore --to latest --into rehearsal")
     if witness.report.backups is None:
         raise Refused("The nodes have no backup repository configured.", next="inv apply")
     begin = _begin(witness.name, f"Start a test restore on {witness.name}", request, "rehearsal")

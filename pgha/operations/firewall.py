@@ -41,7 +41,7 @@ def removal(names: Names, seen: Mapping[str, Firewall]) -> Plan:
 def _installation(host: str, has: Firewall, rules: str, names: Names) -> Step:
     if not has.has_nft:
         raise Refused(
-            f"SWARM_FIREWALL=on needs nftables on {host}. Nothing was changed.",
+            f"SWARM_FIREWALL=on needs nftables, which is missing on {host}. Nothing was changed.",
             next="install it there; inv setup does that too",
         )
     # One command: a file that was never loaded would look as if nothing were left to do.

@@ -79,7 +79,7 @@ def _require_majority(state: ClusterState) -> None:
     late = [n for n in state.nodes if n.may_be_busy]
     if len(known) < majority <= len(known) + len(late):
         raise Refused(
-            f"{in_no_time(late)} The last primary cannot be determined without a response.",
+            f"Cannot determine the last primary: {in_no_time(late)}",
             next=AGAIN,
         )
     if len(known) < majority:
@@ -89,8 +89,8 @@ def _require_majority(state: ClusterState) -> None:
         lacks_image = any("No such image" in n.error for n in silent)
         otherwise = "inv failover" if known else "inv status"
         raise Refused(
-            f"Cannot determine the last primary: {len(known)} of {len(state.nodes)} nodes can be "
-            f"read, but {majority} are needed.",
+            f"Cannot determine the last primary: {len(known)} of {len(state.nodes)} nodes "
+            f"reported their state, but {majority} are needed.",
             next="inv build" if lacks_image else otherwise,
             details=tuple(f"{n.name}: {n.silence}." for n in silent),
         )

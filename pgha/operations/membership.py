@@ -20,7 +20,7 @@ def require_members(state: ClusterState) -> None:
     if node is None or node.report is None or _is_under_way(state):
         return
     counted, named = ", ".join(node.report.members), ", ".join(state.topology.names)
-    message = f"{node.name}'s member list is {counted}, but the settings list {named}"
+    message = f"{node.name}'s member list is {counted}, but the env file lists {named}"
     if not state.answering:
         raise Refused(
             f"{message}. The cluster must be running to change members. Nothing was changed.",
@@ -63,7 +63,7 @@ def require_no_mirror(state: ClusterState) -> None:
         raise Refused(
             f"The nodes are still standbys of {server}, not a cluster. Nothing was changed.",
             next=FOLLOW,
-            details=("Add --take-over to promote these nodes. To start over: inv init -f",),
+            details=("Use init with --take-over to promote them. To start over: inv init -f",),
         )
 
 
@@ -102,4 +102,5 @@ def require_undrained(state: ClusterState, node: str | None = None) -> None:
     """Raise Refused if this node is drained; None: if any is."""
     for drain in drained(state).values():
         if node in (None, drain.node):
-            raise Refused(f"{described(drain)} Nothing was changed.", next=end_drain(drain.node))
+            why = f"{described(drain)} End the drain first."
+            raise Refused(f"{why} Nothing was changed.", next=end_drain(drain.node))

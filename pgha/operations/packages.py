@@ -139,7 +139,7 @@ def _other_distribution(system: System, wanted: tuple[str, ...]) -> Refused:
     runs = f"{system.host} runs {system.title}, but pgha installs only on Debian and Ubuntu"
     if wanted[0] == "mmdebstrap":
         return Refused(
-            f"{runs}. It cannot install mmdebstrap to build a base image, so set BASE_IMAGE.",
+            f"{runs}. Building a base image needs mmdebstrap, so set BASE_IMAGE instead.",
             next="add BASE_IMAGE=debian:trixie to the env file, then inv setup",
         )
     what = "Docker Engine" if "docker.io" in wanted else wanted[0]

@@ -83,7 +83,7 @@ def _known(value: Argument, state: ClusterState | None) -> str:
         return value.words
     resolved = value.resolve(state)
     if resolved is None:
-        raise Failed(f"{value.words[1:-1].capitalize()} is not known.", next="inv status")
+        raise Failed(f"Cannot read {value.words[1:-1]}, which this step needs.", next="inv status")
     return resolved
 
 

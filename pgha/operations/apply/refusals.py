@@ -32,7 +32,7 @@ def require_any(pairs: Mapping[str, Pair]) -> None:
     """Raise Refused if no node that the settings name was ever made."""
     if not any(pair.now.made or pair.now.files for pair in pairs.values()):
         raise Refused(
-            f"None of {', '.join(pairs)} has a container or directories. Nothing was changed.",
+            f"Found no cluster containers or files for {', '.join(pairs)}. Nothing was changed.",
             details=("Only `inv init` creates a new cluster.",),
             next="if the cluster exists, put its current nodes back in the env file",
         )
@@ -68,7 +68,7 @@ def require_empty(state: ClusterState, names: Iterable[str]) -> None:
         if report is not None and report.tablespaces_outside:
             raise Refused(
                 f"The container of {name} must be replaced, which would delete the tablespace in "
-                f"{report.tablespaces_outside[0]}. Nothing was changed.",
+                f"{report.tablespaces_outside[0]}. Move its tables first. Nothing was changed.",
                 next=f"ALTER TABLE ALL IN TABLESPACE … SET TABLESPACE …, to one in {paths.VOLUME}",
             )
 
@@ -103,8 +103,8 @@ def require_all(state: ClusterState) -> None:
     astray = [name for name in others if not state.streams(name)]
     if astray:
         raise Refused(
-            f"{astray[0]} is not replicating from {primary.name}, so no other node can be stopped "
-            "safely. Nothing was changed.",
+            f"{astray[0]} is not replicating from {primary.name}, so apply cannot safely restart "
+            "other nodes. Nothing was changed.",
             next="inv recovery",
         )
 

@@ -69,7 +69,7 @@ class Removal:
             if host.unread:
                 raise Refused(
                     f"Cannot check which cluster owns {in_words(host.unread)}, because {host.host} "
-                    "has no pgha image; nothing was changed.",
+                    "has no pgha image to run the check in; nothing was changed.",
                     next="inv build" if host.engine else "inv setup --dry-run",
                 )
         found = [
@@ -140,7 +140,7 @@ class Removal:
         run = Run(
             (words,), DIRECTORIES_S, fails=f"Not all of {node.name}'s files could be deleted."
         )
-        return unchecked(f"Delete the directories of {node.name} on {host.host}", node.name, run)
+        return unchecked(f"Delete {node.name}'s directories on host {host.host}", node.name, run)
 
     def _labels(self) -> Step | None:
         """`pgha.role` stays on a host while another cluster has a node there."""

@@ -48,8 +48,8 @@ def understood(document: Mapping[str, Any], version: int, *, follows: bool = Fal
             f"POSTGRES_VERSION={theirs} if pgha supports it, or use an older source server."
         )
     lacking = [
-        *(f"the extension {name}: EXTRA_PACKAGES" for name in document["extensions"]),
-        *(f"the locale {name}: LOCALES" for name in document["locales"]),
+        *(f"Missing extension: {name} (see EXTRA_PACKAGES)" for name in document["extensions"]),
+        *(f"Missing locale: {name} (see LOCALES)" for name in document["locales"]),
     ]
     if lacking:
         raise Refused(

@@ -67,7 +67,7 @@ def original(
     """
     if found := tuple(_obstacles(document, settings, offered)):
         raise Refused(
-            "The nodes cannot replicate from the source server. Nothing was changed.",
+            "The source server cannot be replicated with --follow. Nothing was changed.",
             next="inv init --from URI copies it with pg_dump",
             details=found,
         )
@@ -147,7 +147,7 @@ def go_on(state: ClusterState, provision: Provision, theirs: Original) -> Plan:
     _require_same(state, theirs)
     if _has_left(state, state.topology.home):
         raise Refused(
-            "Cannot --follow after --take-over began. Nothing was changed.", next=TAKE_OVER
+            "Cannot use --follow after --take-over began. Nothing was changed.", next=TAKE_OVER
         )
     return _following(state, theirs, _containers(state, provision), ())
 

@@ -108,7 +108,7 @@ class Catalog:
             raise Refused(f"There is no database {name}. Nothing was changed.", next="inv db.list")
         if found.unfinished:
             raise Refused(
-                f"The database {name} was not fully created. Nothing was changed.",
+                f"Creation of the database {name} must be finished first. Nothing was changed.",
                 next=f"inv db.create {shlex.quote(name)} --owner {shlex.quote(found.owner)}",
             )
         return found

@@ -88,7 +88,7 @@ def failover(state: ClusterState, to: str | None = None, *, force: bool = False)
     heir = _heir(state, primary, to)
     if heir.name in state.topology.never_primary and not force:
         raise Refused(
-            f"Cannot switch over: all standbys streaming from {primary.name} are in NEVER_PRIMARY.",
+            f"Cannot switch over: no standby outside NEVER_PRIMARY streams from {primary.name}.",
             next="inv recovery",
         )
     if not force:
@@ -112,7 +112,7 @@ def _require_access(state: ClusterState) -> None:
     for node in state.answering:
         if node.locked_out:
             raise Refused(
-                f"No node can be promoted, because the cluster's role {node.locked_out} is missing "
+                f"No node can be promoted, because the database role {node.locked_out} is missing "
                 f"or cannot log in on {node.name}.",
                 next=LET_IN.format(role=node.locked_out),
             )

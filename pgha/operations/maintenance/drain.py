@@ -139,14 +139,14 @@ def end(state: ClusterState, provision: Provision, name: str) -> Plan:
     listed, node = drains_of(state), state.node(name)
     after = replace(listed, nodes=tuple(drain for drain in listed.nodes if drain.node != name))
     is_news = after != listed or outdated_lists(state)
-    told = tell_all(state, after, f"{name} is not drained") if is_news else ()
+    told = tell_all(state, after, f"{name}'s drain is over") if is_news else ()
     if not node.answers and node.container is not ContainerStatus.STOPPED:
         note = f"{name} is unreachable ({node.silence}) and is treated as failed. Next: inv status"
         title = f"End the drain of {name}" if told else f"{name} is not drained."
         return Plan(title, stages(told), notes=(note,))
     back, notes = _return(with_list(state, after), name)
     # A node that had to be started has the earlier list.
-    late = _tell(name, after, f"{name} is not drained") if told and not node.answers else None
+    late = _tell(name, after, f"{name}'s drain is over") if told and not node.answers else None
     steps = stages(told, *back, late, poolers(state, provision, (name,)))
     return Plan(f"Bring {name} back" if steps else f"{name} is not drained.", steps, notes=notes)
 

@@ -55,7 +55,7 @@ def pause(state: ClusterState, for_s: int, by: str, reason: str) -> Plan:
 
     Raises Refused if a node's image has no pause, or if the silent nodes could elect a primary.
     """
-    require_image(state, "a pause")
+    require_image(state, "pausing automatic failover")
     away = _away(state)
     if len(away) >= state.topology.majority:
         raise Refused(

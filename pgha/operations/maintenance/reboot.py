@@ -47,16 +47,16 @@ def begin(state: ClusterState, boots: Mapping[str, str]) -> Plan:
     if left := due(state):
         for drain in drains_of(state).nodes:
             if drain.reason != REASON:
-                raise Refused(
-                    f"{described(drain)} Nothing was changed.", next=end_drain(drain.node)
-                )
+                why = f"{described(drain)} End the drain first."
+                raise Refused(f"{why} Nothing was changed.", next=end_drain(drain.node))
         return Plan(f"Resume the reboot of {', then '.join(left)}")
     require_image(state, "a reboot")
     require_undrained(state)
     primary = require_primary(state, "No host was rebooted.")
     for node in state.nodes:
         if node is not primary and not state.streams(node.name):
-            raise Refused(f"{node.name} is not streaming. No host was rebooted.", next="inv status")
+            why = f"{node.name} is not streaming from the primary, so a rolling reboot is unsafe."
+            raise Refused(f"{why} No host was rebooted.", next="inv status")
     require_spare(state, primary.name)
     failover(state)  # It refuses now what it would refuse at the last host.
     listed = replace(drains_of(state), reboots=tuple(boots.items()))
@@ -73,7 +73,8 @@ def finish(state: ClusterState, provision: Provision, name: str) -> Plan:
     """Plan the node's return after its host's reboot. It leaves the list last."""
     back, listed = end(state, provision, name), drains_of(state)
     if back.notes:
-        raise Refused(f"{name} cannot rejoin yet. {back.notes[0]}", next="inv status")
+        why = back.notes[0].partition(" Next: ")[0]
+        raise Refused(f"{name} cannot rejoin the cluster yet. {why}", next="inv status")
     after = replace(
         listed,
         serial=listed.serial + 1,  # `end` may have written one
