@@ -146,7 +146,7 @@ def read_assignment(file: Path = paths.STATE) -> Assignment:
     except FileNotFoundError:
         return Assignment()
     except (OSError, UnicodeDecodeError) as error:
-        raise Failed("state", f"Could not read this node's role file: {error}.") from error
+        raise Failed("state", f"Could not read this node's state file: {error}.") from error
     try:
         document = json.loads(text)
         # The defaults are those of a node that was never told anything: never guessed.
@@ -154,7 +154,7 @@ def read_assignment(file: Path = paths.STATE) -> Assignment:
             raise ValueError("the term or role is missing")
         found: Assignment = from_json(document, Assignment)
     except ValueError as error:
-        raise Failed("state", f"This node's role file {file} is corrupt: {error}.") from error
+        raise Failed("state", f"This node's state file {file} is corrupt: {error}.") from error
     return found
 
 

@@ -44,9 +44,10 @@ def ask(server: Server, text: str, timeout_s: float) -> list[tuple[str | None, .
             session.sendall(GOODBYE)
             return rows
     except (FileNotFoundError, ConnectionRefusedError) as error:
-        raise Failed("absent", f"No process is listening on {server.path.name}") from error
+        raise Failed("absent", f"No process is listening on socket {server.path}") from error
     except OSError as error:
-        raise Failed("silent", f"{server.path.name}: {error.strerror or error}") from error
+        why = error.strerror or error
+        raise Failed("silent", f"Could not query the server on {server.path}: {why}") from error
 
 
 def _answer(server: Server, answers: Iterator[tuple[bytes, bytes]]) -> list[tuple[str | None, ...]]:
@@ -59,7 +60,7 @@ def _answer(server: Server, answers: Iterator[tuple[bytes, bytes]]) -> list[tupl
             rows.append(tuple(_values(body)))
         if kind == b"Z":
             return rows
-    raise Failed("silent", f"{server.path.name}: the connection closed during the response")
+    raise Failed("silent", f"The server on socket {server.path} disconnected while responding")
 
 
 def greeting(user: str, database: str, **more: str) -> bytes:

@@ -121,7 +121,7 @@ def convert() -> str:
         raise Refused("upgrade", "This node has not been stopped for an upgrade.")
     found, old, new = _facts(), programs.exported(mark.old), programs.of_image(mark.new)
     if old.control(paths.DATA).state != "shut down":
-        raise Refused("upgrade", "PostgreSQL did not shut down cleanly.")
+        raise Refused("upgrade", "Cannot upgrade: PostgreSQL did not shut down cleanly.")
     if mark.shared:
         links.upgrade((old, paths.DATA), (new, NEXT), found.superuser, {})
         _begin(mark, new)

@@ -24,7 +24,7 @@ def write(old: Server, place: Path) -> None:
     """Dump everything into a new directory. Raises Failed("upgrade")."""
     found = databases(old.sql)[1]
     if closed := [each for each in found if not (each.takes_connections and each.valid)]:
-        raise Failed("upgrade", f"The database {closed[0]} does not accept connections.")
+        raise Failed("upgrade", f"Cannot dump database {closed[0]}: it rejects connections.")
     place.mkdir()
     for kind in ("roles", "tablespaces"):
         where = (f"--dbname={old.at('')}", f"--file={place}/{kind}.sql", "--encoding=SQL_ASCII")
@@ -69,7 +69,7 @@ def slots_of(old: Server) -> list[tuple[str, str]]:
         for line in old.sql(_SLOTS, database.name):
             name, plugin, two_phase, failover, caught_up = json.loads(line)
             if not caught_up:
-                raise Failed("upgrade", f"The logical slot {name} has unconsumed changes.")
+                raise Failed("upgrade", f"Cannot upgrade: logical slot {name} has unread changes.")
             values = f"'{name}', {quote_literal(plugin)}, false, {two_phase}, {failover}"
             found.append((database.name, f"SELECT pg_create_logical_replication_slot({values});"))
     return found

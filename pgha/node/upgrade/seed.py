@@ -49,7 +49,7 @@ def _is_needed(name: Path) -> bool:
 def pack(mark: Upgrade) -> dict[str, Any]:
     """On the primary, before anything has run on NEXT: return what `unpack` needs."""
     if not WHOLE.exists():
-        raise Refused("upgrade", "This node has no upgraded data.")
+        raise Refused("upgrade", "This node has no upgraded data to send to the standbys.")
     old = {_identity(paths.DATA / name): name for name in _entries(paths.DATA, mark.old)}
     directories, links, files = [], [], []
     for name in filter(_is_needed, _entries(NEXT, mark.new)):

@@ -88,6 +88,6 @@ def begin_term(
     with running(programs, directory, "", {**more, **recovery}):
         pass
     if (taken := programs.control(directory).timeline) != term:
-        raise Failed("upgrade", f"Promotion created timeline {taken} instead of {term}.")
+        raise Failed("upgrade", f"Promoted to the wrong timeline: {taken}, expected {term}.")
     if life is not None:
         local.begin_life(pg_wal, term, life)

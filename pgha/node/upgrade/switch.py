@@ -39,7 +39,7 @@ def require(*phases: Phase) -> Upgrade:
     """Return the mark. Raises Refused("upgrade") unless it is in one of these phases."""
     mark = upgrade_mark.read()
     if mark is None or mark.phase not in phases:
-        raise Refused("upgrade", "This node has not reached this upgrade step, or is past it.")
+        raise Refused("upgrade", "This node is not in the upgrade phase that this step requires.")
     return mark
 
 
@@ -68,7 +68,7 @@ def swap(node: Node, image: str) -> str:
     mark = require(Phase.STOPPED)
     whole = WHOLE.exists() and WHOLE.read_text() == mark.stamp
     if node.node in (mark.primary, *mark.shared) and not whole:
-        raise Refused("upgrade", "This node has no upgraded data.")
+        raise Refused("upgrade", "Cannot switch versions: this node has no upgraded data.")
     upgrade_mark.write(replace(mark, phase=Phase.SWITCHED))
     if node.kind != "witness":
         old = old_data(mark)
@@ -134,7 +134,7 @@ def advance(phase: Phase) -> str:
 def tidy() -> str:
     """Remove what a rehearsal or an upgrade has worked with."""
     if upgrade_mark.holds_back():
-        raise Refused("upgrading", "An upgrade is still in progress.")
+        raise Refused("upgrading", "Cannot remove upgrade files: an upgrade is still in progress.")
     shutil.rmtree(WORK, ignore_errors=True)
     return "has no upgrade files left"
 

@@ -13,7 +13,7 @@ def _backup(c: verbs.Backup) -> str:
     if c.kind == "rehearsal":
         return rehearsing.ask_for(read_node(), c.request)
     if c.kind not in ("due", "full", "incr"):
-        raise Failed("usage", "kind= is `due`, `full`, `incr` or `rehearsal`.")
+        raise Failed("usage", f"Internal error: unknown backup type {c.kind!r}.")
     return making.ask_for(read_node(), c.request, {"full": True, "incr": False}.get(c.kind))
 
 

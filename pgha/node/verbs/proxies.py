@@ -28,7 +28,7 @@ def _close(_: verbs.Close) -> str:
 
 def _halt(c: verbs.Halt) -> str:
     if c.services not in ("doors", "all"):
-        raise Failed("usage", "services= is `doors` or `all`.")
+        raise Failed("usage", f"Internal error: cannot stop unknown services {c.services!r}.")
     unsaid = state.try_change(lambda a: replace(a, doors=False))
     did = "; ".join(filter(None, ("Pgpool-II is stopped", unsaid)))
     try:
@@ -49,7 +49,7 @@ def _roles(listed: Secret) -> Mapping[str, str]:
 
 def _check(c: verbs.SqlUserCheck) -> str:
     if c.expect not in ("absent", "free"):
-        raise Failed("usage", "expect= is `absent` or `free`.")
+        raise Failed("usage", f"Internal error: unknown database role check {c.expect!r}.")
     return users.check(read_node(), c.name, c.expect)
 
 

@@ -123,20 +123,21 @@ def require_ready(state: ClusterState, now: Electorate, wanted: Electorate) -> N
     for node in stay:
         if not node.answers:
             raise Refused(
-                f"{node.name} is not responding: {node.silence}. Nothing was changed.",
+                f"Cannot add or remove nodes. {node.name}: {node.silence}. Nothing was changed.",
                 next="inv status",
             )
         # After a failover on the way it may not know the new primary yet.
         known = node.report is not None and _knows(node.report, primary.name)
         if node is not primary and known and not state.streams(node.name):
             raise Refused(
-                f"{node.name} is not replicating from {primary.name}. Nothing was changed.",
+                f"Cannot add or remove nodes while {node.name} is not replicating from "
+                f"{primary.name}. Nothing was changed.",
                 next="revert the node list in the env file, then inv recovery",
             )
     if primary.report is not None and primary.report.assignment.voters:
         raise Refused(
             f"{primary.name} was promoted with --force, and some nodes have not rejoined since. "
-            "Nothing was changed.",
+            "They must rejoin before you add or remove nodes. Nothing was changed.",
             next="revert the node list in the env file, then inv recovery",
         )
     old = [n.name for n in stay if n.report and n.report.agent and not n.report.agent.members]

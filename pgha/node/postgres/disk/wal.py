@@ -299,7 +299,7 @@ def chain(directory: Path, end: End, start: int) -> list[tuple[str, Path]]:
     for at in range(begin, end.lsn + (1 if end.lsn % SEGMENT_BYTES else 0), SEGMENT_BYTES):
         there = next((by_timeline[t][at] for t in allowed if at in by_timeline[t]), None)
         if there is None:
-            raise Failed("wal-gone", "A requested WAL segment has already been removed.")
+            raise Failed("wal-gone", "Cannot read this node's WAL: a needed segment was removed.")
         found.append((there.name[:24], there))
     return found
 

@@ -72,7 +72,7 @@ def mirror(node: Node, source: Source) -> str:
     """
     lead.require_data_node(node)
     if data.has_data() and (told(node) is None or not data.in_recovery_by_file()):
-        raise Refused("has-data", "This node's data is not a standby of the source server.")
+        raise Refused("has-data", "Cannot copy the source server: this node holds other data.")
     _remember(Mirror(source.address))
     _keep_agent_out()
     reason = f"follows {source.address}"
@@ -104,7 +104,7 @@ def leave(node: Node, source: Source) -> str:
     """
     found = told(node)
     if found is None:
-        raise Refused("no-mirror", "This node is not replicating from an external server.")
+        raise Refused("no-mirror", "Cannot take over: this node is not a standby of the source.")
     if not found.left:
         _wait_for(node, _position(source))
         _remember(replace(found, left=True))
@@ -139,7 +139,7 @@ def take_over(node: Node, term: int, superuser_password: str) -> str:
     finally:
         postgres.stop(STUCK_S)
     if timeline != term:
-        raise Failed("timeline", f"Promotion created timeline {timeline} instead of {term}.")
+        raise Failed("timeline", f"Promoted to the wrong timeline: {timeline}, expected {term}.")
     return f"took over from {found.server}, on timeline {term}"
 
 
@@ -283,4 +283,4 @@ def _wait_for(node: Node, position: WalPosition) -> None:
             what = f"PostgreSQL has replayed no WAL from the source server for {limit_s:g} s"
             raise Failed("mirror", f"{what}. See the container's log.")
         time.sleep(LOOK_S)
-    raise Failed("mirror", "PostgreSQL exited. See the container's log.")
+    raise Failed("mirror", "PostgreSQL exited while replicating from the source. See its log.")

@@ -43,7 +43,7 @@ def vote(node: Node, term: int, candidate: str) -> str:
     lead.require_current(before, term)
     if before.term == term and (before.voted_for != candidate or before.upstream is not None):
         said = f"voted for {before.voted_for}" if before.voted_for else "already participated"
-        raise Refused("voted", f"This node {said} in this election (term {term}).")
+        raise Refused("voted", f"Cannot vote for {candidate}: this node {said} in election {term}.")
     if node.kind != "witness":
         data.require_whole()
     end: wal.End | None = None
@@ -194,9 +194,7 @@ def _check(
     theirs = upstream.look(node, source, term, wait_s=wait_s)
     control = data.need_control()
     if control.system_identifier != theirs.system_identifier:
-        raise Refused(
-            "other-cluster", f"{source} belongs to a different cluster (system identifier)."
-        )
+        raise Refused("other-cluster", f"Cannot replicate from {source}: it is in another cluster.")
     runs, end = data.pid() is not None, None
     if runs and before.upstream != source:
         end = disconnect(node)

@@ -60,7 +60,7 @@ def serve(node: Node, term: int, voters: tuple[str, ...] = ()) -> str:
     require_current(assignment, term, "passed-over")
     running = data.pid() is not None
     if running and not sql.runs_as_primary(node):
-        raise Refused("not-primary", "This node is running as a standby.")
+        raise Refused("not-primary", "Cannot start as the primary: this node is a running standby.")
     if not running:
         _require_own_log(term)
         require_newest(node)
@@ -164,7 +164,7 @@ def confirm(node: Node, term: int, wait_s: float = 0.5) -> str:
     lines = sql.sql(node, text, timeout_s=5.0)
     lsn, recovery = lines[-1].split("|")
     if recovery != "f":
-        raise Refused("not-primary", "This node is running as a standby.")
+        raise Refused("not-primary", "Cannot accept writes: this node is running as a standby.")
     if needed and others:
         have = (
             "SELECT FROM pg_stat_replication WHERE state = 'streaming'"
@@ -182,7 +182,7 @@ def confirm(node: Node, term: int, wait_s: float = 0.5) -> str:
         if lines != ["t"]:
             needs.check(node)
             raise Failed(
-                "waiting", "The primary rejects clients until enough nodes replicate from it."
+                "waiting", "Cannot accept clients yet: too few nodes replicate from this primary."
             )
     gate.open_to_all(term)
     return f"a majority has the primary's first commit (election term {term}); accepting clients"
@@ -192,7 +192,7 @@ def finish_segment(node: Node) -> str:
     """What was written so far is in finished segments, so that it can be archived. The commit that
     this makes is later than all that. Raises Refused("not-primary")."""
     if not sql.runs_as_primary(node):
-        raise Refused("not-primary", "This node is not running as a primary.")
+        raise Refused("not-primary", "Cannot switch WAL files: this node is not a running primary.")
     text = (
         "SET synchronous_commit = local;\n"
         "SELECT pg_logical_emit_message(true, 'pgha', 'a backup ends here');\n"
@@ -268,7 +268,7 @@ def promote(node: Node, term: int, lsn: int | None, voters: tuple[str, ...] = ()
     taken = promotes(node, barrier=new_quorum)
     paths.INITIALISING.unlink(missing_ok=True)  # in use, whatever became of its `init`
     if taken != term:
-        raise Failed("timeline", f"Promotion created timeline {taken} instead of {term}.")
+        raise Failed("timeline", f"Promoted to the wrong timeline: {taken}, expected {term}.")
     return f"promoted to primary on timeline {taken}"
 
 
@@ -277,15 +277,14 @@ def _start_standby(assignment: Assignment) -> None:
     PostgreSQL. Raises Refused("not-standby")."""
     mine = assignment.role in (Role.STANDBY, Role.PRIMARY) and not assignment.stopped
     if not (mine and data.has_data() and data.in_recovery_by_file()):
-        raise Refused("not-standby", "PostgreSQL is not running on this node.")
+        raise Refused("not-standby", "Cannot promote this node: its PostgreSQL is not running.")
     postgres.start_standby()
 
 
 def _require_wal(here: int, lsn: int | None) -> None:
     if lsn is not None and here < lsn:
-        raise Refused(
-            "behind", f"Cannot promote: WAL ends at {show_lsn(here)}, short of {show_lsn(lsn)}."
-        )
+        gap = f"its WAL ends at {show_lsn(here)}, but must reach {show_lsn(lsn)}"
+        raise Refused("behind", f"Cannot promote this node without losing commits: {gap}.")
 
 
 def _replay_all(node: Node, lsn: int) -> None:
@@ -328,10 +327,11 @@ def _reserve_numbers(node: Node, timeline: int, term: int) -> None:
     in pg_wal, where followers fetch every number's file from, and in the archive.
     """
     if term <= timeline:
-        raise Refused("old-term", f"Cannot promote to timeline {term}: already on {timeline}.")
+        why = f"its data is already on timeline {timeline}"
+        raise Refused("old-term", f"Cannot promote this node to timeline {term}: {why}.")
     pg_wal, archive = paths.DATA / "pg_wal", Path(node.archive)
     if (pg_wal / commands.history_name(term)).exists():
-        raise Refused("timeline-taken", f"Cannot promote: timeline {term} already exists.")
+        raise Refused("timeline-taken", f"Cannot promote: target timeline {term} already exists.")
     numbers = range(timeline + 1, term)
     placeholders.lay(pg_wal, timeline, numbers)
     # PostgreSQL looks into pg_wal where the archive has none: a full one keeps nobody from being
@@ -380,7 +380,7 @@ def _end_recovery(node: Node, before: str, after: str = "") -> int:
     )
     lines = sql.sql(node, text, timeout_s=PROMOTE_S + 10, replication=True)
     if lines[-2] != "f":
-        raise Failed("promote", f"PostgreSQL is still in recovery after {PROMOTE_S:g} s.")
+        raise Failed("promote", f"Promotion to primary did not finish within {PROMOTE_S:g} s.")
     needs.ensure(node, lines)
     return int(lines[-1].split("|")[1])
 

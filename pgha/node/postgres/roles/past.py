@@ -73,6 +73,6 @@ def _end_of(node: Node, name: str) -> tuple[int, int]:
             header = json.loads(line)
             timeline, lsn = int(header["timeline"]), int(header["lsn"])
         except (ValueError, KeyError, TypeError) as error:
-            raise Failed("source", f"{name} did not report its WAL position.") from error
+            raise Failed("source", f"Could not check whether {name} has newer WAL.") from error
         coming.verify()
         return timeline, lsn

@@ -45,7 +45,7 @@ def initdb(
     lead.require_data_node(node)
     if data.has_data():
         if read_assignment().reason != _FRESH:
-            raise Refused("has-data", "The data directory is not empty.")
+            raise Refused("has-data", "Cannot run initdb: the data directory is not empty.")
         # An `init` that was cut off here: nobody was ever served from it.
         os.rename(paths.DATA, aside.new_directory(paths.VOLUME) / "pgdata")
     shutil.rmtree(paths.INCOMING_DATA, ignore_errors=True)
@@ -72,7 +72,7 @@ def initdb(
     )
     # Single-user mode ends with 0 after an error as well: ask for the result.
     if done.status != 0 or "pgha-roles-made" not in done.stdout:
-        raise Failed("initdb", "Could not create the initial roles.")
+        raise Failed("initdb", "Could not set up PostgreSQL's superuser and replication user.")
     change(lambda a: replace(a, role=Role.FENCED, reason=_FRESH, position=None))
     into_place()
     return _FRESH
@@ -220,7 +220,7 @@ def _carry_over(node: Node, copied_to: int | None, theirs: upstream.Upstream) ->
     starts again, and once it does not run there is nothing to be carried over.
     """
     if copied_to is None:
-        raise Failed("copy", "pg_basebackup did not report its WAL end point.")
+        raise Failed("copy", "Cannot use the new copy: pg_basebackup did not report its end LSN.")
     try:
         end = wal.own_end(node)
         if end is None or end.lsn <= copied_to:

@@ -217,7 +217,7 @@ def _require_possible(control: commands.ControlData, apart: int | None) -> int:
     if not control.checksums:
         raise Refused("cannot-rewind", "pg_rewind needs data checksums, which are disabled.")
     if apart is None:
-        raise Refused("cannot-rewind", "The two nodes have no timeline in common.")
+        raise Refused("cannot-rewind", "Cannot rewind: no timeline in common with the primary.")
     return apart
 
 
@@ -231,7 +231,7 @@ def _recover(node: Node) -> None:
     control = data.need_control()
     if not control.consistent or (paths.DATA / "backup_label").exists():
         # Without its source's WAL it would come up all the same, and be corrupt.
-        raise Refused("cannot-rewind", "Cannot rewind: this node's data never became consistent.")
+        raise Refused("cannot-rewind", "Cannot rewind: this node has not finished WAL replay.")
     if control.state == "shut down":
         return
     paths.POSTMASTER_PID.unlink(missing_ok=True)

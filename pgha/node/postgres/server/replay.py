@@ -94,8 +94,7 @@ def to_last_segment(end: End) -> None:
             raise postgres.exited()
         if patience.is_over(reads):
             raise Failed(
-                "replay",
-                f"Recovery has made no progress for {SILENT_S:g} s. See the container's log.",
+                "replay", f"WAL replay has been stuck for {SILENT_S:g} s. See the container's log."
             )
         time.sleep(PAUSE_S)
 
@@ -109,8 +108,6 @@ def to_the_end_of_recovery() -> None:
             raise postgres.exited()
         if patience.is_over((postgres.reads_segment(), data.in_recovery_by_file())):
             raise Failed(
-                "promote",
-                f"PostgreSQL is still in recovery, and has made no progress for {SILENT_S:g} s."
-                " See the container's log.",
+                "promote", f"Promotion has been stuck for {SILENT_S:g} s. See the container's log."
             )
         time.sleep(PAUSE_S)

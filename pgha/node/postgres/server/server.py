@@ -104,7 +104,7 @@ def end_orphans() -> None:
         return
     process.kill(_on_the_data(), DIES_S)
     if _on_the_data():
-        raise Failed("replay", "Processes of a killed PostgreSQL server have not exited.")
+        raise Failed("replay", "Cannot start PostgreSQL: its previous processes did not exit.")
 
 
 def _on_the_data() -> frozenset[int]:

@@ -58,7 +58,7 @@ def set_passwords(node: Node, wanted: Mapping[str, str]) -> str:
     if missing:
         shown = ", ".join(missing[:MAX_OBJECTS])
         more = f" and {len(missing) - MAX_OBJECTS} more" if len(missing) > MAX_OBJECTS else ""
-        raise Refused("missing", f"There is no role {shown}{more}; nothing was changed.")
+        raise Refused("missing", f"Database roles not found: {shown}{more}. Nothing was changed.")
     new = {
         name: verifier_of(password)
         for name, password in wanted.items()
@@ -127,7 +127,7 @@ def _stored(name: str, verifier: str) -> str:
 def _run(node: Node, statement: str, check: str) -> None:
     """A statement, and a question to the catalog that must answer yes afterwards."""
     if sql.sql(node, f"{SILENT}{statement}\n{check}\n", timeout_s=SQL_S) != ["t"]:
-        raise Failed("not-done", "The role change ran, but pg_authid does not show it.")
+        raise Failed("not-done", "The SQL ran without error, but the database role did not change.")
 
 
 def _name(node: Node, name: str) -> str:

@@ -69,7 +69,7 @@ def hand_out(
     """
     end = wal.own_end(node)
     if end is None:
-        raise Refused("no-data", "This node has no WAL.")
+        raise Refused("no-data", "Cannot send WAL to another node: this node has none.")
     directory = wal.directory_of(node)
     histories: _Files = []
     segments: _Files = []
@@ -135,7 +135,7 @@ def fetch(node: Node, source: str) -> str:
         raise Refused("not-standby", "Cannot fetch WAL: this node is not a standby.")
     mine = disconnect(node) or wal.end_on_disk(node)
     if mine is None:
-        raise Refused("no-data", "This node has no WAL.")
+        raise Refused("no-data", "Cannot catch up: this node has no WAL to continue from.")
     if data.accepting():
         theirs = _bring(node, mine, source, lambda part: _replay(node, part))
         how = "replayed"
@@ -349,6 +349,6 @@ def _copy(source: IO[bytes], target: IO[bytes], size: int) -> None:
     while left:
         part = source.read(min(CHUNK_BYTES, left))
         if not part:
-            raise Failed("source", "The WAL stream ended unexpectedly.")
+            raise Failed("source", "A WAL transfer between nodes ended in the middle of a file.")
         target.write(part)
         left -= len(part)
