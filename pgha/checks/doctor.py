@@ -169,7 +169,7 @@ def _images(facts: Facts) -> Iterator[Problem]:
     ids = {h.name: h.image_id for h in facts.hosts if h.image_id}
     if len(set(ids.values())) > 1:
         told = ", ".join(f"{short_id(each)} on {name}" for name, each in ids.items())
-        yield wrong("image", None, f"The hosts have different images: {told}.", "inv build")
+        yield wrong("image", None, f"Node image IDs differ between hosts: {told}.", "inv build")
     elif ids:
         each = next(iter(ids.values()))
         where = "" if facts.single else " on every host that has it"
@@ -188,7 +188,7 @@ def _networks(facts: Facts) -> Iterator[Problem]:
     yield from (wrong("networks", None, each.message, each.remedy) for each in managers)
     # Without the image the hosts' routes are not seen.
     if not (facts.networks or managers) and all(host.image_id for host in facts.hosts):
-        message = "Swarm is healthy or can be created, and its ports are open between the hosts."
+        message = "No Docker Swarm problems found, and Swarm's ports are open between the hosts."
         yield fine("networks", None, "No subnet conflicts found." if facts.single else message)
 
 
@@ -213,7 +213,7 @@ def _node(facts: Facts, node: NodeFacts) -> Iterator[Problem]:
         message = "The node's systemd unit is inactive, so its container will not be restarted."
         yield warning("units", node.name, message, "inv units")
     if node.pgpool and not is_ours(node.pgpool):
-        message = f"Pgpool-II {node.pgpool} has known bugs that affect applications."
+        message = f"Pgpool-II {node.pgpool} in the image has known bugs that affect applications."
         yield warning("image", node.name, message, "PGPOOL_SUITE=auto, inv build, then inv apply")
     if isinstance(node.held, PghaError):
         yield _unseen("configuration", node.name, node.held, "inv status")
@@ -250,7 +250,7 @@ def _outside(facts: Facts) -> Iterator[Problem]:
     for name, silent in facts.outside.items():
         if silent:
             message = f"Published ports are unreachable from this machine: {'; '.join(silent)}."
-            remedy = "inv apply, if PUBLISH is new; otherwise open these ports in the firewalls"
+            remedy = "inv apply if you just changed PUBLISH; otherwise open the firewall ports"
             yield wrong("publish", name, message, remedy)
         else:
             yield fine("publish", name, "The published ports are reachable from this machine.")

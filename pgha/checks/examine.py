@@ -162,7 +162,7 @@ def _exposure(
     hosts = topology.hosts if provision.settings.swarm_firewall else ()
     seen = _tried(lambda: look_at_firewalls(reach, topology.cluster, hosts, sudo, wanted=True))
     if isinstance(seen, PghaError):
-        yield warning("firewall", None, f"Firewall check failed: {seen.message}", "inv doctor")
+        yield warning("firewall", None, f"Cannot check nftables: {seen.message}", "inv doctor")
     else:
         yield from of_firewall(site, provision, seen)
 

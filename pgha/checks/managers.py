@@ -49,5 +49,5 @@ def check_managers(reach: Reach, state: ClusterState) -> tuple[Problem, ...]:
         if answer.status == 0:
             return tuple(of_managers(parse_swarm_nodes(answer.stdout), len(state.nodes)))
         no_leader = no_leader or "does not have a leader" in answer.stderr
-    message = "The Swarm has lost the majority of its managers: no container can start."
+    message = "Docker Swarm has lost its manager quorum, so stopped nodes cannot be started."
     return (Problem(CODE, None, message, "inv doctor"),) * no_leader

@@ -40,7 +40,7 @@ def of_mtu(site: Site, provision: Provision) -> Iterator[Problem]:
     if assumed > link:
         message = (
             f"The cluster's networks assume an MTU of {assumed}, but the link between the hosts has"
-            f" {link}. Large results can hang."
+            f" {link}. Queries that return large results can hang."
         )
         remedy = "Recreate them, with downtime: inv destroy (it keeps the data), then inv setup"
         yield warning("networks", None, message, remedy)

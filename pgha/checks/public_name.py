@@ -49,7 +49,7 @@ def judge_records(name: str, records: Set[str], nodes: Mapping[str, Set[str]]) -
         yield fine(_CHECK, None, f"{name} resolves to all {len(nodes)} hosts.")
     elif len(foreign) == len(missing) and all(_may_be(own, foreign) for own in missing.values()):
         message = (
-            f"Could not verify that {', '.join(foreign)}, in the DNS records of {name}, lead to "
+            f"{name} resolves to {', '.join(foreign)}, which pgha could not match to "
             f"{', '.join(missing)}. That is expected for hosts that are down or behind NAT."
         )
         yield warning(_CHECK, None, message, "compare the records with the hosts' public addresses")

@@ -94,7 +94,7 @@ def of_sharing(directory: str, sharing: Sharing) -> Problem:
     unknown = "Could not verify that the hosts share BACKUP_REPO"
     if blind := [name for name, view in views.items() if view.error]:
         why = views[blind[0]].error.rstrip(".")
-        return warning(CHECK, None, f"{unknown}: on {blind[0]}, {why}.", "inv doctor")
+        return warning(CHECK, None, f"{unknown}: {blind[0]} cannot read it ({why}).", "inv doctor")
     if sharing.unwritable:
         told = f"{unknown}: {writer} cannot write to {directory} ({sharing.unwritable})."
         return warning(CHECK, None, told, "Make it writable; no backup can be taken until then.")
@@ -155,7 +155,7 @@ def require_key(
         raise Refused(
             f"BACKUP_KEY differs from the key on {others[0]}. Existing backups may need the old "
             "key, and the repository could not be read to check. Nothing was changed.",
-            next=f"Restore the old BACKUP_KEY in the env file. For a new location: {found.remedy}",
+            next=f"Restore the previous BACKUP_KEY. Or, if BACKUP_REPO is new: {found.remedy}",
             details=(found.message, *kept),
         )
     # Nodes that have this very key and place lose nothing by it: other changes may go on.

@@ -51,7 +51,7 @@ def of_updates(host: str, status: int, output: str) -> Problem:
     if sentences:
         return warning("updates", None, " ".join(sentences), UPDATE)
     if not is_marked:
-        message = "The image's repositories include no security suite, so fixes may arrive late."
+        message = "The image's apt sources have no security repository, so fixes may be late."
         return warning("updates", None, message, "See docs/reference/images.md.")
     return fine("updates", None, "No security updates are pending for the image.")
 

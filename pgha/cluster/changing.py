@@ -256,7 +256,7 @@ class Changing:
         for host in self._hosts_of_lock or self._access.reach.hosts():
             if host.lock_lost:
                 raise Failed(
-                    f"Stopped: lost the lock on {host.name} that keeps other pgha commands out.",
+                    f"Aborted: lost the lock on {host.name} that blocks concurrent pgha commands.",
                     next="inv status",
                 )
 

@@ -20,7 +20,7 @@ def require_meant(settings: Settings, source: Source, tell: Callable[[str], None
         return
     if not _exists(settings):
         raise Usage(
-            "No env file was selected. Add one of these, or set PGHA_ENV:",
+            "No env file was selected. Set PGHA_ENV, or add one of these options to the command:",
             details=(
                 *(f"-e {name}  (env/{name}.env)" for name in names),
                 "-e default  (the built-in settings)",

@@ -150,8 +150,8 @@ class Source:
                 )
             if name in self.environ:
                 raise Refused(
-                    f"{name} is set to the default in the environment, which would override a new "
-                    "password in the file; nothing was changed.",
+                    f"{name} is set to the default in your shell, which would override a new "
+                    "password in the env file; nothing was changed.",
                     next=f"unset {name}",
                 )
         values = {name: new() for name in names}

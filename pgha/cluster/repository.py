@@ -75,7 +75,7 @@ def ship_newest(access: Access, state: ClusterState, primary: str) -> tuple[int,
     node = replace(state.node(primary), report=answer.report)
     postgres, limit, failures = answer.report.postgres, Deadline(BACKUPS_S), 0
     if postgres is None or postgres.lsn is None or not node.timeline:
-        raise Failed(f"{primary} did not report its WAL position.", next="inv status")
+        raise Failed(f"Cannot upload WAL: {primary} reported no WAL position.", next="inv status")
     end = postgres.lsn // SEGMENT_BYTES * SEGMENT_BYTES
     name = next(iter(shippers(state)), primary)
     while not limit.passed:

@@ -55,8 +55,8 @@ def _read(reach: Reach, provision: Provision, node: Node) -> Record:
         try:
             result = reach.host(node.name).run(command, timeout_s=AT_REST_S)
         except PghaError as error:
-            said = f": {error.details[-1]}" if error.details else ""
-            raise Unreachable(f"{away.message} Its volumes cannot be read either{said}.") from error
+            said = f": {error.details[-1].rstrip('.')}" if error.details else ""
+            raise Unreachable(f"{away.message} Cannot read the journal from disk{said}.") from error
     return _record(node.name, result, asked_at, time.time())
 
 

@@ -213,7 +213,7 @@ class Container:
         """Where its SSH server is published on the host."""
         port = self._look(deadline).ssh_port
         if port is None:
-            raise Unreachable(f"The container {self.name} has no published SSH port.")
+            raise Unreachable(f"Cannot reach container {self.name}: no SSH port is published.")
         return port
 
     def _ask_keys(self, deadline: Deadline) -> ContainerKeys:
@@ -223,7 +223,7 @@ class Container:
         answer = self._host.answer(command, deadline)
         keys = parse_keys(answer.stdout) if answer.status == 0 else None
         if keys is None:
-            raise Unreachable(f"The container {self.name} has no SSH keys yet.")
+            raise Unreachable(f"Cannot log in to container {self.name}: it has no SSH keys yet.")
         self._keys = keys
         self._cache.store(keys)
         return keys

@@ -94,7 +94,7 @@ class Spool:
                 unwritten = unwritten[self._file.write(unwritten) :]
         except OSError as error:
             raise Failed(
-                f"Could not buffer the transfer in {_place() or tempfile.gettempdir()} on this "
+                f"Could not buffer the image in {_place() or tempfile.gettempdir()} on this "
                 f"machine: {error.strerror}. Set TMPDIR to use a different directory.",
             ) from None
         with self._changed:
@@ -264,5 +264,5 @@ class _Relay:
 
     def _stop(self, legs: list[_Leg]) -> None:
         """We are interrupted: nobody goes on."""
-        self._spool.fail(Unreachable("The transfer was interrupted."))
+        self._spool.fail(Unreachable("The image transfer was interrupted."))
         at_once({leg: leg.stop for leg in legs}, timeout_s=_STOP_S)

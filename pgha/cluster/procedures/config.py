@@ -30,7 +30,7 @@ def config(context: Context) -> tuple[Setting, ...]:
     """List the variables, but for those of nodes that there are not. Raises Usage."""
     source, nodes = context.source, births(context.settings)
     if source is None or not source.path.is_file():
-        raise Usage("Cannot list the settings: they were not loaded from a regular env file.")
+        raise Usage("Cannot list the settings: they were not loaded from an env file on disk.")
     assignments, _ = read(file_text(source.path, source.shown).removeprefix("\ufeff"))
     given, _ = given_by(assignments, source.environ)
     masked = {name for name in _masked(assignments) & given.keys() if given[name].value}

@@ -155,7 +155,7 @@ def _told(access: Access, name: str) -> tuple[Electorate, tuple[Node, ...]]:
         )
         return Electorate(counted, bool(document["quorum_commit"])), joining
     except (ValueError, KeyError) as error:
-        raise Failed(f"Cannot read the node list on {name}: {error}", next="inv doctor") from error
+        raise Failed(f"Invalid node list on {name}: {error!r}", next="inv doctor") from error
 
 
 def _unnamed(access: Access, member: Mapping[str, str]) -> Node:
@@ -183,8 +183,8 @@ def require_a_way(settings: Settings, state: ClusterState, gone: tuple[str, ...]
         silent = not state.node(name).answers and name not in dict(settings.leaving_ssh)
         if silent and is_heard(state, name):
             raise Refused(
-                f"Cannot remove {name}: it is still running, but SSH cannot reach a host of "
-                "that name. Nothing was changed.",
+                f"Cannot remove {name}: it is still running, but pgha cannot connect over SSH to "
+                f"the hostname {name} to stop it. Nothing was changed.",
                 details=(f"Specify its SSH address: LEAVING_SSH={name}=[USER@]HOST[:PORT].",),
                 next="add that line to the env file, then inv apply",
             )

@@ -112,7 +112,7 @@ def _edited(context: Context, source: Source, edits: Mapping[str, str]) -> Conte
     if overridden := [name for name in edits if name in source.environ]:
         raise Refused(
             f"replace must change {' and '.join(overridden)} in {source.shown}, but your shell or "
-            "SECRETS_COMMAND overrides the file. Set the value only there. Nothing was changed."
+            "SECRETS_COMMAND overrides the file. Remove the override. Nothing was changed."
         )
     return context.with_settings(source.parsed(decoded(source.with_values(edits))))
 

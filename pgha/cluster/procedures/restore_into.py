@@ -68,7 +68,7 @@ def restore_into(
     if settings.postgres_version != major:
         raise Refused(
             f"The recovery target needs PostgreSQL {major}, but {file.shown} has POSTGRES_VERSION="
-            f"{settings.postgres_version}. Nothing was changed.",
+            f"{settings.postgres_version}, and pgha does not overwrite it. Nothing was changed.",
             details=(ANOTHER_NAME,),
         )
     request = CopyRequest(access.topology.cluster, f"{to} {life}" if life else to, replaces)
@@ -121,7 +121,7 @@ def _new_env_file(access: Access, source: Source, name: str, major: int) -> byte
         values["POSTGRESQL_CONF"] = str(named)
     if clash := sorted(values.keys() & source.environ.keys() - shell_of(source.environ).keys()):
         raise Refused(
-            f"SECRETS_COMMAND prints {', '.join(clash)}, overriding the new cluster's env file.",
+            f"SECRETS_COMMAND sets {', '.join(clash)}, overriding the new cluster's env file.",
             details=(f"Move those settings to {source.shown}, and restore again.",),
         )
     if clash := sorted(values.keys() & source.environ.keys()):

@@ -141,7 +141,7 @@ def _session(
         except (dbapi.InterfaceError, OSError) as error:
             hang_up(near)
             raise Unreachable(
-                f"Lost the session on {node.name}. The transaction may or may not have committed.",
+                f"Lost the SQL connection to {node.name}. The transaction's outcome is unknown.",
                 next="inv status",
                 details=(str(error), *ended.result().splitlines()),
             ) from None

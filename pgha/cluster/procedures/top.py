@@ -46,12 +46,10 @@ def cancel(
     at = f" --node {node}" if node else ""
     found = next((each for each in sessions(context, node) if each.pid == pid), None)
     if found is None:
-        raise Refused(f"No client session with PID {pid} on that node.", next="inv top" + at)
+        raise Refused(f"No client has PID {pid} on {node or 'the primary'}.", next="inv top" + at)
     harder = f"inv cancel {pid} --terminate" + at
     if not terminate and found.state != "active":
-        raise Refused(
-            f"Session {pid} is {found.state}, so there is no query to cancel.", next=harder
-        )
+        raise Refused(f"Session {pid} is {found.state} and has no query to cancel.", next=harder)
     text = (_TERMINATE if terminate else _CANCEL).format(pid=found.pid)
     if not dry_run and run_privileged(context, text, (), node) != [(True,)]:
         if terminate:

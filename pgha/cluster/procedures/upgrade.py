@@ -238,7 +238,7 @@ def _finish(context: Context, course: Course, *, dry_run: bool) -> Outcome:
     mark, change = course.mark, partial(context.changing.change, "upgrade", hold=False)
     if context.settings.postgres_version != mark.new:
         raise Refused(
-            f"{course.unfinished} POSTGRES_VERSION is not {mark.new}. Nothing was changed.",
+            f"{course.unfinished} It needs POSTGRES_VERSION={mark.new}. Nothing was changed.",
             next=f"set POSTGRES_VERSION={mark.new} in the env file, then {FORWARD}, or {BACK}",
         )
     plan = partial(forward.go_on, provision=context.access.provision)

@@ -163,7 +163,7 @@ class Pooling:
         """A standby may be far behind. It stands in only for a primary of an earlier image."""
         node, primary = self._node, self.primary
         if primary is None:
-            raise Failed("silent", "there is no primary")
+            raise Failed("silent", "cannot fetch login roles for PgBouncer: there is no primary")
         if primary == node.node:
             return self._read_access(pairs)
         address = node.member(primary).address, login_service.port_of(node)

@@ -28,7 +28,7 @@ def ask_for(node: Node, request: str, full: bool | None) -> str:
     """Have this node's worker make a backup; it is under way when this returns. request: by which
     the caller knows it again. full: None: whatever is due. Raises Refused."""
     if node.kind == "witness" or data.pid() is None:
-        raise Refused("no-data", "Cannot take a backup: PostgreSQL is not running on this node.")
+        raise Refused("no-data", f"Cannot take a backup: PostgreSQL is not running on {node.node}.")
     leave(node, request, full=full)
     return "backup started"
 

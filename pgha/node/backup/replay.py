@@ -184,7 +184,7 @@ class Replay:
         history = wal.history_of(DATA / "pg_wal", self.term)
         timeline = route.legs_to(self.life, found)[-1].timeline
         if not history or history[-1][0] != timeline or history[-1][1] <= found.stop:
-            raise Failed("restore", f"WAL replay did not reach {show_lsn(found.stop)}.")
+            raise Failed("restore", f"WAL replay did not reach target LSN {show_lsn(found.stop)}.")
         for number, place in tablespaces.of(DATA).items():
             if place in self.links:
                 tablespaces.link(DATA, number, _stand_in(place))
@@ -200,7 +200,7 @@ def replaying(
     Raises Refused("has-data") unless VOLUME is empty.
     """
     if any(paths.VOLUME.iterdir()):
-        raise Refused("has-data", f"{paths.VOLUME} is not empty.")
+        raise Refused("has-data", f"Cannot restore into {paths.VOLUME}: it is not empty.")
     log.unlink(missing_ok=True)
     with tempfile.TemporaryDirectory(prefix="pgha-replay-") as place:
         replay = Replay(stanza, end, PrivateServer(user, Path(place), log, calm=calm))

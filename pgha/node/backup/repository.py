@@ -74,7 +74,7 @@ def _read(words: tuple[str, ...], path: str) -> bytes | None:
     if done.returncode in (0, MISSING, GARBLED):
         return None if done.returncode else done.stdout
     said = process.Done(done.returncode, "", done.stderr.decode(errors="replace"))
-    raise Failed("repository", f"{path} in the repository: {reason(said)}")
+    raise Failed("repository", f"Could not read {path} in the backup repository: {reason(said)}")
 
 
 def unpacked(stanza: str, path: str) -> bytes | None:
@@ -126,7 +126,7 @@ def _bytes(words: tuple[str, ...], stdin: bytes = b"") -> subprocess.CompletedPr
             words, input=stdin, capture_output=True, timeout=PUSH_S, env=process.environment()
         )
     except subprocess.TimeoutExpired as error:
-        raise Failed("repository", f"Timed out after {PUSH_S:g} s on {words[-1]}") from error
+        raise Failed("repository", f"Timed out after {PUSH_S:g} s reading {words[-1]}") from error
 
 
 def reason(done: process.Done) -> str:

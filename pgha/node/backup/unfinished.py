@@ -27,13 +27,11 @@ def ship(node: Node) -> str:
         raise Refused("primary", "Cannot upload the partial WAL segment of a running primary.")
     end, now = wal.end_on_disk(node), time.time()
     if end is None:
-        raise Refused("no-wal", "This node has no WAL.")
+        raise Refused("no-wal", f"{node.node} has no WAL to upload to the backup repository.")
     shipping = Shipping(node)
     shipping.ship_all()
     if shipping.place is None:
-        raise Failed(
-            "repository", "Cannot upload WAL: the repository is not set up for this node's data."
-        )
+        raise Failed("repository", f"The backup repository is not set up for {node.node}'s WAL.")
     name = segment_name(end.timeline, lineage.floor(max(0, end.lsn - 1)), SEGMENT_BYTES)
     segment = Segment(shipping.place.stanza, name)
     _push(node, segment)

@@ -66,7 +66,8 @@ def _encrypted(passwords: Mapping[str, str]) -> dict[str, str]:
         entries = commands.parse_encrypted(done.stdout, len(secrets))
     except ValueError as error:
         # Its output names the key's file at most; no password is in either stream.
-        raise Failed("not-encrypted", f"{error} (status {done.status}).") from None
+        why = f"Could not encrypt passwords for Pgpool-II: {error} (exit code {done.status})."
+        raise Failed("not-encrypted", why) from None
     return dict(zip(secrets, entries, strict=True))
 
 
@@ -76,7 +77,7 @@ def decrypted(name: str) -> str:
     for line in known()[1].split("\n"):
         if line.startswith(prefix):
             return _decrypt(line.removeprefix(prefix))
-    raise Failed("no-password", f"Pgpool-II has no password for {name}.")
+    raise Failed("no-password", f"Pgpool-II's pool_passwd has no password for the role {name}.")
 
 
 @lru_cache(maxsize=1)

@@ -322,4 +322,4 @@ def _leads_to(seen: Sequence[Backend], primary: str) -> bool:
 
 
 def _said(seen: Sequence[Backend]) -> str:
-    return ", ".join(f"{b.name} {b.status} as {b.role}" for b in seen) or "no response"
+    return ", ".join(f"it sees {b.name} {b.status} as {b.role}" for b in seen) or "no response"

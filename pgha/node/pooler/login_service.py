@@ -73,7 +73,7 @@ class _Session:
         own = secrets.token_bytes(NONCE_BYTES)
         connection.sendall(_PROTOCOL + own)
         if self._read(len(_PROTOCOL)) != _PROTOCOL:
-            raise Failed("protocol", "the other side runs a different version of pgha")
+            raise Failed("protocol", "cannot sync login roles: the peer's pgha version differs")
         other = self._read(NONCE_BYTES)
         both = own + other if asks else other + own
         question, answer = (

@@ -138,7 +138,7 @@ def _written(file: DotenvFile, url: Secret | None, authority: Path | None) -> Pa
             return None
         file.set(url)
     except Refused as error:
-        raise Failed(f"The database exists, but {error.message}", next=AGAIN) from None
+        raise Failed(f"The database is ready, but {error.message}", next=AGAIN) from None
     return file.path
 
 

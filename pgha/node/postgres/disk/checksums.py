@@ -47,7 +47,7 @@ def failed_at(by_statistics: float | None) -> float | None:
 def verify(node: Node) -> str:
     """Read every page on this node's disk. Raises Failed: "damaged", "verify"."""
     if sql.sql(node, "SHOW data_checksums;") != ["on"]:
-        raise Failed("verify", "Data checksums are disabled, so its pages cannot be verified.")
+        raise Failed("verify", "Data checksums are disabled, so data pages cannot be verified.")
     began = time.time()
     files = _with_wrong_checksums(node)
     files.update(with_wrong_headers(paths.DATA, lambda: parse_lsn(sql.sql(node, _END_OF_WAL)[0])))

@@ -86,7 +86,7 @@ def control(timeout_s: float = CONTROLDATA_S) -> commands.ControlData | None:
 def need_control() -> commands.ControlData:
     found = control()
     if found is None:
-        raise Refused("no-data", "This node has no readable data directory.")
+        raise Refused("no-data", "PostgreSQL's data directory is missing or unreadable.")
     return found
 
 
