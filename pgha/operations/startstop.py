@@ -149,8 +149,8 @@ def _to_serve(state: ClusterState) -> NodeState:
     lacks = _lost_with_container(primary)
     if lacks:
         raise Refused(
-            f"The container of the last primary, {primary.name}, was lost along with the "
-            f"tablespace in {lacks[0]}. That data now exists only on other nodes.",
+            f"Cannot start the last primary, {primary.name}: its tablespace in {lacks[0]} was lost "
+            "with its container. Fail over to a standby that still has the data.",
             next="inv failover",
         )
     return primary

@@ -153,7 +153,7 @@ def put_right(primary: NodeState) -> Step | None:
     name = primary.name
     words = f"{name} is ready for replication"
     return Step(
-        f"Repair the role and database needed for replication on {name}",
+        f"Repair the PostgreSQL user and database needed for replication on {name}",
         name,
         has_role(name, Role.PRIMARY),
         verb(verbs.PutRight()),

@@ -141,7 +141,7 @@ def _require(facts: HostUnits, remove: bool) -> None:
 def _installation(provision: Provision, node: Node, facts: HostUnits) -> Step | None:
     if facts.runs(node.container) is None:
         raise Refused(
-            f"{node.name} has no container on {facts.host} for a systemd unit to start.",
+            f"Cannot install a systemd unit: {node.name} has no container on host {facts.host}.",
             next="inv init",
         )
     name = unit_name(node)
@@ -242,7 +242,7 @@ def units(
         raise Failed(
             f"These steps reported success but had no effect: {', '.join(left.titles)}.",
             next=f"inv units{' --remove' if remove else ''} --dry-run",
-            details=tuple(c.shown for step in left.steps for c in step.commands()),
+            details=tuple(f"Still needed: {c.shown}" for s in left.steps for c in s.commands()),
         )
     return outcome
 

@@ -149,9 +149,9 @@ def own_passwords(settings: Settings) -> Operation:
         away = [node.name for node in state.nodes if not node.answers]
         if away and any(_of_version_0_1(node) for node in state.answering):
             raise Refused(
-                f"{' and '.join(away)} {'are' if len(away) > 1 else 'is'} unreachable, and the "
-                "nodes' image is too old to pass new passwords to a node when it returns; nothing "
-                "was changed.",
+                f"{' and '.join(away)} {'are' if len(away) > 1 else 'is'} unreachable and would "
+                "miss the new passwords: the nodes' image is too old to deliver them later. "
+                "Nothing was changed.",
                 next="inv status",
             )
         primary, topology = _primary(state), state.topology

@@ -92,9 +92,9 @@ def heritage_of(files: Mapping[str, str], topology: Topology) -> Heritage:
     node = json.loads(files[NODE])
     lacking = sorted({*topology.names} - ({*nodes} & {*hosts}))
     if lacking:
-        raise ValueError(f"it has no SSH keys for {' and '.join(lacking)}")
+        raise ValueError(f"the SSH keys for {' and '.join(lacking)} are missing")
     if connections is None or not isinstance(node, dict):
-        raise ValueError("its files are not in the format that `init` writes")
+        raise ValueError("the files are not in the format that `init` writes")
     return Heritage(
         Birth(
             stamp="",

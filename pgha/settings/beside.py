@@ -61,4 +61,4 @@ def _free(like: IPv4Network, taken: Iterable[IPv4Network]) -> tuple[IPv4Network,
             found.append(candidate)
         if len(found) == 2:
             return found[0], found[1]
-    raise Refused(f"Could not find two free subnets the size of {like} on the hosts.")
+    raise Refused(f"Could not find two free /{like.prefixlen} subnets for the new cluster.")

@@ -51,7 +51,7 @@ def read_hosts(words: Sequence[str]) -> tuple[Destination, ...]:
     if len(words) == 1:
         raise Usage(
             "One host is not enough: each node needs its own host, and it takes three to survive a"
-            " host failure. Omit the host to run all nodes on this machine."
+            " host failure. List more hosts, or none to run all nodes on this machine."
         )
     if len(words) > len(BIRTHS):
         raise Usage(f"Too many hosts ({len(words)}): the limit is six data nodes and a witness.")
@@ -139,8 +139,8 @@ def _subnets(hosts: Sequence[Destination], taken: Taken, chance: Random) -> list
     free = [each for each in POOL.subnets(new_prefix=23) if not any(map(each.overlaps, used))]
     if not free:
         raise Refused(
-            f"Could not find two subnets in {POOL} that are unused by Docker and other env files;"
-            " nothing was written."
+            f"Could not find two subnets for the cluster's networks: Docker, the hosts or other env"
+            f" files already use too much of {POOL}. Nothing was written."
         )
     return list(chance.choice(free).subnets())
 

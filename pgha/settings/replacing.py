@@ -35,7 +35,7 @@ def new_name(settings: Settings, host: Destination) -> str:
 def edits(settings: Settings, old: str, host: Destination) -> dict[str, str]:
     """Return the variables that put `host` in the place of the node `old`. Raises Usage."""
     if other := node_at(settings, host):
-        raise Usage(f"{host} is already the host of {other}. Specify a host outside the cluster.")
+        raise Usage(f"Host {host} already runs node {other}. Specify a host outside the cluster.")
     birth = births(settings)[topology(settings).names.index(old)]
     name, way = new_name(settings, host), destinations(settings)[old]
     found = {f"{birth}_NODE": name, **_other_address(settings, birth)}

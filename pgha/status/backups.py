@@ -80,8 +80,8 @@ def of_backups(state: ClusterState) -> Iterator[Problem]:
         yield Problem("backup-gap", None, message, "inv backup --full")
     if found.bad_pages:
         message = (
-            "The last backup found pages with checksum failures. Both the backup and the disk of "
-            "the node it was taken from are corrupt. That node's log lists the affected files."
+            "The last backup contains corrupt pages (checksum failures), as does the node it was "
+            "taken from. To find that node and the affected files, check the nodes' logs."
         )
         yield Problem("backup-damaged", None, message, "inv backups")
     yield from _of_runs(state)
@@ -109,7 +109,7 @@ def _of_runs(state: ClusterState) -> Iterator[Problem]:
     for node in state.answering:
         run = node.report.backups.run if node.report and node.report.backups else None
         if run is not None and run.error and node.kind is Kind.DATA:
-            message = f"The last backup of {node.name} failed: {run.error}."
+            message = f"The last backup attempt on {node.name} failed: {run.error}."
             yield Problem("backup-failed", node.name, message, "inv backup")
 
 

@@ -51,7 +51,7 @@ def _of_sessions(node: NodeState, activity: Activity) -> Iterator[Problem]:
         yield Problem("old-transaction", name, message, top)
     if activity.clients >= activity.max_sessions * SESSIONS_SHARE:
         used = min(activity.clients, activity.max_sessions)  # Superusers can take more.
-        message = f"{used} of {activity.max_sessions} connections to {name} are in use."
+        message = f"{name} is low on connections: {used} of {activity.max_sessions} are in use."
         yield Problem("connections-low", name, message, top)
 
 

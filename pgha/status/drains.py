@@ -102,10 +102,9 @@ def of_drains(state: ClusterState) -> Iterator[Problem]:
             remedy = "inv reboot" if name in left else end_drain(name)
             yield Problem("drained", name, described(drain), remedy)
         else:
-            message = f"{drain.by} started draining {name}, but the node is still in service."
-            yield Problem(
-                "drain-unfinished", name, message, f"{end_drain(name)}, or inv drain {name}"
-            )
+            message = f"{drain.by} has not finished draining {name}, which is still in service."
+            remedy = f"{end_drain(name)}, or inv drain {name}"
+            yield Problem("drain-unfinished", name, message, remedy)
     if left:
         message = f"A rolling reboot is not finished yet for {' and '.join(left)}."
         yield Problem("rebooting", None, message, "inv reboot, or inv reboot --cancel")
@@ -117,7 +116,7 @@ def _of_outdated_lists(state: ClusterState) -> Iterator[Problem]:
     earlier = {drain.node for each in outdated_lists(state).values() for drain in each.nodes}
     ended = earlier - {drain.node for drain in drains_of(state).nodes}
     for name in (each for each in state.topology.names if each in ended):
-        message = f"The drain of {name} has ended, but some nodes still list it as drained."
+        message = f"Some nodes missed the end of {name}'s drain and still list {name} as drained."
         yield Problem("drain-unfinished", name, message, end_drain(name))
     if reboot_lingers(state):
         message = "The rolling reboot has ended, but some nodes still list it as in progress."

@@ -111,11 +111,12 @@ def _of_checks(node: NodeState) -> Iterator[Problem]:
     name, checks = node.name, {"health checker": node.report.health, "monitor": node.report.monitor}
     for title, check in checks.items():
         if check is not None and check.age_s > STALE_S:
-            message = f"The {title} on {name} has produced no result for {check.age_s:.0f} s."
+            message = f"pgha's {title} on {name} seems stuck: no result for {check.age_s:.0f} s."
             yield Problem("check-stale", name, message, f"inv restart --node {name}", subject=title)
     for each in endpoints_of(node):
         if each.result == Endpoint.UNTESTED:
-            message = f"Cannot probe {_NAMES[each.name]} on {name}: {each.error.rstrip('.')}."
+            why = each.error.rstrip(".")
+            message = f"Cannot check the health of {_NAMES[each.name]} on {name}: {why}."
             yield Problem("check-blocked", name, message, "inv doctor", subject=each.name)
         elif (each.name, each.result) == (Endpoint.POOLER, Endpoint.FULL):
             message = f"The pooler on {name} has reached its limit of client connections."

@@ -27,12 +27,13 @@ def of_mirrors(state: ClusterState) -> Iterator[Problem]:
         node = state.node(each.name)
         mirror = node.report.mirror if node.report else None
         if mirror is not None and mirror.copy is not None:
-            message = f"{node.name} has copied {size_shown(mirror.copy.done_bytes)} from {server}."
+            done = size_shown(mirror.copy.done_bytes)
+            message = f"{node.name} is cloning the source server {server}: {done} copied so far."
             yield Problem("copying", node.name, message, "inv status --watch")
         elif not _is_ready(node, mirror):
             message = (
-                f"{node.name} is not streaming from the source server {server}. If it has a "
-                "replication slot there, WAL accumulates on that server's disk."
+                f"{node.name} is not streaming from the source server {server}. If {node.name} has"
+                " a replication slot there, retained WAL can fill the source server's disk."
             )
             yield Problem("not-following-server", node.name, message, FOLLOW)
     message = f"The nodes are standbys of {server} and are not serving clients yet."

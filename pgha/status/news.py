@@ -115,7 +115,7 @@ def _of_slots(state: ClusterState) -> Iterator[Problem]:
         if slots and node.kind is Kind.DATA:
             message = (
                 f"A failover to {node.name} would lose these logical replication slots, which are "
-                f"not synchronised to it yet: {', '.join(slots)}."
+                f"not synchronised to {node.name} yet: {', '.join(slots)}."
             )
             remedy = "wait for the subscribers to advance them (docs/reference/postgresql.md)"
             yield Problem("slots-lacking", node.name, message, remedy)

@@ -46,18 +46,17 @@ def _of_container(state: ClusterState, node: NodeState) -> Iterator[Problem]:
         message = f"{node.host} is unreachable: {node.error or 'reason unknown'}"
         yield Problem("host-unreachable", name, message, node.next or node.typed("docker info"))
     elif status is ContainerStatus.MISSING:
-        yield Problem(
-            "container-missing", name, f"{name} has no container on {node.host}.", "inv start"
-        )
+        message = f"{name} has no container on host {node.host}."
+        yield Problem("container-missing", name, message, "inv start")
     elif status is ContainerStatus.STOPPED:
         remedy = f"inv recovery --node {name}" if state.primary else instead(state)
         yield Problem("container-stopped", name, f"{name}'s container is stopped.", remedy)
     elif status is ContainerStatus.PAUSED:
-        message = f"{name}'s container is paused on {node.host}."
+        message = f"{name}'s container is paused on host {node.host}."
         remedy = node.typed(f"docker unpause {state.topology.node(name).container}")
         yield Problem("container-paused", name, message, remedy)
     elif node.report is None:
-        message = f"{name} is not responding: {node.error or 'reason unknown'}"
+        message = f"{name} is not responding to status checks: {node.error or 'reason unknown'}"
         # Its machine is busy where others hear it, and may be where nobody answers. Else `recovery`
         # asks with more patience before it says that it is lost.
         alive = links.is_heard(state, name) or not state.answering
@@ -108,7 +107,7 @@ def _of_unreadable_wal(state: ClusterState, node: NodeState) -> Iterator[Problem
         remedy = f"{remove}, then inv start"
     elif wal.fault == WalFault.FILES:
         remedy = _bring_back(state, name) if state.primary else instead(state)
-    message = f"{name} cannot read its WAL, so a failover cannot rely on it{because(why)}."
+    message = f"A failover cannot rely on {name}, which cannot read its own WAL{because(why)}."
     yield Problem("wal-unreadable", name, message, remedy)
 
 
@@ -150,7 +149,7 @@ def _of_replication(state: ClusterState, node: NodeState) -> Iterator[Problem]:
         return
     follower = state.follower(name)
     if name in state.late_standbys:
-        message = f"{name} is streaming from {primary.name}, but its status check timed out."
+        message = f"The status check of {name} timed out, but it is streaming from {primary.name}."
         yield Problem("not-accepting", name, message, "inv status --watch")
     elif node.role in (Role.STANDBY, Role.WITNESS) and not state.streams(name):
         if follower is not None and follower.state == "catchup":
@@ -177,12 +176,12 @@ def _of_primary(state: ClusterState, node: NodeState) -> Iterator[Problem]:
     for slot in report.postgres.slots:
         if slot.name in others and slot.wal_status == "lost":
             behind = others[slot.name]
-            message = f"{node.name} no longer has the WAL that {behind} needs."
+            message = f"{node.name} no longer has the WAL that {behind} needs to catch up."
             # A witness has no data that would have to be copied.
             whole = state.topology.node(behind).carries_data
             yield Problem("slot-lost", behind, message, _bring_back(state, behind, whole=whole))
     for fault in report.postgres.faults:
-        message = f"{fault} After a failover, this would break replication."
+        message = f"{fault} Unless this is repaired, replication will break after a failover."
         yield Problem("cluster-role", node.name, message, "inv recovery")
     if report.postgres.accepting and not report.postgres.opened:
         message = f"New primary {node.name} rejects clients until a majority replicates from it."
@@ -190,7 +189,7 @@ def _of_primary(state: ClusterState, node: NodeState) -> Iterator[Problem]:
     voters = report.assignment.voters
     left_out = [n for n in state.topology.names if voters and n not in voters]
     for name in left_out:
-        message = f"{name} has not rejoined since a forced failover, so it cannot confirm commits."
+        message = f"{name} was left out of the quorum by a forced failover and has not rejoined."
         yield Problem("not-counted", name, message, _bring_back(state, name))
 
 
@@ -205,11 +204,11 @@ def _of_pgpool(state: ClusterState, node: NodeState) -> Iterator[Problem]:
         message = f"Pgpool-II on {node.name} is not running{because(pgpool.error)}."
         yield Problem("door-down", node.name, message, remedy)
     elif pgpool.error and not pgpool.backends:
-        message = f"Pgpool-II on {node.name} did not report its state: {pgpool.error}"
+        message = f"The status query to Pgpool-II on {node.name} failed: {pgpool.error}"
         yield Problem("door-silent", node.name, message, remedy)
     elif pgpool.primary != primary.name:
         leads_to = pgpool.primary or "no node"
-        message = f"Pgpool-II on {node.name} routes clients to {leads_to}, not to {primary.name}."
+        message = f"Pgpool-II on {node.name} routes to {leads_to}, not the primary {primary.name}."
         yield Problem("door-astray", node.name, message, remedy)
     elif wrong := " and ".join(state.misplaced(pgpool, state.attached)):
         message = f"Pgpool-II on {node.name} has the wrong backend status (up or down) for {wrong}."
@@ -249,7 +248,8 @@ def _of_links(state: ClusterState, node: NodeState) -> Iterator[Problem]:
     name, remedy = node.name, links.remedy(state, node.name)
     if links.left_out(state, name):
         message = f"{name} gets no heartbeats over Docker's overlay network, but its host is up."
-        yield Problem("unheard", name, message + links.mended(state), remedy)
+        message += " If this lasts more than a minute, restart Docker on that host."
+        yield Problem("unheard", name, message, remedy)
         return
     for other in links.unheard(state, name):
         message = f"{name} gets no heartbeats from {other}. Check the network between them."

@@ -35,8 +35,8 @@ def of_pooler_programs(state: ClusterState) -> Iterator[Problem]:
     programs = {report.node: report.pooler_program for report in reports}
     if names := [n for n, each in programs.items() if not each or not has_login_fix(each.version)]:
         message = (
-            f"PgBouncer on {', '.join(names)} is not known to have the fix for CVE-2026-107350, "
-            "without which any role can log in as any other. If untrusted clients could reach it, "
+            f"PgBouncer on {', '.join(names)} may be vulnerable to CVE-2026-107350, which lets "
+            "any database user log in as any other. If untrusted clients could reach PgBouncer, "
             "change all passwords after the update."
         )
         yield Problem("pooler-vulnerable", None, message, UPDATE)

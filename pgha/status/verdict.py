@@ -178,7 +178,7 @@ def _overtaken(state: ClusterState) -> Iterator[Problem]:
     if primary is not None and state.overtaken:
         message = (
             f"A failover was started and did not finish. {primary.name} is still the primary, but "
-            f"nodes that voted (election term {state.term}) no longer replicate from it."
+            f"the nodes that voted in that election (term {state.term}) stopped replicating."
         )
         yield Problem("overtaken", primary.name, message, "inv failover")
 

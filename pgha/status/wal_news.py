@@ -41,8 +41,8 @@ def _of_archive(name: str, keeper: Keeper) -> Iterator[Problem]:
     if keeper.left_out:
         message = (
             f"{name}'s WAL archive is missing {keeper.left_out * SEGMENT_MB} MB of WAL from the "
-            "last hour, because WAL was written faster than it could be archived. A node that must "
-            "be rewound to before that gap may need a full copy instead."
+            "last hour, because WAL was written faster than it could be archived. If pg_rewind "
+            "needs that WAL to resync a node, the node may need a full copy instead."
         )
         yield Problem("archive-gap", name, message, "give CLUSTER_ARCHIVE a faster disk")
 
@@ -53,7 +53,7 @@ def _of_room(name: str, keeper: Keeper, wanted_bytes: int) -> Iterator[Problem]:
     if keeps is not None and keeps < (wanted_bytes or LEAST_BYTES):
         message = (
             f"{name} is low on disk space and can retain at most {_size(keeps)} of WAL for a node "
-            "that is down."
+            "that is down. A standby that falls further behind may need a full copy."
         )
         yield Problem("wal-room", name, message, "free up space on the node's data disk")
 

@@ -83,8 +83,8 @@ def _meant(
     fallback = os.environ.get("PGHA_ENV") or project.env
     if named and (named != [fallback or "default"]):
         raise Usage(
-            f"The command line selects the cluster {' and '.join(named)}, but"
-            f" {invocation.called_as or 'a task'} has no -e of its own and was not run.",
+            f"{invocation.called_as or 'A task'} was not run because it has no -e of its own:"
+            f" -e {' and '.join(named)} applies only to the command it follows.",
             next=f"{invocation.again()} -e {named[0]}" if is_typed else "",
         )
     if not fallback and not named and project.require_env:

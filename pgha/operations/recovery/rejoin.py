@@ -57,9 +57,9 @@ def recovery(
     primary = primary_of(state)
     older = from_the_past(state, primary)
     if older and not (force and node):
-        raise Refused(f"{older} No node should replicate from it.", next="inv failover")
+        raise Refused(f"{older} Do not replicate from {primary.name}.", next="inv failover")
     if node == primary.name:
-        raise Refused(f"{node} is the primary. Recovery is for the other nodes.", next="inv status")
+        raise Refused(f"{node} is the primary. Specify another node to recover.", next="inv status")
     wanted = [state.node(node)] if node else [n for n in state.nodes if n.name != primary.name]
     wanted = [n for n in wanted if n.name not in out]
     needy = [n for n in wanted if _needs_it(state, n) or (force and node == n.name)]
@@ -139,7 +139,7 @@ def primary_of(state: ClusterState) -> NodeState:
         raise Refused(f"Split brain: {names} are both running as primaries.", next="inv status")
     if links.heard_as_primary(state) is None and not might_lead(state):
         next_command = "inv start" if has_last_primary(state) else "inv failover"
-        raise Refused("There is no primary to recover from.", next=next_command)
+        raise Refused("There is no primary for the other nodes to rejoin.", next=next_command)
     return require_primary(state, "No node was recovered.")
 
 
@@ -214,9 +214,9 @@ def _anew(node: NodeState) -> str:
 
 def _out_of_reach(node: NodeState) -> str:
     if node.container is ContainerStatus.MISSING:
-        return f"{node.name} has no container on {node.host}. Run `inv start` to recreate it."
+        return f"{node.name} has no container on host {node.host}. Run `inv start` to recreate it."
     if node.container is ContainerStatus.PAUSED:
-        return f"{node.name}'s container is paused on {node.host}. Unpause it first."
+        return f"{node.name}'s container is paused on host {node.host}. Unpause it first."
     return f"{node.name} is unreachable: {node.error or 'no response'}"
 
 

@@ -85,7 +85,7 @@ def _replacement(
     for node in state.nodes:
         if node.container in (ContainerStatus.PAUSED, ContainerStatus.UNKNOWN):
             raise Refused(
-                f"{node.name} of {name} cannot be stopped: {node.silence}; nothing was changed.",
+                f"Cannot stop {node.name} to replace {name}: {node.silence}. Nothing was changed.",
                 next="inv status",
             )
     stopped = state.with_nodes(*(_stopped(n) for n in state.nodes))

@@ -70,12 +70,12 @@ def _make_readable(state: ClusterState, course: Course) -> Plan:
 def _require_way(state: ClusterState, course: Course) -> None:
     """Without a majority nobody knows whether the gate has opened, or the cluster has gone on."""
     old, unread = course.mark.old, [n for n in state.nodes if n.report is None]
-    details = tuple(f"{node.name}: {node.silence}." for node in unread)
+    details = tuple(f"Cannot read the state of {n.name} ({n.silence})." for n in unread)
     if len(state.readable) < state.topology.majority:
-        message = f"Cannot roll back to PostgreSQL {old}: no majority of the nodes is reachable."
+        message = f"Cannot roll back to PostgreSQL {old} until a majority of nodes is reachable."
         raise Refused(message, details=details, next=f"bring their hosts back, then {BACK}")
     if not course.has_old_data:
-        message = f"No reachable node has a complete copy of the PostgreSQL {old} data."
+        message = f"Cannot roll back: no reachable node has all of the PostgreSQL {old} data."
         otherwise = "inv restore --to TIME --into NAME, with a time before the upgrade"
         bring = f"bring that host back, then {BACK}"
         raise Refused(message, details=details, next=bring if unread else otherwise)

@@ -78,10 +78,8 @@ def switch(state: ClusterState, provision: Provision, mark: Upgrade) -> Plan:
     require_ready(state, provision)
     roles = roles_of(state)
     if (roles.primary, state.term) != (mark.primary, mark.term):
-        message = (
-            f"{roles.primary} was elected primary during the test upgrade. Nothing was changed."
-        )
-        raise Refused(message, next=FORWARD)
+        message = f"Upgrade cancelled: {roles.primary} was elected primary during the test upgrade."
+        raise Refused(f"{message} Nothing was changed. Try again.", next=FORWARD)
     return Plan(
         f"Upgrade from PostgreSQL {mark.old} to {mark.new}",
         stages(
@@ -213,7 +211,7 @@ def go_on(state: ClusterState, provision: Provision) -> Plan:
     course = course_of(state)
     if course is None or course.goes_back:
         raise Refused(
-            "Cannot continue the upgrade: no node reports one, or it is being rolled back.",
+            "Cannot continue: either no node reports an unfinished upgrade, or a rollback began.",
             next="inv status",
         )
     idle = [n for n in state.nodes if n.container in NOT_RUNNING and n.name not in drained(state)]
@@ -241,7 +239,7 @@ def _opening(state: ClusterState, course: Course, waiting: list[str]) -> tuple[S
 def clean_up(state: ClusterState) -> Plan:
     """Plan the statistics, and the removal of what the switch has left."""
     if state.primary is None:
-        raise Refused("There is no primary.", next=FORWARD)
+        raise Refused("Cannot finish the upgrade without a primary. Try again.", next=FORWARD)
     name, nodes = state.primary.name, [state.topology.node(n.name) for n in state.answering]
     removals = ((n.name, Run((docker.remove(before(n.container), force=True),))) for n in nodes)
     return Plan(

@@ -105,7 +105,7 @@ def _print_created(made: CreatedDatabase, session: Session) -> None:
     url = made.url.reveal() if made.url and not made.written else None
     snippet = made.snippet.reveal() if made.snippet else None
     if url and sys.stdout is None:
-        raise Failed("Cannot print the URL: stdout is closed.", next=printer.caller.again())
+        raise Failed("Database URL not printed: stdout is closed.", next=printer.caller.again())
     if session.dry_run:
         printer.plan(made.outcome)
     elif printer.caller.as_json:
@@ -250,5 +250,5 @@ def _file_or(file: str | None, standard: TextIO | None) -> str | BinaryIO:
             raise Usage(f"Invalid file name '{file}'. If it begins with '-', prefix it with ./")
         return file
     if standard is None:
-        raise Usage("Specify a dump file, because standard input or output is closed.")
+        raise Usage("Cannot stream the dump: standard input or output is closed. Specify a file.")
     return standard.buffer

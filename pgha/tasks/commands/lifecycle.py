@@ -120,7 +120,7 @@ def init(
     if no_server and trust_owners:
         raise Usage("--trust-owners needs a server: --from postgresql://USER@HOST:PORT/.")
     if take_over and (follow or force):
-        raise Usage("Run --take-over as a separate command after --follow, and without -f.")
+        raise Usage("--take-over cannot be used with --force or --follow. Run --follow first.")
     if (life or accept_loss) and not (from_ or "").startswith(BACKUP):
         raise Usage("--life and --accept-loss require --from backup:CLUSTER.")
     if from_ == BACKUP:

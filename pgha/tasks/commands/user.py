@@ -183,5 +183,5 @@ def _databases(text: str | None, flag: str) -> list[str]:
 def _named(name: str, password: str | None) -> str:
     if password is not None and password.startswith("-") and len(password) > 1:
         # `--password --yes`: more likely a flag that was taken for the password than a password.
-        raise Usage("A password that begins with '-' looks like a flag. Use --password-file.")
+        raise Usage("A password argument must not begin with '-'. Use --password-file.")
     return named(name)
