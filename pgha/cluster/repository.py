@@ -112,7 +112,7 @@ def present(access: Access, state: ClusterState) -> tuple[Backups | None, Mappin
     if not access.settings.backup_repo:
         raise Refused("BACKUP_REPO is empty: this cluster has no backups.")
     if state.answering and not names:
-        raise Refused("No reachable node has a backup repository configured.", next="inv apply")
+        raise Refused("BACKUP_REPO is set, but not applied to the nodes yet.", next="inv apply")
     seen = told.repository(state)
     if seen is None:
         return None, {}

@@ -357,7 +357,7 @@ NEXT = {
     "usage": "inv build",
     "start": "if PostgreSQL's log reports an invalid setting, correct it and run inv apply",
 }
-OLDER = "If {node} uses an older image, replace its container (docs/guides/changes.md)."
+OLDER = "If {node} uses an older image, update it with inv build, then inv apply."
 
 
 class VerbError(Failed):

@@ -87,7 +87,8 @@ class NodeState:
     def silence(self) -> str:
         """Why it tells nothing, as it stands behind its name and a colon."""
         error = self.error.removeprefix(f"{self.name} ").rstrip(".")
-        return error or f"its container is {self.container.value}"
+        subject = "it " if self.error.startswith(f"{self.name} ") else ""
+        return subject + error or f"its container is {self.container.value}"
 
     @property
     def may_be_busy(self) -> bool:

@@ -136,7 +136,7 @@ def test_a_match_exec_that_does_not_end_holds_nobody_up(server: Loopback) -> Non
     begun = time.monotonic()
     error = fails(replace(machine, connect_timeout_s=3))
     assert time.monotonic() - begun < 40.0
-    assert error.message == "ssh timed out after 3 s reading the configuration for db."
+    assert error.message == "ssh timed out after 3 s reading your ssh_config for db."
 
 
 def test_a_configuration_that_is_not_there_is_named(server: Loopback) -> None:

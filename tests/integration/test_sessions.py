@@ -131,7 +131,7 @@ def test_a_session_that_is_lost_says_that_its_end_is_not_known(cluster, opened):
             lambda: cluster.client.psql(sleeping) == "1", timeout_s=LIMIT_S, what="it sleeps"
         )
         cluster.engine("node-0")("exec", cluster.container("node-0"), "sh", "-c", KILL_THE_RELAY)
-        with pytest.raises(Unreachable, match="may or may not have committed"):
+        with pytest.raises(Unreachable, match="outcome is unknown"):
             asleep.result(LIMIT_S)
     opened.sql(
         "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"

@@ -74,7 +74,7 @@ def test_many_restored_roles_are_let_in_by_one_command_and_keep_their_verifiers(
     cluster.inv("user.passwords", "--file", "-", stdin=changed)
     assert open_doors(cluster, "restored 11", "another") == doors(cluster)
     refused = cluster.inv("user.passwords", "--file", "-", stdin="nobody x\n", check=None)
-    assert "There is no role nobody" in str(refused)
+    assert "Database roles not found: nobody" in str(refused)
     for name in roles:
         cluster.client.psql(f'DROP ROLE "{name}"')
 

@@ -102,7 +102,7 @@ def _done(
     listener.started(step)
     run = _waited_for(access, listener, name, request)
     if run.error:
-        raise Failed(f"{step.title}: {run.error}.", next="inv status")
+        raise Failed(f'Step "{step.title}" failed: {run.error}.', next="inv status")
     done = StepDone(step, time.monotonic() - since)
     listener.finished(done)
     seconds = begun.seconds + done.seconds

@@ -157,7 +157,7 @@ def _require_gone(context: Context, data: bool, known: Removal | None) -> None:
             details=left.hindrances,
         )
     if left.remains:
-        raise Failed(f"These removal steps had no effect: {', '.join(left.remains)}.", next=AGAIN)
+        raise Failed(f"Still left to do after cleanup: {', '.join(left.remains)}.", next=AGAIN)
 
 
 def _forget(context: Context, data: bool) -> None:

@@ -90,7 +90,7 @@ class Rationing:
         except (ValueError, IndexError) as error:
             # The caller's thread also leads the pooler to the primary, and must go on.
             raise Failed(
-                "pooler", f"could not read PgBouncer's pool statistics: {error}"
+                "pooler", f"unexpected output from PgBouncer's SHOW POOLS: {error}"
             ) from error
 
     def closes(self, now: float) -> bool:

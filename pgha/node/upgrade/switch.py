@@ -46,7 +46,7 @@ def require(*phases: Phase) -> Upgrade:
 def stop(node: Node, mark: Upgrade, lsn: int | None) -> str:
     """Take the mark, and stop all services. lsn: a standby first replays up to there."""
     if read_assignment().term != mark.term:
-        raise Refused("old-term", "A primary election was held after the upgrade was planned.")
+        raise Refused("old-term", "A failover has started, so the upgrade plan is out of date.")
     write_durably(paths.UPGRADE_PASSWORDS, passwords.known()[1].encode())
     upgrade_mark.write(replace(mark, image=node.image))
     if lsn is not None and node.kind != "witness":

@@ -151,8 +151,8 @@ def require_copy_or_nothing(site: Site, provision: Provision, original: str) -> 
     look = _mounted_elsewhere if marked else _found
     if found := tuple(line for node in topology.nodes for line in look(site, node)):
         raise Refused(
-            f"{topology.cluster} already exists, and is not marked as a restore --into copy of "
-            f"{original}. It cannot be replaced; nothing was changed.",
+            f"A cluster named {topology.cluster} already exists, and was not restored from "
+            f"{original}. Only restored copies can be replaced; nothing was changed.",
             details=(*found, ANOTHER_NAME),
         )
 

@@ -220,8 +220,12 @@ def test_a_pgpool_with_faults_is_named() -> None:
         nodes = (replace(NODE, pgpool=version),)
         return [f.message for f in bad(checkup(replace(FACTS, nodes=nodes)))]
 
-    assert told("4.6.1") == ["Pgpool-II 4.6.1 has known bugs that affect applications."]
-    assert told("4.7.3") == ["Pgpool-II 4.7.3 has known bugs that affect applications."]
+    assert told("4.6.1") == [
+        "Pgpool-II 4.6.1 in the image has known bugs that affect applications."
+    ]
+    assert told("4.7.3") == [
+        "Pgpool-II 4.7.3 in the image has known bugs that affect applications."
+    ]
     assert told("4.6.1.1") == told("") == []
 
 

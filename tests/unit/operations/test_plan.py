@@ -54,7 +54,7 @@ def test_in_a_dry_run_a_position_is_in_words() -> None:
 
 def test_a_position_that_nobody_tells_is_never_sent_in_words() -> None:
     state = cluster(unknown("node-0"), standby("node-1"), witness("node-2"))
-    with pytest.raises(Failed, match="The last lsn of node-0 is not known"):
+    with pytest.raises(Failed, match="Cannot read the last LSN of node-0"):
         verb_at(verbs.Promote(2), PositionOf(("node-0",)), 60).command(state)
 
 

@@ -147,7 +147,7 @@ def test_a_crashed_primary_is_started_where_it_was() -> None:
 def test_without_a_majority_nobody_knows_who_was_the_last_primary() -> None:
     state = cluster(stopped("node-0", Role.PRIMARY), unknown("node-1"), unknown("node-2"))
     error = refusal(state)
-    assert "1 of 3 nodes can be read, but 2 are needed" in error.message
+    assert "1 of 3 nodes reported their state, but 2 are needed" in error.message
     assert error.details == ("node-1: no route to host.", "node-2: no route to host.")
 
 
@@ -213,7 +213,7 @@ def test_a_paused_container_is_refused() -> None:
 def test_nothing_to_start() -> None:
     bare = [missing(f"node-{i}", readable=False) for i in range(2)]
     state = cluster(*bare, missing("node-2", Role.WITNESS, readable=False))
-    assert "0 of 3 nodes can be read" in refusal(state).message
+    assert "0 of 3 nodes reported their state" in refusal(state).message
 
 
 def test_a_node_that_was_away_in_an_earlier_term_is_left_for_recovery() -> None:
@@ -286,5 +286,5 @@ def test_a_follower_whose_tablespace_went_with_its_container_is_copied_anew() ->
 def test_a_primary_whose_tablespace_went_with_its_container_is_not_started() -> None:
     state = cluster(missing("node-0", Role.PRIMARY, timeline=3), STANDBY, WITNESS)
     refused = refusal(without_its_tablespace("node-0", state))
-    assert "the tablespace in /fast" in refused.message
+    assert "its tablespace in /fast" in refused.message
     assert refused.next == "inv failover"

@@ -33,7 +33,7 @@ def test_the_new_host_gets_the_old_ones_place_and_an_address_of_its_own():
 
 
 def test_a_host_of_another_node_is_refused():
-    with pytest.raises(Usage, match="already the host of node-1"):
+    with pytest.raises(Usage, match="already runs node node-1"):
         edits(settings(), "node-0", parse_destination("root@10.1.0.2:22"))
 
 

@@ -427,7 +427,7 @@ def test_nodes_that_were_made_with_others_than_the_settings_name() -> None:
     assert judge(state)[0] is Verdict.DEGRADED
     assert found.node == "node-1"
     assert "configured with the nodes node-0, node-1, node-2, node-8, node-9" in found.message
-    with pytest.raises(Refused, match="the settings list node-0, node-1, node-2"):
+    with pytest.raises(Refused, match="the env file lists node-0, node-1, node-2"):
         require_members(state)
 
 

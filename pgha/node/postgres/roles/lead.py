@@ -217,7 +217,7 @@ def promote(node: Node, term: int, lsn: int | None, voters: tuple[str, ...] = ()
     assignment = read_assignment()
     require_current(assignment, term)
     if assignment.term == term and assignment.voted_for not in (None, node.node):
-        raise Refused("voted", f"Cannot promote this node: it voted for {assignment.voted_for}.")
+        raise Refused("voted", f"A competing election for {assignment.voted_for} has started.")
     if data.pid() is None:
         _start_standby(assignment)
     if _recovers():

@@ -236,5 +236,7 @@ def test_nodes_that_were_all_renamed_are_not_taken_for_a_stopped_cluster() -> No
     for name, machine in model.machines.items():
         model.remove(name)
         machine.files, machine.made = {}, {}
-    with pytest.raises(PghaError, match="None of node-0, node-1, node-2 has a container"):
+    with pytest.raises(
+        PghaError, match="no cluster containers or files for node-0, node-1, node-2"
+    ):
         model.plan()

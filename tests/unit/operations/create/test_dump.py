@@ -130,8 +130,8 @@ def test_what_the_image_lacks_is_named_with_its_variable():
     with pytest.raises(Refused) as refusal:
         understood(document, 17)
     assert refusal.value.details == (
-        "the extension postgis: EXTRA_PACKAGES",
-        "the locale de_DE.UTF-8: LOCALES",
+        "Missing extension: postgis (see EXTRA_PACKAGES)",
+        "Missing locale: de_DE.UTF-8 (see LOCALES)",
     )
     with pytest.raises(Refused, match="PostgreSQL 18"):
         understood({**DOCUMENT, "version": 18}, 17)

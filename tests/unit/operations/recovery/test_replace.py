@@ -151,7 +151,7 @@ def test_what_the_cluster_agrees_on_is_as_the_others_have_it() -> None:
 def test_a_node_that_knows_too_little_is_no_source() -> None:
     known = files_of("node-0")
     known[KNOWN_HOSTS] = known[KNOWN_HOSTS].partition("\n")[2]
-    with pytest.raises(ValueError, match="no SSH keys for node-0"):
+    with pytest.raises(ValueError, match="the SSH keys for node-0"):
         heritage_of(known, TOPOLOGY)
 
 

@@ -271,7 +271,7 @@ def test_nothing_is_replaced_on_a_host_that_cannot_be_seen(lack: dict[str, objec
 def test_a_copy_with_a_paused_node_is_not_stopped_halfway() -> None:
     hosts = a_copy()
     hosts.nodes["node-1"].container = ContainerStatus.PAUSED
-    with pytest.raises(Refused, match=r"node-1 of .* cannot be stopped"):
+    with pytest.raises(Refused, match=r"Cannot stop node-1 to replace"):
         planned(hosts, ANOTHER)
 
 

@@ -83,13 +83,13 @@ def test_status_says_it_before_the_next_failover() -> None:
     assert verdict is Verdict.DEGRADED
     assert (problem.code, problem.remedy) == ("cluster-role", "inv recovery")
     assert recovery(changed()).titles == (
-        "Repair the role and database needed for replication on node-0",
+        "Repair the PostgreSQL user and database needed for replication on node-0",
     )
 
 
 def test_a_hand_over_puts_it_right_before_the_old_primary_is_fenced() -> None:
     titles = failover(changed()).titles
-    assert titles[0] == "Repair the role and database needed for replication on node-0"
+    assert titles[0] == "Repair the PostgreSQL user and database needed for replication on node-0"
     assert titles.index("Stop and demote node-0") > 0
 
 

@@ -83,7 +83,7 @@ def test_a_replay_that_gets_on_is_waited_for_and_one_that_stands_still_is_not(
     monkeypatch.setattr(postgres, "reads_segment", lambda: next(at, 5) * SEGMENT_BYTES)
     replay.to_last_segment(END)  # 50 s each: minutes
     recovering(reads_segment=SEGMENT_BYTES)
-    with pytest.raises(VerbError, match="no progress for 60 s"):
+    with pytest.raises(VerbError, match="stuck for 60 s"):
         replay.to_last_segment(END)
 
 
