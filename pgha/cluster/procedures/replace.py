@@ -103,7 +103,7 @@ def _require_ready(context: Context, old: str) -> None:
     try:
         require_ready(state, now, replace(now, nodes=tuple(n for n in now.nodes if n.name != old)))
     except Refused as refusal:
-        refusal.next = refusal.next.removeprefix("name the earlier nodes in the file, then ")
+        refusal.next = refusal.next.removeprefix("revert the node list in the env file, then ")
         raise
 
 

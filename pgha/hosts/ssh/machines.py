@@ -191,7 +191,7 @@ def _ask(machine: Machine, question: Command, deadline: Deadline) -> Answer:
         status, stdout, stderr = run_here(question.words, b"", deadline, None)
     except Overdue:
         # A `Match exec` that does not end, say.
-        message = f"ssh timed out after {deadline} reading the configuration for {machine.name}."
+        message = f"ssh timed out after {deadline} reading your ssh_config for {machine.name}."
         raise Unreachable(message, next=question.quoted) from None
     except OSError as error:
         raise Unreachable(f"ssh cannot be started: {error.strerror}.") from None

@@ -168,7 +168,7 @@ def test_another_node_takes_over_from_a_primary_that_goes() -> None:
 
 def test_nobody_comes_or_goes_while_a_node_that_stays_is_away() -> None:
     state = cluster(primary("node-0"), silent("node-1"), witness("node-2"))
-    with pytest.raises(Refused, match="Cannot add or remove nodes. node-1"):
+    with pytest.raises(Refused, match=r"Cannot add or remove nodes\. node-1"):
         require_ready(knowing(state, TWO_AND_WITNESS), TWO_AND_WITNESS, FOUR)
     # One that goes may be lost.
     state = cluster(primary("node-0"), standby("node-1"), silent("node-2"))
