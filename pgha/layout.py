@@ -148,6 +148,10 @@ class Topology:
         return f"{self.alias}-pooler"
 
     @property
+    def has_one_node(self) -> bool:
+        return len(self.nodes) == 1
+
+    @property
     def majority(self) -> int:
         """More than half of the voters: of two nodes, both."""
         return len(self.nodes) // 2 + 1

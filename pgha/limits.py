@@ -73,6 +73,8 @@ START_S = 120.0
 # The same until it streams again. Once it has replayed nothing for so long, its new settings or its
 # image are taken for the fault.
 RETURN_S = 300.0
+# The only node has nothing to catch up with, and is down until a failed change is rolled back.
+ONLY_NODE_RETURN_S = 60.0
 # Nodes on their way back, which show no progress for so long. Each look takes processor time from
 # them, hence the pause.
 SETTLES_S = 30.0

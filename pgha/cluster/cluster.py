@@ -106,16 +106,22 @@ class Cluster:
 
     @staticmethod
     def new(
-        name: str, hosts: Sequence[str] = (), *, dry_run: bool = False, cwd: Path | None = None
+        name: str,
+        hosts: Sequence[str] = (),
+        *,
+        dry_run: bool = False,
+        cwd: Path | None = None,
+        one_node: bool = False,
     ) -> NewFiles:
         """Write env/NAME.env for a new cluster, with random passwords. Nothing is overwritten.
 
         hosts: names, addresses or `user@host:port`; none: all nodes are on this machine.
+        one_node: without hosts, one node instead of three.
         Raises Usage, and Refused if another file of that name is there.
         """
         from pgha.cluster.procedures.new import new
 
-        return new(name, hosts, cwd, dry_run=dry_run)
+        return new(name, hosts, cwd, dry_run=dry_run, one_node=one_node)
 
     @staticmethod
     def import_env(
@@ -337,6 +343,18 @@ class Cluster:
         from pgha.cluster.procedures.replace import replace_host
 
         return replace_host(self._context, old, new, dry_run=dry_run, confirm=confirm)
+
+    def grow(
+        self, hosts: Sequence[str] = (), *, dry_run: bool = False, confirm: Confirm | None = None
+    ) -> Outcome:
+        """Add a node on each host ([USER@]HOST[:PORT]); on this machine, grow to three nodes.
+
+        It edits the env file, so load the cluster again afterwards. `confirm` is asked before
+        packages are installed.
+        """
+        from pgha.cluster.procedures.grow import grow
+
+        return grow(self._context, hosts, dry_run=dry_run, confirm=confirm)
 
     def destroy(
         self, *, data: bool = False, dry_run: bool = False, confirm: Confirm | None = None
@@ -637,7 +655,7 @@ class Cluster:
         return make_backup(self._context, kind, dry_run=dry_run)
 
     def rehearse(self, *, dry_run: bool = False) -> Outcome:
-        """Have the witness restore the newest backup, read every table, and throw it away."""
+        """Restore the newest backup on the witness or another node, check it, and discard it."""
         from pgha.cluster.procedures.backups import try_backup
 
         return try_backup(self._context, dry_run=dry_run)
@@ -680,6 +698,7 @@ class Cluster:
         into: str,
         *,
         replace: bool = False,
+        one_node: bool = False,
         life: str | None = None,
         accept_loss: bool = False,
         dry_run: bool = False,
@@ -692,6 +711,7 @@ class Cluster:
         into: the new cluster's name; its env file is beside this one's, and made if there is none.
         replace: an earlier copy of that name is stopped and its data are moved aside, if `confirm`
         says yes. No other cluster is ever replaced.
+        one_node: the copy has one node, on the host of MASTER_NODE.
         life: which of the lives that `backups` lists; None: the one that is the cluster.
         accept_loss: if WAL is missing or damaged, the last moment before that is restored.
         Raises Usage for a time without a zone, Refused for one that cannot be restored.
@@ -705,6 +725,7 @@ class Cluster:
             life=life,
             accept_loss=accept_loss,
             replaces=replace,
+            one_node=one_node,
             dry_run=dry_run,
             confirm=confirm,
         )

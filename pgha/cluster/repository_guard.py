@@ -49,6 +49,12 @@ def before_init(access: Access, state: ClusterState, site: Site) -> tuple[str, .
     return (*_shared(access, state), *(() if bare else _key(access, state, anew=True)))
 
 
+def before_new_hosts(access: Access) -> None:
+    """Raise Refused unless the new hosts share the repository's directory with the others."""
+    if backup_directory(access.settings):
+        _shared(access, access.whole(patient=True))
+
+
 def before_replacement(access: Access, state: ClusterState) -> tuple[str, ...]:
     """Return notes about the repository. Raises Refused for the key alone: a cluster must get its
     node back while the storage is away."""

@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+from pgha.advice import AGAIN
+from pgha.commands import docker
 from pgha.errors import Refused
+from pgha.limits import BACKUP_S
 from pgha.operations.conditions import Condition
-from pgha.operations.plan import Plan, Step, stages, verb, while_up
-from pgha.protocol import verbs
+from pgha.operations.plan import Plan, Run, Step, stages, unchecked, verb, while_up
+from pgha.operations.restore.staging import with_repository
+from pgha.protocol import paths, verbs
 from pgha.protocol.report import BackupRun, Role
+from pgha.provision.container import Provision
 from pgha.settings.topology import Kind
 from pgha.status.state import ClusterState, NodeState
 
@@ -28,12 +33,38 @@ def backup(state: ClusterState, request: str, kind: str, *, configured: bool) ->
     return Plan(f"Back up {node.name}, the {node.role.value}", stages(begin))
 
 
+def witness_of(state: ClusterState) -> NodeState | None:
+    """Return the witness if it responds."""
+    return next((n for n in state.answering if n.kind is Kind.WITNESS), None)
+
+
+def least_busy(state: ClusterState) -> NodeState:
+    """Choose the node whose host runs a temporary server: the primary last. Raises Refused."""
+    nodes = [n for n in state.answering if n.report and n.report.backups]
+    if not state.answering:
+        raise Refused("No node is responding.", next="inv status")
+    if not nodes:
+        raise Refused("Backups are not configured.", next="set BACKUP_REPO, then inv apply")
+    return min(nodes, key=lambda n: (n is state.primary, n.kind is Kind.DATA))
+
+
+def rehearsal_in_a_helper(provision: Provision, name: str, stanza: str) -> Plan:
+    """Test the newest backup on a data node's host, without access to that node's data."""
+    node = provision.topology.node(name)
+    needed = (str(paths.CONFIG.parent), provision.settings.cluster_archive, str(paths.BACKUPS))
+    mounts = tuple(mount for mount in provision.mounts(node) if mount.target in needed)
+    earlier = docker.remove(f"{node.container}-rehearsal", force=True)
+    run = with_repository(provision, name, verbs.Rehearse(stanza), mounts, "rehearsal")
+    action = Run((earlier, run), each_s=BACKUP_S, answers=True)
+    step = unchecked(f"Test-restore the latest backup on {name}", name, action)
+    return Plan(f"Test restoring the latest backup on {name}", stages(step))
+
+
 def rehearsal(state: ClusterState, request: str) -> Plan:
     """Have the witness try the newest backup. Raises Refused."""
-    witness = next((n for n in state.nodes if n.kind is Kind.WITNESS and n.answers), None)
+    witness = witness_of(state)
     if witness is None or witness.report is None:
-        why = "No witness node is reachable to run the test restore. Restore into a copy instead."
-        raise Refused(why, next="inv restore --to latest --into rehearsal")
+        raise Refused("The witness has stopped responding.", next=AGAIN)
     if witness.report.backups is None:
         raise Refused("The nodes have no backup repository configured.", next="inv apply")
     begin = _begin(witness.name, f"Start a test restore on {witness.name}", request, "rehearsal")

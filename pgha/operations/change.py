@@ -55,6 +55,22 @@ class Change:
         }
 
 
+RESTART_DOWNTIME = "a few seconds of downtime; pooler clients wait, others are disconnected"
+_ON_ONE_NODE = {
+    Cost.PGPOOL: "a restart of Pgpool-II; its clients are disconnected",
+    Cost.RESTART: f"a restart, with {RESTART_DOWNTIME}",
+    Cost.POOLER: "a new pooler, with a few seconds of downtime for its clients",
+}
+
+
+def on_one_node(change: Change) -> Change:
+    """State a change's impact if no other node can serve the clients meanwhile."""
+    price = change.price or change.cost.words
+    for cost, words in _ON_ONE_NODE.items():
+        price = price.replace(cost.words, words)
+    return replace(change, price=price)
+
+
 def merged(found: Iterable[Change]) -> tuple[Change, ...]:
     """Each once, with all its nodes: what differs on three nodes is one change."""
     by_name = dict[str, Change]()

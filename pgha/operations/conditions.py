@@ -120,11 +120,16 @@ def comes_back(name: str, all_names: tuple[str, ...]) -> Condition:
     all_names: of the cluster, since any node may lead by then, and the primary tells who streams.
     """
 
+    alone = len(all_names) == 1
+
     def test(state: ClusterState) -> bool:
+        if alone:
+            term = state.node(name).timeline or 0
+            return (opened(name, term) & door_leads_to(name, name, all_names)).holds(state)
         return state.streams(name) or (state.primary is not None and state.primary.name == name)
 
     return Condition(
-        f"{name} is replicating from the primary",
+        f"{name} is {'accepting connections' if alone else 'replicating from the primary'}",
         all_names,
         test,
         hopeless=lambda s: s.node(name).container in NOT_RUNNING,

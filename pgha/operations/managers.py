@@ -35,14 +35,33 @@ def repair(site: Site, provision: Provision) -> Plan:
     return Plan("Restore the Swarm's managers", stages(*steps))
 
 
+def demotions(site: Site, cluster: str) -> Plan:
+    """Plan to demote the managers that only this cluster used, and that it has left. If they were
+    deleted as managers, the Swarm would lose its quorum, and the last node could not start."""
+    head = _head(site)
+    if head is None:
+        return Plan("")
+    current = {host.engine.swarm.node for host in site.hosts if host.engine}
+    steps = (
+        _step(f"Demote {n.hostname} in the Swarm", head.name, swarm.set_role(n.id, swarm.WORKER))
+        for n in head.swarm_nodes
+        if n.manager and n.id not in current and _clusters(n) == {cluster}
+    )
+    return Plan("Demote the former hosts in the Swarm", stages(*steps))
+
+
+def _clusters(member: SwarmNode) -> set[str]:
+    labels = (key for key in member.labels if key.startswith(CLUSTER_ROLE_LABEL))
+    return {key.removeprefix(CLUSTER_ROLE_LABEL) for key in labels}
+
+
 def retirement(site: Site, cluster: str, old: str, member_id: str, *, is_idle: bool) -> Plan:
     """Plan the exit of a live host that the cluster has left. is_idle: it runs no container."""
     head = _head(site)
     member = next((n for n in head.swarm_nodes if n.id == member_id), None) if head else None
     if head is None or member is None:
         return Plan("")
-    others = {k for k in member.labels if k.startswith(CLUSTER_ROLE_LABEL)}
-    if not is_idle or others - {f"{CLUSTER_ROLE_LABEL}{cluster}"}:
+    if not is_idle or _clusters(member) - {cluster}:
         stays = (
             f"{old} has other containers and stays in the Swarm. Once it is shut down: inv apply"
         )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pgha.errors import Refused
+from pgha.layout import Topology
 from pgha.status.drains import described, drained, end_drain
 from pgha.status.mirroring import FOLLOW, mirrored
 from pgha.status.state import ClusterState, ContainerStatus
@@ -104,3 +105,13 @@ def require_undrained(state: ClusterState, node: str | None = None) -> None:
         if node in (None, drain.node):
             why = f"{described(drain)} End the drain first."
             raise Refused(f"{why} Nothing was changed.", next=end_drain(drain.node))
+
+
+def require_standby(topology: Topology, action: str, *otherwise: str) -> None:
+    """Raise Refused for a one-node cluster. action: such as `fail over`."""
+    if topology.has_one_node:
+        raise Refused(
+            f"Cannot {action}: {topology.home} is the only node. Nothing was changed.",
+            details=otherwise,
+            next=f"to add a standby and a witness: inv grow{' HOST HOST' * topology.swarm}",
+        )

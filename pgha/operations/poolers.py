@@ -51,10 +51,18 @@ def poolers(state: ClusterState, provision: Provision, names: Iterable[str]) -> 
     )
 
 
-def finish_clients(node: Node, port: str) -> Step:
-    """Have a pooler take no more clients, and end when its own have finished."""
+def finish_clients(node: Node, port: str, *, is_last: bool = False) -> Step:
+    """Have a pooler take no more clients, and end when its own have finished.
+
+    is_last: new clients have no other pooler, so idle ones are not waited for.
+    """
     name, console = f"{node.container}-pooler", f"{paths.POOLER}/.s.PGSQL.{port}"
-    words = (*program("drain_pooler.py"), console, str(CLIENTS_S), str(TRANSACTIONS_S))
+    words = (
+        *program("drain_pooler.py"),
+        console,
+        str(0 if is_last else CLIENTS_S),
+        str(TRANSACTIONS_S),
+    )
     drain = docker.exec_detached(name, Command(words, user="postgres"))
     commands = docker.never_restart(name), drain, docker.wait(name)
     title = f"Drain the clients of {node.name}'s pooler"

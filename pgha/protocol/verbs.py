@@ -277,6 +277,10 @@ class Repository(Call[Document]):
         return Repository(**{**vars(self), "config": config, "login": login})
 
 
+class Rehearse(Job):
+    stanza: str
+
+
 class Stage(Job):
     stanza: str
     until: RecoveryTarget

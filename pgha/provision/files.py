@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from functools import partial
 
 from pgha.commands import pgpool
 from pgha.commands.base import Secret
@@ -116,13 +117,19 @@ def sizing_beside(
     settings, topology = provision.settings, provision.topology
     beside = [n for n in topology.data_nodes if n.host == node.host]
     memory = settings.memory_mb * MEGABYTE or memory_bytes[node.host]
-    return sizing(
-        *(memory, max(1, len(beside)), len(topology.nodes), max_connections),
+    fit = partial(
+        sizing,
+        memory,
+        max(1, len(beside)),
         clients=settings.pgpool_clients,
         shm_mb=settings.shm_size_mb,
         reserved=reserved_connections(provision.server),
-        poolers=sum(bool(n.pooler) for n in topology.nodes),
     )
+    poolers = sum(bool(n.pooler) for n in topology.nodes)
+    if topology.has_one_node and not max_connections:
+        # As for three nodes, so that `grow` need not restart PostgreSQL.
+        max_connections = fit(3, poolers=2 * poolers).max_connections
+    return fit(len(topology.nodes), max_connections, poolers=poolers)
 
 
 def directories(provision: Provision, node: Node) -> tuple[Directory, ...]:

@@ -9,7 +9,7 @@ from pathlib import PurePosixPath
 from pgha.errors import Refused
 from pgha.settings.consistency import addresses
 from pgha.settings.giving import default_of
-from pgha.settings.variables import BY_NAME, Settings, used_volumes
+from pgha.settings.variables import BY_NAME, Settings, births, used_volumes
 
 
 def beside(settings: Settings, name: str, taken: Iterable[IPv4Network]) -> dict[str, str]:
@@ -38,6 +38,13 @@ def beside(settings: Settings, name: str, taken: Iterable[IPv4Network]) -> dict[
         **moved,
         **_directories(settings, root),
     }
+
+
+def with_one_node(settings: Settings) -> dict[str, str]:
+    """Return the variables that leave only MASTER_NODE."""
+    lists = (name for name in ("PREFER", "NEVER_PRIMARY") if getattr(settings, name.lower()))
+    emptied = dict.fromkeys((*(f"{birth}_NODE" for birth in births(settings)[1:]), *lists), "")
+    return emptied | ({"BACKUP_REHEARSE": "0"} if settings.backup_rehearse else {})
 
 
 def _directories(settings: Settings, root: str) -> dict[str, str]:

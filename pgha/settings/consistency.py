@@ -84,9 +84,12 @@ def _on_every_host(outside: Outside) -> bool:
 def _published(settings: Settings) -> Iterator[Clash]:
     """Where clients outside Docker connect."""
     given, nodes = len(settings.publish), len(births(settings))
-    if given > 1 and given != nodes:
+    hosts = nodes if settings.mode is Mode.HA else 1
+    if given > 1 == nodes:
+        yield Clash(("PUBLISH",), "expected one address, since the cluster has one node")
+    elif given > 1 and given != nodes:
         yield Clash(("PUBLISH",), f"expected one address, or one for each of the {nodes} nodes")
-    elif given == 1 and settings.mode is Mode.HA and not _on_every_host(next(outsides(settings))):
+    elif given == 1 < hosts and not _on_every_host(next(outsides(settings))):
         wanted = f"{ANYWHERE}, an interface, or an address for each host"
         yield Clash(("MODE", "PUBLISH"), f"expected {wanted}")
     if settings.public_name and not settings.publish:
@@ -143,6 +146,9 @@ def _candidates(settings: Settings) -> Iterator[Clash]:
     """Check PREFER and NEVER_PRIMARY. A rolling restart needs two nodes that may lead."""
     with_data = [name for key, name in node_names(settings).items() if key != "WITNESS_NODE"]
     never = set(settings.never_primary)
+    if settings.witness_node and len(with_data) == 1:
+        expected = "a witness needs a standby; for a one-node cluster, leave both empty"
+        yield Clash(("STANDBY_NODE", "WITNESS_NODE"), expected)
     for key, names in (("PREFER", settings.prefer), ("NEVER_PRIMARY", settings.never_primary)):
         if not set(names) <= set(with_data) or len(set(names)) < len(names):
             yield Clash((key,), f"expected data nodes ({', '.join(with_data)}), no duplicates")

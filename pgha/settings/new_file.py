@@ -48,11 +48,6 @@ AS_ROOT = Place()
 
 def read_hosts(words: Sequence[str]) -> tuple[Destination, ...]:
     """Read the hosts of the command line. Raises Usage."""
-    if len(words) == 1:
-        raise Usage(
-            "One host is not enough: each node needs its own host, and it takes three to survive a"
-            " host failure. List more hosts, or none to run all nodes on this machine."
-        )
     if len(words) > len(BIRTHS):
         raise Usage(f"Too many hosts ({len(words)}): the limit is six data nodes and a witness.")
     hosts = tuple(read_host(word, number) for number, word in enumerate(words, 1))
@@ -76,9 +71,16 @@ def read_host(word: str, number: int) -> Destination:
         ) from None
 
 
-def remarks(count: int) -> Iterator[str]:
+def remarks(count: int, *, one_node: bool = False) -> Iterator[str]:
     """Say what a cluster on so many hosts cannot do."""
-    if count == 0:
+    if count == 1:
+        yield (
+            "With one host there is no failover, and only backups protect the data: set BACKUP_REPO"
+            " to storage outside this host. `grow` adds hosts later."
+        )
+    elif one_node:
+        yield "This cluster has one node, on this machine, so there is no failover."
+    elif count == 0:
         yield "All three nodes are on this machine, so it is a single point of failure."
     elif count == 2:
         yield (
@@ -91,7 +93,13 @@ def remarks(count: int) -> Iterator[str]:
 
 
 def values(
-    stem: str, hosts: Sequence[Destination], taken: Taken, chance: Random, place: Place = AS_ROOT
+    stem: str,
+    hosts: Sequence[Destination],
+    taken: Taken,
+    chance: Random,
+    place: Place = AS_ROOT,
+    *,
+    one_node: bool = False,
 ) -> dict[str, str]:
     """Return the file's variables, in their order. Raises Refused if no subnets are free.
 
@@ -99,12 +107,13 @@ def values(
     """
     cluster, root = _name(stem, taken, chance, place.parent)
     backend, frontend = _subnets(hosts, taken, chance)
-    count = len(hosts) or 3
-    births = BIRTHS[:2] if count == 2 else (*BIRTHS[: count - 1], "WITNESS")
+    count = len(hosts) or (1 if one_node else 3)
+    births = BIRTHS[:count] if count < 3 else (*BIRTHS[: count - 1], "WITNESS")
     return {
         "MODE": "ha" if hosts else "single",
         "COMPOSE_PROJECT_NAME": cluster,
-        **(dict(_nodes(births, hosts)) if hosts else {"WITNESS_NODE": "node-2"}),
+        **(dict(_nodes(births, hosts)) if hosts else {}),
+        **({"STANDBY_NODE": ""} if count == 1 else {} if hosts else {"WITNESS_NODE": "node-2"}),
         **{name: chance.randbytes(16).hex() for name in PASSWORDS},
         "VOLUME_ROOT": root,
         "POSTGRES_BACKEND_SUBNET": str(backend),

@@ -61,6 +61,11 @@ def remarks(text: str, *, source: str, environ: Mapping[str, str]) -> Iterator[s
             )
         if by.line == PRINTED and name in last:
             yield f"{source}:{last[name].line}: {name} comes from {COMMAND}; this line is not used."
+    if (given["BACKUP_REHEARSE"].value or "0") != "0" and not given["WITNESS_NODE"].value:
+        yield (
+            "BACKUP_REHEARSE has no effect without a witness. Remove it, and schedule "
+            "`restore --rehearse` with cron or CI instead."
+        )
     names = (*POSTGRESQLS_OWN, *overridden(assignments, environ))
     here = {name: environ[name] for name in names if name in shell_of(environ)}
     theirs, _ = given_by(assignments, without(environ, *here))

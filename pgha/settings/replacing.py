@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import count
 
@@ -23,9 +23,9 @@ def node_at(settings: Settings, host: Destination) -> str:
     return ""
 
 
-def new_name(settings: Settings, host: Destination) -> str:
-    """A node has its host's name if it can; else the next `node-N`."""
-    taken = {name.casefold() for name in destinations(settings)}
+def new_name(settings: Settings, host: Destination, others: Sequence[str] = ()) -> str:
+    """A node has its host's name if it can; else the next `node-N`. others: also taken."""
+    taken = {name.casefold() for name in (*destinations(settings), *others)}
     if may_be_a_node(host.host) and host.host.casefold() not in taken:
         return host.host
     numbers = (int(n) for name in taken if (n := name.removeprefix("node-")).isdecimal())

@@ -96,10 +96,10 @@ class Settings:
         "In ha mode, the host's name.",
     )
     standby_node: str = variable(
-        kinds.HOST_NAME,
+        kinds.MAYBE_HOST_NAME,
         "node-1",
-        "The node on which `init` creates the standby. In ha mode, the host's name. For more"
-        " standbys see STANDBY_2_NODE, below.",
+        "The node on which `init` creates the standby. In ha mode, the host's name. Empty: no"
+        " standby, and so no failover. For more standbys see STANDBY_2_NODE, below.",
     )
     witness_node: str = variable(
         kinds.MAYBE_HOST_NAME,

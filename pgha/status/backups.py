@@ -51,7 +51,7 @@ def promised(found: Backups) -> Backups:
 
 
 def rehearsal(state: ClusterState) -> Rehearsal | None:
-    """The last one, by the witness's word."""
+    """Return the newest one on any node."""
     told = (n.report.backups for n in state.answering if n.report and n.report.backups)
     found = (each.rehearsal for each in told if each.rehearsal)
     return max(found, key=lambda r: r.at, default=None)
@@ -61,7 +61,10 @@ def of_backups(state: ClusterState) -> Iterator[Problem]:
     """What keeps a restore from being possible, or will."""
     found = repository(state)
     if found is None:
-        if state.topology.swarm and state.is_made:
+        if state.topology.has_one_node and state.is_made:
+            message = "Backups are not configured, and this node has the only copy of the data."
+            yield Problem("no-repository", None, message, "set BACKUP_REPO, then inv apply")
+        elif state.topology.swarm and state.is_made:
             message = "Backups are not configured, so data deleted by mistake cannot be restored."
             yield Problem("no-repository", None, message, "set BACKUP_REPO, then inv apply")
         return

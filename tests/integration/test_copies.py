@@ -73,7 +73,7 @@ def test_a_cluster_that_is_no_copy_is_never_replaced(
     copy.inv("init")
     before = copy.settled()
     refused = original.inv(*INTO, "latest", "--replace", "--yes", "--json", check=3).json
-    assert "cannot be replaced" in refused["error"]
+    assert "Only restored copies can be replaced" in refused["error"]
     assert refused["next"] == ""
     # Its env file is somewhere else: none is written that would lead commands to it.
     original.inv("restore", "--to", "latest", "--into", copy.name, "--replace", "--yes", check=3)

@@ -7,9 +7,11 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from pgha.cluster.procedures.members import other_members
+from pgha.cluster.procedures.retire import shed_hosts
 from pgha.cluster.procedures.swarm import tend_swarm
 from pgha.cluster.repository_guard import guarded
 from pgha.errors import Failed, Refused
+from pgha.layout import Node
 from pgha.operations.apply import risks
 from pgha.operations.apply.changes import Work
 from pgha.operations.apply.rounds import MOST_ROUNDS, next_round, pairs_of
@@ -43,6 +45,10 @@ def apply(context: Context, *, dry_run: bool, confirm: Confirm | None) -> Outcom
     with after(hosts.done):
         nodes = applying.run(dry_run=dry_run, confirm=confirm)
     whole = joined(hosts, nodes)
+    if context.access.topology.has_one_node and not dry_run:
+        with after(whole.done):
+            for part in shed_hosts(context, applying.departed):
+                whole = replace(joined(whole, part), state=nodes.state)
     if applying.moved_members:
         with after(whole.done):
             last = tend_swarm(context, dry_run=False)
@@ -57,6 +63,7 @@ class Applying:
     def __init__(self, access: Access, changing: Changing, doubts: risks.Doubts) -> None:
         self._access, self._changing, self._doubts = access, changing, doubts
         self._goes_on = self.moved_members = False
+        self.departed: list[Node] = []
 
     def run(self, *, dry_run: bool, confirm: Confirm | None) -> Outcome:
         """Let nodes come and go, then change the settings. Raises Refused, Failed."""
@@ -67,10 +74,13 @@ class Applying:
             return self._settings(dry_run, confirm)
         with contextlib.closing(others.access):
             moving = changing.among(others.access)
-            moved = moving.in_turn("apply", guarded(access, others.prepare), dry_run=dry_run)
+            moved = moving.in_turn(
+                "apply", guarded(access, others.prepare), dry_run=dry_run, confirm=confirm
+            )
         if dry_run:
             return moved
         self.moved_members = True
+        self.departed = [n for n in others.now.nodes if n.name not in access.topology.names]
         with after(moved.done):
             return joined(moved, self._settings(False, confirm))
 

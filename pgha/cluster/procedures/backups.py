@@ -8,22 +8,30 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from pgha.cluster.connections import Access
-from pgha.cluster.repository import LOOK_S, listing, ship_newest
-from pgha.errors import Failed, Usage
+from pgha.cluster.repository import LOOK_S, listing, present, ship_newest, stanza_of
+from pgha.errors import Failed, Refused, Usage
 from pgha.limits import BACKUP_S, BACKUPS_S
-from pgha.operations.backup import backup, rehearsal, run_of
-from pgha.operations.execute import with_notes
+from pgha.operations.backup import (
+    backup,
+    least_busy,
+    rehearsal,
+    rehearsal_in_a_helper,
+    run_of,
+    witness_of,
+)
+from pgha.operations.execute import Outcome, execute, with_notes
 from pgha.operations.plan import unchecked, verb
 from pgha.protocol import verbs
 from pgha.protocol.report import BackupRun
 from pgha.provision.backups import login
 from pgha.shown import size_shown
 from pgha.status.backups import repository
+from pgha.status.state import ClusterState
 from pgha.waiting import Deadline
 
 if TYPE_CHECKING:
     from pgha.cluster.context import Context
-    from pgha.operations.execute import Listener, Outcome
+    from pgha.operations.execute import Listener
     from pgha.status.listing import Listing
 
 
@@ -62,9 +70,12 @@ def _open_range(access: Access) -> None:
 
 
 def try_backup(context: Context, *, dry_run: bool) -> Outcome:
-    """Have the witness restore the newest backup and read it. Raises Failed where that fails."""
+    """Restore the newest backup and read it. Raises Refused; Failed if the test fails."""
     access, changing, listener = context.access, context.changing, context.listener
-    request = secrets.token_hex(8)
+    access.admit()
+    request, state = secrets.token_hex(8), access.whole(patient=True)
+    if witness_of(state) is None:
+        return _try_in_a_helper(context, state, dry_run=dry_run)
     begun = changing.change(
         "rehearse", lambda state: rehearsal(state, request), dry_run=dry_run, hold=False
     )
@@ -74,6 +85,19 @@ def try_backup(context: Context, *, dry_run: bool) -> Outcome:
     return with_notes(
         outcome, f"The backup {run.label} can be restored, and all tables are readable."
     )
+
+
+def _try_in_a_helper(context: Context, state: ClusterState, *, dry_run: bool) -> Outcome:
+    """It may take hours, so it holds no lock. After an interruption it finishes by itself."""
+    access, name = context.access, least_busy(state).name
+    row, _ = present(access, state)
+    if row is None or (row.newest is None and not row.error):
+        raise Refused("There is no backup to test yet.", next="inv backup")
+    plan = rehearsal_in_a_helper(access.provision, name, stanza_of(access.topology.cluster, row))
+    if dry_run:
+        return Outcome(plan, (), state, 0.0)
+    outcome = execute(plan, state, access.world, context.listener)
+    return with_notes(outcome, "The latest backup can be restored, and all tables are readable.")
 
 
 def list_backups(context: Context, life: str | None, *, verify: bool) -> Listing:

@@ -8,6 +8,9 @@ from pgha.cluster.changing import Confirm
 from pgha.cluster.context import Context
 from pgha.operations.execute import Outcome
 from pgha.operations.failover import switchover
+from pgha.operations.membership import require_standby
+from pgha.operations.plan import Plan
+from pgha.status.state import ClusterState
 
 
 def failover(
@@ -16,7 +19,13 @@ def failover(
     """Move the primary. Raises Usage for an unknown node, before any host is contacted."""
     if to is not None:
         context.access.topology.node(to)
-    plan = partial(switchover.failover, to=to, force=force)
+
+    def plan(state: ClusterState) -> Plan:
+        # Without a primary, even the only node may need a promotion.
+        if to is None and state.primary is not None and not state.overtaken:
+            require_standby(state.topology, "fail over")
+        return switchover.failover(state, to, force=force)
+
     return context.changing.change("failover", plan, rest=True, dry_run=dry_run, confirm=confirm)
 
 

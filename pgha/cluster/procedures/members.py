@@ -17,10 +17,17 @@ from pgha.errors import Failed, Refused
 from pgha.limits import DOCKER_S
 from pgha.operations.apply.changes import Work, beside
 from pgha.operations.apply.electorate import Electorate, Move, course
-from pgha.operations.apply.members import Ground, changes, counted_by_agent, require_ready, turns
+from pgha.operations.apply.members import (
+    Ground,
+    changes,
+    counted_by_agent,
+    loses,
+    require_ready,
+    turns,
+)
 from pgha.operations.apply.pair import Pair
 from pgha.operations.apply.wanted import READ, wanted
-from pgha.operations.change import Change, merged
+from pgha.operations.change import Change, merged, on_one_node
 from pgha.protocol import paths
 from pgha.protocol.report import Report
 from pgha.provision.actual import Actual, read_actual
@@ -61,8 +68,12 @@ class Others:
             return _ground(self.named, self.access, state, self.now, will_be)
 
         made = turns(self.now, self.moves, ground)
+        if self.named.topology.has_one_node:
+            found = tuple(map(on_one_node, found))
         told = merged((*changes(self.now, will_be), *found))
-        return "Update cluster membership to match the env file", Work(told, tuple(made))
+        return "Update cluster membership to match the env file", Work(
+            told, tuple(made), loses=loses(self.now, will_be)
+        )
 
     def _settings(self) -> tuple[Change, ...]:
         """What will differ besides, once the nodes are those of the file."""

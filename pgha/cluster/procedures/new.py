@@ -49,7 +49,9 @@ class NewFiles:
     notes: tuple[str, ...]
 
 
-def new(name: str, hosts: Sequence[str], root: Path | None, *, dry_run: bool) -> NewFiles:
+def new(
+    name: str, hosts: Sequence[str], root: Path | None, *, dry_run: bool, one_node: bool = False
+) -> NewFiles:
     """Write env/NAME.env below `root`. Raises Usage; Refused if it is there with other hosts."""
     if isinstance(hosts, str):
         raise TypeError("hosts must be a list of hosts, not a string.")
@@ -60,21 +62,25 @@ def new(name: str, hosts: Sequence[str], root: Path | None, *, dry_run: bool) ->
             "hosts. Use letters, digits, '-', '_' and '.', starting with a letter or digit."
         )
     wanted, path = new_file.read_hosts(hosts), root / "env" / f"{name}.env"
+    if one_node and len(wanted) > 1:
+        raise Usage(f"--one-node takes at most one host, but {len(wanted)} were given.")
     # .gitignore first: at no time could git take the passwords.
     files = {root / ".gitignore": GITIGNORE}
     if not (root / "tasks" / "__init__.py").exists():
         files[root / "tasks.py"] = TASKS
     if os.path.lexists(path):
-        there = _same_hosts(path, wanted)
+        there = _same_hosts(path, wanted, one_node=one_node)
         cluster, masked, notes = there.compose_project_name, "", list[str]()
         secret = not there.secrets_command
     else:
         taken, unasked = _taken(root, here=not wanted)
         place = new_file.AS_ROOT if wanted else _this_machine()
-        values = new_file.values(f"{root.name}-{name}", wanted, taken, SystemRandom(), place)
+        values = new_file.values(
+            f"{root.name}-{name}", wanted, taken, SystemRandom(), place, one_node=one_node
+        )
         files[path], masked = new_file.text(values), new_file.text(values, masked=True)
         cluster, secret = values["COMPOSE_PROJECT_NAME"], True
-        notes = [*new_file.remarks(len(wanted)), *unasked]
+        notes = [*new_file.remarks(len(wanted), one_node=one_node), *unasked]
     notes += _about_the_project(root, path, secret=secret)
     missing = tuple(file for file in files if not os.path.lexists(file))
     for file in () if dry_run else missing:
@@ -97,13 +103,16 @@ def _settings_in(path: Path) -> Settings:
     return judged(*read(file_text(path, f"env/{path.name}")), {})[0]
 
 
-def _same_hosts(path: Path, wanted: tuple[Destination, ...]) -> Settings:
+def _same_hosts(path: Path, wanted: tuple[Destination, ...], *, one_node: bool) -> Settings:
     """Return the settings of the file that is there. Raises Refused if it has other hosts."""
     settings = _settings_in(path)
     ways = destinations(settings)
     found = () if settings.mode is Mode.SINGLE else tuple(ways[n] for n in topology(settings).names)
-    if found != wanted:
-        hosts = " ".join(map(str, found)) or "this machine only"
+    count = len(topology(settings).nodes)
+    if found != wanted or (not wanted and one_node != (count == 1)):
+        hosts = (
+            " ".join(map(str, found)) or f"this machine only, with {count} node{'s' * (count > 1)}"
+        )
         raise Refused(
             f"env/{path.name} already exists for {hosts}; nothing was changed.",
             details=("Choose a different name for a new cluster, or edit that file.",),

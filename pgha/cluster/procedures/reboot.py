@@ -12,11 +12,14 @@ from dataclasses import replace
 from functools import partial
 
 from pgha.advice import AGAIN
+from pgha.checks.survey import survey_networks
 from pgha.cluster.changing import Confirm
 from pgha.cluster.connections import Access
 from pgha.cluster.context import Context
 from pgha.cluster.held import held_here
 from pgha.cluster.procedures.drain import drain
+from pgha.cluster.procedures.lifecycle import start
+from pgha.cluster.procedures.swarm import settled
 from pgha.commands.base import Command
 from pgha.errors import Failed, Refused, Unreachable
 from pgha.hosts.root import Root, root_on
@@ -109,8 +112,10 @@ def _turn(context: Context, name: str, boot: str) -> Outcome:
     access, first = context.access, None
     if _awaited_boot(access, name, but="") == boot:
         root = _root(access, name)
-        # The operator has agreed to the switchover at the beginning.
-        first = drain(context, name, planning.REASON, dry_run=False, confirm=lambda _: True)
+        # The only node shuts down with its host, so that it also starts with it.
+        if not access.topology.has_one_node:
+            # The operator has agreed to the switchover at the beginning.
+            first = drain(context, name, planning.REASON, dry_run=False, confirm=lambda _: True)
         context.listener.said(f"Rebooting {name}.")
         command = root.of(Command(("systemctl", "reboot")))
         with contextlib.suppress(Unreachable):  # the host may go before it has answered
@@ -118,6 +123,11 @@ def _turn(context: Context, name: str, boot: str) -> Outcome:
     with after(first.done if first else ()):
         _awaited_boot(access, name, but=boot)
         _await_node(access, name)
+        if access.topology.has_one_node:
+            # The host's Swarm has just started too, and has no leader at first.
+            settled(context, partial(survey_networks, access.reach, access.provision))
+            context.changing.settled()
+            first = start(context, dry_run=False)
         plan = partial(planning.finish, provision=context.located(), name=name)
         last = context.changing.change("reboot", plan, rest=True, dry_run=False)
     return joined(first, last) if first else last

@@ -8,6 +8,7 @@ from pgha.cluster.changing import Confirm
 from pgha.cluster.context import Context
 from pgha.operations.apply import changes
 from pgha.operations.apply.risks import of_a_switchover
+from pgha.operations.change import RESTART_DOWNTIME
 from pgha.operations.execute import Outcome
 from pgha.provision.actual import read_actual
 from pgha.status.state import ClusterState
@@ -24,6 +25,10 @@ def restart(
     def prepare(state: ClusterState) -> tuple[str, changes.Work]:
         work = changes.restart(state, provision, read_actual(reach, provision, ()), node)
         title = f"Restart {node or 'every node in turn'}"
+        if state.topology.has_one_node:
+            title = f"Restart {state.topology.home}, with {RESTART_DOWNTIME}"
+            if not dry_run:
+                context.listener.said(f"Expect {RESTART_DOWNTIME}.")
         return title, replace(work, loses=of_a_switchover(state, work))
 
     return context.changing.in_turn("restart", prepare, dry_run=dry_run, confirm=confirm)

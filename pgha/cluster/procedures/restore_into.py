@@ -25,7 +25,7 @@ from pgha.operations.restore.restore_into import (
 )
 from pgha.plain_text import decoded
 from pgha.provision.earlier import earlier_values
-from pgha.settings.beside import beside
+from pgha.settings.beside import beside, with_one_node
 from pgha.settings.giving import shell_of
 from pgha.settings.kinds import PREFIX, Unfit
 from pgha.settings.load import Settings, exists, file_text
@@ -55,14 +55,25 @@ def restore_into(
     replaces: bool,
     dry_run: bool,
     confirm: Confirm | None,
+    one_node: bool = False,
 ) -> Outcome:
     """Make the copy `into`, finish it, or with `replaces` make it anew. Raises Usage, Refused."""
     access, said, to = context.access, context.listener.said, as_text(when)
     target = target_of(access.topology.cluster, to, life, accept_loss, said)
     own, file = _env_files(access, context.source, into)
     written = _apart(access, file, file_text(file.path, file.shown)) if exists(file.path) else None
+    if one_node and written and not topology(written).has_one_node:
+        raise Refused(
+            f"--one-node conflicts with {file.shown}, which lists several nodes. Nothing was "
+            "changed.",
+            details=(ANOTHER_NAME,),
+        )
     origin = replace(find(access, target, said, dry_run=dry_run), before="")
-    content = file.path.read_bytes() if written else _new_env_file(access, own, into, origin.major)
+    content = (
+        file.path.read_bytes()
+        if written
+        else _new_env_file(access, own, into, origin.major, one_node=one_node)
+    )
     settings = written or _apart(access, file, decoded(content))
     major = origin.major or access.settings.postgres_version
     if settings.postgres_version != major:
@@ -81,7 +92,9 @@ def restore_into(
         return restore_copy(state, site, provision, birth, request=request, origin=origin)
 
     flags = (*(("--life", life) if life else ()), *["--replace"] * replaces)
-    command = shlex.join(("inv", "restore", "--to", to, "--into", into, *flags))
+    command = shlex.join(
+        ("inv", "restore", "--to", to, "--into", into, *flags, *["--one-node"] * one_node)
+    )
     copy = context.beside(settings, file)
     with _advising(file.flag, command), contextlib.closing(copy.access):
         made = make_anew(copy, making, dry_run, confirm, nodes_run=True)
@@ -111,11 +124,14 @@ def _apart(access: Access, file: Source, text: str) -> Settings:
     return settings
 
 
-def _new_env_file(access: Access, source: Source, name: str, major: int) -> bytes:
+def _new_env_file(
+    access: Access, source: Source, name: str, major: int, *, one_node: bool
+) -> bytes:
     """Return the original's env file with the copy's name, networks and directories. major: of a
     moment before an upgrade, whose image it names; 0: the same image."""
     values = beside(access.settings, name, _taken(access, name))
     values |= earlier_values(access.settings, major) if major else {}
+    values |= with_one_node(access.settings) if one_node else {}
     named = source.server_file(access.settings)
     if named is not None:
         values["POSTGRESQL_CONF"] = str(named)

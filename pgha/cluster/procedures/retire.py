@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from pgha.checks.site import Site
 from pgha.checks.survey import all_containers, survey_networks
 from pgha.cluster.connections import Access
 from pgha.cluster.context import Context
-from pgha.cluster.procedures.swarm import firewall_removal
+from pgha.cluster.procedures.swarm import firewall_removal, run_on_hosts
 from pgha.commands import docker
 from pgha.errors import Unreachable
 from pgha.hosts.engine import ask_engine
+from pgha.layout import Node
 from pgha.limits import DOCKER_S, HALT_S
 from pgha.operations import managers
 from pgha.operations.execute import Outcome, execute, unseen
@@ -21,10 +23,22 @@ from pgha.operations.units import look_at_units, plan_units
 from pgha.provision.container import CLUSTER_LABEL
 
 
-def retire(context: Context, old: str) -> Outcome:
+def shed_hosts(context: Context, departed: Sequence[Node]) -> Iterator[Outcome]:
+    """Make a one-node cluster independent of its former hosts, which are about to be deleted."""
+    access = context.access
+    with context.changing.locked("apply"):
+        site = survey_networks(access.reach, access.provision)
+        yield run_on_hosts(context, managers.demotions(site, access.topology.cluster))
+        for node in departed:
+            yield retire(context, node.name, node)
+
+
+def retire(context: Context, old: str, node: Node | None = None) -> Outcome:
     """Remove its unit and firewall, and take it out of the Swarm. Raises Refused, Failed."""
     access, topology = context.access, context.access.topology
-    node = replace(topology.nodes[0], name=old, host=old, container=f"{topology.cluster}-{old}")
+    node = node or replace(
+        topology.nodes[0], name=old, host=old, container=f"{topology.cluster}-{old}"
+    )
     with contextlib.closing(access.with_nodes((node,))) as wide:
         try:
             plan = _planned(wide, survey_networks(access.reach, access.provision), old)

@@ -1,30 +1,25 @@
-"""Tries the newest backup on the witness: restores it, reads every table and index, and throws it
-all away.
+"""Tests the newest backup: restores it, reads every table and index, and discards it.
 
-The witness has no database of its own, so nothing that looks for PostgreSQL's processes there can
-take these for others, and no client waits for its disk.
+It runs on the witness, or else in a helper container. Next to a node's own PostgreSQL, the replay
+could write into its tablespaces, and the agent would confuse the two servers' processes.
 """
 
 from __future__ import annotations
 
-import contextlib
 import json
-import os
-import shutil
 import time
-from collections.abc import Iterator
 from pathlib import Path
 
 from pgha.commands import session
 from pgha.node import process
-from pgha.node.backup import audit, making, replay, survey
+from pgha.node.backup import audit, making, replay, scratch, survey
 from pgha.node.backup.replay import Replay
 from pgha.node.backup.store import Store
 from pgha.node.errors import Failed, Refused, VerbError
 from pgha.node.postgres import private_server
 from pgha.node.state import Node, write_durably
 from pgha.protocol import paths
-from pgha.protocol.recovery import LATEST, Backup
+from pgha.protocol.recovery import LATEST
 from pgha.protocol.report import Rehearsal, read_json, to_json
 
 # Reading terabytes.
@@ -48,8 +43,8 @@ def rehearse(node: Node, stanza: str) -> Rehearsal:
         if not backups:
             raise Failed("no-backup", "There is no backup yet")
         label = backups[-1].label
-        with _volume(node):
-            _require_room(node, backups[-1])
+        with scratch.volume(Path(node.archive)):
+            scratch.require_room(Path(node.archive), backups[-1].size_bytes)
             _try(node, stanza)
     except VerbError as failure:
         error = failure.message.rstrip(".")
@@ -62,40 +57,17 @@ def rehearse(node: Node, stanza: str) -> Rehearsal:
     return found
 
 
-def clear(node: Node) -> None:
-    """Remove a rehearsal's data, also those of one that was killed."""
-    if node.kind == "witness":
-        paths.VOLUME.unlink(missing_ok=True)
-        shutil.rmtree(Path(node.archive, "rehearsal"), ignore_errors=True)
-
-
-@contextlib.contextmanager
-def _volume(node: Node) -> Iterator[None]:
-    """A witness has no volume for data: a link to the archive's disk stands for it meanwhile."""
-    clear(node)
-    try:
-        Path(node.archive, "rehearsal").mkdir(mode=0o700)
-        paths.VOLUME.symlink_to(Path(node.archive, "rehearsal"))
-        yield
-    finally:
-        clear(node)
+def rehearse_now(node: Node, stanza: str) -> str:
+    """Rehearse in a helper container. Raises Failed("rehearsal")."""
+    found = rehearse(node, stanza)
+    if found.error:
+        raise Failed("rehearsal", f"{found.error}.")
+    return f"restored and checked {found.label}"
 
 
 def last() -> Rehearsal | None:
     """The last one that was tried here."""
     return read_json(paths.REHEARSED, Rehearsal)
-
-
-def _require_room(node: Node, backup: Backup) -> None:
-    """Half of what is free stays for WAL."""
-    disk = os.statvfs(node.archive)
-    free = disk.f_bavail * disk.f_frsize
-    if backup.size_bytes > free // 2:
-        raise Failed(
-            "no-room",
-            f"A restore rehearsal needs {backup.size_bytes >> 20} MB on the CLUSTER_ARCHIVE disk; "
-            f"{free >> 20} MB are free, half of which is reserved for WAL",
-        )
 
 
 def _try(node: Node, stanza: str) -> None:

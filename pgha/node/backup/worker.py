@@ -9,9 +9,10 @@ import sys
 import threading
 import time
 from dataclasses import dataclass, replace
+from pathlib import Path
 
 from pgha.node import process, state
-from pgha.node.backup import catalog, duty, making, rehearsing
+from pgha.node.backup import catalog, duty, making, rehearsing, scratch
 from pgha.node.backup.audit import Audit
 from pgha.node.backup.making import Request
 from pgha.node.backup.shipping import AGAIN_S, Shipping
@@ -73,12 +74,14 @@ class Worker:
 
     def ship(self) -> None:
         """Until the node has other settings: main starts the next worker with those."""
-        made = _settings()
+        made, rehearsed = _settings(), 0
         while self._busy or _settings() == made:
             progress.beat(ROUND_S)
             if paths.BACKUP_CHANGED.exists():
                 paths.BACKUP_CHANGED.unlink()
                 self._shipping.check_soon()
+            if (stamp := state.file_stamp(paths.REHEARSED)) != rehearsed:  # by a helper container
+                rehearsed, self._rehearsal = stamp, rehearsing.last()
             seen = around(self._node)
             ships = duty.shipper(self._node.nodes, seen.alive, seen.primary) == self._node.node
             more = self._shipping.turn(ships, serves=seen.primary is not None)
@@ -92,11 +95,12 @@ class Worker:
 
     def work(self) -> None:
         """For ever: what operators ask for, and what is due by itself."""
-        rehearsing.clear(self._node)
+        scratch.sweep(Path(self._node.archive))
         audit, audited = Audit(), time.monotonic()
         while True:
             if time.monotonic() - audited > AUDIT_S:
                 self._audit(audit)
+                scratch.sweep(Path(self._node.archive))
                 audited = time.monotonic()
             seen = around(self._node)
             wanted = making.asked() or self._due(seen)

@@ -87,6 +87,17 @@ def changes(now: Electorate, wanted: Electorate) -> Iterator[Change]:
         yield Change("a commit waits for", was, will_be, Cost.NOTHING, wanted.names)
 
 
+def loses(now: Electorate, wanted: Electorate) -> str:
+    """Return the sentences to ask with before a cluster shrinks to one node; else ""."""
+    leaving = [name for name in now.names if name not in wanted.names]
+    if len(wanted.nodes) > 1 or not leaving:
+        return ""
+    return (
+        f"{' and '.join(leaving)} will leave the cluster. {wanted.names[0]} will have the only "
+        "current copy of the data, and there will be no failover."
+    )
+
+
 def _kind(node: Node) -> str:
     return "a data node" if node.carries_data else "the witness"
 

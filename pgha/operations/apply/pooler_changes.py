@@ -169,7 +169,7 @@ def _replace(pooler: PoolerPair, state: ClusterState) -> Plan:
     node, has = pooler.node, pooler.now.pooler
     finish = None
     if has is not None and has.runs and not _hangs(pooler, state):
-        finish = finish_clients(node, has.made["port"])
+        finish = finish_clients(node, has.made["port"], is_last=state.topology.has_one_node)
     if not node.pooler:
         return Plan(f"Remove {node.name}'s pooler", stages(finish, end_pooler(node)))
     written = None

@@ -8,16 +8,19 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
+from functools import partial
 
 from pgha.advice import AGAIN
 from pgha.commands import docker
 from pgha.commands.base import Command, Secret
 from pgha.errors import Failed, Refused
-from pgha.limits import HALT_S, RETURN_S, START_AGAIN_S
-from pgha.operations.conditions import Condition, comes_back, in_sync
+from pgha.limits import HALT_S, ONLY_NODE_RETURN_S, RETURN_S, START_AGAIN_S
+from pgha.operations.conditions import Condition, anything, comes_back, in_sync
 from pgha.operations.failover.switchover import failover, fitness
 from pgha.operations.plan import Plan, Run, Step, stages
+from pgha.operations.poolers import pauses
 from pgha.operations.primary import require_primary
+from pgha.operations.steps import checkpoint
 from pgha.provision.actual import Actual, before
 from pgha.provision.container import Provision
 from pgha.provision.files import File, prepared
@@ -77,6 +80,10 @@ def roll(
     """The turns of these nodes: followers, the switchover where the primary is among them, and the
     old primary. Raises Refused where there is no primary, or nobody could take over from it."""
     primary = require_primary(state, "Nothing was restarted.")
+    if state.topology.has_one_node:
+        only = state.topology.node(primary.name)
+        turn = _turn(provision, now[only.name], only, due[only.name], only.name)
+        return (replace(turn, operation=partial(_with_downtime, turn.operation)),)
     first = [n for n in state.topology.nodes if n.name in due and n.name != primary.name]
     turns = [_turn(provision, now[n.name], n, due[n.name], primary.name) for n in first]
     if primary.name not in due:
@@ -99,6 +106,12 @@ def roll(
         Turn(lambda s: failover(s, heir), hold=True, later=later),
         _turn(provision, now[old.name], old, due[old.name], heir),
     )
+
+
+def _with_downtime(restart: Operation, state: ClusterState) -> Plan:
+    """Restart the only node. The checkpoint shortens its shutdown; the pooler queues clients."""
+    name, plan = state.topology.home, restart(state)
+    return replace(plan, stages=stages(checkpoint(name), pauses(state), *plan.stages))
 
 
 def _turn(provision: Provision, now: Actual, node: Node, renewal: Renewal, primary: str) -> Turn:
@@ -135,7 +148,7 @@ def renewed(provision: Provision, now: Actual, node: Node, renewal: Renewal, pri
             restarts=True,
         ),
         comes_back(node.name, provision.topology.names),
-        timeout_s=RETURN_S,
+        timeout_s=ONLY_NODE_RETURN_S if provision.topology.has_one_node else RETURN_S,
     )
     kept = now.before or (anew and bool(now.made))
     return Plan(back.title, stages(back, forget(node, provision.topology.names) if kept else None))
@@ -169,7 +182,7 @@ def require_led(state: ClusterState, turn: Turn) -> None:
 def put_back(provision: Provision, back: Back, now: Actual) -> Plan:
     """A node that did not come back gets the container and the files that it had; an empty Plan
     where nothing of it was changed. now: what there is of it."""
-    node, was = back.node, back.was
+    node, was, alone = back.node, back.was, provision.topology.has_one_node
     container, old = node.container, before(node.container)
     earlier = back.renewal.undone(was).files
     files = tuple(file for file in earlier if now.files.get(file.path) != was.files[file.path])
@@ -183,13 +196,13 @@ def put_back(provision: Provision, back: Back, now: Actual) -> Plan:
     step = Step(
         f"Roll back the changes on {node.name}",
         node.name,
-        is_there(back.primary),
+        anything() if alone else is_there(back.primary),
         Run(
             (*again, *_written(provision, was, node, files), docker.start(container)),
             again_s=_again_s(provision),
             restarts=True,
         ),
-        in_sync(node.name, back.primary),
+        comes_back(node.name, (node.name,)) if alone else in_sync(node.name, back.primary),
         timeout_s=RETURN_S,
     )
     return Plan(step.title, stages(step))

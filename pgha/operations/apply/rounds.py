@@ -14,7 +14,7 @@ from pgha.operations.apply.pooler_changes import PoolerPair
 from pgha.operations.apply.repair import mending
 from pgha.operations.apply.variables import spoken
 from pgha.operations.apply.wanted import wanted
-from pgha.operations.change import Change, Cost
+from pgha.operations.change import Change, Cost, on_one_node
 from pgha.provision.actual import Actual
 from pgha.provision.container import Provision
 from pgha.provision.files import File
@@ -70,7 +70,10 @@ def next_round(
     changes = work.changes if last else changes_of(state, provision, pairs)
     if withheld and first and provision.settings.tls is Tls.REQUIRED:
         changes = tuple(replace(c, warning=RELAXED) if c.name == CERTIFIED else c for c in changes)
-    return Round(replace(work, changes=_with_exposure(spoken(changes), provision)), last)
+    changes = _with_exposure(spoken(changes), provision)
+    if provision.topology.has_one_node:
+        changes = tuple(map(on_one_node, changes))
+    return Round(replace(work, changes=changes), last)
 
 
 def _with_exposure(changes: tuple[Change, ...], provision: Provision) -> tuple[Change, ...]:

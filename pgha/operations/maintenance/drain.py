@@ -16,6 +16,7 @@ from pgha.operations.apply.rolling import Turn
 from pgha.operations.conditions import Condition, reports, services_stopped
 from pgha.operations.failover.switchover import failover, slots_ending
 from pgha.operations.maintenance.pause import require_image
+from pgha.operations.membership import require_standby
 from pgha.operations.plan import Plan, Stage, Step, stages, verb, while_up
 from pgha.operations.poolers import end_pooler, finish_clients, poolers
 from pgha.operations.primary import require_primary
@@ -36,6 +37,7 @@ def drain(state: ClusterState, provision: Provision, wanted: Drain) -> tuple[str
     Raises Refused if that would stop writes, or the node does not answer.
     """
     name, node = wanted.node, state.node(wanted.node)
+    require_standby(state.topology, "drain the node", "For maintenance with downtime: inv stop")
     stopping = node.answers and not services_stopped(name).holds(state)
     if name in drained(state) and not node.pooler and not stopping:
         return described(drained(state)[name]), Work(())

@@ -57,9 +57,16 @@ def begin(state: ClusterState, boots: Mapping[str, str]) -> Plan:
         if node is not primary and not state.streams(node.name):
             why = f"{node.name} is not streaming from the primary, so a rolling reboot is unsafe."
             raise Refused(f"{why} No host was rebooted.", next="inv status")
+    listed = replace(drains_of(state), reboots=tuple(boots.items()))
+    if state.topology.has_one_node:
+        return Plan(
+            f"Reboot {primary.name}",
+            stages(tell_all(state, listed, "a reboot has started")),
+            loses=f"{primary.name} is the only node, so expect downtime until its host has "
+            "rebooted. All clients are disconnected, including those of the pooler.",
+        )
     require_spare(state, primary.name)
     failover(state)  # It refuses now what it would refuse at the last host.
-    listed = replace(drains_of(state), reboots=tuple(boots.items()))
     risk = "Every host will be rebooted, interrupting everything else that runs on it."
     return Plan(
         f"Reboot {', then '.join(in_order(state))}",

@@ -73,6 +73,8 @@ def recovery(
         if away[0].name in lost:
             raise Refused(_gone(away[0]), next=_anew(away[0]))
         raise Refused(_out_of_reach(away[0]), next=_remedy(state, away[0]))
+    if not has_work and state.topology.has_one_node:
+        return Plan(f"{primary.name} is the only node, and it is running. Nothing to recover.")
     if not has_work:
         who = node or f"Every node{' that is not drained' if out else ''}"
         return Plan(f"{who} is replicating from {primary.name}. Nothing to recover.")

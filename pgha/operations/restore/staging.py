@@ -135,7 +135,7 @@ def staged(provision: Provision, name: str, source: Origin, *, quiet: bool) -> S
     commands = (
         *unstage(provision, name),
         docker.exec_in(node.container, make),
-        _helper(provision, name, call, mounts),
+        with_repository(provision, name, call, mounts),
     )
     action = Run(commands, each_s=RESTORE_S, answers=True)
     return while_up(f"Restore {source.words}, on {name}", name, action)
@@ -167,17 +167,22 @@ def swapped(
 def in_a_helper(provision: Provision, name: str, call: Job) -> Run:
     """Run a verb of the newest image on the node's volumes."""
     mounts = provision.mounts(provision.topology.node(name))
-    command = _helper(provision, name, call, mounts)
+    command = with_repository(provision, name, call, mounts)
     return Run((command,), each_s=RESTORE_S, answers=True)
 
 
-def _helper(
-    provision: Provision, name: str, call: Job, mounts: tuple[docker.Mount, ...]
+def with_repository(
+    provision: Provision,
+    name: str,
+    call: Job,
+    mounts: tuple[docker.Mount, ...],
+    job: str = "restore",
 ) -> Command:
+    """Run a verb in the helper container `<node's container>-<job>`, which reaches the backups."""
     container = provision.topology.node(name).container
     return provision.run_helper(
         call.words,
-        name=f"{container}-restore",
+        name=f"{container}-{job}",
         mounts=mounts,
         user="postgres",
         # A node may know the storage by a name that only its own networks have.

@@ -142,13 +142,16 @@ def _level(name: str, primary: str) -> Condition:
 def _convert(
     state: ClusterState, provision: Provision, mark: Upgrade, roles: Roles
 ) -> tuple[Stage, ...]:
-    topology, shipper = state.topology, (*roles.first, *roles.later)[0]
+    topology, shipper = state.topology, (*roles.first, *roles.later, roles.primary)[0]
     primary, how = topology.node(mark.primary), "hard links" if mark.shared else "a dump"
     title = f"Upgrade the data of {primary.name} using {how}"
     converts = in_a_helper(title, primary.name, helper(provision, primary, verbs.UpgradeConvert()))
     action = verb(verbs.ShipLast(), BACKUPS_S)
     title = f"Archive the last WAL of PostgreSQL {mark.old}"
     ships = while_up(title, shipper, action, anything())
+    if shipper == primary.name:
+        # The conversion starts the old server, which writes more WAL.
+        return stages(ships if mark.stanza else None, converts)
     linked = (topology.node(name) for name in mark.shared if name != primary.name)
     return stages(
         (converts, ships) if mark.stanza else converts, tuple(_seed(primary, n) for n in linked)

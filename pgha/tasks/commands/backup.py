@@ -69,6 +69,7 @@ def backup(
         "into NAME": "The new cluster's name; select it later with -e NAME.",
         "replace": "With --into: stop the earlier copy of that name, move its data aside, and "
         "restore again.",
+        "one-node": "With --into: give the copy one node, for staging or to try a migration.",
         "rehearse": "Test that the newest backup can be restored; nothing changes.",
         "in-place": "Restore this cluster itself, and move its current data aside.",
         "life ID": LIFE,
@@ -90,6 +91,7 @@ def restore(
     dry_run: bool = False,
     yes: bool = False,
     json: bool = False,
+    one_node: bool = False,
 ) -> Work:
     """Restore the data to an earlier point in time.
 
@@ -97,6 +99,8 @@ def restore(
     its own containers, networks, directories and backups; this cluster does not change. --in-place
     replaces this cluster's data.
     """
+    if one_node and into is None:
+        raise Usage("--one-node requires --into NAME.")
     if rehearse and not (
         to or into or in_place or replace or life or accept_loss or delete_old_data
     ):
@@ -114,7 +118,7 @@ def restore(
         method = (
             partial(cluster.restore_in_place, to, delete_old_data=delete_old_data)
             if in_place
-            else partial(cluster.restore, to, into or "", replace=replace)
+            else partial(cluster.restore, to, into or "", replace=replace, one_node=one_node)
         )
         return method(life=life, accept_loss=accept_loss, dry_run=how.dry_run, confirm=how.confirm)
 

@@ -21,11 +21,13 @@ if TYPE_CHECKING:
     several=True,
     examples={
         "new dev": "Write env/dev.env, for three nodes on this machine.",
+        "new prod db1": "Write env/prod.env, for one server; `grow` adds more later.",
         "new prod db1 ops@10.1.0.12 db3:2222": "Write env/prod.env; db3 is the witness.",
     },
     help={
         "name": "Write env/NAME.env; other commands select it with -e NAME.",
-        "host": "A host: [USER@]HOST[:PORT]. Two to seven, or none for this machine.",
+        "host": "A host: [USER@]HOST[:PORT]. One to seven, or none for this machine.",
+        "one-node": "Without hosts: one node on this machine instead of three.",
         "dry-run": "Print the file with its passwords masked, and write nothing.",
     },
 )
@@ -36,6 +38,7 @@ def new(
     dry_run: bool = False,
     yes: bool = False,
     json: bool = False,
+    one_node: bool = False,
 ) -> Work:
     """Write the env file of a new cluster.
 
@@ -47,7 +50,9 @@ def new(
     def work(session: Session) -> NewFiles:
         from pgha.cluster.cluster import Cluster
 
-        made = Cluster.new(name, host or (), dry_run=session.dry_run, cwd=session.root)
+        made = Cluster.new(
+            name, host or (), dry_run=session.dry_run, cwd=session.root, one_node=one_node
+        )
         _show(session, made)
         return made
 

@@ -1,0 +1,55 @@
+"""`grow`: add nodes on new hosts, while clients keep working."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
+
+from pgha.cluster.changing import Confirm
+from pgha.cluster.context import Context
+from pgha.cluster.procedures.apply import apply
+from pgha.cluster.procedures.new_hosts import NewHosts, require_changeable
+from pgha.errors import Usage
+from pgha.layout import Topology
+from pgha.operations.execute import Outcome
+from pgha.operations.plan import Plan
+from pgha.settings import growing
+from pgha.settings.new_file import read_hosts
+from pgha.settings.replacing import node_at
+
+
+def grow(
+    context: Context, words: Sequence[str], *, dry_run: bool, confirm: Confirm | None
+) -> Outcome:
+    """Raises Usage; Refused before anything is changed; Failed on the way."""
+    if isinstance(words, str):
+        raise TypeError("hosts must be a list of hosts, not a string.")
+    settings, topology = context.settings, context.access.topology
+    listed = {host: node_at(settings, host) for host in read_hosts(_or_local(topology, words))}
+    edits = growing.edits(settings, [host for host, node in listed.items() if not node])
+    names = [name for key, name in edits.items() if key.endswith("_NODE")] or [*listed.values()]
+    if edits:
+        require_changeable(context)
+    hosts = NewHosts(context, "grow", names, edits)
+    after, named = hosts.context, " and ".join(names)
+    notes = tuple(growing.left_to_do(after.settings, after.located().topology, names))
+    plan = hosts.outline(Plan(f"Add {named} to the cluster", notes=notes))
+    joining = partial(apply, after, dry_run=False, confirm=confirm)
+    outcome = hosts.add(plan, (joining,), dry_run=dry_run, confirm=confirm)
+    if outcome.plan.stages:
+        return outcome
+    return replace(outcome, plan=Plan(f"The cluster already includes {named}: nothing to do."))
+
+
+def _or_local(topology: Topology, words: Sequence[str]) -> Sequence[str]:
+    """Return the hosts; for a local cluster, the names of its second and third node."""
+    if topology.swarm and not words:
+        raise Usage("Specify the new hosts.", next="inv grow HOST HOST")
+    if words and not topology.swarm:
+        raise Usage(
+            "This cluster is local (MODE=single), so it cannot use other hosts.",
+            next="to grow to three nodes on this machine: inv grow",
+        )
+    unused = (name for name in ("node-1", "node-2", "node-3") if name not in topology.names)
+    return words or (*topology.names[1:], *unused)[:2]

@@ -1,0 +1,151 @@
+"""What `replace` and `grow` share: prepare new hosts as `setup` does, edit the env file, apply it.
+
+The edit is the turning point. Before it, the cluster is untouched. After it, the file lists the new
+nodes, so the same command finishes an interrupted run.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+
+from pgha.checks.addresses import is_public, own_addresses, swarm_address
+from pgha.checks.site import Site
+from pgha.cluster.changing import Confirm
+from pgha.cluster.context import Context
+from pgha.cluster.procedures.setup import Part, host_parts, preparation, run_parts, units_part
+from pgha.cluster.procedures.swarm import tend_swarm
+from pgha.cluster.repository_guard import before_new_hosts
+from pgha.errors import Refused, Usage
+from pgha.operations.apply.electorate import Electorate
+from pgha.operations.apply.members import require_ready
+from pgha.operations.execute import Outcome, unseen
+from pgha.operations.membership import (
+    require_a_host,
+    require_members,
+    require_no_upgrade,
+    require_undrained,
+)
+from pgha.operations.plan import Plan, Run, stages, unchecked
+from pgha.plain_text import decoded
+from pgha.settings.placing import rewrite
+from pgha.settings.topology import ANYWHERE
+
+
+class NewHosts:
+    """The hosts of the nodes `names`, checked but not changed yet. Raises Usage, Refused.
+
+    edits: of the env file; none if an earlier run has made them. context: the cluster as the
+    edited file describes it.
+    """
+
+    def __init__(
+        self, context: Context, command: str, names: Sequence[str], edits: Mapping[str, str]
+    ) -> None:
+        if context.source is None or context.source.path != context.source.own:
+            raise Usage(f"{command} must edit the cluster's env file, but no env file is in use.")
+        self.context, self.source, self._command = context, context.source, command
+        self._names, self._edits, self._begun = names, dict[str, str](), time.monotonic()
+        self._edit(edits)
+        self._found = preparation(self.context, thorough=bool(edits))
+        for name in names if edits else ():
+            if published := _published(self.context, self._found.site, name):
+                self._edit(published)
+
+    def _edit(self, edits: Mapping[str, str]) -> None:
+        source = self.source
+        if overridden := [name for name in edits if name in source.environ]:
+            raise Refused(
+                f"{self._command} must change {' and '.join(overridden)} in {source.shown}, but "
+                "your shell or SECRETS_COMMAND overrides the file. Remove the override. Nothing "
+                "was changed."
+            )
+        self._edits |= edits
+        text = decoded(source.with_values(self._edits))
+        self.context = self.context.with_settings(source.parsed(text))
+
+    def outline(self, plan: Plan, *last: str) -> Plan:
+        """Give a plan its steps. A part is planned only when those before it are done, so most are
+        only named. last: the titles of the command's own steps."""
+        names, packages = " and ".join(self._names), self._found.plan
+        shown = " ".join(f"{k}={v}" for k, v in self._edits.items() if k != "LEAVING_SSH")
+        titles = (
+            f"Copy the image to {names}",
+            *[f"Set {shown} in {self.source.shown}"] * bool(self._edits),
+            f"Create {names} from the primary, and apply the env file",
+            f"Install the systemd unit on {names}",
+            *last,
+        )
+        later = (unchecked(title, self._names[0], Run(())) for title in titles)
+        loses = f"{plan.loses} {packages.loses}".strip()
+        return replace(plan, stages=stages(*packages.stages, *later), loses=loses)
+
+    def add(
+        self, plan: Plan, joining: Iterable[Part], *, dry_run: bool, confirm: Confirm | None
+    ) -> Outcome:
+        """Carry out an `outline`. joining: the parts that create the nodes. Raises Failed too."""
+        access = self.context.access
+        if dry_run:
+            return Outcome(plan, (), unseen(access.topology), 0.0)
+        with self.context.changing.locked_for_all(self._command):
+            if plan.loses and not (confirm and confirm(plan)):
+                raise Refused(f"{plan.loses} You did not confirm, so nothing was changed.")
+            outcomes, state = run_parts(access, self._parts(joining))
+        done = tuple(step for outcome in outcomes for step in outcome.done)
+        notes = (*(note for outcome in outcomes for note in outcome.plan.notes), *plan.notes)
+        steps = stages(*(each.step for each in done))
+        whole = Plan(plan.title, steps, notes=(*dict.fromkeys(notes),))
+        return Outcome(whole, done, state, time.monotonic() - self._begun)
+
+    def _parts(self, joining: Iterable[Part]) -> Iterator[Part]:
+        """Yield each part once those before it are done."""
+        yield from host_parts(self.context, self._found)
+        if self._edits:
+            yield self._write
+        yield from joining
+        yield partial(tend_swarm, self.context, dry_run=False)
+        yield partial(units_part, self.context, self._found.systems, dry_run=False)
+
+    def _write(self) -> Outcome:
+        access = self.context.access
+        before_new_hosts(access)
+        rewrite(self.source.own, self.source.with_values(self._edits))
+        self.context.listener.said(f"{self.source.shown} now lists {' and '.join(self._names)}.")
+        return Outcome(Plan(""), (), unseen(access.topology), 0.0)
+
+
+def require_changeable(context: Context, old: str = "") -> None:
+    """Raise Refused now for what `apply` would refuse once the file is edited. old: it leaves."""
+    topology, state = context.access.topology, context.access.whole(patient=True)
+    require_a_host(state)
+    require_members(state)
+    require_no_upgrade(state)
+    if not old:
+        require_undrained(state)
+    now = Electorate(topology.nodes, topology.quorum_commit)
+    try:
+        require_ready(state, now, replace(now, nodes=tuple(n for n in now.nodes if n.name != old)))
+    except Refused as refusal:
+        refusal.next = refusal.next.removeprefix("revert the node list in the env file, then ")
+        raise
+
+
+def _published(context: Context, site: Site, name: str) -> dict[str, str]:
+    """If PUBLISH has another host's address for this node, use its own of the same kind."""
+    settings, topology = context.settings, context.access.topology
+    index, host = topology.names.index(name), site.of(topology.node(name))
+    was = settings.publish[index] if len(settings.publish) > 1 else ANYWHERE
+    if not was.replace(".", "").isdecimal() or was == ANYWHERE or was.startswith("127."):
+        return {}
+    alike = [str(a.ip) for _, a in own_addresses(host) if is_public(a.ip) == is_public(was)]
+    inner = swarm_address(site, host, settings.swarm_interface)
+    best = [each for each in alike if each == was] or [e for e in alike if e == inner] or alike
+    if len(best) != 1:
+        raise Refused(
+            f"Cannot choose an address to replace {was} in PUBLISH: {name} has "
+            f"{' and '.join(best) or 'no address of that kind'}. Nothing was changed.",
+            details=(f"In PUBLISH, replace {was} with {name}'s network interface, then retry.",),
+        )
+    return {"PUBLISH": ",".join((*settings.publish[:index], *best, *settings.publish[index + 1 :]))}

@@ -1,0 +1,66 @@
+"""Temporary space for a replay, on the archive's disk, in a container that has no data volume.
+
+A directory is locked while it is in use, so what a killed process has left can be told apart.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import shutil
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+
+from pgha.node.errors import Refused
+from pgha.protocol import paths
+
+# Released images use exactly this name.
+_PREFIX = "rehearsal"
+
+
+@contextlib.contextmanager
+def volume(archive: Path) -> Iterator[Path]:
+    """Make VOLUME a link to a new, empty directory; yield its parent, for other files."""
+    sweep(archive)
+    with contextlib.ExitStack() as stack:
+        with _locked(archive):
+            place = Path(tempfile.mkdtemp(prefix=f"{_PREFIX}-", dir=archive))
+            stack.enter_context(_locked(place))
+        stack.callback(shutil.rmtree, place)
+        (place / "volume").mkdir(mode=0o700)
+        paths.VOLUME.symlink_to(place / "volume")
+        stack.callback(paths.VOLUME.unlink)
+        yield place
+
+
+def sweep(archive: Path) -> None:
+    """Remove the directories that no process is using."""
+    for place in archive.glob(f"{_PREFIX}*"):
+        in_use_or_gone = contextlib.suppress(BlockingIOError, FileNotFoundError)
+        with in_use_or_gone, _locked(archive), _locked(place, fcntl.LOCK_NB):
+            shutil.rmtree(place, ignore_errors=True)
+    if paths.VOLUME.is_symlink() and not paths.VOLUME.exists():
+        paths.VOLUME.unlink()
+
+
+def require_room(archive: Path, size_bytes: int) -> None:
+    """Raise Refused("no-room") unless half of the free space stays for WAL."""
+    free = shutil.disk_usage(archive).free
+    if size_bytes > free // 2:
+        raise Refused(
+            "no-room",
+            f"A temporary restore needs {size_bytes >> 20} MB on the CLUSTER_ARCHIVE disk; "
+            f"{free >> 20} MB are free, half of which is reserved for WAL.",
+        )
+
+
+@contextlib.contextmanager
+def _locked(directory: Path, flags: int = 0) -> Iterator[None]:
+    handle = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        fcntl.flock(handle, fcntl.LOCK_EX | flags)
+        yield
+    finally:
+        os.close(handle)

@@ -1,0 +1,57 @@
+"""What `grow` changes in the env file, and what it leaves to the operator. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from pgha.errors import Usage
+from pgha.settings.destination import Destination
+from pgha.settings.new_file import remarks
+from pgha.settings.replacing import new_name
+from pgha.settings.topology import ANYWHERE, Topology, outsides
+from pgha.settings.variables import BIRTHS, Mode, Settings, births
+
+
+def edits(settings: Settings, hosts: Sequence[Destination]) -> dict[str, str]:
+    """Return the variables that add a node on each of these new hosts. Raises Usage.
+
+    As with `new`, the last host of three or more runs the witness, unless there is one.
+    """
+    used, found = births(settings), dict[str, str]()
+    if len(used) + len(hosts) > len(BIRTHS):
+        raise Usage("Too many hosts: the limit is six data nodes and a witness.")
+    added = [birth for birth in BIRTHS if birth not in used][: len(hosts)]
+    if added and "WITNESS" not in used and len(used) + len(added) >= 3:
+        added[-1] = "WITNESS"
+    names = list[str]()
+    for birth, host in zip(added, hosts, strict=True):
+        names.append(new_name(settings, host, names))
+        found[f"{birth}_NODE"] = names[-1]
+        # A node that has left may have left its line behind.
+        if host != Destination(names[-1]) or getattr(settings, f"{birth.lower()}_ssh"):
+            found[f"{birth}_SSH"] = str(host)
+    if added and _lists_addresses(settings):
+        # The first node's address stands in until the new hosts have been asked for theirs.
+        known = dict(zip(used, settings.publish, strict=True))
+        after = (birth for birth in BIRTHS if birth in (*used, *added))
+        found["PUBLISH"] = ",".join(known.get(birth, settings.publish[0]) for birth in after)
+    return found
+
+
+def _lists_addresses(settings: Settings) -> bool:
+    is_own = any(not at.is_interface and at.address != ANYWHERE for at in outsides(settings))
+    return len(settings.publish) > 1 or (is_own and settings.mode is Mode.HA)
+
+
+def left_to_do(settings: Settings, topology: Topology, names: Sequence[str]) -> Iterator[str]:
+    """Say what outside the cluster has to learn of the new nodes before it survives a failover."""
+    if topology.swarm:
+        yield from remarks(len(topology.nodes))
+    yield f"URLs with the host name {settings.public_name or topology.alias} stay valid."
+    if settings.public_name:
+        addresses = " and ".join(topology.node(name).public_host for name in names)
+        yield f"In DNS, add A records of {settings.public_name} for {addresses}."
+    elif settings.publish:
+        yield "URLs with host addresses need the new hosts to survive a host failure: inv dsn"
+    if settings.monitor_publish:
+        yield "Regenerate each proxy's files, and restart it: inv proxy --write DIR"

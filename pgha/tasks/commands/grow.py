@@ -1,0 +1,34 @@
+"""`grow`: more hosts join the cluster."""
+
+from __future__ import annotations
+
+from invoke.context import Context
+
+from pgha.tasks.session import Work, changes
+from pgha.tasks.task import Group, cluster_task
+
+
+@cluster_task(
+    "grow",
+    group=Group.OPERATE,
+    trailing="host",
+    several=True,
+    examples={"grow db2 ops@db3 -e prod": "Add a standby and a witness to a one-node cluster."},
+    help={"host": "A new host: [USER@]HOST[:PORT]. None for a cluster on this machine."},
+)
+def grow(
+    c: Context,
+    host: list[str] | None = None,
+    env: str | None = None,
+    dry_run: bool = False,
+    yes: bool = False,
+    json: bool = False,
+) -> Work:
+    """Add hosts to the cluster, for failover.
+
+    Sets the hosts up, edits the env file and applies it, while clients keep working. Each host gets
+    a standby; from three nodes on, the last one gets the witness if there is none yet.
+    """
+    return changes(
+        lambda cluster, how: cluster.grow(host or (), dry_run=how.dry_run, confirm=how.confirm)
+    )

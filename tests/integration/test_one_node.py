@@ -1,0 +1,147 @@
+"""A cluster of one node: every job on it, and the way to three nodes and back."""
+
+import time
+from contextlib import contextmanager
+
+import pytest
+
+from pgha.waiting import wait_until
+from tests.client.engine import docker
+from tests.extent import first_line
+from tests.integration.real_cluster import RealCluster
+from tests.integration.upgrades import before_upgrade
+
+ONE = {"STANDBY_NODE": "", "WITNESS_NODE": ""}
+THREE = {"STANDBY_NODE": "node-1", "WITNESS_NODE": "node-2"}
+POOLER = "host=db-pooler port=6432 user=postgres dbname=postgres"
+
+
+@pytest.fixture(scope="module")
+def one(tmp_path_factory):
+    place = tmp_path_factory.mktemp("one")
+    made = RealCluster("one", place, **ONE, POOLER_PORT="6432", MONITOR_PORT="9630", TLS="required")
+    try:
+        made.inv("init")
+        made.client.start()
+        yield made
+    finally:
+        made.tear_down()
+
+
+@pytest.fixture
+def backed_up(one):
+    one.change(BACKUP_REPO=str(one.directory / "repository"))
+    one.inv("apply")
+    one.client.psql("DROP TABLE IF EXISTS orders; CREATE TABLE orders AS SELECT 1 AS id")
+    one.inv("backup")
+    return one
+
+
+@contextmanager
+def writing_without_errors(cluster):
+    with cluster.client.writing(uri=POOLER) as writing:
+        yield
+        writing.acknowledged_after(time.time(), timeout_s=60)
+    assert writing.written.errors == {}, writing.written.events
+    assert cluster.client.lost(writing.written) == []
+
+
+@first_line
+def test_status_and_commands_say_that_there_is_no_failover(one):
+    said = one.inv("status").stdout
+    assert "There is no failover" in said
+    assert "only copy of the data" in said
+    for words in (["failover"], ["drain", "node-0"]):
+        assert "inv grow" in one.inv(*words, check=3).stderr
+    assert "BACKUP_REPO" in one.inv("restore", "--rehearse", check=3).stderr
+    for command in ("failback", "recovery"):
+        assert one.inv(command, "--json").json["steps"] == []
+
+
+@first_line
+def test_pooler_clients_wait_while_the_node_restarts(one):
+    one.change(SHM_SIZE_MB="1024")
+    with writing_without_errors(one):
+        for command in ("apply", "restart"):
+            assert "downtime" in one.inv(command, "--dry-run").stdout
+            done = one.inv(command)
+            assert "downtime" in done.stdout + done.stderr
+    assert one.status()["verdict"] == "healthy"
+
+
+def test_it_serves_again_after_a_crash(one):
+    with one.client.writing() as writing:
+        one.kill("node-0")
+        docker("start", one.container("node-0"))
+        writing.acknowledged_after(time.time(), timeout_s=120)
+    assert one.client.lost(writing.written) == []
+
+
+def test_a_container_that_cannot_start_is_rolled_back(one):
+    one.change(PUBLISH="192.0.2.1")  # RFC 5737: no host has it.
+    try:
+        assert "rolled back" in one.inv("apply", check=1).stderr
+        assert one.client.psql("SELECT 1") == "1"
+    finally:
+        one.change(PUBLISH="")
+
+
+def test_a_rehearsal_needs_no_witness_and_leaves_live_tablespaces_alone(backed_up):
+    one, place = backed_up, "/var/lib/pgha/volume/fast"
+    docker("exec", "-u", "postgres", one.container("node-0"), "mkdir", place)
+    one.client.psql(
+        f"""CREATE TABLESPACE fast LOCATION '{place}';
+        CREATE TABLE placed TABLESPACE fast AS SELECT 1 AS n; SELECT pg_switch_wal();
+        INSERT INTO placed VALUES (2); CHECKPOINT;"""
+    )
+    assert one.inv("restore", "--rehearse", "--json").json["ok"]
+    wait_until(lambda: one.status()["backups"]["rehearsed"], timeout_s=60, what="status has it")
+    assert not list(one.directory.glob("volumes/*/postgresql/archive/rehearsal*"))
+    one.inv("restart")
+    assert one.client.psql("SELECT sum(n) FROM placed") == "3"
+    one.client.psql("DROP TABLE placed; DROP TABLESPACE fast")
+
+
+def test_it_is_restored_in_place(backed_up):
+    backed_up.client.psql("SELECT pg_create_restore_point('before'); DELETE FROM orders")
+    backed_up.inv("restore", "--to", "point:before", "--in-place", "--yes")
+    assert backed_up.client.psql("TABLE orders") == "1"
+
+
+def test_it_grows_gives_a_one_node_copy_and_shrinks_after_asking(backed_up):
+    one, copy = backed_up, backed_up.env.with_name(f"{backed_up.name}-copy.env")
+    with writing_without_errors(one):
+        one.inv("grow")
+    assert one.inv("status", "--json").json["failures_tolerated"] == 1
+    assert one.inv("grow", "--json").json["steps"] == []
+    try:
+        one.inv("restore", "--to", "latest", "--into", copy.stem, "--one-node")
+        assert len(one.typed(f"inv status --json -e {copy}").json["nodes"]) == 1
+        assert "(1 row)" in one.typed(f"inv psql -c 'TABLE orders' -e {copy}").stdout
+    finally:
+        one.typed(f"inv destroy --data --yes -e {copy}")
+
+    one.inv("failover", "--to", "node-1")
+    one.change(**ONE)
+    assert "no failover" in one.inv("apply", check=3).stderr
+    with one.client.writing() as writing:
+        one.inv("apply", "--yes")
+    assert one.client.lost(writing.written) == []
+    assert one.becomes("healthy")["primary"] == "node-0"
+
+    one.inv("grow")  # over what the former nodes have left
+    one.change(**THREE)
+    assert one.becomes("healthy")["failures_tolerated"] == 1
+
+
+def test_an_upgrade_states_its_downtime_and_can_be_rolled_back(tmp_path):
+    with before_upgrade("one-up", tmp_path, **ONE, BACKUP_REPO=str(tmp_path / "repo")) as one:
+        one.client.psql("CREATE TABLE orders AS SELECT 1 AS id")
+        refused = one.inv("upgrade", "--yes", check=3).stderr
+        assert "downtime" in refused
+        assert "--by-dump" in refused
+        with writing_without_errors(one):
+            one.inv("upgrade", "--by-dump", "--yes")
+        assert one.client.psql("SHOW server_version").startswith("18")
+        one.inv("upgrade", "--back", "--yes")
+        assert one.client.psql("SELECT id, version() ~ 'SQL 17' FROM orders") == "1|t"
