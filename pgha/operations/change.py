@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from enum import IntEnum
 
@@ -63,12 +63,16 @@ _ON_ONE_NODE = {
 }
 
 
-def on_one_node(change: Change) -> Change:
-    """State a change's impact if no other node can serve the clients meanwhile."""
-    price = change.price or change.cost.words
-    for cost, words in _ON_ONE_NODE.items():
-        price = price.replace(cost.words, words)
-    return replace(change, price=price)
+def on_one_node(changes: Iterable[Change]) -> Iterator[Change]:
+    """State the impact if no other node can serve the clients, and warn once of each kind."""
+    unsaid = dict(_ON_ONE_NODE)
+    for change in changes:
+        price, warning = change.price or change.cost.words, change.warning
+        for cost, words in _ON_ONE_NODE.items():
+            price = price.replace(cost.words, words)
+            if words in price and unsaid.pop(cost, ""):
+                warning = f"{warning} This needs {words}.".strip()
+        yield replace(change, price=price, warning=warning)
 
 
 def merged(found: Iterable[Change]) -> tuple[Change, ...]:

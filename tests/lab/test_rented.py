@@ -213,7 +213,7 @@ def test_needrestart_leaves_the_node_alone(operator):
 def test_status_and_doctor_count_the_managers(operator):
     operator.on("node-0", "docker node demote node-2")
     advice = operator.sees(r"degraded(?s:.*)2 of 2 Swarm managers(?s:.*?)→ (.*)")[1]
-    assert "Swarm is healthy" not in operator.types("pgha doctor -e prod", code=3)
+    assert "No Docker Swarm problems" not in operator.types("pgha doctor -e prod", code=3)
     operator.types(advice)
     operator.sees(": healthy")
 

@@ -29,7 +29,7 @@ READERS_MACHINE = f"""
 set -eu -o pipefail
 ssh() {{ command ssh -F "$SSH_CONFIG" "$@"; }}
 pgha() {{
-    case $1 in setup | destroy) set -- "$@" --yes ;; esac
+    case $1 in setup | grow | destroy) set -- "$@" --yes ;; esac
     command pgha "$@"
 }}
 psql() {{
@@ -69,7 +69,7 @@ def folder(fresh: Hosts, tmp_path: Path) -> Iterator[Path]:
 
 
 @first_line
-def test_the_blocks_lead_from_three_hosts_to_an_application(fresh: Hosts, folder: Path) -> None:
+def test_the_blocks_lead_from_one_server_to_a_cluster(fresh: Hosts, folder: Path) -> None:
     follow(fresh.lab, folder, Path(sys.executable).parent)
 
 
@@ -78,7 +78,7 @@ def test_so_they_do_from_a_wheel_on_hosts_without_docker(bare: Lab, tmp_path: Pa
     follow(bare, tmp_path / "shop", installed(tmp_path))
 
 
-def shell(lab: Lab, folder: Path, programs: Path, typed: str) -> str:
+def shell(lab: Lab, folder: Path, programs: Path, typed: str, memory_mb: str = "512") -> str:
     (folder / "ssh_config").write_text(ssh_config(lab))
     script = READERS_MACHINE + typed
     machine = {
@@ -87,7 +87,7 @@ def shell(lab: Lab, folder: Path, programs: Path, typed: str) -> str:
         "SSH_CONFIG": str(folder / "ssh_config"),
         "MACHINE_STORAGE_PATH": str(folder / "no-machines"),
         # Three hosts share this machine's memory.
-        "MEMORY_MB": "512",
+        "MEMORY_MB": memory_mb,
     }
     done = subprocess.run(
         ("bash", "-c", script),

@@ -69,7 +69,7 @@ class Others:
 
         made = turns(self.now, self.moves, ground)
         if self.named.topology.has_one_node:
-            found = tuple(map(on_one_node, found))
+            found = tuple(on_one_node(found))
         told = merged((*changes(self.now, will_be), *found))
         return "Update cluster membership to match the env file", Work(
             told, tuple(made), loses=loses(self.now, will_be)

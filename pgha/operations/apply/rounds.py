@@ -72,7 +72,7 @@ def next_round(
         changes = tuple(replace(c, warning=RELAXED) if c.name == CERTIFIED else c for c in changes)
     changes = _with_exposure(spoken(changes), provision)
     if provision.topology.has_one_node:
-        changes = tuple(map(on_one_node, changes))
+        changes = tuple(on_one_node(changes))
     return Round(replace(work, changes=changes), last)
 
 

@@ -15,6 +15,7 @@ from pgha.errors import Refused, Usage
 from pgha.settings import new_file
 from pgha.settings.gitignore import GITIGNORE, ignores
 from pgha.settings.remarks import public_passwords
+from pgha.settings.topology import topology
 from pgha.settings.variables import destinations
 
 HOSTS = ["db1", "ops@10.1.0.12", "db3:2222"]
@@ -63,7 +64,6 @@ def test_the_file_loads_and_has_its_hosts(tmp_path, hosts, nodes):
     [
         ("../prod", []),
         ("ops@db1", ["db2", "db3"]),
-        ("prod", ["db1"]),
         ("prod", [*"abcdefgh"]),
         ("prod", ["db1", "ops@DB1:22"]),
         ("prod", ["db1", "ops:hunter2@db2"]),
@@ -135,3 +135,14 @@ def test_the_command_takes_hosts_with_commands_names_and_shows_no_password(tmp_p
     cluster = load(tmp_path, "status")
     assert cluster.topology.names == ("backup", "stop", "init")
     assert cluster.settings.postgres_password.reveal() not in done.stdout + done.stderr
+
+
+@pytest.mark.parametrize(("hosts", "one_node"), [(["db1"], False), ([], True)])
+def test_one_host_or_the_flag_gives_one_node_with_a_pooler(tmp_path, hosts, one_node):
+    made = Cluster.new("prod", hosts, cwd=tmp_path, one_node=one_node)
+    (node,) = topology(load("prod", environ={}, cwd=tmp_path)).nodes
+    assert node.pooler
+    assert "no failover" in made.notes[0]
+    assert not Cluster.new("prod", hosts, cwd=tmp_path, one_node=one_node).written
+    with pytest.raises(Refused):
+        Cluster.new("prod", cwd=tmp_path)

@@ -382,7 +382,7 @@ BAD = [
     wrong("POSTGRES_FRONTEND_SUBNET=127.0.0.0/8", "a valid container subnet"),
     # Names.
     *(
-        (f"STANDBY_NODE={name}", f"STANDBY_NODE={name}: expected {NODE}")
+        (f"MASTER_NODE={name}", f"MASTER_NODE={name}: expected {NODE}")
         for name in ("-rf", "node-", "a b", "a;b", "a/b", "nöde", "a..b", "")
     ),
     (

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from pgha.errors import Refused
-from pgha.operations.backup import backup, rehearsal
+from pgha.operations.backup import backup, least_busy, rehearsal
 from pgha.protocol.report import BackupRun, Backups, Rehearsal
 from pgha.status.backups import as_dict, in_a_line, of_backups, promised, repository
 from pgha.status.state import ClusterState
@@ -101,12 +101,10 @@ def test_a_backup_is_made_of_a_standby():
     assert [s.node for s in backup(state, "x", "due", configured=True).steps] == ["node-1"]
 
 
-def test_only_a_witness_tries_a_backup_beside_a_running_cluster():
+def test_a_backup_is_tested_on_the_witness_or_else_a_standby():
     state = seen(node_0=FINE, node_1=FINE, node_2=FINE)
     assert [s.node for s in rehearsal(state, "x").steps] == ["node-2"]
-    with pytest.raises(Refused) as refusal:
-        rehearsal(cluster(primary("node-0"), standby("node-1")), "x")
-    assert refusal.value.next == "inv restore --to latest --into rehearsal"
+    assert least_busy(seen(node_0=FINE, node_1=FINE)).name == "node-1"
 
 
 def test_a_rehearsal_that_failed_is_told_until_one_works():

@@ -30,7 +30,7 @@ def made(tmp_path, monkeypatch):
     for name in ("BACKUP", "BACKUP_WANTED"):
         monkeypatch.setattr(paths, name, tmp_path / name)
     monkeypatch.setattr(worker.rehearsing, "last", lambda: None)
-    monkeypatch.setattr(worker.rehearsing, "clear", lambda _node: None)
+    monkeypatch.setattr(worker.scratch, "sweep", lambda _archive: None)
 
     def day(*ends, takes_s=0, begun_at=0.0):
         clock, tries, ending = [0.0], [], itertools.chain(ends, itertools.repeat(""))

@@ -1,0 +1,107 @@
+"""From one small, bare server to three and back, under an application whose URL never changes."""
+
+import sys
+import time
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+from pgha import Cluster, Listener
+from pgha.settings.load import load
+from tests.client.client import Client, docker
+from tests.integration.image import SOURCE
+from tests.lab.outside import KEEP
+from tests.lab.test_reboot import firmware
+from tests.lab.test_tutorial import shell
+
+NAME, WRITES_S = "db.example.test", 300
+HEALTHY = "timeout 400 sh -c 'until pgha status -e prod; do sleep 3; done'\n"
+
+
+class Application(Client):
+    """It runs outside the lab's hosts, and its /etc/hosts stands in for DNS."""
+
+    url = ""
+
+    def _network(self):
+        return ("--network", "host")
+
+    def conninfo(self, **_):
+        return self.url
+
+    def resolves(self, *addresses):
+        records = "".join(f"{address} {NAME}\n" for address in addresses)
+        script = "echo multi on > /etc/host.conf; cat >> /etc/hosts"
+        docker("exec", "-i", "-u", "root", self.name, "sh", "-c", script, stdin=records)
+
+
+class Interrupter(Listener):
+    """Presses Ctrl-C after each stage that no earlier run has reached."""
+
+    def __init__(self):
+        self.begun, self.passed = set(), set()
+
+    def started(self, step):
+        self.begun.add(step.title)
+
+    def finished(self, done):
+        if done.step.title not in self.passed:
+            print("interrupted after:", done.step.title, flush=True)
+            self.passed |= self.begun
+            raise KeyboardInterrupt
+
+
+def grow_with_interruptions(folder, environ):
+    listener = Interrupter()
+    while True:
+        loaded = Cluster.load("prod", environ=environ, cwd=folder, listener=listener)
+        with suppress(KeyboardInterrupt), loaded as cluster:
+            cluster.grow(["node-1", "node-2"], confirm=lambda _: True)
+            return listener.passed
+
+
+def test_one_server_reboots_grows_and_dies_without_losing_a_row(bare, tmp_path):
+    run = partial(shell, bare, tmp_path, Path(sys.executable).parent, memory_mb="1024")
+    first, *others = (host.address for host in bare.status())
+    environ = {**SOURCE, "SSH_CONFIG": str(tmp_path / "ssh_config"), "MEMORY_MB": "1024"}
+    docker("update", "--memory", "1g", "--memory-swap", "1g", f"{bare.name}-node-0")
+    run(f"""pgha new prod node-0
+        printf '%s\\n' PUBLISH={first} PUBLIC_NAME={NAME} BACKUP_REPO=/shared/b >> env/prod.env
+        pgha setup -e prod
+        pgha db.create shop --for libpq --fail-fast --write .env -e prod""")
+    dsn, ca = "pgha dsn --for libpq -e prod 2> /dev/null", tmp_path / "env/prod.ca.crt"
+    before = run(dsn)
+    app = Application(load("prod", environ=environ, cwd=tmp_path), f"{bare.name}-application")
+    app.url = run('. ./.env; echo "$DATABASE_URL"').strip() + f"&sslrootcert={ca}"
+    app.start()
+    try:
+        docker("exec", "-i", app.name, "sh", "-c", KEEP, "sh", str(ca), stdin=ca.read_text())
+        app.resolves(first)
+        with app.writing() as writing:
+            with firmware(bare) as booted:
+                run("pgha reboot --yes -e prod; pgha status -e prod")
+            assert booted == ["node-0"]
+            writing.acknowledged_after(time.time(), timeout_s=WRITES_S)
+
+            started = app.psql("SELECT pg_postmaster_start_time()")
+            assert len(grow_with_interruptions(tmp_path, environ)) > 30
+            assert app.psql("SELECT pg_postmaster_start_time()") == started
+            assert run(dsn) == before
+            app.resolves(*others)
+
+            bare.kill("node-0")
+            writing.acknowledged_after(time.time() + 1, timeout_s=WRITES_S)
+        assert app.lost(writing.written) == []
+
+        bare.heal()
+        run(f"""{HEALTHY}
+            sed -i -E 's/^(STANDBY|WITNESS)_NODE=.*/\\1_NODE=/; /^PUBLISH=/d' env/prod.env
+            echo PUBLISH={first} >> env/prod.env
+            pgha apply --yes -e prod""")
+        for deleted in ("node-1", "node-2"):
+            bare.kill(deleted)
+        bare.restart("node-0")
+        run(HEALTHY)
+        assert app.lost(writing.written) == []
+    finally:
+        app.remove()
