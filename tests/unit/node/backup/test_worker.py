@@ -15,7 +15,12 @@ from pgha.protocol.report import BackupRun, Backups
 DAY, TIME = 86_400, 2.5 * 3600
 MEMBERS = tuple(types.SimpleNamespace(name=f"node-{n}", kind="data") for n in range(2))
 NODE = types.SimpleNamespace(
-    cluster="c", node="node-1", kind="data", nodes=MEMBERS, backup_schedule="02:30"
+    archive="/archive",
+    cluster="c",
+    node="node-1",
+    kind="data",
+    nodes=MEMBERS,
+    backup_schedule="02:30",
 )
 PLACE = types.SimpleNamespace(stanza="c.5c1e09aa")
 
