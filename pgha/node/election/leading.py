@@ -199,7 +199,7 @@ class Tenure:
         self._outage.caused("it was down, and resumed as the primary without a failover")
         if local.rest is Rest.PRIMARY and local.server is Server.NONE:
             why = f"{' and '.join(here)} reported no newer election"
-            return Do("serve", {"term": local.term}, why)
+            return Do("serve", {"term": local.term}, why if here else "it is the only voter")
         return Do("promote", {"term": local.term}, "its promotion was interrupted")
 
     def resumed(self, now: float, did: Do, result: Result) -> None:

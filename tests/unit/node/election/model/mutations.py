@@ -68,6 +68,16 @@ class _ResumesAlone(Tenure):
         return super().due_to_resume(now, local)
 
 
+class _ResumesOnlyWithPeers(Tenure):
+    def due_to_resume(self, now: float, local: Local) -> Do | None:
+        return super().due_to_resume(now, local) if self._hearing.of_late(now) else None
+
+
+class _WakesOnlyWithPeers(Tenure):
+    def may_go_on(self, now: float, local: Local) -> bool:
+        return bool(self._hearing.of_late(now)) and super().may_go_on(now, local)
+
+
 # What breaks, by the words of `rules`.
 IN_VERBS = {
     "a vote that is not synced": "",
@@ -86,4 +96,6 @@ IN_CORE: dict[str, Maker] = {
     "resume without a majority": partial(Election, tenure=_ResumesAlone),
 }
 NEVER_STEPS_DOWN: Maker = partial(Election, tenure=_NeverStepsDown)
+RESUMES_ONLY_WITH_PEERS: Maker = partial(Election, tenure=_ResumesOnlyWithPeers)
+WAKES_ONLY_WITH_PEERS: Maker = partial(Election, tenure=_WakesOnlyWithPeers)
 WITHOUT_PREVOTE: Maker = partial(Election, ballot=_NoPreVote)

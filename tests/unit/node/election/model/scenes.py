@@ -29,6 +29,12 @@ def require(cluster: Cluster, holds: bool, text: str) -> None:
         raise cluster.broken(text)
 
 
+def require_writes(cluster: Cluster) -> None:
+    before = cluster.rules.acknowledged
+    cluster.run(2.0)
+    require(cluster, cluster.rules.acknowledged > before, "no write is acknowledged")
+
+
 def _cut(cluster: Cluster, pairs: list[tuple[str, str]], seconds: float) -> None:
     cluster.network.cuts |= set(pairs)
     cluster.note(f"cut: {pairs}")
