@@ -89,7 +89,7 @@ def _without(now: Electorate, node: Node) -> Electorate:
 
 def _with(now: Electorate, node: Node, wanted: Electorate, waits: bool) -> Iterator[Electorate]:
     """In the order in which the file has them."""
-    if len(now.nodes) >= 2 and waits and not now.quorum_commit:
+    if len(now.nodes) >= 2 and (waits or wanted.quorum_commit) and not now.quorum_commit:
         now = replace(now, quorum_commit=True)
         yield now
     places = {name: index for index, name in enumerate(wanted.names)}
@@ -111,6 +111,16 @@ def in_order(before: Electorate, after: Electorate, primary: str) -> tuple[str, 
     if len(after.nodes) % 2:
         return (*coming, *middle, *others)
     return (*coming, *others, *middle)
+
+
+def drops_before_stopping(before: Electorate, after: Electorate) -> bool:
+    """Whether the primary gets `after` while the departing node still runs.
+
+    Under quorum commit, a primary that lists one other voter can neither commit nor restart once
+    that voter is stopped, so an interrupted change could never be finished. An asynchronous pair
+    stops the node first: if it had just been elected, both nodes would acknowledge writes.
+    """
+    return before.quorum_commit and len(after.nodes) == 1 < len(before.nodes)
 
 
 def course(
