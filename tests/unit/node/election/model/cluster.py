@@ -143,7 +143,8 @@ class Cluster:
             return
         since = max(node.agent_began, node.clock() - self.timeout_s - 0.01)
         here = [n for n, at in node.answered_at.items() if at >= since]
-        if len(here) + 1 < self.rules.needed(node):
+        # By the agent's list: node.json is one voter ahead until `members` restarts the agent.
+        if len(here) + 1 <= len(node.word.voters or node.config.names) // 2:
             raise self.broken(f"{node.name} does {did.verb} and was answered by {here} only")
 
     def check_alone(self, node: Node) -> None:

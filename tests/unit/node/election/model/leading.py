@@ -190,7 +190,7 @@ def serve(node: Node, term: int) -> Verb:
 def _require_newest(node: Node) -> None:
     """Who answers has no more of our own timeline than we have."""
     timeline, end = node.position()
-    for other in node.cluster.nodes.values():
+    for other in (node.cluster.nodes[voter.name] for voter in node.counts):
         if other is not node and other.works and node.cluster.network.joined(node.name, other.name):
             its, lsn = other.position()
             if its == timeline and lsn > end:

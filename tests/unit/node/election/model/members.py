@@ -5,7 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable, Generator, Iterable
 
 from pgha.node.election.types import Config, Server, Voter
-from pgha.operations.apply.electorate import Electorate, Joining, Move, course, in_order
+from pgha.operations.apply.electorate import (
+    Electorate,
+    Joining,
+    Move,
+    course,
+    drops_before_stopping,
+    in_order,
+)
 from pgha.settings.topology import Kind, Volumes
 from pgha.settings.topology import Node as Place
 from tests.unit.node.election.model import leading, server
@@ -35,21 +42,28 @@ def electorate(voters: Iterable[Voter], waits: bool) -> Electorate:
 
 
 class Operator:
-    """Whoever types `inv apply`. mutations: what it does wrong."""
+    """Whoever types `inv apply`. auto: SYNCHRONOUS_MODE=auto. mutations: what it does wrong."""
 
     def __init__(
-        self, cluster: Cluster, wanted: Electorate, *, mutations: frozenset[str] = frozenset()
+        self,
+        cluster: Cluster,
+        wanted: Electorate,
+        *,
+        auto: bool = True,
+        mutations: frozenset[str] = frozenset(),
     ) -> None:
         self.cluster, self.wanted, self.mutations = cluster, wanted, mutations
-        self.done = False
+        self.auto, self.done = auto, False
+        self.stopped: set[str] = set()  # departing nodes whose containers it has stopped
 
     # --- what is true --------------------------------------------------------------------------
 
     def _lists(self) -> dict[str, Electorate]:
+        """As `other_members`: only the nodes of the env file are asked."""
         return {
             node.name: electorate(node.counts, node.waits)
             for node in self.cluster.nodes.values()
-            if node.works and not node.idle
+            if node.works and not node.idle and node.name in self.wanted.names
         }
 
     def _primary(self) -> Node:
@@ -64,7 +78,7 @@ class Operator:
         for name in set(now.names) & set(self.wanted.names) - {leader.name}:
             node = self.cluster.nodes[name]
             follows = node.connection is not None and node.connection.alive
-            knows = leader.name in {v.name for v in node.counts if v in node.config.voters}
+            knows = _knows(node, leader) and _knows(leader, node)
             if not node.works or (knows and not (follows and node.source == leader.name)):
                 raise Refused("astray")
 
@@ -73,14 +87,14 @@ class Operator:
     def apply(self) -> Steps:
         """One run of the command. Raises Refused where it ends before its time."""
         lists = self._lists()
-        # Whom a node knows that left: it is looked at as well, and nobody counts it.
-        known = [each for name, each in lists.items() if self._is_counted(name, lists)]
+        known = list(lists.values())
         if not known:
             raise Refused("silent")
         behind = any(
             self.cluster.nodes[n].config.voters != self.cluster.nodes[n].counts for n in lists
         )
-        found = course(known, self.wanted, waits=True, behind=behind)
+        silent = [name for name, node in self.cluster.nodes.items() if not node.works]
+        found = course(known, self.wanted, waits=self.auto, first=silent, behind=behind)
         if found is None:
             raise self.cluster.broken(f"nobody knows the way from {known}")
         now, moves = found
@@ -98,11 +112,6 @@ class Operator:
                 yield from self._count(now, move)
                 now = move
         self.done = True
-
-    def _is_counted(self, name: str, lists: dict[str, Electorate]) -> bool:
-        return name in self.wanted.names or any(
-            name in each.names for other, each in lists.items() if other in self.wanted.names
-        )
 
     def _moves(self, now: Electorate, moves: tuple[Move, ...]) -> tuple[Move, ...]:
         joins = tuple(m for m in moves if isinstance(m, Joining))
@@ -150,14 +159,25 @@ class Operator:
             coming = [n for n in order if n not in before.names]
             order = (*coming, *reversed([n for n in order if n in before.names]))
         due = [n for n in order if not self._counts(self.cluster.nodes[n], after)]
+        leaving = [name for name in before.names if name not in after.names]
+        late = drops_before_stopping(before, after) and "always stops first" not in self.mutations
         for index, name in enumerate(due):
-            if index == len(due) - 1:
-                for left in set(before.names) - set(after.names):
-                    self.cluster.nodes[left].crash()
+            if index == len(due) - 1 and not late:
+                self._stop(leaving, leader)
             node = self.cluster.nodes[name]
             yield from self._verb(node, "", {}, _take(node, after))
             node.idle = False
             yield node.takes(0.05, 0.5)
+        if late:
+            self._stop(leaving, leader)
+
+    def _stop(self, names: list[str], leader: Node) -> None:
+        leads = leader.works and leader.server is Server.PRIMARY
+        if names and not leads and "stops after a failover" not in self.mutations:
+            raise Refused("not-primary")
+        for name in names:
+            self.cluster.nodes[name].crash()
+        self.stopped.update(names)
 
     def _counts(self, node: Node, after: Electorate) -> bool:
         same = electorate(node.counts, node.waits).is_as(after) and not node.idle
@@ -174,6 +194,10 @@ class Operator:
             yield pause_s
             if node.host_run != run or not node.works:
                 raise Refused("silent")
+
+
+def _knows(node: Node, other: Node) -> bool:
+    return other.name in {v.name for v in node.counts if v in node.config.voters}
 
 
 def _take(node: Node, after: Electorate) -> Verb:
