@@ -11,7 +11,13 @@ from pgha.checks.preflight import held, in_words, obstacles_of
 from pgha.checks.site import Site
 from pgha.errors import Refused
 from pgha.limits import COUNT_S
-from pgha.operations.apply.electorate import Electorate, Joining, Move, in_order
+from pgha.operations.apply.electorate import (
+    Electorate,
+    Joining,
+    Move,
+    drops_before_stopping,
+    in_order,
+)
 from pgha.operations.apply.remove_node import gone, hand_over, left
 from pgha.operations.apply.rolling import Turn
 from pgha.operations.change import Change, Cost
@@ -122,9 +128,9 @@ def counted_by_agent(report: Report) -> tuple[str, ...]:
     return (report.agent.members if report.agent else ()) or report.members
 
 
-def _knows(report: Report, name: str) -> bool:
+def _knows(report: Report | None, name: str) -> bool:
     """Whether its agent counts that node: a change may be cut off before it reads the new list."""
-    return name in report.members and name in counted_by_agent(report)
+    return report is not None and name in report.members and name in counted_by_agent(report)
 
 
 def require_ready(state: ClusterState, now: Electorate, wanted: Electorate) -> None:
@@ -137,8 +143,8 @@ def require_ready(state: ClusterState, now: Electorate, wanted: Electorate) -> N
                 f"Cannot add or remove nodes. {node.name}: {node.silence}. Nothing was changed.",
                 next="inv status",
             )
-        # After a failover on the way it may not know the new primary yet.
-        known = node.report is not None and _knows(node.report, primary.name)
+        # After a failover on the way it and the new primary may not list each other yet.
+        known = _knows(node.report, primary.name) and _knows(primary.report, node.name)
         if node is not primary and known and not state.streams(node.name):
             raise Refused(
                 f"Cannot add or remove nodes while {node.name} is not replicating from "
@@ -267,10 +273,32 @@ def count(state: ClusterState, before: Electorate, after: Electorate) -> Plan:
             tuple(steer(n.name, primary.name, up) for n in marked),
             tuple(complete(n.name) for n in marked),
             *rest[:-1],
+            *(step for n in leaving for step in _drop_early(primary, n, before, after)),
             *(stage for n in leaving for stage in gone(state, n, after)),
             *rest[-1:],
         ),
         notes=tuple(left(state, n) for n in leaving),
+    )
+
+
+def _drop_early(
+    primary: NodeState, node: Node, before: Electorate, after: Electorate
+) -> tuple[Step, ...]:
+    """Make the last peer a non-voter while it still runs. The primary keeps it under `joining`
+    until it is stopped, so that the next run finds it after an interruption."""
+    listed = primary.report is not None and node.name in primary.report.members
+    if not listed or not drops_before_stopping(before, after):
+        return ()
+
+    def recorded(state: ClusterState) -> bool:
+        report = state.node(primary.name).report
+        return report is not None and node.name in report.joining
+
+    ensures = Condition(f"{primary.name} has recorded {node.name}", (primary.name,), recorded)
+    drop = _count(primary.name, before, replace(after, joining=(*after.joining, node.name)))
+    return (
+        replace(_keep_for(node, primary.name), ensures=ensures),
+        replace(drop, title=f"Remove {node.name} from {primary.name}'s quorum"),
     )
 
 

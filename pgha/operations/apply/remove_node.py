@@ -10,6 +10,7 @@ from pgha.errors import Refused
 from pgha.limits import HALT_S
 from pgha.operations.apply.electorate import Electorate
 from pgha.operations.conditions import (
+    has_role,
     services_stopped,
 )
 from pgha.operations.failover.switchover import failover
@@ -18,6 +19,7 @@ from pgha.operations.recovery.rejoin import primary_of
 from pgha.operations.startstop import stop_container
 from pgha.programs.sending import program
 from pgha.protocol import verbs
+from pgha.protocol.report import Role
 from pgha.provision.files import AUTHORIZED, KNOWN_HOSTS
 from pgha.settings.topology import Kind, Node
 from pgha.status.state import ClusterState, ContainerStatus
@@ -62,8 +64,10 @@ def gone(state: ClusterState, node: Node, after: Electorate) -> tuple[Stage, ...
         verb(verbs.Halt("all", reason="it left the cluster"), HALT_S),
         services_stopped(node.name),
     )
+    # After a failover this node may be the primary, and the only one that can lead.
+    no_failover = has_role(primary_of(state).name, Role.PRIMARY)
     return stages(
-        halt if seen.answers else None,
+        replace(halt, needs=halt.needs & no_failover) if seen.answers else None,
         stop_container(node) if seen.running else None,
         tuple(
             while_up(

@@ -159,6 +159,30 @@ def test_who_goes_is_stopped_while_somebody_still_counts_it() -> None:
                    for c in s.commands())  # fmt: skip
 
 
+def test_the_last_synchronous_peer_leaves_the_quorum_before_it_is_stopped() -> None:
+    two, one = Electorate(TWO.nodes, True), Electorate(TWO.nodes[:1], True)
+    state = knowing(cluster(primary("node-0"), standby("node-1"), of=two_nodes()), two)
+    titles = count(state, two, one).titles
+    assert titles[1:4] == (
+        "Retain WAL for node-1 on node-0",
+        "Remove node-1 from node-0's quorum",
+        "Stop node-1's services",
+    )
+    assert titles[-1] == "Set node-0's member list to node-0"
+
+
+def test_a_departing_node_is_not_stopped_after_a_failover() -> None:
+    state = knowing(cluster(primary("node-0"), standby("node-1"), standby("node-2")), THREE)
+    (halt,) = (s for s in count(state, THREE, TWO).steps if s.title == "Stop node-2's services")
+    assert halt.needs.holds(state)
+    assert not halt.needs.holds(cluster(standby("node-0"), standby("node-1"), primary("node-2")))
+
+
+def test_a_node_need_not_follow_a_primary_that_does_not_list_it_yet() -> None:
+    state = cluster(primary("node-0"), standby("node-1"), standby("node-2", follows=False))
+    require_ready(knowing(state, THREE, node_0=TWO), THREE, THREE)
+
+
 def test_another_node_takes_over_from_a_primary_that_goes() -> None:
     state = knowing(cluster(standby("node-0"), standby("node-1"), primary("node-2")), THREE)
     assert "Promote node-0" in hand_over(state, THREE, TWO).titles
