@@ -6,16 +6,22 @@ A program takes longer to start than the answer to come, and the pooler's client
 
 from __future__ import annotations
 
+import contextlib
+import math
 import socket
 import struct
-from collections.abc import Iterator
+import threading
+import time
+from collections.abc import Generator, Iterator
 from dataclasses import dataclass
+from functools import lru_cache
 from pathlib import Path
 
 from pgha.node.errors import Failed
 
 _VERSION = 196608
 GOODBYE = b"X\0\0\0\4"
+Rows = list[tuple[str | None, ...]]
 
 
 @dataclass(frozen=True)
@@ -28,36 +34,100 @@ class Server:
     options: str = ""
 
 
-def ask(server: Server, text: str, timeout_s: float) -> list[tuple[str | None, ...]]:
+def ask(server: Server, text: str, timeout_s: float) -> Rows:
     """The rows of the answer. Raises Failed("absent") where nobody listens, Failed("silent") where
     no whole answer comes, and Failed("refused") with the server's own words."""
-    try:
-        with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as session:
-            session.settimeout(timeout_s)
-            session.connect(str(server.path))
-            session.sendall(greeting(server.user, server.database, options=server.options))
-            answers = messages(session)
-            _answer(server, answers)
-            question = text.encode() + b"\0"
-            session.sendall(b"Q" + struct.pack("!I", 4 + len(question)) + question)
-            rows = _answer(server, answers)
-            session.sendall(GOODBYE)
-            return rows
-    except (FileNotFoundError, ConnectionRefusedError) as error:
-        raise Failed("absent", f"No process is listening on socket {server.path}") from error
-    except OSError as error:
-        why = error.strerror or error
-        raise Failed("silent", f"Could not query the server on {server.path}: {why}") from error
+    with contextlib.closing(Session(server)) as session:
+        return session.ask(text, timeout_s)
 
 
-def _answer(server: Server, answers: Iterator[tuple[bytes, bytes]]) -> list[tuple[str | None, ...]]:
+class Session:
+    """A connection that stays open between read-only queries, and that threads may share.
+
+    lifetime_s: an older connection is closed by the next `ask` or `expire`. prepares: PostgreSQL
+    plans each query only once on a connection.
+    """
+
+    def __init__(
+        self, server: Server, *, lifetime_s: float = math.inf, prepares: bool = False
+    ) -> None:
+        self._server, self._lifetime_s, self._prepares = server, lifetime_s, prepares
+        self._lock = threading.Lock()
+        self._socket: socket.socket | None = None
+        self._expires_at = math.inf
+        self._prepared = dict[str, str]()
+
+    def ask(self, text: str, timeout_s: float) -> Rows:
+        """As the function `ask`. Reconnects once if the server has closed the connection."""
+        self.expire()
+        if not self._lock.acquire(timeout=timeout_s):
+            raise Failed("silent", f"An earlier query on {self._server.path} is still running")
+        try:
+            if self._socket is not None:
+                with contextlib.suppress(ConnectionError, Failed):
+                    return self._query(text, timeout_s)
+            return self._query(text, timeout_s)
+        except (FileNotFoundError, ConnectionRefusedError) as error:
+            why = f"No process is listening on socket {self._server.path}"
+            raise Failed("absent", why) from error
+        except OSError as error:
+            why = f"Could not query the server on {self._server.path}: {error.strerror or error}"
+            raise Failed("silent", why) from error
+        finally:
+            self._lock.release()
+
+    def expire(self) -> None:
+        """Close the connection if it is idle and has reached its lifetime."""
+        if time.monotonic() >= self._expires_at and self._lock.acquire(blocking=False):
+            self.close()
+            self._lock.release()
+
+    def close(self) -> None:
+        if self._socket is not None:
+            self._messages.close()
+            with self._socket, contextlib.suppress(OSError):
+                self._socket.setblocking(False)
+                self._socket.send(GOODBYE)
+        self._socket, self._expires_at, self._prepared = None, math.inf, {}
+
+    def _connect(self, timeout_s: float) -> socket.socket:
+        server = self._server
+        self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+        self._messages = messages(self._socket)
+        self._expires_at = time.monotonic() + self._lifetime_s
+        self._socket.settimeout(timeout_s)
+        self._socket.connect(str(server.path))
+        self._socket.sendall(greeting(server.user, server.database, options=server.options))
+        _answer(server, self._messages)
+        return self._socket
+
+    def _query(self, text: str, timeout_s: float) -> Rows:
+        try:
+            connection = self._socket or self._connect(timeout_s)
+            if connection.gettimeout() != timeout_s:
+                connection.settimeout(timeout_s)
+            query = (self._as_prepared(text) if self._prepares else text).encode() + b"\0"
+            connection.sendall(b"Q" + struct.pack("!I", 4 + len(query)) + query)
+            return _answer(self._server, self._messages)
+        except BaseException:
+            self.close()  # The rest of this response must not answer the next query.
+            raise
+
+    def _as_prepared(self, text: str) -> str:
+        if text in self._prepared:
+            return f"EXECUTE {self._prepared[text]}"
+        name = self._prepared[text] = f"pgha_{len(self._prepared)}"
+        return f"PREPARE {name} AS {text}; EXECUTE {name}"
+
+
+def _answer(server: Server, answers: Iterator[tuple[bytes, bytes]]) -> Rows:
     """What comes until the server is ready for the next question."""
-    rows: list[tuple[str | None, ...]] = []
+    rows: Rows = []
     for kind, body in answers:
         if kind == b"E":
             raise Failed("refused", error_fields(body).get("M", "refused"))
         if kind == b"D":
-            rows.append(tuple(_values(body)))
+            rows.append(_values(body))
         if kind == b"Z":
             return rows
     raise Failed("silent", f"The server on socket {server.path} disconnected while responding")
@@ -70,7 +140,7 @@ def greeting(user: str, database: str, **more: str) -> bytes:
     return struct.pack("!II", 8 + len(words), _VERSION) + words
 
 
-def messages(session: socket.socket) -> Iterator[tuple[bytes, bytes]]:
+def messages(session: socket.socket) -> Generator[tuple[bytes, bytes], None, None]:
     """Each whole one, until the server ends the session."""
     with session.makefile("rb") as stream:
         while len(head := stream.read(5)) == 5:
@@ -86,12 +156,11 @@ def error_fields(body: bytes) -> dict[str, str]:
     return {part[:1]: part[1:] for part in parts if part}
 
 
-def _values(body: bytes) -> Iterator[str | None]:
-    (count,), at = struct.unpack_from("!H", body), 2
-    for _ in range(count):
+@lru_cache(maxsize=64)  # Polls get the same few rows again and again.
+def _values(body: bytes) -> tuple[str | None, ...]:
+    values, at = list[str | None](), 2
+    while at < len(body):
         (size,), at = struct.unpack_from("!i", body, at), at + 4
-        if size < 0:
-            yield None
-        else:
-            yield body[at : at + size].decode(errors="replace")
-            at += size
+        values.append(None if size < 0 else body[at : at + size].decode(errors="replace"))
+        at += max(size, 0)
+    return tuple(values)

@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from pgha.commands.probing import HEALTH_CHECK
 from pgha.node.pooler.pooler import DATABASES
 from pgha.operations.apply.differences import values_of
 from pgha.operations.poolers import CLIENTS_S
@@ -334,3 +335,15 @@ def test_a_pause_does_not_count_for_the_time_that_a_client_may_wait(cluster: Rea
         console("RESUME")
     console("RELOAD")
     assert waits.result().stdout == "1\n", waits.result().stderr
+
+
+def test_the_agents_open_connection_does_not_block_its_database(cluster: RealCluster) -> None:
+    kept = f"""SELECT pid FROM pg_stat_activity WHERE application_name = '{HEALTH_CHECK}'
+        AND client_addr IS NULL AND query LIKE 'EXECUTE %'"""
+    wait_until(lambda: bool(sql(cluster, kept)), timeout_s=SOON_S, what="the agent reuses it")
+    # Like DROP DATABASE, this fails if another session stays for 5 s. The poolers' own would.
+    pooled = """SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+        WHERE datname = 'postgres' AND client_addr IS NOT NULL AND pid <> pg_backend_pid()"""
+    sql(cluster, pooled)
+    sql(cluster, "CREATE DATABASE copied TEMPLATE postgres")
+    sql(cluster, "DROP DATABASE copied")

@@ -37,6 +37,7 @@ class Pooling:
         self._said = ""
         self._rationing = Rationing(node.pooler_port)
         self._schemas = SchemaWatcher(node)
+        self._client = login_service.Client()
         self._key, self._primary_has_answered = "", False
 
     def tell(self, primary: str | None, term: int) -> None:
@@ -139,6 +140,7 @@ class Pooling:
             found = {name: seeking.locate(name, at, self._key) for name, at in backend.items()}
             with contextlib.suppress(OSError):  # On a full disk, the pooler falls back to DNS.
                 addresses.record(found)
+            logins.expire_session(self._node)  # No other loop is independent of PgBouncer.
             time.sleep(addresses.REFRESH_S)
 
     def _learn(self) -> None:
@@ -168,7 +170,7 @@ class Pooling:
             return self._read_access(pairs)
         address = node.member(primary).address, login_service.port_of(node)
         try:
-            access = login_service.fetch(address, self._key, pairs)
+            access = self._client.fetch(address, self._key, pairs)
         except Failed as error:
             no_service = error.code == "absent" and not self._primary_has_answered
             if not no_service and error.code != "protocol":

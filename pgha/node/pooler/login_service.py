@@ -16,7 +16,6 @@ import socket
 import sys
 import threading
 from collections.abc import Callable, Sequence
-from dataclasses import asdict
 from typing import Any
 
 from pgha.node import process
@@ -66,7 +65,7 @@ class _Direction:
 
 
 class _Session:
-    """One question and its answer. Raises OSError if the other side does not know the key."""
+    """Questions and their answers. Raises OSError if the other side does not know the key."""
 
     def __init__(self, connection: socket.socket, key: str, *, asks: bool) -> None:
         self._connection = connection
@@ -98,30 +97,63 @@ class _Session:
         found = bytearray()
         while len(found) < size:
             if not (part := self._connection.recv(size - len(found))):
-                raise OSError("it closed the connection")
+                raise ConnectionError("it closed the connection")
             found += part
         return bytes(found)
 
 
-def fetch(address: tuple[str, int], key: str, pairs: Sequence[Pair]) -> Access:
-    """Ask an agent. Raises Failed("absent") if it has no such service, as with an earlier image,
-    Failed("protocol") if it speaks another protocol, and Failed("silent") if it does not answer or
-    is not the primary's."""
-    try:
-        with socket.create_connection(address, CONNECT_S) as connection:
-            connection.settimeout(ANSWER_S)
-            session = _Session(connection, key, asks=True)
-            session.send(list(pairs))
-            told = session.receive()
-    except OSError as error:
-        code = "absent" if isinstance(error, ConnectionRefusedError) else "silent"
-        raise Failed(code, f"could not fetch login roles from {address[0]}: {error}") from error
+class Client:
+    """Keeps its connection to the agent that it asked last. For one thread."""
+
+    def __init__(self) -> None:
+        self._open: tuple[tuple[str, int], str, _Session] | None = None
+        self._connection = contextlib.ExitStack()
+
+    def fetch(self, address: tuple[str, int], key: str, pairs: Sequence[Pair]) -> Access:
+        """Ask an agent. Raises Failed("absent") if it has no such service, as with an earlier
+        image, Failed("protocol") if it speaks another protocol, and Failed("silent") if it does not
+        answer or is not the primary's."""
+        try:
+            if self._open is not None and self._open[:2] == (address, key):
+                # The agent may have restarted, and earlier versions close after each answer.
+                with contextlib.suppress(ConnectionError):
+                    return _ask(self._open[2], pairs)
+            return _ask(self._connect(address, key), pairs)
+        except OSError as error:
+            self.close()
+            code = "absent" if isinstance(error, ConnectionRefusedError) else "silent"
+            why = f"could not fetch login roles from {address[0]}: {error}"
+            raise Failed(code, why) from error
+        except Failed:
+            self.close()
+            raise
+
+    def close(self) -> None:
+        self._open = None
+        self._connection.close()
+
+    def _connect(self, address: tuple[str, int], key: str) -> _Session:
+        self.close()
+        connection = self._connection.enter_context(socket.create_connection(address, CONNECT_S))
+        connection.settimeout(ANSWER_S)
+        if sys.platform == "linux":
+            # An unreachable host is noticed as early as with a new connection.
+            limit_ms = int(CONNECT_S * 1000)
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, limit_ms)
+        self._open = address, key, _Session(connection, key, asks=True)
+        return self._open[2]
+
+
+def _ask(session: _Session, pairs: Sequence[Pair]) -> Access:
+    session.send(list(pairs))
+    told = session.receive()
     refused = [(database, role) for database, role in told["refused"]]
     return Access(told["verifiers"], told["databases"], refused, told["schemas"])
 
 
 def serve(listener: socket.socket, key: str, source: Callable[[Sequence[Pair]], Access]) -> None:
-    """Answer for ever. Each address has one session at a time, so none keeps the others out."""
+    """Answer for ever. Each address has one unauthenticated session at a time, so none keeps the
+    others out. An authenticated session ends after ANSWER_S without a question."""
     process.be_calm()
     served: set[str] = set()
 
@@ -132,11 +164,14 @@ def serve(listener: socket.socket, key: str, source: Callable[[Sequence[Pair]], 
         with connection, contextlib.suppress(OSError, Failed):
             try:
                 session = _Session(connection, key, asks=False)
-                access = source([(database, role) for database, role in session.receive()])
-                session.send(asdict(access))
+                pairs = session.receive()
             finally:
                 served.discard(address)
                 late.cancel()
+            connection.settimeout(ANSWER_S)
+            while True:
+                session.send(vars(source([(database, role) for database, role in pairs])))
+                pairs = session.receive()
 
     while True:
         with contextlib.suppress(OSError):

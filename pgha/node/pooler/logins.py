@@ -10,17 +10,21 @@ import fcntl
 import json
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import cache
 
-from pgha.commands import session
+from pgha.commands import probing, session
 from pgha.node.errors import Failed
 from pgha.node.pooler import pooler, users
 from pgha.node.pooler.databases import HEALTH_CHECK
 from pgha.node.postgres import sql
 from pgha.node.state import Node
-from pgha.node.talk import Server, ask
+from pgha.node.talk import Rows, Server, Session, ask
 from pgha.protocol import paths
 
 LOOK_S = 0.5
+# DROP DATABASE, RENAME and CREATE DATABASE … TEMPLATE wait 5 s for a database's other sessions
+# (PostgreSQL 17, CountOtherDBBackends). Ours ends in time, so it makes none of them fail.
+SESSION_LIFETIME_S = 3.5
 # A database and a role.
 Pair = tuple[str, str]
 
@@ -37,8 +41,9 @@ class Access:
     schemas: dict[str, str] = field(default_factory=dict)
 
 
-# A session twice a second must not fill the log.
+# A query twice a second must not fill the log.
 _OPTIONS = session.options(
+    application_name=probing.HEALTH_CHECK,
     statement_timeout="2000",
     jit="off",
     log_statement="none",
@@ -69,7 +74,7 @@ def read_access(node: Node, pairs: Sequence[Pair], *, standby_will_do: bool = Fa
     pairs = [pair for pair in pairs if pair != (HEALTH_CHECK, node.postgres_user)]
     coded = {(_coded(database), _coded(role)): (database, role) for database, role in pairs}
     names = {"databases": ",".join(d for d, _ in coded), "roles": ",".join(r for _, r in coded)}
-    rows = [tuple(value or "" for value in row) for row in query(node, _ACCESS.format(**names))]
+    rows = [tuple(value or "" for value in row) for row in poll(node, _ACCESS.format(**names))]
     if not standby_will_do and any(kind == "standby" for kind, _, _ in rows):
         raise Failed("standby", f"{node.node} is not the primary")
     roles = {name: verifier for kind, name, verifier in rows if kind == "role"}
@@ -87,7 +92,30 @@ def _coded(name: str) -> str:
     return f"x{name.encode().hex()}"
 
 
-def query(node: Node, text: str) -> list[tuple[str | None, ...]]:
+def poll(node: Node, text: str) -> Rows:
+    """As `query`, over an open connection. The process must call `expire_session` regularly."""
+    try:
+        return _session(node.pgport, node.postgres_user).ask(text, pooler.ASK_S)
+    except Failed:
+        # A connection that stayed open there would delay every CREATE DATABASE.
+        return query_in(node, sql.ALWAYS_THERE, text)
+
+
+def expire_session(node: Node) -> None:
+    """Close the connection of `poll` if it has reached its lifetime."""
+    _session(node.pgport, node.postgres_user).expire()
+
+
+@cache
+def _session(port: int, user: str) -> Session:
+    return Session(_server(port, user, sql.HOME), lifetime_s=SESSION_LIFETIME_S, prepares=True)
+
+
+def _server(port: int, user: str, database: str) -> Server:
+    return Server(paths.SOCKETS / f".s.PGSQL.{port}", user, database, _OPTIONS)
+
+
+def query(node: Node, text: str) -> Rows:
     """Run a query about the whole server. Users may drop, close or lock either database."""
     try:
         return query_in(node, sql.HOME, text)
@@ -95,10 +123,9 @@ def query(node: Node, text: str) -> list[tuple[str | None, ...]]:
         return query_in(node, sql.ALWAYS_THERE, text)
 
 
-def query_in(node: Node, database: str, text: str) -> list[tuple[str | None, ...]]:
+def query_in(node: Node, database: str, text: str) -> Rows:
     """Run a query in one database of this node. Raises Failed."""
-    path = paths.SOCKETS / f".s.PGSQL.{node.pgport}"
-    return ask(Server(path, node.postgres_user, database, _OPTIONS), text, pooler.ASK_S)
+    return ask(_server(node.pgport, node.postgres_user, database), text, pooler.ASK_S)
 
 
 class Logins:
@@ -145,7 +172,7 @@ class Logins:
         """Return PgBouncer's pools, and the names that it knows: an earlier version of ours has
         dropped some from the file. One that does not answer gets the file all the same."""
         try:
-            names = ask(pooler.console(self._port), "SHOW USERS", pooler.ASK_S)
+            names = pooler.show(self._port, "USERS")
             return pooler.pools(self._port), [row[0] or "" for row in names]
         except Failed:
             return [], []

@@ -8,12 +8,13 @@ import contextlib
 import os
 import time
 from dataclasses import dataclass, replace
+from functools import cache
 from pathlib import Path
 
 from pgha.node.errors import Failed
 from pgha.node.pooler import databases
 from pgha.node.state import Node, write_atomically, write_durably
-from pgha.node.talk import Server, ask
+from pgha.node.talk import Rows, Server, Session, ask
 from pgha.protocol import paths
 
 ASK_S, LOOK_S = 2.0, 0.5
@@ -31,6 +32,16 @@ OWN = paths.POOLER_ADMIN
 
 def console(port: int) -> Server:
     return Server(paths.POOLER / f".s.PGSQL.{port}", OWN, OWN)
+
+
+def show(port: int, subject: str) -> Rows:
+    """Run a SHOW command over this process's open console connection. Raises Failed."""
+    return _console_session(port).ask(f"SHOW {subject}", ASK_S)
+
+
+@cache
+def _console_session(port: int) -> Session:
+    return Session(console(port))
 
 
 def runs(node: Node) -> bool | None:
@@ -64,10 +75,12 @@ class Pool:
 def pools(port: int) -> list[Pool]:
     """Return the pools that have a client or a connection. Raises Failed."""
     found = []
-    for database, user, *rest in ask(console(port), "SHOW POOLS", ASK_S):
+    for database, user, *rest in show(port, "POOLS"):
+        if database == OWN:
+            continue
         # cl_active, cl_waiting, two of cancel requests; then sv_active, …, sv_login.
         served, waiting, _, _, *servers = (int(count or 0) for count in rest[:11])
-        if database != OWN and (served or waiting or any(servers)):
+        if served or waiting or any(servers):
             counts = served + waiting, waiting, sum(servers), servers[0], servers[-1]
             found.append(Pool(database or "", user or "", *counts))
     return found

@@ -160,7 +160,7 @@ class Rationing:
                 int(row[12] or 0),
                 int(row[14] or 0),
             )
-            for row in ask(pooler.console(self._port), "SHOW DATABASES", pooler.ASK_S)
+            for row in pooler.show(self._port, "DATABASES")
         }
 
     def _line(self, name: str, limit: int, opened: int, pools: list[Pool], now: float) -> str:

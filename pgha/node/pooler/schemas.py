@@ -43,9 +43,10 @@ class SchemaWatcher:
 
     def checksums(self, databases: Set[str]) -> dict[str, str]:
         """Return the latest checksums of these databases, and have them read again soon."""
-        with self._asked:
-            self._wanted |= databases
-            self._asked.notify()
+        if databases:
+            with self._asked:
+                self._wanted |= databases
+                self._asked.notify()
         return {name: self._checksums[name] for name in databases if name in self._checksums}
 
     def run(self) -> NoReturn:
@@ -62,7 +63,7 @@ class SchemaWatcher:
 
     def _read(self, databases: Set[str]) -> None:
         # While the snapshot stays the same, nothing has been committed in any database.
-        snapshot = logins.query(self._node, "SELECT pg_current_snapshot()")
+        snapshot = logins.poll(self._node, "SELECT pg_current_snapshot()")
         for name in databases:
             if self._snapshots.get(name) != snapshot:
                 with contextlib.suppress(Failed):  # It was dropped, or is locked: next round.

@@ -42,7 +42,7 @@ class StandIn:
         self._touched: int | None = None
         self._to_reload = False
         self._rationing, self._logins = Rationing(port), logins.Logins(port)
-        self._answered = ""
+        self._client, self._answered = login_service.Client(), ""
         self._term, self._found_at = 0, -math.inf
         self._writing = threading.Lock()
 
@@ -128,7 +128,7 @@ class StandIn:
         port, key = pooler.KEY.read_text().split()
         for host in sorted(pooler.known_hosts(), key=lambda host: host != self._answered):
             try:
-                found = login_service.fetch((addresses.resolve(host), int(port)), key, pairs)
+                found = self._client.fetch((addresses.resolve(host), int(port)), key, pairs)
             except (Failed, OSError):
                 continue
             self._answered = host

@@ -1,7 +1,9 @@
 """What travels between a pooler and the primary's agent, also if that is of another version."""
 
 import socket
+import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from types import SimpleNamespace
 
 import pytest
@@ -47,6 +49,39 @@ def test_a_changed_bit_is_refused(line, at):
     pooler.sendall(changed)
     with pytest.raises(OSError, match="poolers' key"):
         session.receive()
+
+
+ACCESS = logins.Access({}, ["shop"], [])
+
+
+def test_a_client_keeps_its_connection_and_does_not_lock_out_its_successor():
+    listener, threads = socket.create_server(("127.0.0.1", 0)), []
+
+    def source(pairs):
+        threads.append(threading.current_thread())
+        return ACCESS
+
+    threading.Thread(target=login_service.serve, args=(listener, "k", source), daemon=True).start()
+    with closing(login_service.Client()) as first, closing(login_service.Client()) as second:
+        for client in (first, first, second):
+            assert client.fetch(listener.getsockname(), "k", []) == ACCESS
+    assert threads[0] is threads[1] is not threads[2]
+
+
+def test_a_client_reconnects_to_an_agent_that_closes_after_each_answer():
+    with (
+        socket.create_server(("127.0.0.1", 0)) as listener,
+        ThreadPoolExecutor() as threads,
+        closing(login_service.Client()) as client,
+    ):
+        listener.settimeout(10)
+        for _ in range(2):
+            asked = threads.submit(client.fetch, listener.getsockname(), "key", [])
+            with listener.accept()[0] as connection:
+                session = login_service._Session(connection, "key", asks=False)
+                session.receive()
+                session.send(vars(ACCESS))
+            assert asked.result() == ACCESS
 
 
 def test_the_own_standby_answers_after_a_failover_to_a_node_of_0_2_0(monkeypatch):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import socket
 import struct
 import threading
@@ -16,7 +17,7 @@ from pgha.node.errors import Failed
 from pgha.node.pooler import databases, login_service, logins, names, pooler, seeking, users
 from pgha.node.pooler.rationing import Rationing
 from pgha.node.pooler.stand_in import AWAY_S, ELECTION_S, GONE_S, LATE_S, StandIn
-from pgha.node.talk import Server, ask
+from pgha.node.talk import Server, Session, ask
 from pgha.operations.poolers import pauses, poolers
 from pgha.protocol import paths
 from tests.unit.builders import cluster, primary, provision_of, standby, witness
@@ -42,7 +43,7 @@ class Speaking(threading.Thread):
 
     def __init__(self, path, answers):
         super().__init__(daemon=True)
-        self.asked, self.answers = [], answers
+        self.asked, self.answers, self.connections = [], answers, []
         self._socket = socket.socket(socket.AF_UNIX)
         self._socket.bind(str(path))
         self._socket.listen()
@@ -51,13 +52,18 @@ class Speaking(threading.Thread):
     def run(self):
         while True:
             session, _ = self._socket.accept()
-            with session:
-                session.recv(1000)
-                session.sendall(message(b"R", struct.pack("!I", 0)) + READY)
-                text = session.recv(1000)[5:-1].decode()
+            self.connections.append(session)
+            threading.Thread(target=self._serve, args=(session,), daemon=True).start()
+
+    def _serve(self, session):
+        with session, contextlib.suppress(OSError):
+            session.recv(1000)
+            session.sendall(message(b"R", struct.pack("!I", 0)) + READY)
+            while (query := session.recv(1000)).startswith(b"Q"):
+                text = query[5:-1].decode()
                 self.asked.append(text)
-                session.sendall(self.answers.get(text, b"") + READY)
-                session.recv(1000)
+                if (answer := self.answers.get(text, b"")) is not None:
+                    session.sendall(answer + READY)
 
 
 @pytest.fixture
@@ -65,13 +71,32 @@ def speaking(tmp_path, monkeypatch):
     monkeypatch.setattr(paths, "POOLER", tmp_path)
     for name in ("DATABASES", "SEARCH", "USERS", "HELD", "DATABASE_NAMES", "KEY"):
         monkeypatch.setattr(pooler, name, tmp_path / name.lower())
-    return Speaking(
+    pooler._console_session.cache_clear()
+    yield Speaking(
         tmp_path / ".s.PGSQL.6432",
         {
             "SHOW USERS": row(b"ann", None) + row("jörg".encode(), b"x"),
             "RESUME": message(b"E", b"SERROR\0Mnot paused\0\0"),
         },
     )
+    pooler._console_session(6432).close()
+
+
+def test_polls_share_a_connection_and_survive_a_restart(speaking):
+    first = pooler.show(6432, "USERS")
+    assert (pooler.pools(6432), len(speaking.connections)) == ([], 1)
+    speaking.connections[0].shutdown(socket.SHUT_RDWR)
+    assert (pooler.show(6432, "USERS"), len(speaking.connections)) == (first, 2)
+
+
+def test_a_query_that_timed_out_is_not_repeated_and_its_connection_not_reused(speaking):
+    speaking.answers["SLOW"] = None
+    with contextlib.closing(Session(pooler.console(6432))) as session:
+        session.ask("FIRST", 5.0)
+        with pytest.raises(Failed, match="timed out"):
+            session.ask("SLOW", 0.05)
+        session.ask("NEXT", 5.0)
+    assert len(speaking.connections) == 2
 
 
 def test_rows_come_as_they_are_and_a_refusal_in_the_servers_words(speaking, tmp_path):
@@ -298,9 +323,10 @@ def test_only_the_poolers_key_opens_the_primarys_logins():
 
     key, address = login_service.poolers_key(b"the agents'"), listener.getsockname()
     threading.Thread(target=login_service.serve, args=(listener, key, source), daemon=True).start()
-    with pytest.raises(Failed):
-        login_service.fetch(address, login_service.poolers_key(b"another"), [("a", "b")])
-    assert login_service.fetch(address, key, [("shop", "ann")]) == ACCESS
+    with contextlib.closing(login_service.Client()) as client:
+        assert client.fetch(address, key, [("shop", "ann")]) == ACCESS
+        with pytest.raises(Failed):
+            client.fetch(address, login_service.poolers_key(b"another"), [("a", "b")])
     assert asked == [[("shop", "ann")]]
 
 
