@@ -28,7 +28,8 @@ T = TypeVar("T")
 _ERROR = re.compile(r"\b(?:error|ERROR|FATAL|PANIC): ")
 # The status of a program that did not end within its limit, as timeout(1) has it.
 LATE = 124
-_MOST_TOLD = 128 * 1024
+# Below the image's MALLOC_MMAP_THRESHOLD_, or each read would map and unmap its buffer.
+_MOST_TOLD = 32 * 1024
 
 
 @dataclass(frozen=True)
@@ -201,6 +202,14 @@ def program_of(pid: int) -> tuple[str, ...]:
         return tuple(_told(f"/proc/{pid}/cmdline").split("\0"))
     except (OSError, IndexError):
         return ()
+
+
+def title(pid: int) -> str:
+    """Return the first word of a process's command line; "" if it has exited."""
+    try:
+        return _told(f"/proc/{pid}/cmdline").partition("\0")[0]
+    except OSError:
+        return ""
 
 
 def runs(pid: int | None, program: str) -> bool:

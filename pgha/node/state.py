@@ -195,7 +195,7 @@ def sync_directory(directory: Path) -> None:
 def file_stamp(file: Path) -> int:
     """What changes when a file is replaced or written; 0 where there is none."""
     try:
-        found = file.stat()
+        found = os.stat(file)
     except OSError:
         return 0
     return hash((found.st_ino, found.st_mtime_ns, found.st_size))

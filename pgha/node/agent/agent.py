@@ -153,7 +153,7 @@ class Agent:
         pgpool.open_lobby, pgpool.leave_lobby = self._lobby.open, self._lobby.leave
         self._reviving = False
         self._said: dict[str, str] = {}
-        self._told = ""
+        self._told: Mapping[str, Any] = {}
         self._seen: Local | None = None
         self._saw_at = self._woke_at = time.monotonic()
         self._waking = Waking(node.node, node.election_timeout_s, lambda: give_sign(watch))
@@ -198,7 +198,8 @@ class Agent:
                 self._once("disk", "the data disk is not writable")
             self._revive(local)
             self._hear(local)
-            self._finish(local)
+            if not self._results.empty() or any(key.fd == self._woken for key, _ in woken):
+                self._finish(local)
             now = self._now()
             if now >= next_tick:
                 next_tick = now + TICK_S
@@ -411,11 +412,10 @@ class Agent:
             "disk_error": self._disk.error,
             "members": [member.name for member in self._node.nodes],
         }
-        text = json.dumps(document)
-        if text != self._told:
-            self._told = text
+        if document != self._told:
+            self._told = document
             with contextlib.suppress(OSError):
-                state.write_atomically(paths.AGENT, text.encode())
+                state.write_atomically(paths.AGENT, json.dumps(document).encode())
 
 
 def config(node: Node) -> Config:

@@ -38,4 +38,9 @@ class Desk(socketserver.ThreadingUnixStreamServer):
         super().__init__(str(place), _Visitor)
 
     def start(self) -> None:
-        threading.Thread(target=self.serve_forever, name="desk", daemon=True).start()
+        threading.Thread(target=self._run, name="desk", daemon=True).start()
+
+    def _run(self) -> None:
+        """`serve_forever` would wake up twice a second."""
+        while self.fileno() >= 0:
+            self.handle_request()

@@ -114,12 +114,12 @@ class Archiving:
         self._account = account
         self._archiver: Archiver | None = None
         self._pruned = self._again_at = float("-inf")
-        self._changed = 0
+        self._status, self._changed = str(paths.DATA / "pg_wal/archive_status"), 0
 
     def turn(self) -> float:
         """Look once; how long to wait then. Raises VerbError, OSError."""
         # While nobody writes this is all that it costs.
-        changed = (paths.DATA / "pg_wal/archive_status").stat().st_mtime_ns
+        changed = os.stat(self._status).st_mtime_ns
         if changed == self._changed and time.monotonic() < self._again_at:
             return PAUSE_S
         pause_s = self._look()

@@ -30,6 +30,7 @@ from pgha.node.postgres.disk import archive
 from pgha.node.postgres.roles import rebuild
 from pgha.node.postgres.server import server as postgres
 from pgha.node.state import Node, file_stamp, read_assignment, read_node
+from pgha.node.supervision.changes import Changes, Exits
 from pgha.node.supervision.child import Kept, Watched
 from pgha.node.supervision.fork import Offspring
 from pgha.node.supervision.records import Incidents, record_probes, say
@@ -76,6 +77,9 @@ class Main:
         self.health = Watched("pgha-health", health.main, incidents)
         # Load balancers wait for it, and its fastest loop waits for no program.
         self.monitor = Watched("pgha-monitor", _monitor, incidents, waits_for_children=False)
+        self._watched = (self.keeper, self.backups, self.health, self.monitor)
+        self._children = (*self.kept, self.agent, *self._watched)
+        self._changes, self._exits = Changes(paths.CONFIG), Exits()
         self._monitored = (0, False)
         self._vigil = Vigil(_now())
         self._pruned = 0.0
@@ -83,12 +87,32 @@ class Main:
         self._read: tuple[tuple[int, ...], Node, Assignment] | None = None
 
     def turn(self) -> None:
+        """Check the agent; tend the other children if something has changed; then wait."""
+        if any(each.is_overdue for each in self._watched):
+            self._changes.reset()
+        if self._changes.due(time.monotonic()) or self._read is None:
+            self._tend_all()
+            self._exits.watch(*(each.child.pid for each in self._children if each.child))
+            self.agent.ends_within(LOOK_S)
+            if self._exits.occurred() or any(each.is_pending for each in self._children):
+                self._changes.reset()
+            return
+        try:
+            self._look_after_agent(*self._read[1:])
+            self._prune(self._read[1])
+        except (VerbError, OSError, ValueError) as error:
+            self._say_once(str(error))
+        if self._exits.occurred(LOOK_S):
+            self._changes.reset()
+
+    def _tend_all(self) -> None:
         """One look at everything; a fault of one part is said, and the others are tended."""
         for child in self.kept:
             child.tend()
         try:
             self._read_again()
         except (VerbError, OSError) as error:
+            self._changes.reset()
             self._say_once(str(error))
         if self._read is None:
             return
@@ -306,7 +330,6 @@ def main() -> int:
     signal.signal(signal.SIGINT, stop)
     while not this.ending:
         this.turn()
-        this.agent.ends_within(LOOK_S)
     this.end()
     return 0
 

@@ -17,6 +17,8 @@ from pgha.node.pooler.rationing import Rationing
 from pgha.node.pooler.schemas import SchemaWatcher
 from pgha.node.postgres.transfer import wal_client
 from pgha.node.state import Node
+from pgha.node.supervision.changes import Changes
+from pgha.protocol import paths
 
 LOOK_S = 0.1
 # A move that was cut off before it began lets them go on after this.
@@ -37,6 +39,7 @@ class Pooling:
         self._said = ""
         self._rationing = Rationing(node.pooler_port)
         self._schemas = SchemaWatcher(node)
+        self._settings: list[bytes] | None = None
         self._client = login_service.Client()
         self._key, self._primary_has_answered = "", False
 
@@ -59,12 +62,20 @@ class Pooling:
 
     def _run(self) -> None:
         process.be_calm()
+        changes, paused = Changes(paths.POOLER), False
         while True:
             try:
-                self._turn(self.primary)
-                self._ration()
+                primary = self.primary
+                if changes.due(time.monotonic(), primary) or paused or primary is None:
+                    self._turn(primary)
+                    paused = pooler.pause() is not None
+                else:
+                    pooler.is_steered()
+                if self._leads_to is not None and not paused:
+                    self._ration()
                 self._said = ""
             except (VerbError, OSError) as error:
+                changes.reset()
                 self._complain(str(error))
             self._news.wait(LOOK_S)
             self._news.clear()
@@ -91,8 +102,6 @@ class Pooling:
         pooler.is_steered()  # last: on a full disk the stand-in does better
 
     def _ration(self) -> None:
-        if self._leads_to is None or pooler.pause() is not None:
-            return
         try:
             self._rationing.turn(time.monotonic())
         except Failed as error:
@@ -146,20 +155,27 @@ class Pooling:
     def _learn(self) -> None:
         """New roles, passwords and rights; the node's present certificate; new settings."""
         process.be_calm()
-        known, loaded = logins.Logins(self._node.pooler_port), None
+        known = logins.Logins(self._node.pooler_port)
+        changes = Changes(paths.POOLER, paths.CERTIFICATE, pooler.CONFIG, pooler.RULES)
         while True:
             time.sleep(logins.LOOK_S)
+            try:
+                if changes.due(time.monotonic()):
+                    self._load_settings()
+            except (VerbError, OSError):
+                changes.reset()
             # PostgreSQL does not run, or the pooler is busy: next time.
             with contextlib.suppress(VerbError, OSError):
-                pooler.write(pooler.KEY, f"{login_service.port_of(self._node)} {self._key}")
-                if pooler.learn_certificate(self._node):
-                    loaded = None
-                settings = [f.read_bytes() for f in (pooler.CONFIG, pooler.RULES) if f.exists()]
-                if settings != loaded:
-                    pooler.reload(self._node.pooler_port)
-                    loaded = settings
-            with contextlib.suppress(VerbError, OSError):
                 known.turn(self._ask_primary)
+
+    def _load_settings(self) -> None:
+        pooler.write(pooler.KEY, f"{login_service.port_of(self._node)} {self._key}")
+        if pooler.learn_certificate(self._node):
+            self._settings = None
+        settings = [f.read_bytes() for f in (pooler.CONFIG, pooler.RULES) if f.exists()]
+        if settings != self._settings:
+            pooler.reload(self._node.pooler_port)
+            self._settings = settings
 
     def _ask_primary(self, pairs: Sequence[logins.Pair]) -> logins.Access:
         """A standby may be far behind. It stands in only for a primary of an earlier image."""

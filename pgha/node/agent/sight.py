@@ -18,6 +18,7 @@ from pgha.node.postgres.roles import witness
 from pgha.node.postgres.server import gate
 from pgha.node.postgres.server import server as postgres
 from pgha.node.state import Node, file_stamp, read_assignment
+from pgha.node.supervision.changes import Changes, Exits
 from pgha.protocol import paths, room
 from pgha.protocol.report import Assignment, Role
 
@@ -49,12 +50,38 @@ class Sight:
         self.crashed = False
         # It has served, and nobody of ours has ended it since.
         self._ends_by_itself = False
+        in_place = (paths.STATE, paths.POSTMASTER_PID, paths.HOLD)
+        self._changes, self._exits = Changes(paths.CONFIG, paths.DATA, *in_place), Exits()
+        self._steady: Local | None = None
 
     def look(self, ending: bool = False) -> Local:
         """This node now. ending: the container ends, and its agent takes no part any more.
 
         Raises VerbError where the assignment cannot be read: a guess could forget a vote.
         """
+        stream, pulse = self._stream[0], self._pulse
+        inputs = ending, pulse.alive(), pulse.streaming, self._disk.hangs(), self._fit()
+        due = self._changes.due(time.monotonic(), *inputs)
+        unchanged = not due and not self._exits.occurred() and not self._went_idle(stream)
+        if self._steady is not None and unchanged:
+            return self._steady
+        self._steady, pgpool = None, pgpool_process.main()
+        local = self._read(ending, door=pgpool is not None)
+        # Only a node in normal operation: a hold or a pause ends, and a process starts, without
+        # a change to these files.
+        works = local.serving or self._stream[0] != 0
+        if works and local.door and not (local.held or local.paused or local.idle):
+            self._exits.watch(*filter(None, (self.postmaster, pgpool, self._stream[0])))
+            self._steady = local
+        return local
+
+    def _went_idle(self, receiver: int) -> bool:
+        """A standby's WAL receiver stays alive at the end of a timeline."""
+        if receiver == 0 or self._node.kind == "witness":
+            return False
+        return "idle" in process.title(receiver).partition("walreceiver")[2]
+
+    def _read(self, ending: bool, *, door: bool) -> Local:
         told = self._told()
         server = self._server(told, ending)
         rest, timeline = self._at_rest(told, server)
@@ -77,7 +104,7 @@ class Sight:
             up=self._pulse.streaming,
             cut=cut,
             streams=streams,
-            door=pgpool_process.main() is not None,
+            door=door,
             held=ending or hold.held(),
             idle=self._idle(told, server),
             fit=self._fit(),

@@ -11,7 +11,9 @@ import threading
 import time
 from dataclasses import replace
 from ipaddress import IPv4Address, IPv4Network
+from pathlib import Path
 
+from pgha.commands.pgpool import PID_FILE
 from pgha.layout import PEER_PORT
 from pgha.node.monitor import failovers
 from pgha.node.monitor.checks import Pulse, checks
@@ -26,11 +28,12 @@ from pgha.node.monitor.web import Answer, Server
 from pgha.node.pgpool import process as pgpool
 from pgha.node.state import read_node, write_atomically
 from pgha.node.supervision import progress, records
+from pgha.node.supervision.changes import Changes, Exits
 from pgha.node.supervision.fork import exit_with_thread
 from pgha.node.verbs import probe
 from pgha.protocol import paths
 from pgha.protocol.monitoring import read_monitoring
-from pgha.protocol.report import Endpoint, Monitor, Report, to_json
+from pgha.protocol.report import STALE_S, Endpoint, Monitor, Report, to_json
 from pgha.status.verdict import Verdict
 
 PULSE_S = 0.25
@@ -51,7 +54,7 @@ class Watcher:
         self._own, self._outbox, self._curves = Own(self._node.node), Outbox(), Curves()
         self._notifier = Notifier(paths.AGENT_KEY.read_bytes())
         self._heard = dict[str, tuple[float, Report]]()
-        self._pulse, self._changed = _pulse(), threading.Event()
+        self._pulse, self._changed = _pulse()[0], threading.Event()
         self._changed_at = self._looked_at = time.monotonic()
         self._view: View | None = None
         self._rendering, self._rendered = threading.Lock(), dict[str, Answer]()
@@ -74,10 +77,17 @@ class Watcher:
             self._node, self._monitoring = read_node(), read_monitoring()
 
     def _feel(self) -> None:
+        changes, exits = Changes(paths.AGENT, paths.PROBES, Path(PID_FILE)), Exits()
+        stale_at = 0.0
         while True:
             progress.beat(PULSE_WITHIN_S)
             time.sleep(PULSE_S)
-            if (pulse := _pulse()) != self._pulse:
+            now = time.monotonic()
+            if not changes.due(now) and not exits.occurred() and now < stale_at:
+                continue
+            exits.watch(probe.agent_pid() or 0, pgpool.main() or 0)
+            pulse, stale_at = _pulse()
+            if pulse != self._pulse:
                 self._pulse, self._changed_at = pulse, time.monotonic()
                 self._changed.set()
 
@@ -166,11 +176,13 @@ class Watcher:
         return Answer(200, page(view, self._curves.samples).encode(), "text/html; charset=utf-8")
 
 
-def _pulse() -> Pulse:
+def _pulse() -> tuple[Pulse, float]:
+    """Return it with the time at which its probes become stale."""
     agent = probe.agent()
     probes = records.probes(agent, 0)
     passes = probes is not None and probes.passes(Endpoint.PGPOOL)
-    return Pulse(agent, passes and pgpool.main() is not None)
+    stale_at = time.monotonic() + (STALE_S - probes.age_s if probes else 0.0)
+    return Pulse(agent, passes and pgpool.main() is not None), stale_at
 
 
 def main() -> int:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import json
+import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import cache
@@ -18,6 +19,7 @@ from pgha.node.pooler import pooler, users
 from pgha.node.pooler.databases import HEALTH_CHECK
 from pgha.node.postgres import sql
 from pgha.node.state import Node
+from pgha.node.supervision.changes import Changes
 from pgha.node.talk import Rows, Server, Session, ask
 from pgha.protocol import paths
 
@@ -136,12 +138,22 @@ class Logins:
         # What PgBouncer has read at our word. The other writer may have died before its RELOAD.
         self._loaded: dict[str, str] | None = None
         self._schemas = dict[str, str]()
+        self._changes = Changes(paths.POOLER)
 
     def turn(self, source: Callable[[Sequence[Pair]], Access]) -> None:
         """Raises Failed and OSError; the next turn does again what has failed."""
         # Before the question: a session that a GRANT has just allowed must not meet an old answer.
         pools, remembered = self._seen()
         access = source([(pool.database, pool.user) for pool in pools])
+        if not self._changes.due(time.monotonic(), pools, remembered, access):
+            return
+        try:
+            self._apply(pools, remembered, access)
+        except BaseException:
+            self._changes.reset()
+            raise
+
+    def _apply(self, pools: list[pooler.Pool], remembered: list[str], access: Access) -> None:
         with _only_writer():
             verifiers = users.with_barred(access.verifiers, (*_listed(), *remembered, pooler.OWN))
             if pooler.write(pooler.USERS, users.render(verifiers)):
@@ -151,7 +163,8 @@ class Logins:
             pooler.reload(self._port)
             self._loaded = verifiers
         allowed, refused = users.admitted(verifiers), set(access.refused)
-        self._end([p for p in pools if p.user not in allowed or (p.database, p.user) in refused])
+        if barred := [p for p in pools if p.user not in allowed or (p.database, p.user) in refused]:
+            self._end(barred)
         self._discard_stale_statements(access.schemas)
 
     def _discard_stale_statements(self, schemas: dict[str, str]) -> None:
@@ -180,6 +193,7 @@ class Logins:
     def _end(self, pools: list[pooler.Pool]) -> None:
         """End these pools' sessions and connections. PostgreSQL itself refuses the next ones."""
         console = pooler.console(self._port)
+        self._changes.reset()  # Until they are gone.
         refused = {(pool.database, pool.user) for pool in pools}
         if any(pool.clients for pool in pools):
             # Columns: type, user, database, …, id (20).

@@ -8,6 +8,7 @@ and divides the connections among the databases.
 
 from __future__ import annotations
 
+import contextlib
 import math
 import sys
 import threading
@@ -21,7 +22,7 @@ from pgha.node.pooler.rationing import Rationing
 from pgha.node.supervision import progress
 from pgha.node.talk import ask
 
-LOOK_S, SEEK_S = 0.25, 0.1
+LOOK_S, SEEK_S, IDLE_S = 0.25, 0.1, 5.0
 # The agent shows itself ten times a second.
 AWAY_S = 1.0
 # Asking who leads harms nobody if the agent is only late.
@@ -44,6 +45,7 @@ class StandIn:
         self._rationing, self._logins = Rationing(port), logins.Logins(port)
         self._client, self._answered = login_service.Client(), ""
         self._term, self._found_at = 0, -math.inf
+        self.agent_is_late = threading.Event()
         self._writing = threading.Lock()
 
     def turn(self, now: float) -> None:
@@ -109,6 +111,18 @@ class StandIn:
         self._notice_agent(now)
         return now - self._seen_at >= LATE_S and pooler.KEY.exists()
 
+    def watch(self) -> None:
+        """Keep `agent_is_late` current. The other threads sleep until it is set."""
+        while True:
+            time.sleep(SEEK_S)
+            now = time.monotonic()
+            with contextlib.suppress(OSError):  # `turn` reports it.
+                self._notice_agent(now)
+            if now - self._seen_at >= LATE_S:
+                self.agent_is_late.set()
+            elif self.agent_is_late.is_set():
+                self.agent_is_late.clear()
+
     def ration(self, now: float) -> None:
         """Divide the connections, if the agent does not. Raises as `turn`."""
         if self._is_needed(now) and pooler.pause() is None:
@@ -144,7 +158,9 @@ class StandIn:
 def run(port: int) -> None:
     """Until the container ends."""
     stand_in = StandIn(port, time.monotonic())
-    threading.Thread(target=_repeat, args=(logins.LOOK_S, stand_in.learn), daemon=True).start()
+    repeat = partial(_repeat, stand_in.agent_is_late)
+    threading.Thread(target=stand_in.watch, daemon=True).start()
+    threading.Thread(target=repeat, args=(logins.LOOK_S, stand_in.learn), daemon=True).start()
     sought: set[str] = set()
 
     def seek_all(now: float) -> None:
@@ -152,15 +168,16 @@ def run(port: int) -> None:
         for host in set(pooler.known_hosts()) - sought:
             sought.add(host)
             words = SEEK_S, partial(stand_in.seek, host)
-            threading.Thread(target=_repeat, args=words, daemon=True).start()
+            threading.Thread(target=repeat, args=words, daemon=True).start()
 
-    _repeat(LOOK_S, stand_in.turn, stand_in.ration, seek_all, lambda now: progress.beat(GONE_S))
+    repeat(LOOK_S, stand_in.turn, stand_in.ration, seek_all, lambda now: progress.beat(GONE_S))
 
 
-def _repeat(pause_s: float, *turns: Callable[[float], None]) -> None:
+def _repeat(needed: threading.Event, pause_s: float, *turns: Callable[[float], None]) -> None:
     said = dict.fromkeys(turns, "")
     while True:
         time.sleep(pause_s)
+        needed.wait(IDLE_S)
         for turn in turns:
             try:
                 turn(time.monotonic())

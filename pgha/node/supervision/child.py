@@ -28,13 +28,13 @@ class Kept:
 
     def __init__(self, title: str, start: Callable[[], Child], incidents: Incidents) -> None:
         self.title, self._start, self._incidents = title, start, incidents
-        self.was_killed = False
+        self.was_killed = self._wanted = False
         self.child: Child | None = None
         self._pause_s, self._not_before, self._began = 0.0, 0.0, 0.0
 
     def tend(self) -> None:
         """Look once; never waits."""
-        now = time.monotonic()
+        now, self._wanted = time.monotonic(), True
         if self.child is not None:
             status = self.child.poll()
             if status is None:
@@ -71,6 +71,11 @@ class Kept:
         finally:
             os.close(handle)
 
+    @property
+    def is_pending(self) -> bool:
+        """Whether it is waiting to be started again."""
+        return self.child is None and self._wanted
+
     def kill_hung(self) -> None:
         """Kill it, and report that. `tend` starts the next one."""
         if self.child is not None and not self.ended:
@@ -85,6 +90,7 @@ class Kept:
 
     def rest(self) -> None:
         """It is not needed now: its end is no fault of its own."""
+        self._wanted = False
         self.end()
         if self.ended:
             self.child = None
@@ -115,9 +121,13 @@ class Watched(Kept):
         environment = process.environment()
         return Offspring(self.title, work, user="postgres", keeps=2, environment=environment)
 
+    @property
+    def is_overdue(self) -> bool:
+        return self.child is not None and self._deadline.has_passed()
+
     def tend(self) -> None:
         super().tend()
-        if self.child is None or not self._deadline.has_passed():
+        if self.child is None or not self.is_overdue:
             self._detector.progressed()
             return
         sample = procfs.sample(self.child.pid, waits_for_children=self._waits_for_children)

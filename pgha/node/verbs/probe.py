@@ -217,6 +217,14 @@ def agent() -> Agent:
         return Agent(running=False)
 
 
+def agent_pid() -> int | None:
+    """Return the PID in the agent's file. That process may have exited."""
+    try:
+        return int(json.loads(paths.AGENT.read_bytes())["pid"])
+    except (OSError, ValueError, KeyError, TypeError):
+        return None
+
+
 def _keeper() -> Keeper | None:
     """What the keeper of a primary's WAL says, by its file."""
     return read_json(paths.KEEPER, Keeper) if _assignment().role is Role.PRIMARY else None
