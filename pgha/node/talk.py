@@ -26,12 +26,14 @@ Rows = list[tuple[str | None, ...]]
 
 @dataclass(frozen=True)
 class Server:
-    """path: its socket. user, database: as whom, and where to. options: as in PGOPTIONS."""
+    """path: its socket. user, database: as whom, and where to. options: as in PGOPTIONS.
+    replication: the connection also accepts replication commands."""
 
     path: Path
     user: str
     database: str
     options: str = ""
+    replication: bool = False
 
 
 def ask(server: Server, text: str, timeout_s: float) -> Rows:
@@ -97,7 +99,8 @@ class Session:
         self._expires_at = time.monotonic() + self._lifetime_s
         self._socket.settimeout(timeout_s)
         self._socket.connect(str(server.path))
-        self._socket.sendall(greeting(server.user, server.database, options=server.options))
+        more = {"options": server.options, "replication": "database" if server.replication else ""}
+        self._socket.sendall(greeting(server.user, server.database, **more))
         _answer(server, self._messages)
         return self._socket
 

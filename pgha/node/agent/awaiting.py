@@ -36,7 +36,7 @@ class Awaiting:
         voters = state.read_assignment().voters or tuple(member.name for member in node.nodes)
         needed = len(voters) // 2 if node.quorum_commit else 0
         others = [name for name in voters if name != node.node]
-        found = logical.awaited(frozenset(sql.sql(node, _STREAMING)), others, needed)
+        found = logical.awaited(frozenset(sql.read(node, _STREAMING)), others, needed)
         if found is not None:
             self._tell(found, logical.waits_for(node.member(name).slot for name in found) + "\n")
         return LOOK_S

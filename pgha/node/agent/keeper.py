@@ -177,7 +177,7 @@ class Fitting:
         node = state.read_node()
         if not data.accepting() or data.in_recovery_by_file():
             return TROUBLED_S
-        seen = json.loads("".join(sql.sql(node, _ASK)))
+        seen = json.loads("".join(sql.read(node, _ASK)))
         wanted = node.wal_wanted_bytes
         lifted = self._is_lifted(node, seen, wanted)
         disk = archive.disk_of(paths.DATA / "pg_wal", seen["burst"])

@@ -80,7 +80,7 @@ class Pulse:
     def _ask_streaming(self) -> tuple[str, ...]:
         text = "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming';"
         try:
-            names = sql.sql(self._node, text, timeout_s=2.0)
+            names = sql.read(self._node, text, timeout_s=2.0)
         except SqlFailed:
             return self.streaming
         return tuple(m.name for m in self._node.nodes if m.kind == "data" and m.name in names)

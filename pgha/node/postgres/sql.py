@@ -1,10 +1,13 @@
-"""Asks this node's PostgreSQL, or another one's, by psql."""
+"""Asks this node's PostgreSQL, or another one's."""
 
 from __future__ import annotations
 
+import contextlib
+import time
+
 from pgha.commands import postgres as commands
 from pgha.commands import session
-from pgha.node import process
+from pgha.node import process, talk
 from pgha.node.errors import Failed
 from pgha.node.postgres import knock
 from pgha.node.postgres.disk.data import bindir, in_recovery_by_file, pid
@@ -89,6 +92,23 @@ def sql(
             raise SqlFailed(error.done, refusal or "") from error
         # Else it has come back meanwhile: a standby may just have replayed that.
     return ask(commands.conninfo(values), text, timeout_s=timeout_s, superuser=True)
+
+
+def read(
+    node: Node, *queries: str, timeout_s: float = SQL_S, replication: bool = False
+) -> list[str]:
+    """As `sql`, for read-only queries that run periodically. Starts psql only after an error."""
+    end, limit_ms = time.monotonic() + timeout_s, max(1, int(timeout_s * 1000))
+    options = session.options(application_name="pgha", statement_timeout=str(limit_ms))
+    path = paths.SOCKETS / f".s.PGSQL.{node.pgport}"
+    server = talk.Server(path, node.postgres_user, HOME, options, replication)
+    with contextlib.suppress(Failed), contextlib.closing(talk.Session(server)) as connection:
+        results = (connection.ask(each, max(0.001, end - time.monotonic())) for each in queries)
+        rows = ("|".join(value or "" for value in row) for result in results for row in result)
+        return [line for row in rows for line in row.split("\n") if line]
+    if time.monotonic() >= end:
+        raise SqlFailed(Done(process.LATE, "", f"timed out after {timeout_s:g} s"))
+    return sql(node, "".join(queries), timeout_s=timeout_s, replication=replication)
 
 
 def ask(

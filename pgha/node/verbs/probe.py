@@ -55,8 +55,7 @@ PART_S = 1.2
 # At rest nobody looks at a table meanwhile, and a primary may be chosen by what is said.
 REST_S = 5.0
 
-_QUERY = """IDENTIFY_SYSTEM;
-SELECT json_build_object(
+_QUERY = """SELECT json_build_object(
  'in_recovery', pg_is_in_recovery(),
  'flush', CASE WHEN NOT pg_is_in_recovery() THEN (pg_current_wal_flush_lsn() - '0/0')::bigint END,
  'replay', (pg_last_wal_replay_lsn() - '0/0')::bigint,
@@ -317,8 +316,8 @@ def _postgres(node: Node, limit_s: float, light: bool) -> Postgres:
     # Only a primary's are looked at: there they can be put right.
     needed = "" if data.in_recovery_by_file() else needs.look_sql(node)
     try:
-        text = needed + _QUERY + ("" if light else activity.QUERY)
-        lines = sql.sql(node, text, timeout_s=limit_s, replication=True)
+        queries = needed, "IDENTIFY_SYSTEM;", _QUERY, "" if light else activity.QUERY
+        lines = sql.read(node, *filter(None, queries), timeout_s=limit_s, replication=True)
         doing = None if light else activity.read(lines.pop())
         seen = needs.read(node, lines)
         lines = lines[1:] if needed else lines
