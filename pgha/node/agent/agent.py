@@ -197,7 +197,9 @@ class Agent:
             if self._disk.hangs():
                 self._once("disk", "the data disk is not writable")
             self._revive(local)
-            self._hear(local)
+            if self._hear(local):
+                # `received` has done all that `tick` does, with this view of the node.
+                next_tick = max(next_tick, self._saw_at + TICK_S)
             if not self._results.empty() or any(key.fd == self._woken for key, _ in woken):
                 self._finish(local)
             now = self._now()
@@ -295,22 +297,25 @@ class Agent:
     def _learned(self, other: str) -> None:
         say(f"copied Pgpool-II's roles from {other}")
 
-    def _hear(self, local: Local) -> None:
+    def _hear(self, local: Local) -> bool:
+        """Pass waiting messages to the election; return whether there was one."""
+        heard = False
         for _ in range(64):
             try:
                 datagram = self._socket.recv(MOST_BYTES)
             except OSError:
-                return
+                break
             received, new = self._link.unpack(datagram)
             if new is not None:
                 self._send(new, None)
             if received is not None:
-                now = self._now()
+                heard, now = True, self._now()
                 self._act(
                     self._election.received(
                         now, local, received.sender, received.message, received.answers
                     )
                 )
+        return heard
 
     def _drop_all(self) -> None:
         with contextlib.suppress(OSError):

@@ -14,12 +14,16 @@ import json
 import secrets
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from functools import lru_cache
 
 from pgha.node.election.messages import Message, from_document, to_document
 
 MAC_BYTES = 32
 # So many of our last messages' times are kept for their answers.
 KEPT = 512
+# A node sends the same heartbeat until something changes.
+_document_of = lru_cache(maxsize=8)(to_document)
+_encode = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
 
 
 @dataclass(frozen=True)
@@ -41,6 +45,8 @@ class _Peer:
     answered: int = 0
     # One that has not proved yet that it is not recorded.
     unproved: tuple[str, int] | None = None
+    # Its last message, as it arrived and as it was parsed.
+    last: tuple[object, Message] | None = None
 
 
 class Link:
@@ -49,7 +55,8 @@ class Link:
     def __init__(
         self, cluster: str, me: str, others: tuple[str, ...], key: bytes, incarnation: str = ""
     ) -> None:
-        self._cluster, self._me, self._key = cluster, me, key
+        self._cluster, self._me = cluster, me
+        self._keyed = hmac.new(key, digestmod=hashlib.sha256)
         self._incarnation = incarnation or secrets.token_hex(16)
         self._peers = {name: _Peer() for name in others}
 
@@ -69,9 +76,9 @@ class Link:
             "me": self._incarnation,
             "number": peer.number,
             "answers": answers,
-            "message": to_document(message) if message is not None else None,
+            "message": _document_of(message) if message is not None else None,
         }
-        body = json.dumps(document, separators=(",", ":")).encode()
+        body = _encode(document).encode()
         return self._mac(body) + body
 
     def unpack(self, datagram: bytes) -> tuple[Received | None, str | None]:
@@ -115,16 +122,18 @@ class Link:
         if not isinstance(content, dict) or sent_at is None:
             return None, None
         try:
-            return Received(sender, from_document(content), sent_at), None
+            if peer.last is None or peer.last[0] != content:
+                peer.last = content, from_document(content)
         except ValueError:
             return None, None
+        return Received(sender, peer.last[1], sent_at), None
 
     def _genuine(self, datagram: bytes) -> dict[str, object] | None:
         mac, body = datagram[:MAC_BYTES], datagram[MAC_BYTES:]
         if not hmac.compare_digest(mac, self._mac(body)):
             return None
         try:
-            document = json.loads(body)
+            document = json.loads(body.decode())
         except ValueError:
             return None
         if not isinstance(document, dict):
@@ -133,4 +142,6 @@ class Link:
         return document if ours else None
 
     def _mac(self, body: bytes) -> bytes:
-        return hmac.new(self._key, body, hashlib.sha256).digest()
+        mac = self._keyed.copy()
+        mac.update(body)
+        return mac.digest()

@@ -145,8 +145,12 @@ class Pooling:
         process.be_calm()
         port, nodes = login_service.port_of(self._node), self._node.nodes
         backend = {each.name: (each.address, port) for each in nodes if each.kind == "data"}
+        me, frontend = self._node.node, self._node.frontend_subnet
+        backend.pop(me, None)
         while True:
             found = {name: seeking.locate(name, at, self._key) for name, at in backend.items()}
+            with contextlib.suppress(OSError):  # The network is disconnected.
+                found[me] = addresses.own_address(frontend) if frontend else ""
             with contextlib.suppress(OSError):  # On a full disk, the pooler falls back to DNS.
                 addresses.record(found)
             logins.expire_session(self._node)  # No other loop is independent of PgBouncer.

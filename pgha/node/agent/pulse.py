@@ -9,6 +9,7 @@ from __future__ import annotations
 import socket
 import threading
 import time
+from functools import cache
 
 from pgha.commands.session import options
 from pgha.node import process, talk
@@ -86,18 +87,22 @@ class Pulse:
         return tuple(m.name for m in self._node.nodes if m.kind == "data" and m.name in names)
 
 
+@cache
+def _greeting(user: str) -> bytes:
+    return talk.greeting(user, sql.HOME, application_name="pgha", options=options())
+
+
 def ask(path: str, user: str) -> bool | None:
     """Whether the server at a socket takes connections; None: it does not answer.
 
     The first packet of a session, and the kind of the answer (PostgreSQL 17, "Message Flow"). Any
     answer but `cannot_connect_now` is one of a server that works.
     """
-    greeting = talk.greeting(user, sql.HOME, application_name="pgha", options=options())
     try:
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as session:
             session.settimeout(ANSWER_S)
             session.connect(path)
-            session.sendall(greeting)
+            session.sendall(_greeting(user))
             answer = session.recv(4096)
             if answer[:1] == b"R":
                 # Said goodbye to, so that its log has no line about a client that went away.

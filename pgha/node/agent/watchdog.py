@@ -62,8 +62,9 @@ class Vigil:
 
 
 _SIGN = struct.Struct("d")
-# A multiple of a sign's size: they are read whole.
-_PIPE_BYTES = 1024 * 1024
+# A multiple of a sign's size, so that they are read whole. A large buffer would be mapped and
+# unmapped for each read.
+_READ_BYTES = 32 * _SIGN.size
 
 
 def give_sign(pipe: int) -> None:
@@ -74,6 +75,8 @@ def give_sign(pipe: int) -> None:
 
 def last_sign(pipe: int) -> float | None:
     """When the last sign was given; None: there is no new one."""
+    signs = b""
     with contextlib.suppress(BlockingIOError):
-        return float(_SIGN.unpack(os.read(pipe, _PIPE_BYTES)[-_SIGN.size :])[0])
-    return None
+        while len(signs := os.read(pipe, _READ_BYTES)) == _READ_BYTES:
+            pass
+    return float(_SIGN.unpack(signs[-_SIGN.size :])[0]) if signs else None

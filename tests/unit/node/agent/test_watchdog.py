@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import struct
 import time
 import types
 
@@ -101,3 +102,13 @@ def test_a_primary_ends_before_its_next_agent_starts(monkeypatch: pytest.MonkeyP
     node = types.SimpleNamespace(election_timeout_s=LIMIT_S, kind="data")
     looking._look_after_agent(node, main.Assignment(role=main.Role.PRIMARY))
     assert done == ["PostgreSQL ends", "an agent starts", "fence"]
+
+
+@pytest.mark.parametrize("count", [1, 32, 33, 1000])
+def test_the_last_of_many_signs_is_read(count):
+    reader, writer = os.pipe()
+    os.set_blocking(reader, False)
+    os.write(writer, struct.pack(f"{count}d", *range(1, count + 1)))
+    assert (last_sign(reader), last_sign(reader)) == (count, None)
+    os.close(reader)
+    os.close(writer)
