@@ -341,7 +341,7 @@ def test_a_file_whose_writer_died_before_the_reload_is_read_all_the_same(speakin
 def test_pools_that_cannot_be_read_are_an_error_that_the_agent_outlives(speaking):
     pooler.DATABASE_NAMES.write_text('["shop"]')
     speaking.answers["SHOW POOLS"] = row(b"shop", b"ann", b"another version's column")
-    with pytest.raises(Failed, match="could not read PgBouncer's pool"):
+    with pytest.raises(Failed, match="unexpected output from PgBouncer's SHOW POOLS"):
         Rationing(6432).turn(0.0)
 
 
