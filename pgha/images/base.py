@@ -148,6 +148,15 @@ def _failure(suite: str) -> str:
     return f"Could not build the Debian {suite} base image"
 
 
+# With --dpkgopt, mmdebstrap would start a Python filter for each package that it extracts. dpkg
+# unpacks them all again afterwards, which restores the copyright files.
+_WITHOUT_MANUALS = (
+    'set -e; for d in man locale doc; do rm -rf "${1:?}/usr/share/$d/"*; '
+    'echo "path-exclude=/usr/share/$d/*"; done > "$1/etc/dpkg/dpkg.cfg.d/99pgha"; '
+    'echo "path-include=/usr/share/doc/*/copyright" >> "$1/etc/dpkg/dpkg.cfg.d/99pgha"'
+)
+
+
 def mmdebstrap_command(
     suite: str, archive: str, *, any_age: bool = False, keys: str = ""
 ) -> Command:
@@ -158,13 +167,7 @@ def mmdebstrap_command(
         f"deb http://deb.debian.org/debian {suite}-updates main",
         f"deb http://security.debian.org/debian-security {suite}-security main",
     )[: 1 if suite in TESTING else None]
-    options = [
-        "--dpkgopt=path-exclude=/usr/share/man/*",
-        "--dpkgopt=path-exclude=/usr/share/locale/*",
-        "--dpkgopt=path-exclude=/usr/share/doc/*",
-        "--dpkgopt=path-include=/usr/share/doc/*/copyright",
-        *[f"--keyring={keys}"] * bool(keys),
-    ]
+    options = [f"--extract-hook={_WITHOUT_MANUALS}", *[f"--keyring={keys}"] * bool(keys)]
     if any_age:
         # It stays in the base (apt.conf.d), for the apt runs of the build.
         options.append('--aptopt=Acquire::Check-Valid-Until "false"')

@@ -253,3 +253,8 @@ def test_a_failed_helper_has_its_commands_status(host: LocalHost, built: str) ->
     assert host.run(helper, timeout_s=LIMIT_S, check=False).status == 7
     gone = host.run(Command(("docker", "ps", "-aqf", f"name={PREFIX}-seven")), timeout_s=LIMIT_S)
     assert gone.stdout == ""
+
+
+def test_the_image_has_copyright_files_and_no_manuals(host: LocalHost, built: str) -> None:
+    assert inside(host, built, "ls /usr/share/doc/bash").split() == ["copyright"]
+    assert inside(host, built, "find /usr/share/man /usr/share/locale -type f") == ""
