@@ -327,15 +327,22 @@ def import_image(archive: bytes, tag: str) -> Command:
 
 
 def build(
-    context: bytes, tag: str, *, labels: Mapping[str, str] | None = None, cached: bool = True
+    context: bytes,
+    tag: str,
+    *,
+    labels: Mapping[str, str] | None = None,
+    cached: bool = True,
+    arguments: Sequence[str] = (),
 ) -> Command:
     """Build from a tar archive that has a Dockerfile in it.
 
     cached: False runs every step again, so that packages are fetched anew. The container of a step
     that fails is removed too (engines without BuildKit keep it otherwise).
+    arguments: NAME=VALUE, for the Dockerfile's ARG.
     """
     fresh = () if cached else ("--no-cache",)
-    words = ("docker", "build", *fresh, *_labels(labels or {}), "--force-rm", "--tag", tag, "-")
+    options = (*fresh, *_labels(labels or {}), *_each("--build-arg", arguments))
+    words = ("docker", "build", *options, "--force-rm", "--tag", tag, "-")
     return Command(words, stdin=context)
 
 

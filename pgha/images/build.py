@@ -112,7 +112,11 @@ def _planned(
         assert given.source.engine is not None
         kind, suite = given.source.engine.architecture, base_suite(settings)
         require_our_kind(given.source.host, kind, suite)
-    making = build_commands(settings, base, fresh=fresh, maker=maker) if given.make else ()
+    making = (
+        build_commands(settings, base, fresh=fresh, maker=maker, previous=given.source.image)
+        if given.make
+        else ()
+    )
     plan = build_plan(given, making, settings)
     return replace(plan, notes=(*about_pulling(settings), *plan.notes)), given, maker
 

@@ -35,6 +35,7 @@ _PGPOOL_SOURCES = (
     *("startup.c", "login.c", "relay.c"),
 )
 _PGBOUNCER_SOURCES = ("build.sh", "hooks.patch", "hold.c", "hold.h")
+_COMPILE_SOURCES = ("all.sh", "shared.sh")
 
 # A change of these tables is no reason for a new image.
 _NOT_ON_NODES = ("sessions", "view", "listing", "listing_view")
@@ -144,7 +145,7 @@ def about_testing(settings: Settings) -> tuple[str, ...]:
 def build_inputs(settings: Settings, node_files: Mapping[str, bytes]) -> Build:
     """What the image is built from. node_files: path below the package `pgha` → content."""
     base, apt_files = base_name(settings), _apt_files(settings)
-    pgpool_stage = _pgpool_stage(settings)
+    pgpool_stage, pgpool_files = _pgpool_stage(settings)
     dockerfile = render(
         "Dockerfile.j2",
         base=base,
@@ -153,8 +154,7 @@ def build_inputs(settings: Settings, node_files: Mapping[str, bytes]) -> Build:
         apt_key=len(apt_files) > 1,
         pgdg=settings.pgdg,
         uid=POSTGRES_UID,
-        pgpool_stage=bool(pgpool_stage),
-        has_compiler=settings.pgpool_suite == AUTO,
+        pgpool_stage=pgpool_stage,
         locales=of_image(settings.locales),
         packages=sorted(settings.extra_packages),
     )
@@ -164,8 +164,9 @@ def build_inputs(settings: Settings, node_files: Mapping[str, bytes]) -> Build:
         File("Dockerfile", dockerfile.encode()),
         *apt_files,
         *((File("pgdg.sh", text_of("pgdg.sh").encode()),) if settings.pgdg else ()),
-        *pgpool_stage,
-        *(File(f"pgbouncer/{n}", text_of(f"pgbouncer/{n}").encode()) for n in _PGBOUNCER_SOURCES),
+        *pgpool_files,
+        *_sources("pgbouncer", _PGBOUNCER_SOURCES),
+        *_sources("compile", _COMPILE_SOURCES),
         *(_launcher(path, module) for path, module in _LAUNCHED.items()),
         File("rootfs/usr/local/bin/pgbackrest", text_of("pgbackrest.sh").encode(), 0o755),
         File("rootfs/usr/lib/pgha/pooler-resolv.conf", resolver.encode()),
@@ -191,14 +192,19 @@ def node_files() -> dict[str, bytes]:
     return dict(sorted({**found, "status/__init__.py": b""}.items()))
 
 
-def _pgpool_stage(settings: Settings) -> tuple[File, ...]:
-    """The files of the stage that makes Pgpool-II; none if the image takes the base's package."""
+def _sources(folder: str, names: tuple[str, ...]) -> tuple[File, ...]:
+    return tuple(File(f"build/{folder}/{n}", text_of(f"{folder}/{n}").encode()) for n in names)
+
+
+def _pgpool_stage(settings: Settings) -> tuple[str, tuple[File, ...]]:
+    """The stage that makes Pgpool-II, and its files; none if the image takes the base's package."""
     suite = settings.pgpool_suite
     if suite == AUTO:
-        return tuple(File(f"build/{n}", text_of(f"pgpool/{n}").encode()) for n in _PGPOOL_SOURCES)
+        return "compiled", _sources("pgpool", _PGPOOL_SOURCES)
     if not suite or (not settings.base_image and base_suite(settings) == suite):
-        return ()
-    return (File("build/build.sh", render("pgpool_of_suite.sh.j2", suite=suite).encode()),)
+        return "", ()
+    script = render("pgpool_of_suite.sh.j2", suite=suite)
+    return "pgpool", (File("pgpool_of_suite.sh", script.encode()),)
 
 
 def _apt_files(settings: Settings) -> tuple[File, ...]:

@@ -26,7 +26,9 @@ from pgha.images.base import (
 )
 from pgha.images.inputs import (
     BASE_LABEL,
+    BASE_NAME,
     BUILD_LABEL,
+    STABLE,
     Build,
     base_name,
     base_suite,
@@ -62,18 +64,37 @@ def silence(settings: Settings) -> Silence:
 
 
 def build_commands(
-    settings: Settings, base: ImageInfo | None, *, fresh: bool = False, maker: Root | None = None
+    settings: Settings,
+    base: ImageInfo | None,
+    *,
+    fresh: bool = False,
+    maker: Root | None = None,
+    previous: ImageInfo | None = None,
 ) -> tuple[Command, ...]:
     """What `build` would run where it builds. base: the one that the host has. fresh: no step's
-    earlier result is used. maker: as in `build`.
+    earlier result is used. maker: as in `build`. previous: the image that it replaces.
 
     `base.tar` stands for a temporary file.
     """
     inputs = build_inputs(settings, node_files())
     labels = _labels(inputs, base) if base is not None else {BUILD_LABEL: inputs.digest}
     first = () if base is not None else _base_commands(settings, maker)
-    made = docker.build(inputs.context, inputs.tag, labels=labels, cached=not fresh)
-    return (*first, made)
+    return (*first, _build_command(settings, inputs, labels, previous, fresh))
+
+
+def _build_command(
+    settings: Settings,
+    inputs: Build,
+    labels: dict[str, str],
+    previous: ImageInfo | None,
+    fresh: bool,
+) -> Command:
+    """Offer the previous image's compiled programs for reuse, unless it may have been pulled."""
+    reuse = previous is not None and not settings.docker_hub_image
+    arguments = (f"PREVIOUS={inputs.tag}",) if reuse else ()
+    return docker.build(
+        inputs.context, inputs.tag, labels=labels, cached=not fresh, arguments=arguments
+    )
 
 
 def _base_commands(settings: Settings, maker: Root | None) -> tuple[Command, ...]:
@@ -167,10 +188,18 @@ def _build_ours(
         report(f"{inputs.tag} is up to date")
         return before, before
     report(f"Build {inputs.tag} from {inputs.base}")
-    command = docker.build(inputs.context, inputs.tag, labels=labels, cached=not fresh)
+    command = _build_command(settings, inputs, labels, before, fresh)
     failed = f"{inputs.tag} could not be built"
     run_watched(host, command, report, failed, patience(settings))
     return before, existing(host, inputs.tag)
+
+
+def ensure_default_base(report: Report) -> None:
+    """Make this machine's default base if it is missing. `bin/demo` runs it before pip is done."""
+    host, name = LocalHost(), f"{BASE_NAME}:{STABLE}"
+    if image_of(host, name) is None:
+        require_our_kind(host.name, engine_of(host).architecture, STABLE)
+        make_base(host, name, STABLE, report, host, Silence(STALLED_S, STALLED_S), unmoved)
 
 
 def ensure_base(

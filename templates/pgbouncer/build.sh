@@ -5,6 +5,7 @@
 set -eu
 
 ours=$(dirname "$0")
+. "$ours/../compile/shared.sh"
 version=$(dpkg-query -W -f '${source:Version}' pgbouncer)
 mkdir -p /pgbouncer /tmp/pgbouncer/lists/partial
 cd /tmp/pgbouncer
@@ -14,18 +15,20 @@ use_package() {
     exit 0
 }
 
-export DEBIAN_FRONTEND=noninteractive
-apt-get update
-apt-get install -y --no-install-recommends \
-    dpkg-dev gcc make patch pkgconf libc6-dev libevent-dev libc-ares-dev libssl-dev
+if is_reusable /previous/pgbouncer pgbouncer "$version"; then
+    echo "pgha: Reuse the compiled PgBouncer $version"
+    cd /previous/pgbouncer
+    cp pgbouncer COPYRIGHT warnings source-version cache-key /pgbouncer/
+    exit 0
+fi
+install_compiler
 
 # The image's own repositories with their keys, in both formats of sources.list(5).
 cp -rL /etc/apt/sources.list.d parts
 [ ! -e /etc/apt/sources.list ] || cp /etc/apt/sources.list parts/00-main.list
 find parts -type f -exec sed -i -E 's/^\s*deb\s/deb-src /; s/^Types:.*/Types: deb-src/I' {} +
 sources() {
-    apt-get -o Dir::Etc::SourceList=/dev/null -o "Dir::Etc::SourceParts=$PWD/parts" \
-        -o "Dir::State::Lists=$PWD/lists" -o APT::Sandbox::User=root "$@"
+    private_apt -o Dir::Etc::SourceList=/dev/null -o "Dir::Etc::SourceParts=$PWD/parts" "$@"
 }
 sources update || echo "Some repositories have no source index; trying the others."
 sources source --download-only "pgbouncer=$version" || use_package "its source is unavailable"
@@ -39,9 +42,10 @@ cp "$ours/hold.h" include/
 # gnu17: GCC 15 would read it as C23.
 flags="-O2 -Wall -Wextra -std=gnu17 -fstack-protector-strong ${SANITIZE:--D_FORTIFY_SOURCE=2 -s}"
 ./configure --quiet --with-cares CFLAGS="$flags" LDFLAGS=-Wl,-z,relro,-z,now &&
-    make -s -j "$(nproc)" pgbouncer 2> compiler.log ||
+    make -s -j "$jobs" pgbouncer 2> compiler.log ||
     use_package "the patched source does not compile"
 # A test wants this file empty.
 sed -n '/hold\.[ch]:.*warning:/p' compiler.log > /pgbouncer/warnings
 cp pgbouncer COPYRIGHT /pgbouncer/
 dpkg-parsechangelog -S Version > /pgbouncer/source-version
+cache_key /pgbouncer/pgbouncer "$version" > /pgbouncer/cache-key

@@ -14,7 +14,7 @@ HERE = Path(__file__).parent
 def built(folder, tag, directory):
     """Build this folder's Dockerfile, with our sources beside it."""
     context = shutil.copytree(HERE / folder, directory / folder)
-    for program in ("pgpool", "pgbouncer"):
+    for program in ("pgpool", "pgbouncer", "compile"):
         shutil.copytree(HERE.parents[1] / "templates" / program, context / program)
     docker(
         "build", "-q", "-t", tag, f"--build-arg=NODE_IMAGE={IMAGE}", str(context), timeout_s=2400

@@ -1,6 +1,7 @@
 """The programs that the image compiles have all of Debian's fixes."""
 
 import uuid
+from pathlib import Path
 
 import pytest
 
@@ -13,9 +14,13 @@ from tests.extent import first_line
 from tests.integration.image import IMAGE, PREFIX, VERSION
 from tests.integration.real_cluster import RealCluster
 
+TEMPLATES = Path(__file__).parents[2] / "templates"
 
-def inside(script, image=IMAGE):
-    return docker("run", "--rm", "--entrypoint", "sh", image, "-euc", script, timeout_s=600)
+
+def inside(script, image=IMAGE, options=()):
+    return docker(
+        "run", "--rm", *options, "--entrypoint", "sh", image, "-euc", script, timeout_s=600
+    )
 
 
 @first_line
@@ -28,11 +33,39 @@ def test_pgbouncer_is_compiled_from_the_source_of_the_installed_package():
     assert "/usr/lib/pgbouncer/pgbouncer" in fixed or VERSION != "17"
 
 
+@first_line
+@pytest.mark.parametrize(
+    ("name", "program"), [("pgpool", "bin/pgpool"), ("pgbouncer", "pgbouncer")]
+)
+def test_a_program_is_reused_only_with_the_same_source_patches_and_libraries(name, program):
+    if name == "pgbouncer" and VERSION != "17":
+        pytest.skip("This image runs the package.")
+    script = f"""
+        cp -r /templates /tmp/build; ours=/tmp/build/{name}; . /tmp/build/compile/shared.sh
+        version=$(cat /usr/lib/{name}/source-version)
+        ask() {{ is_reusable /usr/lib/{name} {program} "$1" && echo reuse || echo compile; }}
+        ask "$version+deb13u9"
+        for file in $ours/hooks.patch /tmp/build/compile/shared.sh /usr/lib/*/libssl.so.3; do
+            echo >> $file; ask "$version"; truncate -s -1 $file
+        done
+        ask "$version"
+    """
+    answers = inside(script, options=(f"--volume={TEMPLATES}:/templates:ro",))
+    assert answers.split() == ["compile"] * 4 + ["reuse"]
+
+
+@first_line
+def test_each_pcp_program_acts_on_its_own_name():
+    lines = inside("cd /usr/lib/pgpool/bin; for p in pcp_*; do ./$p --version 2>&1; done")
+    assert len({line.split()[0] for line in lines.splitlines()}) == 15
+
+
 @pytest.fixture
 def altered(tmp_path, monkeypatch):
     """Yield a cluster, and a function that builds its image with one template changed."""
     name = f"{PREFIX}-altered"
     cluster = RealCluster("altered", tmp_path, DOCKER_HUB_IMAGE_NAME=name, POOLER_PORT="6432")
+    docker("tag", IMAGE, inputs.image_name(cluster.settings))
 
     def build(file, old, new):
         assert old in text_of(file)
@@ -63,6 +96,7 @@ def test_no_other_source_is_taken_if_that_of_the_package_is_unavailable(altered)
     cluster, build = altered
     printed = build("pgbouncer/build.sh", "${source:Version}", "${source:Version}+unpublished")
     assert "its source is unavailable" in printed
+    assert "Reuse the compiled Pgpool-II" in printed
     files = inside("ls /usr/lib/pgbouncer", inputs.image_name(cluster.settings))
     assert files.split() == ["source-version"]
 

@@ -4,6 +4,6 @@ FROM ${NODE_IMAGE}
 ARG SANITIZE="-g -fsanitize=address,undefined -include /sanitized/options.h"
 COPY options.h /sanitized/
 COPY pgbouncer/ /sanitized/pgbouncer/
-RUN sh /sanitized/pgbouncer/build.sh && cp -r /pgbouncer /usr/lib/
+COPY compile/ /sanitized/compile/
 COPY pgpool/ palloc.patch /sanitized/pgpool/
-RUN sh /sanitized/pgpool/build.sh && cp -r /pgpool /usr/lib/
+RUN sh /sanitized/compile/all.sh /sanitized/pg* && cp -r /pgpool /pgbouncer /usr/lib/

@@ -148,6 +148,18 @@ def test_a_fresh_one_is_made_though_every_host_has_the_image() -> None:
     assert "--no-cache" in made.stages[0][0].commands()[-1].words
 
 
+@pytest.mark.parametrize("published", ["false", "true"])
+def test_compiled_programs_are_reused_unless_the_image_may_have_been_pulled(published) -> None:
+    site = Site(DOCKER_HUB_IMAGE=published, DOCKER_HUB_IMAGE_VERSION="built-17")
+
+    def words():
+        return site.build(fresh=True, dry_run=True).plan.stages[0][0].commands()[-1].words
+
+    assert "--build-arg" not in words()
+    site.engines["node-0"].images[NAME] = built()
+    assert (f"PREVIOUS={NAME}" in words()) == (published == "false")
+
+
 def test_an_image_that_was_built_from_other_files_is_made_anew() -> None:
     site = Site()
     older = Image("sha256:older", {BUILD_LABEL: "of other files", BASE_LABEL: BASE.id})

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import io
+import subprocess
+import sys
 import tarfile
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -73,7 +75,7 @@ def test_a_changed_file_changes_the_digest_and_not_the_name() -> None:
 
 def test_the_context_holds_the_node_part_and_its_programs() -> None:
     found = members(build_inputs(Variables(), NODE))
-    assert sorted(name for name in found if not name.startswith(("build/", "pgbouncer/"))) == [
+    assert sorted(name for name in found if not name.startswith("build/")) == [
         "Dockerfile",
         "rootfs/usr/bin/pgha-main",
         "rootfs/usr/bin/pgha-node",
@@ -127,7 +129,8 @@ def test_the_dockerfile_starts_from_the_base_and_installs_that_version() -> None
 
 def test_pgpool_is_built_with_every_patch_on_every_base():
     ours = {
-        f"build/{file.name}" for file in (Path(__file__).parents[3] / "templates/pgpool").iterdir()
+        f"build/pgpool/{file.name}"
+        for file in (Path(__file__).parents[3] / "templates/pgpool").iterdir()
     }
     for variables in (Variables(), Variables(18), Variables(base_image="own:1")):
         built = build_inputs(variables, NODE)
@@ -137,7 +140,7 @@ def test_pgpool_is_built_with_every_patch_on_every_base():
 
 def test_pgpool_comes_from_a_named_suite_unless_the_base_is_that_suite() -> None:
     taken = build_inputs(Variables(pgpool_suite="forky"), NODE)
-    assert "build/relay.c" not in members(taken)
+    assert "build/pgpool/relay.c" not in members(taken)
     assert "FROM packages AS pgpool\n" in taken.dockerfile
     assert "COPY --from=pgpool /pgpool/ /usr/lib/pgpool/\n" in taken.dockerfile
     assert " pgpool2 " not in taken.dockerfile
@@ -150,7 +153,7 @@ def test_pgpool_comes_from_a_named_suite_unless_the_base_is_that_suite() -> None
         found = build_inputs(own, NODE)
         assert "AS pgpool" not in found.dockerfile
         assert " pgpool2 " in found.dockerfile
-        assert "build/pgpool.sh" not in members(found)
+        assert "pgpool_of_suite.sh" not in members(found)
 
 
 def test_the_image_has_the_usual_locale_and_those_that_are_named_each_once() -> None:
@@ -202,3 +205,8 @@ def test_the_node_part_imports_nothing_that_the_image_lacks() -> None:
     there = {f"pgha/{path}".removesuffix(".py").removesuffix("/__init__") for path in files}
     outside = [(path, x) for path, x in lines if x.split()[1].replace(".", "/") not in there]
     assert outside == []
+
+
+def test_the_demo_can_make_the_base_before_dependencies_are_installed() -> None:
+    script = "from pgha.images.on_host import ensure_default_base"
+    subprocess.run((sys.executable, "-S", "-c", script), cwd=Path(__file__).parents[3], check=True)
