@@ -61,10 +61,10 @@ class PghaSide:
         primary = cluster.heals().primary
         happening: AbstractContextManager[object]
         if event.fault is None:
-            happening = _done(lambda: cluster.inv("failover"))
+            happening = done(lambda: cluster.inv("failover"))
         else:
             happening = event.fault(cluster, primary)
-        return _watch(cluster.client, self.uris, happening, healed=cluster.heals)
+        return watch(cluster.client, self.uris, happening, healed=cluster.heals)
 
 
 class PatroniSide:
@@ -73,31 +73,31 @@ class PatroniSide:
     def __init__(self, patroni: Patroni, client: Client, like_uri: str) -> None:
         """client: its container is shared. like_uri: pgha's direct URI."""
         self._patroni = patroni
-        self._client = Client(client.settings, client.name)
+        self.client = Client(client.settings, client.name)
         hosts = ",".join(patroni.nodes)
-        self._client.where = f"host={hosts} port={POSTGRES_PORT} target_session_attrs=read-write"
+        self.client.where = f"host={hosts} port={POSTGRES_PORT} target_session_attrs=read-write"
         like = urlsplit(like_uri)
         places = {
             HAPROXY: f"{patroni.proxy}:{PROXY_PORT}",
             PATRONI_DIRECT: ",".join(f"{node}:{POSTGRES_PORT}" for node in patroni.nodes),
         }
-        self._uris = {
+        self.uris = {
             way: like._replace(netloc=f"{like.username}@{place}").geturl()
             for way, place in places.items()
         }
         # With Patroni's example file, HAProxy never answers a client that was still connecting
         # when its server was marked down.
-        self._uris[HAPROXY] = self._uris[HAPROXY].partition("?")[0] + "?connect_timeout=2"
+        self.uris[HAPROXY] = self.uris[HAPROXY].partition("?")[0] + "?connect_timeout=2"
 
     def measure(self, event: Event, phase: float) -> dict[str, Trace]:
         """As `PghaSide.measure`. phase: where in Patroni's loop a fault comes, from 0 to 1."""
         patroni = self._patroni
         primary = patroni.settle()
         if event.fault is None:
-            return _watch(self._client, self._uris, _done(patroni.switch), healed=patroni.rejoined)
-        return _watch(
-            self._client,
-            self._uris,
+            return watch(self.client, self.uris, done(patroni.switch), healed=patroni.rejoined)
+        return watch(
+            self.client,
+            self.uris,
             event.fault(patroni, primary),
             healed=patroni.rejoined,
             due=lambda: patroni.wait_for_phase(primary, phase),
@@ -105,12 +105,12 @@ class PatroniSide:
 
 
 @contextlib.contextmanager
-def _done(action: Callable[[], object]) -> Iterator[None]:
+def done(action: Callable[[], object]) -> Iterator[None]:
     action()
     yield
 
 
-def _watch(
+def watch(
     client: Client,
     uris: Mapping[str, str],
     happening: AbstractContextManager[object],

@@ -52,21 +52,24 @@ def median_run(runs: Sequence[Trace]) -> Trace:
     return sorted(runs, key=lambda run: run.gap_s)[len(runs) // 2]
 
 
+def gap_cell(runs: Sequence[Trace]) -> str:
+    gaps = [run.gap_s for run in runs]
+    return f"{shown(median_s(runs))} ({shown(min(gaps))} to {shown(max(gaps))})"
+
+
 def gap_table(results: Results) -> str:
     """Return Markdown with a row for each event, and cells such as `0.72 (0.61 to 0.90)`."""
-
-    def cell(runs: Sequence[Trace]) -> str:
-        gaps = [run.gap_s for run in runs]
-        return f"{shown(median_s(runs))} ({shown(min(gaps))} to {shown(max(gaps))})"
-
-    return _markdown(
-        {event: {way: cell(runs) for way, runs in ways.items()} for event, ways in results.items()}
+    return markdown(
+        {
+            event: {way: gap_cell(runs) for way, runs in ways.items()}
+            for event, ways in results.items()
+        }
     )
 
 
 def ratio_table(results: Results, ways: Sequence[str], to: str) -> str:
     """Return Markdown with the median gap of each of `ways`, divided by that of the way `to`."""
-    return _markdown(
+    return markdown(
         {
             event: {way: f"{median_s(runs[way]) / median_s(runs[to]):.2f}" for way in ways}
             for event, runs in results.items()
@@ -74,10 +77,10 @@ def ratio_table(results: Results, ways: Sequence[str], to: str) -> str:
     )
 
 
-def _markdown(cells: Mapping[str, Mapping[str, str]]) -> str:
+def markdown(cells: Mapping[str, Mapping[str, str]], corner: str = "event") -> str:
     heads = tuple(next(iter(cells.values())))
     rows = (
-        ("event", *heads),
+        (corner, *heads),
         ("---", *("---:" for _ in heads)),
         *((event, *(row[head] for head in heads)) for event, row in cells.items()),
     )

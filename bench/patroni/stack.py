@@ -68,9 +68,9 @@ class Patroni:
     def __init__(self, settings: Settings, prefix: str) -> None:
         self.settings = settings
         self.nodes = (f"{prefix}-0", f"{prefix}-1")
-        self.proxy, self._etcd = f"{prefix}-haproxy", f"{prefix}-etcd"
+        self.proxy, self.etcd = f"{prefix}-haproxy", f"{prefix}-etcd"
         # Fixed, since HAProxy resolves a name only once; Docker hands out the lowest first.
-        names, subnet = (*self.nodes, self.proxy, self._etcd), settings.postgres_frontend_subnet
+        names, subnet = (*self.nodes, self.proxy, self.etcd), settings.postgres_frontend_subnet
         self._addresses = {name: str(subnet[-2 - i]) for i, name in enumerate(names)}
 
     def container(self, node: str) -> str:
@@ -87,14 +87,14 @@ class Patroni:
         etcd = {
             "data-dir": "/bench/etcd",
             "listen-client-urls": "http://0.0.0.0:2379",
-            "advertise-client-urls": f"http://{self._etcd}:2379",
+            "advertise-client-urls": f"http://{self.etcd}:2379",
         }
         servers = "".join(
             f"    server {n} {self._addresses[n]}:{POSTGRES_PORT} check port {API_PORT}\n"
             for n in self.nodes
         )
         try:
-            self._start(self._etcd, network, "etcd --config-file", json.dumps(etcd))
+            self._start(self.etcd, network, "etcd --config-file", json.dumps(etcd))
             for node in self.nodes:
                 self._start(node, network, "patroni", json.dumps(self._config(node)))
             self._start(self.proxy, network, "/usr/sbin/haproxy -f", HAPROXY + servers)
@@ -182,7 +182,7 @@ class Patroni:
                 "listen": f"0.0.0.0:{API_PORT}",
                 "connect_address": f"{address}:{API_PORT}",
             },
-            "etcd3": {"host": f"{self._etcd}:2379"},
+            "etcd3": {"host": f"{self.etcd}:2379"},
             "bootstrap": {
                 "dcs": {"synchronous_mode": True, "postgresql": {"use_pg_rewind": True}},
                 "initdb": ["data-checksums"],

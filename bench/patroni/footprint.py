@@ -1,0 +1,248 @@
+"""Idle CPU, memory and switchover gaps beside Patroni's: `python -m bench.patroni.footprint`.
+
+It creates each system on this machine, measures it and removes it: this checkout with three nodes,
+poolers and monitors; two Patroni nodes with one etcd; each `--release`; and one node with 1 GB.
+Only one runs at a time, so that they share neither CPU nor memory pages. The figures cover the
+containers of nodes, poolers and etcd, but not HAProxy, the clients or the operator's command.
+
+Needs root, `nsenter`, and the image of `inv build`. A release's image is built once, and kept as
+pgha-bench/COMMIT. The clusters publish their ports, so two runs cannot share a machine.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import statistics
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+
+from bench.patroni import events
+from bench.patroni.gaps import Trace, gap_cell, markdown, median_s
+from bench.patroni.stack import Patroni
+from bench.patroni.usage import Idle, Meter
+from pgha.images.inputs import image_name
+from tests.chaos.world import ChaosCluster
+from tests.client.client import Client, docker
+from tests.client.proxy import PROXY_SETTINGS, start_proxy
+from tests.integration.networks import own_address
+from tests.integration.real_cluster import ROOT
+from tests.integration.releases import check_out, inv_of
+from tests.lab.outside import trusts
+
+PATRONI, DIRECT, PROXY = "Patroni with etcd", "direct", "proxy"
+# The flags of `dsn`.
+ENDPOINTS = {
+    DIRECT: events.PGHA_WAYS[events.FAIL_FAST],
+    "pooler": ("--inside", "--pooler"),
+    "Pgpool-II": ("--inside",),
+    PROXY: events.PGHA_WAYS[events.PROXY],
+}
+ONE_NODE = {"STANDBY_NODE": "", "WITNESS_NODE": "", "MEMORY_MB": "1024"}
+# Those of `dsn --direct --fail-fast`, which Patroni's direct client has too.
+DIRECT_OPTIONS = (
+    "target_session_attrs=read-write&connect_timeout=2"
+    "&keepalives_idle=1&keepalives_interval=1&tcp_user_timeout=1000"
+)
+SETTLE_S = 5.0
+
+
+@dataclass(frozen=True)
+class Method:
+    """separately: each endpoint gets its own switchovers, so that one client writes at a time."""
+
+    idle_s: float
+    runs: int
+    separately: bool = False
+
+
+@dataclass(frozen=True)
+class Footprint:
+    """traces: by endpoint. switchover_cpu_s: of each switchover without clients."""
+
+    idle: Idle
+    traces: Mapping[str, Sequence[Trace]] = field(default_factory=dict)
+    switchover_cpu_s: Sequence[float] = ()
+
+
+@dataclass(frozen=True)
+class System:
+    """switch: returns when the old primary streams. settle: waits until it can switch again."""
+
+    meter: Meter
+    client: Client
+    uris: Mapping[str, str]
+    switch: Callable[[], object]
+    settle: Callable[[], object]
+
+
+def of_pgha(method: Method, commit: str = "") -> Footprint:
+    """Measure three nodes of this checkout, or of a commit with its own image and commands."""
+    with _cluster() as cluster, tempfile.TemporaryDirectory() as place:
+        # It keeps this checkout's image.
+        client = Client(cluster.settings, cluster.client.name)
+        checkout = check_out(commit, Path(place)) if commit else ROOT
+        inv = partial(inv_of, checkout, cluster)
+        if (checkout / "pgha/node/monitor").is_dir():
+            cluster.change(**PROXY_SETTINGS)
+        if commit:
+            settings = cluster.change(DOCKER_HUB_IMAGE_NAME=f"pgha-bench/{commit}")
+            if not docker("images", "-q", image_name(settings)).strip():
+                inv("build")
+        inv("init")
+        meter = _settled(cluster)
+        idle = _idle(meter, method)
+        client.start()
+        has_proxy = (checkout / "templates/proxy").is_dir()
+        names = [name for name in ENDPOINTS if has_proxy or name != PROXY]
+        uris = {name: cluster.inv("dsn", *ENDPOINTS[name]).stdout.strip() for name in names}
+        if has_proxy:
+            trusts(client, cluster)
+            start_proxy(cluster, client.name)
+        system = System(meter, client, uris, partial(inv, "failover"), cluster.heals)
+        return Footprint(idle, _traces(system, method), _switchover_cpu_s(system))
+
+
+def of_one_node(method: Method) -> Footprint:
+    with _cluster(**PROXY_SETTINGS, **ONE_NODE) as cluster:
+        cluster.inv("init")
+        return Footprint(_idle(_settled(cluster), method))
+
+
+def of_patroni(method: Method) -> Footprint:
+    """It uses the settings, network and client of a cluster that is never initialized."""
+    with _cluster() as cluster:
+        settings, network = cluster.settings, cluster.topology.frontend_network
+        docker("network", "create", "--subnet", str(settings.postgres_frontend_subnet), network)
+        patroni = Patroni(settings, f"{cluster.name}-patroni")
+
+        def switch() -> None:
+            patroni.switch()
+            patroni.rejoined()
+
+        with patroni.running(network):
+            patroni.settle()
+            meter = Meter((*patroni.nodes, patroni.etcd))
+            # pgha has no proxy's health checks to answer while it is idle either.
+            docker("stop", patroni.proxy)
+            idle = _idle(meter, method)
+            docker("start", patroni.proxy)
+            cluster.client.start()
+            like_uri = f"postgresql://{settings.postgres_user}@db/postgres?{DIRECT_OPTIONS}"
+            side = events.PatroniSide(patroni, cluster.client, like_uri)
+            uris = {DIRECT: side.uris[events.PATRONI_DIRECT], PROXY: side.uris[events.HAPROXY]}
+            system = System(meter, side.client, uris, switch, patroni.settle)
+            return Footprint(idle, _traces(system, method), _switchover_cpu_s(system))
+
+
+@contextlib.contextmanager
+def _cluster(**settings: str) -> Iterator[ChaosCluster]:
+    with tempfile.TemporaryDirectory() as place:
+        cluster = ChaosCluster(
+            "footprint", Path(place), POOLER_PORT="6432", PUBLISH=own_address(), **settings
+        )
+        try:
+            yield cluster
+        finally:
+            cluster.tear_down()
+
+
+def _settled(cluster: ChaosCluster) -> Meter:
+    cluster.becomes("healthy")
+    cluster.close()  # Its sessions in the containers would count.
+    return Meter(docker("ps", "-q", "--filter", f"label=io.pgha.cluster={cluster.name}").split())
+
+
+def _idle(meter: Meter, method: Method) -> Idle:
+    time.sleep(SETTLE_S)
+    return meter.idle(method.idle_s)
+
+
+def _traces(system: System, method: Method) -> dict[str, list[Trace]]:
+    traces = {name: list[Trace]() for name in system.uris}
+    singles = [{name: uri} for name, uri in system.uris.items()]
+    for uris in singles if method.separately else [dict(system.uris)]:
+        for _ in range(method.runs):
+            system.settle()
+            seen = events.watch(
+                system.client, uris, events.done(system.switch), healed=system.settle
+            )
+            for name, trace in seen.items():
+                traces[name].append(trace)
+    return traces
+
+
+def _switchover_cpu_s(system: System) -> list[float]:
+    """There and back, without clients: their writes would use all remaining CPU time."""
+    used_s = []
+    for _ in range(2):
+        system.settle()
+        before_s = system.meter.cpu_s()
+        system.switch()
+        used_s.append(system.meter.cpu_s() - before_s)
+    return used_s
+
+
+def report(footprints: Mapping[str, Footprint]) -> str:
+    """Return the tables, in Markdown."""
+    usage = {
+        name: {
+            "idle CPU, % of a core": f"{each.idle.cpu_percent:.1f}",
+            "new processes and threads per second": f"{each.idle.starts_per_s:.1f}",
+            "PSS besides shared buffers, MB": f"{each.idle.memory_mb:.0f}",
+            "CPU seconds per switchover": (
+                f"{statistics.mean(each.switchover_cpu_s):.2f}" if each.switchover_cpu_s else "-"
+            ),
+        }
+        for name, each in footprints.items()
+    }
+
+    def by_endpoint(cell: Callable[[Sequence[Trace]], str]) -> str:
+        rows = {
+            name: {way: cell(each.traces[way]) if way in each.traces else "-" for way in ENDPOINTS}
+            for name, each in footprints.items()
+            if each.traces
+        }
+        return markdown(rows, "system")
+
+    direct_s = median_s(footprints[PATRONI].traces[DIRECT])
+    parts = (
+        markdown(usage, "system"),
+        "Switchover gaps in seconds: median (min to max). No acknowledged row was lost.",
+        by_endpoint(gap_cell),
+        "Median gaps divided by Patroni's direct gap:",
+        by_endpoint(lambda runs: f"{median_s(runs) / direct_s:.2f}"),
+    )
+    return "\n\n".join(parts)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="python -m bench.patroni.footprint", description=__doc__)
+    parser.add_argument("--release", action="append", default=[], metavar="COMMIT")
+    parser.add_argument("--runs", type=int, default=3, help="switchovers with clients")
+    parser.add_argument("--idle", type=float, default=20, metavar="SECONDS")
+    parser.add_argument("--separately", action="store_true", help="one endpoint per switchover")
+    words = parser.parse_args()
+    if words.runs < 1 or words.idle < 1:
+        parser.error("--runs and --idle take 1 or more")
+    systems: dict[str, Callable[[Method], Footprint]] = {
+        "pgha, one node": of_one_node,
+        "pgha": of_pgha,
+        PATRONI: of_patroni,
+        **{f"pgha {commit}": partial(of_pgha, commit=commit) for commit in words.release},
+    }
+    footprints = dict[str, Footprint]()
+    for name, measure in systems.items():
+        footprints[name] = found = measure(Method(words.idle, words.runs, words.separately))
+        gaps = (f"{way} {gap_cell(runs)}" for way, runs in found.traces.items())
+        print(f"{name}: {found.idle}", *gaps, sep="; ", file=sys.stderr)
+    print(report(footprints))
+
+
+if __name__ == "__main__":
+    main()
