@@ -27,6 +27,8 @@ def stop(ports: tuple[str, ...], when_free: Callable[[], None]) -> None:
     written, all_ = _written(), _processes()
     if all_:
         busy = {p for p, title in _titles() if not title.startswith(_IDLE)}
+        # The main process first: it would fork a replacement for each child that dies.
+        process.kill(all_.intersection((written,)), KILL_S)
         process.kill(all_ - busy, KILL_S)
         process.kill(busy, KILL_S)
         when_free()
