@@ -22,6 +22,7 @@ from pgha.node.state import Node, read_assignment, read_node, sync_directory
 from pgha.protocol import paths
 
 SEGMENT_BYTES = data.SEGMENT_BYTES
+_CHUNK_PAGES = 8
 
 
 @dataclass(frozen=True)
@@ -108,7 +109,7 @@ def end_of_segments(directory: Path, timeline: int) -> int | None:
     for start in sorted(log.files, reverse=True):
         if not log.has_begun(start):
             continue
-        pages = commands.valid_pages(log.files[start].read_bytes(), start)
+        pages = valid_pages(log.files[start], start)
         back = 2
         while pages:
             first = max(0, pages - back)
@@ -119,6 +120,19 @@ def end_of_segments(directory: Path, timeline: int) -> int | None:
                 break
             back *= 16
     return None
+
+
+def valid_pages(segment: Path, start: int) -> int:
+    """Count the written pages of the segment that begins at LSN `start`, without reading the rest
+    of its 16 MB."""
+    count = 0
+    with segment.open("rb") as opened:
+        while True:
+            chunk = opened.read(_CHUNK_PAGES * commands.PAGE_BYTES)
+            valid = commands.valid_pages(chunk, start + count * commands.PAGE_BYTES)
+            count += valid
+            if valid < _CHUNK_PAGES:
+                return count
 
 
 def reads_record(log: Log, lsn: int) -> bool:

@@ -116,3 +116,10 @@ def test_a_padding_that_was_cut_off_is_completed_with_zeros(tmp_path: Path) -> N
     assert odd.read_bytes() == page(1, FOUR).ljust(SEGMENT_BYTES, b"\0")
     assert whole.stat() == before
     assert (empty.stat().st_size, foreign.stat().st_size) == (0, 1)
+
+
+@pytest.mark.parametrize("written", [0, 1, 7, 8, 9, 2047, 2048])
+def test_written_pages_are_counted_up_to_a_recycled_one(tmp_path: Path, written: int) -> None:
+    pages = (page(1, (FOUR if n == written else FIVE) + n * PAGE_BYTES) for n in range(2048))
+    (tmp_path / "segment").write_bytes(b"".join(pages))
+    assert wal.valid_pages(tmp_path / "segment", FIVE) == written
