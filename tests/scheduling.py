@@ -13,6 +13,7 @@ from tests.extent import ALL
 
 # They share no cluster.
 _PROCESSES = (
+    "test_one_node",
     *("test_bad_inputs", "test_documents", "test_image", "test_invoke_traps", "test_machines"),
     *("test_packaging", "test_relay", "test_remote", "test_remote_containers"),
     *("test_fabfiles", "test_applications", "test_docker29", "test_ssh_servers"),

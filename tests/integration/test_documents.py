@@ -53,6 +53,7 @@ ON_THEIR_OWN = (
     "bench.behind",
     "bench.changes",
     "bench.faults",
+    "bench.first_build",
     "bench.growth",
     "bench.load",
     "bench.monitor",
