@@ -64,6 +64,12 @@ def start(
     a third one to elect a primary. Raises Refused where there is nothing to do, or it is ambiguous.
     """
     topology = state.topology
+    if topology.has_one_node and lost:
+        raise Refused(
+            f"The directories of the only node, {topology.home}, are missing or incomplete.",
+            details=("If its disk is not mounted, mount it. For a new, empty cluster: inv init",),
+            next="inv restore --to latest --in-place",
+        )
     out = drained(state)
     nodes = [n for n in state.nodes if n.name not in lost and n.name not in out]
     missing = [n for n in nodes if n.container is ContainerStatus.MISSING]

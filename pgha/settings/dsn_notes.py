@@ -42,7 +42,10 @@ def notes(door: Door, form: str, ca_file: str) -> Iterator[str]:
     """ca_file: the local CA file, if the form verifies certificates."""
     if not door.is_outside:
         yield f"This address is for containers on the network {door.topology.frontend_network}."
-    if door.lists_nodes(form) and form in _ONE_HOST:
+    if door.lists_nodes(form) and door.topology.has_one_node:
+        name = " With PUBLIC_NAME, it would not." * (door.is_outside and not door.direct)
+        yield f"This URL names the only node, so it changes when the cluster grows.{name}"
+    elif door.lists_nodes(form) and form in _ONE_HOST:
         name = ", or set PUBLIC_NAME" if door.is_outside and not door.direct else ""
         yield (
             f"This URL lists several hosts, which {_ONE_HOST[form]} cannot read. "

@@ -80,6 +80,8 @@ def _of_nodes(state: ClusterState) -> tuple[Verdict, tuple[Problem, ...]]:
     if all(n.container is ContainerStatus.MISSING and not n.has_data for n in state.nodes):
         # What the volumes hold is not read here: `init` refuses where they hold something.
         remedy = "inv init, or inv start if the cluster's data directories still exist"
+        if state.topology.has_one_node:
+            remedy += ", or inv restore --to latest --in-place if they are lost"
         return Verdict.DOWN, (Problem("not-initialised", None, "No node has a container.", remedy),)
     down = (*_no_primary(state), *_no_quorum(state))
     coming = state.uncounted

@@ -1,5 +1,6 @@
 """A cluster of one node: every job on it, and the way to three nodes and back."""
 
+import shutil
 import time
 from contextlib import contextmanager
 
@@ -106,6 +107,15 @@ def test_it_is_restored_in_place(backed_up):
     backed_up.client.psql("SELECT pg_create_restore_point('before'); DELETE FROM orders")
     backed_up.inv("restore", "--to", "point:before", "--in-place", "--yes")
     assert backed_up.client.psql("TABLE orders") == "1"
+
+
+def test_the_advice_for_a_lost_disk_leads_to_a_restore_with_a_working_pooler(backed_up):
+    one = backed_up
+    docker("rm", "-f", one.container("node-0"))
+    shutil.rmtree(one.directory / "volumes")
+    assert one.typed(one.inv("start", "--json", check=3).json["next"]).code == 0
+    with writing_without_errors(one):
+        assert one.client.psql("TABLE orders") == "1"
 
 
 def test_it_grows_gives_a_one_node_copy_and_shrinks_after_asking(backed_up):

@@ -28,7 +28,7 @@ from pgha.operations.last_primary import last_primary
 from pgha.operations.membership import require_no_mirror
 from pgha.operations.networks import network_notes, network_stages
 from pgha.operations.plan import Plan, Run, Stage, Step, stages, unchecked, verb, while_up
-from pgha.operations.poolers import poolers
+from pgha.operations.poolers import poolers, run_pooler
 from pgha.operations.restore.staging import Origin, staged, swapped
 from pgha.operations.steps import (
     begin_container,
@@ -115,7 +115,8 @@ def into_service(
         tuple(follow(n.name, primary.name, term) for n in others),
         confirm(primary.name, term),
         tuple(steer(n.name, primary.name, up) for n in topology.nodes),
-        poolers(state, provision, topology.names),
+        # A pooler that has outlived its node's directories cannot see the new ones.
+        tuple(replace(run_pooler(provision, n), may_fail=True) for n in topology.nodes if n.pooler),
         *_completed(others, primary.name),
     )
 
