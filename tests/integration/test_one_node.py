@@ -1,6 +1,7 @@
 """A cluster of one node: every job on it, and the way to three nodes and back."""
 
 import shutil
+import signal
 import time
 from contextlib import contextmanager
 
@@ -9,6 +10,7 @@ import pytest
 from pgha.waiting import wait_until
 from tests.client.engine import docker
 from tests.extent import first_line
+from tests.integration.interruptions import grow_with_interruptions
 from tests.integration.real_cluster import RealCluster
 from tests.integration.upgrades import before_upgrade
 
@@ -135,6 +137,7 @@ def test_it_grows_gives_a_one_node_copy_and_shrinks_after_asking(backed_up):
     one.change(**ONE)
     assert "no failover" in one.inv("apply", check=3).stderr
     with one.client.writing() as writing:
+        one.cut_off("apply", "--yes", at="joining=node-2", by=signal.SIGKILL)
         one.inv("apply", "--yes")
     assert one.client.lost(writing.written) == []
     assert one.becomes("healthy")["primary"] == "node-0"
@@ -142,6 +145,16 @@ def test_it_grows_gives_a_one_node_copy_and_shrinks_after_asking(backed_up):
     one.inv("grow")  # over what the former nodes have left
     one.change(**THREE)
     assert one.becomes("healthy")["failures_tolerated"] == 1
+
+
+def test_grow_finishes_after_an_interruption_at_each_step(tmp_path):
+    cluster = RealCluster("one-again", tmp_path, **ONE, POOLER_PORT="6432")
+    try:
+        cluster.inv("init")
+        assert grow_with_interruptions(cluster.env, {}) > 20
+        assert cluster.inv("status", "--json").json["failures_tolerated"] == 1
+    finally:
+        cluster.tear_down()
 
 
 def test_an_upgrade_states_its_downtime_and_can_be_rolled_back(tmp_path):

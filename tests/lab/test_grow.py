@@ -2,14 +2,13 @@
 
 import sys
 import time
-from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-from pgha import Cluster, Listener
 from pgha.settings.load import load
 from tests.client.client import Client, docker
 from tests.integration.image import SOURCE
+from tests.integration.interruptions import grow_with_interruptions
 from tests.lab.outside import KEEP
 from tests.lab.test_reboot import firmware
 from tests.lab.test_tutorial import shell
@@ -33,31 +32,6 @@ class Application(Client):
         records = "".join(f"{address} {NAME}\n" for address in addresses)
         script = "echo multi on > /etc/host.conf; cat >> /etc/hosts"
         docker("exec", "-i", "-u", "root", self.name, "sh", "-c", script, stdin=records)
-
-
-class Interrupter(Listener):
-    """Presses Ctrl-C after each stage that no earlier run has reached."""
-
-    def __init__(self):
-        self.begun, self.passed = set(), set()
-
-    def started(self, step):
-        self.begun.add(step.title)
-
-    def finished(self, done):
-        if done.step.title not in self.passed:
-            print("interrupted after:", done.step.title, flush=True)
-            self.passed |= self.begun
-            raise KeyboardInterrupt
-
-
-def grow_with_interruptions(folder, environ):
-    listener = Interrupter()
-    while True:
-        loaded = Cluster.load("prod", environ=environ, cwd=folder, listener=listener)
-        with suppress(KeyboardInterrupt), loaded as cluster:
-            cluster.grow(["node-1", "node-2"], confirm=lambda _: True)
-            return listener.passed
 
 
 def test_one_server_reboots_grows_and_dies_without_losing_a_row(bare, tmp_path):
@@ -84,7 +58,10 @@ def test_one_server_reboots_grows_and_dies_without_losing_a_row(bare, tmp_path):
             writing.acknowledged_after(time.time(), timeout_s=WRITES_S)
 
             started = app.psql("SELECT pg_postmaster_start_time()")
-            assert len(grow_with_interruptions(tmp_path, environ)) > 30
+            # test_one_node.py interrupts the steps that do not concern the hosts.
+            of_hosts = "Install docker|Export|Load|Add node-1 to|Label|service on node-1"
+            hosts, env = ["node-1", "node-2"], tmp_path / "env/prod.env"
+            assert grow_with_interruptions(env, environ, hosts, of_hosts) >= 6
             assert app.psql("SELECT pg_postmaster_start_time()") == started
             assert run(dsn) == before
             app.resolves(*others)

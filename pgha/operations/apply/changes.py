@@ -46,6 +46,8 @@ from pgha.operations.apply.rolling import Renewal, Turn, forget, roll
 from pgha.operations.change import Change, Cost, merged
 from pgha.operations.keeping import TITLE, Limits, keeping, told
 from pgha.operations.plan import Plan, stages
+from pgha.operations.primary import require_primary
+from pgha.operations.steps import steer
 from pgha.operations.users import own_passwords
 from pgha.protocol import paths
 from pgha.provision.actual import Actual
@@ -93,6 +95,7 @@ def apply(state: ClusterState, provision: Provision, pairs: Mapping[str, Pair]) 
     pooled = [name for name, pooler in poolers.items() if not pooler.replaced]
     turns = (
         *_cheap_turns(state, provision, changes, limits),
+        *_left_stopped(state, [n for n, cost in costs.items() if cost is not Cost.PGPOOL]),
         *pooler_changes.first_turns(poolers),
         *_balancing(state, provision, taken),
         *_reload_turns(provision, taken, costs, pooled),
@@ -181,6 +184,20 @@ def _cheap_turns(
         yield Turn(own_passwords(provision.settings), hold=True)
     if keeping(state, limits):
         yield Turn(lambda s: Plan(TITLE, stages(keeping(s, limits))))
+
+
+def _left_stopped(state: ClusterState, names: Collection[str]) -> Iterator[Turn]:
+    """Start each Pgpool-II that an interrupted run stopped, and whose files no longer differ."""
+    reports = ((n.name, n.report) for n in state.answering if n.name in names)
+    stopped = [name for name, report in reports if report and not report.assignment.doors]
+
+    def plan(now: ClusterState) -> Plan:
+        primary = require_primary(now, "No further changes were made.").name
+        steps = tuple(steer(name, primary, now.attached) for name in stopped)
+        return Plan("Start Pgpool-II", stages(steps))
+
+    if stopped:
+        yield Turn(plan, hold=True)
 
 
 def _balancing(
