@@ -140,7 +140,7 @@ def test_the_command_takes_hosts_with_commands_names_and_shows_no_password(tmp_p
 @pytest.mark.parametrize(("hosts", "one_node"), [(["db1"], False), ([], True)])
 def test_one_host_or_the_flag_gives_one_node_with_a_pooler(tmp_path, hosts, one_node):
     made = Cluster.new("prod", hosts, cwd=tmp_path, one_node=one_node)
-    (node,) = topology(load("prod", environ={}, cwd=tmp_path)).nodes
+    (node,) = topology(load(tmp_path).settings).nodes
     assert node.pooler
     assert "no failover" in made.notes[0]
     assert not Cluster.new("prod", hosts, cwd=tmp_path, one_node=one_node).written
