@@ -75,7 +75,7 @@ def own_user(cluster: RealCluster) -> None:
 
 # In this order: it begins with two nodes, and ends with two and a witness.
 # An argument of the command that writes a running node's files.
-WRITES = "/run/pgha/agent.json"
+WRITES = "SCRIPT reload"
 KINDS = (
     Kind("a witness for two nodes", lambda c: c.change(WITNESS_NODE="node-2")),
     Kind("work_mem", lambda c: c.set_server(work_mem="9MB"), WRITES),
