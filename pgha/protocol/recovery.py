@@ -5,6 +5,10 @@ from datetime import UTC, datetime
 
 from pgha.commands.lsn import parse_lsn
 
+# The value of an `xid` target begins with this if the transaction is left out. An older image then
+# finds no such transaction; it would take a new kind of target for `latest`.
+BEFORE = "before:"
+
 
 @dataclass(frozen=True)
 class RecoveryTarget:
@@ -30,14 +34,20 @@ class RecoveryTarget:
         """For a sentence: «as it was at …»."""
         if self.at is not None:
             return exact(self.at)
+        if self.is_before:
+            return f"the moment before transaction {self.value.removeprefix(BEFORE)}"
         names = {"lsn": "LSN", "xid": "transaction", "name": "the restore point"}
         return f"{names[self.kind]} {self.value}" if self.kind else "its last commit"
 
     @property
     def typed(self) -> str:
         """As `--to` takes it."""
-        prefix = {"name": "point:", "xid": "xid:"}.get(self.kind, "")
+        prefix = {"name": "point:", "xid": "" if self.is_before else "xid:"}.get(self.kind, "")
         return exact(self.at) if self.at else prefix + self.value or "latest"
+
+    @property
+    def is_before(self) -> bool:
+        return self.kind == "xid" and self.value.startswith(BEFORE)
 
     @property
     def lsn(self) -> int | None:

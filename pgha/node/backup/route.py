@@ -17,7 +17,7 @@ from pgha.node.backup.lives import Life
 from pgha.node.errors import Refused
 from pgha.protocol import lineage
 from pgha.protocol.lineage import Legs, Segment, floor
-from pgha.protocol.recovery import Backup, RecoveryTarget
+from pgha.protocol.recovery import BEFORE, Backup, RecoveryTarget
 
 
 @dataclass(frozen=True)
@@ -124,7 +124,7 @@ def _to_time(life: Life, wal: Wal, at: float) -> Route:
     later = (b.stop for b in life.backups if b.began > at + 1)
     last = floor(next(later, life.end - 1))
     lsn, seen = backup.last, 0.0
-    for start in range(_bisect(wal, floor(backup.stop), last, at), last + 1, SEGMENT_BYTES):
+    for start in range(bisect(wal, floor(backup.stop), last, at), last + 1, SEGMENT_BYTES):
         if wal.records(start) is None and seen < at:
             # It may hold commits from before `at`.
             found = to_lsn(life, wal, start - 1) if start > life.backups[0].stop else None
@@ -137,7 +137,7 @@ def _to_time(life: Life, wal: Wal, at: float) -> Route:
     return to_lsn(life, wal, lsn)
 
 
-def _bisect(wal: Wal, low: int, high: int, at: float) -> int:
+def bisect(wal: Wal, low: int, high: int, at: float) -> int:
     """Return the last segment whose first commit is not after `at`; `low` if there is none."""
     while low < high:
         middle = floor((low + high) // 2 + SEGMENT_BYTES // 2)
@@ -170,6 +170,8 @@ def _search(life: Life, wal: Wal, kind: str, name: str) -> Route:
     """Find the newest transaction or restore point of that name. A restore point's name can be used
     again, so a later segment that cannot be read is a loss: it may have the one that is meant."""
     first, unread = life.backups[0].stop, ""
+    excluded = kind == "xid" and name.startswith(BEFORE)
+    name = name.removeprefix(BEFORE) if excluded else name
     for start in range(life.end - SEGMENT_BYTES, floor(first) - 1, -SEGMENT_BYTES):
         records = wal.records(start)
         if records is None:
@@ -177,7 +179,7 @@ def _search(life: Life, wal: Wal, kind: str, name: str) -> Route:
         for record in reversed(records or ()):
             fits = (record.kind == "point") == (kind == "name") and record.name == name
             if fits and record.lsn >= first:
-                found = to_lsn(life, wal, record.lsn)
+                found = to_lsn(life, wal, record.lsn - excluded)
                 return replace(found, lost=found.lost or unread) if kind == "name" else found
     what = "restore point" if kind == "name" else "transaction"
     unless = f", unless it is in {unread}, which is missing or corrupt" if unread else ""

@@ -8,7 +8,8 @@ from datetime import UTC, datetime
 from pgha.commands.lsn import parse_lsn, show_lsn
 from pgha.errors import Usage
 from pgha.operations.restore.times import EXAMPLES, is_relative, time_of
-from pgha.protocol.recovery import LATEST, RecoveryTarget, exact
+from pgha.protocol.recovery import BEFORE, LATEST, RecoveryTarget, exact
+from pgha.protocol.undo import XID_MODULUS
 
 Moment = RecoveryTarget  # Its name in the releases.
 _LSN = re.compile(r"[0-9A-Fa-f]{1,8}/[0-9A-Fa-f]{1,8}")
@@ -37,10 +38,11 @@ def moment_of(text: str, now: datetime | None = None) -> RecoveryTarget:
         return LATEST
     if _LSN.fullmatch(text):
         return RecoveryTarget("lsn", show_lsn(parse_lsn(text)))
-    if colon and kind == "xid":
-        if not (value.isascii() and value.isdecimal()):
-            raise Usage(f"Invalid transaction ID {value!r}. Use a number, such as xid:812.")
-        return RecoveryTarget("xid", value)
+    if colon and kind in ("xid", "before"):
+        if not (value.isascii() and value.isdecimal() and len(value) <= 20):
+            raise Usage(f"Invalid transaction ID {value!r}. Use a number, such as {kind}:812.")
+        # pg_current_xact_id() includes an epoch, which the WAL does not.
+        return RecoveryTarget("xid", BEFORE * (kind == "before") + str(int(value) % XID_MODULUS))
     if colon and kind == "point":
         if not value or len(value.encode()) > 63 or not value.isprintable():
             raise Usage(f"Invalid restore point {value!r}. Use 1 to 63 bytes of printable text.")
@@ -48,8 +50,8 @@ def moment_of(text: str, now: datetime | None = None) -> RecoveryTarget:
     found = time_of(text, now or datetime.now(UTC))
     if found is None:
         raise Usage(
-            f"Invalid recovery target {text!r}. Use latest, an LSN, xid:NUMBER, point:NAME, or a "
-            f"time such as {EXAMPLES}."
+            f"Invalid recovery target {text!r}. Use latest, an LSN, xid:NUMBER, before:NUMBER, "
+            f"point:NAME, or a time such as {EXAMPLES}."
         )
     return at_time(found)
 

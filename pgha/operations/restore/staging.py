@@ -109,6 +109,8 @@ def refusal(refused: Mapping[str, str], listing: Listing, until: RecoveryTarget)
         others = any(life.first is not None for life in listing.lives)
         return Refused(refused["error"], next="" if others else "inv backup", details=details)
     message = refused["error"]
+    if until.is_before and until.value in message:
+        return Refused("The hosts' image is too old for before:XID.", next="inv build")
     if code == "outside" and row.restores_from is not None and row.shipped_to is not None:
         span = f"{shown(row.restores_from)} to {shown(row.shipped_to)}"
         message = f"Cannot restore to {until}. The recovery window is {span}."
