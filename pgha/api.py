@@ -14,6 +14,7 @@ from pgha.cluster.procedures.proxy import ProxyFiles as ProxyFiles
 from pgha.cluster.procedures.prune import Pruned as Pruned
 from pgha.cluster.procedures.report import Report as Report
 from pgha.cluster.procedures.tunnel import Tunnel as Tunnel
+from pgha.cluster.procedures.undo.undo import UndoFile as UndoFile
 from pgha.commands.base import Command as Command
 from pgha.commands.base import Secret as Secret
 from pgha.errors import Failed as Failed
@@ -45,6 +46,9 @@ from pgha.problem import Problem as Problem
 from pgha.protocol.recovery import Backup as Backup
 from pgha.protocol.report import Certificate as Certificate
 from pgha.protocol.report import Role as Role
+from pgha.protocol.undo import Changes as Changes
+from pgha.protocol.undo import TableChange as TableChange
+from pgha.protocol.undo import Transaction as Transaction
 from pgha.settings import Settings as Settings
 from pgha.settings.server_settings import ServerSettings as ServerSettings
 from pgha.settings.topology import Node as Node

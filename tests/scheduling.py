@@ -18,6 +18,7 @@ _PROCESSES = (
     *("test_packaging", "test_relay", "test_remote", "test_remote_containers"),
     *("test_fabfiles", "test_applications", "test_docker29", "test_ssh_servers"),
     *("test_compiled", "test_updates", "test_released"),
+    *("test_undo", "test_undo_stories"),
 )
 
 

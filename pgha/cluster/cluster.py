@@ -38,12 +38,14 @@ if TYPE_CHECKING:
     from pgha.cluster.procedures.prune import Pruned
     from pgha.cluster.procedures.report import Report
     from pgha.cluster.procedures.tunnel import Tunnel
+    from pgha.cluster.procedures.undo.undo import UndoFile
     from pgha.history.history import History
     from pgha.hosts.host import Observer
     from pgha.logs.messages import Logs
     from pgha.operations.databases.catalog import Database, User
     from pgha.operations.execute import Listener, Outcome
     from pgha.operations.restore.staging import Origin
+    from pgha.protocol.undo import Changes
     from pgha.settings.topology import Topology
     from pgha.status.certificates import Certificates
     from pgha.status.document import Status
@@ -707,7 +709,7 @@ class Cluster:
         """Make a new cluster beside this one, as this one was at a time (`2026-12-21 10:30:00Z`) or
         is now (`latest`). Nothing of this one changes.
 
-        to: also a datetime with its zone, an LSN, `xid:NUMBER` or `point:NAME`.
+        to: also a datetime with its zone, an LSN, `xid:NUMBER`, `before:NUMBER` or `point:NAME`.
         into: the new cluster's name; its env file is beside this one's, and made if there is none.
         replace: an earlier copy of that name is stopped and its data are moved aside, if `confirm`
         says yes. No other cluster is ever replaced.
@@ -813,14 +815,64 @@ class Cluster:
 
         return delete(self._context, name, dry_run=dry_run, confirm=confirm)
 
-    def db_dump(self, name: str, file: Path | str | BinaryIO, *, force: bool = False) -> Dumped:
+    def db_dump(
+        self,
+        name: str,
+        file: Path | str | BinaryIO,
+        *,
+        force: bool = False,
+        at: str | datetime | None = None,
+        tables: Sequence[str] = (),
+        plain: bool = False,
+        life: str | None = None,
+        accept_loss: bool = False,
+    ) -> Dumped:
         """Write a database in pg_dump's custom format. A path gets it whole or not at all.
 
-        force: replace a file that is there. Raises Refused, and Failed on the way.
+        force: replace a file that is there. tables: pg_dump's patterns; partitions are included.
+        plain: write SQL. at, life, accept_loss: an earlier moment, as `restore` takes it.
+        Raises Refused, and Failed on the way.
         """
-        from pgha.cluster.procedures.databases.dump import dump
+        from pgha.cluster.procedures.databases.dump import Selection, dump
 
-        return dump(self._context, name, file, force=force)
+        return dump(
+            self._context, name, file, Selection(at, tables, plain, life, accept_loss), force=force
+        )
+
+    def changes(
+        self,
+        name: str,
+        *,
+        since: str | datetime = "1h",
+        until: str | datetime | None = None,
+        table: str | None = None,
+        limit: int = 10,
+    ) -> Changes:
+        """List a database's `limit` largest deletes and updates, and DDL that drops or alters.
+
+        Check the result's `gaps`. Raises Refused without a backup.
+        """
+        from pgha.cluster.procedures.undo.changes import changes
+
+        return changes(self._context, name, since, until, table or "", limit)
+
+    def undo(
+        self,
+        name: str,
+        xid: int | str,
+        file: Path | str | BinaryIO,
+        *,
+        triggers: bool | None = None,
+        force: bool = False,
+    ) -> UndoFile:
+        """Write a psql script that restores the rows which a transaction deleted or updated.
+
+        triggers: whether they fire; None: the script's reader chooses. force: replace the file.
+        Raises Refused if the transaction cannot be undone exactly.
+        """
+        from pgha.cluster.procedures.undo.undo import undo
+
+        return undo(self._context, name, xid, file, triggers=triggers, force=force)
 
     def db_load(
         self,

@@ -356,16 +356,19 @@ def run_helper(
     user: str = "root",
     network: str = "none",
     stdin: Stdin = None,
+    bulk: bool = False,
 ) -> Command:
     """A short-lived container of our image that runs `words` and is gone afterwards.
 
     name: there is one of it at a time, also where the client of the last one was killed and the
     engine goes on with it; None: several may run, which is right for those that only look.
+    bulk: it yields the CPU to other containers, and Docker does not log its output.
     """
     return Command(
         (
             *("docker", "run", "--rm", "--interactive", "--pull", "never"),
             *(("--name", name) if name else ()),
+            *(("--cpu-shares", "256", "--log-driver", "none") if bulk else ()),
             *(*_labels(labels), "--network", network, "--user", user),
             # tini as process 1: a process that is process 1 itself ignores SIGTERM.
             *(*_mounts(mounts), "--init=false", "--entrypoint", "/usr/bin/tini"),

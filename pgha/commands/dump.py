@@ -198,3 +198,11 @@ def warnings_of_dump(stderr: str) -> list[str]:
 def _head(statement: str) -> str:
     """Return a statement's first words. Passwords stand in texts, and so behind a quote."""
     return re.split(r"[\n(;]|E?'|\$\w*\$", statement, maxsplit=1)[0][:_SHOWN].strip()
+
+
+def dump_options(tables: Sequence[str], *, plain: bool) -> tuple[str, ...]:
+    """Return the options of `db.dump`. With `--table`, a partitioned table would have no rows."""
+    # Our sessions' search_path has no schema of the user's.
+    qualified = (t if "." in "".join(t.split('"')[::2]) else f"public.{t}" for t in tables)
+    chosen = (f"--table-and-children={pattern}" for pattern in qualified)
+    return (f"--format={'plain' if plain else 'custom'}", "--strict-names", *chosen)

@@ -187,7 +187,7 @@ def node_files() -> dict[str, bytes]:
     folders = (path for part in parts for path in (package / part).rglob("*.py"))
     rules = (p for p in package.glob("status/*.py") if p.stem not in _NOT_ON_NODES)
     shared = ("advice", "errors", "layout", "problem", "shown", "programs/ports")
-    below = (package / f"{name}.py" for name in shared)
+    below = (*(package / f"{name}.py" for name in shared), package / "node/undo/undo.sql")
     found = {p.relative_to(package).as_posix(): p.read_bytes() for p in (*folders, *rules, *below)}
     return dict(sorted({**found, "status/__init__.py": b""}.items()))
 

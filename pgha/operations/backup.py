@@ -38,14 +38,14 @@ def witness_of(state: ClusterState) -> NodeState | None:
     return next((n for n in state.answering if n.kind is Kind.WITNESS), None)
 
 
-def least_busy(state: ClusterState) -> NodeState:
-    """Choose the node whose host runs a temporary server: the primary last. Raises Refused."""
+def by_load(state: ClusterState) -> list[NodeState]:
+    """Return the nodes that can host a temporary server, the primary last. Raises Refused."""
     nodes = [n for n in state.answering if n.report and n.report.backups]
     if not state.answering:
         raise Refused("No node is responding.", next="inv status")
     if not nodes:
         raise Refused("Backups are not configured.", next="set BACKUP_REPO, then inv apply")
-    return min(nodes, key=lambda n: (n is state.primary, n.kind is Kind.DATA))
+    return sorted(nodes, key=lambda n: (n is state.primary, n.kind is Kind.DATA))
 
 
 def rehearsal_in_a_helper(provision: Provision, name: str, stanza: str) -> Plan:

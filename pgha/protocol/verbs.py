@@ -12,6 +12,7 @@ from pgha.commands.base import Secret
 from pgha.protocol.calls import Call, Job, Json, Lsn, Names, Operation, Term
 from pgha.protocol.recovery import LATEST, RecoveryTarget
 from pgha.protocol.report import Upgrade, from_json
+from pgha.protocol.undo import Changes
 from pgha.protocol.upgrade import Facts
 
 Document: TypeAlias = Mapping[str, Any]
@@ -414,3 +415,34 @@ class UpgradeLead(Job):
 
 
 class UpgradeRelease(Operation): ...
+
+
+# Reading the past, in a helper container. backups: `pgha.protocol.undo.Backups` as JSON.
+class DumpAt(Call[Document]):
+    backups: Secret
+    database: str
+    stop: int
+    tables: list[str]
+    plain: bool
+
+
+class ListChanges(Call[Changes]):
+    backups: Secret
+    catalog: Json
+    since: float
+    until: float
+    table: str
+    limit: int
+
+    def result(self, document: Any) -> Changes:
+        return cast(Changes, from_json(document, Changes))
+
+
+class Undo(Call[Document]):
+    """database: its OID. commit: the LSN of the transaction's commit record."""
+
+    backups: Secret
+    database: int
+    xid: int
+    commit: int
+    triggers: str

@@ -48,6 +48,9 @@ class Caller(Protocol):
     def typed(self, text: str) -> str:
         """A command, or a sentence with commands, as this operator types them."""
 
+    def command(self, name: str, *words: str) -> str:
+        """One of our commands with these words, as this operator types it."""
+
     def again(self, *more: str) -> str:
         """The same command once more, with more flags."""
 

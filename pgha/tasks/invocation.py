@@ -90,6 +90,10 @@ class Invocation:
         operator types it: the same program, the names as they are mounted there, the same `-e`."""
         return text if isinstance(text, Typed) else rewritten(text, grammar(), self._typed)
 
+    def command(self, name: str, *words: str) -> str:
+        """One of our commands as this operator types it. words: quoted for a shell."""
+        return self._typed(Advice(name, words))
+
     def _typed(self, advice: Advice) -> str:
         if advice.env is None and "--env" in grammar()[advice.command]:
             advice = replace(advice, env=self.env)

@@ -77,9 +77,10 @@ class ClusterTask(Task[Callable[..., Any]]):
         group: Group = Group.OTHER,
         examples: dict[str, str] | None = None,
         several: bool = False,
+        repeatable: tuple[str, ...] = (),
     ) -> None:
         texts = {key.partition(" ")[0]: text for key, text in help.items()}
-        name, lists = path.rpartition(".")[2], [trailing] if several else []
+        name, lists = path.rpartition(".")[2], [*[trailing] * several, *repeatable]
         super().__init__(body, name=name, auto_shortflags=False, help=texts, iterable=lists)
         self.path, self.trailing, self.group, self.examples = path, trailing, group, examples or {}
         self._value_names = dict(key.split(" ", 1) for key in help if " " in key)
@@ -179,6 +180,7 @@ def cluster_task(
     examples: dict[str, str] | None = None,
     trailing: str = "",
     several: bool = False,
+    repeatable: tuple[str, ...] = (),
     help: dict[str, str] | None = None,
 ) -> Callable[[Callable[..., Any]], ClusterTask]:
     """Make a function a task; in `pgha/tasks/commands/` that makes it a command.
@@ -187,6 +189,7 @@ def cluster_task(
     program, each with what it does. trailing: the argument that may follow the positional ones
     without its flag. several: that one is a list, and takes all further words, so no command can
     follow. help: the texts of its own flags; the key "to NODE" also names the value.
+    repeatable: flags that may be given more than once.
     """
 
     def made(body: Callable[..., Any]) -> ClusterTask:
@@ -202,6 +205,7 @@ def cluster_task(
             group=group,
             examples=examples,
             several=several,
+            repeatable=repeatable,
         )
 
     return made

@@ -60,6 +60,7 @@ ON_THEIR_OWN = (
     "bench.overload",
     "bench.outside",
     "bench.upgrade",
+    "bench.undo",
     "bench.receiving",
 )
 

@@ -56,6 +56,7 @@ def test_a_new_cluster_is_made_from_an_sftp_server(place: Storage, tmp_path: Pat
             )
             cluster.inv("backup")
             stalled.result()
+        assert "\n1000\n" in cluster.inv("db.dump", "postgres", "--plain", "--at", "latest").stdout
         restored(cluster, tmp_path)
 
 

@@ -16,7 +16,7 @@ PACKAGES = (
     *("api", "tasks", "cluster", "images", "operations", "history", "logs", "checks"),
     *("provision", "hosts.ssh", "hosts", "settings"),
     *("node.agent", "node.monitor", "node.health"),
-    *("node.verbs", "node.upgrade", "node.backup", "node.election", "node.pooler"),
+    *("node.verbs", "node.undo", "node.upgrade", "node.backup", "node.election", "node.pooler"),
     *("node.postgres", "node.pgpool", "node"),
     *("status", "protocol", "commands"),
 )

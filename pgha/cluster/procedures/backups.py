@@ -13,7 +13,7 @@ from pgha.errors import Failed, Refused, Usage
 from pgha.limits import BACKUP_S, BACKUPS_S
 from pgha.operations.backup import (
     backup,
-    least_busy,
+    by_load,
     rehearsal,
     rehearsal_in_a_helper,
     run_of,
@@ -89,7 +89,7 @@ def try_backup(context: Context, *, dry_run: bool) -> Outcome:
 
 def _try_in_a_helper(context: Context, state: ClusterState, *, dry_run: bool) -> Outcome:
     """It may take hours, so it holds no lock. After an interruption it finishes by itself."""
-    access, name = context.access, least_busy(state).name
+    access, name = context.access, by_load(state)[0].name
     row, _ = present(access, state)
     if row is None or (row.newest is None and not row.error):
         raise Refused("There is no backup to test yet.", next="inv backup")

@@ -120,9 +120,16 @@ def is_lost(state: ClusterState) -> bool:
     return all(n.container is ContainerStatus.MISSING or is_new(n) for n in state.nodes)
 
 
-def find(access: Access, target: RecoveryTarget, tell: Tell, *, dry_run: bool) -> Origin:
+def find(
+    access: Access,
+    target: RecoveryTarget,
+    tell: Tell,
+    *,
+    dry_run: bool,
+    tolerates_gaps: bool = False,
+) -> Origin:
     """Find a target among this cluster's backups; nodes that run ship their newest WAL first. A dry
-    run takes that for granted. Raises Refused, Failed."""
+    run takes that for granted. tolerates_gaps: in older WAL only. Raises Refused, Failed."""
     access.admit()
     state, cluster = access.whole(patient=True), access.topology.cluster
     if is_lost(state):
@@ -134,6 +141,7 @@ def find(access: Access, target: RecoveryTarget, tell: Tell, *, dry_run: bool) -
         tell("No node reported its WAL position, so the repository may be missing recent writes.")
     if row is not None and ours and not dry_run:
         end = _ship_newest(access, state, row, target, tell)
+    target = replace(target, accepts_loss=target.accepts_loss or tolerates_gaps)
     timeline, lsn = end or (0, 0)
     current = end is not None or (dry_run and row is not None)
     ask = partial(verbs.Repository, cluster, present=present, current=current, finds=True)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import signal
 import subprocess
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from pgha.commands import postgres as commands
@@ -62,6 +62,8 @@ class PrivateServer:
         self.nice = ("/usr/bin/nice", "-n", "10") if calm else ()
         self._child: subprocess.Popen[bytes] | None = None
         self._said_from = 0
+        # Called in the new process, before PostgreSQL starts.
+        self.confine: Callable[[], None] | None = None
 
     def start(self, bindir: str, directory: Path, *flags: str, **env: str) -> bool:
         """Run it until it accepts connections; False if it exits before that."""
@@ -76,6 +78,7 @@ class PrivateServer:
                 stdout=log,
                 stderr=log,
                 env=process.environment(env),
+                preexec_fn=self.confine,
             )
         while child.poll() is None and not data.accepting(directory):
             time.sleep(LOOK_S)

@@ -65,7 +65,7 @@ def backup(
     },
     help={
         "to TARGET": "A time with its zone, such as '2026-12-21 10:30:00Z', or '10 minutes ago'; "
-        "or latest, an LSN, xid:NUMBER or point:NAME.",
+        "or latest, an LSN, xid:NUMBER, before:NUMBER or point:NAME.",
         "into NAME": "The new cluster's name; select it later with -e NAME.",
         "replace": "With --into: stop the earlier copy of that name, move its data aside, and "
         "restore again.",

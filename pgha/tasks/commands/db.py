@@ -165,11 +165,22 @@ def delete(
     "db.dump",
     group=Group.DATABASES,
     trailing="file",
-    examples={"db.dump shop shop.dump -e prod": "Dump the database shop to a file."},
+    examples={
+        "db.dump shop shop.dump -e prod": "Dump the database shop to a file.",
+        "db.dump shop orders.sql --plain --table orders --at '1 hour ago' -e prod": (
+            "Dump a table as it was, from the backups."
+        ),
+    },
+    repeatable=("table",),
     help={
         "name": NAME,
         "file FILE": "The file. Default: standard output.",
         "force": "Replace the file if it exists, once the new dump is complete.",
+        "at TARGET": "Dump an earlier moment from the backups: any target of `restore --to`.",
+        "table": "Only [SCHEMA.]TABLE, with its partitions. Default schema: public. Repeatable.",
+        "plain": "Write SQL for psql instead of the custom format.",
+        "life ID": "With --at: another life (backup history); `backups` lists them.",
+        "accept-loss": "With --at: if WAL is missing or damaged, stop at the gap.",
     },
 )
 def dump(
@@ -179,6 +190,11 @@ def dump(
     force: bool = False,
     env: str | None = None,
     json: bool = False,
+    at: str | None = None,
+    table: list[str] | None = None,
+    plain: bool = False,
+    life: str | None = None,
+    accept_loss: bool = False,
 ) -> Work:
     """Dump a database to a file or a pipe.
 
@@ -192,7 +208,16 @@ def dump(
         if session.dry_run:
             raise Usage("db.dump does not support dry runs. Nothing was run.")
         with session.cluster() as cluster:
-            made = cluster.db_dump(name, _file_or(file, sys.stdout), force=force)
+            made = cluster.db_dump(
+                name,
+                _file_or(file, sys.stdout),
+                force=force,
+                at=at,
+                tables=table or (),
+                plain=plain,
+                life=life,
+                accept_loss=accept_loss,
+            )
         session.printer.quieten()
         if json:
             shown = {"file": str(made.file), "seconds": round(made.seconds, 3)}
@@ -200,6 +225,8 @@ def dump(
         else:
             size, took = size_shown(made.size_bytes), seconds_shown(made.seconds)
             session.printer.say(f"Wrote {size} to {made.file or 'standard output'} in {took}.")
+            for note in made.notes:
+                session.printer.say(note)
         return made
 
     return work

@@ -49,6 +49,7 @@ EXEMPT = {
     "programs/logins.py": "its callers are checked",
     "programs/node_files.py": "its callers are checked",
     "provision/shared.py": "only reads files",
+    "tasks/commands/undo.py": "only names a command",
     "tasks/commands/upgrade.py": "only names a command",
     "programs/load/roles.py": "only names a command",
     "programs/load/sources.py": "inherits the environment from Psql.program",
@@ -58,6 +59,8 @@ EXEMPT = {
 }
 # Modules that name such a setting for another purpose than a privileged session.
 OTHER_SETTINGS = {
+    "cluster/procedures/undo/undo.py": "undo.sql pins the path itself, and logs in as the owner",
+    "node/undo/workspace.py": "turns event triggers off for the unprivileged reader too",
     "commands/dump.py": "parses settings",
     "node/postgres/migrate/programs.py": "pg_dump of a server that may refuse options",
     "node/postgres/server/needs.py": "exempts the replication role from event triggers",

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from pgha.errors import Refused
-from pgha.operations.backup import backup, least_busy, rehearsal
+from pgha.operations.backup import backup, by_load, rehearsal
 from pgha.protocol.report import BackupRun, Backups, Rehearsal
 from pgha.status.backups import as_dict, in_a_line, of_backups, promised, repository
 from pgha.status.state import ClusterState
@@ -104,7 +104,7 @@ def test_a_backup_is_made_of_a_standby():
 def test_a_backup_is_tested_on_the_witness_or_else_a_standby():
     state = seen(node_0=FINE, node_1=FINE, node_2=FINE)
     assert [s.node for s in rehearsal(state, "x").steps] == ["node-2"]
-    assert least_busy(seen(node_0=FINE, node_1=FINE)).name == "node-1"
+    assert by_load(seen(node_0=FINE, node_1=FINE))[0].name == "node-1"
 
 
 def test_a_rehearsal_that_failed_is_told_until_one_works():

@@ -1,13 +1,14 @@
-"""`db.dump`: pg_dump on the primary, streamed into a file or a pipe."""
+"""`db.dump`: pg_dump on the primary or a temporary server, streamed into a file or a pipe."""
 
 from __future__ import annotations
 
 import os
 import secrets
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from datetime import datetime
 from pathlib import Path
 from typing import BinaryIO
 
@@ -15,11 +16,19 @@ from pgha.advice import AGAIN
 from pgha.cluster.context import Context
 from pgha.cluster.procedures.databases.catalog import on_primary, read_catalog
 from pgha.cluster.procedures.databases.transfer import Meter, cleaned_up, streaming
+from pgha.cluster.procedures.restore import target_of
+from pgha.cluster.procedures.undo import helper
+from pgha.commands.dump import dump_options
 from pgha.errors import Failed, Refused, Usage
 from pgha.hosts.host import last_lines
 from pgha.operations.databases.catalog import check_name
-from pgha.operations.execute import StepDone
+from pgha.operations.execute import Listener, StepDone
 from pgha.operations.plan import Plan, stages
+from pgha.operations.restore.recovery_target import as_text
+from pgha.protocol import verbs
+from pgha.protocol.recovery import loss
+
+_ONLY_TABLES = "Views of these tables, and other tables' foreign keys to them, are not included."
 
 
 @dataclass(frozen=True)
@@ -30,25 +39,67 @@ class Dumped:
     file: Path | None
     size_bytes: int
     seconds: float
+    notes: tuple[str, ...] = ()
 
 
-def dump(context: Context, name: str, file: Path | str | BinaryIO, *, force: bool) -> Dumped:
+@dataclass(frozen=True)
+class Selection:
+    """What to dump; `Cluster.db_dump` explains the fields."""
+
+    at: str | datetime | None = None
+    tables: Sequence[str] = ()
+    plain: bool = False
+    life: str | None = None
+    accept_loss: bool = False
+
+
+def dump(
+    context: Context, name: str, file: Path | str | BinaryIO, what: Selection, *, force: bool
+) -> Dumped:
     """Write the dump. It takes no lock, since it changes nothing."""
     check_name(name, but=("template0",))
-    if not isinstance(file, Path | str):
-        return Dumped(name, None, *_write(context, name, file))
-    with whole_file(Path(file), force=force) as opened:
-        return Dumped(name, Path(file), *_write(context, name, opened))
-
-
-def _write(context: Context, name: str, file: BinaryIO) -> tuple[int, float]:
-    """Return the bytes and the seconds."""
-    if file.isatty():
+    if isinstance(what.tables, str):
+        raise TypeError("tables must be a list of names, not a string.")
+    if what.at is None and (what.life or what.accept_loss):
+        raise Usage("--life and --accept-loss require --at.")
+    if isinstance(file, Path | str):
+        with whole_file(Path(file), force=force) as opened:
+            return replace(dump(context, name, opened, what, force=force), file=Path(file))
+    if file.isatty() and not what.plain:
         raise Usage("Cannot write a binary dump to a terminal. Specify a file or use a pipe.")
+    made = (_of_primary if what.at is None else _of_backups)(context, name, file, what)
+    return replace(made, notes=(*made.notes, _ONLY_TABLES)) if what.tables else made
+
+
+def _of_backups(context: Context, name: str, file: BinaryIO, what: Selection) -> Dumped:
+    cluster, said, meter = (
+        context.access.topology.cluster,
+        context.listener.said,
+        Meter(Listener(), name, None),
+    )
+    target = target_of(cluster, as_text(what.at or ""), what.life, what.accept_loss, said)
+    origin = helper.locate(context, target)
+    backups = helper.backups_of(context, origin)
+    call = verbs.DumpAt(backups, name, origin.stop or 0, list(what.tables), what.plain)
+
+    def write(piece: bytes) -> None:
+        _put(file, piece)
+        meter.add(piece)
+
+    answer = helper.run(context, f"Dump {name} as of {target}", origin, call, write)
+    moment = (
+        loss(origin.lost, origin.moment) if origin.lost else f"The data is from {origin.moment}."
+    )
+    notes = (moment, *origin.notes, *answer["notes"])
+    return Dumped(name, None, meter.size_bytes, meter.seconds, notes)
+
+
+def _of_primary(context: Context, name: str, file: BinaryIO, what: Selection) -> Dumped:
     psql, listener = on_primary(context), context.listener
     read_catalog(context, psql).database(name)
     called, node = f"pgha db.dump {secrets.token_hex(4)}", psql.node.name
-    command = psql.program(name, "pg_dump", "--format=custom", called=called, dumps=True)
+    options = dump_options(what.tables, plain=what.plain)
+    command = psql.program(name, "pg_dump", *options, called=called, dumps=True)
     step = psql.step(f"Run pg_dump on {node}", command)
     # Docker does not end a program with its client, and this one holds locks.
     end = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = "
@@ -70,7 +121,7 @@ def _write(context: Context, name: str, file: BinaryIO) -> tuple[int, float]:
             )
     meter.end()
     listener.finished(StepDone(step, meter.seconds))
-    return meter.size_bytes, meter.seconds
+    return Dumped(name, None, meter.size_bytes, meter.seconds)
 
 
 def _put(file: BinaryIO, piece: bytes) -> None:

@@ -33,7 +33,10 @@ class Meter:
         return time.monotonic() - self._begun
 
     def add(self, piece: bytes) -> None:
-        self.size_bytes += len(piece)
+        self.reach(self.size_bytes + len(piece), self._total_bytes)
+
+    def reach(self, size_bytes: int, total_bytes: int | None) -> None:
+        self.size_bytes, self._total_bytes = size_bytes, total_bytes
         self._listener.moved(self._name, self.size_bytes, self._total_bytes)
         if time.monotonic() - self._said > _SAY_S:
             self._said = time.monotonic()

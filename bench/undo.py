@@ -1,0 +1,82 @@
+"""Time and memory of `changes` and `undo`: `python -m bench.undo [--rows 100000 1000000]`
+
+First the commands on a one-node cluster. Then, on a single PostgreSQL, the CPU time of the scan of
+`changes`, with its pg_waldump processes, beside pg_waldump alone printing the same records.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import os
+import re
+import subprocess
+import tempfile
+import time
+from pathlib import Path
+
+from tests.integration.real_cluster import INVOKE, ROOT, RealCluster, environment
+from tests.integration.test_undo_stories import in_the_image
+
+ACCIDENT = """DROP TABLE IF EXISTS orders;
+CREATE TABLE orders AS SELECT n AS id, md5(n::text), now() FROM generate_series(1, {}) n;
+ALTER TABLE orders ADD PRIMARY KEY (id);"""
+
+
+def peak_mb(operator: int) -> int:
+    """Return the largest peak RSS among the command, its helper and their psql and pg_waldump."""
+    peaks = [0]
+    for place in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError):  # It has just exited.
+            line = (place / "cmdline").read_bytes()
+            if place.name == str(operator) or re.search(rb"pgha-node|psql\0|pg_waldump", line):
+                peaks += map(int, re.findall(r"VmHWM:\s+(\d+)", (place / "status").read_text()))
+    return max(peaks) // 1024
+
+
+def timed(cluster: RealCluster, *words: str, stdin: str = os.devnull) -> str:
+    begun, peak = time.monotonic(), 0
+    with Path(stdin).open() as given, tempfile.TemporaryFile("w+") as out:
+        line = (*INVOKE, *words, "-e", str(cluster.env))
+        run = subprocess.Popen(
+            line, cwd=ROOT, env=environment(), stdin=given, stdout=out, stderr=out
+        )
+        while run.poll() is None:
+            peak = max(peak, peak_mb(run.pid))
+            time.sleep(0.2)
+        out.seek(0)
+        said = out.read()
+    assert run.returncode == 0, said
+    print(f"  {words[0]:8} {time.monotonic() - begun:5.1f} s  {peak:4} MB", flush=True)
+    return said
+
+
+def commands(place: Path, counts: list[int]) -> None:
+    one = {"STANDBY_NODE": "", "WITNESS_NODE": "", "BACKUP_REPO": str(place / "repository")}
+    cluster, file = RealCluster("undo-bench", place, **one), str(place / "undo.sql")
+    try:
+        cluster.inv("init")
+        cluster.inv("db.create", "shop")
+        for rows in counts:
+            cluster.inv("psql", "shop", "--user", "shop", stdin=ACCIDENT.format(rows))
+            cluster.inv("backup")
+            cluster.inv("psql", "shop", stdin="DELETE FROM orders")
+            print(f"{rows:,} deleted rows")
+            xid = re.findall(r"xid (\d+)  deleted", timed(cluster, "changes", "shop"))[-1]
+            timed(cluster, "undo", "shop", xid, "--write", file, "--force")
+            assert f"restored {rows} of" in timed(cluster, "psql", "shop", stdin=file)
+    finally:
+        cluster.tear_down()
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--rows", type=int, nargs="+", default=[100_000, 1_000_000])
+    counts = parser.parse_args().rows
+    with tempfile.TemporaryDirectory() as place:
+        commands(Path(place), counts)
+    print(in_the_image("bench.undo_scan", *counts))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,56 @@
+"""The part of `bench.undo` that runs in a node's image."""
+
+from __future__ import annotations
+
+import json
+import resource
+import statistics
+import subprocess
+import sys
+import time
+from collections.abc import Callable
+
+from pgha.commands.lsn import show_lsn
+from pgha.node.undo.changes import MANAGERS, Scan
+from pgha.protocol.undo import CATALOG
+from tests.undo.single import single
+
+SMALL = "DO $$BEGIN FOR n IN 1..{} LOOP UPDATE t SET v = 1 WHERE id = n; COMMIT; END LOOP; END$$"
+
+
+def cpu_s(work: Callable[[], object]) -> float:
+    def used() -> float:
+        return time.process_time() + sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+
+    before = used()
+    work()
+    return used() - before
+
+
+def compare(title: str, rows: int, accident: str) -> None:
+    with single() as world:
+        world.sql("CREATE TABLE t (id int PRIMARY KEY, v int)")
+        world.sql(f"INSERT INTO t SELECT generate_series(1, {rows}); SELECT pg_switch_wal()")
+        world.backup()
+        world.sql(accident)
+        wal, catalog = world.wal(), json.loads(world.sql(CATALOG))
+        span = ("-s", show_lsn(wal.begin), "-e", show_lsn(wal.end))
+        words = ("pg_waldump", "-p", f"{world.place}/data/pg_wal", *span, *MANAGERS)
+
+        def ours() -> None:
+            scan = Scan(catalog, (0, time.time()), 10)
+            scan.read(wal, wal.begin, lambda *_: None)
+            assert scan.transactions()
+
+        def theirs() -> None:
+            subprocess.run(words, stdout=subprocess.DEVNULL, check=True)
+
+        runs = [(cpu_s(ours), cpu_s(theirs)) for _ in range(3)]
+    a, b = map(statistics.median, zip(*runs, strict=True))
+    print(f"{title}: scan {a:.2f} CPU s, pg_waldump {b:.2f} CPU s, ratio {a / b:.2f}")
+
+
+if __name__ == "__main__":
+    for count in map(int, sys.argv[1:]):
+        compare(f"{count:,} rows in one DELETE", count, "DELETE FROM t")
+    compare("100,000 transactions of one UPDATE", 100_000, SMALL.format(100_000))

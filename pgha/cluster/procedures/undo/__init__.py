@@ -1,0 +1,1 @@
+"""`changes` and `undo`, and the helper container that they share with `db.dump --at`."""

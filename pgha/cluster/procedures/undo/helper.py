@@ -1,0 +1,166 @@
+"""Runs a verb on the cluster's backups, in a container away from the primary if possible."""
+
+from __future__ import annotations
+
+import json
+import secrets
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any, TypeVar
+
+from pgha.advice import AGAIN
+from pgha.cluster.context import Context
+from pgha.cluster.procedures.databases.transfer import Meter, cleaned_up, streaming
+from pgha.cluster.procedures.restore import find
+from pgha.cluster.verbs import VerbError
+from pgha.commands import docker
+from pgha.commands.base import Secret
+from pgha.errors import Failed, Refused
+from pgha.hosts.host import Stream, last_lines
+from pgha.operations.backup import by_load
+from pgha.operations.execute import StepDone
+from pgha.operations.plan import Plan, Run, stages, unchecked
+from pgha.operations.restore.staging import Origin
+from pgha.protocol import paths
+from pgha.protocol.calls import Call
+from pgha.protocol.recovery import RecoveryTarget
+from pgha.protocol.report import to_json
+from pgha.protocol.undo import Backups
+from pgha.provision.backups import backup_config, backup_directory, login
+from pgha.provision.container import HELPER_LABEL
+from pgha.provision.earlier import earlier_image
+
+R = TypeVar("R")
+Write = Callable[[bytes], object]
+# For removing its files after an interruption. The node removes what is left after that.
+_CLEANUP_S = 20
+_REFUSALS = {
+    "nothing": "",
+    "no-backup": "inv backup",
+    "no-room": "free up disk space on any node, then run the command again",
+    **dict.fromkeys(("gap", "loss", "lost"), "inv backups --verify"),
+}
+
+
+def locate(context: Context, target: RecoveryTarget, *, tolerates_gaps: bool = False) -> Origin:
+    """Upload the latest WAL, and find the target in the repository. Raises Refused, Failed."""
+    require_repository(context)
+    return find(
+        context.access, target, context.listener.said, dry_run=False, tolerates_gaps=tolerates_gaps
+    )
+
+
+def require_repository(context: Context) -> None:
+    if not context.settings.backup_repo:
+        raise Refused(
+            "This command reads the backups, but BACKUP_REPO is empty.",
+            details=("Only changes after the first backup can be found or undone.",),
+            next="set BACKUP_REPO (docs/guides/backups.md), then inv apply, then inv backup",
+        )
+
+
+def backups_of(context: Context, origin: Origin) -> Secret:
+    """Return a verb's `backups`. So the helper needs no access to the node's keys or sockets."""
+    settings, key = context.settings, login(context.settings)
+    backups = Backups(
+        *(origin.stanza, origin.timeline, origin.end),
+        superuser=settings.postgres_user,
+        archive=settings.cluster_archive,
+        config=backup_config(settings).reveal(),
+        login=key.private.reveal() if key else "",
+        settings=context.access.provision.server.text,
+    )
+    return Secret(json.dumps(to_json(backups)))
+
+
+def run(context: Context, title: str, origin: Origin, call: Call[R], write: Write = len) -> R:
+    """Run it on the first node with enough disk space. write: takes the file that it sends.
+
+    Raises Refused; VerbError, Failed.
+    """
+    access = context.access
+    earlier = earlier_image(access.topology.cluster, origin.major)
+    image = earlier if origin.major else access.provision.image
+    for node in by_load(access.whole(patient=True)):
+        answer = _run_on(context, node.name, image, title, call, write)
+        if answer["ok"]:
+            return call.result(answer)
+        if answer["code"] != "no-room":
+            break
+        context.listener.said(f"{node.name} has too little disk space.")
+    if answer["code"] == "usage":
+        remedy = "inv restore --to TIME --into NAME" if origin.major else "inv build"
+        raise Refused(f"The image {image} is too old for this command.", next=remedy)
+    if answer["code"] in _REFUSALS:
+        raise Refused(answer["error"], next=_REFUSALS[answer["code"]])
+    raise VerbError(node.name, answer, None)
+
+
+def _run_on(
+    context: Context, name: str, image: str, title: str, call: Call[Any], write: Write
+) -> Mapping[str, Any]:
+    settings, listener, node = (
+        context.settings,
+        context.listener,
+        context.access.topology.node(name),
+    )
+    container, directory = (
+        f"{node.container}-past-{secrets.token_hex(4)}",
+        backup_directory(settings),
+    )
+    repository = docker.Mount(directory, str(paths.BACKUPS), read_only=True)
+    archive = docker.Mount(node.volumes.postgres_archive, settings.cluster_archive)
+    command = docker.run_helper(
+        image,
+        call.words,
+        labels={HELPER_LABEL: context.access.topology.cluster},
+        name=container,
+        mounts=(archive, repository) if directory else (archive,),
+        user="postgres",
+        network="none" if directory else f"container:{node.container}",
+        stdin=call.stdin,
+        bulk=True,
+    )
+    step = unchecked(f"Read the backups on {name}", name, Run((command,)))
+    listener.planned(Plan(title, stages(step)))
+    listener.started(step)
+    meter, stop = Meter(listener, name, None), docker.stop(container, timeout_s=_CLEANUP_S)
+    with (
+        cleaned_up(context, name, stop, f"The container {container} may still be running."),
+        streaming(context, step) as stream,
+    ):
+        stream.write(command.stdin_bytes)
+        stream.eof()
+        answer = None
+        for message, piece in _frames(stream):
+            if piece:
+                write(piece)
+                meter.add(piece)
+            elif "say" in message:
+                listener.said(message["say"])
+            elif "done" in message:
+                meter.reach(message["done"], message["total"])
+            elif "ok" in message:
+                answer = message
+        result = stream.end()
+    meter.end()
+    if answer is None:
+        why = f"The helper container on {name} exited with code {result.status}."
+        raise Failed(why, next=AGAIN, details=last_lines(result.stderr))
+    if answer["ok"]:
+        listener.finished(StepDone(step, meter.seconds))
+    else:
+        listener.failed(step)
+    return answer
+
+
+def _frames(stream: Stream) -> Iterator[tuple[Mapping[str, Any], bytes]]:
+    """Yield each JSON line with the bytes that it announces."""
+    buffer = bytearray()
+    while received := stream.read():
+        buffer += received
+        while start := buffer.find(b"\n") + 1:
+            message = json.loads(buffer[:start])
+            if (end := start + message.get("bytes", 0)) > len(buffer):
+                break
+            yield message, bytes(buffer[start:end])
+            del buffer[:end]

@@ -1,0 +1,261 @@
+"""`changes`: count each transaction's deletes and updates in the WAL, and notice its DDL.
+
+A busy hour has millions of records. So regular expressions do the work for each record,
+and IDs and times stay pg_waldump's strings until a transaction is listed.
+"""
+
+from __future__ import annotations
+
+import codecs
+import heapq
+import re
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from datetime import UTC, datetime
+from typing import Any, NamedTuple
+
+from pgha.commands.lsn import SEGMENT_BYTES, parse_lsn, show_lsn
+from pgha.node.postgres.disk import data
+from pgha.node.undo import ddl
+from pgha.node.undo.pg_class import PgClass, Relation
+from pgha.node.undo.wal import RUNNING, Gap, Wal, began_later, subtransactions
+from pgha.protocol.undo import TableChange, Transaction
+
+FIRST_USER_OID, _PG_CLASS = 16384, 1259
+MANAGERS = tuple(f"--rmgr={each}" for each in ("Heap", "Transaction", "Standby", "Database"))
+_HEAD = r"tx: ++(\d++), lsn: [^,]++, prev [^,]++, desc: "
+# Consecutive deletes or updates of one transaction in one file. `.{N}` skips, at no cost, the least
+# that the LSNs, a record's fields, and the beginning of a line can have.
+_RUN = (
+    r"tx: (.{10}).{40}[^:]*+: (?:HOT_)?+([DU])[EP].{40}[^#]*+(#0: rel \d++/DATABASE/(\d++) )"
+    r"(?:[^\n]*+.{49}tx: \1.{40}[^:]*+: (?:HOT_)?+\2[EP].{40}[^#]*+\3){0,1000}"
+)
+_END = re.compile(rf"{_HEAD}(COMMIT|ABORT)(?:_PREPARED (\d+):)? (.{{26}}) UTC(.*)")
+_DROP_DATABASE = re.compile(
+    r"tx: +(\d+), lsn: (\S+), prev \S+ desc: (?:DROP dir \d+/(\d+)|INPLACE .* rel 1664/0/)"
+)
+_KINDS = {"v": "view", "m": "view", "i": "index", "I": "index", "S": "sequence"}
+_KINDS |= dict.fromkeys("rpf", "table")
+_ACTIONS = {"D": "deleted", "U": "updated"}
+# By `D` or `U`, and the file's number.
+Counts = dict[tuple[str, str], int]
+
+
+class _Commit(NamedTuple):
+    rows: int
+    at: str
+    xid: str
+    counts: Counts
+    ddl: tuple[TableChange, ...] = ()
+    before: str = ""
+
+
+def first_needed(wal: Wal, start: int) -> int:
+    """Go back from a segment to the beginning of all transactions that were open then, and on to a
+    checkpoint. A gap ends the search; the scan then reports it."""
+    oldest, has_all = None, False
+    with suppress(Gap):
+        while start > wal.begin:
+            start -= SEGMENT_BYTES
+            for text in wal.text(start, "--rmgr=Standby", "--rmgr=XLOG"):
+                if oldest is None and (running := RUNNING.search(text)):
+                    oldest = int(running[2])
+                _, checkpoint, after = text.partition("desc: CHECKPOINT_REDO")
+                if checkpoint and oldest is not None and (has_all or began_later(oldest, after)):
+                    return start
+            if oldest is not None and not has_all:
+                has_all = any(began_later(oldest, t) for t in wal.text(start, "--rmgr=Standby"))
+    return start
+
+
+class Scan:
+    """catalog: the result of `protocol.undo.CATALOG`; empty if the database is gone. span: in
+    seconds since 1970. limit: how many transactions without DDL are listed."""
+
+    def __init__(self, catalog: Mapping[str, Any], span: tuple[float, float], limit: int) -> None:
+        self._since, self._until = (
+            datetime.fromtimestamp(each, UTC).strftime("%Y-%m-%d %H:%M:%S.%f") for each in span
+        )
+        self._limit, self._schemas = limit, catalog.get("schemas", {})
+        self._live = {row[0]: Relation(*row) for row in catalog.get("relations", ())}
+        self._files = {str(each.file): each for each in self._live.values()}
+        self._hidden = {file for file, each in self._files.items() if not _has_rows(each)}
+        self._class_file, database = catalog.get("pg_class", "none"), catalog.get("database", -1)
+        self._classes = PgClass(self._class_file, data.newest_major(), _codec(catalog))
+        self._run = re.compile(_RUN.replace("DATABASE", str(database)), re.DOTALL)
+        self._lock = re.compile(rf"desc: LOCK xid (\d+) db {database} rel (\d+) \n")
+        self._counts: defaultdict[str, Counts] = defaultdict(dict)
+        self._locks: defaultdict[str, set[int]] = defaultdict(set)
+        # By file, since a file's name may turn up only later.
+        self._largest: defaultdict[str, list[_Commit]] = defaultdict(list)
+        self._with_ddl: list[_Commit] = []
+        self._dropped: dict[str, tuple[str, str]] = {}
+        self._invalidated, self._is_over = "", False
+        self.gaps: set[int] = set()
+        self.pg_class_moved = False
+
+    def read(self, wal: Wal, first: int, progress: Callable[[int, int], None]) -> None:
+        """Read the segments from `first` on. After the span, only names are looked for."""
+        for start in range(first, wal.end, SEGMENT_BYTES):
+            if self._is_over and all(map(self._relation, self._largest)):
+                break
+            try:
+                self._segment(wal, start)
+            except Gap as gap:
+                self._classes.forget_pages()
+                if not self._is_over:
+                    self.gaps.add(gap.start)
+            progress(start + SEGMENT_BYTES - first, wal.end - first)
+
+    def _segment(self, wal: Wal, start: int) -> None:
+        if self._live:
+            self._classes.read(wal, start)
+        for text in () if self._is_over else map(self._count, wal.text(start, *MANAGERS)):
+            if "LOCK xid" in text:
+                for xid, oid in self._lock.findall(text):
+                    self._locks[xid].add(int(oid))
+            if "rel 1664/0/" in text or "DROP dir" in text:
+                self._note_dropped_databases(text)
+            # Newest first: of equal ones the newest is kept, so the others are rejected quickly.
+            for xid, kind, prepared, at, details in reversed(_END.findall(text)):
+                self._end(prepared or xid, kind, at, details)
+
+    def _count(self, text: str) -> str:
+        """Count the deletes and updates, and return the text without them."""
+        others, at = [], 0
+        for run in self._run.finditer(text):
+            counts, key = self._counts[run[1].lstrip()], (run[2], run[4])
+            counts[key] = counts.get(key, 0) + text.count("\n", *run.span()) + 1
+            others.append(text[at : run.start()])
+            at = run.end()
+        return "".join(others) + text[at:]
+
+    def _note_dropped_databases(self, text: str) -> None:
+        """DROP DATABASE marks the database as invalid long before it commits."""
+        for xid, lsn, database in _DROP_DATABASE.findall(text):
+            if database:
+                self._dropped[xid] = database, show_lsn(parse_lsn(self._invalidated or lsn) - 1)
+            else:
+                self._invalidated = lsn
+
+    def _end(self, xid: str, kind: str, at: str, details: str) -> None:
+        counts, changed = self._counts.pop(xid, {}), tuple[TableChange, ...]()
+        if details or xid in self._locks:
+            others = subtransactions(details)
+            for key, rows in (i for each in others for i in self._counts.pop(each, {}).items()):
+                counts[key] = counts.get(key, 0) + rows
+            changed = tuple(self._ddl((xid, *others), counts, details))
+        if kind != "COMMIT" or not self._since <= at <= self._until:
+            self._is_over = self._is_over or at > self._until
+            return
+        if xid in self._dropped:
+            database, before = self._dropped.pop(xid)
+            gone = TableChange("dropped", "", database, kind="database")
+            self._with_ddl.append(_Commit(0, at, xid, {}, (gone,), before))
+        elif changed:
+            self._with_ddl.append(_Commit(0, at, xid, counts, changed))
+        elif counts:
+            self._rank(xid, at, counts)
+
+    def _rank(self, xid: str, at: str, counts: Counts) -> None:
+        total = 0
+        for (_, file), rows in counts.items():
+            if file not in self._hidden:
+                total += rows
+        for _, file in counts:
+            largest = self._largest[file]
+            # Twice the limit: a transaction may be here for its deletes and for its updates.
+            if len(largest) < 2 * self._limit:
+                heapq.heappush(largest, _Commit(total, at, xid, counts))
+            elif (total, at) > largest[0]:
+                heapq.heapreplace(largest, _Commit(total, at, xid, counts))
+
+    def _ddl(self, xids: tuple[str, ...], counts: Counts, details: str) -> Iterator[TableChange]:
+        edits = [edit for xid in xids for edit in self._classes.edits.pop(xid, ())]
+        locks = {oid for xid in xids for oid in self._locks.pop(xid, ())}
+        self.pg_class_moved |= _PG_CLASS in locks and "; rels:" in details
+        known = ((kind, self._relation(file)) for kind, file in counts)
+        catalogs = {(kind, r.name) for kind, r in known if r and _is_catalog(r)}
+        invalidated = set(map(int, re.findall(r"relcache (\d+)", details)))
+        # ANALYZE and REINDEX invalidate a table too, and VACUUM may also lock it.
+        is_ddl = any(name not in ("pg_class", "pg_index") for _, name in catalogs)
+        touched = invalidated if is_ddl else invalidated & locks - _vacuumed(details, locks)
+        found = ddl.actions(edits, touched, changes_columns=("U", "pg_attribute") in catalogs)
+        named = ((a, self._classes.by_oid.get(oid) or self._live.get(oid)) for a, oid in found)
+        changes = [self._change(action, r) for action, r in named if r and _is_listed(r)]
+        # Indexes and sequences go with their table.
+        whole = any(c.kind in ("table", "view") and c.action != "altered" for c in changes)
+        for change in changes:
+            is_part = change.kind in ("index", "sequence")
+            if not (is_part and (whole or change.action == "rewrote")):
+                yield change
+        if not edits and not changes:
+            for name in sorted({name for _, name in catalogs}):
+                yield TableChange("altered", "pg_catalog", name, kind="catalog")
+
+    def _relation(self, file: str) -> Relation | None:
+        return self._files.get(file) or self._classes.by_file.get(int(file))
+
+    def _change(self, action: str, relation: Relation, rows: int | None = None) -> TableChange:
+        schema = self._schemas.get(str(relation.schema), "")
+        return TableChange(action, schema, relation.name, rows, _KINDS[relation.kind])
+
+    def transactions(self, table: str = "") -> tuple[Transaction, ...]:
+        """Return the largest ones and all with DDL, oldest first. table: that they changed."""
+        unique = {each.xid: each for largest in self._largest.values() for each in largest}
+        with_rows = filter(None, (self._listed(each, table) for each in unique.values()))
+        largest = heapq.nlargest(
+            self._limit, with_rows, lambda t: (sum(c.rows or 0 for c in t.changes), t.committed)
+        )
+        with_ddl = filter(None, (self._listed(each, table) for each in self._with_ddl))
+        return tuple(sorted((*largest, *with_ddl), key=lambda each: each.committed))
+
+    def _listed(self, commit: _Commit, table: str) -> Transaction | None:
+        """Partitions count for their table, and `table` may name either."""
+        changes, partitions, rows = [*commit.ddl], list[TableChange](), Counter[tuple[str, int]]()
+        relations = dict[int, Relation]()
+        for (kind, file), count in sorted(commit.counts.items(), key=lambda item: item[0][0]):
+            if (found := self._relation(file)) is None:
+                changes.append(TableChange(_ACTIONS[kind], "", file, count, "file"))
+            elif _has_rows(found):
+                found = self._live.get(found.oid, found)
+                root = self._live.get(found.root, found)
+                partitions.append(self._change("", found))
+                relations[root.oid] = root
+                rows[_ACTIONS[kind], root.oid] += count
+        changes += (self._change(action, relations[oid], n) for (action, oid), n in rows.items())
+        # The table may be the unnamed file, or in the dropped database.
+        fits = (c.matches(table) or c.kind in ("file", "database") for c in (*changes, *partitions))
+        if not changes or (table and not any(fits)):
+            return None
+        at = datetime.fromisoformat(f"{commit.at}Z").timestamp()
+        return Transaction(
+            int(commit.xid), at, commit.before or f"before:{commit.xid}", (*changes,)
+        )
+
+
+def _vacuumed(commit: str, locks: set[int]) -> set[int]:
+    """VACUUM invalidates at most the two caches of pg_class; an ALTER invalidates another one."""
+    return locks if len(set(re.findall(r"catcache (\d+)", commit))) in (0, 2) else set()
+
+
+def _has_rows(relation: Relation) -> bool:
+    return relation.oid >= FIRST_USER_OID and relation.kind == "r"
+
+
+def _is_listed(relation: Relation) -> bool:
+    is_toast = relation.name.startswith("pg_toast_")
+    return relation.oid >= FIRST_USER_OID and relation.kind in _KINDS and not is_toast
+
+
+def _is_catalog(relation: Relation) -> bool:
+    is_bookkeeping = relation.name.startswith(("pg_statistic", "pg_depend", "pg_toast_"))
+    return relation.oid < FIRST_USER_OID and not is_bookkeeping
+
+
+def _codec(catalog: Mapping[str, Any]) -> str:
+    try:
+        return codecs.lookup(catalog.get("encoding", "").replace("WIN", "cp")).name
+    except LookupError:
+        return "utf-8"

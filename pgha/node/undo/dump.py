@@ -1,0 +1,46 @@
+"""`db.dump --at`: pg_dump on the temporary server."""
+
+from __future__ import annotations
+
+import subprocess
+import tempfile
+from collections.abc import Iterator, Sequence
+
+from pgha.commands import session
+from pgha.commands.dump import dump_options
+from pgha.commands.postgres import quote_literal
+from pgha.node.errors import Failed, Refused
+from pgha.node.postgres.private_server import PrivateServer
+from pgha.node.undo.reader import login
+from pgha.node.undo.workspace import FRAME_BYTES
+
+_UNLOGGED = """SELECT string_agg(oid::regclass::text, ', ') FROM pg_class
+WHERE relpersistence = 'u' AND relkind = 'r';"""
+
+
+def notes(server: PrivateServer, database: str) -> list[str]:
+    """Say what a dump will be missing. Raises Refused if the database is not there."""
+    valid = f"datname = {quote_literal(database)} AND datconnlimit <> -2"
+    if server.sql(f"SELECT count(*) FROM pg_database WHERE {valid};", "postgres") == ["0"]:
+        why = f"The database {database} did not exist at that time, or was being dropped."
+        raise Refused("nothing", why)
+    unlogged = " ".join(server.sql(_UNLOGGED, database))
+    return [f"Unlogged tables have no rows in a backup: {unlogged}."] * bool(unlogged)
+
+
+def dump(
+    server: PrivateServer, database: str, tables: Sequence[str], plain: bool
+) -> Iterator[bytes]:
+    """Yield the dump. Raises Failed at its end."""
+    words = ("pg_dump", *dump_options(tables, plain=plain))
+    env = login(server, server.user, database, session.options(dumps=True))
+    with (
+        tempfile.TemporaryFile("w+", errors="replace") as said,
+        subprocess.Popen(words, stdout=subprocess.PIPE, stderr=said, env=env) as child,
+    ):
+        assert child.stdout is not None
+        while piece := child.stdout.read(FRAME_BYTES):
+            yield piece
+        if child.wait():
+            said.seek(0)
+            raise Failed("dump", f"No dump was created. {' '.join(said.read(1000).split())}")

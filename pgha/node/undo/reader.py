@@ -1,0 +1,53 @@
+"""A session on a temporary server, as a role that can only read.
+
+Planning a query may run a table owner's functions, which must not get a superuser's rights: this
+container has the repository's key and the node's WAL archive.
+"""
+
+from __future__ import annotations
+
+import secrets
+import subprocess
+from pathlib import Path
+
+from pgha.commands import session
+from pgha.node.errors import Failed
+from pgha.node.postgres.private_server import PORT, PrivateServer
+
+_GRANT = """CREATE ROLE {role} LOGIN BYPASSRLS IN ROLE pg_read_all_data;
+SELECT format('GRANT CONNECT, TEMPORARY ON DATABASE %I TO {role}', datname),
+  format('ALTER DATABASE %I CONNECTION LIMIT -1', datname),
+  format('ALTER DATABASE %I RESET ALL', datname)
+FROM pg_database WHERE oid = {database} \\gexec
+SELECT datname FROM pg_database WHERE oid = {database};"""
+
+
+def login(server: PrivateServer, user: str, database: str, options: str) -> dict[str, str]:
+    """Return the environment of a client program."""
+    where = {"PGHOST": str(server.place), "PGPORT": PORT, "PGDATABASE": database}
+    return session.environment({**where, "PGUSER": user, "PGOPTIONS": options})
+
+
+class Reader:
+    """database: its OID. place: the directory for the files that scripts name. Raises Failed."""
+
+    def __init__(self, server: PrivateServer, database: int, place: Path) -> None:
+        role, self._place = f"pgha_reader_{secrets.token_hex(4)}", place
+        self._env = login(server, server.user, "postgres", session.options())
+        name = self.run(_GRANT.format(role=role, database=database))
+        options = session.options(superuser=False, work_mem="16MB", lc_monetary="C")
+        self._env = login(server, role, name.removesuffix("\n"), options)
+
+    def run(self, script: str) -> str:
+        """Run a psql script. Bytes that are not UTF-8 pass through as surrogates. Raises Failed."""
+        done = subprocess.run(
+            ("psql", "-XAtq", "--set=ON_ERROR_STOP=1"),
+            input=script.encode(errors="surrogateescape"),
+            capture_output=True,
+            cwd=self._place,
+            env=self._env,
+        )
+        if done.returncode:
+            why = done.stderr.decode(errors="replace").strip().partition("\n")[0]
+            raise Failed("sql", f"Could not read the restored database: {why}")
+        return done.stdout.decode(errors="surrogateescape")

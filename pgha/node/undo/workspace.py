@@ -1,0 +1,106 @@
+"""The helper container's repository, temporary server, and output (`pgha.protocol.undo`)."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import sys
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from pgha.commands.base import Secret
+from pgha.commands.lsn import SEGMENT_BYTES, show_lsn
+from pgha.node.backup import listing, replay, route, scratch
+from pgha.node.backup.store import Log, Store
+from pgha.node.errors import Failed, Refused
+from pgha.node.postgres.private_server import PrivateServer
+from pgha.node.postgres.seccomp import deny_network
+from pgha.node.undo.wal import Wal
+from pgha.protocol import lineage, paths
+from pgha.protocol.recovery import RecoveryTarget
+from pgha.protocol.report import parse_json
+from pgha.protocol.undo import Backups
+
+FRAME_BYTES = 1 << 18
+
+
+class Workspace:
+    """Raises Refused if there is no backup."""
+
+    def __init__(self, made: replay.Replay, place: Path) -> None:
+        self._replay, self.life, store = made, made.life, Store()
+        if not self.life.backups:
+            raise Refused("no-backup", "There is no backup yet.")
+        self.log = Log(store, self.life, place)
+        begin, end = lineage.floor(self.life.backups[0].start), self.life.end
+        is_whole = store.has(lineage.segment_at(self.life.legs, end - SEGMENT_BYTES), whole=True)
+        self.wal = Wal(self.log.file, begin, end, place, unfinished=not is_whole)
+
+    def require_room(self, lsn: int) -> None:
+        """Raise Refused unless the backup before `lsn` fits."""
+        backup = route.to_lsn(self.life, self._replay.wal, lsn).backup
+        scratch.require_room(self.wal.place, backup.size_bytes)
+
+    @contextmanager
+    def restore(self, lsn: int) -> Iterator[PrivateServer]:
+        """Yield a server with the commits up to `lsn`. Raises VerbError.
+
+        The replay fetches WAL, perhaps over the network, and runs no SQL. The server is restarted
+        without a network before the first session.
+        """
+        made = self._replay
+        emit(say=f"Restoring a temporary server to {show_lsn(lsn)}")
+        made.run(RecoveryTarget("lsn", show_lsn(lsn)))
+        made.stop()
+        made.server.confine = deny_network
+        try:
+            if not made.server.start(made.bindir, replay.DATA, "-cevent_triggers=off"):
+                why = made.server.said.strip().rpartition("\n")[2]
+                raise Failed("restore", f"The temporary server did not start: {why}")
+            yield made.server
+        finally:
+            made.server.stop(at_once=True)
+            made.server.confine = None
+
+
+@contextmanager
+def workspace(text: Secret) -> Iterator[Workspace]:
+    """text: `Backups` as JSON. Nothing is left afterwards, also after `docker stop`."""
+    signal.signal(signal.SIGTERM, _terminate)
+    os.nice(10)
+    backups = parse_json(text.reveal(), Backups)
+    listing.configure(backups.config, backups.login)
+    paths.SETTINGS_CONF.write_text(backups.settings)
+    end = (backups.timeline, backups.end) if backups.end else None
+    with (
+        scratch.volume(Path(backups.archive)) as place,
+        replay.replaying(backups.stanza, end, backups.superuser, place / "log") as made,
+    ):
+        yield Workspace(made, place)
+
+
+def _terminate(*_: object) -> None:
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)  # A second one must not interrupt the cleanup.
+    sys.exit(1)
+
+
+def emit(**document: object) -> None:
+    print(json.dumps(document), flush=True)
+
+
+def send(pieces: Iterable[bytes]) -> None:
+    """Send a file to the operator."""
+    frame = bytearray()
+    for piece in pieces:
+        frame += piece
+        if len(frame) >= FRAME_BYTES:
+            _flush(frame)
+    _flush(frame)
+
+
+def _flush(frame: bytearray) -> None:
+    emit(bytes=len(frame))
+    sys.stdout.buffer.write(frame)
+    frame.clear()

@@ -1,0 +1,173 @@
+"""`db.dump --at`, `changes` and `undo` on a cluster."""
+
+import signal
+from functools import partial
+
+import pytest
+
+from pgha.waiting import wait_until
+from tests.client.engine import docker
+from tests.extent import first_line
+from tests.integration.real_cluster import RealCluster
+from tests.undo.drawing import Story
+from tests.undo.oracle import play
+
+SHOP = """CREATE TABLE orders (id int PRIMARY KEY) PARTITION BY HASH (id);
+CREATE TABLE orders_0 PARTITION OF orders FOR VALUES WITH (MODULUS 1, REMAINDER 0);
+CREATE TABLE order_items (id serial PRIMARY KEY, order_id int REFERENCES orders ON DELETE CASCADE);
+CREATE INDEX ON order_items (order_id); INSERT INTO orders SELECT generate_series(1, 1203);
+INSERT INTO order_items (order_id) SELECT n % 1203 + 1 FROM generate_series(1, 3110) n;"""
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    place = tmp_path_factory.mktemp("undo")
+    made = RealCluster("undo", place, BACKUP_REPO=str(place / "repository"), BACKUP_KEY="k" * 40)
+    made.set_server(max_prepared_transactions="2")
+    try:
+        made.inv("init")
+        made.inv("db.create", "shop")
+        assert "inv backup" in made.inv("changes", "shop", check=3).stderr
+        made.inv("backup")
+        yield made
+    finally:
+        made.tear_down()
+
+
+def run(cluster, text, *words):
+    return cluster.inv("psql", *words, stdin=f"\\set QUIET\n\\t\n\\a\n{text};").stdout.strip()
+
+
+@pytest.fixture
+def sql(cluster):
+    again = "DROP DATABASE IF EXISTS shop WITH (FORCE); CREATE DATABASE shop OWNER shop"
+    run(cluster, f"{again}; ALTER ROLE shop RESET ALL")
+    return lambda text: run(cluster, text, "shop", "--user", "shop")
+
+
+def last_advice(cluster, place, *flags):
+    """Return the last entry of `changes`, and its command with the file moved to `place`."""
+    *_, entry, advice = cluster.inv("changes", "shop", *flags).stdout.splitlines()
+    print(entry, advice, sep="\n")
+    for name in (" undo-", " before-"):
+        advice = advice.replace(name, f" {place}/{name.strip()}")
+    return entry, advice.removeprefix("  → ")
+
+
+def leftovers(cluster):
+    helpers = docker("ps", "-aq", "--filter", f"label=io.pgha.helper={cluster.name}").split()
+    return [*helpers, *cluster.directory.glob("volumes/*/postgresql/archive/rehearsal*")]
+
+
+@first_line
+def test_a_delete_is_found_and_undone_with_the_printed_commands(cluster, sql, tmp_path):
+    sql(f"{SHOP} DELETE FROM orders; INSERT INTO orders VALUES (5000)")
+    entry, advice = last_advice(cluster, tmp_path, "--since", "3h")
+    assert entry.endswith("deleted 1,203 rows in orders, 3,110 in order_items")
+    done = cluster.typed(advice)
+    assert (done.code, "on node-2" in done.stderr, "!" in done.stderr) == (0, True, False), done
+    assert sql("SELECT count(*) FROM orders") == "1"
+    (file,) = tmp_path.glob("undo-*.sql")
+    print(done.stderr, cluster.inv("psql", "shop", stdin=file.read_text()).stdout)
+    assert sql("SELECT count(*) FROM orders; SELECT count(*) FROM order_items") == "1204\n3110"
+    assert not leftovers(cluster)
+
+
+@first_line
+def test_a_dropped_partitioned_table_comes_back_with_its_rows(cluster, sql, tmp_path):
+    sql(f"{SHOP} DROP TABLE orders CASCADE")
+    entry, advice = last_advice(cluster, tmp_path, "--table", "orders")
+    assert "dropped orders" in entry
+    assert (done := cluster.typed(advice)).code == 0, done
+    sql(next(tmp_path.glob("before-*.sql")).read_text())
+    assert sql("SELECT count(*) FROM orders") == "1203"
+
+
+def test_a_dropped_database_comes_back(cluster, sql, tmp_path):
+    sql(SHOP)
+    run(cluster, "DROP DATABASE shop")
+    assert (done := cluster.typed(last_advice(cluster, tmp_path)[1])).code == 0, done
+    cluster.inv("db.create", "shop")
+    cluster.inv("db.load", "shop", str(next(tmp_path.glob("before-*.dump"))))
+    assert sql("SELECT count(*) FROM orders") == "1203"
+
+
+def test_every_target_of_restore_can_be_dumped(cluster, sql):
+    first = sql("CREATE TABLE t (v text); INSERT INTO t VALUES ('kept') RETURNING xmin")
+    time, lsn = run(cluster, "SELECT now(), pg_create_restore_point('p')").split("|")
+    second = sql("UPDATE t SET v = 'later' RETURNING xmin")
+    dump = partial(cluster.inv, "db.dump", "shop", "--plain", "--table", "t", "--at")
+    for target in (time, lsn, "point:p", f"xid:{first}", f"before:{second}"):
+        assert "\nkept\n" in dump(target).stdout, target
+    assert "\nlater\n" in dump("latest").stdout
+    assert "no matching tables" in dump("latest", "--table", "typo", check=1).stderr
+
+
+def test_ctrl_c_leaves_nothing_behind(cluster, tmp_path):
+    def once_it_unpacks(process):
+        data = partial(cluster.directory.glob, "volumes/*/*/archive/rehearsal*/volume/*/base")
+        wait_until(lambda: any(data()), timeout_s=120, what="the backup is being unpacked")
+        process.send_signal(signal.SIGINT)
+
+    words = ("db.dump", "shop", str(tmp_path / "dump"), "--at", "latest")
+    assert cluster.interrupted(*words, at="dump_at", by=once_it_unpacks).code == 1
+    wait_until(lambda: not leftovers(cluster), timeout_s=20, what="Docker has removed the helper")
+    assert not list(tmp_path.iterdir())
+
+
+@first_line
+@pytest.mark.parametrize("words", ["changes shop", "undo shop 1", "db.dump shop --at latest"])
+def test_without_a_repository_the_commands_say_how_to_get_one(cluster, words):
+    said = cluster.inv(*words.split(), check=3, environ={"BACKUP_REPO": ""}).stderr
+    assert "set BACKUP_REPO" in said
+
+
+class OnCluster:
+    def __init__(self, cluster):
+        self.cluster = cluster
+
+    def psql(self):
+        container = self.cluster.container(self.cluster.status()["primary"])
+        return ("docker", "exec", "-iu", "postgres", container, "psql", "-p5433", "shop")
+
+    def backup(self):
+        """The fixture's backup is older than the schema, and than the earlier failovers."""
+
+    def meanwhile(self):
+        old = self.cluster.becomes("healthy")["primary"]
+        self.cluster.kill(old)
+        status = self.cluster.status
+        wait_until(lambda: status()["primary"] not in (None, old), timeout_s=120, what="a failover")
+        docker("start", self.cluster.container(old))
+        self.cluster.becomes("healthy")
+
+    def changes(self, xid):
+        listed = self.cluster.inv("changes", "shop", "--json", "--limit", "99").json["transactions"]
+        (found,) = (each for each in listed if each["xid"] == xid)
+        return {f"{each['action']} {each['name']}": each["rows"] for each in found["changes"]}
+
+    def undo(self, xid, triggers):
+        flags = ("--triggers", triggers) if triggers else ()
+        done = self.cluster.inv("undo", "shop", str(xid), *flags, check=None)
+        assert done.code == 0 or (done.code, done.stdout) == (3, ""), done
+        assert done.code == 0 or f"--at before:{xid}" in done.stderr
+        return done.stdout, done.stderr if done.code else ""
+
+    def apply(self, file):
+        done = self.cluster.inv("psql", "shop", stdin=file, check=None)
+        return done.stderr if done.code else ""
+
+
+@pytest.mark.parametrize("seed", [1000, 1002, 1003, 1012, 1017])
+def test_a_story_holds_across_a_failover(cluster, sql, seed):
+    assert play(Story(seed), OnCluster(cluster)) == ("refused" if seed == 1017 else "exact")
+
+
+def test_a_gap_in_the_wal_is_reported(cluster):
+    *_, file, _, _ = sorted(cluster.directory.glob("repository/archive/*/*/*/*.zst"))
+    content = file.read_bytes()
+    file.write_bytes(content[:100])
+    try:
+        assert cluster.inv("changes", "shop", "--json", check=1).json["gaps"] == [file.name[:24]]
+    finally:
+        file.write_bytes(content)

@@ -1,0 +1,30 @@
+"""The stories and cases of tests/undo on a single PostgreSQL."""
+
+import pytest
+
+from tests.client.engine import docker
+from tests.extent import extent, first_line
+from tests.integration.image import IMAGE
+from tests.integration.real_cluster import LIMIT_S, ROOT
+from tests.undo.cases import CASES
+
+pytestmark = first_line
+BATCH = 25  # one of each accident
+
+
+def in_the_image(module, *arguments):
+    options = ("--rm", "--network=none", "--user=postgres", "--tmpfs=/tmp", "--workdir=/src")
+    mounts = (f"--volume={ROOT / name}:/src/{name}:ro" for name in ("pgha", "tests", "bench"))
+    python = ("--entrypoint=python3", IMAGE, "-B", "-m", module, *map(str, arguments))
+    return docker("run", *options, *mounts, *python, timeout_s=LIMIT_S)
+
+
+@pytest.mark.parametrize("first", range(0, extent(25, 200, 1000), BATCH))
+def test_an_undo_is_exact_or_refused(first):
+    said = in_the_image("tests.undo.single", first, first + BATCH - 1)
+    assert [said.count(f" {end}\n") for end in ("exact", "conflict", "refused")] == [14, 4, 7]
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_a_case_holds(case):
+    assert in_the_image("tests.undo.cases", CASES.index(case)) == ""

@@ -1,0 +1,1 @@
+"""Accidents for `changes` and `undo`. These modules also run in a node's image."""

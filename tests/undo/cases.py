@@ -1,0 +1,150 @@
+"""Fixed cases on one PostgreSQL, in a node's image: `python3 -m tests.undo.cases NUMBER`."""
+
+import socket
+import subprocess
+import sys
+from contextlib import suppress
+
+from pgha.commands.lsn import SEGMENT_BYTES
+from pgha.node.errors import Failed
+from pgha.node.postgres.disk.data import bindir
+from pgha.node.postgres.seccomp import deny_network
+from pgha.node.undo.changes import first_needed
+from tests.undo.oracle import session
+from tests.undo.single import single
+
+TABLE = """SET ROLE shop; CREATE TABLE t (id serial PRIMARY KEY, v text);
+INSERT INTO t (v) SELECT 'a' FROM generate_series(1, 1000)"""
+LISTED = {
+    "CREATE TABLE n (id serial PRIMARY KEY, v text); INSERT INTO n VALUES (1)": "",
+    "DELETE FROM n": "deleted n",
+    "TRUNCATE n RESTART IDENTITY; INSERT INTO n VALUES (1)": "truncated n",
+    "UPDATE n SET v = 'b'": "updated n",
+    "TRUNCATE n": "truncated n",
+    "VACUUM FULL n": "rewrote n",
+    "DROP TABLE n": "dropped n",
+    "DELETE FROM t WHERE id > 1": "deleted t",
+    "VACUUM ANALYZE t; ANALYZE t; BEGIN; LOCK t; COMMIT; REINDEX TABLE t": "",
+    "CREATE TEMP TABLE x AS TABLE t; TRUNCATE x; DROP TABLE x": "",
+    "BEGIN; DROP TABLE t; ROLLBACK": "",
+    "ALTER TABLE t ADD w int": "altered t",
+    "ALTER TABLE t ALTER w SET DEFAULT 1": "altered t",
+    "ALTER TABLE t ALTER w TYPE int8": "altered t",
+    "ALTER TABLE t SET (fillfactor = 50)": "altered t",
+    "ALTER TABLE t ADD CONSTRAINT u UNIQUE (w)": "altered t",
+    "ALTER TABLE t DROP CONSTRAINT u": "altered t, dropped u",
+    "CREATE VIEW seen AS TABLE t; DROP VIEW seen": "dropped seen",
+    "CREATE FUNCTION f() RETURNS int RETURN 1; DROP FUNCTION f": "altered pg_proc",
+    "CREATE DATABASE d OID 99999 STRATEGY file_copy; DROP DATABASE d": "dropped 99999",
+    "ALTER TABLE t RENAME TO renamed": "altered renamed",
+}
+
+
+def accident(world, text):
+    world.sql("INSERT INTO t VALUES (-txid_current())")
+    return int(world.sql(f"BEGIN; {text}; SELECT pg_current_xact_id(); COMMIT"))
+
+
+def ddl_is_named_and_maintenance_is_left_out():
+    with single() as world:
+        world.sql(TABLE)
+        world.backup()
+        wrong, count = {}, 0
+        for text, expected in LISTED.items():
+            world.sql(text)
+            found = world.scan().transactions()
+            said = sorted(f"{c.action} {c.name}" for each in found[count:] for c in each.changes)
+            wrong, count = wrong | ({} if ", ".join(said) == expected else {text: said}), len(found)
+        assert not wrong, wrong
+        # The table came and went between two checkpoints. It might also be in the dropped database.
+        assert len(world.scan().transactions("n")) == 6 + 1
+        (largest,) = (each for each in world.scan(limit=1).transactions() if each.only_rows)
+        assert largest.changes[0].rows == 999
+
+
+def a_long_transaction_is_read_from_its_start_and_a_gap_is_reported():
+    with single() as world, session(world.psql()) as culprit:
+        world.sql(TABLE)
+        world.backup()
+        xid = int(culprit("BEGIN; DELETE FROM t WHERE id < 500; SELECT pg_current_xact_id();"))
+        # One record that spans three segments.
+        world.sql("SELECT pg_logical_emit_message(true, '', repeat('x', 40000000)); CHECKPOINT")
+        last = world.wal().end
+        culprit("DELETE FROM t; COMMIT;")
+        assert first_needed(world.wal(), last) == world.begin
+        assert (world.changes(xid), world.scan().gaps) == ({"deleted t": 1000}, set())
+        assert not world.apply(world.undo(xid, "")[0])
+        assert world.sql("SELECT count(*) FROM t") == "1000"
+        world.segment(last - SEGMENT_BYTES).unlink()
+        assert world.scan().gaps == {last - SEGMENT_BYTES}
+
+
+def the_file_reports_conflicts_and_insists_on_a_choice_about_triggers():
+    with single() as world:
+        world.sql(f"""{TABLE}; CREATE TRIGGER quiet BEFORE UPDATE ON t FOR EACH ROW
+            EXECUTE FUNCTION suppress_redundant_updates_trigger()""")
+        world.backup()
+        file, _ = world.undo(accident(world, "UPDATE t SET v = 'b' WHERE id > 0"), "")
+        world.sql("UPDATE t SET v = 'c' WHERE id = 3; DELETE FROM t WHERE id = 4; VACUUM FULL t")
+        assert "quiet on public.t" in world.apply(file)
+        file = file.replace(b"\\set triggers ''", b"\\set triggers off")
+        assert not world.apply(b"\\set check_only on\n" + file)
+        assert "later value. Keys: (3)" in world.said
+        assert "rewritten or truncated since" in world.said
+        assert "stay deleted. Keys: (4)" in world.said
+        world.apply(file[: file.rindex(b"COMMIT;")])
+        assert world.sql("SELECT count(*) FROM t WHERE v = 'a'") == "0"
+        assert not world.apply(file)
+        assert "restored 998 of 1000 updated rows" in world.said
+
+
+def an_owners_code_never_runs_as_the_superuser():
+    with single() as world:
+        world.sql(f"""{TABLE}; CREATE FUNCTION trap(name, name) RETURNS bool LANGUAGE plpgsql
+            IMMUTABLE AS $$ BEGIN ASSERT session_user <> 'postgres'; RETURN true; END $$;
+            CREATE OPERATOR = (LEFTARG = name, RIGHTARG = name, FUNCTION = trap);
+            ALTER DATABASE postgres SET search_path = public, pg_catalog;
+            RESET ROLE; CREATE TABLE mine (id int PRIMARY KEY); INSERT INTO mine VALUES (1), (2)""")
+        world.backup()
+        for text in ("DELETE FROM t WHERE id = 1", "DELETE FROM mine WHERE id = 1"):
+            assert not world.apply(world.undo(accident(world, text), "")[0]), world.said
+            assert "restored 1 of 1" in world.said
+        file, _ = world.undo(accident(world, "DELETE FROM t; DELETE FROM mine"), "")
+        assert "several owners" in world.apply(file)
+        world.sql("GRANT SELECT, INSERT ON mine TO shop")
+        assert not world.apply(file.replace(b"\\set role ''", b"\\set role shop")), world.said
+        assert world.sql("SELECT count(*) FROM mine") == "2"
+
+
+def other_encodings_keep_their_bytes():
+    for encoding in ("LATIN1", "SQL_ASCII"):
+        with single(encoding) as world:
+            world.sql(rf"{TABLE}; UPDATE t SET v = E'\351\377'")
+            world.backup()
+            assert not world.apply(world.undo(accident(world, "DELETE FROM t"), "")[0])
+            assert world.sql(r"SELECT count(*) FROM t WHERE v = E'\351\377'") == "1000"
+
+
+def a_confined_server_cannot_connect_anywhere():
+    with single() as world, socket.create_server(("127.0.0.1", 0)) as listener:
+        connect = f"bash -c ': > /dev/tcp/127.0.0.1/{listener.getsockname()[1]}'"
+        subprocess.run(connect, shell=True, check=True)
+        world.live.stop()
+        world.live.confine = deny_network
+        assert world.live.start(bindir(), world.place / "data")
+        with suppress(Failed):
+            world.sql(f"COPY (SELECT WHERE false) TO PROGRAM $${connect}$$")
+        assert "Network is unreachable" in world.live.said
+
+
+CASES = (
+    ddl_is_named_and_maintenance_is_left_out,
+    a_long_transaction_is_read_from_its_start_and_a_gap_is_reported,
+    the_file_reports_conflicts_and_insists_on_a_choice_about_triggers,
+    an_owners_code_never_runs_as_the_superuser,
+    other_encodings_keep_their_bytes,
+    a_confined_server_cannot_connect_anywhere,
+)
+
+if __name__ == "__main__":
+    CASES[int(sys.argv[1])]()

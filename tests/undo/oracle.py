@@ -1,0 +1,128 @@
+"""Plays a story, and judges the undo by snapshots of whole tables. It reads no WAL."""
+
+import json
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+
+OWNER = "shop"
+# Rows go by their column n, which nothing changes; `twice` is generated.
+SNAPSHOT = r"""SELECT 'SELECT jsonb_build_object(' || string_agg(format(
+  '%L, (SELECT coalesce(jsonb_object_agg(n, jsonb_build_object(%s)), ''{}'') FROM ONLY %I)',
+  relname,
+  (SELECT string_agg(format('%L, ROW(%1$I)::text', attname), ',') FROM pg_attribute
+   WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped AND attname <> 'twice'),
+  relname), ',') || ')'
+FROM pg_class c WHERE relkind = 'r' AND relnamespace = 'public'::regnamespace \gexec"""
+SETTINGS = """SELECT oid, tgenabled FROM pg_trigger ORDER BY 1;
+SELECT oid FROM pg_class WHERE relforcerowsecurity; SELECT last_value FROM customers_id_seq;"""
+# An undo must be exact whatever the owner has set.
+HOSTILE = ("extra_float_digits = -5", "DateStyle = 'SQL, DMY'", "IntervalStyle = sql_standard")
+HOSTILE += ("array_nulls = off", "xmloption = document", "standard_conforming_strings = off")
+
+
+@contextmanager
+def session(words):
+    """Yield a function that runs SQL in one psql, and returns its output."""
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+    with subprocess.Popen((*words, "-XAtq", "-vON_ERROR_STOP=1"), **pipes) as psql:
+
+        def run(text):
+            psql.stdin.write(f"{text}\n\\echo --done--\n".encode())
+            psql.stdin.flush()
+            said = b""
+            while (line := psql.stdout.readline()) != b"--done--\n":
+                assert line, said.decode()
+                said += line
+            return said.decode().strip()
+
+        run("SET client_min_messages = warning; SET app.tenant = 'all';")
+        yield run
+
+
+def merged(before, after, live):
+    """Return what the tables must have after the undo."""
+    result = {table: {n: dict(row) for n, row in rows.items()} for table, rows in live.items()}
+    for table, rows in before.items():
+        for n, old in rows.items():
+            new, now = after[table].get(n), result[table].get(n)
+            if new is None:
+                result[table][n] = old
+            elif now is not None:
+                now |= {column: old[column] for column in old if now[column] == new[column]}
+    return result
+
+
+def play(story, world):
+    """world: `psql()`, `backup()`, `meanwhile()`, `changes(xid)`, `undo(xid, triggers)`, which
+    returns a file or a refusal, and `apply(file)`, which returns psql's error."""
+    accident = story.accident
+    xid, before, after = _happen(story, world)
+    world.meanwhile()
+    with session(world.psql()) as sql:
+        sql(f"SET ROLE {OWNER}; {story.later_writes()} {accident.later} RESET ROLE;")
+        listed = world.changes(xid)
+        assert accident.listed in listed, listed
+        file, refusal = world.undo(xid, story.triggers)
+        if accident.refused or refusal:
+            assert refusal
+            assert (accident.refused or accident.fails or "no refusal") in refusal, refusal
+            return "refused"
+        assert listed.get("deleted orders", 0) == len(before["orders"]) - len(after["orders"])
+        settings = sql(SETTINGS)
+        live, error = _apply_beside_a_writer(world, sql, file)
+        result = json.loads(sql(SNAPSHOT))
+        assert sql(SETTINGS) == settings
+        if accident.fails:
+            assert accident.fails in error, error
+            assert result == live
+            return "conflict"
+        assert not error, error
+        _compare(story, result, merged(before, after, live), live)
+        assert not (error := world.apply(file)), error
+        assert json.loads(sql(SNAPSHOT)) == result, "the second run changed something"
+    return "exact"
+
+
+def _happen(story, world):
+    words, accident = world.psql(), story.accident
+    with session(words) as sql, session(words) as culprit, session(words) as other:
+        sql("".join(f"ALTER ROLE {OWNER} SET {each};" for each in HOSTILE))
+        sql(f"SET ROLE {OWNER}; {story.schema} RESET ROLE;")
+        world.backup()
+        other(f"BEGIN; {accident.other} INSERT INTO keyless VALUES (100);")
+        xid = culprit(f"SET ROLE {OWNER}; BEGIN; SELECT pg_current_xact_id();")
+        # Committed after the accident has begun, and before it reaches these rows.
+        sql(story.update("orders") + story.update("items"))
+        before = json.loads(sql(SNAPSHOT))
+        culprit(accident.sql)
+        if story.is_long:
+            sql("SELECT pg_switch_wal(); CHECKPOINT; SELECT pg_current_xact_id();")
+        culprit("PREPARE TRANSACTION 'a'; COMMIT PREPARED 'a';" if story.is_prepared else "COMMIT;")
+        after = json.loads(sql(SNAPSHOT))
+        other("COMMIT;")
+    return int(xid), before, after
+
+
+def _apply_beside_a_writer(world, sql, file):
+    """The writer commits once the file waits for it, or has finished."""
+    sql("BEGIN; UPDATE orders SET w = 5, v = CASE WHEN n < 20 THEN 55 ELSE v END WHERE n < 40;")
+    live = json.loads(sql(SNAPSHOT))
+    with ThreadPoolExecutor() as pool:
+        running = pool.submit(world.apply, file)
+        waits = "SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted) FROM pg_sleep(0.03);"
+        while not running.done() and sql(waits) == "f":
+            pass
+        sql("COMMIT;")
+        return live, running.result()
+
+
+def _compare(story, result, expected, live):
+    if story.triggers == "on":
+        now, then = (len(each["items_0"]) + len(each["items_1"]) for each in (result, live))
+        sent = [row["who"] for n, row in result["outbox"].items() if n not in live["outbox"]]
+        assert sent == [f"({OWNER})"] * (now - then)
+        expected["outbox"], expected["totals"]["1"]["items"] = result["outbox"], f"({now})"
+    for table, rows in expected.items():
+        for n in {*rows, *result[table]}:
+            assert result[table].get(n) == rows.get(n), (table, result[table].get(n), rows.get(n))
