@@ -16,7 +16,7 @@ from pgha.commands.documents import documents, rows, text_of
 from pgha.errors import Failed, Refused
 from pgha.limits import DOCKER_S
 from pgha.operations.apply.changes import Work, beside
-from pgha.operations.apply.electorate import Electorate, Move, course
+from pgha.operations.apply.electorate import Electorate, Joining, Move, course
 from pgha.operations.apply.members import (
     Ground,
     changes,
@@ -65,7 +65,9 @@ class Others:
 
         @cache
         def ground() -> Ground:
-            return _ground(self.named, self.access, state, self.now, will_be)
+            coming = (move.node.name for move in self.moves if isinstance(move, Joining))
+            first = next((name for name in coming if not state.node(name).answers), "")
+            return replace(_ground(self.named, self.access, state, self.now, will_be), first=first)
 
         made = turns(self.now, self.moves, ground)
         if self.named.topology.has_one_node:

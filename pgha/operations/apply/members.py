@@ -51,11 +51,13 @@ from pgha.status.state import ClusterState, NodeState
 @dataclass(frozen=True)
 class Ground:
     """From what a node that comes is made. provision: as the file has it. site: what the hosts
-    have. heritage: what the nodes share, with the keys of those that come."""
+    have. heritage: what the nodes share, with the keys of those that come. first: the first node
+    to be created. Its turn connects all new hosts, which `site` does not show afterwards."""
 
     provision: Provision
     site: Site
     heritage: Heritage
+    first: str = ""
 
 
 def turns(now: Electorate, moves: Sequence[Move], ground: Callable[[], Ground]) -> Iterator[Turn]:
@@ -210,7 +212,7 @@ def _made(state: ClusterState, node: Node, now: Electorate, ground: Ground) -> t
     knows = {**shared.node, "nodes": nodes, "quorum_commit": now.quorum_commit}
     others = [n for n in now.nodes if state.node(n.name).answers]
     return stages(
-        *network_stages(ground.site, ground.provision),
+        *(network_stages(ground.site, ground.provision) if node.name == ground.first else ()),
         tuple(introduce(other, shared.birth, node) for other in others),
         prepare(
             ground.site,
