@@ -229,13 +229,13 @@ def test_a_cluster_that_init_made_is_never_replaced_running_or_stopped() -> None
     for change in (lambda name: None, hosts.stop_container, hosts.remove):
         for name in hosts.topology.names:
             change(name)
-        with pytest.raises(Refused, match="cannot be replaced") as refusal:
+        with pytest.raises(Refused, match="Only restored copies can be replaced") as refusal:
             planned(hosts, ANOTHER)
         assert "inv " not in " ".join((refusal.value.next, *refusal.value.details))
 
 
 def test_a_copy_of_another_cluster_is_never_replaced() -> None:
-    with pytest.raises(Refused, match="cannot be replaced"):
+    with pytest.raises(Refused, match="Only restored copies can be replaced"):
         planned(a_copy(), replace(ANOTHER, original="staging"))
 
 
@@ -246,7 +246,7 @@ def test_a_copys_mark_does_not_cover_a_directory_that_was_written_into_its_file_
     edited = replace(first, volumes=replace(first.volumes, postgres_data="/data/of/another"))
     provision = replace(hosts.provision, topology=replace(hosts.topology, nodes=(edited, *others)))
     birth = simulation.birth(hosts.topology)
-    with pytest.raises(Refused, match="cannot be replaced"):
+    with pytest.raises(Refused, match="Only restored copies can be replaced"):
         restore_copy(state, site, provision, birth, request=ANOTHER, origin=ORIGIN)
 
 
@@ -255,7 +255,7 @@ def test_containers_that_took_an_earlier_copys_name_are_never_replaced() -> None
     (facts,) = hosts.site().hosts
     mounted = ((hosts.topology.nodes[0].container, "/data/of/another"),)
     site = replace(hosts.site(), hosts=(replace(facts, mounted=mounted),))
-    with pytest.raises(Refused, match="cannot be replaced"):
+    with pytest.raises(Refused, match="Only restored copies can be replaced"):
         planned(hosts, ANOTHER, site)
 
 
