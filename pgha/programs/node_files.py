@@ -50,7 +50,8 @@ def read(asks: str, *paths: str) -> None:
     files = {p: Path(p).read_text() for p in (sys.argv[2], *paths) if Path(p).exists()}
     settings = rows("SELECT name, context, pending_restart FROM pg_settings")
     roles = rows("SELECT rolname, rolpassword FROM pg_authid WHERE rolpassword IS NOT NULL")
-    print(json.dumps({"files": files, "settings": settings, "roles": roles}))
+    old = rows("SELECT name, setting FROM pg_settings WHERE pending_restart AND vartype='integer'")
+    print(json.dumps({"files": files, "settings": settings, "roles": roles, "in_effect": old}))
 
 
 def write() -> None:

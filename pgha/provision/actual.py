@@ -55,7 +55,8 @@ class Actual:
     change is still there. files: by their paths. contexts: when PostgreSQL takes a new value of
     each setting (its own words: `sighup`, `postmaster`, …); empty where it does not tell. waiting:
     settings whose new value waits for a restart. verifiers: role → what PostgreSQL checks its
-    password with. memory_bytes: its host's. pooler: None if it has none.
+    password with. memory_bytes: its host's. pooler: None if it has none. in_effect: the current
+    values of the integer settings that are waiting.
     """
 
     name: str
@@ -71,6 +72,7 @@ class Actual:
     waiting: frozenset[str] = frozenset()
     verifiers: Mapping[str, str] = field(default_factory=dict, repr=False)
     pooler: ActualPooler | None = None
+    in_effect: Mapping[str, str] = field(default_factory=dict, repr=False)
 
 
 def read_actual(reach: Reach, provision: Provision, wanted: tuple[str, ...]) -> dict[str, Actual]:
@@ -115,6 +117,7 @@ def read_node(reach: Reach, provision: Provision, node: Node, wanted: tuple[str,
         files={path: str(content) for path, content in table(told, "files").items()},
         contexts={name: context for name, context, _ in settings},
         waiting=frozenset(name for name, _, waits in settings if waits == "t"),
+        in_effect={row[0]: row[1] for row in _rows(told, "in_effect")},
         pooler=_pooler(found[names[2]], provision.topology.frontend_network)
         if names[2] in found
         else None,

@@ -301,7 +301,9 @@ def _forgotten(state: ClusterState, names: Iterable[str]) -> Plan:
 def _lowered(pair: Pair) -> bool:
     """Whether the primary has to have its new settings first: its standbys must not have less.
     No other limit rises in the same round (`pgha.operations.apply.rounds`)."""
-    now, after = server_values(pair.now.files), server_values(pair.wanted.files)
+    # A promoted standby still runs with the former primary's limits, whatever its files say.
+    now = {**server_values(pair.now.files), **pair.now.in_effect}
+    after = server_values(pair.wanted.files)
     return any(int(after.get(n, least)) < int(now.get(n, least)) for n, least in NOT_LESS.items())
 
 

@@ -446,3 +446,10 @@ def test_a_container_tells_with_what_it_was_made() -> None:
 def test_no_pgpool_is_sent_to_a_standby_that_rejects_it(now, will_be, order) -> None:
     work = applied(f"READ_BALANCE={will_be}\nSHM_SIZE_MB=4096", nodes(f"READ_BALANCE={now}"))
     assert titles(work)[:2] == [f"Update the settings on node-{i}" for i in order]
+
+
+@pytest.mark.parametrize(("in_effect", "in_place"), [("9000", True), ("10", False)])
+def test_a_lower_limit_that_is_still_pending_restarts_the_primary_first(in_effect, in_place):
+    pending = {"max_connections": in_effect}
+    work = applied(now=nodes(waiting=frozenset(pending), in_effect=pending))
+    assert ("Stop PostgreSQL on node-0" in titles(work)) == in_place
