@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 
 from pgha.cluster.changing import Confirm
 from pgha.cluster.context import Context
 from pgha.cluster.procedures.apply import apply
+from pgha.cluster.procedures.failover import failover
 from pgha.cluster.procedures.new_hosts import NewHosts, require_changeable
+from pgha.cluster.procedures.setup import Part
 from pgha.errors import Usage
 from pgha.layout import Topology
+from pgha.operations.apply.repair import stopped_primary
 from pgha.operations.execute import Outcome
 from pgha.operations.plan import Plan
 from pgha.settings import growing
@@ -35,11 +38,19 @@ def grow(
     after, named = hosts.context, " and ".join(names)
     notes = tuple(growing.left_to_do(after.settings, after.located().topology, names))
     plan = hosts.outline(Plan(f"Add {named} to the cluster", notes=notes))
-    joining = partial(apply, after, dry_run=False, confirm=confirm)
-    outcome = hosts.add(plan, (joining,), dry_run=dry_run, confirm=confirm)
+    outcome = hosts.add(plan, _joining(after, confirm), dry_run=dry_run, confirm=confirm)
     if outcome.plan.stages:
         return outcome
     return replace(outcome, plan=Plan(f"The cluster already includes {named}: nothing to do."))
+
+
+def _joining(context: Context, confirm: Confirm | None) -> Iterator[Part]:
+    is_down = stopped_primary(context.access.whole(patient=True))
+    # The agents get time to elect one. They do not if pgha itself stopped the primary.
+    if is_down and (stopped := stopped_primary(context.changing.settled())):
+        # `start` would refuse if the others have begun an election meanwhile.
+        yield partial(failover, context, stopped, force=False, dry_run=False, confirm=None)
+    yield partial(apply, context, dry_run=False, confirm=confirm)
 
 
 def _or_local(topology: Topology, words: Sequence[str]) -> Sequence[str]:

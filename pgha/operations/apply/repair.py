@@ -49,6 +49,15 @@ def mending(state: ClusterState, provision: Provision, pairs: Mapping[str, Pair]
     return Work(changes, (given, Turn(recovery, hold=True)))
 
 
+def stopped_primary(state: ClusterState) -> str:
+    """Return the last primary if every node responds but none is the primary, as after an
+    interrupted restart; else ""."""
+    led = {n.name: n.report.assignment.led for n in state.answering if n.report}
+    if state.having(Role.PRIMARY) or len(led) < len(state.nodes) or state.of_another_cluster:
+        return ""
+    return max(led, key=led.__getitem__)
+
+
 def _lacking(pair: Pair) -> tuple[File, ...]:
     return tuple(file for file in pair.renewal.files if file.path in _READ_AT_START)
 
