@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from pgha.limits import SETTLES_S
+from pgha.operations.apply.repair import resumed_restart
 from pgha.status.drains import without_drained
 from pgha.status.mirroring import mirrored
 from pgha.status.state import ClusterState, NodeState
@@ -27,7 +28,7 @@ def settled(
                     said.add(work)
                     say(work)
             replayed[node.name] = max(replayed[node.name], node.replayed)
-        if now - since >= SETTLES_S:
+        if now - since >= SETTLES_S or resumed_restart(state):
             break
         now, state = next(looks)
     return state

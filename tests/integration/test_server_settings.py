@@ -9,6 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from pgha import Cluster
 from pgha.hosts.local import LocalHost
 from pgha.provision.container import Provision
 from pgha.provision.server_check import check_server_settings
@@ -16,6 +17,7 @@ from pgha.settings.server_settings import parse
 from pgha.settings.topology import topology
 from tests.client.client import docker
 from tests.integration.image import IMAGE
+from tests.integration.interruptions import Interrupter
 from tests.integration.real_cluster import RealCluster
 
 RIGHT = """\
@@ -160,3 +162,16 @@ def test_a_standby_starts_though_its_primary_has_more_connections(cluster) -> No
         if node == "node-1":
             cluster.inv("failover")
     assert {in_force(cluster, node)["max_connections"] for node in ("node-0", "node-1")} == {"222"}
+
+
+def test_apply_finishes_an_interrupted_restart_of_the_primary(cluster) -> None:
+    cluster.inv("init")
+    write(cluster, "max_connections = 60\n")
+    listener = Interrupter("Stop PostgreSQL on node-0")
+    loaded = Cluster.load(str(cluster.env), environ={}, cwd=cluster.env.parent, listener=listener)
+    with pytest.raises(KeyboardInterrupt), loaded:
+        loaded.apply()
+    assert "interrupted restart" in cluster.inv("apply", "--dry-run").stdout
+    cluster.inv("apply")
+    cluster.becomes("healthy")
+    assert {in_force(cluster, node)["max_connections"] for node in ("node-0", "node-1")} == {"60"}

@@ -723,7 +723,7 @@ class Model:
         node.door = None
         yield
         if args["services"] == "all":
-            node.change(stopped=True)
+            node.change(stopped=True, reason=args.get("reason", ""))
             yield
             node.receives = False
             self._stop(node)

@@ -14,6 +14,7 @@ from pgha.errors import Failed, Refused
 from pgha.layout import Node
 from pgha.operations.apply import risks
 from pgha.operations.apply.changes import Work
+from pgha.operations.apply.repair import resumed_restart
 from pgha.operations.apply.rounds import MOST_ROUNDS, next_round, pairs_of
 from pgha.operations.apply.wanted import READ
 from pgha.operations.execute import Outcome, after, joined, with_notes
@@ -62,7 +63,7 @@ class Applying:
 
     def __init__(self, access: Access, changing: Changing, doubts: risks.Doubts) -> None:
         self._access, self._changing, self._doubts = access, changing, doubts
-        self._goes_on = self.moved_members = False
+        self._goes_on = self._resumes = self.moved_members = False
         self.departed: list[Node] = []
 
     def run(self, *, dry_run: bool, confirm: Confirm | None) -> Outcome:
@@ -87,8 +88,14 @@ class Applying:
     def _settings(self, dry_run: bool, confirm: Confirm | None) -> Outcome:
         prepare = guarded(self._access, self._prepare)
         first = self._changing.in_turn("apply", prepare, dry_run=dry_run, confirm=confirm)
-        if dry_run and self._goes_on:
+        if dry_run and (self._goes_on or self._resumes):
             return with_notes(first, ROUNDS, *first.plan.notes)
+        if self._resumes:
+            # Only a running primary shows the risks to ask about.
+            with after(first.done):
+                rest = self._settings(False, confirm)
+            both = joined(first, rest)
+            return replace(both, plan=replace(both.plan, loses=rest.plan.loses))
         whole = first
         for _ in range(MOST_ROUNDS - 1):
             if self._goes_on:
@@ -104,6 +111,10 @@ class Applying:
         return replace(done, plan=replace(done.plan, changes=()))
 
     def _prepare(self, state: ClusterState) -> tuple[str, Work]:
+        resumed = resumed_restart(state)
+        self._resumes = resumed is not None
+        if resumed:
+            return "Finish the interrupted restart of the primary", resumed
         reach, provision = self._access.reach, self._access.provision
         now = read_actual(reach, provision, READ)
         certificates = new_certificates(provision, now)

@@ -31,6 +31,9 @@ from pgha.provision.container import Provision
 from pgha.provision.files import File, prepared
 from pgha.status.state import ClusterState
 
+# The node records it, so the next run can tell an interrupted restart from `stop`.
+RESTARTING = "new settings"
+
 
 def write(container: str, files: tuple[File, ...]) -> Command:
     """These files, durably, in a container that runs."""
@@ -117,7 +120,7 @@ def _started_again(
         f"Stop PostgreSQL on {name}",
         name,
         needs,
-        verb(verbs.Halt("all", reason="new settings"), HALT_S),
+        verb(verbs.Halt("all", reason=RESTARTING), HALT_S),
         services_stopped(name),
     )
     begin = serve(name, term, f"Start PostgreSQL on {name}")

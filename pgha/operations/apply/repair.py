@@ -1,8 +1,9 @@
-"""Better settings for nodes whose PostgreSQL does not start with those that it has. Pure."""
+"""What `apply` does first if PostgreSQL is down: fix its settings, or finish a restart. Pure."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
 
 from pgha.operations.apply.changes import Work
 from pgha.operations.apply.differences import (
@@ -14,9 +15,10 @@ from pgha.operations.apply.differences import (
 )
 from pgha.operations.apply.pair import Pair
 from pgha.operations.apply.refusals import require_changeable
-from pgha.operations.apply.reload import write
+from pgha.operations.apply.reload import RESTARTING, write
 from pgha.operations.apply.rolling import Turn
 from pgha.operations.change import merged
+from pgha.operations.failover.switchover import failover
 from pgha.operations.plan import Plan, Run, Step, stages, while_up
 from pgha.operations.recovery.rejoin import recovery
 from pgha.protocol.report import Role
@@ -47,6 +49,18 @@ def mending(state: ClusterState, provision: Provision, pairs: Mapping[str, Pair]
     if state.primary is None:
         return Work(changes, (given,), ("Next: inv start, then inv apply",))
     return Work(changes, (given, Turn(recovery, hold=True)))
+
+
+def resumed_restart(state: ClusterState) -> Work | None:
+    """Plan the start of a primary that an interrupted `apply` left stopped; None if there is none.
+
+    It gets a new term, because the other nodes may have begun an election meanwhile.
+    """
+    name = stopped_primary(state)
+    report = state.node(name).report if name else None
+    if report is None or not report.assignment.stopped or report.assignment.reason != RESTARTING:
+        return None
+    return Work((), (Turn(partial(failover, to=name), hold=True),))
 
 
 def stopped_primary(state: ClusterState) -> str:

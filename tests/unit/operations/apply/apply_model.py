@@ -22,6 +22,7 @@ from pgha.operations.apply.differences import (
     server_values,
     values_of,
 )
+from pgha.operations.apply.repair import resumed_restart
 from pgha.operations.apply.rounds import MOST_ROUNDS, next_round, pairs_of
 from pgha.operations.execute import Listener, execute
 from pgha.operations.plan import Run
@@ -113,6 +114,9 @@ class ApplyModel(Model):
 
     def apply(self) -> None:
         """Raises Cut, and what the command would."""
+        if resumed := resumed_restart(self.whole()):
+            (turn,) = resumed.turns
+            self._carry_out(turn.operation, turn.hold)
         for _ in range(MOST_ROUNDS):
             due = self.plan()
             for turn in due.work.turns:

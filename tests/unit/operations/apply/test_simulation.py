@@ -191,6 +191,24 @@ def test_nodes_whose_postgresql_does_not_start_get_better_settings(down) -> None
     finish(model)
 
 
+@pytest.mark.parametrize("later", [0, 1], ids=["old files", "new files"])
+def test_apply_alone_finishes_an_interrupted_restart_of_the_primary(later) -> None:
+    def cut_off(left):
+        model = edited("limit-down")
+        model.left = left
+        with pytest.raises(Cut):
+            model.apply()
+        return model
+
+    stopped = next(n for n in itertools.count() if cut_off(n).whole().primary is None)
+    model = cut_off(stopped + later)
+    assert model.whole().primary is None
+    model.apply()
+    settle(model)
+    assert judge(model.whole())[0] is Verdict.HEALTHY
+    assert (model.plan().work.turns, model.unread()) == ((), [])
+
+
 def warnings(*kinds: str) -> dict[str, str]:
     return {c.name: c.warning for c in edited(*kinds).plan().work.changes if c.warning}
 
