@@ -117,7 +117,11 @@ def of_firewall(
         if seen[host.name].matches(rules_text(site, provision, host), names):
             unverified = "is configured, but checking that it is loaded needs root"
             state = "is loaded" if seen[host.name].loaded else unverified
-            yield fine("firewall", host.name, f"The nftables table for Swarm's ports {state}.")
+            yield fine(
+                "firewall",
+                host.name,
+                f"The nftables table that closes Swarm's ports to outsiders {state}.",
+            )
         elif host.engine and host.engine.swarm.state != "inactive":
             message = "The nftables table that closes Swarm's ports is missing or out of date."
             yield wrong("firewall", host.name, message, "inv apply")

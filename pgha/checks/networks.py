@@ -39,8 +39,8 @@ def of_mtu(site: Site, provision: Provision) -> Iterator[Problem]:
     assumed = max((n.mtu for h in site.hosts for n in h.networks if n.name in ours), default=link)
     if assumed > link:
         message = (
-            f"The cluster's networks assume an MTU of {assumed}, but the link between the hosts has"
-            f" {link}. Queries that return large results can hang."
+            f"The cluster's networks assume an MTU of {assumed}, but the MTU between the hosts is "
+            f"{link}. Queries that return large results can hang."
         )
         remedy = "Recreate them, with downtime: inv destroy (it keeps the data), then inv setup"
         yield warning("networks", None, message, remedy)

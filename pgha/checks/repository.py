@@ -94,10 +94,14 @@ def of_sharing(directory: str, sharing: Sharing) -> Problem:
     unknown = "Could not verify that the hosts share BACKUP_REPO"
     if blind := [name for name, view in views.items() if view.error]:
         why = views[blind[0]].error.rstrip(".")
-        return warning(CHECK, None, f"{unknown}: {blind[0]} cannot read it ({why}).", "inv doctor")
+        return warning(
+            CHECK, None, f"{unknown}: {blind[0]} cannot read {directory} ({why}).", "inv doctor"
+        )
     if sharing.unwritable:
         told = f"{unknown}: {writer} cannot write to {directory} ({sharing.unwritable})."
-        return warning(CHECK, None, told, "Make it writable; no backup can be taken until then.")
+        return warning(
+            CHECK, None, told, "Backups will fail until you make the directory writable."
+        )
     return fine(CHECK, None, f"{', '.join(views)} share the backup directory {directory}.")
 
 
@@ -179,7 +183,9 @@ def _kept(provision: Provision, name: str) -> str:
     """Say where a key can be read that the env file no longer has."""
     node = provision.topology.node(name)
     file = f"{node.volumes.etc_pgpool}/{paths.BACKUP_CONF.relative_to(ETC)}"
-    return f"{name}'s current BACKUP_KEY is the value of {_KEY} in {file} on {node.host}."
+    return (
+        f"To find the BACKUP_KEY that {name} still uses, look up {_KEY} in {file} on {node.host}."
+    )
 
 
 def _options(config: str) -> dict[str, str]:

@@ -28,8 +28,9 @@ def require_meant(settings: Settings, source: Source, tell: Callable[[str], None
         )
     if tell is not None:
         tell(
-            f"Using the built-in default cluster {settings.compose_project_name}. For a cluster of "
-            f"this project, add {' or '.join(f'-e {name}' for name in names)}."
+            "No env file was selected, so pgha is using its default settings (cluster "
+            f"{settings.compose_project_name}). To use one of your env files, add "
+            f"{' or '.join(f'-e {name}' for name in names)}."
         )
 
 

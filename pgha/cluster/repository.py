@@ -194,7 +194,10 @@ def listing(access: Access, *, life: str = "", verify: bool = False) -> Listing:
             raise
         return listing_of(document)
     if life and life not in (each.life for each in found.lives):
-        raise Refused(f"--life {life} matches no backup history of {cluster}.", next="inv backups")
+        raise Refused(
+            f"Invalid --life: {cluster} has no series of backups with the ID {life}.",
+            next="inv backups",
+        )
     if row is None or life:
         return found
     said = replace(found.row, error=row.error, waiting=row.waiting, rehearsal=row.rehearsal)

@@ -231,10 +231,10 @@ def _of_agent(entry: Entry) -> Event | None:
     if entry.event == "applied":
         return replace(event, kind=Kind.APPLIED, text=entry.text("text"), by=entry.by, nodes=())
     if entry.event == "elected":
-        text = f"{node} was elected primary but did not take over (election term {entry.term})"
+        text = f"{node} was elected primary but did not take over (election number {entry.term})"
         return replace(event, kind=Kind.ELECTED, text=text, by=entry.by, to=node)
     if entry.event == "opened":
-        text = f"{node} resumed serving clients (election term {entry.term})"
+        text = f"{node} resumed serving clients (election number {entry.term})"
         cause, out_s = entry.text("cause"), entry.seconds_of("out_s")
         return replace(
             event, kind=Kind.REOPENED, text=told or text, cause=cause, to=node, out_s=out_s
@@ -246,7 +246,7 @@ def _of_agent(entry: Entry) -> Event | None:
         text = f"{node} resumed after being suspended"
         return replace(event, kind=Kind.WENT_ON, text=told or text)
     if entry.event == "passed-over":
-        text = f"{node} came back and found a different primary (election term {entry.term})"
+        text = f"{node} came back and found a different primary (election number {entry.term})"
         return replace(event, kind=Kind.PASSED_OVER, text=told or text)
     if entry.event == "rejoined":
         how, upstream = entry.text("how"), entry.text("upstream")

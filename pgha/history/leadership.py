@@ -212,7 +212,7 @@ def _cause(this: Leadership, fence: Entry | None, lost: list[Entry], recorded: b
 
 def _text(this: Leadership, old: str | None, cause: str, again: bool) -> str:
     if again:
-        text = f"{this.node} became the primary again (election term {this.term})"
+        text = f"{this.node} became the primary again (election number {this.term})"
     elif old is None:
         text = f"{this.node} became the primary"
     else:

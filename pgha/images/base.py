@@ -82,7 +82,10 @@ def make_base_there(host: Host, root: Root, name: str, suite: str, report: Repor
     try:
         _mmdebstrap(host, suite, partial(base_there_command, root, name, suite), report)
     except Failed as failure:
-        failure.details += (f"To pull one instead, set BASE_IMAGE=debian:{suite} in the env file.",)
+        failure.details += (
+            f"To pull a base image instead of building it, set BASE_IMAGE=debian:{suite} in the "
+            "env file.",
+        )
         raise
 
 
@@ -105,7 +108,9 @@ def make_base(
             "This machine has no tool to build a Debian base image. Install mmdebstrap, or set "
             "BASE_IMAGE to a Debian 13 or later image.",
             next="apt-get install mmdebstrap",
-            details=("inv setup installs mmdebstrap on a host, which then builds the base image.",),
+            details=(
+                "Or run inv setup, which builds the base image on one of the cluster's hosts.",
+            ),
         )
     report(f"Build {name} with {tool}")
     with tempfile.TemporaryDirectory(prefix="pgha-base-") as place:

@@ -160,8 +160,9 @@ def about_pulling(settings: Settings) -> tuple[str, ...]:
     if not settings.docker_hub_image:
         return ()
     return (
-        f"The image is built, not pulled: anyone could publish {settings.docker_hub_image_name} "
-        "on Docker Hub, where that name is unclaimed. To pull an image, set DOCKER_HUB_IMAGE_NAME.",
+        f"The image is built, not pulled, because {settings.docker_hub_image_name} is not "
+        "registered on Docker Hub, so an image with that name could come from anyone. To pull an "
+        "image, set DOCKER_HUB_IMAGE_NAME to one that you trust.",
     )
 
 

@@ -35,7 +35,11 @@ def firewall(site: Site, provision: Provision, seen: Mapping[str, Firewall]) -> 
 def removal(names: Names, seen: Mapping[str, Firewall]) -> Plan:
     """Raises Refused."""
     steps = tuple(_removal(host, has, names) for host, has in seen.items() if has.rules)
-    return Plan("Remove the firewall", stages(steps), notes=(_OPEN_AGAIN,) * bool(steps))
+    return Plan(
+        "Remove pgha's firewall rules for Swarm's ports",
+        stages(steps),
+        notes=(_OPEN_AGAIN,) * bool(steps),
+    )
 
 
 def _installation(host: str, has: Firewall, rules: str, names: Names) -> Step:

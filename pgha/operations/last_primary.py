@@ -36,7 +36,8 @@ def last_primary(state: ClusterState) -> NodeState:
         unread = [n for n in state.nodes if n not in state.readable]
         who = "No reachable node" if unread else "No node"
         raise FailoverDecides(
-            f"{who} was last running as the primary{why}. A standby must be promoted.",
+            f"{who} can start as the primary, because none had that role when it last ran{why}. A "
+            "standby must be promoted.",
             next="inv failover",
             details=tuple(f"{n.name}: {n.silence}." for n in unread),
         )
@@ -46,7 +47,7 @@ def last_primary(state: ClusterState) -> NodeState:
     if later:
         raise FailoverDecides(
             f"{last[0].name} cannot start as the primary: {later[0].name} reports that a failover "
-            f"was started since (election term {later[0].term}).",
+            f"was started since (election number {later[0].term}).",
             next="inv failover",
         )
     if len(last) > 1:

@@ -32,7 +32,7 @@ def repair(site: Site, provision: Provision) -> Plan:
     dead = [member for member in dead_members(site, provision) if member.manager]
     promotions = _promotions(site, head, len(live(head.swarm_nodes)))
     steps = (*(eviction(member, head.name) for member in dead), *promotions)
-    return Plan("Restore the Swarm's managers", stages(*steps))
+    return Plan("Restore the number of live Swarm managers", stages(*steps))
 
 
 def demotions(site: Site, cluster: str) -> Plan:
@@ -47,7 +47,7 @@ def demotions(site: Site, cluster: str) -> Plan:
         for n in head.swarm_nodes
         if n.manager and n.id not in current and _clusters(n) == {cluster}
     )
-    return Plan("Demote the former hosts in the Swarm", stages(*steps))
+    return Plan("Demote Swarm managers whose hosts have left the cluster", stages(*steps))
 
 
 def _clusters(member: SwarmNode) -> set[str]:

@@ -51,7 +51,7 @@ def require_own_directories(state: ClusterState) -> None:
                 f"The directories of {node.name} belong to the cluster {theirs}, not to {ours}. "
                 "Nothing was changed.",
                 details=(
-                    f"{place} on {node.host} is one of them.",
+                    f"One of the directories is {place} on {node.host}.",
                     f"For a separate cluster, give {ours} a different VOLUME_ROOT in its env file.",
                     f"To use the existing cluster, set COMPOSE_PROJECT_NAME={theirs}.",
                 ),
@@ -62,7 +62,8 @@ def require_no_mirror(state: ClusterState) -> None:
     """Raise Refused while the nodes follow another server: they are no cluster yet."""
     if server := mirrored(state):
         raise Refused(
-            f"The nodes are still standbys of {server}, not a cluster. Nothing was changed.",
+            f"The migration is not finished: the nodes are still standbys of {server}. Nothing "
+            "was changed.",
             next=FOLLOW,
             details=("Use init with --take-over to promote them. To start over: inv init -f",),
         )

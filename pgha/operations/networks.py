@@ -84,8 +84,9 @@ def network_notes(site: Site, provision: Provision) -> tuple[str, ...]:
     managers += sum(j.manager for j in plan.joining)
     if 0 < managers < 3:
         notes.append(
-            f"The Swarm of {plan.head} has {managers} manager{'s' * (managers > 1)}. While one is "
-            "down, no node can start. Three managers tolerate one failure (docker node promote)."
+            f"The Swarm of {plan.head} has {managers} manager{'s' * (managers > 1)}. While a "
+            "manager is down, no node can start. Three managers tolerate one failure (docker node "
+            "promote)."
         )
     return tuple(notes)
 

@@ -16,7 +16,10 @@ def require_no_owner_code(found: Mapping[str, Sequence[str]]) -> None:
         error = Refused(
             "Restoring these objects could run code written by ordinary roles with superuser "
             "privileges. Nothing was changed.",
-            details=(*lines, f"Review them and the functions that they call, then add {FLAG}."),
+            details=(
+                *lines,
+                f"Review the listed objects and the functions they call, then add {FLAG}.",
+            ),
         )
         error.again = (FLAG,)
         raise error

@@ -126,7 +126,7 @@ def _obstacles(system: System, wanted: tuple[str, ...], needs: Needs) -> Iterato
         yield _no_root(system, f"install {', '.join(wanted)}" if wanted else "use Docker")
     elif system.root is None and system.booted and host in needs.units and host != LOCAL_HOST:
         refusal = _no_root(system, "install a systemd unit")
-        refusal.details += ("To do without start at boot, run inv build, then inv init.",)
+        refusal.details += ("If the nodes need not start at boot, run inv build, then inv init.",)
         yield refusal
     elif wanted and system.apt_holder:
         yield Refused(

@@ -28,7 +28,7 @@ def require_not_overtaken(state: ClusterState) -> None:
     if state.primary is not None and state.overtaken:
         raise Refused(
             f"A failover away from {state.primary.name} was started but not finished (election "
-            f"term {state.term}).",
+            f"number {state.term}).",
             next="inv failover",
         )
 

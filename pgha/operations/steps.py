@@ -67,7 +67,7 @@ def may_be_a_primary(node: NodeState) -> bool:
 
 def fence_for_good(name: str, primary: str) -> Step:
     """Nobody waits for its checkpoint: it finds no majority any more."""
-    reason = f"replaced by {primary}" if name != primary else "it begins a new term"
+    reason = f"replaced by {primary}" if name != primary else "it is being re-elected"
     return fence_at_once(name, reason)
 
 
@@ -153,7 +153,7 @@ def put_right(primary: NodeState) -> Step | None:
     name = primary.name
     words = f"{name} is ready for replication"
     return Step(
-        f"Repair the PostgreSQL user and database needed for replication on {name}",
+        f"Repair the replication role and its access to database postgres on {name}",
         name,
         has_role(name, Role.PRIMARY),
         verb(verbs.PutRight()),

@@ -83,6 +83,6 @@ def shortage(coming_bytes: int | None, free_bytes: int) -> str:
         return ""
     lacking = coming_bytes + SPARE_BYTES - free_bytes
     return (
-        f"the data is {coming_bytes / GIB:.1f} GB, and {free_bytes / GIB:.1f} GB are free. Free "
-        f"another {lacking / GIB:.1f} GB on its data disk, or use a larger disk."
+        f"the data to copy is {coming_bytes / GIB:.1f} GB, and {free_bytes / GIB:.1f} GB are "
+        f"free. Free another {lacking / GIB:.1f} GB on the node's data disk, or use a larger disk."
     )

@@ -58,7 +58,10 @@ def notes(door: Door, form: str, ca_file: str) -> Iterator[str]:
     elif form in _DEFAULT and door.settings.tls is Tls.REQUIRED:
         yield "This cluster requires TLS, so Node.js drivers need --for node."
     if door.fail_fast:
-        yield "With --fail-fast, a blocked COPY or a brief network outage can end a session."
+        yield (
+            "The short timeouts of --fail-fast can disconnect healthy sessions, for example "
+            "during a brief network outage or while a COPY waits for a lock."
+        )
     elif door.proxy is None and form in _DEFAULT:
         yield (
             "--for libpq, node, prisma, go or asyncpg adds that driver's timeouts and TLS "

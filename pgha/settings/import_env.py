@@ -116,7 +116,7 @@ class Imported:
         for line in self.passed:
             yield f"Line {line}: ignored, as in db_ctl.sh, because it is not NAME=value."
         if self.settings.secrets_command:
-            yield "SECRETS_COMMAND was not run. Review it: every command using this file runs it."
+            yield "SECRETS_COMMAND was not run. Review it: pgha runs it whenever this file is used."
         yield from self._about_mode()
         if len(births(self.settings)) == 2:
             yield (

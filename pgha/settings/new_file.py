@@ -20,7 +20,7 @@ POOL = IPv4Network("10.48.0.0/13")
 PASSWORDS = ("POSTGRES_PASSWORD", "REPLICATION_PASSWORD", "PCP_PASSWORD")
 _ALIAS = BY_NAME["PGPOOL_ALIAS"].default
 _COMMENTS = {
-    "POSTGRES_PASSWORD": "Keep these out of git, or replace them with SECRETS_COMMAND.",
+    "POSTGRES_PASSWORD": "Keep these passwords out of git, or supply them with SECRETS_COMMAND.",
     "VOLUME_ROOT": "No other cluster on these hosts may use this directory or these subnets.",
     "ALLOW": "With PUBLISH: every role except the superuser may connect from these networks.",
 }

@@ -63,8 +63,8 @@ def remarks(text: str, *, source: str, environ: Mapping[str, str]) -> Iterator[s
             yield f"{source}:{last[name].line}: {name} comes from {COMMAND}; this line is not used."
     if (given["BACKUP_REHEARSE"].value or "0") != "0" and not given["WITNESS_NODE"].value:
         yield (
-            "BACKUP_REHEARSE has no effect without a witness. Remove it, and schedule "
-            "`restore --rehearse` with cron or CI instead."
+            "BACKUP_REHEARSE has no effect without a witness, which runs the test restores. "
+            "Remove the setting, and schedule `restore --rehearse` with cron or CI instead."
         )
     names = (*POSTGRESQLS_OWN, *overridden(assignments, environ))
     here = {name: environ[name] for name in names if name in shell_of(environ)}

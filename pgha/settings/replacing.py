@@ -70,7 +70,7 @@ def left_to_do(settings: Settings, old: str, new: Node) -> Iterator[str]:
         f"with the single name {settings.public_name or settings.pgpool_alias} stay valid."
     )
     if new.outside and settings.public_name:
-        yield f"In DNS, point {old}'s A record of {settings.public_name} to {new.public_host}."
+        yield f"In DNS, replace {old}'s address with {new.public_host} for {settings.public_name}."
     if settings.monitor_publish and new.carries_data:
         yield "Regenerate each proxy's files, and restart it: inv proxy --write DIR"
     if settings.monitor_port:

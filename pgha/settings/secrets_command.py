@@ -52,7 +52,9 @@ def with_secrets(
         place = f"{source}:{given.line}" if given.line else f"the {ENVIRONMENT}"
         raise Usage(
             f"{COMMAND} in {place} {why}; no host was contacted.",
-            details=(f"It runs in {cwd}, and must print lines such as POSTGRES_PASSWORD=….",),
+            details=(
+                f"The command runs in {cwd}, and must print lines such as POSTGRES_PASSWORD=….",
+            ),
         ) from None
 
 

@@ -167,8 +167,8 @@ class Settings:
     postgres_backend_subnet: IPv4Network = variable(
         kinds.SUBNET,
         "10.0.0.0/24",
-        "The network between the nodes. A Docker Swarm that `init` did not create uses "
-        "10.0.0.0/24 itself, unless its --default-addr-pool differs: choose another subnet then.",
+        "The subnet of the network between the nodes. Change it if you created the Docker Swarm "
+        "yourself with the default address pool, because such a Swarm already uses 10.0.0.0/24.",
     )
     postgres_frontend_subnet: IPv4Network = variable(
         kinds.SUBNET, "10.0.1.0/24", "The network that applications join."
@@ -206,9 +206,10 @@ class Settings:
     publish: tuple[str, ...] = variable(
         kinds.OWN_ADDRESSES,
         "",
-        "The host addresses on which PGPOOL_PORT, PGPORT and POOLER_PORT (if set) are published:"
-        " one per node, in the order of the nodes here, or one for all (0.0.0.0: every address)."
-        " Empty: only containers on the cluster's networks can connect.",
+        "The host addresses on which PGPOOL_PORT, PGPORT and POOLER_PORT (if set) are published. "
+        "Give one for all nodes (0.0.0.0: every address), or one per node in this order: "
+        "MASTER_NODE, the standbys, WITNESS_NODE. Empty: only containers on the cluster's "
+        "networks can connect.",
     )
     public_name: str = variable(
         kinds.DNS_NAME,
@@ -238,8 +239,8 @@ class Settings:
     swarm_firewall: bool = variable(
         kinds.ON_OFF,
         "off",
-        "on: an nftables table on each host closes Swarm's ports, except on its private network or"
-        " to its members. It needs root. Not used in single mode.",
+        "on: nftables rules on each host block Docker Swarm's ports, except for traffic from the "
+        "hosts' private network or from Swarm members. Requires root. Not used in single mode.",
     )
     swarm_allow: tuple[IPv4Network, ...] = variable(
         kinds.NETWORKS,
@@ -292,9 +293,9 @@ class Settings:
     pgpool_clients: int = variable(
         kinds.whole(1, 1000, "a number of clients", or_zero=True),
         "0",
-        "The maximum number of concurrent clients of each node's Pgpool-II; further clients are"
-        " queued. 0: based on memory, at most 100 (with MODE=single, across all nodes)."
-        " PostgreSQL's max_connections is sized for all of them.",
+        "The maximum number of concurrent clients of each node's Pgpool-II; further clients are "
+        "queued. 0: based on memory, at most 100 per node (with MODE=single, 100 in total). "
+        "PostgreSQL's max_connections is sized for the clients of all nodes together.",
     )
 
     postgres_version: int = variable(
@@ -336,9 +337,9 @@ class Settings:
     memory_mb: int = variable(
         kinds.whole(128, 99_999_999, "a number of megabytes", or_zero=True),
         "0",
-        "The memory that PostgreSQL and Pgpool-II are sized for, in MB, for all of this cluster's"
-        " data nodes on one host. 0: the host's memory, divided equally among its clusters at"
-        " `init`. Existing clusters are not resized.",
+        "The memory per host, in MB, that PostgreSQL and Pgpool-II are sized for. This cluster's "
+        "data nodes on the same host share that amount. 0: the host's memory, divided equally "
+        "among its clusters at `init`. Existing clusters are not resized.",
     )
     shm_size_mb: int = variable(
         kinds.whole(64, 99_999_999, "a number of megabytes"),
@@ -439,22 +440,23 @@ class Settings:
     monitor_publish: bool = variable(
         kinds.ON_OFF,
         "off",
-        "on: MONITOR_PORT is also published at the addresses of PUBLISH, without TLS or a password,"
-        " for the networks that ALLOW opens to all roles.",
+        "on: also publish MONITOR_PORT on the host addresses in PUBLISH, without TLS or a "
+        "password. If the ALLOW setting is used, only the networks that it lists without a role "
+        "may connect.",
     )
 
     docker_hub_image: bool = variable(
         kinds.TRUE_FALSE,
         "true",
-        "true: pull the image, unless DOCKER_HUB_IMAGE_NAME has its default. Otherwise pgha "
-        "builds it.",
+        "true: pull the image if you have set your own DOCKER_HUB_IMAGE_NAME, and build it if you "
+        "have not. false: always build the image.",
         opens="The image",
     )
     docker_hub_image_name: str = variable(
         kinds.IMAGE_NAME,
         UNOWNED_IMAGE,
-        "The name of the published image, and of the one that is built. Nobody owns the default"
-        " name on Docker Hub, so it is never pulled.",
+        "The name of the nodes' Docker image, whether pulled or built. The default name is never "
+        "pulled, because it is not registered on Docker Hub.",
     )
     docker_hub_image_version: str = variable(
         kinds.IMAGE_TAG, "latest", "The published image's tag."
@@ -500,9 +502,10 @@ class Settings:
     pgpool_suite: str = variable(
         kinds.pattern(r"[a-z]*", "auto, a Debian suite such as forky, or an empty value"),
         "auto",
-        "Where Pgpool-II comes from. auto: pgha builds it from Debian 13's source, with patches. "
-        "A Debian suite: that suite's package, from the base image's mirror. Empty: the package "
-        "of the base image or of APT_SOURCE. The packages have bugs that affect applications.",
+        "Where Pgpool-II comes from. auto: pgha builds it from Debian 13's source, with bug "
+        "fixes. The name of a Debian suite, such as forky: install that suite's package from the "
+        "base image's mirror. Empty: install the package of the base image or of APT_SOURCE. Only "
+        "auto includes pgha's fixes for Pgpool-II bugs that affect applications.",
     )
     locales: tuple[Locale, ...] = variable(
         LOCALES,
@@ -574,54 +577,70 @@ class Settings:
     volume_root: str = variable(
         kinds.HOST_DIRECTORY,
         "/data/docker/postgres-cluster",
-        "The parent of all directories below, on every host, unless they are set individually.",
+        "The parent directory, on every host, of each *_VOLUME_* directory that you do not set.",
         opens="Directories on the hosts",
     )
     master_volume_etc_pgpool: str = volume(
-        "master/etc/pgpool2", "MASTER_NODE: the Pgpool-II and node configuration."
+        "master/etc/pgpool2", "MASTER_NODE's directory for Pgpool-II and node configuration."
     )
-    master_volume_etc_ssh: str = volume("master/etc/ssh", "MASTER_NODE: its SSH server's keys.")
-    master_volume_root_ssh: str = volume("master/root/ssh", "MASTER_NODE: the operator's keys.")
+    master_volume_etc_ssh: str = volume(
+        "master/etc/ssh", "MASTER_NODE's directory for SSH host keys."
+    )
+    master_volume_root_ssh: str = volume(
+        "master/root/ssh", "MASTER_NODE's directory for the operator's SSH keys."
+    )
     master_volume_postgres_ssh: str = volume(
-        "master/postgresql/ssh", "MASTER_NODE: the keys with which nodes reach one another."
+        "master/postgresql/ssh", "MASTER_NODE's directory for the SSH keys used between nodes."
     )
     master_volume_postgres_archive: str = volume(
-        "master/postgresql/archive", "MASTER_NODE: CLUSTER_ARCHIVE."
+        "master/postgresql/archive", "MASTER_NODE's directory for archived WAL (CLUSTER_ARCHIVE)."
     )
-    master_volume_postgres_data: str = volume("master/postgresql/data", "MASTER_NODE: the data.")
+    master_volume_postgres_data: str = volume(
+        "master/postgresql/data", "MASTER_NODE's directory for PostgreSQL's data."
+    )
     standby_volume_etc_pgpool: str = volume(
-        "standby/etc/pgpool2", "STANDBY_NODE: the Pgpool-II and node configuration."
+        "standby/etc/pgpool2", "STANDBY_NODE's directory for Pgpool-II and node configuration."
     )
-    standby_volume_etc_ssh: str = volume("standby/etc/ssh", "STANDBY_NODE: its SSH server's keys.")
-    standby_volume_root_ssh: str = volume("standby/root/ssh", "STANDBY_NODE: the operator's keys.")
+    standby_volume_etc_ssh: str = volume(
+        "standby/etc/ssh", "STANDBY_NODE's directory for SSH host keys."
+    )
+    standby_volume_root_ssh: str = volume(
+        "standby/root/ssh", "STANDBY_NODE's directory for the operator's SSH keys."
+    )
     standby_volume_postgres_ssh: str = volume(
-        "standby/postgresql/ssh", "STANDBY_NODE: the keys with which nodes reach one another."
+        "standby/postgresql/ssh", "STANDBY_NODE's directory for the SSH keys used between nodes."
     )
     standby_volume_postgres_archive: str = volume(
-        "standby/postgresql/archive", "STANDBY_NODE: CLUSTER_ARCHIVE."
+        "standby/postgresql/archive", "STANDBY_NODE's directory for archived WAL (CLUSTER_ARCHIVE)."
     )
-    standby_volume_postgres_data: str = volume("standby/postgresql/data", "STANDBY_NODE: the data.")
+    standby_volume_postgres_data: str = volume(
+        "standby/postgresql/data", "STANDBY_NODE's directory for PostgreSQL's data."
+    )
     witness_volume_etc_pgpool: str = volume(
-        "witness/etc/pgpool2", "WITNESS_NODE: the Pgpool-II and node configuration."
+        "witness/etc/pgpool2", "WITNESS_NODE's directory for Pgpool-II and node configuration."
     )
-    witness_volume_etc_ssh: str = volume("witness/etc/ssh", "WITNESS_NODE: its SSH server's keys.")
-    witness_volume_root_ssh: str = volume("witness/root/ssh", "WITNESS_NODE: the operator's keys.")
+    witness_volume_etc_ssh: str = volume(
+        "witness/etc/ssh", "WITNESS_NODE's directory for SSH host keys."
+    )
+    witness_volume_root_ssh: str = volume(
+        "witness/root/ssh", "WITNESS_NODE's directory for the operator's SSH keys."
+    )
     witness_volume_postgres_ssh: str = volume(
-        "witness/postgresql/ssh", "WITNESS_NODE: the keys with which nodes reach one another."
+        "witness/postgresql/ssh", "WITNESS_NODE's directory for the SSH keys used between nodes."
     )
     witness_volume_postgres_archive: str = volume(
-        "witness/postgresql/archive", "WITNESS_NODE: the WAL that it keeps."
+        "witness/postgresql/archive", "WITNESS_NODE's directory for the WAL that it receives."
     )
 
     standby_2_node: str = more_node(
-        "A third data node, on which `init` creates another standby. In ha mode, the host's name."
-        " Empty: none. Each number has its own address and directories, so numbers may be skipped.",
+        "A third data node, on which `init` creates another standby. In ha mode, the host's name. "
+        "Empty: none. STANDBY_2_NODE to STANDBY_5_NODE need not be used in order.",
         opens="More standbys",
     )
     standby_2_ssh: Destination = ssh("The SSH destination of STANDBY_2_NODE; see MASTER_SSH.")
     standby_2_ip: IPv4Address = more_ip(2, "STANDBY_2_NODE's address on the backend network.")
     standby_2_volume_etc_pgpool: str = more_volume(
-        2, "etc/pgpool2", "STANDBY_2_NODE: its directories, as for STANDBY_NODE."
+        2, "etc/pgpool2", "STANDBY_2_NODE's directory for Pgpool-II and node configuration."
     )
     standby_2_volume_etc_ssh: str = more_volume(2, "etc/ssh")
     standby_2_volume_root_ssh: str = more_volume(2, "root/ssh")

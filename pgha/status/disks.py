@@ -37,9 +37,9 @@ def time_left(disk: Disk) -> str:
     if growth <= 0 or (days := disk.free_bytes / growth / DAY_S) > 365:
         return ""
     if days * 24 < 2:
-        return " At this rate it will be full within two hours."
+        return " At this rate the disk will be full within two hours."
     left = f"{days:.0f} days" if days >= 2 else f"{days * 24:.0f} hours"
-    return f" At this rate it will be full in about {left}."
+    return f" At this rate the disk will be full in about {left}."
 
 
 def of_filling_disks(state: ClusterState) -> Iterator[Problem]:

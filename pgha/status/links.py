@@ -192,7 +192,11 @@ def cut_from_primary(state: ClusterState, name: str) -> str:
 def mended(state: ClusterState) -> str:
     """What is to be said where a link was lost a moment ago."""
     # A round of Docker's NetworkDB for the networks, and one for the addresses in them: 30 s each.
-    return " Docker recovers from a lost link within a minute." if state.topology.swarm else ""
+    return (
+        " After a network outage, allow Docker's overlay network a minute to reconnect."
+        if state.topology.swarm
+        else ""
+    )
 
 
 def remedy(state: ClusterState, name: str) -> str:

@@ -31,7 +31,10 @@ def print_listing(listing: Listing, console: Console) -> None:
         say(f"Cannot upload WAL to the repository: {listing.row.error}", markup=False)
     say(in_a_line(listing.row) or "There is no backup yet.")
     if len(listing.lives) > 1 and not any(life.present for life in listing.lives):
-        say("The repository has several backup histories for this cluster. Pick one with --life.")
+        say(
+            "The repository has several series of backups for this cluster (each init, restore or "
+            "upgrade starts one). Pass the ID of one to --life."
+        )
 
 
 def _lives(lives: tuple[Summary, ...]) -> Table:

@@ -107,7 +107,7 @@ def _of_unreadable_wal(state: ClusterState, node: NodeState) -> Iterator[Problem
         remedy = f"{remove}, then inv start"
     elif wal.fault == WalFault.FILES:
         remedy = _bring_back(state, name) if state.primary else instead(state)
-    message = f"A failover cannot rely on {name}, which cannot read its own WAL{because(why)}."
+    message = f"{name} cannot read its own WAL, so a failover that needs it may fail{because(why)}."
     yield Problem("wal-unreadable", name, message, remedy)
 
 

@@ -180,7 +180,8 @@ def _overtaken(state: ClusterState) -> Iterator[Problem]:
     if primary is not None and state.overtaken:
         message = (
             f"A failover was started and did not finish. {primary.name} is still the primary, but "
-            f"the nodes that voted in that election (term {state.term}) stopped replicating."
+            f"the nodes that voted in the failover (election number {state.term}) stopped "
+            "replicating."
         )
         yield Problem("overtaken", primary.name, message, "inv failover")
 

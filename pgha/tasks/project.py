@@ -45,6 +45,7 @@ def _checked(file: str, section: Any) -> Project:
     given = dict(section) if hasattr(section, "keys") else {"": section}
     if section is not None and not all(isinstance(v, _KEYS.get(k, ())) for k, v in given.items()):
         raise Usage(
-            f"{file}: the `pgha:` section accepts only `env: NAME` and `require_env: true`."
+            f"{file}: the `pgha:` section has an invalid key or value. It accepts only `env: "
+            "NAME` and `require_env: true`."
         )
     return Project(file, given.get("env"), given.get("require_env", False))

@@ -115,7 +115,10 @@ class ClusterTask(Task[Callable[..., Any]]):
         from pgha.tasks.console import Printer
 
         if not args or not isinstance(args[0], Context):
-            raise TypeError(f"{self.path} takes a Context or a Connection as its first argument.")
+            raise TypeError(
+                f"The first argument of {self.path} is missing, or is not an Invoke Context or a "
+                "Fabric Connection."
+            )
         try:
             _, *given = inspect.signature(self.body).bind(*args, **kwargs).arguments.items()
         except TypeError as error:

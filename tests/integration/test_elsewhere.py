@@ -130,7 +130,7 @@ def test_nodes_follow_another_server_and_take_over_its_last_row(server, tmp_path
         assert (codes(), there(server, slots)) == (["following-server"], "2")
         assert PASSWORD not in unquote(docker("top", cluster.container("node-0")))
         for command in ("init", "failover", "apply"):
-            assert "not a cluster" in cluster.inv(command, check=3).stderr
+            assert "are still standbys" in cluster.inv(command, check=3).stderr
 
         cluster.kill("node-1")
         there(server, "INSERT INTO late VALUES (1)")

@@ -66,7 +66,7 @@ def test_a_running_cluster_catches_up_with_the_other_servers_transaction_ids(tmp
             with plain.plain_server(past_xid=past) as other:
                 words = ("init", "--from", other.uri(), *["--dry-run"] * warned)
                 done = cluster.inv(*words, *PASSWORD, stdin=plain.PASSWORD)
-            assert ("expect them to rise" in done.stdout + done.stderr) == warned
+            assert ("by transaction ID may stall" in done.stdout + done.stderr) == warned
         assert xid(Server(cluster.container("node-0"))) > 2**20
     finally:
         cluster.tear_down()

@@ -182,6 +182,6 @@ def test_the_rehearsal_names_what_is_in_the_way(tmp_path):
         sql(cluster, 'CREATE TABLE t (name text COLLATE "de-x-icu" UNIQUE)')
         said = cluster.inv("upgrade", "--rehearse", check=3).stderr
         assert re.search(r"postgres uses collation version \S+ of ICU", said)
-        assert "A rehearsal with dump and restore succeeded" in said
+        assert "A test upgrade by dump and restore succeeded" in said
         cluster.change(SHM_SIZE_MB="300")
         assert "settings changes are unapplied" in cluster.inv("upgrade", check=3).stderr

@@ -120,7 +120,7 @@ def _ship(context: Context, state: ClusterState, primary: str) -> None:
         raise Refused(
             "Could not upload the latest WAL to the repository; nothing was changed.",
             next="inv status",
-            details=(error.message, "To destroy without that upload: inv stop, then retry."),
+            details=(error.message, "To skip the WAL upload, run inv stop, then destroy again."),
         ) from error
 
 

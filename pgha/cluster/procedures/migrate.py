@@ -60,8 +60,9 @@ def _with_xid_warning(context: Context, found: Elsewhere) -> Elsewhere:
         return found
     warning = (
         f"Warning: this cluster's transaction IDs ({ours}) are lower than the source server's "
-        f"({found.next_xid}), which stalls applications that expect them to rise. To avoid that, "
-        "add --force, which creates the cluster again."
+        f"({found.next_xid}). Applications that track their progress by transaction ID may stall. "
+        "To avoid that, add --force, which moves this cluster's data aside and recreates the "
+        "cluster."
     )
     context.listener.said(warning)
     return replace(found, remarks=(*found.remarks, warning))

@@ -157,7 +157,7 @@ def _about_the_project(root: Path, path: Path, *, secret: bool) -> Iterator[str]
     if tasks is not None and "pgha" not in tasks:
         yield "tasks.py was not changed. To run pgha through `inv`, add pgha.tasks.namespace to it."
     if os.path.exists(root / "env" / "pyvenv.cfg"):
-        yield f"env/ is also a virtual environment: deleting it would delete {path.name}."
+        yield f"env/ is also a Python virtualenv. Save {path.name} before you ever delete env/."
 
 
 def _text(path: Path) -> str | None:

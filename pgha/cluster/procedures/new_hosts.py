@@ -143,9 +143,10 @@ def _published(context: Context, site: Site, name: str) -> dict[str, str]:
     inner = swarm_address(site, host, settings.swarm_interface)
     best = [each for each in alike if each == was] or [e for e in alike if e == inner] or alike
     if len(best) != 1:
+        kind = "public" if is_public(was) else "private"
         raise Refused(
             f"Cannot choose an address to replace {was} in PUBLISH: {name} has "
-            f"{' and '.join(best) or 'no address of that kind'}. Nothing was changed.",
+            f"{' and '.join(best) or 'no ' + kind + ' address'}. Nothing was changed.",
             details=(f"In PUBLISH, replace {was} with {name}'s network interface, then retry.",),
         )
     return {"PUBLISH": ",".join((*settings.publish[:index], *best, *settings.publish[index + 1 :]))}

@@ -40,7 +40,7 @@ def replace_host(
             "All nodes of this cluster are on this machine, so there is no host to replace.",
             next="to rebuild a node: inv recovery --force --node NODE",
         )
-    lost = "If its host is lost, see 'Disaster recovery' in docs/guides/backups.md."
+    lost = "If the node's host is lost, see 'Disaster recovery' in docs/guides/backups.md."
     require_standby(context.access.topology, "replace a host without a standby", lost)
     member, host = replacing.node_at(settings, read_host(old, 1)), read_host(new, 2)
     name, edits = replacing.node_at(settings, host), dict[str, str]()

@@ -67,7 +67,7 @@ def write_report(
         f"Cluster {cluster}, {now:%Y-%m-%d %H:%M:%SZ}. {HIDDEN} marks redacted content.\n"
     )
     if include_data:
-        head += "Written with --include-data: it may contain statements and users' data.\n"
+        head += "Written with --include-data: this report may contain SQL and user data.\n"
     text = visible("\n".join((head, *sections)))
     add(path, text.encode(errors="replace").decode(), private=True)
     return Report(path, missing)

@@ -148,7 +148,10 @@ def find(
     if dry_run and ours and _may_be_unshipped(state, target):
         with contextlib.suppress(Refused):
             return _found(access, state, ask(target))
-        tell(f"The backups do not reach {target} yet; a real restore would upload new WAL first.")
+        tell(
+            f"Dry run: the repository has no WAL up to {target} yet. A real restore would upload "
+            "the latest WAL first."
+        )
         latest = replace(target, kind="", value="")
         return replace(_found(access, state, ask(latest)), until=target)
     return _found(access, state, ask(target, timeline=timeline, end=lsn or None))

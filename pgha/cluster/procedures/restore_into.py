@@ -138,7 +138,7 @@ def _new_env_file(
     if clash := sorted(values.keys() & source.environ.keys() - shell_of(source.environ).keys()):
         raise Refused(
             f"SECRETS_COMMAND sets {', '.join(clash)}, overriding the new cluster's env file.",
-            details=(f"Move those settings to {source.shown}, and restore again.",),
+            details=(f"Set {', '.join(clash)} in {source.shown} instead, and restore again.",),
         )
     if clash := sorted(values.keys() & source.environ.keys()):
         raise Refused(

@@ -60,7 +60,7 @@ def _planned(wide: Access, site: Site, old: str) -> Plan:
     stop = Run((docker.stop(*ours, timeout_s=int(HALT_S)),))
     leaving = managers.retirement(site, cluster, old, member, is_idle=len(ours) == len(running))
     return Plan(
-        f"Retire {old}",
+        f"Decommission the old host {old}",
         stages(
             *plan_units(wide.provision, seen, remove=True).stages,
             unchecked(f"Stop the containers on {old}", old, stop) if ours else None,

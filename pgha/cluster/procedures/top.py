@@ -56,8 +56,8 @@ def cancel(
             raise Refused(f"Session {pid} did not terminate within 10 s.", next="inv top" + at)
         raise Refused(
             f"Nothing was cancelled: session {pid} has ended, or its commit is waiting for a "
-            "quorum of nodes. Cancelling such a wait would report success for a commit that a "
-            "failover could still lose.",
+            "quorum of nodes. pgha never cancels a waiting commit, because the client would be "
+            "told that it succeeded before it is safely replicated.",
             next="inv status",
         )
     return found

@@ -238,7 +238,8 @@ def _finish(context: Context, course: Course, *, dry_run: bool) -> Outcome:
     mark, change = course.mark, partial(context.changing.change, "upgrade", hold=False)
     if context.settings.postgres_version != mark.new:
         raise Refused(
-            f"{course.unfinished} It needs POSTGRES_VERSION={mark.new}. Nothing was changed.",
+            f"{course.unfinished} To finish the upgrade, set POSTGRES_VERSION={mark.new}. Nothing "
+            "was changed.",
             next=f"set POSTGRES_VERSION={mark.new} in the env file, then {FORWARD}, or {BACK}",
         )
     plan = partial(forward.go_on, provision=context.access.provision)
@@ -258,8 +259,9 @@ def _finish(context: Context, course: Course, *, dry_run: bool) -> Outcome:
     pooled = any(node.pooler for node in whole.state.nodes)
     return with_notes(
         whole,
-        f"The cluster is running PostgreSQL {mark.new}. Each node keeps the old data in "
-        f"aside/{mark.stamp}. Until inv prune deletes it, you can roll back with {BACK}.",
+        f"The cluster is running PostgreSQL {mark.new}. Each node keeps the old data in the "
+        f"directory aside/{mark.stamp}. Until inv prune deletes that directory, you can roll back "
+        f"with {BACK}.",
         *(_extension_notes(context, primary.name) if primary else ()),
         *(("The poolers still run the old image. To replace them: inv apply",) if pooled else ()),
         *away(whole.state, FORWARD),

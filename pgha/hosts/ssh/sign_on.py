@@ -56,7 +56,9 @@ class SignOn:
                 try:
                     if not transport.auth_publickey(self._hop.user, key):
                         return []
-                    self._hints.append(f"{self._hop.address} requires more than an SSH key.")
+                    self._hints.append(
+                        f"{self._hop.address} requires a second login factor after the SSH key."
+                    )
                     break
                 except paramiko.BadAuthenticationType:
                     self._hints.append(f"{self._hop.address} does not allow key authentication.")

@@ -43,8 +43,8 @@ def remark(answer: Answer, asked: Repository) -> str:
         return ""
     if life.mark and life.mark.before and at < life.mark.at:
         return (
-            f"Backup history {life.stanza} began after the target time, so only the data that it "
-            "started with is restored."
+            "The target time is before the init, restore or upgrade that started the backups in "
+            f"{life.stanza}. The data is restored as it was right after that event instead."
         )
     if at > (life.complete or 0.0) and not (asked.current and life.stanza == asked.present):
         return f"The WAL of {life.stanza} in the repository ends before the target time."

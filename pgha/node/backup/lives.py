@@ -147,7 +147,9 @@ def meant(lives: Sequence[Life], present: str, at: float | None) -> Life:
     if len(found) > 1:
         raise Refused(
             "which-life",
-            f"This cluster has {len(found)} parallel backup histories, as after a restore drill.",
+            f"Cannot choose which backups to restore: the repository has {len(found)} parallel "
+            "series of backups under this cluster's name, for example from a disaster recovery "
+            "test.",
         )
     if not found:
         raise Refused("no-backup", "There is no restorable backup.")

@@ -184,7 +184,7 @@ def _workers(home: Database) -> Iterator[str]:
     for name in (name for name in WORKERS if name in names):
         yield (
             f"{name} is still enabled and may run automatically. To stop it, remove it from the "
-            "copy's shared_preload_libraries."
+            "restored cluster's shared_preload_libraries."
         )
 
 

@@ -31,7 +31,7 @@ def ask_for(node: Node, request: str) -> str:
     if node.kind != "witness":
         raise Refused("not-witness", f"Test restores run on the witness, not on {node.node}.")
     making.leave(node, request, rehearse=True)
-    return "restore rehearsal started"
+    return "test restore started"
 
 
 def rehearse(node: Node, stanza: str) -> Rehearsal:

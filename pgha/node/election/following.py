@@ -81,7 +81,9 @@ class Rejoining:
         if local.role is Role.PRIMARY:
             if not self._pauses.ready("fence", now):
                 return None
-            text = f"{leader.name} took over in term {leader.term} while this node was unavailable"
+            text = (
+                f"{leader.name} took over in election {leader.term} while this node was unavailable"
+            )
             out.append(Say("passed-over", text, {"term": leader.term, "leader": leader.name}))
             return fence(f"replaced by {leader.name}")
         if self._left_out(leader):
@@ -97,7 +99,7 @@ class Rejoining:
                 return None
             return Do("rewind", {"upstream": leader.name}, f"its WAL diverged from {leader.name}'s")
         args = {"upstream": leader.name, "term": leader.term, "timeout_s": FOLLOW_S}
-        return Do("follow", args, f"{leader.name} is the primary (election term {leader.term})")
+        return Do("follow", args, f"{leader.name} is the primary (election number {leader.term})")
 
     def _left_out(self, leader: Leader) -> bool:
         """Whether it was made the primary by force, and does not count this node."""

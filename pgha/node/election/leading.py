@@ -98,7 +98,7 @@ class Tenure:
             # Also of one that does not count: an operator may have gone on without this node.
             for name, peer in peers.items():
                 if peer.beat is not None and peer.beat.term > local.term:
-                    return f"{name} has seen a newer election (term {peer.beat.term})"
+                    return f"{name} has seen a newer election (number {peer.beat.term})"
         # Who is held still answers nobody meanwhile, and has more time.
         woke_at = self._woke_at + (WAKES - 1.0) * self.config.election_timeout_s * self._still
         since = max(now if self._lead_since is None else self._lead_since, woke_at)

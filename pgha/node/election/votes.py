@@ -37,7 +37,7 @@ class Votes:
         if self._hearing.just_started(now):
             return "it has just started and is still waiting for a primary's heartbeat"
         if term < local.term:
-            return f"it has already seen election term {local.term}"
+            return f"it has already seen election number {local.term}"
         if term == local.term and local.voted_for != sender:
             return f"it voted for {local.voted_for or 'no node'} in term {term}"
         if term == local.term and local.upstream is not None:

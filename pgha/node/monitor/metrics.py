@@ -17,12 +17,12 @@ from pgha.status.verdict import Verdict
 # A name that ends in _total is a counter.
 HELP = {
     "look_timestamp_seconds": "Time when this node last checked the cluster.",
-    "verdict": "1 for the cluster health that `status` reports, as seen from this node.",
-    "problem": "1 for each problem that `status` reports; `of` is the affected node, if any.",
+    "verdict": "Cluster health seen from this node: 1 for the current `verdict` label, else 0.",
+    "problem": "1 for each problem that `status` reports; the label `of` names the affected node.",
     "problems_needing_a_person": "Problems that need attention and will not resolve automatically.",
     "failures_tolerated": "Nodes that can fail without stopping writes; absent if writes stopped.",
-    "role": "1 for this node's role.",
-    "term": "Highest election term that this node has seen.",
+    "role": "1 if the `role` label is this node's current role, else 0.",
+    "term": "Sequence number of the latest election of a primary that this node has seen.",
     "voters_heard": "Nodes that this node's agent gets heartbeats from, including itself.",
     "accepts_writes": "1 on the primary, if commits are replicated and the proxies respond.",
     "endpoint_up": "1 if the last probe through this node's Pgpool-II or pooler passed.",

@@ -108,12 +108,15 @@ def read_accident(wal: Wal, restore: Restore, database: int, xid: int, commit: i
     if not (rows := [each for each in rows if each.deleted or each.updated]):
         raise Refused("nothing", f"Transaction {xid} left all existing rows as they were.")
     notes = [
-        f"Rows that the transaction inserted are kept: {count:,} in {found[file]['name']}."
+        f"Rows that the transaction inserted will not be deleted: {count:,} in "
+        f"{found[file]['name']}."
         for file, count in versions.inserted.items()
         if count and tables.is_of_users(found[file])
     ]
     if unlogged:
-        notes.append(f"Changes to unlogged tables are not in the WAL, and stay: {unlogged}.")
+        notes.append(
+            f"Changes to unlogged tables are not in the WAL and cannot be undone: {unlogged}."
+        )
     return Accident(xid, encoding, role, rows, notes)
 
 

@@ -78,7 +78,7 @@ def rehearse(node: Node, old: int, new: int, *, by_dump: bool) -> str:
         shutil.rmtree(directory, ignore_errors=True)
     _initdb(node, ours, NEXT, found.superuser)
     _sync(ours)
-    return "rehearsed the upgrade"
+    return "tested the upgrade"
 
 
 def _try(node: Node, found: Facts, old: Programs, new: Programs, *, by_dump: bool) -> float:

@@ -39,7 +39,7 @@ def require(*phases: Phase) -> Upgrade:
     """Return the mark. Raises Refused("upgrade") unless it is in one of these phases."""
     mark = upgrade_mark.read()
     if mark is None or mark.phase not in phases:
-        raise Refused("upgrade", "This node is not in the upgrade phase that this step requires.")
+        raise Refused("upgrade", "Cannot continue: this node's upgrade is at an unexpected stage.")
     return mark
 
 
@@ -238,7 +238,7 @@ def lead(node: Node, term: int) -> str:
     by = programs.of_image(mark.old)
     server.begin_term(by, paths.DATA, term, life if mark.opened else None, {})
     change(lambda a: replace(a, role=Role.PRIMARY, led=term))
-    return f"is the primary, with its data from before the upgrade (election term {term})"
+    return f"is the primary, with its data from before the upgrade (election number {term})"
 
 
 def release() -> str:

@@ -28,7 +28,7 @@ def _list_changes(c: verbs.ListChanges) -> verbs.Document:
         scan = changes.Scan(c.catalog, (since, c.until), c.limit)
         scan.read(wal, changes.first_needed(wal, start), lambda n, of: emit(done=n, total=of))
     if since > c.since:
-        notes.append(f"The list begins with the oldest backup, at {shown(since)}.")
+        notes.append(f"Changes before the oldest backup ({shown(since)}) cannot be listed.")
     if scan.pg_class_moved:
         notes.append("pg_class was rewritten (VACUUM FULL), so DDL before that may be missing.")
     gaps = tuple(lineage.segment_at(life.legs, start).name for start in sorted(scan.gaps))

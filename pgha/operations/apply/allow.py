@@ -19,7 +19,7 @@ def allow_change(node: str, now: str, after: str, superuser: str, *, opened: boo
         return None
     wider = widening(has, gets, superuser)
     more = " and ".join(f"{e.role or 'every ordinary role'} from {e.network}" for e in wider)
-    warning = more and f"Opens the published ports to {more}."
+    warning = more and f"The new ALLOW value opens the published ports to {more}."
     return Change("ALLOW", _shown(has), _shown(gets), Cost.RELOAD, (node,), warning=warning)
 
 

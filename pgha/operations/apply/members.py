@@ -180,7 +180,7 @@ def join(state: ClusterState, node: Node, now: Electorate, ground: Ground) -> Pl
     """
     primary, seen = primary_of(state), state.node(node.name)
     if state.streams(node.name):
-        return Plan(f"{node.name} is replicating from {primary.name}")
+        return Plan(f"{node.name} is already replicating from {primary.name}")
     term, ready = primary.timeline or 0, seen.answers and seen.report is not None
     copied = None
     if node.carries_data and not (ready and seen.has_data):
@@ -188,7 +188,11 @@ def join(state: ClusterState, node: Node, now: Electorate, ground: Ground) -> Pl
     elif node.carries_data and not can_follow(seen, primary):
         copied = copy(seen, primary.name, term)
     moved = () if ready else held(ground.site, node)
-    where = f"aside/{ground.heritage.birth.stamp} of {in_words(moved)}" if moved else ""
+    where = (
+        f"the subdirectory aside/{ground.heritage.birth.stamp} (under {in_words(moved)})"
+        if moved
+        else ""
+    )
     return Plan(
         f"Create {node.name} on {node.host}, replicating from {primary.name}",
         stages(

@@ -33,7 +33,7 @@ def require_any(pairs: Mapping[str, Pair]) -> None:
     if not any(pair.now.made or pair.now.files for pair in pairs.values()):
         raise Refused(
             f"Found no cluster containers or files for {', '.join(pairs)}. Nothing was changed.",
-            details=("Only `inv init` creates a new cluster.",),
+            details=("If you meant to create a new cluster, run `inv init`.",),
             next="if the cluster exists, put its current nodes back in the env file",
         )
 

@@ -82,7 +82,7 @@ def gone(state: ClusterState, node: Node, after: Electorate) -> tuple[Stage, ...
 
 
 def left(state: ClusterState, node: Node) -> str:
-    where = f"{node.name}'s container and directories on {node.host} were kept"
+    where = f"{node.name}'s container and directories on {node.host} were not deleted"
     if state.node(node.name).container is ContainerStatus.UNKNOWN:
         return f"{where}. The host is unreachable, so the container may still be running."
     return f"{where}. The container is stopped."

@@ -192,7 +192,7 @@ def put_back(provision: Provision, back: Back, now: Actual) -> Plan:
     elif files or not now.runs:
         again = (docker.stop(container, timeout_s=int(HALT_S)),)
     else:
-        return Plan(f"{node.name} is unchanged")
+        return Plan(f"Nothing to roll back on {node.name}")
     step = Step(
         f"Roll back the changes on {node.name}",
         node.name,

@@ -198,7 +198,7 @@ class Removal:
         lines = [f"The cluster {self._cluster} is running. Clients will be disconnected."] * runs
         doomed = self._places() if self.data else ""
         if doomed:
-            lines.append(f"All its data will be deleted, including data moved aside: {doomed}.")
+            lines.append(f"All its data will be deleted, including old copies: {doomed}.")
             lines.append(self._about_backups(state))
         for node in () if self.data else state.nodes:
             if node.container is not ContainerStatus.MISSING and node.report:

@@ -118,7 +118,7 @@ def prune(due: Sequence[Leftover], hosts: Sequence[Inventory], cluster: str) -> 
         here = [each for each in due if each.host == host.host]
         if old := [each.name for each in here if each.kind == ASIDE]:
             run = Run((on_directories(host.image, cluster, "remove", paths=old),), DIRECTORIES_S)
-            title = f"Delete the old data in aside/ on {host.host}"
+            title = f"Delete the old data in the aside/ directories on {host.host}"
             steps[ASIDE].append(unchecked(title, host.node, run))
         if old := [each.name for each in here if each.kind == IMAGE]:
             run, title = Run((docker.image_remove(*old),)), f"Remove old images on {host.host}"
@@ -128,7 +128,7 @@ def prune(due: Sequence[Leftover], hosts: Sequence[Inventory], cluster: str) -> 
         f"Prune the hosts of {cluster}",
         stages(*map(tuple, steps.values())),
         loses=(
-            f"This permanently deletes {total(due)} (entries in aside/: {counted[ASIDE]}, images: "
-            f"{counted[IMAGE]})."
+            f"This permanently deletes {total(due)} (old data directories: {counted[ASIDE]}, "
+            f"images: {counted[IMAGE]})."
         ),
     )

@@ -134,7 +134,10 @@ def after_take_over(
     if found.lacking or (differing and at_risk):
         raise _incomplete((*found.lacking, *differing), (*found.remarks, *notes), "")
     # Applications may be writing here already.
-    counted = [f"{line[:-1]} because of writes since the takeover." for line in differing]
+    counted = [
+        f"{line} The cause is writes made since this cluster took over from the source."
+        for line in differing
+    ]
     return (*(counted or [_all_here(found, rows)]), *found.remarks, *notes)
 
 

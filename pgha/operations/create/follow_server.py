@@ -97,9 +97,10 @@ def _obstacles(
         yield f"The source refused the replication connection: {files['refusal']}."
         if document["pgha"]:
             yield (
-                "The source is a pgha cluster, so --from must use its POSTGRES_USER and PGPORT. "
-                "In its env file, set PUBLISH and add that role to ALLOW (if set). Then run "
-                "`apply` on the source with this pgha version."
+                "The source is a pgha cluster. In --from, use the source's POSTGRES_USER and "
+                "PGPORT. In the source's env file, set PUBLISH to its hosts' addresses and, if "
+                "ALLOW is set, add the POSTGRES_USER role to ALLOW. Then run `apply` on the "
+                "source with this pgha version."
             )
     if files["standby"]:
         yield "The source is a standby. Specify its primary."
@@ -107,7 +108,10 @@ def _obstacles(
         theirs = files["superusers"][0]
         yield f"The source has no superuser {settings.postgres_user}. Set POSTGRES_USER={theirs}."
     if f" on {files['machine']}-" not in files["built"] or "linux" not in files["built"]:
-        yield f"The source is not running on Linux for {files['machine']}: {files['built']}."
+        yield (
+            f"The source's PostgreSQL must be built for {files['machine']} Linux, like this "
+            f"cluster's, but is: {files['built']}."
+        )
     if (files["page_bytes"], files["segment_bytes"]) != (PAGE_BYTES, SEGMENT_BYTES):
         yield "The source must use 8 kB pages and 16 MB WAL segments, but does not."
     if files["tablespaces"]:
@@ -136,7 +140,10 @@ def begin(
         raise Refused(
             "The nodes already contain cluster data. Nothing was changed.",
             next="inv status",
-            details=("To move the data aside: inv stop, then this command with -f.",),
+            details=(
+                "To start over, run inv stop, then this command with -f. The existing data is "
+                "moved to aside/ subdirectories, not deleted.",
+            ),
         )
     made = init.empty_nodes(state, site, provision, birth, force=force)
     return _following(state, theirs, made.stages, made.notes)

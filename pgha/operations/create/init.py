@@ -151,7 +151,8 @@ def empty_nodes(
             *_about_voters(topology),
             *_about_memory(site, provision),
             *(
-                f"{name}'s old files were moved to aside/{birth.stamp} of {in_words(paths)}."
+                f"{name}'s old files were moved to the subdirectory aside/{birth.stamp} (under "
+                f"{in_words(paths)})."
                 for name, paths in moved.items()
                 if paths
             ),

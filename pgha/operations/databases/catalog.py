@@ -108,7 +108,8 @@ class Catalog:
             raise Refused(f"There is no database {name}. Nothing was changed.", next="inv db.list")
         if found.unfinished:
             raise Refused(
-                f"Creation of the database {name} must be finished first. Nothing was changed.",
+                f"An earlier db.create of {name} did not finish. Run it again. Nothing was "
+                "changed.",
                 next=f"inv db.create {shlex.quote(name)} --owner {shlex.quote(found.owner)}",
             )
         return found

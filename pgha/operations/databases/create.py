@@ -152,5 +152,7 @@ def _notes(wanted: Wanted, found: DatabaseEntry | None, catalog: Catalog) -> tup
         why = "An earlier run was interrupted, so " if role.untold else "From now on "
         notes.append(f"{why}{owner} has a new password. Previous passwords no longer work.")
     if found is not None and found.public and not found.unfinished:
-        notes.append(f"All roles can connect to {name}. This was not changed.")
+        notes.append(
+            f"The existing database {name} still lets all roles connect (granted to PUBLIC)."
+        )
     return tuple(notes)

@@ -47,5 +47,5 @@ def _of_owner(found: DatabaseEntry, catalog: Catalog) -> str:
     others = sorted(n for n, d in catalog.databases.items() if d.owner == owner)
     others = [each for each in others if each not in (found.name, staging_name(found.name))]
     if others:
-        return f"Its owner {owner} is kept and still owns {', '.join(others)}."
-    return f"Its owner {owner} is kept. To delete it too: inv user.delete {shlex.quote(owner)}"
+        return f"The owner role {owner} remains, and still owns {', '.join(others)}."
+    return f"The owner role {owner} remains. To delete it too: inv user.delete {shlex.quote(owner)}"

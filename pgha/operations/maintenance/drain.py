@@ -100,7 +100,7 @@ def require_spare(state: ClusterState, name: str) -> None:
 def _move_away(state: ClusterState, name: str) -> Plan:
     require_spare(state, name)
     leads = state.primary is not None and state.primary.name == name
-    return failover(state) if leads else Plan(f"{name} is not the primary")
+    return failover(state) if leads else Plan(f"Skip the switchover: {name} is not the primary")
 
 
 def _stop(state: ClusterState, provision: Provision, wanted: Drain) -> Plan:

@@ -91,7 +91,8 @@ def finish(state: ClusterState, provision: Provision, name: str) -> Plan:
     # Without `may_fail`: the next host's turn would end the last pooler.
     needed = (tuple(replace(step, may_fail=False) for step in stage) for stage in back.stages)
     return Plan(
-        f"Bring {name} back", stages(*needed, tell_all(state, after, f"{name} has rebooted", name))
+        f"Return {name} to service",
+        stages(*needed, tell_all(state, after, f"{name} has rebooted", name)),
     )
 
 
@@ -100,7 +101,11 @@ def cancel(state: ClusterState) -> Plan:
     listed = drains_of(state)
     if reboot_lingers(state):
         told = tell_all(state, listed, "the reboot has ended")
-        return Plan("Finish the last reboot", stages(told), notes=("No host was left to reboot.",))
+        return Plan(
+            "Mark the previous rolling reboot as finished",
+            stages(told),
+            notes=("No host was left to reboot.",),
+        )
     if not listed.reboots:
         return Plan("No reboot is in progress.")
     notes = tuple(f"{drain.node} stays drained: {end_drain(drain.node)}" for drain in listed.nodes)

@@ -57,7 +57,10 @@ def recovery(
     primary = primary_of(state)
     older = from_the_past(state, primary)
     if older and not (force and node):
-        raise Refused(f"{older} Do not replicate from {primary.name}.", next="inv failover")
+        raise Refused(
+            f"{older} Resyncing other nodes from {primary.name} would discard their newer data.",
+            next="inv failover",
+        )
     if node == primary.name:
         raise Refused(f"{node} is the primary. Specify another node to recover.", next="inv status")
     wanted = [state.node(node)] if node else [n for n in state.nodes if n.name != primary.name]

@@ -128,13 +128,16 @@ def _notes(
     primary: str, name: str, absent: list[str], birth: Birth, moved: tuple[str, ...]
 ) -> Iterator[str]:
     if moved:
-        yield f"The previous files were moved to aside/{birth.stamp} of {in_words(moved)}."
+        yield (
+            f"The previous files were moved to the subdirectory aside/{birth.stamp} (under "
+            f"{in_words(moved)})."
+        )
     if absent:
         names, several = " and ".join(absent), len(absent) > 1
         yield (
             f"{names} did not respond and {'are' if several else 'is'} missing {name}'s new SSH "
-            f"keys, so {'they' if several else 'it'} and {name} cannot exchange WAL. Rebuild "
-            f"{names} as well, or copy known_hosts and authorized_keys there from {primary}."
+            f"keys, which are needed to exchange WAL with {name}. Copy known_hosts and "
+            f"authorized_keys from {primary} to {names}, or rebuild {names} as well."
         )
 
 

@@ -21,7 +21,7 @@ from pgha.provision.container import Provision
 from pgha.shown import size_shown
 from pgha.status.state import ClusterState
 
-ASIDE = "Each node's previous data stays in aside/<time>/ of its data volume until you delete it."
+ASIDE = "Each node's previous data stays on its data volume, in aside/<time>/, until you delete it."
 DELETE = "--delete-old-data"
 # The restored data's term lies so far ahead: elections go on while they are made.
 SPARE_TERMS = 10
@@ -103,7 +103,7 @@ def preparation(state: ClusterState, provision: Provision, source: Origin, where
     _require_all(state, source)
     name, loses = where.node, _loss(source)
     if where.cramped:
-        loses += f" The data on {' and '.join(where.cramped)} will be deleted, not moved aside."
+        loses += f" The data on {' and '.join(where.cramped)} will be deleted permanently."
     make_room: tuple[Step, ...] = ()
     if name in where.cramped:
         make_room = (halt(name, "all"), _retired(provision, name, deletes=True))

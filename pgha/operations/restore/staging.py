@@ -90,7 +90,9 @@ def require_same_major(source: Origin, to: str) -> None:
 
 def advise_on_loss(error: PghaError, *, nodes_run: bool) -> None:
     """A node that runs may still have the segment; else one can only take what there is."""
-    error.details += (f"{ACCEPT} restores to that point and discards all later changes.",)
+    error.details += (
+        f"{ACCEPT} restores up to the gap in the WAL and discards all later changes.",
+    )
     if nodes_run:
         error.next = "inv backups --verify"
     else:
@@ -101,7 +103,7 @@ def refusal(refused: Mapping[str, str], listing: Listing, until: RecoveryTarget)
     """Explain the `refused` of the verb `repository`, with what can be restored."""
     code, row = refused["code"], listing.row
     lives = tuple(map(life_in_a_line, listing.lives))
-    details = (*lives, "Select a backup history with --life.")
+    details = (*lives, "Choose one of the listed series of backups, and pass its ID to --life.")
     if code in ("which-life", "no-life"):
         return Refused(refused["error"], details=details if lives else ())
     details = details if len(lives) > 1 else ()

@@ -148,7 +148,7 @@ def _in_zone(text: str, wall: datetime, zone: str) -> datetime:
     if zone.isalpha() and (meant := _abbreviated(wall, zone.upper())):
         if len(meant) > 1:
             details = tuple(f"{_typed(time)} for {name}" for time, name in meant.items())
-            message = f"{zone} matches {len(meant)} time zones. Use one of these times."
+            message = f"{zone} matches {len(meant)} time zones. Give the time with its UTC offset."
             raise Usage(message, details=details)
         return next(iter(meant))
     if zone.lower() in _zones():

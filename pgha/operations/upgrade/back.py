@@ -117,9 +117,10 @@ def _loss(course: Course) -> str:
         return ""
     at = course.mark.stamp
     return (
-        f"Rolling back loses everything written to PostgreSQL {course.mark.new} since the "
-        f"upgrade on {at[:4]}-{at[4:6]}-{at[6:8]} {at[9:11]}:{at[11:13]} UTC. That data is moved "
-        "aside. Roles revert to their previous passwords, and unlogged tables will be empty."
+        f"Rolling back loses everything written to PostgreSQL {course.mark.new} since the upgrade "
+        f"on {at[:4]}-{at[4:6]}-{at[6:8]} {at[9:11]}:{at[11:13]} UTC. The upgraded data is moved "
+        "to the nodes' aside/ directories. Roles revert to their previous passwords, and unlogged "
+        "tables will be empty."
     )
 
 

@@ -166,7 +166,7 @@ def _seed(primary: Node, standby: Node) -> Step:
 
 
 def _swap(name: str, image: str) -> Step:
-    title = f"Move the old data and WAL of {name} aside"
+    title = f"Move the old data and WAL of {name} to its aside/ directories"
     return on_node(title, name, verbs.UpgradeSwap(image), in_phase(name, Phase.SWITCHED))
 
 
@@ -214,7 +214,7 @@ def go_on(state: ClusterState, provision: Provision) -> Plan:
     course = course_of(state)
     if course is None or course.goes_back:
         raise Refused(
-            "Cannot continue: either no node reports an unfinished upgrade, or a rollback began.",
+            "There is no upgrade to continue: none is in progress, or it is being rolled back.",
             next="inv status",
         )
     idle = [n for n in state.nodes if n.container in NOT_RUNNING and n.name not in drained(state)]

@@ -106,15 +106,18 @@ def against_links(state: ClusterState, sorted_otherwise: Sequence[str]) -> Itera
     """Yield why links are out of the question."""
     yield from sorted_otherwise
     if not roles_of(state).later:
-        yield "Rollback would be impossible: --link needs a spare standby to keep the old data."
+        yield (
+            "Too few standbys for pg_upgrade --link: one must keep the old data for a rollback, "
+            "but none is left once the nodes needed to confirm commits are upgraded."
+        )
 
 
 def against_dump(state: ClusterState, facts: Facts) -> Iterator[str]:
     """Yield why a dump is out of the question."""
     if facts.subscriptions:
         yield (
-            "A dump loses the replication progress of these subscriptions: "
-            f"{_listed(facts.subscriptions)}."
+            "Upgrading by dump and restore would lose the replication progress of these "
+            f"subscriptions: {_listed(facts.subscriptions)}."
         )
     yield from lacks_room(state, facts, by_dump=True)
 
@@ -147,7 +150,7 @@ def rehearsal(state: ClusterState, provision: Provision, old: int, *, by_dump: b
     )
     tried = helper(provision, node, verbs.UpgradeRehearse(old, new, by_dump), mounts)
     return Plan(
-        f"Rehearse upgrading PostgreSQL {old} to {new} in {'dump' if by_dump else 'link'} mode",
+        f"Test upgrading PostgreSQL {old} to {new} in {'dump' if by_dump else 'link'} mode",
         stages(
             unchecked("Stop any earlier test upgrade", name, Run((end_helper(node),))),
             on_node(f"Dump the {what} of {name}", name, verbs.UpgradeExport(by_dump), anything()),
@@ -180,7 +183,7 @@ def refusal(against: Sequence[str], by_dump: Rehearsed | Sequence[str]) -> Refus
     message = "The cluster cannot be upgraded with pg_upgrade --link. Nothing was changed."
     if not isinstance(by_dump, Rehearsed):
         return Refused(message, details=(*against, "Dump and restore is not possible:", *by_dump))
-    offer = f"A rehearsal with dump and restore succeeded. Expected downtime: {_wait(by_dump)}."
+    offer = f"A test upgrade by dump and restore succeeded. Expected downtime: {_wait(by_dump)}."
     error = Refused(message, details=(*against, offer))
     error.again = (BY_DUMP,)
     return error

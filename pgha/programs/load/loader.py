@@ -235,7 +235,7 @@ class Loader:
         elif mask.startswith("CREATE DATABASE"):
             options = re.findall(r"\b((?:ENCODING|\w*LOCALE|LC_\w+) = ('[^']*'))", statement.text)
             differing = (option for option, value in options if value not in self._job.locale)
-            self._notes.add("The source's encoding or locale is not kept", *differing)
+            self._notes.add("The source's encoding or locale is not preserved", *differing)
         elif (found := kinds.PRIVILEGE.match(mask)) and found["object"].startswith("DATABASE"):
             query = "SELECT has_database_privilege($1, current_database(), 'CONNECT')"
             for role in filter(None, map(self._roles.grantee, roles_in(statement, found))):

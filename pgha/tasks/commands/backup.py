@@ -15,7 +15,10 @@ if TYPE_CHECKING:
     from pgha.cluster.cluster import Cluster
     from pgha.operations.execute import Outcome
 
-LIFE = "Restore from another backup history; `backups` lists their IDs."
+LIFE = (
+    "The ID of the series of backups to restore from, as listed by `backups`. Each init, restore "
+    "or upgrade starts a new series."
+)
 ACCEPT_LOSS = "If WAL is missing or damaged, restore up to the gap."
 
 
@@ -23,7 +26,7 @@ ACCEPT_LOSS = "If WAL is missing or damaged, restore up to the gap."
     "backup",
     group=Group.BACKUPS,
     examples={
-        "backup -e prod": "Take the backup that is due.",
+        "backup -e prod": "Take a backup; pgha chooses full or incremental.",
         "backup --full -e prod": "Take a full backup.",
     },
     help={
@@ -56,16 +59,17 @@ def backup(
     group=Group.BACKUPS,
     examples={
         "restore --to '10 minutes ago' --into before -e prod": (
-            "Restore into a second cluster, which you then select with -e before."
+            "Restore the data of 10 minutes ago into a new cluster named 'before'."
         ),
         "restore --to '2026-12-21 10:30:00Z' --in-place -e prod": (
-            "Roll this cluster back to that time."
+            "Roll this cluster back to 10:30 UTC on 21 December 2026."
         ),
         "restore --rehearse -e prod": "Test the newest backup.",
     },
     help={
-        "to TARGET": "A time with its zone, such as '2026-12-21 10:30:00Z', or '10 minutes ago'; "
-        "or latest, an LSN, xid:NUMBER, before:NUMBER or point:NAME.",
+        "to TARGET": "The point to restore to: a time such as '2026-12-21 10:30:00Z' or '10 "
+        "minutes ago', latest, an LSN, xid:NUMBER (up to and including that transaction ID), "
+        "before:NUMBER (just before that transaction ID) or point:NAME (a named restore point).",
         "into NAME": "The new cluster's name; select it later with -e NAME.",
         "replace": "With --into: stop the earlier copy of that name, move its data aside, and "
         "restore again.",
@@ -134,7 +138,8 @@ def restore(
     },
     help={
         "key": "Print the public key to authorize on the SFTP server; contacts no host.",
-        "life ID": "List the backups of this backup history instead of the current one.",
+        "life ID": "List the series of backups with this ID instead of the current series. Each "
+        "init, restore or upgrade starts a new series; `backups` shows the IDs.",
         "verify": "Read all archived WAL, and repair it from the nodes; exit code 1 if damage "
         "remains.",
     },
@@ -152,7 +157,7 @@ def backups(
     You can restore to any second between the two times in the last line. The command works even if
     all nodes are lost.
 
-    A life is a backup history: it runs from one `init`, restore or major upgrade to the next.
+    A "life" is the series of backups from one `init`, restore or major upgrade to the next.
     """
     if sum((key, bool(life), verify)) > 1:
         raise Usage("Use only one of --key, --life and --verify.")

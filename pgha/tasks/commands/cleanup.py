@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     "destroy",
     group=Group.CLEAN_UP,
     examples={
-        "destroy -e prod": "Remove containers, units and networks, but keep the data.",
+        "destroy -e prod": "Remove containers, systemd units and networks, but keep the data.",
         "destroy --data -e prod": "Delete the data too.",
     },
     help={"data": "Also delete the nodes' directories; confirm by typing the cluster's name."},
@@ -60,7 +60,7 @@ def prune(
     yes: bool = False,
     json: bool = False,
 ) -> Work:
-    """Show or delete moved-aside data and old images.
+    """Show or delete old data directories and old images.
 
     Without --older-than it only lists them. It keeps images that are tagged or used by a container,
     and the files of a node whose restore or recovery is not finished.

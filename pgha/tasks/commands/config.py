@@ -13,7 +13,7 @@ from pgha.tasks.task import Group, cluster_task
 @cluster_task(
     "config",
     group=Group.SETUP,
-    examples={"config --changed -e prod": "Show what the file and the environment set."},
+    examples={"config --changed -e prod": "Show only values from the env file or the environment."},
     help={"changed": "Show only the settings that are set explicitly."},
 )
 def config(c: Context, changed: bool = False, env: str | None = None, json: bool = False) -> Work:

@@ -168,7 +168,7 @@ def delete(
     examples={
         "db.dump shop shop.dump -e prod": "Dump the database shop to a file.",
         "db.dump shop orders.sql --plain --table orders --at '1 hour ago' -e prod": (
-            "Dump a table as it was, from the backups."
+            "Dump the table orders as it was an hour ago, from the backups."
         ),
     },
     repeatable=("table",),
@@ -176,10 +176,11 @@ def delete(
         "name": NAME,
         "file FILE": "The file. Default: standard output.",
         "force": "Replace the file if it exists, once the new dump is complete.",
-        "at TARGET": "Dump an earlier moment from the backups: any target of `restore --to`.",
+        "at TARGET": "Dump the data as it was at this point in time, from the backups. Accepts "
+        "the same values as `restore --to`.",
         "table": "Only [SCHEMA.]TABLE, with its partitions. Default schema: public. Repeatable.",
         "plain": "Write SQL for psql instead of the custom format.",
-        "life ID": "With --at: another life (backup history); `backups` lists them.",
+        "life ID": "With --at: the ID of the series of backups to read, as listed by `backups`.",
         "accept-loss": "With --at: if WAL is missing or damaged, stop at the gap.",
     },
 )

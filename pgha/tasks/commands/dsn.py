@@ -14,7 +14,7 @@ from pgha.tasks.task import Group, cluster_task
 URL_HELP = {
     "for FORMAT": "uri (for every driver; the default), libpq, node, prisma, go, asyncpg, jdbc, "
     "sqlalchemy, django, rails, service (for pg_service.conf) or env.",
-    "proxy HOST": "Connect through the HAProxy of the proxy command, at HOST or HOST:PORT.",
+    "proxy HOST": "Connect through HAProxy at HOST or HOST:PORT. `proxy` writes its configuration.",
     "ca-path PATH": "The path of the CA file on the application's machine.",
     "fail-fast": "Time out on an unresponsive host after 1 s. This can drop healthy sessions, and"
     " requires libpq or pgjdbc.",
@@ -36,7 +36,7 @@ URL_HELP = {
         "database NAME": "The database. Default: postgres.",
         "direct": "Connect directly to the primary, bypassing Pgpool-II.",
         "pooler": "Connect through PgBouncer, at POOLER_PORT.",
-        "inside": "Print it for a container on the cluster's network, even if PUBLISH is set.",
+        "inside": "Print a URL for containers on the cluster's network, even if PUBLISH is set.",
         "read": "Connect directly to a standby, or to the primary if there is none.",
     },
 )
@@ -84,7 +84,8 @@ def dsn(
             printer.text(for_, chosen := found)
             if user is None and database != "postgres":
                 printer.say(
-                    "This connects as the superuser. Use --user for the application's role."
+                    "This connection string logs in as the superuser. Use --user for the "
+                    "application's role."
                 )
         else:
             chosen = one_form(found, for_)

@@ -14,7 +14,9 @@ from pgha.tasks.task import Group, cluster_task
     trailing="host",
     several=True,
     examples={"grow db2 ops@db3 -e prod": "Add a standby and a witness to a one-node cluster."},
-    help={"host": "A new host: [USER@]HOST[:PORT]. None for a cluster on this machine."},
+    help={
+        "host": "A host to add: [USER@]HOST[:PORT]. Omit it if the cluster runs on this machine."
+    },
 )
 def grow(
     c: Context,

@@ -24,7 +24,8 @@ if TYPE_CHECKING:
     examples={"import-env etc/env.sh --into prod": "Write env/prod.env."},
     help={
         "file": "db_ctl.sh's file, such as etc/env.sh.",
-        "into NAME": "Write env/NAME.env. Default: the file's COMPOSE_PROJECT_NAME, else imported.",
+        "into NAME": "Write env/NAME.env. Default NAME: COMPOSE_PROJECT_NAME from the input file, "
+        "or 'imported' if that is not set.",
         "single": "Write MODE=single, for one machine. Default: MODE=ha, a host for each node.",
         "force": "Move an existing env/NAME.env aside, with a timestamp; nothing is deleted.",
         "dry-run": "Print the file with its passwords masked, and write nothing.",
@@ -63,7 +64,9 @@ def import_env(
                 cwd=session.root,
             )
         except Occupied as occupied:
-            occupied.details = ("Use -f to move it aside, or --into NAME to write another file.",)
+            occupied.details = (
+                "Use -f to rename the existing file, or --into NAME to write another file.",
+            )
             occupied.next = session.printer.caller.again("-f")
             raise
         _show(session, made.found, made.placed, made.path)

@@ -47,7 +47,7 @@ def setup(
     group=Group.SETUP,
     examples={
         "build -e prod": "Build the image if it is out of date.",
-        "build --fresh -e prod": "Get the newest packages; apply then installs them.",
+        "build --fresh -e prod": "Rebuild with the newest packages; deploy the image with `apply`.",
     },
     help={"fresh": "Rebuild the image with the latest packages."},
 )
@@ -85,11 +85,12 @@ def build(
         "follow": "Replicate from the source server while its applications keep running.",
         "take-over": "After --follow: catch up with the source server, and promote this cluster.",
         "password-file FILE": "Read the source's password from this file (-: standard input).",
-        "life ID": "With backup:CLUSTER: the backup history to restore, if several overlap"
-        " (see `backups`).",
+        "life ID": "With backup:CLUSTER: the ID of the series of backups to restore, if several "
+        "overlap (see `backups`).",
         "accept-loss": "With backup:CLUSTER: if WAL is damaged, restore up to the damage.",
-        "trust-owners": "Continue although constraints, indexes or generated columns may "
-        "run code of other roles as the superuser.",
+        "trust-owners": "Continue even if constraints, indexes or generated columns call "
+        "functions written by ordinary roles. Copying the data may run those functions with "
+        "superuser privileges.",
     },
 )
 def init(

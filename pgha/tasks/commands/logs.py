@@ -87,7 +87,7 @@ def _print(session: Session, found: Logs) -> None:
     examples={"report -e prod": "Write a diagnostic file for a support request."},
     help={
         "to FILE": "The output file or directory. Default: ./pgha-report-CLUSTER-TIME.txt.",
-        "since TIME": f"Limits the logs. {SINCE} Default: 1d.",
+        "since TIME": f"How far back to include logs. {SINCE} Default: 1d.",
         "include-data": "Include SQL and unrecognized log messages, which may contain user data.",
     },
 )

@@ -26,7 +26,8 @@ if TYPE_CHECKING:
     },
     help={
         "name": "Write env/NAME.env; other commands select it with -e NAME.",
-        "host": "A host: [USER@]HOST[:PORT]. One to seven, or none for this machine.",
+        "host": "A Docker host, as [USER@]HOST[:PORT]. List up to seven. Without hosts, the "
+        "cluster runs on this machine.",
         "one-node": "Without hosts: one node on this machine instead of three.",
         "dry-run": "Print the file with its passwords masked, and write nothing.",
     },

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     group=Group.CONNECT,
     trailing="database",
     examples={
-        "proxy --write proxy -e prod": "Write the files into proxy/, and print the URL.",
+        "proxy --write proxy -e prod": "Write the HAProxy files into proxy/, and print the URL.",
         "proxy shop --user shop --address db -e prod": "Print the URL for a Compose project.",
     },
     help={
@@ -45,7 +45,7 @@ def proxy(
     yes: bool = False,
     json: bool = False,
 ) -> Work:
-    """Write an HAProxy configuration with one address.
+    """Write an HAProxy config that routes to the primary.
 
     Run HAProxy on each application machine. It routes to the primary and closes sessions to a
     failed primary, so drivers need neither a host list nor timeouts. The next two ports route to
@@ -81,7 +81,9 @@ def _print(made: ProxyFiles, address: str, session: Session) -> None:
     for line in (title, *notes):
         printer.say(line)
     printer.text("url", made.urls["primary"])
-    printer.say(f"For an application's own URL, add --proxy {address} to db.create or dsn.")
+    printer.say(
+        f"To get a URL for an application's role, run `db.create` or `dsn` with --proxy {address}."
+    )
     if not session.dry_run:
         printer.say("Copy the directory to the application's machine, and start HAProxy there:")
         compose = made.files[0].with_name("compose.yaml")

@@ -18,7 +18,8 @@ ACCEPT_LOSS = "Allow the loss of acknowledged writes. Shows the amount, if known
         "failover --to db2 --dry-run -e prod": "Show the steps of a switchover to db2.",
     },
     help={
-        "to NODE": "The standby to promote. Default: by PREFER, else the one with the most WAL.",
+        "to NODE": "The standby to promote. Default: the first available one in the PREFER "
+        "setting, or else the one with the most WAL.",
         "force": ACCEPT_LOSS,
     },
 )
@@ -71,11 +72,11 @@ def failback(
     "recovery",
     group=Group.FAILOVER,
     examples={
-        "recovery -e prod": "Bring back every node that needs it.",
+        "recovery -e prod": "Make every failed node rejoin the cluster.",
         "recovery --node db1 -f -e prod": "Give db1 a new copy of the data.",
     },
     help={
-        "node": "The node to bring back. Default: every node that needs it.",
+        "node": "The node to recover. Default: every node that needs recovery.",
         "force": "Copy all data from the primary (pg_basebackup) and move the old data aside; "
         "rebuild the node if its directories are gone.",
     },

@@ -20,7 +20,9 @@ if TYPE_CHECKING:
 @cluster_task(
     "changes",
     group=Group.BACKUPS,
-    examples={"changes shop --since 3h -e prod": "Find an accident of the last three hours."},
+    examples={
+        "changes shop --since 3h -e prod": "Look for an accidental DELETE in the last 3 hours."
+    },
     help={
         "name": "The database.",
         "since TIME": "An age such as 30m, 3h or 2d, or a time with its zone. Default: 1h.",
@@ -134,7 +136,8 @@ def _typed(session: Session, command: str, *words: str) -> str:
         "name": "The database.",
         "xid": "The transaction ID, from `changes`.",
         "write FILE": "The SQL file. Default: standard output.",
-        "triggers ON_OFF": "Whether triggers fire: on or off. Default: you choose in the file.",
+        "triggers ON_OFF": "Whether table triggers fire when the SQL file restores the rows: on "
+        "or off. If omitted and the tables have triggers, set this at the top of the SQL file.",
         "force": "Replace the file if it exists.",
     },
 )

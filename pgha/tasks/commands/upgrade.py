@@ -20,8 +20,9 @@ from pgha.tasks.task import Group, cluster_task
         "rehearse": "Only test the upgrade on a copy, while the cluster keeps serving clients.",
         "by-dump": "Dump and restore all data if pg_upgrade --link cannot work. Adds downtime.",
         "back": "Roll back to the previous version. Asks first if writes would be lost.",
-        "trust-owners": "Continue although constraints, indexes or generated columns may "
-        "run code of other roles as the superuser.",
+        "trust-owners": "Continue even if constraints, indexes or generated columns call "
+        "functions written by ordinary roles. The upgrade may run those functions with superuser "
+        "privileges.",
     },
 )
 def upgrade(

@@ -122,7 +122,9 @@ def password(
 @cluster_task(
     "user.passwords",
     group=Group.DATABASES,
-    examples={"user.passwords --file roles.txt -e prod": "Set every password in the file."},
+    examples={
+        "user.passwords --file roles.txt -e prod": "Give each role its password from roles.txt."
+    },
     help={
         "file": "A file with 'name password' lines (-: standard input). Without it, the command"
         " asks for each role's password."

@@ -133,7 +133,7 @@ def test_who_was_left_out_by_a_promotion_by_force_is_not_started_as_the_last_pri
     out = {"left_out_by": "node-1", "left_out_in": 100}
     old = stopped("node-0", Role.PRIMARY, timeline=3, **out)
     error = refusal(cluster(old, unknown("node-1"), stopped("node-2", Role.WITNESS, **out)))
-    assert "node-0 reports that a failover was started since (election term 100)" in error.message
+    assert "node-0 reports that a failover was started since (election number 100)" in error.message
     assert error.next == "inv failover"
 
 

@@ -43,5 +43,5 @@ def test_dns_and_proxies_are_named():
         "MONITOR_PORT=9630\nMONITOR_PUBLISH=on"
     )
     said = " ".join(left_to_do(published, "old", topology(published).node("node-1")))
-    assert "A record of db.example.com to 10.1.0.2" in said
+    assert "address with 10.1.0.2 for db.example.com" in said
     assert "inv proxy --write" in said

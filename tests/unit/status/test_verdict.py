@@ -491,7 +491,7 @@ def test_a_node_that_is_cut_off_from_the_primary_is_told_of_the_network_not_to_r
 ) -> None:
     nodes = (fenced("node-0", timeline=1), primary("node-1", timeline=2), witness("node-2"))
     apart = hearing(cluster(*nodes, of=three_hosts()), **hears)
-    assert "within a minute" in problem(apart, "unheard").message
+    assert "a minute to reconnect" in problem(apart, "unheard").message
     assert {p.remedy for p in judge(apart)[1] if not p.is_news} == {"inv status --watch"}
 
 

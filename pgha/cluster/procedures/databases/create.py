@@ -81,7 +81,9 @@ def create(
             return planned
         if not has_url or name not in catalog.databases or (rewrites and kept is None):
             raise _no_url(wanted, file)
-        note = f"The password in {file.path} is kept." if kept else f"{file.path} is unchanged."
+        note = (
+            f"The password in {file.path} is unchanged." if kept else f"{file.path} is unchanged."
+        )
         return replace(planned, notes=(*planned.notes, note))
 
     with nullcontext() if dry_run else context.changing.locked_for_all("db.create"):
@@ -148,8 +150,8 @@ def _marked_as_told(context: Context, psql: Psql, made: CreatedDatabase) -> Crea
         context.access.reach.host(psql.node.name).run(told(made.owner, psql), timeout_s=SQL_S)
     except PghaError:
         note = (
-            "The database URL works, but pgha could not mark its password as delivered. Running "
-            "this command again may reset the password."
+            "The database URL works, but pgha could not record that you received the password. "
+            "Running this command again may therefore reset the password."
         )
         return replace(made, outcome=with_notes(made.outcome, *made.outcome.plan.notes, note))
     return made

@@ -28,7 +28,9 @@ from pgha.operations.restore.recovery_target import as_text
 from pgha.protocol import verbs
 from pgha.protocol.recovery import loss
 
-_ONLY_TABLES = "Views of these tables, and other tables' foreign keys to them, are not included."
+_ONLY_TABLES = (
+    "The dump omits views on the selected tables, and other tables' foreign keys to them."
+)
 
 
 @dataclass(frozen=True)

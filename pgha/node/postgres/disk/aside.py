@@ -68,4 +68,6 @@ def move_diverged(archive: Path, history: commands.History, timeline: int) -> st
     wrong = diverged(archive, history, timeline) if archive.is_dir() else []
     if not wrong:
         return ""
-    return move_files(archive, wrong, f"This WAL diverged from timeline {timeline}.")
+    return move_files(
+        archive, wrong, f"The WAL in this directory diverged from timeline {timeline}."
+    )

@@ -72,7 +72,7 @@ def mirror(node: Node, source: Source) -> str:
     """
     lead.require_data_node(node)
     if data.has_data() and (told(node) is None or not data.in_recovery_by_file()):
-        raise Refused("has-data", "Cannot copy the source server: this node holds other data.")
+        raise Refused("has-data", "Cannot copy the source server: this node has other data.")
     _remember(Mirror(source.address))
     _keep_agent_out()
     reason = f"follows {source.address}"

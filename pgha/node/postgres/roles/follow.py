@@ -39,11 +39,13 @@ def vote(node: Node, term: int, candidate: str) -> str:
     node.member(candidate)
     before = read_assignment()
     if node.kind != "witness" and sql.runs_as_primary(node):
-        raise Refused("primary", "This node cannot vote for a new primary while it runs as one.")
+        raise Refused("primary", "Cannot vote in a failover: this node is still a running primary.")
     lead.require_current(before, term)
     if before.term == term and (before.voted_for != candidate or before.upstream is not None):
         said = f"voted for {before.voted_for}" if before.voted_for else "already participated"
-        raise Refused("voted", f"Cannot vote for {candidate}: this node {said} in election {term}.")
+        raise Refused(
+            "voted", f"Cannot vote for {candidate}: this node {said} in election number {term}."
+        )
     if node.kind != "witness":
         data.require_whole()
     end: wal.End | None = None
@@ -103,7 +105,7 @@ def follow(
     before = read_assignment()
     lead.require_current(before, term)
     if source == node.node:
-        raise Refused("unknown-node", "A node cannot replicate from itself.")
+        raise Refused("unknown-node", f"Cannot replicate from {source}: that is this node itself.")
     node.member(source)
     role = Role.WITNESS if node.kind == "witness" else Role.STANDBY
     wait_s = BUSY_S if timeout_s > BUSY_S else 0.0

@@ -41,7 +41,9 @@ def require_not_primary(node: Node) -> None:
 
 def require_current(told: Assignment, term: int, code: str = "old-term") -> None:
     if told.term > term:
-        raise Refused(code, f"A newer primary election has begun (term {told.term}, not {term}).")
+        raise Refused(
+            code, f"A newer primary election has begun (number {told.term}, after {term})."
+        )
 
 
 def slots_sql(node: Node) -> str:
@@ -73,7 +75,7 @@ def serve(node: Node, term: int, voters: tuple[str, ...] = ()) -> str:
             role=Role.PRIMARY,
             upstream=None,
             stopped=False,
-            reason=f"runs as the primary (election term {term})",
+            reason=f"runs as the primary (election number {term})",
             voters=voters or a.voters,
             position=None,
         )
@@ -88,7 +90,7 @@ def serve(node: Node, term: int, voters: tuple[str, ...] = ()) -> str:
     # Also where an earlier call did not wait for the end of a long recovery.
     postgres.start()
     needs.ensure(node, sql.sql(node, slots_sql(node) + needs.look_sql(node)))
-    return f"is the primary (election term {term})" if not running else "was already the primary"
+    return f"is the primary (election number {term})" if not running else "was already the primary"
 
 
 def _require_own_log(term: int) -> None:
@@ -118,12 +120,12 @@ def revive(node: Node, term: int) -> str:
     require_data_node(node)
     told = read_assignment()
     if (told.role, told.term, told.stopped) != (Role.PRIMARY, term, False):
-        raise Refused("not-primary", f"This node is no longer the primary (election term {term}).")
+        raise Refused("not-primary", f"This node is no longer primary (election number {term}).")
     if data.pid() is None:
         _require_own_log(term)
         gate.close()
         postgres.launch()
-    return f"is running crash recovery as the primary (election term {term})"
+    return f"is running crash recovery as the primary (election number {term})"
 
 
 def admit(node: Node, name: str, voice: bool = True) -> str:
@@ -141,7 +143,7 @@ def admit(node: Node, name: str, voice: bool = True) -> str:
     if postgres.write_role_conf(node, None, voters):
         postgres.reload()
     sql.sql(node, slots_sql(node))
-    return f"{member.name} has a replication slot{' and is a voter' if voice else ''}"
+    return f"{member.name} has a replication slot{' and is in the quorum' if voice else ''}"
 
 
 def confirm(node: Node, term: int, wait_s: float = 0.5) -> str:
@@ -152,7 +154,7 @@ def confirm(node: Node, term: int, wait_s: float = 0.5) -> str:
     """
     assignment = read_assignment()
     if (assignment.role, assignment.term) != (Role.PRIMARY, term) or data.pid() is None:
-        raise Refused("not-primary", f"This node is no longer the primary (election term {term}).")
+        raise Refused("not-primary", f"This node is no longer primary (election number {term}).")
     names = assignment.voters or tuple(m.name for m in node.nodes)
     others = ", ".join(commands.quote_literal(name) for name in names if name != node.node)
     needed = len(names) // 2 if node.quorum_commit else 0
@@ -185,7 +187,7 @@ def confirm(node: Node, term: int, wait_s: float = 0.5) -> str:
                 "waiting", "Cannot accept clients yet: too few nodes replicate from this primary."
             )
     gate.open_to_all(term)
-    return f"a majority has the primary's first commit (election term {term}); accepting clients"
+    return f"a majority has the primary's first commit (election number {term}); accepting clients"
 
 
 def finish_segment(node: Node) -> str:
@@ -217,7 +219,9 @@ def promote(node: Node, term: int, lsn: int | None, voters: tuple[str, ...] = ()
     assignment = read_assignment()
     require_current(assignment, term)
     if assignment.term == term and assignment.voted_for not in (None, node.node):
-        raise Refused("voted", f"A competing election for {assignment.voted_for} has started.")
+        raise Refused(
+            "voted", f"Cannot promote this node: it voted for {assignment.voted_for} instead."
+        )
     if data.pid() is None:
         _start_standby(assignment)
     if _recovers():
@@ -230,8 +234,8 @@ def promote(node: Node, term: int, lsn: int | None, voters: tuple[str, ...] = ()
         if not in_recovery:
             if timeline == term and assignment.role is Role.PRIMARY:
                 sql.sql(node, slots_sql(node))
-                return f"was already promoted (election term {term})"
-            what = f"This node is running as a primary on timeline {timeline}."
+                return f"was already promoted (election number {term})"
+            what = f"Cannot promote this node: it is already a primary, on timeline {timeline}."
             raise Refused("not-standby", what)
         if lsn is not None and replayed < lsn:
             _replay_all(node, lsn)
@@ -249,7 +253,7 @@ def promote(node: Node, term: int, lsn: int | None, voters: tuple[str, ...] = ()
             role=Role.PRIMARY,
             upstream=None,
             stopped=False,
-            reason=f"promoted to primary (election term {term})",
+            reason=f"promoted to primary (election number {term})",
             # Those of an earlier promotion by force were its own: a majority's word makes it the
             # primary of all. (One that was cut off goes on with those that it was told.)
             voters=voters or (a.voters if a.led == term else ()),

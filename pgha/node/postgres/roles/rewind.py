@@ -127,7 +127,10 @@ def _rewind(node: Node, theirs: upstream.Upstream) -> None:
             _mark_again(_LOST)
         raise Failed("rewind", f"pg_rewind failed: {done.reason}")
     if clean:
-        why = f"pg_rewind found no divergence, but the WAL of {theirs.name} differs."
+        why = (
+            f"Cannot rewind: this node's WAL differs from {theirs.name}'s, but pg_rewind did not "
+            "detect the divergence."
+        )
         raise Refused("cannot-rewind", why)
     _finish(node, theirs)
 
@@ -287,8 +290,9 @@ def _keep_own_wal(node: Node, end: End, apart: int, source: str) -> str:
             with target.open("rb") as handle:
                 os.fsync(handle.fileno())
         note = (
-            f"WAL that only {node.node} had: timeline {end.timeline}, from {show_lsn(apart)} to"
-            f" {show_lsn(end.lsn)}. It was rewound to {source}."
+            f"This directory has a copy of the WAL that only {node.node} had before pg_rewind "
+            f"resynced the node with {source}: timeline {end.timeline}, from {show_lsn(apart)} to "
+            f"{show_lsn(end.lsn)}."
         )
         write_durably(directory / "NOTE", note.encode() + b"\n")
     except OSError as error:

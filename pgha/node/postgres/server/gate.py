@@ -38,7 +38,7 @@ def open_to_all(term: int) -> None:
         told = read_assignment()
         if (told.role, told.term) != (Role.PRIMARY, term):
             raise Refused(
-                "not-primary", f"This node is no longer the primary (election term {term})."
+                "not-primary", f"This node is no longer primary (election number {term})."
             )
         _write(_lets_in())
     postgres.reload()

@@ -101,7 +101,7 @@ def _of_role(name: str, role: dict[str, Any] | None) -> tuple[str, ...]:
         (not role["limited"], f"The role {name} has a connection limit or an expiry date."),
         # Where the database is gone, that is said.
         (role["enters"] is not False and role["reads"], f"The role {name} is missing privileges."),
-        (not role["triggers"], f"The role {name} is not exempt from login triggers."),
+        (not role["triggers"], f"The role {name} needs event_triggers=off to skip login triggers."),
         (_opens(role["verifier"], password_of(name)), f"The role {name} has the wrong password."),
     )
     return tuple(sentence for holds, sentence in found if not holds)

@@ -132,7 +132,7 @@ def _run(node: Node, statement: str, check: str) -> None:
 
 def _name(node: Node, name: str) -> str:
     if not sql.runs_as_primary(node):
-        raise Refused("not-primary", "Roles can only be changed on the primary.")
+        raise Refused("not-primary", "Cannot change roles: this node is not the primary.")
     try:
         return quote_identifier(name)
     except ValueError as error:

@@ -15,7 +15,7 @@ from tests.unit.node.election.test_hearing import CONFIG, FOLLOWER
     ("term", "known", "why"),
     [
         (4, {}, ""),
-        (2, {}, "it has already seen election term 3"),
+        (2, {}, "it has already seen election number 3"),
         (3, {"voted_for": "c"}, "it voted for c in term 3"),
         (3, {"voted_for": None}, "it voted for no node in term 3"),
         (3, {"voted_for": "a"}, ""),  # a may ask again: the answer was lost

@@ -119,7 +119,10 @@ def test_a_disk_is_told_at_80_and_again_at_90_percent_with_its_days():
     assert nodes.see(filled(79), 600) == ()
     (first,) = nodes.see(filled(81), 600)
     (second,) = nodes.see(filled(91), 3600)
-    assert "81 % full (19.0 GB free). At this rate it will be full in about 19 days." in first.text
+    assert (
+        "81 % full (19.0 GB free). At this rate the disk will be full in about 19 days."
+        in first.text
+    )
     assert "in about 9 days" in second.text
 
 

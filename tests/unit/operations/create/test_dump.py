@@ -202,7 +202,8 @@ def test_what_is_copied_and_works_otherwise_is_only_a_note():
 def test_after_a_take_over_other_counts_fail_only_if_clients_were_still_there():
     found, rows = understood(DOCUMENT, 17, follows=True), {"app": [1500, 1502]}
     assert after_take_over(found, rows, (), at_risk=False) == (
-        "app has 1,500 rows here and 1,502 on the source because of writes since the takeover.",
+        "app has 1,500 rows here and 1,502 on the source. The cause is writes made since this "
+        "cluster took over from the source.",
     )
     with pytest.raises(Failed):
         after_take_over(found, rows, (), at_risk=True)

@@ -74,8 +74,8 @@ def test_a_server_like_the_image_can_be_followed():
             "refused the replication connection: no pg_hba.conf entry",
         ),
         ({"superusers": ["boss"]}, "POSTGRES_USER=boss"),
-        ({"built": "PostgreSQL 17.2 on aarch64-unknown-linux-gnu"}, "Linux for x86_64"),
-        ({"built": "PostgreSQL 17.2 on x86_64-windows"}, "Linux for x86_64"),
+        ({"built": "PostgreSQL 17.2 on aarch64-unknown-linux-gnu"}, "for x86_64 Linux"),
+        ({"built": "PostgreSQL 17.2 on x86_64-windows"}, "for x86_64 Linux"),
         ({"segment_bytes": 64 * 1024**2}, "16 MB WAL segments"),
         ({"tablespaces": ["fast"]}, "tablespaces: fast"),
         ({"sorted": [["shop", "c", "en_US.UTF-8", "2.17"]]}, "shop uses the C library 2.17"),
@@ -139,7 +139,7 @@ def test_no_node_follows_again_once_the_primary_has_left():
 
 
 def test_other_commands_wait_until_the_cluster_has_taken_over():
-    with pytest.raises(Refused, match="not a cluster"):
+    with pytest.raises(Refused, match="are still standbys"):
         require_no_mirror(mirrors())
     healthy = cluster(primary("node-0"), standby("node-1"), witness("node-2"))
     require_no_mirror(healthy)

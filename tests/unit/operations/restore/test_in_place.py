@@ -67,7 +67,7 @@ def test_without_any_room_a_standby_gives_up_its_data_while_the_primary_serves()
     plan = preparation(state, provision(), SOURCE, layout(state, SOURCE, deletes=True))
     assert plan.titles[:2] == (f"{STOP} node-1", "Delete the data of node-1")
     assert {step.node for step in plan.steps} == {"node-1"}
-    assert plan.loses.endswith("node-0 and node-1 will be deleted, not moved aside.")
+    assert plan.loses.endswith("node-0 and node-1 will be deleted permanently.")
 
 
 def test_the_data_of_a_node_that_has_become_the_primary_are_not_deleted() -> None:

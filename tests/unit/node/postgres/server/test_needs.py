@@ -59,7 +59,7 @@ def test_nothing_is_wrong_where_all_is_as_init_made_it(node: Node) -> None:
         ({"limited": True}, "has a connection limit or an expiry date"),
         ({"enters": False}, "is missing privileges"),
         ({"reads": False}, "is missing privileges"),
-        ({"triggers": True}, "not exempt from login triggers"),
+        ({"triggers": True}, "needs event_triggers=off to skip login triggers"),
         ({"home": None, "enters": None}, "The database postgres does not exist"),
         ({"home": False}, "refuses or limits connections"),
     ],
@@ -83,13 +83,13 @@ def test_status_says_it_before_the_next_failover() -> None:
     assert verdict is Verdict.DEGRADED
     assert (problem.code, problem.remedy) == ("cluster-role", "inv recovery")
     assert recovery(changed()).titles == (
-        "Repair the PostgreSQL user and database needed for replication on node-0",
+        "Repair the replication role and its access to database postgres on node-0",
     )
 
 
 def test_a_hand_over_puts_it_right_before_the_old_primary_is_fenced() -> None:
     titles = failover(changed()).titles
-    assert titles[0] == "Repair the PostgreSQL user and database needed for replication on node-0"
+    assert titles[0] == "Repair the replication role and its access to database postgres on node-0"
     assert titles.index("Stop and demote node-0") > 0
 
 
