@@ -45,7 +45,7 @@ def compare(title: str, rows: int, accident: str) -> None:
         def theirs() -> None:
             subprocess.run(words, stdout=subprocess.DEVNULL, check=True)
 
-        runs = [(cpu_s(ours), cpu_s(theirs)) for _ in range(3)]
+        runs = [(cpu_s(ours), cpu_s(theirs)) for _ in range(5)]
     a, b = map(statistics.median, zip(*runs, strict=True))
     print(f"{title}: scan {a:.2f} CPU s, pg_waldump {b:.2f} CPU s, ratio {a / b:.2f}")
 
@@ -53,4 +53,5 @@ def compare(title: str, rows: int, accident: str) -> None:
 if __name__ == "__main__":
     for count in map(int, sys.argv[1:]):
         compare(f"{count:,} rows in one DELETE", count, "DELETE FROM t")
+    compare("100,000 rows in one UPDATE", 100_000, "UPDATE t SET v = 1")
     compare("100,000 transactions of one UPDATE", 100_000, SMALL.format(100_000))

@@ -62,6 +62,20 @@ def ddl_is_named_and_maintenance_is_left_out():
         assert largest.changes[0].rows == 999
 
 
+def mass_changes_are_counted_exactly_around_other_transactions():
+    with single() as world, session(world.psql()) as culprit:
+        for name in "tu":
+            world.sql(f"CREATE TABLE {name} AS SELECT generate_series(1, 9000) id, 0 v")
+        world.backup()
+        xid = int(
+            culprit("BEGIN; UPDATE t SET v = 1 WHERE id <= 5000; SELECT pg_current_xact_id();")
+        )
+        other = int(world.sql("DELETE FROM t WHERE id = 9000 RETURNING pg_current_xact_id()"))
+        culprit("DELETE FROM t; DELETE FROM u WHERE id = 1; INSERT INTO t TABLE u; COMMIT;")
+        assert world.changes(xid) == {"updated t": 5000, "deleted t": 8999, "deleted u": 1}
+        assert world.changes(other) == {"deleted t": 1}
+
+
 def a_long_transaction_is_read_from_its_start_and_a_gap_is_reported():
     with single() as world, session(world.psql()) as culprit:
         world.sql(TABLE)
@@ -139,6 +153,7 @@ def a_confined_server_cannot_connect_anywhere():
 
 CASES = (
     ddl_is_named_and_maintenance_is_left_out,
+    mass_changes_are_counted_exactly_around_other_transactions,
     a_long_transaction_is_read_from_its_start_and_a_gap_is_reported,
     the_file_reports_conflicts_and_insists_on_a_choice_about_triggers,
     an_owners_code_never_runs_as_the_superuser,

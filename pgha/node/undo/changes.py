@@ -31,6 +31,8 @@ _RUN = (
     r"tx: (.{10}).{40}[^:]*+: (?:HOT_)?+([DU])[EP].{40}[^#]*+(#0: rel \d++/DATABASE/(\d++) )"
     r"(?:[^\n]*+.{49}tx: \1.{40}[^:]*+: (?:HOT_)?+\2[EP].{40}[^#]*+\3){0,1000}"
 )
+# Two lines or more: a row is often locked before it is updated.
+_SAMPLE_CHARS = 600
 _END = re.compile(rf"{_HEAD}(COMMIT|ABORT)(?:_PREPARED (\d+):)? (.{{26}}) UTC(.*)")
 _DROP_DATABASE = re.compile(
     r"tx: +(\d+), lsn: (\S+), prev \S+ desc: (?:DROP dir \d+/(\d+)|INPLACE .* rel 1664/0/)"
@@ -123,6 +125,12 @@ class Scan:
 
     def _count(self, text: str) -> str:
         """Count the deletes and updates, and return the text without them."""
+        first = self._run.search(text, 0, _SAMPLE_CHARS)
+        if first and (uniform := _uniform_counts(text, xid=first[1], block=first[3])):
+            counts = self._counts[first[1].lstrip()]
+            for kind, rows in uniform.items():
+                counts[kind, first[4]] = counts.get((kind, first[4]), 0) + rows
+            return ""
         others, at = [], 0
         for run in self._run.finditer(text):
             counts, key = self._counts[run[1].lstrip()], (run[2], run[4])
@@ -233,6 +241,22 @@ class Scan:
         return Transaction(
             int(commit.xid), at, commit.before or f"before:{commit.xid}", (*changes,)
         )
+
+
+def _uniform_counts(text: str, xid: str, block: str) -> dict[str, int]:
+    """Count by `D` and `U` if all lines have this transaction and file; else return nothing.
+
+    Most text of a mass change is like that, and counting substrings is faster than matching lines.
+    """
+    if xid not in text[-_SAMPLE_CHARS:]:
+        return {}
+    lines = text.count("\n")
+    if text.count(f"tx: {xid}, lsn") != lines or text.count(f"blkref {block}") != lines:
+        return {}
+    deleted = text.count("desc: DELETE xmax")
+    # PostgreSQL 17, src/backend/access/rmgrdesc/heapdesc.c: all kinds of update have this field.
+    updated = text.count(", old_infobits: [") if deleted < lines else 0
+    return {kind: rows for kind, rows in (("D", deleted), ("U", updated)) if rows}
 
 
 def _vacuumed(commit: str, locks: set[int]) -> set[int]:
