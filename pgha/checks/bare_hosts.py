@@ -47,7 +47,7 @@ def of_systems(site: Site, provision: Provision, systems: Sequence[System]) -> I
     """Check architectures, disk space, and the addresses and ports of PUBLISH. Pure."""
     if len({system.machine for system in systems}) > 1:
         kinds = ", ".join(f"{system.host} is {system.machine}" for system in systems)
-        yield f"All hosts need the same architecture: {kinds}."
+        yield f"The hosts have different CPU architectures, which is not supported: {kinds}."
     builder = None if any(host.image for host in site.hosts) else systems[0]
     for system, facts in zip(systems, site.hosts, strict=True):
         needed_mb = 0 if facts.image else BUILD_MB if system is builder else NODE_MB

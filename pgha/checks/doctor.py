@@ -132,7 +132,7 @@ def _disk(name: str, disk: Disk) -> Problem:
     told = f"{disk.path}: {disk.kind}, {disk.free_bytes // MEGABYTE} MB free"
     if disk.kind in _VOLATILE:
         lost = f"{told}. Data on this file system is lost when the host restarts."
-        return wrong("disk", name, lost, "Set *_VOLUME_* to a directory on persistent storage.")
+        return wrong("disk", name, lost, "Put VOLUME_ROOT and all volumes on a real disk.")
     low = disk.free_bytes < DISK_WARNING_SHARE * disk.total_bytes
     if low or disk.free_bytes < DISK_WARNING_BYTES:
         return warning("disk", name, f"{told}. Disk space is low.", "Free up or add disk space.")
@@ -162,7 +162,7 @@ def _clocks(facts: Facts) -> Iterator[Problem]:
         yield warning("clock", host.name, f"The clock is {how}.", "timedatectl status")
     if not far:
         most = max(abs(s) + h.uncertain_s for h, s in apart)
-        yield fine("clock", None, f"The hosts' clocks differ by {most:.2f} s at most.")
+        yield fine("clock", None, f"The hosts' clocks are in sync (within {most:.2f} s).")
 
 
 def _images(facts: Facts) -> Iterator[Problem]:

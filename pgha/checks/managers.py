@@ -44,7 +44,7 @@ def check_managers(reach: Reach, state: ClusterState) -> tuple[Problem, ...]:
         try:
             answer = reach.host(node.name).run(swarm.nodes(), timeout_s=limit.left_s, check=False)
         except Unreachable:
-            message = "Timed out counting the Swarm's managers: they may have lost their majority."
+            message = "`docker node ls` timed out. The Swarm managers may have lost their quorum."
             return (Problem("swarm-unknown", None, message, "inv doctor", is_news=True),)
         if answer.status == 0:
             return tuple(of_managers(parse_swarm_nodes(answer.stdout), len(state.nodes)))

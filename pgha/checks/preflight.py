@@ -194,7 +194,7 @@ def _of_volumes(facts: HostFacts, node: Node, force: bool) -> Iterator[str]:
             yield f"{node.name}: {volume.path} on {facts.name}: {volume.problem}."
     held = tuple(v.path for v in volumes if v.entries)
     if held and not force and not cut_off(Site((facts,)), node):
-        yield f"{node.name} has data on {facts.name}: {in_words(held)}."
+        yield f"{node.name} already has data on {facts.name}: {in_words(held)}."
     for volume in volumes:
         is_data = volume.path == node.volumes.postgres_data
         wanted = DATA_FREE_BYTES if is_data else OTHER_FREE_BYTES

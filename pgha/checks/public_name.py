@@ -49,9 +49,9 @@ def judge_records(name: str, records: Set[str], nodes: Mapping[str, Set[str]]) -
         yield fine(_CHECK, None, f"{name} resolves to all {len(nodes)} hosts.")
     elif len(foreign) == len(missing) and all(_may_be(own, foreign) for own in missing.values()):
         message = (
-            f"{name} resolves to {', '.join(foreign)}, and pgha could not confirm that this is "
-            f"where {', '.join(missing)} can be reached. The DNS records may still be correct if "
-            "a host is down or behind NAT."
+            f"{name} resolves to {', '.join(foreign)}, and pgha could not confirm that these "
+            f"addresses belong to {', '.join(missing)}. The DNS records may still be correct if a "
+            "host is down or behind NAT."
         )
         yield warning(_CHECK, None, message, "compare the records with the hosts' public addresses")
     else:

@@ -150,8 +150,8 @@ class Source:
                 )
             if name in self.environ:
                 raise Refused(
-                    f"{name} is set to the default in your shell, which would override a new "
-                    "password in the env file; nothing was changed.",
+                    f"Your shell exports {name} with pgha's default password. That would override "
+                    "a new password in the env file; nothing was changed.",
                     next=f"unset {name}",
                 )
         values = {name: new() for name in names}

@@ -195,7 +195,7 @@ def listing(access: Access, *, life: str = "", verify: bool = False) -> Listing:
         return listing_of(document)
     if life and life not in (each.life for each in found.lives):
         raise Refused(
-            f"Invalid --life: {cluster} has no series of backups with the ID {life}.",
+            f"{cluster} has no backup history with the ID {life} (given in --life).",
             next="inv backups",
         )
     if row is None or life:

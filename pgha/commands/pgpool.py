@@ -243,7 +243,7 @@ def name_problem(name: str) -> str:
     """Why Pgpool-II cannot know a role by this name, as a sentence; empty: it can."""
     size = len(name.encode())
     if not name or any(ord(letter) < 32 or ord(letter) == 127 for letter in name):
-        return "A role name must not be empty or contain control characters."
+        return "The role name is empty or contains control characters."
     if size > MAX_USER_BYTES:
         return f"The role name is {size} bytes long; PostgreSQL allows at most {MAX_USER_BYTES}."
     return ""

@@ -35,7 +35,7 @@ def quote_identifier(name: str) -> str:
 def quote_literal(text: str) -> str:
     """A text as SQL takes it, whatever standard_conforming_strings says."""
     if "\0" in text:
-        raise ValueError("A string must not contain a NUL byte.")
+        raise ValueError("Cannot quote a value for SQL: it contains a NUL byte.")
     doubled = text.replace("'", "''")
     if "\\" not in doubled:
         return f"'{doubled}'"
@@ -45,7 +45,7 @@ def quote_literal(text: str) -> str:
 def quote_setting(text: str) -> str:
     """A value as a configuration file takes it (PostgreSQL 17, "Setting Parameters")."""
     if "\n" in text or "\0" in text:
-        raise ValueError("A setting must be a single line.")
+        raise ValueError("A PostgreSQL setting's value contains a line break or a NUL byte.")
     return "'" + text.replace("\\", "\\\\").replace("'", "''") + "'"
 
 

@@ -52,10 +52,10 @@ class NearAgent:
                 self._connection.settimeout(max(limit.left_s, 0.001))
                 piece = self._connection.recv(CHUNK_BYTES)
                 if not piece:
-                    raise Unreachable(f"The agent on {self._name} closed the connection.")
+                    raise Unreachable(f"The pgha agent on {self._name} closed the connection.")
                 self._arrived += piece
         except OSError as error:
-            raise Unreachable(f"The agent on {self._name} is unreachable: {error}.") from None
+            raise Unreachable(f"The pgha agent on {self._name} is unreachable: {error}.") from None
         answer, _, self._arrived = self._arrived.partition(b"\n")
         return answer.decode("utf-8", "replace")
 

@@ -221,7 +221,7 @@ class _Work:
             lines = [line for e in (first, *others) for line in (e.message, *e.details)]
             details = tuple(dict.fromkeys(lines))
         there = [each.host for each in self._having]
-        has = f"The image {name} is on {named(there)}." if there else "No host has the image."
+        has = f"{name} is present on {named(there)}." if there else "No host has the image."
         raise kind(message, next=first.next or "inv build", details=(*details, has))
 
     def _make(self, step: Step) -> None:
@@ -301,7 +301,7 @@ class _Work:
             return
         why = "Another build may have replaced the image in the meantime."
         if is_pulled(self.settings):
-            why = "The tag changed between pulls. Set DOCKER_HUB_IMAGE_VERSION to a fixed tag."
+            why = "The hosts pulled different versions. Pin DOCKER_HUB_IMAGE_VERSION to one."
         raise Failed(
             f"The image {name} differs between hosts.", next="inv build", details=(*lines, why)
         )

@@ -115,7 +115,7 @@ def build_plan(given: Delivery, making: tuple[Command, ...], settings: Settings)
             tuple(_naming(h, source, name) for h in given.unnamed),
             *(_ways(name, source, targets, settings) if targets else ()),
         ),
-        notes=(f"The base image for {source.host} is built on this machine.",)
+        notes=(f"This machine will build the base image and send it to {source.host}.",)
         if sends_base
         else (),
     )
@@ -160,9 +160,8 @@ def about_pulling(settings: Settings) -> tuple[str, ...]:
     if not settings.docker_hub_image:
         return ()
     return (
-        f"The image is built, not pulled, because {settings.docker_hub_image_name} is not "
-        "registered on Docker Hub, so an image with that name could come from anyone. To pull an "
-        "image, set DOCKER_HUB_IMAGE_NAME to one that you trust.",
+        f"pgha builds the image because it does not own {settings.docker_hub_image_name} on "
+        "Docker Hub. To pull an image instead, set DOCKER_HUB_IMAGE_NAME to one that you trust.",
     )
 
 

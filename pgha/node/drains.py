@@ -21,7 +21,7 @@ def write(document: str) -> str:
     try:
         new = parse_json(document, Drains)
     except ValueError as error:
-        raise Failed("usage", f"Internal error: invalid list of drained nodes: {error}.") from error
+        raise Failed("usage", f"Internal error: invalid data from `drain`: {error}.") from error
     with only_writer():
         if new.serial >= read().serial:
             write_durably(paths.DRAINS, document.encode())

@@ -204,7 +204,7 @@ def file_stamp(file: Path) -> int:
 def write_assignment(assignment: Assignment, file: Path = paths.STATE) -> Assignment:
     """Durable before anybody is told. Raises Failed("old-term") rather than lower the term."""
     if assignment.term < read_assignment(file).term:
-        raise Failed("old-term", "Internal error: this node has seen a newer primary election.")
+        raise Failed("old-term", "Internal error: refused to save an outdated election number.")
     dated = replace(assignment, since=now())
     write_durably(file, json.dumps(to_json(dated)).encode() + b"\n")
     return dated

@@ -80,7 +80,7 @@ def _step(title: str, host: str, has: Firewall, commands: Sequence[Command]) -> 
     if has.root is None:
         raise Refused(
             f"SWARM_FIREWALL needs root on {host}. Nothing was changed.",
-            details=("Log in as root there, or set SUDO_PASSWORD.",),
+            details=("Set SUDO_PASSWORD, or use root as the host's SSH user.",),
             next=AGAIN,
         )
     return unchecked(title, host, Run(tuple(map(has.root.of, commands)), DOCKER_S))

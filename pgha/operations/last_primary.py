@@ -47,16 +47,16 @@ def last_primary(state: ClusterState) -> NodeState:
     if later:
         raise FailoverDecides(
             f"{last[0].name} cannot start as the primary: {later[0].name} reports that a failover "
-            f"was started since (election number {later[0].term}).",
+            f"began to replace it (election number {later[0].term}).",
             next="inv failover",
         )
     if len(last) > 1:
         names = " and ".join(n.name for n in last)
-        raise Refused(f"Split brain: {names} both claim to be the last primary.", next="inv status")
+        raise Refused(f"Split brain: {names} both hold a primary's data.", next="inv status")
     older = from_the_past(state, last[0])
     if older:
         raise FailoverDecides(
-            f"{older} The node with the most WAL must be promoted.", next="inv failover"
+            f"{older} Run a failover to promote the best node.", next="inv failover"
         )
     return last[0]
 

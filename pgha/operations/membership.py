@@ -24,7 +24,7 @@ def require_members(state: ClusterState) -> None:
     message = f"{node.name}'s member list is {counted}, but the env file lists {named}"
     if not state.answering:
         raise Refused(
-            f"{message}. The cluster must be running to change members. Nothing was changed.",
+            f"{message}. A stopped cluster cannot add or remove nodes. Nothing was changed.",
             next="revert the node list in the env file, then inv start",
         )
     raise Refused(f"{message}. Nothing was changed.", next="inv apply")
@@ -51,7 +51,7 @@ def require_own_directories(state: ClusterState) -> None:
                 f"The directories of {node.name} belong to the cluster {theirs}, not to {ours}. "
                 "Nothing was changed.",
                 details=(
-                    f"One of the directories is {place} on {node.host}.",
+                    f"{theirs} keeps its configuration in {place} on {node.host}.",
                     f"For a separate cluster, give {ours} a different VOLUME_ROOT in its env file.",
                     f"To use the existing cluster, set COMPOSE_PROJECT_NAME={theirs}.",
                 ),
@@ -80,8 +80,8 @@ def require_version(state: ClusterState, version: int) -> None:
     """Raise Refused if the nodes have another PostgreSQL than the image that the settings name."""
     if others := {*majors_of(state).values()} - {version}:
         raise Refused(
-            f"This command needs the image for the cluster's PostgreSQL {max(others)}, but "
-            f"POSTGRES_VERSION is {version}. Nothing was changed.",
+            f"The cluster has PostgreSQL {max(others)}, but POSTGRES_VERSION is {version}. This "
+            "command needs them to match. Nothing was changed.",
             next=f"set POSTGRES_VERSION={max(others)} in the env file, then inv build",
         )
 

@@ -85,8 +85,8 @@ def network_notes(site: Site, provision: Provision) -> tuple[str, ...]:
     if 0 < managers < 3:
         notes.append(
             f"The Swarm of {plan.head} has {managers} manager{'s' * (managers > 1)}. While a "
-            "manager is down, no node can start. Three managers tolerate one failure (docker node "
-            "promote)."
+            "manager is down, no database container can start. Use `docker node promote` to get "
+            "three managers, which tolerate one failure."
         )
     return tuple(notes)
 

@@ -18,7 +18,7 @@ def require_no_owner_code(found: Mapping[str, Sequence[str]]) -> None:
             "privileges. Nothing was changed.",
             details=(
                 *lines,
-                f"Review the listed objects and the functions they call, then add {FLAG}.",
+                f"If you trust the listed objects and the functions they call, add {FLAG}.",
             ),
         )
         error.again = (FLAG,)

@@ -126,7 +126,7 @@ def _obstacles(system: System, wanted: tuple[str, ...], needs: Needs) -> Iterato
         yield _no_root(system, f"install {', '.join(wanted)}" if wanted else "use Docker")
     elif system.root is None and system.booted and host in needs.units and host != LOCAL_HOST:
         refusal = _no_root(system, "install a systemd unit")
-        refusal.details += ("If the nodes need not start at boot, run inv build, then inv init.",)
+        refusal.details += ("To do without the systemd unit, run inv build, then inv init.",)
         yield refusal
     elif wanted and system.apt_holder:
         yield Refused(
@@ -139,7 +139,7 @@ def _other_distribution(system: System, wanted: tuple[str, ...]) -> Refused:
     runs = f"{system.host} runs {system.title}, but pgha installs only on Debian and Ubuntu"
     if wanted[0] == "mmdebstrap":
         return Refused(
-            f"{runs}. Building a base image needs mmdebstrap, so set BASE_IMAGE instead.",
+            f"{runs}. mmdebstrap is missing, so set BASE_IMAGE to an existing Debian image.",
             next="add BASE_IMAGE=debian:trixie to the env file, then inv setup",
         )
     what = "Docker Engine" if "docker.io" in wanted else wanted[0]

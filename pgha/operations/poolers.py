@@ -27,10 +27,10 @@ def run_pooler(provision: Provision, node: Node) -> Step:
     """One that is there is replaced: it keeps nothing, but its clients' sessions end."""
     made = docker.remove(node.pooler, force=True), docker.run_service(provision.pooler(node))
     return while_up(
-        f"Start {node.name}'s pooler",
+        f"Start {node.name}'s PgBouncer",
         node.name,
         Run(made),
-        Condition(f"{node.name}'s pooler is up", (node.name,), lambda s: _answers(s, node.name)),
+        Condition(f"{node.name}'s PgBouncer is up", (node.name,), lambda s: _answers(s, node.name)),
     )
 
 
@@ -65,14 +65,14 @@ def finish_clients(node: Node, port: str, *, is_last: bool = False) -> Step:
     )
     drain = docker.exec_detached(name, Command(words, user="postgres"))
     commands = docker.never_restart(name), drain, docker.wait(name)
-    title = f"Drain the clients of {node.name}'s pooler"
+    title = f"Let clients finish on {node.name}'s PgBouncer"
     return unchecked(title, node.name, Run(commands, each_s=_DRAIN_S))
 
 
 def end_pooler(node: Node) -> Step:
     """One that the settings do not ask for any more."""
     gone = docker.remove(f"{node.container}-pooler", force=True)
-    return unchecked(f"Remove {node.name}'s pooler", node.name, Run((gone,)))
+    return unchecked(f"Remove {node.name}'s PgBouncer", node.name, Run((gone,)))
 
 
 def _answers(state: ClusterState, name: str) -> bool:
@@ -86,7 +86,7 @@ def pauses(state: ClusterState, leaves: str = "") -> tuple[Step, ...]:
     leaves: the primary that is to be one no more; "": it only restarts."""
     pause = verb(verbs.PauseClients(wait_s=WAIT_S, leaves=leaves))
     return tuple(
-        replace(while_up(f"Pause {n.name}'s pooler", n.name, pause, anything()), may_fail=True)
+        replace(while_up(f"Pause {n.name}'s PgBouncer", n.name, pause, anything()), may_fail=True)
         for n in state.answering
         if n.pooler or _answers(state, n.name)
     )

@@ -231,7 +231,7 @@ def stop(state: ClusterState) -> Plan:
 
 def _left_as_it_is(node: NodeState) -> str:
     if node.container is ContainerStatus.RUNNING:
-        return f"{node.name} is not responding, so it can only be stopped with `docker stop`."
+        return f"{node.name} is not responding, so pgha falls back to `docker stop`."
     if node.container is ContainerStatus.PAUSED:
         return f"{node.name}'s container is paused on {node.host} and was left paused."
     return f"{node.name} was not stopped because {node.host} is unreachable."

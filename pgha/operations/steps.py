@@ -295,7 +295,7 @@ def in_order(names: Iterable[str], state: ClusterState) -> tuple[str, ...]:
 def first_copy(name: str, primary: str, term: int) -> Step:
     """A node that has no data yet gets the primary's."""
     return Step(
-        f"Copy {primary} to {name}",
+        f"Copy {primary}'s data to {name}",
         name,
         container_runs(name) & is_primary(primary, term),
         verb(verbs.Copy(primary), COPY_S),

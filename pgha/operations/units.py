@@ -118,8 +118,8 @@ def plan_units(provision: Provision, seen: Sequence[HostUnits], *, remove: bool 
 def _require(facts: HostUnits, remove: bool) -> None:
     if not facts.booted and not remove:
         raise Refused(
-            f"{facts.host} does not use systemd, so no unit can be installed; nothing was changed.",
-            details=("Configure its init system to `docker start` the containers at boot.",),
+            f"Cannot set up start at boot: {facts.host} does not use systemd; nothing was changed.",
+            details=("Configure the host's init system to `docker start` the containers at boot.",),
             next="inv status",
         )
     if facts.as_root is not None:
@@ -133,7 +133,7 @@ def _require(facts: HostUnits, remove: bool) -> None:
     raise Refused(
         f"Only root can change systemd units, and pgha is not root on {facts.host}: nothing was "
         "changed.",
-        details=("Log in as root there (SSH configuration), or set SUDO_PASSWORD.",),
+        details=("Set SUDO_PASSWORD, or use root as the host's SSH user.",),
         next=f"inv units{flag}",
     )
 
@@ -204,8 +204,8 @@ def _notes(node: Node, facts: HostUnits) -> tuple[str, ...]:
     if facts.runs(node.container) or facts.unit(unit_name(node)).active:
         return ()
     return (
-        f"{node.name}'s container is not running. Its unit will start it at the next boot. To have "
-        "systemd supervise it sooner, run `inv units` again after `inv start`.",
+        f"{node.name}'s container is not running, so systemd will manage it only from the next "
+        "boot. To fix that now, run `inv start`, then `inv units`.",
     )
 
 

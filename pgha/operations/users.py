@@ -150,13 +150,13 @@ def own_passwords(settings: Settings) -> Operation:
         if away and any(_of_version_0_1(node) for node in state.answering):
             raise Refused(
                 f"{' and '.join(away)} {'are' if len(away) > 1 else 'is'} unreachable and would "
-                "miss the new passwords: the nodes' image is too old to deliver them later. "
+                "miss the new passwords, because nodes with this old image do not sync passwords. "
                 "Nothing was changed.",
                 next="inv status",
             )
         primary, topology = _primary(state), state.topology
         return Plan(
-            "Change the passwords of the cluster's own roles",
+            "Change the superuser, replication and PCP passwords",
             stages(
                 tuple(_password_files(settings, topology.node(n.name)) for n in state.answering),
                 *(

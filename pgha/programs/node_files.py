@@ -56,7 +56,7 @@ def read(asks: str, *paths: str) -> None:
 
 def write() -> None:
     if subprocess.run(["pgha-node", "prepare"]).returncode:
-        sys.exit("The files could not be written.")
+        sys.exit("`pgha-node prepare` could not write the node's configuration files.")
     postgres = pwd.getpwnam("postgres")
     os.setgid(postgres.pw_gid)
     os.setuid(postgres.pw_uid)

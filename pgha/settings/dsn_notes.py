@@ -56,7 +56,7 @@ def notes(door: Door, form: str, ca_file: str) -> Iterator[str]:
     elif ca_file:
         yield f"Copy {ca_file} to {door.authority} on the application's machine."
     elif form in _DEFAULT and door.settings.tls is Tls.REQUIRED:
-        yield "This cluster requires TLS, so Node.js drivers need --for node."
+        yield "This cluster requires TLS. For a Node.js URL, rerun this command with `--for node`."
     if door.fail_fast:
         yield (
             "The short timeouts of --fail-fast can disconnect healthy sessions, for example "
@@ -64,8 +64,8 @@ def notes(door: Door, form: str, ca_file: str) -> Iterator[str]:
         )
     elif door.proxy is None and form in _DEFAULT:
         yield (
-            "--for libpq, node, prisma, go or asyncpg adds that driver's timeouts and TLS "
-            "verification."
+            "To add timeouts and TLS verification to the URL, name your driver: --for libpq, "
+            "node, prisma, go or asyncpg."
         )
     elif door.proxy is None and form in _IN_CODE:
         yield _IN_CODE[form]

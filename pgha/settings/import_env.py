@@ -108,30 +108,30 @@ class Imported:
             yield f"{found}{each.meant}" if each.meant else f"{found}."
         for odd in self.odd:
             yield (
-                f"Line {odd.line}: {odd.name} was read as db_ctl.sh reads it: split at whitespace,"
-                " with no handling of quotes, $ or comments. A shell would read it differently."
+                f"Line {odd.line}: check the imported value of {odd.name}. Like db_ctl.sh, the "
+                "import splits at whitespace and treats quotes, $ and comments as plain text."
             )
         for name, line, final in self.twice:
             yield f"Line {final}: {name} is also set on line {line}; the last value is used."
         for line in self.passed:
-            yield f"Line {line}: ignored, as in db_ctl.sh, because it is not NAME=value."
+            yield f"Line {line}: ignored, because it is not NAME=value."
         if self.settings.secrets_command:
-            yield "SECRETS_COMMAND was not run. Review it: pgha runs it whenever this file is used."
+            yield "Review the imported SECRETS_COMMAND: later pgha commands will execute it."
         yield from self._about_mode()
         if len(births(self.settings)) == 2:
             yield (
-                "There is no WITNESS_NODE: two nodes replicate asynchronously (SYNCHRONOUS_MODE),"
-                " and failover from an unreachable host is not automatic."
+                "There is no WITNESS_NODE. With only two nodes, replication is asynchronous by "
+                "default, and failover from an unreachable host is not automatic."
             )
         if self.settings.docker_hub_image and self.settings.docker_hub_image_name == UNOWNED_IMAGE:
             yield (
-                "DOCKER_HUB_IMAGE=true pulls nothing unless DOCKER_HUB_IMAGE_NAME is set: `inv"
-                " build` builds pgha's image, which differs from the db_ctl.sh image."
+                "`inv build` will build pgha's own image despite DOCKER_HUB_IMAGE=true, because "
+                "DOCKER_HUB_IMAGE_NAME is not set. The db_ctl.sh image is not used."
             )
         elif self.settings.docker_hub_image:
             yield (
-                f"DOCKER_HUB_IMAGE=true pulls {self.settings.docker_hub_image_name}, which is not"
-                " db_ctl.sh's image; with DOCKER_HUB_IMAGE=false `inv build` builds one."
+                f"DOCKER_HUB_IMAGE=true pulls {self.settings.docker_hub_image_name}, which must "
+                "be a pgha image. To build the image instead, set DOCKER_HUB_IMAGE=false."
             )
 
     def _about_mode(self) -> Iterator[str]:
@@ -144,7 +144,7 @@ class Imported:
                 " reached over SSH by these names. Use --single for one machine."
             )
         else:
-            yield "MODE=single: all nodes are on this machine, in the directories of *_VOLUME_*."
+            yield "MODE=single: all nodes are on this machine, and so is their data."
 
 
 def imported(text: str, *, source: str, single: bool = False) -> Imported:

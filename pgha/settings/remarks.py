@@ -33,8 +33,8 @@ def remarks(text: str, *, source: str, environ: Mapping[str, str]) -> Iterator[s
         final = last[each.name]
         if each.name not in environ and each.value != final.value:
             yield (
-                f"{source}:{final.line}: {each.name} has a different value on line {each.line}; the"
-                " last value is used."
+                f"{source}:{final.line}: {each.name} is also set on line {each.line}; the last "
+                "value is used."
             )
     for each in last.values():
         if each.note and each.name not in environ:
@@ -56,8 +56,8 @@ def remarks(text: str, *, source: str, environ: Mapping[str, str]) -> Iterator[s
             yield f"{where}: {name} looks like a command or vault lookup, but is used literally."
         if by.value and BY_NAME[name].kind.hidden and _MISSING.fullmatch(by.value):
             yield (
-                f"{place(by.line, source)}: {name} looks like a placeholder for a missing value"
-                " (such as null), and is used literally. Check the lookup that produced it."
+                f"{place(by.line, source)}: {name} looks like a placeholder for a missing value "
+                "(such as null), and is used literally. Check where the value comes from."
             )
         if by.line == PRINTED and name in last:
             yield f"{source}:{last[name].line}: {name} comes from {COMMAND}; this line is not used."
@@ -73,7 +73,7 @@ def remarks(text: str, *, source: str, environ: Mapping[str, str]) -> Iterator[s
         if value != theirs[name].value:
             won, lost = Mask(given).shown(name), Mask(theirs).shown(name)
             over = COMMAND if theirs[name].line == PRINTED else source
-            yield f"{won} comes from the environment and overrides {over}: {lost}."
+            yield f"{won} comes from the environment and overrides {lost} from {over}."
 
 
 def public_passwords(settings: Settings) -> tuple[str, ...]:

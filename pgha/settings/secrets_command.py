@@ -95,7 +95,7 @@ def _shortened(name: str, value: str, statement: str) -> Iterator[str]:
     raw = statement.partition("=")[2].rstrip("\r\n")
     if raw.lstrip().startswith(("'", '"')):
         return
-    advice = "Have the command print the value in quotes."
+    advice = "Make SECRETS_COMMAND put quotes around this variable's value."
     if raw.strip() != value:
         yield f"{name} is truncated at ' #', which starts a comment. {advice}"
     elif raw != value and BY_NAME[name].masked:

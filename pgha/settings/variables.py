@@ -79,27 +79,27 @@ class Settings:
     mode: Mode = variable(
         kinds.choice(Mode),
         "single",
-        "single: all nodes on the local Docker engine. ha: each node on a Docker host of its own,"
-        " found by its name in docker-machine's store or in the SSH configuration.",
+        "single: all nodes run on the local Docker engine. ha: each node runs on its own host; "
+        "pgha looks up the node's name in docker-machine or in the SSH configuration.",
         opens="The cluster and its nodes",
     )
     compose_project_name: str = variable(
         kinds.PREFIX,
         "postgres-cluster",
         "The cluster's name. It prefixes container and network names, so several clusters can"
-        " share hosts. In ha mode: at most 54 characters, without '.'.",
+        " share hosts. With MODE=ha: at most 54 characters, without '.'.",
     )
     master_node: str = variable(
         kinds.HOST_NAME,
         "node-0",
         "The node on which `init` creates the primary; `failback` moves the primary back to it. "
-        "In ha mode, the host's name.",
+        "With MODE=ha, this is also its host's name.",
     )
     standby_node: str = variable(
         kinds.MAYBE_HOST_NAME,
         "node-1",
-        "The node on which `init` creates the standby. In ha mode, the host's name. Empty: no"
-        " standby, and so no failover. For more standbys see STANDBY_2_NODE, below.",
+        "The node on which `init` creates the standby. With MODE=ha, this is also its host's"
+        " name. Empty: no standby, and so no failover. For more standbys see STANDBY_2_NODE.",
     )
     witness_node: str = variable(
         kinds.MAYBE_HOST_NAME,
@@ -108,14 +108,14 @@ class Settings:
     )
     master_ssh: Destination = ssh(
         "The SSH destination of MASTER_NODE's host; other options come from the SSH configuration."
-        " Empty: the node's name. Not used in single mode."
+        " Empty: the node's name. Ignored if MODE=single."
     )
     standby_ssh: Destination = ssh("The SSH destination of STANDBY_NODE; see MASTER_SSH.")
     witness_ssh: Destination = ssh("The SSH destination of WITNESS_NODE; see MASTER_SSH.")
     leaving_ssh: tuple[tuple[str, Destination], ...] = variable(
         DESTINATIONS,
         "",
-        "The SSH destinations of nodes that `apply` removes, if they differ from the node names.",
+        "How to reach nodes that `apply` is removing. Needed only if `ssh NODE` does not work.",
     )
 
     postgres_user: str = variable(
@@ -137,8 +137,9 @@ class Settings:
     secrets_command: str = variable(
         kinds.MAYBE_COMMAND,
         "",
-        "A shell command that prints NAME=value lines, such as `sops -d secrets.env`. They"
-        " override the env file, which then needs no password. If it fails, pgha's command fails.",
+        "A shell command that prints NAME=value lines, such as `sops -d secrets.env`. Its output "
+        "overrides the env file, so you can keep passwords out of that file. pgha stops if it "
+        "fails.",
         masked=True,  # It may hold a vault's token.
     )
 
@@ -156,8 +157,8 @@ class Settings:
     pooler_port: int = variable(
         kinds.POOLER_PORT,
         "0",
-        "PgBouncer's port, in a container next to each data node; applications connect to"
-        " PGPOOL_ALIAS-pooler. 0: disabled.",
+        "The port of PgBouncer, which runs next to each data node. Its DNS name is the value of "
+        "PGPOOL_ALIAS plus `-pooler`. 0: disabled.",
     )
     pgpool_alias: str = variable(
         kinds.HOST_NAME,
@@ -176,8 +177,8 @@ class Settings:
     master_ip: IPv4Address = variable(
         kinds.ADDRESS,
         "10.0.0.11",
-        "MASTER_NODE's address on the backend network. The defaults of all node addresses follow"
-        " POSTGRES_BACKEND_SUBNET.",
+        "MASTER_NODE's address on the backend network. By default, node addresses are chosen from "
+        "POSTGRES_BACKEND_SUBNET.",
     )
     standby_ip: IPv4Address = variable(
         kinds.ADDRESS, "10.0.0.12", "STANDBY_NODE's address on the backend network."
@@ -220,27 +221,27 @@ class Settings:
     allow: tuple[Allowed, ...] = variable(
         ALLOW,
         "",
-        "Who may connect to the published ports. NETWORK allows every role except POSTGRES_USER;"
-        " ROLE@NETWORK allows only that role. Empty: every role from every address.",
+        "Who may connect to the published ports. An entry such as 10.1.0.0/16 admits every role "
+        "except POSTGRES_USER; app@10.1.0.0/16 admits only the role app. Empty: no restriction.",
     )
     backend_encryption: bool = variable(
         kinds.ON_OFF,
         "off",
         "on: IPsec encrypts the backend network between the hosts; firewalls must allow IP"
-        " protocol 50. Not used in single mode.",
+        " protocol 50. Ignored if MODE=single.",
     )
     swarm_interface: str = variable(
         kinds.INTERFACE,
         "",
         "The network over which the hosts reach one another: an interface name that is the same on"
         " every host, or a subnet. Empty: the private network that they share, else their public"
-        " addresses. Not used in single mode.",
+        " addresses. Ignored if MODE=single.",
     )
     swarm_firewall: bool = variable(
         kinds.ON_OFF,
         "off",
         "on: nftables rules on each host block Docker Swarm's ports, except for traffic from the "
-        "hosts' private network or from Swarm members. Requires root. Not used in single mode.",
+        "hosts' private network or from Swarm members. Requires root. Ignored if MODE=single.",
     )
     swarm_allow: tuple[IPv4Network, ...] = variable(
         kinds.NETWORKS,
@@ -270,13 +271,13 @@ class Settings:
     never_primary: tuple[str, ...] = variable(
         kinds.NODE_NAMES,
         "",
-        "Standbys that vote but are never promoted, except by `failover --force`.",
+        "Standbys that vote in elections but are never promoted, except by `failover --force`.",
     )
     auto_recovery: bool = variable(
         kinds.ON_OFF,
         "on",
-        "Whether a former primary rejoins as a standby automatically, unless it needs a new copy"
-        " of the data. off: it stays fenced until `recovery`.",
+        "on: a former primary automatically rejoins as a standby if its data can be reused. off: "
+        "it stays fenced until you run `inv recovery`.",
     )
     election_timeout: float = variable(
         kinds.seconds(1.0, 60),
@@ -293,9 +294,9 @@ class Settings:
     pgpool_clients: int = variable(
         kinds.whole(1, 1000, "a number of clients", or_zero=True),
         "0",
-        "The maximum number of concurrent clients of each node's Pgpool-II; further clients are "
-        "queued. 0: based on memory, at most 100 per node (with MODE=single, 100 in total). "
-        "PostgreSQL's max_connections is sized for the clients of all nodes together.",
+        "How many clients each node's Pgpool-II serves at once; more are queued. pgha sizes "
+        "max_connections to match. 0: pgha derives the limit from memory, up to 100 per node "
+        "(with MODE=single, up to 100 per cluster).",
     )
 
     postgres_version: int = variable(
@@ -305,31 +306,31 @@ class Settings:
         opens="PostgreSQL",
     )
     pgdata: str = variable(
-        kinds.CONTAINER_DIRECTORY, "/var/lib/postgresql/data", "The data directory, in containers."
+        kinds.CONTAINER_DIRECTORY, "/var/lib/postgresql/data", "The containers' data directory."
     )
     cluster_archive: str = variable(
         kinds.CONTAINER_DIRECTORY,
         "/var/lib/postgresql/archive",
-        "The WAL archive directory, in containers. The witness stores its WAL here.",
+        "The WAL archive path inside the containers. The witness stores its WAL here.",
     )
     archive_max_mb: int = variable(
         kinds.whole(32, 99_999_999, "a number of megabytes"),
         "1024",
-        "The maximum size of CLUSTER_ARCHIVE, in MB. Older WAL is removed, but never the newest 64"
-        " MB. The witness keeps more if an offline node may still need it.",
+        "The size limit of each node's local WAL archive, in MB. The newest 64 MB are always "
+        "kept. The witness also keeps any WAL that an offline node may need.",
     )
     wal_keep_max_mb: int = variable(
         kinds.whole(32, 99_999_999, "a number of megabytes", or_zero=True),
         "0",
-        "The maximum WAL that a primary retains for offline nodes, in MB; 0: as much as fits while"
-        " 10% of the disk stays free. A node that falls further behind needs `recovery -f`. WAL"
-        " for a copy in progress is kept beyond this limit.",
+        "How much WAL the primary keeps for offline nodes, in MB. A node that falls further "
+        "behind needs `recovery -f`. 0: keep WAL until the disk is 90% full. The limit does not "
+        "apply to a standby that is being cloned.",
     )
     postgres_locale_provider: LocaleProvider = variable(
         kinds.choice(LocaleProvider),
         "builtin",
-        "The locale provider, which determines collation. builtin: PostgreSQL's own, so that no"
-        " update of the image's libraries can corrupt an index.",
+        "The locale provider for collations: builtin, libc or icu. With builtin, library updates "
+        "cannot change the sort order and corrupt indexes.",
     )
     postgres_locale: str = variable(
         kinds.LOCALE, "C.UTF-8", "The locale of new databases, in the provider's notation."
@@ -337,9 +338,9 @@ class Settings:
     memory_mb: int = variable(
         kinds.whole(128, 99_999_999, "a number of megabytes", or_zero=True),
         "0",
-        "The memory per host, in MB, that PostgreSQL and Pgpool-II are sized for. This cluster's "
-        "data nodes on the same host share that amount. 0: the host's memory, divided equally "
-        "among its clusters at `init`. Existing clusters are not resized.",
+        "How much memory this cluster's data nodes may use together on one host, in MB. "
+        "PostgreSQL and Pgpool-II are tuned for it. 0: `init` divides the host's memory by the "
+        "number of clusters on the host, without shrinking the other clusters.",
     )
     shm_size_mb: int = variable(
         kinds.whole(64, 99_999_999, "a number of megabytes"),
@@ -381,36 +382,35 @@ class Settings:
     backup_key: Secret = variable(
         kinds.MAYBE_PASSWORD,
         "",
-        "The key that encrypts the repository. Keep a copy elsewhere: without it no backup can be"
-        " read. It cannot change later. Empty: a directory is not encrypted; s3:// and sftp:// need"
-        " a key.",
+        "The key that encrypts the repository. Keep a copy elsewhere: without it no backup can be "
+        "read. It cannot change later. Required for S3 and SFTP. Empty: backups are not encrypted.",
     )
     backup_s3_endpoint: str = variable(
-        backups.MAYBE_ENDPOINT, "", "With s3://: the storage's host, and its port if it is not 443."
+        backups.MAYBE_ENDPOINT, "", "S3 backups: the storage's host, and its port if it is not 443."
     )
     backup_s3_region: str = variable(
-        backups.REGION, "us-east-1", "With s3://: the storage's region."
+        backups.REGION, "us-east-1", "S3 backups: the storage's region."
     )
-    backup_s3_key: Secret = variable(kinds.MAYBE_PASSWORD, "", "With s3://: the access key ID.")
+    backup_s3_key: Secret = variable(kinds.MAYBE_PASSWORD, "", "S3 backups: the access key ID.")
     backup_s3_secret: Secret = variable(
-        kinds.MAYBE_PASSWORD, "", "With s3://: the secret access key."
+        kinds.MAYBE_PASSWORD, "", "S3 backups: the secret access key."
     )
     backup_s3_iam_role: bool = variable(
         kinds.ON_OFF,
         "off",
-        "With s3://: use the EC2 instance's IAM role instead of an access key. Containers need a"
+        "S3 backups: use the EC2 instance's IAM role instead of an access key. Containers need a"
         " metadata hop limit of 2 for that.",
     )
     backup_s3_verify: bool = variable(
         kinds.ON_OFF,
         "on",
-        "With s3://: whether the storage's certificate must come from a certificate authority "
+        "S3 backups: whether the storage's certificate must come from a certificate authority "
         "that Debian trusts. off: for a self-signed certificate.",
     )
     backup_sftp_fingerprint: str = variable(
         backups.MAYBE_FINGERPRINT,
         "",
-        "With sftp://: the fingerprint of any host key of the server, as `ssh` shows it.",
+        "SFTP backups: the fingerprint of any host key of the server, as `ssh` shows it.",
     )
 
     notify_url: Secret = variable(
@@ -441,8 +441,7 @@ class Settings:
         kinds.ON_OFF,
         "off",
         "on: also publish MONITOR_PORT on the host addresses in PUBLISH, without TLS or a "
-        "password. If the ALLOW setting is used, only the networks that it lists without a role "
-        "may connect.",
+        "password. ALLOW also restricts this port; its ROLE@NETWORK entries grant no access.",
     )
 
     docker_hub_image: bool = variable(
@@ -455,8 +454,8 @@ class Settings:
     docker_hub_image_name: str = variable(
         kinds.IMAGE_NAME,
         UNOWNED_IMAGE,
-        "The name of the nodes' Docker image, whether pulled or built. The default name is never "
-        "pulled, because it is not registered on Docker Hub.",
+        "The name of the nodes' Docker image. With the default name, pgha always builds the "
+        "image, because it is not published on Docker Hub.",
     )
     docker_hub_image_version: str = variable(
         kinds.IMAGE_TAG, "latest", "The published image's tag."
@@ -470,17 +469,19 @@ class Settings:
         kinds.choice(ImageDistribution),
         "registry",
         "How the other hosts get an image that one host has built. registry: through"
-        " DOCKER_REGISTRY_HOST. ssh: over pgha's own connections, without a registry. Not used in"
-        " single mode.",
+        " DOCKER_REGISTRY_HOST. ssh: over pgha's own connections, without a registry. Ignored if"
+        " MODE=single.",
     )
     docker_registry_host: str = variable(
-        kinds.REGISTRY_HOST, "192.168.56.10", "The registry's host. Not used in single mode."
+        kinds.REGISTRY_HOST,
+        "192.168.56.10",
+        "The Docker registry that distributes the image to the hosts. Ignored if MODE=single.",
     )
     docker_registry_port: int = variable(
-        kinds.PORT, "5000", "The registry's port. Not used in single mode."
+        kinds.PORT, "5000", "The Docker registry's port. Ignored if MODE=single."
     )
     base_image: str = variable(
-        kinds.MAYBE_IMAGE, "", "The Debian image to build on. Empty: `build` creates one."
+        kinds.MAYBE_IMAGE, "", "The Debian base image (FROM). Empty: pgha bootstraps one."
     )
     apt_source: str = variable(
         kinds.MAYBE_APT_SOURCE,
@@ -496,16 +497,15 @@ class Settings:
     pgdg: bool = variable(
         kinds.ON_OFF,
         "off",
-        "on: install PostgreSQL from apt.postgresql.org, on stable Debian. off: from Debian, which"
-        " has PostgreSQL 18 only in testing.",
+        "on: install PostgreSQL from apt.postgresql.org. off: use Debian's own packages; "
+        "PostgreSQL 18 then requires Debian testing.",
     )
     pgpool_suite: str = variable(
         kinds.pattern(r"[a-z]*", "auto, a Debian suite such as forky, or an empty value"),
         "auto",
-        "Where Pgpool-II comes from. auto: pgha builds it from Debian 13's source, with bug "
-        "fixes. The name of a Debian suite, such as forky: install that suite's package from the "
-        "base image's mirror. Empty: install the package of the base image or of APT_SOURCE. Only "
-        "auto includes pgha's fixes for Pgpool-II bugs that affect applications.",
+        "Where Pgpool-II comes from. With auto, pgha builds it from Debian 13's source and fixes "
+        "bugs that affect applications. With a Debian suite such as forky, pgha installs that "
+        "suite's unpatched package. If empty, it installs the unpatched package that APT finds.",
     )
     locales: tuple[Locale, ...] = variable(
         LOCALES,
@@ -530,9 +530,8 @@ class Settings:
     stop_timeout: int = variable(
         kinds.whole(1, 86_400, "a number of seconds"),
         "120",
-        "How long Docker waits for a stopping container (`docker stop`, a host's shutdown) before"
-        " it kills it, in seconds. PostgreSQL gets 100 s for a fast shutdown, then an immediate "
-        "one; less than 120 may cut that short.",
+        "How many seconds Docker waits for a container to stop before killing it. Below 120, "
+        "Docker may kill PostgreSQL in the middle of its shutdown.",
     )
     log_max_mb: int = variable(
         kinds.whole(1, 99_999_999, "a number of megabytes"),
@@ -543,7 +542,7 @@ class Settings:
     machine_storage_path: str = variable(
         kinds.MAYBE_FILE,
         "",
-        "docker-machine's store, which is searched for hosts first. Empty: ~/.docker/machine.",
+        "docker-machine's directory. Its hosts override the SSH config. Empty: ~/.docker/machine.",
     )
     ssh_config: str = variable(
         kinds.MAYBE_FILE,
@@ -581,66 +580,70 @@ class Settings:
         opens="Directories on the hosts",
     )
     master_volume_etc_pgpool: str = volume(
-        "master/etc/pgpool2", "MASTER_NODE's directory for Pgpool-II and node configuration."
+        "master/etc/pgpool2", "MASTER_NODE's host directory for Pgpool-II and node configuration."
     )
     master_volume_etc_ssh: str = volume(
-        "master/etc/ssh", "MASTER_NODE's directory for SSH host keys."
+        "master/etc/ssh", "MASTER_NODE's host directory for SSH host keys."
     )
     master_volume_root_ssh: str = volume(
-        "master/root/ssh", "MASTER_NODE's directory for the operator's SSH keys."
+        "master/root/ssh", "MASTER_NODE's host directory for the container's /root/.ssh."
     )
     master_volume_postgres_ssh: str = volume(
-        "master/postgresql/ssh", "MASTER_NODE's directory for the SSH keys used between nodes."
+        "master/postgresql/ssh", "MASTER_NODE's host directory for the SSH keys used between nodes."
     )
     master_volume_postgres_archive: str = volume(
-        "master/postgresql/archive", "MASTER_NODE's directory for archived WAL (CLUSTER_ARCHIVE)."
+        "master/postgresql/archive",
+        "MASTER_NODE's host directory for archived WAL (CLUSTER_ARCHIVE).",
     )
     master_volume_postgres_data: str = volume(
-        "master/postgresql/data", "MASTER_NODE's directory for PostgreSQL's data."
+        "master/postgresql/data", "MASTER_NODE's host directory for PostgreSQL's data."
     )
     standby_volume_etc_pgpool: str = volume(
-        "standby/etc/pgpool2", "STANDBY_NODE's directory for Pgpool-II and node configuration."
+        "standby/etc/pgpool2", "STANDBY_NODE's host directory for Pgpool-II and node configuration."
     )
     standby_volume_etc_ssh: str = volume(
-        "standby/etc/ssh", "STANDBY_NODE's directory for SSH host keys."
+        "standby/etc/ssh", "STANDBY_NODE's host directory for SSH host keys."
     )
     standby_volume_root_ssh: str = volume(
-        "standby/root/ssh", "STANDBY_NODE's directory for the operator's SSH keys."
+        "standby/root/ssh", "STANDBY_NODE's host directory for the container's /root/.ssh."
     )
     standby_volume_postgres_ssh: str = volume(
-        "standby/postgresql/ssh", "STANDBY_NODE's directory for the SSH keys used between nodes."
+        "standby/postgresql/ssh",
+        "STANDBY_NODE's host directory for the SSH keys used between nodes.",
     )
     standby_volume_postgres_archive: str = volume(
-        "standby/postgresql/archive", "STANDBY_NODE's directory for archived WAL (CLUSTER_ARCHIVE)."
+        "standby/postgresql/archive",
+        "STANDBY_NODE's host directory for archived WAL (CLUSTER_ARCHIVE).",
     )
     standby_volume_postgres_data: str = volume(
-        "standby/postgresql/data", "STANDBY_NODE's directory for PostgreSQL's data."
+        "standby/postgresql/data", "STANDBY_NODE's host directory for PostgreSQL's data."
     )
     witness_volume_etc_pgpool: str = volume(
-        "witness/etc/pgpool2", "WITNESS_NODE's directory for Pgpool-II and node configuration."
+        "witness/etc/pgpool2", "WITNESS_NODE's host directory for Pgpool-II and node configuration."
     )
     witness_volume_etc_ssh: str = volume(
-        "witness/etc/ssh", "WITNESS_NODE's directory for SSH host keys."
+        "witness/etc/ssh", "WITNESS_NODE's host directory for SSH host keys."
     )
     witness_volume_root_ssh: str = volume(
-        "witness/root/ssh", "WITNESS_NODE's directory for the operator's SSH keys."
+        "witness/root/ssh", "WITNESS_NODE's host directory for the container's /root/.ssh."
     )
     witness_volume_postgres_ssh: str = volume(
-        "witness/postgresql/ssh", "WITNESS_NODE's directory for the SSH keys used between nodes."
+        "witness/postgresql/ssh",
+        "WITNESS_NODE's host directory for the SSH keys used between nodes.",
     )
     witness_volume_postgres_archive: str = volume(
-        "witness/postgresql/archive", "WITNESS_NODE's directory for the WAL that it receives."
+        "witness/postgresql/archive", "WITNESS_NODE's host directory for the WAL that it receives."
     )
 
     standby_2_node: str = more_node(
-        "A third data node, on which `init` creates another standby. In ha mode, the host's name. "
-        "Empty: none. STANDBY_2_NODE to STANDBY_5_NODE need not be used in order.",
+        "The name of a second standby. With MODE=ha, this is also its host's name. Empty: none. "
+        "You can set any of STANDBY_2_NODE to STANDBY_5_NODE, and skip numbers.",
         opens="More standbys",
     )
     standby_2_ssh: Destination = ssh("The SSH destination of STANDBY_2_NODE; see MASTER_SSH.")
     standby_2_ip: IPv4Address = more_ip(2, "STANDBY_2_NODE's address on the backend network.")
     standby_2_volume_etc_pgpool: str = more_volume(
-        2, "etc/pgpool2", "STANDBY_2_NODE's directory for Pgpool-II and node configuration."
+        2, "etc/pgpool2", "STANDBY_2_NODE's host directory for Pgpool-II and node configuration."
     )
     standby_2_volume_etc_ssh: str = more_volume(2, "etc/ssh")
     standby_2_volume_root_ssh: str = more_volume(2, "root/ssh")

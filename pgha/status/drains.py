@@ -102,7 +102,7 @@ def of_drains(state: ClusterState) -> Iterator[Problem]:
             remedy = "inv reboot" if name in left else end_drain(name)
             yield Problem("drained", name, described(drain), remedy)
         else:
-            message = f"{drain.by} has not finished draining {name}, which is still in service."
+            message = f"{name} is still in service: {drain.by}'s drain is running or interrupted."
             remedy = f"{end_drain(name)}, or inv drain {name}"
             yield Problem("drain-unfinished", name, message, remedy)
     if left:
@@ -116,7 +116,7 @@ def _of_outdated_lists(state: ClusterState) -> Iterator[Problem]:
     earlier = {drain.node for each in outdated_lists(state).values() for drain in each.nodes}
     ended = earlier - {drain.node for drain in drains_of(state).nodes}
     for name in (each for each in state.topology.names if each in ended):
-        message = f"Some nodes missed the end of {name}'s drain and still list {name} as drained."
+        message = f"{name} is back in service, but some nodes still list {name} as drained."
         yield Problem("drain-unfinished", name, message, end_drain(name))
     if reboot_lingers(state):
         message = "The rolling reboot has ended, but some nodes still list it as in progress."

@@ -119,7 +119,7 @@ def _of_checks(node: NodeState) -> Iterator[Problem]:
             message = f"Cannot check the health of {_NAMES[each.name]} on {name}: {why}."
             yield Problem("check-blocked", name, message, "inv doctor", subject=each.name)
         elif (each.name, each.result) == (Endpoint.POOLER, Endpoint.FULL):
-            message = f"The pooler on {name} has reached its limit of client connections."
+            message = f"PgBouncer on {name} has reached its limit of client connections."
             yield Problem(
                 "pooler-full", name, message, "look for a connection leak in applications"
             )

@@ -101,8 +101,8 @@ def _of_roles(state: ClusterState) -> Iterator[Problem]:
     shown = ", ".join(names[:SHOWN]) + (" and more" if len(names) > SHOWN else "")
     way = "through Pgpool-II only over TLS" if over_tls else "only on the PostgreSQL port"
     message = (
-        f"Pgpool-II does not have the {'passwords' if several else 'password'} of {shown} (created "
-        f"with SQL), so {'these roles' if several else 'this role'} can log in {way}."
+        f"{shown} can log in {way}, because Pgpool-II does not have the "
+        f"{'passwords' if several else 'password'} set with CREATE ROLE or ALTER ROLE."
     )
     remedy = "inv user.passwords" if several else f"inv user.password {shlex.quote(names[0])}"
     yield Problem("unknown-role", None, message, remedy)

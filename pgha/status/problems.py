@@ -107,7 +107,7 @@ def _of_unreadable_wal(state: ClusterState, node: NodeState) -> Iterator[Problem
         remedy = f"{remove}, then inv start"
     elif wal.fault == WalFault.FILES:
         remedy = _bring_back(state, name) if state.primary else instead(state)
-    message = f"{name} cannot read its own WAL, so a failover that needs it may fail{because(why)}."
+    message = f"{name} cannot read its own WAL, so the next failover may fail{because(why)}."
     yield Problem("wal-unreadable", name, message, remedy)
 
 
@@ -184,12 +184,12 @@ def _of_primary(state: ClusterState, node: NodeState) -> Iterator[Problem]:
         message = f"{fault} Unless this is repaired, replication will break after a failover."
         yield Problem("cluster-role", node.name, message, "inv recovery")
     if report.postgres.accepting and not report.postgres.opened:
-        message = f"New primary {node.name} rejects clients until a majority replicates from it."
+        message = f"New primary {node.name} rejects clients until enough nodes replicate from it."
         yield Problem("not-open", node.name, message, "inv status --watch")
     voters = report.assignment.voters
     left_out = [n for n in state.topology.names if voters and n not in voters]
     for name in left_out:
-        message = f"{name} was left out of the quorum by a forced failover and has not rejoined."
+        message = f"{name} was excluded by a forced failover and cannot vote until it rejoins."
         yield Problem("not-counted", name, message, _bring_back(state, name))
 
 
@@ -248,7 +248,7 @@ def _of_links(state: ClusterState, node: NodeState) -> Iterator[Problem]:
     name, remedy = node.name, links.remedy(state, node.name)
     if links.left_out(state, name):
         message = f"{name} gets no heartbeats over Docker's overlay network, but its host is up."
-        message += " If this lasts more than a minute, restart Docker on that host."
+        message += " If they do not resume within a minute, restart Docker on the node's host."
         yield Problem("unheard", name, message, remedy)
         return
     for other in links.unheard(state, name):

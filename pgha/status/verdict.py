@@ -169,8 +169,8 @@ def _initialising(state: ClusterState) -> Iterator[Problem]:
     yield Problem(
         "init-unfinished",
         names[0],
-        f"`{command.partition(' --')[0]}` has not finished: {who} cannot take part in a failover "
-        "yet.",
+        f"`{command.partition(' --')[0]}` has not finished setting up {who}, which cannot take "
+        "part in a failover yet.",
         command if state.primary or not anew else instead(state),
     )
 
@@ -180,8 +180,7 @@ def _overtaken(state: ClusterState) -> Iterator[Problem]:
     if primary is not None and state.overtaken:
         message = (
             f"A failover was started and did not finish. {primary.name} is still the primary, but "
-            f"the nodes that voted in the failover (election number {state.term}) stopped "
-            "replicating."
+            "some nodes stopped replicating from it in order to elect a new one."
         )
         yield Problem("overtaken", primary.name, message, "inv failover")
 

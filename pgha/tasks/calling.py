@@ -83,8 +83,8 @@ def _meant(
     fallback = os.environ.get("PGHA_ENV") or project.env
     if named and (named != [fallback or "default"]):
         raise Usage(
-            f"{invocation.called_as or 'A task'} was not run because it has no -e of its own:"
-            f" -e {' and '.join(named)} applies only to the command it follows.",
+            f"{invocation.called_as or 'A task'} was not run because no cluster was selected for "
+            f"it: -e {' and '.join(named)} applies only to the command it follows.",
             next=f"{invocation.again()} -e {named[0]}" if is_typed else "",
         )
     if not fallback and not named and project.require_env:
@@ -133,7 +133,7 @@ def _mind_the_command_line(context: Context, invocation: Invocation) -> None:
     typed_e = any(re.fullmatch(r"-[A-Za-z]*e[A-Za-z]*", word) for word in sys.argv[1:])
     if lacks_env and typed_e and context.config.get("run", {}).get("echo"):
         raise Usage(
-            "Put `-e` after the command name. Before it, `-e` enables Invoke's echo option instead"
-            " of selecting an env file.",
+            "Put `-e` after the command name. In front of the command, `-e` means --echo and does "
+            "not select an env file.",
             next=f"{invocation.again()} -e NAME",
         )

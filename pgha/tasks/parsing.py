@@ -157,7 +157,7 @@ def _check(result: invoke_parser.ParseResult) -> None:
         return
     for name in FOREIGN:
         if name in result[0].args and result[0].args[name].got_value:
-            sentence = f"--{name} is an Invoke flag and must come before {ours[-1].name}."
+            sentence = f"--{name} is a global flag and must come before {ours[-1].name}."
             raise wrong_usage(sentence, f"{program_name()} --help {ours[-1].name}", ours[-1])
     _check_environments(ours)
     _do_each(ours, result[0])
@@ -176,7 +176,7 @@ def _do_each(ours: list[ParserContext], core: ParserContext) -> None:
     known = "no-dedupe" in core.args
     if _others_in_call or not known:
         raise wrong_usage(
-            f"{again.name} was given twice, but Invoke would run it only once.",
+            f"Nothing was run: the command {again.name} was given twice.",
             f"{program_name()} --no-dedupe …" if known else "",
             again,
         )

@@ -31,8 +31,8 @@ if TYPE_CHECKING:
     from pgha.tasks.console import Printer
 
 HELP = {
-    "env NAME": "The cluster: env/NAME.env, or a path. Default: PGHA_ENV, then the setting in"
-    " invoke.yaml, then env/default.env.",
+    "env NAME": "The cluster: NAME selects env/NAME.env; a path also works. Default: $PGHA_ENV, "
+    "then pgha.env in invoke.yaml, then env/default.env.",
     "dry-run": "Print the plan with its commands, and change nothing.",
     "yes": "Do not ask for confirmation, even if data may be lost.",
     "json": "Print one JSON document on standard output, and nothing else.",
@@ -116,8 +116,8 @@ class ClusterTask(Task[Callable[..., Any]]):
 
         if not args or not isinstance(args[0], Context):
             raise TypeError(
-                f"The first argument of {self.path} is missing, or is not an Invoke Context or a "
-                "Fabric Connection."
+                f"Python code called {self.path} without an invoke.Context or a fabric.Connection "
+                "as its first argument."
             )
         try:
             _, *given = inspect.signature(self.body).bind(*args, **kwargs).arguments.items()

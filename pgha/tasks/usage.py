@@ -102,7 +102,7 @@ def _without_words(context: ParserContext) -> str:
     """What is wrong, without the words that were typed: any of them may be a password."""
     if context.missing_positional_args:
         return f"{context.name} needs the name of a role."
-    return f"{context.name} got a flag without its value."
+    return f"One of the flags of {context.name} is missing its value."
 
 
 def wrong_usage(sentence: str, next: str, context: ParserContext | None) -> WrongUsage:

@@ -268,7 +268,7 @@ USAGE = (
     misused(
         "a password that looks like a flag",
         "user.create ann --password --yes",
-        "a flag without its value",
+        "is missing its value",
     ),
     misused("a user's name too long", f"user.create {'n' * 64} pw", "64 bytes"),
     misused("a user's name with a tab", "user.create a\tb pw", "control characters"),
@@ -281,7 +281,7 @@ USAGE = (
     misused(
         "an Invoke flag behind the command",
         "start --collection x",
-        "--collection is an Invoke flag",
+        "--collection is a global flag",
     ),
     unimported("no file", "import-env", "import-env needs FILE."),
     unimported("a file that there is not", "import-env /nosuch", "/nosuch cannot be read: No such"),
@@ -433,7 +433,7 @@ IN_THE_WAY = (
     ),
     in_the_way("a file system that is full", "MB of free space"),
     in_the_way("a file in a volume's place", "etc/ssh on localhost"),
-    in_the_way("data of somebody else", "node-1 has data on localhost"),
+    in_the_way("data of somebody else", "node-1 already has data on localhost"),
     Case(
         "data that somebody else uses",
         ("init", "-f", "--yes"),

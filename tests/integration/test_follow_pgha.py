@@ -87,7 +87,7 @@ def test_the_nodes_go_on_over_the_failovers_of_another_cluster(old, new):
 
     init_from(old, new, "--take-over")
     on(old, "node-0", "UPDATE t SET n = 5 WHERE n = 4")
-    assert "An earlier --take-over ended" in init_from(old, new, "--take-over", check=3)
+    assert "replicating in an earlier run" in init_from(old, new, "--take-over", check=3)
 
 
 def test_rows_that_the_other_cluster_lost_in_a_failover_are_never_taken_over(old, new):

@@ -190,7 +190,7 @@ def test_f_that_a_command_lacks_is_not_a_configuration_of_invoke(desk: Desk) -> 
     (desk.root / "evil.yaml").write_text("run: {echo: true}\n")
     refused_as_usage(
         desk.run("inv", "stop", "-f", "evil.yaml"),
-        "--config is an Invoke flag and must come before stop",
+        "--config is a global flag and must come before stop",
     )
     refused_as_usage(desk.run("inv", "stop", "-f"))
     refused_as_usage(desk.run("pgha", "stop", "-f", "evil.yaml"))

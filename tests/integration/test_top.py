@@ -73,7 +73,7 @@ def test_a_commit_that_waits_for_its_quorum_is_not_cancelled(cluster, opened):  
         commit = threads.submit(
             opened.sql, "CREATE TEMP TABLE t (); SELECT pg_logical_emit_message(true, 'a', 'b')"
         )
-        with pytest.raises(Refused, match="is waiting for a quorum"):
+        with pytest.raises(Refused, match="is waiting for replication"):
             opened.cancel(waiting(opened, "IPC: SyncRep").pid)
         assert not commit.done()
 

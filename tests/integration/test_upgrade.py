@@ -168,7 +168,7 @@ def test_the_rehearsal_names_what_is_in_the_way(tmp_path):
         sql(cluster, "CREATE DATABASE shut ALLOW_CONNECTIONS false")
         said = cluster.inv("upgrade", "--rehearse", check=3).stderr
         assert "logical slots are inactive: idle" in said
-        assert "or drop them: shut" in said
+        assert "refuse connections: shut" in said
         sql(cluster, "SELECT pg_drop_replication_slot('idle'); DROP DATABASE shut;")
         sql(cluster, "CREATE EXTENSION vector")
         cluster.change(**version(18))

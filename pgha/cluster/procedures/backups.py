@@ -42,7 +42,7 @@ _KINDS = {"due": "due", "full": "full", "incremental": "incr", "incr": "incr"}
 def make_backup(context: Context, kind: str, *, dry_run: bool) -> Outcome:
     """Have a node make a backup. Raises Usage for an unknown kind, Failed if the backup fails."""
     if kind not in _KINDS:
-        raise Usage(f"Invalid backup type {kind!r}. Use 'full', 'incremental' or 'due'.")
+        raise Usage(f"Invalid backup type {kind!r}. Use 'full', 'incremental' or 'due' (auto).")
     access, changing, listener = context.access, context.changing, context.listener
     request, configured = secrets.token_hex(8), bool(access.settings.backup_repo)
     begun = changing.change(

@@ -77,7 +77,7 @@ def _planned(context: Context, removal: Removal, state: ClusterState) -> Plan:
     opening = _firewall(context, removal)
     found, notes = (*found, *opening.stages), (*removal.notes(), *opening.notes)
     if not found:
-        gone = f"The cluster {cluster} has nothing to remove on its hosts: nothing to do."
+        gone = f"Found nothing of the cluster {cluster} to remove: nothing to do."
         return Plan(gone, notes=(*notes, *removal.hindrances))
     if settings.backup_repo:
         notes += (backups_note(settings),)

@@ -37,7 +37,7 @@ class UrlOptions:
         """Raise Usage for flags that conflict, and Refused if the cluster lacks a setting."""
         one_form(dict.fromkeys(FORMS, ""), form)
         if self.pooler and self.read:
-            raise Usage("--pooler conflicts with --read: the pooler connects only to the primary.")
+            raise Usage("--pooler conflicts with --read: PgBouncer connects only to the primary.")
         if self.pooler and (self.direct or not settings.pooler_port):
             why = "conflicts with --direct" if self.direct else "disabled by POOLER_PORT=0"
             raise Usage(f"--pooler: {why}.")

@@ -59,7 +59,7 @@ def _or_local(topology: Topology, words: Sequence[str]) -> Sequence[str]:
         raise Usage("Specify the new hosts.", next="inv grow HOST HOST")
     if words and not topology.swarm:
         raise Usage(
-            "This cluster is local (MODE=single), so it cannot use other hosts.",
+            "Cannot add hosts: with MODE=single, all nodes run on this machine.",
             next="to grow to three nodes on this machine: inv grow",
         )
     unused = (name for name in ("node-1", "node-2", "node-3") if name not in topology.names)

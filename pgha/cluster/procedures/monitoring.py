@@ -109,7 +109,7 @@ def _with_monitor(state: ClusterState) -> NodeState:
     """Raises Refused if no node has one."""
     found = [node for node in state.answering if node.report and node.report.monitor]
     if not found and state.answering:
-        raise Refused("No node serves metrics or alerts yet.", next="inv build, then inv apply")
+        raise Refused("This image has no monitoring support.", next="inv build, then inv apply")
     if not found:
         raise Refused("No node is responding.", next="inv status")
     return next((node for node in found if node is state.primary), found[0])

@@ -114,7 +114,7 @@ def _same_hosts(path: Path, wanted: tuple[Destination, ...], *, one_node: bool) 
             " ".join(map(str, found)) or f"this machine only, with {count} node{'s' * (count > 1)}"
         )
         raise Refused(
-            f"env/{path.name} already exists for {hosts}; nothing was changed.",
+            f"env/{path.name} already exists and uses {hosts}; nothing was changed.",
             details=("Choose a different name for a new cluster, or edit that file.",),
         )
     return settings
@@ -157,7 +157,7 @@ def _about_the_project(root: Path, path: Path, *, secret: bool) -> Iterator[str]
     if tasks is not None and "pgha" not in tasks:
         yield "tasks.py was not changed. To run pgha through `inv`, add pgha.tasks.namespace to it."
     if os.path.exists(root / "env" / "pyvenv.cfg"):
-        yield f"env/ is also a Python virtualenv. Save {path.name} before you ever delete env/."
+        yield f"env/ is also a Python virtualenv. If you recreate it, back up {path.name} first."
 
 
 def _text(path: Path) -> str | None:

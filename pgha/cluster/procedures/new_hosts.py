@@ -147,6 +147,6 @@ def _published(context: Context, site: Site, name: str) -> dict[str, str]:
         raise Refused(
             f"Cannot choose an address to replace {was} in PUBLISH: {name} has "
             f"{' and '.join(best) or 'no ' + kind + ' address'}. Nothing was changed.",
-            details=(f"In PUBLISH, replace {was} with {name}'s network interface, then retry.",),
+            details=(f"In PUBLISH, replace {was} with an interface name of {name}, then retry.",),
         )
     return {"PUBLISH": ",".join((*settings.publish[:index], *best, *settings.publish[index + 1 :]))}

@@ -85,6 +85,6 @@ def _notes(context: Context, host: str) -> Iterator[str]:
         yield "Warning: the env file has changes that are not applied yet. Run inv apply first."
     networks = [entry.network for entry in context.settings.allow if entry.role is None]
     if networks and all(network.prefixlen for network in networks):
-        yield f"The proxy must connect from a network in ALLOW: {', '.join(map(str, networks))}."
+        yield f"Check that ALLOW ({', '.join(map(str, networks))}) includes HAProxy's address."
     if context.settings.tls_files:
         yield f"The certificates in TLS_FILES must be valid for {host}; --address sets that name."

@@ -97,7 +97,7 @@ def _root(access: Access, name: str) -> Root:
     if root is None:
         raise Refused(
             f"Rebooting {host.name} requires root privileges, which pgha does not have there.",
-            details=("Log in as root there (SSH configuration), or set SUDO_PASSWORD.",),
+            details=("Set SUDO_PASSWORD, or use root as the host's SSH user.",),
             next=AGAIN,
         )
     return root

@@ -66,8 +66,9 @@ def verify(context: Context, node: str | None, *, dry_run: bool) -> Outcome:
             if error.next == f"inv verify --node {error.node}":
                 error.next = "inv restore --in-place --to latest"
                 error.details += (
-                    "No running standby has undamaged data. Restore from a backup, or reindex or "
-                    "drop the damaged relations (see pg_filenode_relation) and verify again.",
+                    "No running standby has an intact copy. Restore from a backup. Alternatively, "
+                    "reindex or drop the damaged relations (see pg_filenode_relation) and verify "
+                    "again.",
                 )
         raise
 

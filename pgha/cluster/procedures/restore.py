@@ -149,8 +149,8 @@ def find(
         with contextlib.suppress(Refused):
             return _found(access, state, ask(target))
         tell(
-            f"Dry run: the repository has no WAL up to {target} yet. A real restore would upload "
-            "the latest WAL first."
+            f"Dry run: the WAL in the backup repository does not reach {target} yet. A real "
+            "restore first archives the cluster's latest WAL."
         )
         latest = replace(target, kind="", value="")
         return replace(_found(access, state, ask(latest)), until=target)

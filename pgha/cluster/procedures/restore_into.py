@@ -78,8 +78,8 @@ def restore_into(
     major = origin.major or access.settings.postgres_version
     if settings.postgres_version != major:
         raise Refused(
-            f"The recovery target needs PostgreSQL {major}, but {file.shown} has POSTGRES_VERSION="
-            f"{settings.postgres_version}, and pgha does not overwrite it. Nothing was changed.",
+            f"The recovery target needs PostgreSQL {major}, but the existing file {file.shown} "
+            f"has POSTGRES_VERSION={settings.postgres_version}. Nothing was changed.",
             details=(ANOTHER_NAME,),
         )
     request = CopyRequest(access.topology.cluster, f"{to} {life}" if life else to, replaces)
@@ -137,8 +137,8 @@ def _new_env_file(
         values["POSTGRESQL_CONF"] = str(named)
     if clash := sorted(values.keys() & source.environ.keys() - shell_of(source.environ).keys()):
         raise Refused(
-            f"SECRETS_COMMAND sets {', '.join(clash)}, overriding the new cluster's env file.",
-            details=(f"Set {', '.join(clash)} in {source.shown} instead, and restore again.",),
+            f"Cannot restore: SECRETS_COMMAND would override the new cluster's {', '.join(clash)}.",
+            details=(f"Move {', '.join(clash)} from that command to {source.shown}.",),
         )
     if clash := sorted(values.keys() & source.environ.keys()):
         raise Refused(

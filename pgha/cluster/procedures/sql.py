@@ -103,7 +103,7 @@ def restore_point(context: Context, name: str) -> str:
 def _numbered(text: str, params: Parameters) -> tuple[str, list[object]]:
     """Return the text with `$1`, `$2`, … and their values. Raises TypeError, ValueError."""
     if isinstance(params, str | bytes):
-        raise TypeError("params must be a sequence or a mapping, such as (name,).")
+        raise TypeError("The `params` argument is a string, but must be a sequence or a mapping.")
     style = "pyformat" if isinstance(params, Mapping) else "format"
     try:
         text, values = dbapi.convert_paramstyle(style, text, params)

@@ -33,7 +33,7 @@ def statements(context: Context, limit: int) -> tuple[Statement, ...]:
             raise
         raise Refused(
             "PostgreSQL has not loaded pg_stat_statements. If you set shared_preload_libraries, "
-            "add it to that list.",
+            "include pg_stat_statements.",
             next="inv apply",
         ) from None
     return tuple(replace(s, query=masked(s.query)) for s in (Statement(*row) for row in rows))
@@ -55,9 +55,9 @@ def cancel(
         if terminate:
             raise Refused(f"Session {pid} did not terminate within 10 s.", next="inv top" + at)
         raise Refused(
-            f"Nothing was cancelled: session {pid} has ended, or its commit is waiting for a "
-            "quorum of nodes. pgha never cancels a waiting commit, because the client would be "
-            "told that it succeeded before it is safely replicated.",
+            f"Nothing was cancelled: session {pid} has ended, or its commit is waiting for "
+            "replication. (Cancelling that wait would report an unreplicated commit as "
+            "successful.)",
             next="inv status",
         )
     return found

@@ -82,7 +82,7 @@ def renew_own_passwords(context: Context, *, dry_run: bool) -> Outcome:
         raise Usage("Cannot save new passwords: no env file is in use.")
     if shell := " ".join(name for name in _OWN if name in source.overridden):
         raise Refused(
-            f"Your shell overrides {shell} from {source.shown}. Nothing was changed.",
+            f"Your shell exports {shell}, which overrides {source.shown}. Nothing was changed.",
             next=f"unset {shell}",
         )
     settings, values = source.renewed(context.settings)

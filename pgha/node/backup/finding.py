@@ -43,8 +43,8 @@ def remark(answer: Answer, asked: Repository) -> str:
         return ""
     if life.mark and life.mark.before and at < life.mark.at:
         return (
-            "The target time is before the init, restore or upgrade that started the backups in "
-            f"{life.stanza}. The data is restored as it was right after that event instead."
+            f"The target time is before the start of backup history {life.stanza} (an init, "
+            "restore or upgrade). You get the data from the start of that history instead."
         )
     if at > (life.complete or 0.0) and not (asked.current and life.stanza == asked.present):
         return f"The WAL of {life.stanza} in the repository ends before the target time."

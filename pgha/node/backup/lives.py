@@ -147,9 +147,8 @@ def meant(lives: Sequence[Life], present: str, at: float | None) -> Life:
     if len(found) > 1:
         raise Refused(
             "which-life",
-            f"Cannot choose which backups to restore: the repository has {len(found)} parallel "
-            "series of backups under this cluster's name, for example from a disaster recovery "
-            "test.",
+            f"Cannot choose which backups to restore: {len(found)} clusters wrote backups under "
+            "this name, for example the original and a disaster recovery test.",
         )
     if not found:
         raise Refused("no-backup", "There is no restorable backup.")

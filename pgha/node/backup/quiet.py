@@ -183,7 +183,7 @@ def _workers(home: Database) -> Iterator[str]:
     names = {name.strip(' "').rpartition("/")[2].removesuffix(".so") for name in loaded.split(",")}
     for name in (name for name in WORKERS if name in names):
         yield (
-            f"{name} is still enabled and may run automatically. To stop it, remove it from the "
+            f"{name} is still enabled and may run background jobs. To stop it, remove it from the "
             "restored cluster's shared_preload_libraries."
         )
 

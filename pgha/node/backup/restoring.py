@@ -128,7 +128,7 @@ def _staged(term: int) -> Staged:
     file = paths.RESTORING / _STAGED
     found = parse_json(file.read_text(), Staged) if file.exists() else None
     if found is None or found.term != term:
-        raise Refused("not-staged", "The restored data is missing, or another restore replaced it.")
+        raise Refused("not-staged", "This restore's temporary files were deleted or overwritten.")
     return found
 
 

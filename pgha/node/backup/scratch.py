@@ -51,8 +51,8 @@ def require_room(archive: Path, size_bytes: int) -> None:
     if size_bytes > free // 2:
         raise Refused(
             "no-room",
-            f"A temporary restore needs {size_bytes >> 20} MB on the CLUSTER_ARCHIVE disk; "
-            f"{free >> 20} MB are free, half of which is reserved for WAL.",
+            "Not enough disk space in CLUSTER_ARCHIVE: a temporary restore needs "
+            f"{size_bytes >> 20} MB and may use only half of the {free >> 20} MB that are free.",
         )
 
 

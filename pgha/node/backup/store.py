@@ -117,7 +117,7 @@ class Store:
         """Return the timelines that lead to one of a stanza's."""
         text, name = self.history(stanza, timeline), commands.history_name(timeline)
         if text is None:
-            raise Failed("repository", f"Timeline file {name} of {stanza} is missing or corrupt.")
+            raise Failed("repository", f"Backup file {name} of {stanza} is missing or corrupt.")
         return lineage.legs_of(stanza, timeline, text)
 
 

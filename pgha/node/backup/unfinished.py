@@ -24,14 +24,14 @@ def ship(node: Node) -> str:
     """Ship all WAL, this segment as `.partial`: should a primary finish it after all, the whole one
     wins. Raises Refused("primary"), Refused("no-wal"), Failed("repository")."""
     if node.kind != "witness" and sql.runs_as_primary(node):
-        raise Refused("primary", "Cannot upload the partial WAL segment of a running primary.")
+        raise Refused("primary", "Cannot upload the final WAL: the primary is still running.")
     end, now = wal.end_on_disk(node), time.time()
     if end is None:
         raise Refused("no-wal", f"{node.node} has no WAL to upload to the backup repository.")
     shipping = Shipping(node)
     shipping.ship_all()
     if shipping.place is None:
-        raise Failed("repository", f"The backup repository is not set up for {node.node}'s WAL.")
+        raise Failed("repository", f"{node.node} found no backup history to upload its WAL to.")
     name = segment_name(end.timeline, lineage.floor(max(0, end.lsn - 1)), SEGMENT_BYTES)
     segment = Segment(shipping.place.stanza, name)
     _push(node, segment)

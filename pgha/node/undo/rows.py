@@ -106,10 +106,9 @@ def read_accident(wal: Wal, restore: Restore, database: int, xid: int, commit: i
     for each in updated:
         _compare(each)
     if not (rows := [each for each in rows if each.deleted or each.updated]):
-        raise Refused("nothing", f"Transaction {xid} left all existing rows as they were.")
+        raise Refused("nothing", f"Nothing to undo: transaction {xid} changed no existing rows.")
     notes = [
-        f"Rows that the transaction inserted will not be deleted: {count:,} in "
-        f"{found[file]['name']}."
+        f"The undo script does not delete inserted rows ({count:,} in {found[file]['name']})."
         for file, count in versions.inserted.items()
         if count and tables.is_of_users(found[file])
     ]

@@ -233,7 +233,7 @@ def lead(node: Node, term: int) -> str:
     life, as after a restore."""
     mark, told = require(Phase.RETURNED), read_assignment()
     if (told.term, told.voted_for) != (term, node.node):
-        raise Refused("voted", "This node was not chosen as the primary for the rollback.")
+        raise Refused("voted", "Cannot roll back the upgrade on this node: it was not elected.")
     life = lineage.Mark(parent=mark.stanza, before=mark.left, ended=bool(mark.left))
     by = programs.of_image(mark.old)
     server.begin_term(by, paths.DATA, term, life if mark.opened else None, {})

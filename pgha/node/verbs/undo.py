@@ -30,7 +30,7 @@ def _list_changes(c: verbs.ListChanges) -> verbs.Document:
     if since > c.since:
         notes.append(f"Changes before the oldest backup ({shown(since)}) cannot be listed.")
     if scan.pg_class_moved:
-        notes.append("pg_class was rewritten (VACUUM FULL), so DDL before that may be missing.")
+        notes.append("This list may omit DDL that ran before a VACUUM FULL of pg_class.")
     gaps = tuple(lineage.segment_at(life.legs, start).name for start in sorted(scan.gaps))
     return {"ok": True, **to_json(Changes(scan.transactions(c.table), gaps, tuple(notes)))}
 

@@ -305,8 +305,8 @@ def of_the_data(actual: Actual, wanted: Wanted, version: int) -> Iterator[str]:
     PostgreSQL; a later one cannot read the data."""
     has = actual.files.get(VERSION, str(version)).strip()
     if has != str(version):
-        yield f"POSTGRES_VERSION is {has} in this cluster, but {version} in the file."
+        yield f"POSTGRES_VERSION is {has} in this cluster, but {version} in the env file."
     now, after = node_values(actual.files), node_values(wanted.files)
     for key, variable in _OF_DATA.items():
         if now and now.get(key) != after.get(key):
-            yield f"{variable} is {now.get(key)} in this cluster, but {after.get(key)} in the file."
+            yield f"{variable} is {now.get(key)} in this cluster, but is set to {after.get(key)}."

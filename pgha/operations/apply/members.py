@@ -262,7 +262,7 @@ def count(state: ClusterState, before: Electorate, after: Electorate) -> Plan:
     leaving = [n for n in before.nodes if n.name not in after.names]
     marked = [n for n in coming if _is_marked(state.node(n.name)) or n.name in due]
     if not due and not marked:
-        return Plan(f"All {len(after.nodes)} nodes have the same member list")
+        return Plan(f"All {len(after.nodes)} nodes already have the same member list")
     first = [s for s in steps if s.node in {n.name for n in coming}]
     rest = [s for s in steps if s not in first]
     # Its agent attaches the standbys afterwards; some of those may be about to leave.

@@ -161,7 +161,7 @@ def _reloads(poolers: Sequence[PoolerPair]) -> Turn:
 def _reload(pooler: PoolerPair, files: tuple[File, ...]) -> Step:
     node, port = pooler.node, str(pooler.provision.settings.pooler_port)
     command = write_then(node.container, files, "reload-pooler", str(paths.POOLER), port)
-    title = f"Update the pooler settings on {node.name}"
+    title = f"Update the PgBouncer settings on {node.name}"
     return while_up(title, node.name, Run((command,)))
 
 
@@ -171,10 +171,10 @@ def _replace(pooler: PoolerPair, state: ClusterState) -> Plan:
     if has is not None and has.runs and not _hangs(pooler, state):
         finish = finish_clients(node, has.made["port"], is_last=state.topology.has_one_node)
     if not node.pooler:
-        return Plan(f"Remove {node.name}'s pooler", stages(finish, end_pooler(node)))
+        return Plan(f"Remove {node.name}'s PgBouncer", stages(finish, end_pooler(node)))
     written = None
     if pooler.stays and pooler.files:
-        title = f"Update the pooler settings on {node.name}"
+        title = f"Update the PgBouncer settings on {node.name}"
         written = while_up(title, node.name, Run((write(node.container, pooler.files),)))
     begin = run_pooler(pooler.provision, node)
     return Plan(begin.title, stages(written, finish, begin))

@@ -46,7 +46,9 @@ def require_changeable(pairs: Mapping[str, Pair], version: int) -> None:
     has = {int(text) for p in pairs.values() if (text := p.now.files.get(VERSION, "").strip())}
     if len(lines) == 1 and has and max(has) < version:
         message = f"The cluster has PostgreSQL {max(has)}, but the env file specifies {version}."
-        raise Refused(f"{message} This needs an upgrade; nothing was changed.", next="inv upgrade")
+        raise Refused(
+            f"{message} Upgrade PostgreSQL first; nothing was changed.", next="inv upgrade"
+        )
     if lines:
         raise Refused(
             "These settings cannot be changed after a cluster is created; nothing was changed.",
@@ -61,8 +63,8 @@ def require_empty(state: ClusterState, names: Iterable[str]) -> None:
         node, report = state.node(name), state.node(name).report
         if report is None and node.container is ContainerStatus.STOPPED:
             raise Refused(
-                f"Cannot check whether replacing {name}'s stopped container would delete a "
-                f"tablespace: {node.silence}. Nothing was changed.",
+                f"{name}'s stopped container may hold a tablespace, which replacing it would "
+                f"delete. The check failed: {node.silence}. Nothing was changed.",
                 next="inv status",
             )
         if report is not None and report.tablespaces_outside:

@@ -44,7 +44,7 @@ def mending(state: ClusterState, provision: Provision, pairs: Mapping[str, Pair]
         return None
     require_changeable(pairs, provision.settings.postgres_version)
     steps = tuple(_written(provision, name, files) for name, files in due.items())
-    given = Turn(lambda _: Plan("Update settings where PostgreSQL is down", stages(steps)))
+    given = Turn(lambda _: Plan("Update settings on the nodes that are down", stages(steps)))
     changes = merged(c for name in due for c in differences(pairs[name].now, pairs[name].wanted))
     if state.primary is None:
         return Work(changes, (given,), ("Next: inv start, then inv apply",))

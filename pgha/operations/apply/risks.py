@@ -42,7 +42,7 @@ def loses(
     if missing := " and ".join(name for name in passwords if name in public):
         raise Refused(
             f"{doubts.file} does not set {missing}, so the cluster would revert to the publicly "
-            "known default. Nothing was changed.",
+            "known default password. Nothing was changed.",
             details=("Add the cluster's password to the file, or generate new passwords:",),
             next="inv passwords",
         )

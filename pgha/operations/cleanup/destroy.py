@@ -198,12 +198,12 @@ class Removal:
         lines = [f"The cluster {self._cluster} is running. Clients will be disconnected."] * runs
         doomed = self._places() if self.data else ""
         if doomed:
-            lines.append(f"All its data will be deleted, including old copies: {doomed}.")
+            lines.append(f"The cluster's current and moved-aside data will be deleted: {doomed}.")
             lines.append(self._about_backups(state))
         for node in () if self.data else state.nodes:
             if node.container is not ContainerStatus.MISSING and node.report:
                 lines += (
-                    f"The tablespace in {place} on {node.name} will be lost with its container."
+                    f"Removing {node.name}'s container will delete the tablespace in {place}."
                     for place in node.report.tablespaces_outside
                 )
         if away := [host.host for host in self.hosts if host.error]:
@@ -246,7 +246,9 @@ class Removal:
         for host in self.hosts:
             used = (p for c in host.of(self._cluster) for p in ownership.volumes_of(c))
             if other := tuple(path for path in used if path not in named):
-                yield f"Keeping {in_words(other)} on {host.host} (not listed in the settings)."
+                yield (
+                    f"Keeping {in_words(other)} on {host.host}: only configured paths are deleted."
+                )
         for host, node in self._nodes if self.data else ():
             kept, ours = repositories(host, self.provision), owned(host, node, self._cluster)
             volumes = node.volumes.all()

@@ -68,8 +68,8 @@ def objections(found: Inventory, node: Node, provision: Provision) -> Iterator[s
     if has and (other := [path for path in node.volumes.all() if path not in has]):
         used = next((path for path in has if path not in node.volumes.all()), has[0])
         yield (
-            f"The settings specify {other[0]} for {node.name}, but its container uses {used}. "
-            "Correct the directories in the env file."
+            f"The settings specify {other[0]} for {node.name}, but its container mounts {used}. "
+            "Correct VOLUME_ROOT or the node's volume variables in the env file."
         )
         return
     for path in node.volumes.all():

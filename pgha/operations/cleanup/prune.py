@@ -125,7 +125,7 @@ def prune(due: Sequence[Leftover], hosts: Sequence[Inventory], cluster: str) -> 
             steps[IMAGE].append(unchecked(title, host.node, run))
     counted = {kind: sum(each.kind == kind for each in due) for kind in steps}
     return Plan(
-        f"Prune the hosts of {cluster}",
+        f"Delete old data directories and images of {cluster}",
         stages(*map(tuple, steps.values())),
         loses=(
             f"This permanently deletes {total(due)} (old data directories: {counted[ASIDE]}, "

@@ -44,8 +44,8 @@ def understood(document: Mapping[str, Any], version: int, *, follows: bool = Fal
     theirs = document["version"]
     if theirs > version:
         raise Refused(
-            f"The source server runs PostgreSQL {theirs}, but this cluster uses {version}. Set "
-            f"POSTGRES_VERSION={theirs} if pgha supports it, or use an older source server."
+            f"The source server runs PostgreSQL {theirs}, but this cluster uses {version}. "
+            f"Downgrading is not supported. Set POSTGRES_VERSION={theirs}."
         )
     lacking = [
         *(f"Missing extension: {name} (see EXTRA_PACKAGES)" for name in document["extensions"]),
@@ -127,7 +127,7 @@ def after_take_over(
     Raises Failed with all that the cluster lacks.
     """
     differing = tuple(
-        f"{name} has {here:,} rows here and {there:,} on the source."
+        f"{name} has {here:,} rows in this cluster and {there:,} on the source."
         for name, (here, there) in rows.items()
         if here != there
     )
@@ -146,8 +146,8 @@ def require_same_rows(facts: Mapping[str, Any]) -> None:
     that run may have been a trial."""
     if differing := tuple(left_out.other_rows(facts)):
         raise Refused(
-            "An earlier --take-over ended replication from the source server, and the cluster's "
-            "rows now differ from the source's. Nothing was changed.",
+            "Cannot finish the migration: this cluster stopped replicating in an earlier run, and "
+            "its rows now differ from the source server's. Nothing was changed.",
             next="if that was a test run: inv stop, then this command with --follow -f instead of "
             "--take-over",
             details=differing,

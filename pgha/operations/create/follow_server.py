@@ -97,10 +97,10 @@ def _obstacles(
         yield f"The source refused the replication connection: {files['refusal']}."
         if document["pgha"]:
             yield (
-                "The source is a pgha cluster. In --from, use the source's POSTGRES_USER and "
-                "PGPORT. In the source's env file, set PUBLISH to its hosts' addresses and, if "
-                "ALLOW is set, add the POSTGRES_USER role to ALLOW. Then run `apply` on the "
-                "source with this pgha version."
+                "The source is a pgha cluster, which must first allow replication. 1. In its env "
+                "file, set PUBLISH to its hosts' addresses, and add its superuser to ALLOW (if "
+                "set). 2. Run `apply` on it with this pgha version. 3. In --from, use the "
+                "source's POSTGRES_USER and PGPORT."
             )
     if files["standby"]:
         yield "The source is a standby. Specify its primary."
@@ -109,11 +109,11 @@ def _obstacles(
         yield f"The source has no superuser {settings.postgres_user}. Set POSTGRES_USER={theirs}."
     if f" on {files['machine']}-" not in files["built"] or "linux" not in files["built"]:
         yield (
-            f"The source's PostgreSQL must be built for {files['machine']} Linux, like this "
-            f"cluster's, but is: {files['built']}."
+            f"The source runs on a different platform from this cluster ({files['machine']} "
+            f"Linux): {files['built']}."
         )
     if (files["page_bytes"], files["segment_bytes"]) != (PAGE_BYTES, SEGMENT_BYTES):
-        yield "The source must use 8 kB pages and 16 MB WAL segments, but does not."
+        yield "The source's block_size is not 8 kB, or its wal_segment_size is not 16 MB."
     if files["tablespaces"]:
         yield f"--follow cannot copy the source's tablespaces: {', '.join(files['tablespaces'])}."
     for each, version in offered.items():
@@ -239,7 +239,7 @@ def _require_ready(state: ClusterState, theirs: Original) -> None:
             )
     if theirs.prepared:
         raise Refused(
-            "Cannot take over: the source server has prepared transactions. Nothing was changed.",
+            "Cannot migrate: the source server has prepared transactions. Nothing was changed.",
             next="commit or roll back the transactions in pg_prepared_xacts on the source server",
         )
 
@@ -258,13 +258,13 @@ def _require_same(state: ClusterState, theirs: Original) -> None:
 def _at_risk(state: ClusterState, theirs: Original) -> str:
     if _has_left(state, state.topology.home):
         return (
-            "The nodes stopped replicating in an earlier run. Writes to the source server since "
-            "then will be missing."
+            "An earlier `init --take-over` stopped replication. Writes to the source server since "
+            "then will be missing from this cluster."
         )
     if theirs.clients:
         return (
             f"Clients are still connected to the source server ({', '.join(theirs.clients)}). "
-            "Anything they write from now on will be missing."
+            "Anything they write from now on will be missing from this cluster."
         )
     return ""
 

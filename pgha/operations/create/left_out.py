@@ -49,7 +49,7 @@ def _of_a_database(database: Mapping[str, Any], *, standby: bool) -> Iterator[st
     if tables := database.get("oids"):
         yield f"{name}: the OIDs of tables WITH OIDS are not copied: {listed(tables)}."
     if servers := database["mappings"]:
-        yield f"{name}: the user cannot read the options of user mappings for {listed(servers)}."
+        yield f"{name}: permission denied to read the user mapping options for {listed(servers)}."
     if name == "postgres" and database["limit"] != -1:
         yield "The connection limit of database postgres is not copied: it could lock pgha out."
 
@@ -77,7 +77,7 @@ def not_restored(facts: Mapping[str, Any], replication_user: str) -> Iterator[st
     yield from (f"Roles: {error}" for error in _first(roles["errors"]))
     if roles["taken"]:
         yield (
-            f"The role {replication_user} is not copied because the nodes use that name for "
+            f"The source's role {replication_user} cannot be copied: the nodes use that name for "
             "replication. Choose a different REPLICATION_USER."
         )
     if names := roles["bare"]:

@@ -127,11 +127,11 @@ def _poolers(wanted: Wanted, settings: Settings, state: ClusterState) -> Stage:
     primary = state.primary.name if state.primary else ""
     return tuple(
         while_up(
-            f"Wait for the pooler on {node.name} to load role {wanted.owner}",
+            f"Wait until PgBouncer on {node.name} has the password of {wanted.owner}",
             node.name,
             Run(
                 (docker.exec_in(node.container, wait),),
-                fails=f"The pooler on {node.name} did not load the password within {LOGIN_S:g} s.",
+                fails=f"PgBouncer on {node.name} did not load the password within {LOGIN_S:g} s.",
             ),
         )
         for node in (state.topology.data_nodes if settings.pooler_port else ())

@@ -138,7 +138,7 @@ def switch(found: DatabaseEntry, aside: str, psql: Psql, state: ClusterState) ->
         ),
     )
     # People see it only if a step fails.
-    note = f"If inv db.list shows {aside}, the load succeeded, and {aside} has the old data."
+    note = f"If inv db.list shows {aside} (the old database, renamed), the load succeeded."
     return Plan(f"Replace the database {name}", steps, notes=(note,))
 
 

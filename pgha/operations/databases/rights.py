@@ -69,9 +69,7 @@ def user_with_rights(
     if role is not None and not has_password:
         raise Refused(
             f"The role {name} already exists with a different password. Nothing was changed.",
-            details=(
-                "Enter the role's current password to add privileges, or set a new one first.",
-            ),
+            details=("Retry with the role's current password, or reset the password first.",),
             next=f"inv user.password {shlex.quote(name)}",
         )
     taken: dict[str, object] = dict(catalog.roles)

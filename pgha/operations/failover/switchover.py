@@ -88,7 +88,7 @@ def failover(state: ClusterState, to: str | None = None, *, force: bool = False)
     heir = _heir(state, primary, to)
     if heir.name in state.topology.never_primary and not force:
         raise Refused(
-            f"Cannot switch over: no standby outside NEVER_PRIMARY streams from {primary.name}.",
+            f"Cannot switch over: NEVER_PRIMARY lists every available standby of {primary.name}.",
             next="inv recovery",
         )
     if not force:

@@ -108,7 +108,7 @@ def _returns(
     copied = [n for n in data if force or _surely_empty(n)]
     if copied and is_corrupt(primary):
         raise Refused(
-            f"Cannot copy {primary.name} to {copied[0].name}: {primary.name} has corrupt pages.",
+            f"Cannot rebuild {copied[0].name} from the primary: {primary.name} has corrupt pages.",
             next=repair_advice(state, primary),
         )
     read = [n for n in data if n.report is not None and n not in copied]
@@ -257,7 +257,7 @@ def _rewind(name: str, primary: str, term: int) -> Step:
 def copy(node: NodeState, primary: str, term: int) -> Step:
     return replace(
         first_copy(node.name, primary, term),
-        title=f"Copy {primary} to {node.name}, moving its old data aside",
+        title=f"Copy {primary}'s data to {node.name}, moving its old data aside",
         ensures=_stopped_or_standby(node.name),
         timeout_s=HALT_S,
     )

@@ -136,8 +136,8 @@ def _notes(
         names, several = " and ".join(absent), len(absent) > 1
         yield (
             f"{names} did not respond and {'are' if several else 'is'} missing {name}'s new SSH "
-            f"keys, which are needed to exchange WAL with {name}. Copy known_hosts and "
-            f"authorized_keys from {primary} to {names}, or rebuild {names} as well."
+            "keys, which WAL transfers need. Copy known_hosts and authorized_keys in "
+            f"~postgres/.ssh from {primary} to {names}, or rebuild {names}."
         )
 
 

@@ -72,7 +72,7 @@ def restore_copy(
         raise CopyExists(
             f"{topology.cluster} already exists as a restored copy of {request.original}; nothing "
             "was changed.",
-            details=("--replace stops that copy, moves its data aside and restores again.",),
+            details=("Add --replace to stop that cluster, move its data aside and restore again.",),
         )
     return _replacement(state, site, provision, birth, origin)
 
@@ -85,13 +85,14 @@ def _replacement(
     for node in state.nodes:
         if node.container in (ContainerStatus.PAUSED, ContainerStatus.UNKNOWN):
             raise Refused(
-                f"Cannot stop {node.name} to replace {name}: {node.silence}. Nothing was changed.",
+                f"Cannot replace the cluster {name}, because its node {node.name} cannot be "
+                f"stopped: {node.silence}. Nothing was changed.",
                 next="inv status",
             )
     stopped = state.with_nodes(*(_stopped(n) for n in state.nodes))
     made = init(stopped, _as_complete(site), provision, birth, force=True, source=origin)
     return Plan(
-        f"Replace the copy {name} with {origin.words}",
+        f"Replace the restored cluster {name} with {origin.words}",
         stages(*stop(state).stages, *made.stages),
         loses=f"The existing copy {name} will be stopped and its data moved aside. Changes made to "
         "it will not be in the new copy.",
@@ -159,7 +160,7 @@ def require_copy_or_nothing(site: Site, provision: Provision, original: str) -> 
 
 def _found(site: Site, node: Node) -> Iterator[str]:
     if node.container in dict(site.of(node).containers):
-        yield f"The container {node.container} exists on {node.host}."
+        yield f"The container {node.container} already exists on {node.host}."
     if paths := held(site, node):
         yield f"{node.name} has data on {node.host}: {in_words(paths)}."
 
@@ -179,7 +180,7 @@ def require_apart(original: Topology, copy: Topology, file: str) -> None:
         return
     if shared := tuple(dict.fromkeys(_shared(original, copy))):
         raise Refused(
-            f"{file} conflicts with the cluster {original.cluster}; nothing was changed.",
+            f"{file} uses resources of the cluster {original.cluster}; nothing was changed.",
             details=(*shared, f"Correct {file}, or use --into with an unused cluster name."),
         )
 
@@ -193,7 +194,7 @@ def _shared(original: Topology, copy: Topology) -> Iterator[str]:
     for node in copy.nodes:
         theirs = [p for n in original.nodes if n.host == node.host for p in n.volumes.all()]
         if both := tuple(p for p in node.volumes.all() if any(_nested(p, t) for t in theirs)):
-            yield f"{node.name} would use directories of {original.cluster}: {in_words(both)}."
+            yield f"{node.name} shares paths with the cluster {original.cluster}: {in_words(both)}."
 
 
 def _nested(one: str, other: str) -> bool:

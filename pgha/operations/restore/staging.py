@@ -103,7 +103,7 @@ def refusal(refused: Mapping[str, str], listing: Listing, until: RecoveryTarget)
     """Explain the `refused` of the verb `repository`, with what can be restored."""
     code, row = refused["code"], listing.row
     lives = tuple(map(life_in_a_line, listing.lives))
-    details = (*lives, "Choose one of the listed series of backups, and pass its ID to --life.")
+    details = (*lives, "Choose one of the listed backup histories, and select it with --life ID.")
     if code in ("which-life", "no-life"):
         return Refused(refused["error"], details=details if lives else ())
     details = details if len(lives) > 1 else ()
@@ -112,7 +112,7 @@ def refusal(refused: Mapping[str, str], listing: Listing, until: RecoveryTarget)
         return Refused(refused["error"], next="" if others else "inv backup", details=details)
     message = refused["error"]
     if until.is_before and until.value in message:
-        return Refused("The hosts' image is too old for before:XID.", next="inv build")
+        return Refused("The Docker image is too old for `before:XID` targets.", next="inv build")
     if code == "outside" and row.restores_from is not None and row.shipped_to is not None:
         span = f"{shown(row.restores_from)} to {shown(row.shipped_to)}"
         message = f"Cannot restore to {until}. The recovery window is {span}."

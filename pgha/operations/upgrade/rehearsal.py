@@ -60,7 +60,7 @@ def present_major(state: ClusterState, version: int) -> int:
     if old := [node.name for node in state.answering if node.name not in majors]:
         raise Refused(
             f"The image of {' and '.join(old)} is too old for an upgrade. Nothing was changed.",
-            details=("Update the image first, using the cluster's current POSTGRES_VERSION.",),
+            details=("First rebuild the image with the PostgreSQL version that is running now.",),
             next="set POSTGRES_VERSION back in the env file, then inv build, then inv apply",
         )
     if not majors:
@@ -84,7 +84,7 @@ def require_ready(state: ClusterState, provision: Provision) -> None:
     if any(unapplied(state, fingerprint(provision.settings, provision.server.text))):
         raise Refused(
             "Cannot upgrade while other settings changes are unapplied. Nothing was changed.",
-            details=("An upgrade changes only the image. It does not apply other settings.",),
+            details=("The env file has changes other than POSTGRES_VERSION.",),
             next="apply them with the old POSTGRES_VERSION, or revert them until after the upgrade",
         )
 
@@ -92,13 +92,13 @@ def require_ready(state: ClusterState, provision: Provision) -> None:
 def obstacles(facts: Facts) -> Iterator[str]:
     """Yield what keeps any upgrade from working, with what helps."""
     if facts.closed:
-        yield f"Allow connections to these databases, or drop them: {_listed(facts.closed)}."
+        yield f"These databases refuse connections: {_listed(facts.closed)}. Open or drop them."
     if facts.prepared:
         yield f"Commit or roll back these prepared transactions: {_listed(facts.prepared)}."
     if facts.idle_slots:
         yield (
-            f"These logical slots are inactive: {_listed(facts.idle_slots)}. A slot is preserved "
-            "only if all its changes were consumed. Start its consumer, or drop it."
+            f"These logical slots are inactive: {_listed(facts.idle_slots)}. The upgrade cannot "
+            "preserve slots with unconsumed changes. Start their consumers, or drop the slots."
         )
 
 
@@ -107,8 +107,8 @@ def against_links(state: ClusterState, sorted_otherwise: Sequence[str]) -> Itera
     yield from sorted_otherwise
     if not roles_of(state).later:
         yield (
-            "Too few standbys for pg_upgrade --link: one must keep the old data for a rollback, "
-            "but none is left once the nodes needed to confirm commits are upgraded."
+            "Too few standbys for pg_upgrade --link: it needs one spare standby, beyond the "
+            "commit quorum, to keep the old data for a rollback."
         )
 
 
@@ -196,7 +196,7 @@ def costs(
     roles = roles_of(state)
     copied = [name for name in roles.first if by_dump and state.node(name).kind is Kind.DATA]
     copy = f", plus the time to copy the data to {' and '.join(copied)}" if copied else ""
-    said = [f"Clients will wait {_wait(result)}{copy}; only pooler clients keep their sessions."]
+    said = [f"Clients will wait {_wait(result)}{copy}; only PgBouncer clients keep their sessions."]
     if facts.unlogged and not by_dump:
         said.append(f"Unlogged relations will be emptied: {_listed(facts.unlogged)}.")
     if by_dump:

@@ -71,7 +71,7 @@ class Loader:
         """Return what was left out or changed."""
         sessions = self._sessions
         if sessions.user.in_transaction:
-            raise LoadError("The dump ends within a transaction.")
+            raise LoadError("The dump ends without committing its last transaction.")
         if self._missing_roles:
             raise missing_roles(self._missing_roles)
         self._access.apply()

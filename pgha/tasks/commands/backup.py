@@ -16,8 +16,8 @@ if TYPE_CHECKING:
     from pgha.operations.execute import Outcome
 
 LIFE = (
-    "The ID of the series of backups to restore from, as listed by `backups`. Each init, restore "
-    "or upgrade starts a new series."
+    "The ID of the backup history to restore from, as listed by `backups`. Each init, restore "
+    "or upgrade starts a new one."
 )
 ACCEPT_LOSS = "If WAL is missing or damaged, restore up to the gap."
 
@@ -71,11 +71,11 @@ def backup(
         "minutes ago', latest, an LSN, xid:NUMBER (up to and including that transaction ID), "
         "before:NUMBER (just before that transaction ID) or point:NAME (a named restore point).",
         "into NAME": "The new cluster's name; select it later with -e NAME.",
-        "replace": "With --into: stop the earlier copy of that name, move its data aside, and "
-        "restore again.",
+        "replace": "If the cluster named by --into was restored before, stop it, move its data "
+        "aside, and restore again.",
         "one-node": "With --into: give the copy one node, for staging or to try a migration.",
         "rehearse": "Test that the newest backup can be restored; nothing changes.",
-        "in-place": "Restore this cluster itself, and move its current data aside.",
+        "in-place": "Restore into the existing cluster. Its current data is moved aside.",
         "life ID": LIFE,
         "accept-loss": ACCEPT_LOSS,
         "delete-old-data": "With --in-place: delete the current data if disk space is too low.",
@@ -114,7 +114,7 @@ def restore(
     if not to or (into is None) != in_place:
         raise Usage("Specify a recovery target with --to, and either --into NAME or --in-place.")
     if in_place and replace:
-        raise Usage("--replace requires --into and cannot be used with --in-place.")
+        raise Usage("--replace cannot be used with --in-place, only with --into.")
     if delete_old_data and not in_place:
         raise Usage("--delete-old-data requires --in-place.")
 
@@ -138,8 +138,8 @@ def restore(
     },
     help={
         "key": "Print the public key to authorize on the SFTP server; contacts no host.",
-        "life ID": "List the series of backups with this ID instead of the current series. Each "
-        "init, restore or upgrade starts a new series; `backups` shows the IDs.",
+        "life ID": "List the backup history with this ID instead of the current one. Each "
+        "init, restore or upgrade starts a new one; `backups` shows the IDs.",
         "verify": "Read all archived WAL, and repair it from the nodes; exit code 1 if damage "
         "remains.",
     },
@@ -157,7 +157,7 @@ def backups(
     You can restore to any second between the two times in the last line. The command works even if
     all nodes are lost.
 
-    A "life" is the series of backups from one `init`, restore or major upgrade to the next.
+    A "life" is the backup history from one `init`, restore or major upgrade to the next.
     """
     if sum((key, bool(life), verify)) > 1:
         raise Usage("Use only one of --key, --life and --verify.")

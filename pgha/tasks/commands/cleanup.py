@@ -50,7 +50,7 @@ def destroy(
         "prune -e prod": "Show the disk space used by old data and images.",
         "prune --older-than 30d -e prod": "Delete old data and images older than 30 days.",
     },
-    help={"older-than AGE": "Delete items older than this: 90min, 12h, 30d, 2w; 0d for all."},
+    help={"older-than AGE": "Minimum age of data and images to delete: 90min, 12h, 30d, 2w, 0d."},
 )
 def prune(
     c: Context,
@@ -91,7 +91,7 @@ def _show(session: Session, pruned: Pruned, older_than: str | None) -> None:
     elif older_than is None:
         last = f"Total: {total(pruned.found)}. To delete older items: inv prune --older-than 30d"
     elif not pruned.removed:
-        last = f"No deletable items are older than {older_than}."
+        last = f"No unused data directories or images are older than {older_than}."
     elif session.dry_run:
         last = f"This would free {total(pruned.removed)}. Nothing was changed."
     else:

@@ -30,12 +30,12 @@ NAME = "The database's name."
     help={
         "name": NAME,
         "owner ROLE": "The owner. Default: a role with the database's name.",
-        "write FILE": "Set DATABASE_URL in this dotenv file instead of printing it, and put the "
-        "CA file beside it.",
-        "new-password": "Give an existing owner a new password. The old password stops working.",
+        "write FILE": "Save the URL as DATABASE_URL in this dotenv file instead of printing it. "
+        "The CA file goes into the same directory.",
+        "new-password": "Reset the password of the database's owner if that role already exists.",
         "direct": "The URL connects directly to the primary, bypassing Pgpool-II.",
         "pooler": "The URL connects through PgBouncer.",
-        "inside": "The URL is for a container on the cluster's network, even if PUBLISH is set.",
+        "inside": "Print a URL for containers on the cluster's network, even if PUBLISH is set.",
         **URL_HELP,
     },
 )
@@ -64,7 +64,7 @@ def create(
     """
     name, owner = named(name), None if owner is None else named(owner)
     if write is not None and (not write or write.startswith("-")):
-        raise Usage("--write takes a file name, such as .env.")
+        raise Usage("--write is missing its file name, such as .env.")
 
     def work(session: Session) -> CreatedDatabase:
         told = list[str]()
@@ -180,7 +180,7 @@ def delete(
         "the same values as `restore --to`.",
         "table": "Only [SCHEMA.]TABLE, with its partitions. Default schema: public. Repeatable.",
         "plain": "Write SQL for psql instead of the custom format.",
-        "life ID": "With --at: the ID of the series of backups to read, as listed by `backups`.",
+        "life ID": "With --at: the ID of the backup history to read, as listed by `backups`.",
         "accept-loss": "With --at: if WAL is missing or damaged, stop at the gap.",
     },
 )
@@ -203,7 +203,7 @@ def dump(
     """
     name = named(name)
     if json and file in (None, "-"):
-        raise Usage("--json needs a file for the dump: both cannot go to standard output.")
+        raise Usage("--json writes to standard output, so specify a file name for the dump.")
 
     def work(session: Session) -> object:
         if session.dry_run:
@@ -241,7 +241,7 @@ def dump(
     help={
         "name": NAME,
         "file FILE": "The dump's file or directory. Default: standard input.",
-        "accept_no_footer": "Load a complete file that is missing pg_dump's closing comment.",
+        "accept_no_footer": "Skip the truncation check, which looks for pg_dump's last comment.",
     },
 )
 def load(

@@ -11,7 +11,7 @@ from pgha.tasks.task import Group, cluster_task
 @cluster_task(
     "doctor",
     group=Group.INSPECT,
-    examples={"doctor -e prod": "Run all checks, even before the cluster is created."},
+    examples={"doctor -e prod": "Run all checks. This also works before `init`."},
 )
 def doctor(c: Context, env: str | None = None, json: bool = False) -> Work:
     """Check hosts and configuration, and suggest fixes.

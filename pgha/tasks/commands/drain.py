@@ -62,7 +62,7 @@ def reboot(
     yes: bool = False,
     json: bool = False,
 ) -> Work:
-    """Reboot the hosts one by one, the primary's last.
+    """Reboot the hosts one by one, ending with the primary.
 
     Drains each node in turn, with a single switchover. Requires systemd, and root or sudo. Asks for
     confirmation. If interrupted, run it again to continue with the remaining hosts.

@@ -12,12 +12,13 @@ from pgha.tasks.task import Group, cluster_task
 
 # The flags that `db.create` has too.
 URL_HELP = {
-    "for FORMAT": "uri (for every driver; the default), libpq, node, prisma, go, asyncpg, jdbc, "
-    "sqlalchemy, django, rails, service (for pg_service.conf) or env.",
-    "proxy HOST": "Connect through HAProxy at HOST or HOST:PORT. `proxy` writes its configuration.",
+    "for FORMAT": "The output format: uri (default; works with every driver), libpq, node "
+    "(Node.js), prisma, go, asyncpg, jdbc, sqlalchemy, django, rails, service (pg_service.conf) "
+    "or env.",
+    "proxy HOST": "Connect through HAProxy at HOST or HOST:PORT (set it up with `inv proxy`).",
     "ca-path PATH": "The path of the CA file on the application's machine.",
-    "fail-fast": "Time out on an unresponsive host after 1 s. This can drop healthy sessions, and"
-    " requires libpq or pgjdbc.",
+    "fail-fast": "Make the client give up on a silent host after 1 s (libpq and pgjdbc only). A "
+    "brief network stall can then drop a session.",
 }
 
 
@@ -26,7 +27,7 @@ URL_HELP = {
     group=Group.CONNECT,
     trailing="database",
     examples={
-        "dsn shop --user shop -e prod": "Print a URL for any driver.",
+        "dsn shop --user shop -e prod": "Print a generic URL that all drivers accept.",
         "dsn shop --user reports --read -e prod": "Print a URL for reads on a standby.",
         "dsn --for django --pooler -e prod": "Print Django's settings for PgBouncer.",
     },

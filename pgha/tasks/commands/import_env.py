@@ -65,7 +65,7 @@ def import_env(
             )
         except Occupied as occupied:
             occupied.details = (
-                "Use -f to rename the existing file, or --into NAME to write another file.",
+                "Use -f to back up and replace the file, or --into NAME to write another file.",
             )
             occupied.next = session.printer.caller.again("-f")
             raise

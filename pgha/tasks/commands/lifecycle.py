@@ -82,12 +82,12 @@ def build(
         " nothing is deleted. Refused while a node is running.",
         "from SOURCE": "Copy the roles and databases of the server postgresql://USER@HOST:PORT/. "
         "With backup:CLUSTER, restore that cluster's backups from BACKUP_REPO.",
-        "follow": "Replicate from the source server while its applications keep running.",
+        "follow": "Copy the source server while it stays in use, then keep replicating from it.",
         "take-over": "After --follow: catch up with the source server, and promote this cluster.",
         "password-file FILE": "Read the source's password from this file (-: standard input).",
-        "life ID": "With backup:CLUSTER: the ID of the series of backups to restore, if several "
-        "overlap (see `backups`).",
-        "accept-loss": "With backup:CLUSTER: if WAL is damaged, restore up to the damage.",
+        "life ID": "With --from backup:CLUSTER: which backup history to restore. `inv backups` "
+        "lists the IDs.",
+        "accept-loss": "With --from backup:CLUSTER: if WAL is damaged, restore up to the damage.",
         "trust-owners": "Continue even if constraints, indexes or generated columns call "
         "functions written by ordinary roles. Copying the data may run those functions with "
         "superuser privileges.",
@@ -121,9 +121,9 @@ def init(
     if no_server and trust_owners:
         raise Usage("--trust-owners needs a server: --from postgresql://USER@HOST:PORT/.")
     if take_over and (follow or force):
-        raise Usage("--take-over cannot be used with --force or --follow. Run --follow first.")
+        raise Usage("--take-over is a separate, later step. Run it without --force or --follow.")
     if (life or accept_loss) and not (from_ or "").startswith(BACKUP):
-        raise Usage("--life and --accept-loss require --from backup:CLUSTER.")
+        raise Usage("--life and --accept-loss are restore options. Add --from backup:CLUSTER.")
     if from_ == BACKUP:
         raise Usage("--from backup:CLUSTER needs the other cluster's COMPOSE_PROJECT_NAME.")
 

@@ -21,14 +21,14 @@ SINCE = "Start time: an age (10m, 2h, 3d) or a timestamp with time zone."
     "logs",
     group=Group.INSPECT,
     examples={
-        "logs -e prod": "Read the last hour of all nodes.",
+        "logs -e prod": "Show all nodes' logs from the last hour.",
         "logs --follow -e prod": "Watch a failover as it happens.",
         "logs --since 2d --grep deadlock -e prod": "Find messages, with their statements.",
     },
     help={
-        "since TIME": f"{SINCE} Default: 1h, with --follow 1m.",
+        "since TIME": f"{SINCE} Default: 1h (1m if you use --follow).",
         "follow": "Keep printing new messages, until Ctrl-C.",
-        "node NODE": "Show only this node and its pooler.",
+        "node NODE": "Show only this node and its PgBouncer.",
         "grep PATTERN": "Show only messages that match this regular expression, ignoring case.",
     },
 )
@@ -99,7 +99,7 @@ def report(
     json: bool = False,
     include_data: bool = False,
 ) -> Work:
-    """Write one file for support, without secrets.
+    """Write a diagnostic report, without secrets.
 
     Contains the version, the settings, recent logs, and the output of status, doctor, history and
     backups. Only text known to be free of user data is included; names and addresses are not

@@ -27,7 +27,7 @@ def notify(
     yes: bool = False,
     json: bool = False,
 ) -> Work:
-    """Test the delivery of alerts and of the heartbeat.
+    """Send a test to NOTIFY_URL and HEARTBEAT_URL.
 
     The monitor that sends real alerts calls each URL in NOTIFY_URL, and HEARTBEAT_URL. Their
     responses are shown.

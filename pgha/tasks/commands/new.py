@@ -28,7 +28,7 @@ if TYPE_CHECKING:
         "name": "Write env/NAME.env; other commands select it with -e NAME.",
         "host": "A Docker host, as [USER@]HOST[:PORT]. List up to seven. Without hosts, the "
         "cluster runs on this machine.",
-        "one-node": "Without hosts: one node on this machine instead of three.",
+        "one-node": "Create a local cluster with one node instead of three.",
         "dry-run": "Print the file with its passwords masked, and write nothing.",
     },
 )
@@ -89,7 +89,7 @@ def _title(made: NewFiles, *, dry_run: bool) -> str:
     file, verb = os.path.relpath(made.path), "Would write" if dry_run else "Wrote"
     beside = " and ".join(os.path.relpath(each) for each in made.written if each != made.path)
     if made.path in made.written:
-        said = f"{verb} {file} for the cluster {made.cluster}{beside and f', with {beside}'}."
+        said = f"{verb} {file} for the cluster {made.cluster}{beside and f', and also {beside}'}."
     else:
         said = f"{file} already exists for these hosts.{beside and f' {verb} {beside}.'}"
     return f"{said} Nothing was changed." if dry_run or not made.written else said

@@ -12,7 +12,7 @@ from pgha.tasks.task import Group, cluster_task
     "replace",
     group=Group.OPERATE,
     examples={
-        "replace db2 ops@db4 -e prod": "Move db2's node to a new server.",
+        "replace db2 ops@db4 -e prod": "Replace the host db2 with the new server db4.",
         "replace db2 db2 -e prod": "Rebuild db2 after its server was reinstalled.",
     },
     help={"old": "The node to replace.", "new": "The new host: [USER@]HOST[:PORT]."},

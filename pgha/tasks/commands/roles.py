@@ -77,8 +77,8 @@ def failback(
     },
     help={
         "node": "The node to recover. Default: every node that needs recovery.",
-        "force": "Copy all data from the primary (pg_basebackup) and move the old data aside; "
-        "rebuild the node if its directories are gone.",
+        "force": "Move the node's data aside, then copy all data from the primary "
+        "(pg_basebackup). Missing node directories are recreated.",
     },
 )
 def recovery(

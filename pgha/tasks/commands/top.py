@@ -129,7 +129,9 @@ def _idle_groups(session: Session, idle: Sequence[sessions.Session]) -> None:
         groups.setdefault(client, []).append(each.pid)
     for client, pids in groups.items():
         if len(pids) >= MANY_IDLE:
-            session.printer.say(f"{len(pids)} idle: {client}. PID {pids[0]} has been idle longest.")
+            session.printer.say(
+                f"{len(pids)} idle sessions: {client}. Idle longest: PID {pids[0]}."
+            )
 
 
 def _statements(session: Session, found: Sequence[sessions.Statement]) -> object:

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     },
     help={
         "name": "The database.",
-        "since TIME": "An age such as 30m, 3h or 2d, or a time with its zone. Default: 1h.",
+        "since TIME": "Where to start: an age (30m, 3h, 2d) or a time with its zone. Default: 1h.",
         "until TIME": "The end of the time span. Default: now.",
         "table": "Only transactions that changed this table.",
         "limit N": "How many of the largest deletes and updates to list. Default: 10.",
@@ -137,7 +137,7 @@ def _typed(session: Session, command: str, *words: str) -> str:
         "xid": "The transaction ID, from `changes`.",
         "write FILE": "The SQL file. Default: standard output.",
         "triggers ON_OFF": "Whether table triggers fire when the SQL file restores the rows: on "
-        "or off. If omitted and the tables have triggers, set this at the top of the SQL file.",
+        "or off. Without this flag, you must edit the file to choose, if the tables have triggers.",
         "force": "Replace the file if it exists.",
     },
 )

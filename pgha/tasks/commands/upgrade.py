@@ -42,7 +42,7 @@ def upgrade(
     asks for confirmation. A failure before clients are readmitted is rolled back automatically.
     """
     if back and (rehearse or by_dump):
-        raise Usage("--back cannot be used with --rehearse or --by-dump.")
+        raise Usage("--back reverts an upgrade and cannot be used with --rehearse or --by-dump.")
     if back:
         return changes(
             lambda cluster, how: cluster.undo_upgrade(dry_run=how.dry_run, confirm=how.confirm)

@@ -27,7 +27,7 @@ PASSWORD_HELP = {
     examples={
         "user.create shop -e prod": "Ask for the password, and create the role.",
         "user.create shop --password-file shop.pw -e prod": "Read the password from a file.",
-        "user.create reports --reads shop,blog -e prod": "Let the role read two databases.",
+        "user.create reports --reads shop,blog -e prod": "Create a role that reads shop and blog.",
     },
     trailing="password",
     help={
@@ -90,7 +90,7 @@ def list_(c: Context, env: str | None = None, json: bool = False) -> Work:
 @cluster_task(
     "user.password",
     group=Group.DATABASES,
-    examples={"user.password shop -e prod": "Ask for the new password, and set it."},
+    examples={"user.password shop -e prod": "Prompt for a new password for the role shop."},
     trailing="password",
     help=PASSWORD_HELP,
 )

@@ -138,8 +138,8 @@ def test_a_swarm_with_too_few_managers_is_remarked_upon() -> None:
     first = member("node-0", of=("node-0",))
     others = [member(n, manager=False, of=("node-0",)) for n in ("node-1", "node-2")]
     assert network_notes(site(first, *others), provision()) == (
-        "The Swarm of node-0 has 1 manager. While a manager is down, no node can start. Three "
-        "managers tolerate one failure (docker node promote).",
+        "The Swarm of node-0 has 1 manager. While a manager is down, no database container can "
+        "start. Use `docker node promote` to get three managers, which tolerate one failure.",
     )
 
 

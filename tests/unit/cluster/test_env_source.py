@@ -104,7 +104,7 @@ def test_a_public_password_of_the_environment_is_refused_with_the_way_out(tmp_pa
     file = tmp_path / "prod.env"
     file.write_text("PCP_PASSWORD=mine\n")
     with pytest.raises(
-        Refused, match="PCP_PASSWORD is set to the default in your shell"
+        Refused, match="Your shell exports PCP_PASSWORD with pgha's default"
     ) as refusal:
         renew(file, PCP_PASSWORD="secret")
     assert refusal.value.next == "unset PCP_PASSWORD"

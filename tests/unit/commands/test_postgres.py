@@ -77,7 +77,7 @@ def test_where_a_replay_begins_is_what_backup_label_says() -> None:
 
 def test_a_setting_is_one_quoted_line() -> None:
     assert pg.quote_setting("a'b\\") == "'a''b\\\\'"
-    with pytest.raises(ValueError, match="a single line"):
+    with pytest.raises(ValueError, match="contains a line break"):
         pg.quote_setting("a\nb")
 
 

@@ -194,7 +194,7 @@ def test_a_silent_host_holds_nobody_up_and_is_named_in_the_end(way: str) -> None
     failure = site.failure()
     assert isinstance(failure, Failed)
     assert "node-0 did not answer" in failure.message
-    assert f"The image {NAME} is on node-1 and node-2." in failure.details
+    assert f"{NAME} is present on node-1 and node-2." in failure.details
     assert site.ids == dict.fromkeys(("node-1", "node-2"), "sha256:made-on-node-1")
 
 
@@ -305,7 +305,7 @@ def without_a_base(monkeypatch: pytest.MonkeyPatch, ours: str) -> Site:
 def test_where_a_base_is_made_the_plan_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
     site = without_a_base(monkeypatch, "x86_64")
     plan = site.build(dry_run=True).plan
-    assert plan.notes == ("The base image for node-0 is built on this machine.",)
+    assert plan.notes == ("This machine will build the base image and send it to node-0.",)
     assert next(plan.steps).commands()[0].words[0] == "mmdebstrap"
 
 
@@ -363,7 +363,7 @@ def test_the_name_that_nobody_owns_is_built_and_not_pulled(values: dict[str, str
     site.registry.images[name] = Image("sha256:of-a-stranger")
     (note,) = site.build().plan.notes
     assert {e.images[name].id for e in site.engines.values()} == {"sha256:made-on-node-0"}
-    assert "built, not pulled" in note
+    assert "builds the image because" in note
     assert "DOCKER_HUB_IMAGE_NAME" in note
     assert Site().build().plan.notes == ()
 

@@ -133,7 +133,9 @@ def test_who_was_left_out_by_a_promotion_by_force_is_not_started_as_the_last_pri
     out = {"left_out_by": "node-1", "left_out_in": 100}
     old = stopped("node-0", Role.PRIMARY, timeline=3, **out)
     error = refusal(cluster(old, unknown("node-1"), stopped("node-2", Role.WITNESS, **out)))
-    assert "node-0 reports that a failover was started since (election number 100)" in error.message
+    assert (
+        "node-0 reports that a failover began to replace it (election number 100)" in error.message
+    )
     assert error.next == "inv failover"
 
 
@@ -157,7 +159,7 @@ def test_two_that_were_the_primary_of_one_term_are_refused() -> None:
         stopped("node-1", Role.PRIMARY),
         stopped("node-2", Role.WITNESS),
     )
-    assert "node-0 and node-1 both claim to be the last primary" in refusal(state).message
+    assert "node-0 and node-1 both hold a primary's data" in refusal(state).message
 
 
 def test_the_primary_of_the_later_term_wins() -> None:
@@ -182,7 +184,7 @@ def test_a_failover_that_was_begun_must_be_finished(voted: int) -> None:
         stopped("node-2", Role.WITNESS, timeline=3, term=4),
     )
     error = refusal(state)
-    assert "a failover was started" in error.message
+    assert "a failover began" in error.message
     assert error.next == "inv failover"
 
 
@@ -251,9 +253,7 @@ def test_a_node_that_does_not_answer_is_stopped_by_its_container() -> None:
     plan = stop(cluster(primary("node-0"), silent("node-1"), witness("node-2")))
     assert "Stop all services on node-1" not in plan.titles
     assert "Stop node-1's container" in plan.titles
-    assert plan.notes == (
-        "node-1 is not responding, so it can only be stopped with `docker stop`.",
-    )
+    assert plan.notes == ("node-1 is not responding, so pgha falls back to `docker stop`.",)
 
 
 def test_a_host_that_does_not_answer_is_named() -> None:
@@ -278,7 +278,7 @@ def test_a_follower_whose_tablespace_went_with_its_container_is_copied_anew() ->
     away = missing("node-1", timeline=3, upstream="node-0")
     state = cluster(primary("node-0", timeline=3), away, witness("node-2"))
     titles = [s.title for s in begin(without_its_tablespace("node-1", state)).steps]
-    copied = titles.index("Copy node-0 to node-1, moving its old data aside")
+    copied = titles.index("Copy node-0's data to node-1, moving its old data aside")
     assert copied + 1 == titles.index("Start replication from node-0 to node-1")
     assert not any("Copy" in s.title for s in begin(state).steps)
 

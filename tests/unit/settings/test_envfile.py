@@ -134,7 +134,7 @@ def told(text: str, **environ: str) -> list[str]:
 
 def test_a_name_that_is_set_twice_is_told_with_both_lines() -> None:
     text = "PGPORT=5434\nPCP_PASSWORD=geheim\n\nPGPORT=5435\nPCP_PASSWORD=geheim\n"
-    assert told(text) == ["f:4: PGPORT has a different value on line 1; the last value is used."]
+    assert told(text) == ["f:4: PGPORT is also set on line 1; the last value is used."]
 
 
 @pytest.mark.parametrize(
@@ -150,7 +150,7 @@ def test_what_a_shell_has_for_postgresqls_own_programs_is_told_where_it_wins(
 ) -> None:
     (name, value) = next(iter(environ.items()))
     (only,) = told(text, **environ)
-    assert only == f"{name}={value} comes from the environment and overrides f: {by_the_file}."
+    assert only == f"{name}={value} comes from the environment and overrides {by_the_file} from f."
     assert told(f"{name}={value}", **environ) == []
 
 
@@ -167,7 +167,7 @@ def test_a_port_of_the_shells_is_named_before_the_mistake_that_it_makes(tmp_path
     (tmp_path / "x.env").write_text("PGPORT=5434\n")
     with pytest.raises(Usage, match="in the environment"):
         load("x.env", environ={"PGPORT": "5432"}, cwd=tmp_path, tell=said.append)
-    assert said == ["PGPORT=5432 comes from the environment and overrides x.env: PGPORT=5434."]
+    assert said == ["PGPORT=5432 comes from the environment and overrides PGPORT=5434 from x.env."]
 
 
 @given(st.text(max_size=60), st.text(max_size=10))

@@ -80,7 +80,7 @@ def test_an_ordinary_shell_file_gives_what_it_exports_and_names_the_rest() -> No
     assert read_back(found) == {"MODE": "ha", "PGPORT": "5433", "PGPOOL_PORT": "5432"}
     notes = list(found.notes())
     assert notes[0] == "Line 3: NODES is not a pgha variable and was skipped."
-    assert notes[1].startswith("Line 5: ignored, as in db_ctl.sh")
+    assert notes[1].startswith("Line 5: ignored, because it is not NAME=value")
 
 
 @pytest.mark.parametrize("line_end", ["\r\n", "\r"])
@@ -97,7 +97,7 @@ def test_a_variable_that_is_set_twice_is_told_with_both_lines() -> None:
     found = imported("PGPORT=5434\n# once PGPORT=5435\n", source="x")
     assert read_back(found)["PGPORT"] == "5435"
     notes = list(found.notes())
-    assert notes[0].startswith("Line 2: PGPORT was read as db_ctl.sh reads it")
+    assert notes[0].startswith("Line 2: check the imported value of PGPORT")
     assert notes[1] == "Line 2: PGPORT is also set on line 1; the last value is used."
 
 
@@ -141,7 +141,7 @@ def test_where_a_shell_would_read_another_value_it_is_told_without_the_value() -
     found = imported(f"PCP_PASSWORD='{SECRET}'", source="x")
     assert read_back(found)["PCP_PASSWORD"] == f"'{SECRET}'"
     notes = " ".join(found.notes())
-    assert "Line 1: PCP_PASSWORD was read as db_ctl.sh reads it" in notes
+    assert "Line 1: check the imported value of PCP_PASSWORD" in notes
     assert SECRET not in notes
 
 

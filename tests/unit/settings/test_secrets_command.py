@@ -55,8 +55,8 @@ def test_the_shell_wins_over_it_and_it_over_the_file(load):
     } <= {*cluster.config()}
     assert told == [
         "env/prod.env:2: PCP_PASSWORD comes from SECRETS_COMMAND; this line is not used.",
-        "POSTGRES_PASSWORD comes from the environment and overrides SECRETS_COMMAND: "
-        "POSTGRES_PASSWORD.",
+        "POSTGRES_PASSWORD comes from the environment and overrides POSTGRES_PASSWORD "
+        "from SECRETS_COMMAND.",
     ]
 
 
@@ -111,7 +111,7 @@ def test_passwords_cannot_replace_a_default_that_it_prints(load):
 def test_import_env_runs_nothing(tmp_path):
     (tmp_path / "env.sh").write_text("SECRETS_COMMAND=false\n")
     made = Cluster.import_env(tmp_path / "env.sh", cwd=tmp_path)
-    assert any("was not run" in note for note in made.found.notes())
+    assert any("Review the imported SECRETS_COMMAND" in note for note in made.found.notes())
 
 
 def config(tmp_path, command, **how):

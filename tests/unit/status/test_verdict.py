@@ -108,9 +108,14 @@ def test_who_refuses_us_is_looked_at_by_the_command_that_was_named() -> None:
         (
             False,
             "inv init",
-            "`inv init` has not finished: node-0 and node-1 and node-2 cannot take",
+            "`inv init` has not finished setting up node-0 and node-1 and node-2, "
+            "which cannot take",
         ),
-        (True, RECOVER, "`inv recovery` has not finished: node-1 and node-2 cannot take"),
+        (
+            True,
+            RECOVER,
+            "`inv recovery` has not finished setting up node-1 and node-2, which cannot take",
+        ),
     ],
 )
 def test_what_was_made_in_part_is_no_health_whatever_serves(
@@ -132,7 +137,9 @@ def test_a_half_made_node_is_no_init_that_was_cut_off_where_the_primary_is_gone(
     """`inv init -f`, at the end of those hints, would move the others' data aside."""
     state = cluster(unknown("node-0"), standby("node-1"), idle_witness("node-2", initialising=True))
     found = next(p for p in judge(state)[1] if p.code == "init-unfinished")
-    assert found.message.startswith("`inv recovery` has not finished: node-2 cannot take")
+    assert found.message.startswith(
+        "`inv recovery` has not finished setting up node-2, which cannot take"
+    )
     assert found.remedy == "inv failover"
 
 

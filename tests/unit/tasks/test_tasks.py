@@ -205,7 +205,7 @@ def test_flags_behind_the_command_are_ours() -> None:
 
 
 def test_a_short_flag_that_a_command_lacks_does_not_read_a_configuration_of_invoke() -> None:
-    with pytest.raises(WrongUsage, match="--config is an Invoke flag and must come before start"):
+    with pytest.raises(WrongUsage, match="--config is a global flag and must come before start"):
         parse("start", "-f", "file.yaml")
 
 

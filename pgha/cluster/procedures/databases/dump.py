@@ -28,9 +28,7 @@ from pgha.operations.restore.recovery_target import as_text
 from pgha.protocol import verbs
 from pgha.protocol.recovery import loss
 
-_ONLY_TABLES = (
-    "The dump omits views on the selected tables, and other tables' foreign keys to them."
-)
+_ONLY_TABLES = "The dump omits views and incoming foreign keys of the selected tables."
 
 
 @dataclass(frozen=True)

@@ -78,7 +78,7 @@ def format_of(head: bytes) -> Format:
             start[zeros:8:2] == bytes(4) and all(start[1 - zeros : 8 : 2])
         ):
             if "PGDMP" in start[:12].decode(name, "replace"):
-                raise Usage("The shell's > corrupted this dump (UTF-16). Use pg_dump --file.")
+                raise Usage("Shell redirection corrupted this dump. Use pg_dump --file.")
             return Format("sql", gzipped, name)
     if b"\0" in start:
         raise Usage(f"This file is not a dump. {_FORMATS}")

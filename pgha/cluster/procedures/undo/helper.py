@@ -53,7 +53,7 @@ def require_repository(context: Context) -> None:
     if not context.settings.backup_repo:
         raise Refused(
             "This command reads the backups, but BACKUP_REPO is empty.",
-            details=("Only changes after the first backup can be found or undone.",),
+            details=("Enable backups now to be able to find and undo future changes.",),
             next="set BACKUP_REPO (docs/guides/backups.md), then inv apply, then inv backup",
         )
 

@@ -119,6 +119,6 @@ def _check(context: Context, database: str, xid: int | str, script: BinaryIO) ->
 def _inexact(database: str, xid: int | str, why: str) -> Refused:
     return Refused(
         f"Transaction {xid} cannot be undone exactly: {why}. No file was written.",
-        details=("Dump the database as it was before the transaction, and copy rows from there.",),
+        details=("To recover the rows by hand, dump the earlier state from the backups.",),
         next=f"inv db.dump {shlex.quote(database)} before-{xid}.dump --at before:{xid}",
     )

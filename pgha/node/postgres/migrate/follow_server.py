@@ -72,7 +72,7 @@ def mirror(node: Node, source: Source) -> str:
     """
     lead.require_data_node(node)
     if data.has_data() and (told(node) is None or not data.in_recovery_by_file()):
-        raise Refused("has-data", "Cannot copy the source server: this node has other data.")
+        raise Refused("has-data", "Cannot copy the source server: this node already has data.")
     _remember(Mirror(source.address))
     _keep_agent_out()
     reason = f"follows {source.address}"
@@ -104,7 +104,7 @@ def leave(node: Node, source: Source) -> str:
     """
     found = told(node)
     if found is None:
-        raise Refused("no-mirror", "Cannot take over: this node is not a standby of the source.")
+        raise Refused("no-mirror", "Cannot finish the migration: `init --follow` was not run.")
     if not found.left:
         _wait_for(node, _position(source))
         _remember(replace(found, left=True))
@@ -121,8 +121,8 @@ def take_over(node: Node, term: int, superuser_password: str) -> str:
     if found is None or not found.left:
         raise Refused(
             "no-mirror",
-            "Cannot take over from the source server: this node has not copied it, or is still "
-            "replicating from it.",
+            "Cannot finish the migration: this node has not completed its replication from the "
+            "source server.",
         )
     _keep_agent_out()
     postgres.stop(STUCK_S)

@@ -196,7 +196,7 @@ def _check(
     theirs = upstream.look(node, source, term, wait_s=wait_s)
     control = data.need_control()
     if control.system_identifier != theirs.system_identifier:
-        raise Refused("other-cluster", f"Cannot replicate from {source}: it is in another cluster.")
+        raise Refused("other-cluster", f"Cannot replicate: {source} belongs to another cluster.")
     runs, end = data.pid() is not None, None
     if runs and before.upstream != source:
         end = disconnect(node)

@@ -41,9 +41,7 @@ def require_not_primary(node: Node) -> None:
 
 def require_current(told: Assignment, term: int, code: str = "old-term") -> None:
     if told.term > term:
-        raise Refused(
-            code, f"A newer primary election has begun (number {told.term}, after {term})."
-        )
+        raise Refused(code, f"Aborted: primary election {term} was superseded by {told.term}.")
 
 
 def slots_sql(node: Node) -> str:

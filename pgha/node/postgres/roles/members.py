@@ -150,7 +150,7 @@ def _come_into_force(node: Node, before: str, wanted: str) -> None:
     """Raises Failed("quorum") where PostgreSQL does not take it."""
     # A new session has what the main process has; that told all others before it made this one.
     if not process.holds_within(lambda: _in_force(node) == wanted, IN_FORCE_S, 0.05):
-        raise Failed("quorum", f"PostgreSQL did not apply the quorum setting: {wanted}.")
+        raise Failed("quorum", f"PostgreSQL did not apply synchronous_standby_names = {wanted}.")
     if wanted and before in ("", wanted):
         # Sessions wait once the checkpointer has read it, which it does before a checkpoint
         # (PostgreSQL 17, src/backend/postmaster/checkpointer.c).

@@ -290,8 +290,8 @@ def _keep_own_wal(node: Node, end: End, apart: int, source: str) -> str:
             with target.open("rb") as handle:
                 os.fsync(handle.fileno())
         note = (
-            f"This directory has a copy of the WAL that only {node.node} had before pg_rewind "
-            f"resynced the node with {source}: timeline {end.timeline}, from {show_lsn(apart)} to "
+            f"This directory has the WAL that pg_rewind discarded from {node.node}. It never "
+            f"reached {source}: timeline {end.timeline}, from {show_lsn(apart)} to "
             f"{show_lsn(end.lsn)}."
         )
         write_durably(directory / "NOTE", note.encode() + b"\n")

@@ -90,7 +90,7 @@ def read(node: Node, lines: Sequence[str]) -> Found:
 def _of_home(open_to_all: bool | None) -> tuple[str, ...]:
     if open_to_all is None:
         return (f"The database {HOME} does not exist.",)
-    return () if open_to_all else (f"The database {HOME} refuses or limits connections.",)
+    return () if open_to_all else (f"Database {HOME} is set to limit or deny logins.",)
 
 
 def _of_role(name: str, role: dict[str, Any] | None) -> tuple[str, ...]:
@@ -98,10 +98,10 @@ def _of_role(name: str, role: dict[str, Any] | None) -> tuple[str, ...]:
         return (f"The role {name} does not exist.",)
     found = (
         (role["replicates"], f"The role {name} is missing LOGIN or REPLICATION."),
-        (not role["limited"], f"The role {name} has a connection limit or an expiry date."),
+        (not role["limited"], f"CONNECTION LIMIT or VALID UNTIL can lock out the role {name}."),
         # Where the database is gone, that is said.
         (role["enters"] is not False and role["reads"], f"The role {name} is missing privileges."),
-        (not role["triggers"], f"The role {name} needs event_triggers=off to skip login triggers."),
+        (not role["triggers"], f"Login triggers can lock out {name} (no event_triggers=off)."),
         (_opens(role["verifier"], password_of(name)), f"The role {name} has the wrong password."),
     )
     return tuple(sentence for holds, sentence in found if not holds)

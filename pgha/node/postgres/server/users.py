@@ -127,7 +127,7 @@ def _stored(name: str, verifier: str) -> str:
 def _run(node: Node, statement: str, check: str) -> None:
     """A statement, and a question to the catalog that must answer yes afterwards."""
     if sql.sql(node, f"{SILENT}{statement}\n{check}\n", timeout_s=SQL_S) != ["t"]:
-        raise Failed("not-done", "The SQL ran without error, but the database role did not change.")
+        raise Failed("not-done", "PostgreSQL accepted the role change, but it did not take effect.")
 
 
 def _name(node: Node, name: str) -> str:
@@ -193,7 +193,7 @@ def _owned(node: Node, name: str) -> str:
                 database=database,
             )
     except SqlFailed:
-        return f"{name} owns or has privileges on objects that could not be listed."
+        return f"Objects still depend on the role {name}, but the query to list them failed."
     unique = list(dict.fromkeys(found))
     shown, more = unique[:MAX_OBJECTS], len(unique) > MAX_OBJECTS
     return f"{name} owns or has privileges on: {', '.join(shown)}{' and more' if more else ''}."

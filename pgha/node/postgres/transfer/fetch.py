@@ -135,7 +135,7 @@ def fetch(node: Node, source: str) -> str:
         raise Refused("not-standby", "Cannot fetch WAL: this node is not a standby.")
     mine = disconnect(node) or wal.end_on_disk(node)
     if mine is None:
-        raise Refused("no-data", "Cannot catch up: this node has no WAL to continue from.")
+        raise Refused("no-data", "Cannot fetch newer WAL: this node's own WAL is missing.")
     if data.accepting():
         theirs = _bring(node, mine, source, lambda part: _replay(node, part))
         how = "replayed"

@@ -149,7 +149,7 @@ def ask(
 
     def verify() -> None:
         if not hmac.compare_digest(stream.read(MAC_BYTES), signing.digest()):
-            raise Failed("source", f"Rejected the WAL from {source}: its signature is invalid.")
+            raise Failed("source", f"The WAL transfer from {source} failed its HMAC check.")
 
     with session, stream:
         try:

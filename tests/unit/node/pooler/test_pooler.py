@@ -432,9 +432,11 @@ def test_start_starts_the_poolers_that_do_not_run_and_no_other():
     state = cluster(primary("node-0"), standby("node-1"), witness("node-2"), of=made.topology)
     nodes = (replace(state.node("node-0"), pooler=True), *state.nodes[1:])
     state = replace(state, nodes=nodes)
-    assert [s.title for s in poolers(state, made, made.topology.names)] == ["Start node-1's pooler"]
+    assert [s.title for s in poolers(state, made, made.topology.names)] == [
+        "Start node-1's PgBouncer"
+    ]
     # Its clients wait before the primary moves; whoever has no pooler has none.
-    assert [s.title for s in pauses(state)] == ["Pause node-0's pooler"]
+    assert [s.title for s in pauses(state)] == ["Pause node-0's PgBouncer"]
 
 
 def test_the_name_server_says_a_nodes_present_address_and_lets_nobody_keep_it(monkeypatch):

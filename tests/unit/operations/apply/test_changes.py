@@ -302,7 +302,7 @@ def test_what_is_in_the_data_stays() -> None:
     with pytest.raises(Refused) as refusal:
         applied("POSTGRES_USER=boss")
     assert refusal.value.details == (
-        "POSTGRES_USER is postgres in this cluster, but boss in the file.",
+        "POSTGRES_USER is postgres in this cluster, but is set to boss.",
     )
 
 
@@ -310,7 +310,9 @@ def test_data_of_another_version_stay_with_theirs() -> None:
     newer = {n: replace(a, files={**a.files, VERSION: "18\n"}) for n, a in nodes().items()}
     with pytest.raises(Refused) as refusal:
         applied(now=newer)
-    assert refusal.value.details == ("POSTGRES_VERSION is 18 in this cluster, but 17 in the file.",)
+    assert refusal.value.details == (
+        "POSTGRES_VERSION is 18 in this cluster, but 17 in the env file.",
+    )
 
 
 def test_a_newer_version_in_the_file_is_for_upgrade() -> None:

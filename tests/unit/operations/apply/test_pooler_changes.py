@@ -39,8 +39,8 @@ def test_a_new_image_replaces_one_pooler_after_the_other_once_its_clients_have_f
     work = applied(POOLED, pooled(image="sha256:old"))
     assert [(c.name, c.cost) for c in work.changes] == [("pooler's image", Cost.POOLER)]
     assert titles(work) == [
-        *("Drain the clients of node-0's pooler", "Start node-0's pooler"),
-        *("Drain the clients of node-1's pooler", "Start node-1's pooler"),
+        *("Let clients finish on node-0's PgBouncer", "Start node-0's PgBouncer"),
+        *("Let clients finish on node-1's PgBouncer", "Start node-1's PgBouncer"),
     ]
     *turns, _logins = work.turns
     assert all(len(stage) == 1 for turn in turns for stage in turn.operation(HEALTHY).stages)
@@ -49,13 +49,13 @@ def test_a_new_image_replaces_one_pooler_after_the_other_once_its_clients_have_f
 def test_a_pooler_that_does_not_run_is_started_before_another_one_ends():
     now = pooled(image="sha256:old")
     now["node-1"] = replace(now["node-1"], pooler=replace(now["node-1"].pooler, runs=False))
-    assert titles(applied(POOLED, now))[0] == "Start node-1's pooler"
+    assert titles(applied(POOLED, now))[0] == "Start node-1's PgBouncer"
 
 
 def test_another_size_of_the_pools_is_a_reload():
     work = applied(POOLED, edited(pooled(), "default_pool_size = ", "default_pool_size = 1"))
     assert [(c.name, c.cost) for c in work.changes] == [("pooler's pgbouncer.ini", Cost.RELOAD)]
-    assert titles(work) == [f"Update the pooler settings on node-{n}" for n in (0, 1)]
+    assert titles(work) == [f"Update the PgBouncer settings on node-{n}" for n in (0, 1)]
 
 
 def test_a_setting_that_pgbouncer_reads_only_at_its_start_is_not_called_a_reload():
@@ -64,14 +64,14 @@ def test_a_setting_that_pgbouncer_reads_only_at_its_start_is_not_called_a_reload
 
 
 def test_poolers_encrypt_before_postgresql_insists_on_it():
-    required, own = f"{POOLED}TLS=required", "Update the pooler settings on node-0"
+    required, own = f"{POOLED}TLS=required", "Update the PgBouncer settings on node-0"
     assert titles(applied(required, edited(pooled(), "verify-ca", "disable")))[0] == own
 
 
 def test_poolers_that_are_not_wanted_any_more_let_their_clients_finish():
     assert titles(applied("", pooled()))[-2:] == [
-        "Drain the clients of node-1's pooler",
-        "Remove node-1's pooler",
+        "Let clients finish on node-1's PgBouncer",
+        "Remove node-1's PgBouncer",
     ]
 
 

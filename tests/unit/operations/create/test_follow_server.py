@@ -74,9 +74,9 @@ def test_a_server_like_the_image_can_be_followed():
             "refused the replication connection: no pg_hba.conf entry",
         ),
         ({"superusers": ["boss"]}, "POSTGRES_USER=boss"),
-        ({"built": "PostgreSQL 17.2 on aarch64-unknown-linux-gnu"}, "for x86_64 Linux"),
-        ({"built": "PostgreSQL 17.2 on x86_64-windows"}, "for x86_64 Linux"),
-        ({"segment_bytes": 64 * 1024**2}, "16 MB WAL segments"),
+        ({"built": "PostgreSQL 17.2 on aarch64-unknown-linux-gnu"}, "cluster (x86_64 Linux)"),
+        ({"built": "PostgreSQL 17.2 on x86_64-windows"}, "cluster (x86_64 Linux)"),
+        ({"segment_bytes": 64 * 1024**2}, "wal_segment_size is not 16 MB"),
         ({"tablespaces": ["fast"]}, "tablespaces: fast"),
         ({"sorted": [["shop", "c", "en_US.UTF-8", "2.17"]]}, "shop uses the C library 2.17"),
         ({"sorted": [["shop", "c", "en_US.utf8", ""]]}, "of another system"),
@@ -111,7 +111,7 @@ def test_the_primary_leaves_last_and_nothing_is_copied_while_applications_wait()
 
 def test_writes_that_could_be_left_behind_are_asked_about():
     assert "app in shop" in taken_over(mirrors(), clients=("app in shop",)).loses
-    assert "earlier run" in taken_over(mirrors(left=True)).loses
+    assert "earlier `init --take-over`" in taken_over(mirrors(left=True)).loses
 
 
 @pytest.mark.parametrize(

@@ -92,7 +92,7 @@ def test_force_makes_a_new_copy_and_never_rewinds() -> None:
         cluster(fenced("node-0", timeline=3, lsn=LSN + 8), NEW, WITNESS), "node-0", force=True
     )
     assert plan.titles[:2] == (
-        "Copy node-1 to node-0, moving its old data aside",
+        "Copy node-1's data to node-0, moving its old data aside",
         "Start replication from node-1 to node-0",
     )
 
@@ -203,7 +203,7 @@ def test_who_does_not_count_is_not_counted_for_its_slot_before_its_copy() -> Non
         plan.titles.index(title)
         for title in (
             "Retain WAL for node-0 on node-1",
-            "Copy node-1 to node-0, moving its old data aside",
+            "Copy node-1's data to node-0, moving its old data aside",
             "Start replication from node-1 to node-0",
             "Retain WAL for node-0 on node-1 and add it to the quorum",
         )

@@ -78,7 +78,7 @@ def test_it_is_known_to_the_others_then_made_and_takes_part_last() -> None:
         ["Add node-1's new SSH keys to node-0", "Add node-1's new SSH keys to node-2"],
         ["Prepare node-1's directories and files"],
         ["Create and start node-1's container"],
-        ["Copy node-0 to node-1"],
+        ["Copy node-0's data to node-1"],
         ["Start replication from node-0 to node-1"],
         [f"Point Pgpool-II on node-{i} to node-0" for i in range(3)],
         ["Mark node-1 as initialized"],
@@ -92,7 +92,7 @@ def test_a_slot_that_has_lost_its_wal_is_made_anew_before_the_copy() -> None:
         witness("node-2"),
     )
     titles = plan(site(), state=state).titles
-    copy = titles.index("Copy node-0 to node-1")
+    copy = titles.index("Copy node-0's data to node-1")
     assert titles.index("Retain WAL for node-1 on node-0") < copy
 
 

@@ -71,7 +71,7 @@ def test_without_any_room_a_standby_gives_up_its_data_while_the_primary_serves()
 
 
 def test_the_data_of_a_node_that_has_become_the_primary_are_not_deleted() -> None:
-    with pytest.raises(Refused, match=r"node-0.* has just become the primary"):
+    with pytest.raises(Refused, match=r"node-0.* just became the primary"):
         preparation(running(), provision(), SOURCE, Layout("node-0", ("node-0", "node-1")))
 
 
@@ -99,7 +99,7 @@ def test_every_node_stops_and_the_last_wal_is_shipped_before_one_has_older_data(
         "Move the WAL archive of node-1 aside",
         "Move the WAL archive of node-2 aside",
         "Start node-0 as the primary",
-        "Copy node-0 to node-1",
+        "Copy node-0's data to node-1",
         "Start replication from node-0 to node-1",
         "Start replication from node-0 to node-2",
     )

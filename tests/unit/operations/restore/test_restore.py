@@ -90,7 +90,7 @@ def test_lives_that_ran_side_by_side_are_listed_with_their_last_commits() -> Non
         "5c1e09aa: began 1970-01-01 00:16:40Z, created by init; last commit 1970-01-01 01:48:20Z",
         "0000d111: began 1970-01-01 00:50:00Z, restored from 5c1e09aa; no commit was found; "
         "not restorable",
-        "Choose one of the listed series of backups, and pass its ID to --life.",
+        "Choose one of the listed backup histories, and select it with --life ID.",
     )
 
 

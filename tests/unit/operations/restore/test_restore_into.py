@@ -91,7 +91,7 @@ def test_a_name_that_no_copy_can_have_is_refused_at_once(prod: Cluster, name: st
     ("kept", "why"),
     [
         ("COMPOSE_PROJECT_NAME", "Both have COMPOSE_PROJECT_NAME=shop"),
-        ("VOLUME_ROOT", "would use directories of shop"),
+        ("VOLUME_ROOT", "shares paths with the cluster shop"),
         ("POSTGRES_FRONTEND_SUBNET", "overlaps with a subnet of shop"),
     ],
 )
@@ -101,7 +101,7 @@ def test_an_env_file_that_has_something_of_the_original_is_refused_at_once(
     values = beside(prod.settings, "copy", [])
     values[kept] = str(getattr(prod.settings, kept.lower()))
     (tmp_path / "env/copy.env").write_text("".join(f"{k}={v}\n" for k, v in values.items()))
-    with pytest.raises(Refused, match=r"env/copy\.env conflicts with the cluster") as refusal:
+    with pytest.raises(Refused, match=r"env/copy\.env uses resources of the cluster") as refusal:
         prod.restore("latest", "copy", replace=True)
     assert why in refusal.value.details[0]
     assert refusal.value.next == ""
@@ -271,7 +271,7 @@ def test_nothing_is_replaced_on_a_host_that_cannot_be_seen(lack: dict[str, objec
 def test_a_copy_with_a_paused_node_is_not_stopped_halfway() -> None:
     hosts = a_copy()
     hosts.nodes["node-1"].container = ContainerStatus.PAUSED
-    with pytest.raises(Refused, match=r"Cannot stop node-1 to replace"):
+    with pytest.raises(Refused, match=r"Cannot replace .* node-1 cannot be stopped"):
         planned(hosts, ANOTHER)
 
 

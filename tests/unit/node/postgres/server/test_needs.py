@@ -56,12 +56,12 @@ def test_nothing_is_wrong_where_all_is_as_init_made_it(node: Node) -> None:
         ({"verifier": scram.verifier("of the old cluster", b"x" * 16)}, "the wrong password"),
         ({"verifier": "md5ab"}, "the wrong password"),
         ({"replicates": False}, "is missing LOGIN or REPLICATION"),
-        ({"limited": True}, "has a connection limit or an expiry date"),
+        ({"limited": True}, "CONNECTION LIMIT or VALID UNTIL can lock out"),
         ({"enters": False}, "is missing privileges"),
         ({"reads": False}, "is missing privileges"),
-        ({"triggers": True}, "needs event_triggers=off to skip login triggers"),
+        ({"triggers": True}, "(no event_triggers=off)"),
         ({"home": None, "enters": None}, "The database postgres does not exist"),
-        ({"home": False}, "refuses or limits connections"),
+        ({"home": False}, "is set to limit or deny logins"),
     ],
 )
 def test_what_users_changed_is_named(node: Node, changed: dict[str, object], said: str) -> None:
