@@ -14,6 +14,15 @@ T = TypeVar("T")
 
 # The numbers of the standbys beyond the first: their variables begin with `STANDBY_2_` and so on.
 MORE_STANDBYS = (2, 3, 4, 5)
+# What a node keeps in each of its directories.
+_CONTENTS = {
+    "etc/pgpool2": "Pgpool-II and node configuration",
+    "etc/ssh": "SSH host keys",
+    "root/ssh": "the container's /root/.ssh",
+    "postgresql/ssh": "the SSH keys used between nodes",
+    "postgresql/archive": "archived WAL (CLUSTER_ARCHIVE)",
+    "postgresql/data": "PostgreSQL's data",
+}
 
 
 def variable(kind: Kind[T], default: str, text: str, *, opens: str = "", masked: bool = False) -> T:
@@ -28,9 +37,11 @@ def variable(kind: Kind[T], default: str, text: str, *, opens: str = "", masked:
     return cast(T, field(repr=not masked, metadata={**about, "masked": masked or kind.hidden}))
 
 
-def volume(path: str, text: str, *, opens: str = "") -> str:
+def volume(node: str, path: str, contents: str = "") -> str:
     """A directory on a host, mounted into a node's container."""
-    return variable(kinds.HOST_DIRECTORY, f"${{VOLUME_ROOT}}/{path}", text, opens=opens)
+    prefix = node.upper().replace("-", "_")
+    text = f"{prefix}_NODE's host directory for {contents or _CONTENTS[path]}."
+    return variable(kinds.HOST_DIRECTORY, f"${{VOLUME_ROOT}}/{node}/{path}", text)
 
 
 def ssh(text: str) -> Destination:
@@ -52,6 +63,6 @@ def more_ip(number: int, text: str = "") -> IPv4Address:
     return variable(kinds.ADDRESS, f"10.0.0.{12 + number}", text)
 
 
-def more_volume(number: int, path: str, text: str = "") -> str:
+def more_volume(number: int, path: str) -> str:
     """STANDBY_n_VOLUME_…"""
-    return volume(f"standby-{number}/{path}", text)
+    return variable(kinds.HOST_DIRECTORY, f"${{VOLUME_ROOT}}/standby-{number}/{path}", "")

@@ -579,60 +579,24 @@ class Settings:
         "The parent directory, on every host, of each *_VOLUME_* directory that you do not set.",
         opens="Directories on the hosts",
     )
-    master_volume_etc_pgpool: str = volume(
-        "master/etc/pgpool2", "MASTER_NODE's host directory for Pgpool-II and node configuration."
-    )
-    master_volume_etc_ssh: str = volume(
-        "master/etc/ssh", "MASTER_NODE's host directory for SSH host keys."
-    )
-    master_volume_root_ssh: str = volume(
-        "master/root/ssh", "MASTER_NODE's host directory for the container's /root/.ssh."
-    )
-    master_volume_postgres_ssh: str = volume(
-        "master/postgresql/ssh", "MASTER_NODE's host directory for the SSH keys used between nodes."
-    )
-    master_volume_postgres_archive: str = volume(
-        "master/postgresql/archive",
-        "MASTER_NODE's host directory for archived WAL (CLUSTER_ARCHIVE).",
-    )
-    master_volume_postgres_data: str = volume(
-        "master/postgresql/data", "MASTER_NODE's host directory for PostgreSQL's data."
-    )
-    standby_volume_etc_pgpool: str = volume(
-        "standby/etc/pgpool2", "STANDBY_NODE's host directory for Pgpool-II and node configuration."
-    )
-    standby_volume_etc_ssh: str = volume(
-        "standby/etc/ssh", "STANDBY_NODE's host directory for SSH host keys."
-    )
-    standby_volume_root_ssh: str = volume(
-        "standby/root/ssh", "STANDBY_NODE's host directory for the container's /root/.ssh."
-    )
-    standby_volume_postgres_ssh: str = volume(
-        "standby/postgresql/ssh",
-        "STANDBY_NODE's host directory for the SSH keys used between nodes.",
-    )
-    standby_volume_postgres_archive: str = volume(
-        "standby/postgresql/archive",
-        "STANDBY_NODE's host directory for archived WAL (CLUSTER_ARCHIVE).",
-    )
-    standby_volume_postgres_data: str = volume(
-        "standby/postgresql/data", "STANDBY_NODE's host directory for PostgreSQL's data."
-    )
-    witness_volume_etc_pgpool: str = volume(
-        "witness/etc/pgpool2", "WITNESS_NODE's host directory for Pgpool-II and node configuration."
-    )
-    witness_volume_etc_ssh: str = volume(
-        "witness/etc/ssh", "WITNESS_NODE's host directory for SSH host keys."
-    )
-    witness_volume_root_ssh: str = volume(
-        "witness/root/ssh", "WITNESS_NODE's host directory for the container's /root/.ssh."
-    )
-    witness_volume_postgres_ssh: str = volume(
-        "witness/postgresql/ssh",
-        "WITNESS_NODE's host directory for the SSH keys used between nodes.",
-    )
+    master_volume_etc_pgpool: str = volume("master", "etc/pgpool2")
+    master_volume_etc_ssh: str = volume("master", "etc/ssh")
+    master_volume_root_ssh: str = volume("master", "root/ssh")
+    master_volume_postgres_ssh: str = volume("master", "postgresql/ssh")
+    master_volume_postgres_archive: str = volume("master", "postgresql/archive")
+    master_volume_postgres_data: str = volume("master", "postgresql/data")
+    standby_volume_etc_pgpool: str = volume("standby", "etc/pgpool2")
+    standby_volume_etc_ssh: str = volume("standby", "etc/ssh")
+    standby_volume_root_ssh: str = volume("standby", "root/ssh")
+    standby_volume_postgres_ssh: str = volume("standby", "postgresql/ssh")
+    standby_volume_postgres_archive: str = volume("standby", "postgresql/archive")
+    standby_volume_postgres_data: str = volume("standby", "postgresql/data")
+    witness_volume_etc_pgpool: str = volume("witness", "etc/pgpool2")
+    witness_volume_etc_ssh: str = volume("witness", "etc/ssh")
+    witness_volume_root_ssh: str = volume("witness", "root/ssh")
+    witness_volume_postgres_ssh: str = volume("witness", "postgresql/ssh")
     witness_volume_postgres_archive: str = volume(
-        "witness/postgresql/archive", "WITNESS_NODE's host directory for the WAL that it receives."
+        "witness", "postgresql/archive", "the WAL that it receives"
     )
 
     standby_2_node: str = more_node(
@@ -642,9 +606,7 @@ class Settings:
     )
     standby_2_ssh: Destination = ssh("The SSH destination of STANDBY_2_NODE; see MASTER_SSH.")
     standby_2_ip: IPv4Address = more_ip(2, "STANDBY_2_NODE's address on the backend network.")
-    standby_2_volume_etc_pgpool: str = more_volume(
-        2, "etc/pgpool2", "STANDBY_2_NODE's host directory for Pgpool-II and node configuration."
-    )
+    standby_2_volume_etc_pgpool: str = volume("standby-2", "etc/pgpool2")
     standby_2_volume_etc_ssh: str = more_volume(2, "etc/ssh")
     standby_2_volume_root_ssh: str = more_volume(2, "root/ssh")
     standby_2_volume_postgres_ssh: str = more_volume(2, "postgresql/ssh")
