@@ -33,9 +33,7 @@ def engine_of(host: Host) -> EngineInfo:
         return ask_engine(host, timeout_s=ENGINE_S)
     except NoEngine as error:
         raise Refused(
-            f"Docker is not responding on {host.name}.",
-            next=error.next,
-            details=(error.message,),
+            f"Docker is not responding on {host.name}.", next=error.next, details=(error.message,)
         ) from error
 
 

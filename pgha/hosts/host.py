@@ -262,10 +262,7 @@ def judge(place: str, command: Command, result: Result) -> None:
 
 def overdue(place: str, command: Command, deadline: Deadline, said: str) -> Late:
     """The error for a command that was ended at its deadline."""
-    return Late(
-        f"On {place}, `{brief(command)}` {deadline.missed}.",
-        details=last_lines(said),
-    )
+    return Late(f"On {place}, `{brief(command)}` {deadline.missed}.", details=last_lines(said))
 
 
 def brief(command: Command) -> str:

@@ -104,7 +104,4 @@ def widening(now: Iterable[Allowed], after: Iterable[Allowed], superuser: str) -
     return [entry for entry in tuple(after) or everybody if not is_covered(entry)]
 
 
-ALLOW = Kind(
-    "a list such as 10.1.0.0/24,shop@10.1.0.7, or an empty value",
-    read_allow,
-)
+ALLOW = Kind("a list such as 10.1.0.0/24,shop@10.1.0.7, or an empty value", read_allow)

@@ -53,8 +53,7 @@ def _repository(text: str) -> str:
 
 
 REPOSITORY = Kind(
-    "an absolute path, s3://BUCKET/PATH, sftp://USER@HOST:PORT/PATH, or an empty value",
-    _repository,
+    "an absolute path, s3://BUCKET/PATH, sftp://USER@HOST:PORT/PATH, or an empty value", _repository
 )
 SCHEDULE = pattern(r"(([01]\d|2[0-3]):[0-5]\d)?", "a time such as 02:30, or an empty value")
 MAYBE_ENDPOINT = pattern(

@@ -62,6 +62,5 @@ MAYBE_DESTINATION = Kind(
     lambda text: parse_destination(text) if text else Destination(),
 )
 DESTINATIONS = Kind(
-    "comma-separated NODE=[USER@]HOST[:PORT] such as db3=ops@db3:2222, or an empty value",
-    _by_node,
+    "comma-separated NODE=[USER@]HOST[:PORT] such as db3=ops@db3:2222, or an empty value", _by_node
 )

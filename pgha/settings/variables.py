@@ -461,9 +461,7 @@ class Settings:
         kinds.IMAGE_TAG, "latest", "The published image's tag."
     )
     update_check: bool = variable(
-        kinds.ON_OFF,
-        "on",
-        "Whether doctor checks the package mirror for pending security updates.",
+        kinds.ON_OFF, "on", "Whether doctor checks the package mirror for pending security updates."
     )
     image_distribution: ImageDistribution = variable(
         kinds.choice(ImageDistribution),

@@ -20,13 +20,7 @@ from invoke.parser import parser as invoke_parser
 from pgha.tasks import typos
 from pgha.tasks.arguments import ClusterArgument, task_of
 from pgha.tasks.invocation import program_name, remember_name
-from pgha.tasks.usage import (
-    UnknownWord,
-    as_usage,
-    is_meant_for_us,
-    unknown_word,
-    wrong_usage,
-)
+from pgha.tasks.usage import UnknownWord, as_usage, is_meant_for_us, unknown_word, wrong_usage
 from pgha.tasks.usage import WrongUsage as WrongUsage
 
 if TYPE_CHECKING:

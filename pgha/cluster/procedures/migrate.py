@@ -61,8 +61,7 @@ def _with_xid_warning(context: Context, found: Elsewhere) -> Elsewhere:
     warning = (
         f"Warning: this cluster's transaction IDs ({ours}) are lower than the source server's "
         f"({found.next_xid}). Applications that track their progress by transaction ID may stall. "
-        "Rerun with --force to move this cluster's data aside and recreate it with high enough "
-        "IDs."
+        "Rerun with --force to move this cluster's data aside and recreate it with high enough IDs."
     )
     context.listener.said(warning)
     return replace(found, remarks=(*found.remarks, warning))

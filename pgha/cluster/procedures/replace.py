@@ -14,15 +14,11 @@ from pgha.cluster.procedures.apply import apply
 from pgha.cluster.procedures.new_hosts import NewHosts, require_changeable
 from pgha.cluster.procedures.recovery import recover
 from pgha.cluster.procedures.retire import retire
-from pgha.cluster.procedures.setup import (
-    Part,
-)
+from pgha.cluster.procedures.setup import Part
 from pgha.cluster.procedures.swarm import tend_swarm
 from pgha.errors import Usage
 from pgha.operations.execute import Outcome, unseen
-from pgha.operations.membership import (
-    require_standby,
-)
+from pgha.operations.membership import require_standby
 from pgha.operations.plan import Plan
 from pgha.settings import replacing
 from pgha.settings.new_file import read_host

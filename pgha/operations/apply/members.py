@@ -21,11 +21,7 @@ from pgha.operations.apply.electorate import (
 from pgha.operations.apply.remove_node import gone, hand_over, left
 from pgha.operations.apply.rolling import Turn
 from pgha.operations.change import Change, Cost
-from pgha.operations.conditions import (
-    Condition,
-    container_runs,
-    has_role,
-)
+from pgha.operations.conditions import Condition, container_runs, has_role
 from pgha.operations.networks import network_stages
 from pgha.operations.peers import admit_peers
 from pgha.operations.plan import Plan, Stage, Step, stages, verb

@@ -4,11 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from pgha.operations.apply.differences import (
-    PASSWORDS,
-    SETTINGS,
-    agent_reads,
-)
+from pgha.operations.apply.differences import PASSWORDS, SETTINGS, agent_reads
 from pgha.operations.apply.rolling import Renewal
 from pgha.operations.apply.wanted import Wanted
 from pgha.provision.actual import Actual

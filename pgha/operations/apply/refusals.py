@@ -7,9 +7,7 @@ from collections.abc import Iterable, Mapping
 from pgha.checks.publishing import exposed, without_address
 from pgha.commands import logical
 from pgha.errors import Refused
-from pgha.operations.apply.differences import (
-    of_the_data,
-)
+from pgha.operations.apply.differences import of_the_data
 from pgha.operations.apply.pair import Pair
 from pgha.operations.apply.wanted import VERSION
 from pgha.operations.change import Change, merged

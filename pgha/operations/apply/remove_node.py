@@ -9,10 +9,7 @@ from pgha.commands.base import Command
 from pgha.errors import Refused
 from pgha.limits import HALT_S
 from pgha.operations.apply.electorate import Electorate
-from pgha.operations.conditions import (
-    has_role,
-    services_stopped,
-)
+from pgha.operations.conditions import has_role, services_stopped
 from pgha.operations.failover.switchover import failover
 from pgha.operations.plan import Plan, Run, Stage, stages, verb, while_up
 from pgha.operations.recovery.rejoin import primary_of

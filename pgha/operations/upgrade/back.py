@@ -14,14 +14,7 @@ from pgha.operations.conditions import Condition, anything, container_runs, repo
 from pgha.operations.plan import Plan, Run, Step, stages, unchecked, verb
 from pgha.operations.steps import start_container, vote
 from pgha.operations.upgrade.forward import stanza_of
-from pgha.operations.upgrade.steps import (
-    end_helper,
-    helper,
-    in_a_helper,
-    in_phase,
-    on_node,
-    resume,
-)
+from pgha.operations.upgrade.steps import end_helper, helper, in_a_helper, in_phase, on_node, resume
 from pgha.protocol import verbs
 from pgha.protocol.report import Phase, Upgrade
 from pgha.provision.actual import before

@@ -10,13 +10,7 @@ from dataclasses import replace
 from pgha.commands import docker
 from pgha.errors import Refused
 from pgha.limits import BACKUPS_S, COPY_S, FENCE_S, START_AGAIN_S, START_S
-from pgha.operations.conditions import (
-    Condition,
-    anything,
-    container_runs,
-    hears,
-    services_stopped,
-)
+from pgha.operations.conditions import Condition, anything, container_runs, hears, services_stopped
 from pgha.operations.plan import (
     Plan,
     PositionOf,
@@ -41,13 +35,7 @@ from pgha.operations.steps import (
     steer,
 )
 from pgha.operations.upgrade.rehearsal import Roles, require_ready, roles_of
-from pgha.operations.upgrade.steps import (
-    helper,
-    in_a_helper,
-    in_phase,
-    on_node,
-    resume,
-)
+from pgha.operations.upgrade.steps import helper, in_a_helper, in_phase, on_node, resume
 from pgha.protocol import verbs
 from pgha.protocol.report import Phase, Upgrade
 from pgha.provision.actual import before
