@@ -93,12 +93,12 @@ class Settings:
         kinds.HOST_NAME,
         "node-0",
         "The node on which `init` creates the primary; `failback` moves the primary back to it. "
-        "With MODE=ha, this is also its host's name.",
+        "If MODE is ha, this is also its host's name.",
     )
     standby_node: str = variable(
         kinds.MAYBE_HOST_NAME,
         "node-1",
-        "The node on which `init` creates the standby. With MODE=ha, this is also its host's"
+        "The node on which `init` creates the standby. If MODE is ha, this is also its host's"
         " name. Empty: no standby, and so no failover. For more standbys see STANDBY_2_NODE.",
     )
     witness_node: str = variable(
@@ -108,7 +108,7 @@ class Settings:
     )
     master_ssh: Destination = ssh(
         "The SSH destination of MASTER_NODE's host; other options come from the SSH configuration."
-        " Empty: the node's name. Ignored if MODE=single."
+        " Empty: the node's name. Ignored if MODE is single."
     )
     standby_ssh: Destination = ssh("The SSH destination of STANDBY_NODE; see MASTER_SSH.")
     witness_ssh: Destination = ssh("The SSH destination of WITNESS_NODE; see MASTER_SSH.")
@@ -228,20 +228,20 @@ class Settings:
         kinds.ON_OFF,
         "off",
         "on: IPsec encrypts the backend network between the hosts; firewalls must allow IP"
-        " protocol 50. Ignored if MODE=single.",
+        " protocol 50. Ignored if MODE is single.",
     )
     swarm_interface: str = variable(
         kinds.INTERFACE,
         "",
         "The network over which the hosts reach one another: an interface name that is the same on"
         " every host, or a subnet. Empty: the private network that they share, else their public"
-        " addresses. Ignored if MODE=single.",
+        " addresses. Ignored if MODE is single.",
     )
     swarm_firewall: bool = variable(
         kinds.ON_OFF,
         "off",
         "on: nftables rules on each host block Docker Swarm's ports, except for traffic from the "
-        "hosts' private network or from Swarm members. Requires root. Ignored if MODE=single.",
+        "hosts' private network or from Swarm members. Requires root. Ignored if MODE is single.",
     )
     swarm_allow: tuple[IPv4Network, ...] = variable(
         kinds.NETWORKS,
@@ -296,7 +296,7 @@ class Settings:
         "0",
         "How many clients each node's Pgpool-II serves at once; more are queued. pgha sizes "
         "max_connections to match. 0: pgha derives the limit from memory, up to 100 per node "
-        "(with MODE=single, up to 100 per cluster).",
+        "(per cluster if MODE is single).",
     )
 
     postgres_version: int = variable(
@@ -468,15 +468,15 @@ class Settings:
         "registry",
         "How the other hosts get an image that one host has built. registry: through"
         " DOCKER_REGISTRY_HOST. ssh: over pgha's own connections, without a registry. Ignored if"
-        " MODE=single.",
+        " MODE is single.",
     )
     docker_registry_host: str = variable(
         kinds.REGISTRY_HOST,
         "192.168.56.10",
-        "The Docker registry that distributes the image to the hosts. Ignored if MODE=single.",
+        "The Docker registry that distributes the image to the hosts. Ignored if MODE is single.",
     )
     docker_registry_port: int = variable(
-        kinds.PORT, "5000", "The Docker registry's port. Ignored if MODE=single."
+        kinds.PORT, "5000", "The Docker registry's port. Ignored if MODE is single."
     )
     base_image: str = variable(
         kinds.MAYBE_IMAGE, "", "The Debian base image (FROM). Empty: pgha bootstraps one."
@@ -598,7 +598,7 @@ class Settings:
     )
 
     standby_2_node: str = more_node(
-        "The name of a second standby. With MODE=ha, this is also its host's name. Empty: none. "
+        "The name of a second standby. If MODE is ha, this is also its host's name. Empty: none. "
         "You can set any of STANDBY_2_NODE to STANDBY_5_NODE, and skip numbers.",
         opens="More standbys",
     )
