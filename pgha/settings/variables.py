@@ -277,7 +277,7 @@ class Settings:
         kinds.ON_OFF,
         "on",
         "on: a former primary automatically rejoins as a standby if its data can be reused. off: "
-        "it stays fenced until you run `inv recovery`.",
+        "it stays fenced until you run `recovery`.",
     )
     election_timeout: float = variable(
         kinds.seconds(1.0, 60),

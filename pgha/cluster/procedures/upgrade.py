@@ -230,7 +230,7 @@ def _in_turns(
             with after(whole.done):
                 last = turn(dry_run=False)
             whole = _joined(whole, last)
-    raise Failed("The nodes did not resume replication from a primary.", next="inv status")
+    raise Failed("Replication did not resume.", next="inv status")
 
 
 def _finish(context: Context, course: Course, *, dry_run: bool) -> Outcome:

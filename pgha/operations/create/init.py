@@ -286,7 +286,10 @@ def _require_no_cluster(state: ClusterState, site: Site, found: tuple[str, ...])
         raise Refused(
             f"The cluster {topology.cluster} already exists; nothing was changed.",
             next="inv status" if runs else "inv start",
-            details=(*found, "With -f, init starts over and moves a stopped cluster's data aside."),
+            details=(
+                *found,
+                "To start over, stop the cluster and add -f. Its data is moved aside.",
+            ),
         )
 
 

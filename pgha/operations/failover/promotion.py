@@ -112,7 +112,7 @@ def _heir(state: ClusterState, to: str | None, force: bool) -> NodeState:
         raise Refused("No data node is available for promotion.", next="inv status")
     if not standbys and not state.overtaken and to is None and has_last_primary(state):
         raise Refused(
-            "No running standby can be promoted, but the most recent primary can be started.",
+            "No running standby can be promoted, but you can start the stopped primary again.",
             next="inv start",
             details=("If it does not start, promote another node: inv failover --to NODE",),
         )

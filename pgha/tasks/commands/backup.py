@@ -71,8 +71,8 @@ def backup(
         "minutes ago', latest, an LSN, xid:NUMBER (up to and including that transaction ID), "
         "before:NUMBER (just before that transaction ID) or point:NAME (a named restore point).",
         "into NAME": "The new cluster's name; select it later with -e NAME.",
-        "replace": "If the cluster named by --into was restored before, stop it, move its data "
-        "aside, and restore again.",
+        "replace": "With --into: overwrite a cluster that an earlier restore created. pgha stops "
+        "it and moves its data aside.",
         "one-node": "With --into: give the copy one node, for staging or to try a migration.",
         "rehearse": "Test that the newest backup can be restored; nothing changes.",
         "in-place": "Restore into the existing cluster. Its current data is moved aside.",

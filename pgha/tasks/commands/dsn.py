@@ -15,7 +15,7 @@ URL_HELP = {
     "for FORMAT": "The output format: uri (default; works with every driver), libpq, node "
     "(Node.js), prisma, go, asyncpg, jdbc, sqlalchemy, django, rails, service (pg_service.conf) "
     "or env.",
-    "proxy HOST": "Connect through HAProxy at HOST or HOST:PORT (set it up with `inv proxy`).",
+    "proxy HOST": "Connect through HAProxy at HOST or HOST:PORT (see the `proxy` command).",
     "ca-path PATH": "The path of the CA file on the application's machine.",
     "fail-fast": "Make the client give up on a silent host after 1 s (libpq and pgjdbc only). A "
     "brief network stall can then drop a session.",

@@ -85,7 +85,7 @@ def build(
         "follow": "Copy the source server while it stays in use, then keep replicating from it.",
         "take-over": "After --follow: catch up with the source server, and promote this cluster.",
         "password-file FILE": "Read the source's password from this file (-: standard input).",
-        "life ID": "With --from backup:CLUSTER: which backup history to restore. `inv backups` "
+        "life ID": "With --from backup:CLUSTER: which backup history to restore. `backups` "
         "lists the IDs.",
         "accept-loss": "With --from backup:CLUSTER: if WAL is damaged, restore up to the damage.",
         "trust-owners": "Continue even if constraints, indexes or generated columns call "

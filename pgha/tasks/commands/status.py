@@ -36,7 +36,7 @@ BUSY_S = 10.0
     },
     help={
         "watch": f"Refresh every {REFRESH_S:.0f} s, until Ctrl-C.",
-        "strict": "Also exit with 4 if a healthy cluster needs attention, e.g. a failed backup.",
+        "strict": "Exit with code 4 for warnings too, such as a failed backup.",
     },
 )
 def status(

@@ -547,7 +547,7 @@ def test_both_data_nodes_fenced_the_one_of_the_newest_timeline_takes_over() -> N
 
 def test_where_the_last_primary_is_known_and_no_standby_runs_start_is_the_way() -> None:
     state = cluster(crashed("node-0"), down("node-1"), idle_witness("node-2"))
-    with pytest.raises(Refused, match="the most recent primary can be started") as refusal:
+    with pytest.raises(Refused, match="you can start the stopped primary again") as refusal:
         failover(state)
     assert refusal.value.next == "inv start"
     # It may be that it cannot be started: then another one is named.
