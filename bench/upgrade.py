@@ -34,7 +34,7 @@ def measure(gigabytes: float, tables: int, *, steps: bool) -> None:
     assert writer.written is not None
     if steps:
         print(said)
-    foreseen = re.search(r"will wait about (\d+) s", said)
+    foreseen = re.search(r"Expected downtime: about (\d+) s", said)
     wait_s, errors = writer.written.gap_s, sum(writer.written.errors.values())
     cells = (gigabytes, foreseen[1] if foreseen else "?", f"{wait_s:.1f}", errors, f"{took_s:.0f}")
     print(f"| {' | '.join(map(str, cells))} |", flush=True)

@@ -35,7 +35,7 @@ def decoded(data: bytes) -> str:
     try:
         return data.decode(codec)
     except UnicodeDecodeError as error:
-        found = "another encoding, such as Latin-1" if codec == "utf-8" else "truncated"
+        found = "in another encoding, such as Latin-1" if codec == "utf-8" else "truncated"
         raise NoText(found, data.count(b"\n", 0, error.start)) from None
 
 

@@ -41,3 +41,8 @@ class Problem:
     @property
     def where(self) -> str:
         return self.node or ""
+
+
+def on_host(node: str, host: str) -> str:
+    """Name a node in a message, with its host unless both have the same name."""
+    return node if node == host else f"{node} on {host}"

@@ -124,11 +124,11 @@ def wait_until(
         else:
             if answer:
                 return answer
-            seen = f"{answer!r}"
+            seen = "" if answer == "" else f"{answer!r}"
         if deadline.passed:
             raise Failed(
                 f"Timed out after {timeout_s:g} s waiting until {what}.",
-                details=(f"Last seen: {seen}",),
+                details=(f"Last seen: {seen}",) if seen else (),
             )
         time.sleep(min(pause_s, deadline.left_s))
 

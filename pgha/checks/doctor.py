@@ -214,7 +214,12 @@ def _node(facts: Facts, node: NodeFacts) -> Iterator[Problem]:
         yield warning("units", node.name, message, "inv units")
     if node.pgpool and not is_ours(node.pgpool):
         message = f"Pgpool-II {node.pgpool} in the image has known bugs that affect applications."
-        yield warning("image", node.name, message, "PGPOOL_SUITE=auto, inv build, then inv apply")
+        yield warning(
+            "image",
+            node.name,
+            message,
+            "set PGPOOL_SUITE=auto in the env file and run inv build, then inv apply",
+        )
     if isinstance(node.held, PghaError):
         yield _unseen("configuration", node.name, node.held, "inv status")
     elif node.held is not None:
@@ -259,10 +264,10 @@ def _outside(facts: Facts) -> Iterator[Problem]:
 def _letters(facts: Facts) -> Iterator[Problem]:
     if facts.ascii_only:
         message = (
-            "Full-text search and pg_trgm recognise only ASCII letters in "
-            f"{', '.join(facts.ascii_only)}, so words with other letters are not found."
+            "Full-text search and pg_trgm recognise only ASCII letters, and miss words with "
+            f"other letters, in databases that use the C locale: {', '.join(facts.ascii_only)}."
         )
-        remedy = "Copy the data into new databases (docs/guides/upgrading.md)."
+        remedy = "Copy the data into new databases with a UTF-8 locale (docs/guides/upgrading.md)."
         yield warning("letters", None, message, remedy)
 
 
@@ -277,8 +282,8 @@ def _sorting(facts: Facts) -> Iterator[Problem]:
 
 def _cluster(facts: Facts) -> Iterator[Problem]:
     if not facts.exists:
-        again = "inv start, if its data directories still exist"
-        yield fine("cluster", None, f"No cluster yet: inv init creates one (or {again}).")
+        again = "inv start to start from existing data directories"
+        yield fine("cluster", None, f"No cluster found. Run inv init to create one, or {again}.")
     elif facts.verdict == "healthy":
         yield fine("cluster", None, "The cluster is healthy.")
     elif facts.verdict:

@@ -36,8 +36,8 @@ class Checkup:
         if not bad and not doubtful:
             return f"{self.cluster}: all {len(self.findings)} checks passed."
         told = [f"{bad} failed"] if bad else []
-        told += [f"{doubtful} with warnings"] if doubtful else []
-        return f"{self.cluster}: {' and '.join(told)} out of {len(self.findings)} checks."
+        told += [f"{doubtful} warning{'s' * (doubtful > 1)}"] if doubtful else []
+        return f"{self.cluster}: {len(self.findings)} checks, {', '.join(told)}."
 
     def as_dict(self) -> dict[str, Any]:
         """The document of `doctor --json`."""

@@ -59,9 +59,9 @@ def _of_network(facts: HostFacts, provision: Provision, name: str, subnet: str) 
     for network in facts.networks:
         others = (IPv4Network(s, strict=False) for s in network.subnets if ":" not in s)
         if network is not ours and any(wanted.overlaps(other) for other in others):
-            taken = f"the network {network.name} ({' and '.join(network.subnets)})"
-            whose = ", used by Swarm," if network.name == "ingress" else ""
-            yield f"{subnet} ({name}) overlaps with {taken}{whose} on {facts.name}."
+            taken = f"network {network.name} ({' and '.join(network.subnets)})"
+            whose = "Swarm's" if network.name == "ingress" else "the"
+            yield f"On {facts.name}, the network {name} ({subnet}) overlaps with {whose} {taken}."
     if ours is not None:
         return  # its own route is among the host's routes
     named = {s for network in facts.networks for s in network.subnets}

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from pgha.checks.networks import network_obstacles
 from pgha.checks.publishing import exposed, without_address
 from pgha.checks.site import HostFacts, Site
+from pgha.problem import on_host
 from pgha.protocol import paths
 from pgha.provision.container import Provision
 from pgha.settings.topology import Node
@@ -87,8 +88,8 @@ def foreign_directories(facts: HostFacts, node: Node, ours: str) -> Iterator[str
     for theirs in dict.fromkeys(filter(None, owners.values())):
         where = in_words(tuple(path for path, owner in owners.items() if owner == theirs))
         yield (
-            f"{node.name}: the cluster {theirs} has its files on {facts.name} in {where}. Give "
-            f"{ours} a different VOLUME_ROOT or, if you meant that cluster, set "
+            f"On {facts.name}, the cluster {theirs} already has its files in {where}. Give {ours} "
+            "a different VOLUME_ROOT or, if you meant that cluster, set "
             f"COMPOSE_PROJECT_NAME={theirs}."
         )
 
@@ -123,7 +124,16 @@ def in_words(paths: tuple[str, ...]) -> str:
     above = os.path.commonpath(paths)
     if above == "/":
         return ", ".join(paths)
-    return f"{', '.join(os.path.relpath(path, above) for path in paths)} in {above}"
+    return f"{above} (subdirectories {', '.join(os.path.relpath(path, above) for path in paths)})"
+
+
+def aside_in_words(paths: tuple[str, ...], stamp: str) -> str:
+    """Say where the contents of these directories were moved."""
+    above = os.path.commonpath(paths)
+    if len(paths) == 1 or above == "/":
+        return ", ".join(f"{path}/aside/{stamp}" for path in paths)
+    names = ", ".join(os.path.relpath(path, above) for path in paths)
+    return f"{above}/DIR/aside/{stamp}, where DIR is each of: {names}"
 
 
 def _of_host(facts: HostFacts, provision: Provision) -> Iterator[str]:
@@ -150,7 +160,7 @@ def _of_node(
     if node.container not in dict(facts.containers):
         for door, why in facts.not_offered:
             if door in provision.doors(node):
-                yield f"{node.name} cannot publish {door} on {facts.name}: {why}."
+                yield f"Cannot publish {door} on {facts.name}: {why}."
 
 
 def _of_container(
@@ -194,7 +204,7 @@ def _of_volumes(facts: HostFacts, node: Node, force: bool) -> Iterator[str]:
             yield f"{node.name}: {volume.path} on {facts.name}: {volume.problem}."
     held = tuple(v.path for v in volumes if v.entries)
     if held and not force and not cut_off(Site((facts,)), node):
-        yield f"{node.name} already has data on {facts.name}: {in_words(held)}."
+        yield f"{on_host(node.name, facts.name)} already has data in {in_words(held)}."
     for volume in volumes:
         is_data = volume.path == node.volumes.postgres_data
         wanted = DATA_FREE_BYTES if is_data else OTHER_FREE_BYTES

@@ -56,11 +56,11 @@ def judge_records(name: str, records: Set[str], nodes: Mapping[str, Set[str]]) -
         yield warning(_CHECK, None, message, "compare the records with the hosts' public addresses")
     else:
         for node, own in missing.items():
-            remedy = f"add an A record of {name} for {own[0] if own else node}"
+            remedy = f"add an A record for {name} pointing to {own[0] if own else node}"
             yield wrong(_CHECK, node, f"{name} has no DNS record for {node}.", remedy)
         for address in foreign:
             message = f"{name} resolves to {address}, which is not the address of any node."
-            yield wrong(_CHECK, None, message, f"remove the record of {name} for {address}")
+            yield wrong(_CHECK, None, message, f"remove the record that points {name} to {address}")
 
 
 def _may_be(own: list[str], foreign: list[str]) -> bool:

@@ -157,9 +157,10 @@ def require_key(
     kept = tuple(_kept(provision, name) for name in others[:1] if _KEY in had[name])
     if trial.error and others:
         raise Refused(
-            f"BACKUP_KEY differs from the key on {others[0]}. Existing backups may need the old "
-            "key, and the repository could not be read to check. Nothing was changed.",
-            next=f"Restore the previous BACKUP_KEY. Or, if BACKUP_REPO is new: {found.remedy}",
+            f"BACKUP_KEY differs from the key on {others[0]}, and existing backups may need the "
+            "old key. Nothing was changed.",
+            next="Restore the previous BACKUP_KEY. To keep the new key instead, make the "
+            f"repository readable and retry. {found.remedy}",
             details=(found.message, *kept),
         )
     # Nodes that have this very key and place lose nothing by it: other changes may go on.

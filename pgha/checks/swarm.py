@@ -120,11 +120,11 @@ def swarm_obstacles(site: Site, provision: Provision) -> tuple[str, ...]:
     members = [h for h in known.hosts if _swarm(h).state == "active"]
     head = _head(known, provision)
     if members and head is None:
-        names = " or ".join(h.engine.name for h in members if h.engine)
+        name = next((h.engine.name for h in members if h.engine), "HOST")
         managers = ", ".join(sorted({a for h in members for a in _swarm(h).remotes.values()}))
         return (
-            f"None of the cluster's hosts is a Swarm manager. Run docker node promote {names} on a "
-            f"manager ({managers}).",
+            f"None of the cluster's hosts is a Swarm manager. On a manager ({managers}), promote "
+            f"one of them, for example: docker node promote {name}",
         )
     if head is not None:
         found += _of_members(head, [h for h in members if h is not head])

@@ -13,6 +13,8 @@ from pgha.checks.findings import Checkup
 from pgha.problem import Level
 
 MARKS = {Level.FINE: ("✓", "green"), Level.WARNING: ("!", "yellow"), Level.WRONG: ("✗", "bold red")}
+# Shown in place of names that say little. JSON keeps the names.
+_LABELS = {"reach": "host", "letters": "locale"}
 
 
 def print_checkup(checkup: Checkup, typed: Callable[[str], str], console: Console) -> None:
@@ -23,15 +25,15 @@ def print_checkup(checkup: Checkup, typed: Callable[[str], str], console: Consol
     table.add_column("what", overflow="fold")
     for finding in checkup.findings:
         mark, style = MARKS[finding.level]
-        table.add_row(
-            Text(mark, style=style), finding.check, finding.where, Text(typed(finding.message))
-        )
+        label = _LABELS.get(finding.check, finding.check)
+        table.add_row(Text(mark, style=style), label, finding.where, Text(typed(finding.message)))
     console.print(table, soft_wrap=not console.is_terminal)
     console.print()
     console.print(Text(checkup.summary, style="bold"), soft_wrap=True)
     for finding in checkup.findings:
         if finding.level is not Level.FINE:
-            check = f"{finding.check} check{finding.where and f' on {finding.where}'}"
+            label = _LABELS.get(finding.check, finding.check)
+            check = f"{label} check{finding.where and f' on {finding.where}'}"
             mark, style = MARKS[finding.level]
             line = Text.assemble((f"  {mark} ", style), f"{check}: {typed(finding.message)}")
             console.print(line, soft_wrap=True)

@@ -94,7 +94,9 @@ class Changing:
                         next="inv status",
                     )
                 plan = now  # something else may be lost now: that is another question
-            raise Refused(f"{plan.loses} You did not confirm, so nothing was changed.")
+            raise Refused(
+                f'You did not confirm, so nothing was changed. The prompt was: "{plan.loses}"'
+            )
 
     def in_turn(
         self, command: str, prepare: Prepare, *, dry_run: bool, confirm: Confirm | None = None
@@ -128,7 +130,9 @@ class Changing:
             if self._listener is not None and work.changes and not dry_run:
                 self._listener.planned(whole)
             if work.loses and not dry_run and not (confirm and confirm(whole)):
-                raise Refused(f"{work.loses} You did not confirm, so nothing was changed.")
+                raise Refused(
+                    f'You did not confirm, so nothing was changed. The prompt was: "{work.loses}"'
+                )
             for turn in () if dry_run else work.turns:
                 with after(done):
                     outcome = self._taken(command, turn)

@@ -20,7 +20,7 @@ def running(access: Access, name: str | None) -> Node:
     """The same, of a node whose container runs."""
     node = named_or_primary(access, name)
     if name is not None and access.whole().node(name).container in NOT_RUNNING:
-        raise Refused(f"The container of {name} is not running.", next="inv status")
+        raise Refused(f"{name}'s container is not running.", next="inv status")
     return node
 
 

@@ -170,7 +170,7 @@ def parse_encrypted(output: str, count: int) -> tuple[str, ...]:
     lines = (line for line in output.splitlines() if line.startswith(f"{begin}AES"))
     found = tuple(line.removeprefix(begin) for line in lines)
     if len(found) != count:
-        raise ValueError(f"pg_enc printed {len(found)} pool_passwd strings, not {count}")
+        raise ValueError(f"pg_enc encrypted {len(found)} of {count} passwords")
     return found
 
 

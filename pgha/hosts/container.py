@@ -206,7 +206,10 @@ class Container:
                 )
             raise NotRunning(f"There is no container {self.name} on {self._host.name}.")
         if not info.running:
-            raise NotRunning(f"The container {self.name} on {self._host.name} is {info.state}.")
+            raise NotRunning(
+                f"The container {self.name} on {self._host.name} "
+                f"{'has' if info.state == 'exited' else 'is'} {info.state}."
+            )
         return info
 
     def _ask_port(self, deadline: Deadline) -> int:

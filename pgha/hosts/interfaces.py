@@ -38,5 +38,5 @@ def located(node: Node, told: str | PghaError) -> Node:
     elif name in (found := dict(reversed(_LINE.findall(told)))):
         return replace(node, outside=replace(node.outside, address=found[name], unknown=""))
     else:
-        why = f"{node.host} has no IPv4 interface {name}. Available: {', '.join(sorted(found))}."
+        why = f"{node.host} has no IPv4 interface {name} (it has {', '.join(sorted(found))})."
     return replace(node, outside=replace(node.outside, unknown=why))

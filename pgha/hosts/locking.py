@@ -127,7 +127,7 @@ def locked_error(
                 f"{host} is the same machine as another host of the cluster; nothing was changed.",
                 next=f"ssh -G {ssh_name or host} | grep -i ^hostname",
             )
-        who, since = str(document["owner"]), f" since {document['since']}"
+        who, since = str(document["owner"]), f", running since {document['since']}"
     except (ValueError, KeyError, TypeError, AttributeError):
         who, since = "another operator", ""
     return Locked(f"{cluster} is locked by {who}{since} (lock on {host}).", next="inv status")

@@ -122,8 +122,8 @@ def base_suite(settings: Settings) -> str:
         return STABLE
     if version not in SUITES:
         raise Refused(
-            f"No Debian suite is known to have PostgreSQL {version}: set PGDG=on, name an image "
-            "that has it in BASE_IMAGE, or set POSTGRES_VERSION to "
+            f"No known Debian release ships PostgreSQL {version}. Set PGDG=on, set BASE_IMAGE to "
+            "an image that provides it, or set POSTGRES_VERSION to "
             f"{' or '.join(map(str, SUITES))}."
         )
     return SUITES[version]

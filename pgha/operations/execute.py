@@ -175,8 +175,7 @@ class _Course:
 
 def done_before(done: Iterable[StepDone]) -> tuple[str, ...]:
     """What is told of these steps beside an error that came after them."""
-    lines = tuple(f"Already done: {item.step.title}." for item in done)
-    return lines or ("No earlier step was completed.",)
+    return tuple(f"Already done: {item.step.title}." for item in done)
 
 
 @contextmanager
@@ -190,8 +189,7 @@ def after(done: Sequence[StepDone]) -> Iterator[None]:
     except PghaError as error:
         if not done:
             raise
-        own = (line for line in error.details if line not in done_before(()))
-        error.details = (*done_before(done), *own)
+        error.details = (*done_before(done), *error.details)
         error.message = error.message.replace(" Nothing was changed.", "")
         if isinstance(error, Refused):
             raise Failed(error.message, next=error.next, details=error.details) from error
@@ -211,7 +209,10 @@ def _run_stage(
     for step in stage:
         state = _waited_for(step.needs, state, world)
         if not step.needs.holds(state):
-            words = f'"{step.title}" requires that {step.needs.words}, but {_why_not(step, state)}.'
+            words = (
+                f'Cannot run the step "{step.title}" unless '
+                f"{step.needs.words}.{_why_not(step, state)}"
+            )
             course.fail(step, Failed(words, details=_seen(step.needs, state)))
     stage = course.spare(stage)
     begun = world.now()
@@ -264,7 +265,7 @@ def _observed_again(
 
 def _why_not(step: Step, state: ClusterState) -> str:
     untold = [name for name in step.needs.nodes if may_yet_answer(state, name)]
-    return f"{' and '.join(untold)} did not respond in time" if untold else "that is not the case"
+    return f" {' and '.join(untold)} did not respond in time." if untold else ""
 
 
 def _verify(

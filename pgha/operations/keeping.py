@@ -43,7 +43,7 @@ def _keep(name: str, limits: Limits) -> Step:
     kept = limits.wal_keep_max_mb
     much = f"{kept} MB" if kept else "available disk space"
     return while_up(
-        f"Limit retained WAL on {name} to {much}, and its archive to {limits.archive_max_mb} MB",
+        f"Set WAL limits on {name} (retained WAL: {much}; WAL archive: {limits.archive_max_mb} MB)",
         name,
         verb(verbs.Keep(kept, limits.archive_max_mb)),
         Condition(f"{name} uses the WAL limits", (name,), lambda s: told(s.node(name)) == limits),

@@ -32,12 +32,12 @@ def last_primary(state: ClusterState) -> NodeState:
         fenced = [
             n.name for n in state.readable if n.report and n.report.assignment.role is Role.FENCED
         ]
-        why = f" (stopped and demoted: {' and '.join(fenced)})" if fenced else ""
+        why = f" {' and '.join(fenced)} had been stopped and demoted." if fenced else ""
         unread = [n for n in state.nodes if n not in state.readable]
         who = "No reachable node" if unread else "No node"
         raise FailoverDecides(
-            f"{who} can start as the primary, because none had that role when it last ran{why}. A "
-            "standby must be promoted.",
+            f"{who} is marked as the primary, so there is no primary to start.{why} A standby "
+            "must be promoted.",
             next="inv failover",
             details=tuple(f"{n.name}: {n.silence}." for n in unread),
         )
@@ -47,12 +47,15 @@ def last_primary(state: ClusterState) -> NodeState:
     if later:
         raise FailoverDecides(
             f"{last[0].name} cannot start as the primary: {later[0].name} reports that a failover "
-            f"began to replace it (election number {later[0].term}).",
+            f"away from {last[0].name} was started.",
             next="inv failover",
         )
     if len(last) > 1:
         names = " and ".join(n.name for n in last)
-        raise Refused(f"Split brain: {names} both hold a primary's data.", next="inv status")
+        raise Refused(
+            f"Split brain: the data directories of {names} are both marked as primary.",
+            next="inv status",
+        )
     older = from_the_past(state, last[0])
     if older:
         raise FailoverDecides(

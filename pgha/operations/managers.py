@@ -32,7 +32,7 @@ def repair(site: Site, provision: Provision) -> Plan:
     dead = [member for member in dead_members(site, provision) if member.manager]
     promotions = _promotions(site, head, len(live(head.swarm_nodes)))
     steps = (*(eviction(member, head.name) for member in dead), *promotions)
-    return Plan("Update the Swarm's managers", stages(*steps))
+    return Plan("Change which hosts are Swarm managers", stages(*steps))
 
 
 def demotions(site: Site, cluster: str) -> Plan:

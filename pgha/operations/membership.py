@@ -65,7 +65,10 @@ def require_no_mirror(state: ClusterState) -> None:
             f"The migration is not finished: the nodes are still standbys of {server}. Nothing "
             "was changed.",
             next=FOLLOW,
-            details=("Use init with --take-over to promote them. To start over: inv init -f",),
+            details=(
+                "To keep replicating, run init with --follow. To finish the migration, use "
+                "--take-over instead. To start over: inv init -f",
+            ),
         )
 
 

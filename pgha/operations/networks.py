@@ -76,17 +76,17 @@ def network_notes(site: Site, provision: Provision) -> tuple[str, ...]:
         names = " and ".join(j.host for j in plan.joining)
         join = "joins" if len(plan.joining) == 1 else "join"
         notes.append(
-            f"The join tokens of the Swarm on {plan.head} are rotated afterwards, because they are "
-            f"visible in process lists while {names} {join}."
+            f"After {names} {join} the Swarm on {plan.head}, pgha rotates the join tokens, "
+            "because joining exposes them in the process list."
         )
     engine = next(h for h in site.hosts if h.name == plan.head).engine
     managers = engine.swarm.managers if engine else 0
     managers += sum(j.manager for j in plan.joining)
     if 0 < managers < 3:
         notes.append(
-            f"The Swarm of {plan.head} has {managers} manager{'s' * (managers > 1)}. While a "
-            "manager is down, no database container can start. Use `docker node promote` to get "
-            "three managers, which tolerate one failure."
+            f"The Swarm of {plan.head} has {managers} manager{'s' * (managers > 1)}. If "
+            f"{'either' if managers > 1 else 'it'} goes down, no database container can start. "
+            "Use `docker node promote` to get three managers, which tolerate one failure."
         )
     return tuple(notes)
 

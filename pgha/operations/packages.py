@@ -136,14 +136,18 @@ def _obstacles(system: System, wanted: tuple[str, ...], needs: Needs) -> Iterato
 
 
 def _other_distribution(system: System, wanted: tuple[str, ...]) -> Refused:
-    runs = f"{system.host} runs {system.title}, but pgha installs only on Debian and Ubuntu"
     if wanted[0] == "mmdebstrap":
         return Refused(
-            f"{runs}. mmdebstrap is missing, so set BASE_IMAGE to an existing Debian image.",
+            "Building the base image needs mmdebstrap, which pgha cannot install on "
+            f"{system.host} because it runs {system.title}. Set BASE_IMAGE to an existing Debian "
+            "image instead.",
             next="add BASE_IMAGE=debian:trixie to the env file, then inv setup",
         )
     what = "Docker Engine" if "docker.io" in wanted else wanted[0]
-    return Refused(f"{runs}. Install {what} on that host manually.")
+    return Refused(
+        f"pgha can install packages only on Debian and Ubuntu, and {system.host} runs "
+        f"{system.title}. Install {what} on that host manually."
+    )
 
 
 def _no_root(system: System, purpose: str) -> Refused:

@@ -65,7 +65,7 @@ def finish_clients(node: Node, port: str, *, is_last: bool = False) -> Step:
     )
     drain = docker.exec_detached(name, Command(words, user="postgres"))
     commands = docker.never_restart(name), drain, docker.wait(name)
-    title = f"Let clients finish on {node.name}'s PgBouncer"
+    title = f"Drain client connections from {node.name}'s PgBouncer"
     return unchecked(title, node.name, Run(commands, each_s=_DRAIN_S))
 
 

@@ -29,6 +29,7 @@ from pgha.operations.steps import (
     steer,
     was_following,
 )
+from pgha.problem import on_host
 from pgha.protocol import verbs
 from pgha.protocol.report import Role
 from pgha.provision.container import Provision
@@ -233,8 +234,8 @@ def _left_as_it_is(node: NodeState) -> str:
     if node.container is ContainerStatus.RUNNING:
         return f"{node.name} is not responding, so pgha falls back to `docker stop`."
     if node.container is ContainerStatus.PAUSED:
-        return f"{node.name}'s container is paused on {node.host} and was left paused."
-    return f"{node.name} was not stopped because {node.host} is unreachable."
+        return f"Skipped {on_host(node.name, node.host)}: its container is paused."
+    return f"Could not stop {on_host(node.name, node.host)}: its host is unreachable."
 
 
 def halt(name: str, services: str) -> Step:

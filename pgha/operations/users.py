@@ -145,7 +145,9 @@ def own_passwords(settings: Settings) -> Operation:
 
     def plan(state: ClusterState) -> Plan:
         if all(node.container is ContainerStatus.MISSING for node in state.nodes):
-            return Plan("There is no cluster yet. `inv init` will create it with these passwords")
+            return Plan(
+                "There is no cluster yet. The `init` command will create it with these passwords"
+            )
         away = [node.name for node in state.nodes if not node.answers]
         if away and any(_of_version_0_1(node) for node in state.answering):
             raise Refused(
@@ -253,5 +255,7 @@ def left_out(state: ClusterState) -> tuple[str, ...]:
     """A sentence about each node whose Pgpool-II could not be told."""
     away = [n.name for n in state.nodes if not n.answers]
     return tuple(
-        f"{name} is not responding. Its Pgpool-II is updated when it is back." for name in away
+        f"{name} is not responding. Its Pgpool-II configuration will be updated when the node is "
+        "back."
+        for name in away
     )

@@ -83,6 +83,7 @@ def shortage(coming_bytes: int | None, free_bytes: int) -> str:
         return ""
     lacking = coming_bytes + SPARE_BYTES - free_bytes
     return (
-        f"the data to copy is {coming_bytes / GIB:.1f} GB, and {free_bytes / GIB:.1f} GB are "
-        f"free. Free another {lacking / GIB:.1f} GB on the node's data disk, or use a larger disk."
+        f"{(coming_bytes + SPARE_BYTES) / GIB:.1f} GB needed (with headroom), "
+        f"{free_bytes / GIB:.1f} GB free. Free another {lacking / GIB:.1f} GB on the node's data "
+        "disk, or use a larger disk."
     )

@@ -34,7 +34,7 @@ def omissions(door: Door, form: str) -> Iterator[str]:
             alone = ", so it depends on one host" if len(door.addresses(form)) == 1 else ""
             yield (
                 f"Warning: {node.host} is missing from the URL's host list{alone}. "
-                f"{node.outside.unknown} When that is fixed, inv dsn prints the full list."
+                f"{node.outside.unknown} Fix that, then run inv dsn to get the full list."
             )
 
 

@@ -50,7 +50,7 @@ def left_to_do(settings: Settings, topology: Topology, names: Sequence[str]) -> 
     yield f"URLs with the host name {settings.public_name or topology.alias} stay valid."
     if settings.public_name:
         addresses = " and ".join(topology.node(name).public_host for name in names)
-        yield f"In DNS, add A records of {settings.public_name} for {addresses}."
+        yield f"Add DNS A records for {settings.public_name} pointing to {addresses}."
     elif settings.publish:
         yield "URLs with host addresses need the new hosts to survive a host failure: inv dsn"
     if settings.monitor_publish:

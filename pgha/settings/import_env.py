@@ -92,7 +92,7 @@ class Imported:
 
     def _heading(self) -> Iterator[str]:
         # No path and no time: the same file gives the same text, whenever and wherever it is read.
-        yield f"Imported from {self.source}, a db_ctl.sh file, by `inv import-env`."
+        yield f"Imported from {self.source} (settings for db_ctl.sh) by `import-env`."
         yield ""
         yield 'A line such as "# PGPORT=5433" shows a default; uncomment it to set the variable.'
         yield "Environment variables override this file."
@@ -125,8 +125,8 @@ class Imported:
             )
         if self.settings.docker_hub_image and self.settings.docker_hub_image_name == UNOWNED_IMAGE:
             yield (
-                "`inv build` will build pgha's own image despite DOCKER_HUB_IMAGE=true, because "
-                "DOCKER_HUB_IMAGE_NAME is not set. The db_ctl.sh image is not used."
+                "DOCKER_HUB_IMAGE=true is ignored because DOCKER_HUB_IMAGE_NAME is not set. `inv "
+                "build` will build a new image instead of using the one from db_ctl.sh."
             )
         elif self.settings.docker_hub_image:
             yield (

@@ -117,13 +117,13 @@ def _service_port(text: str) -> int:
 
 
 SERVICE_PORT = Kind(
-    "{} except {}, {}, {} and, with monitoring, 5438".format(PORT.expected, *_TAKEN_PORTS),
+    "{} (reserved: {}, {}, {}; also 5438 if monitoring is on)".format(PORT.expected, *_TAKEN_PORTS),
     _service_port,
 )
 
 
 POOLER_PORT = Kind(
-    f"{SERVICE_PORT.expected}, or 0", lambda text: 0 if text == "0" else _service_port(text)
+    f"0 or {SERVICE_PORT.expected}", lambda text: 0 if text == "0" else _service_port(text)
 )
 
 

@@ -22,7 +22,7 @@ _ALIAS = BY_NAME["PGPOOL_ALIAS"].default
 _COMMENTS = {
     "POSTGRES_PASSWORD": "Keep these passwords out of git, or supply them with SECRETS_COMMAND.",
     "VOLUME_ROOT": "No other cluster on these hosts may use this directory or these subnets.",
-    "ALLOW": "With PUBLISH: every role except the superuser may connect from these networks.",
+    "ALLOW": "Networks allowed to connect when PUBLISH is set (any role except the superuser).",
 }
 
 
@@ -89,7 +89,10 @@ def remarks(count: int, *, one_node: bool = False) -> Iterator[str]:
             " solves both problems."
         )
     elif count % 2 == 0:
-        yield f"{count} nodes tolerate no more failures than {count - 1}: prefer an odd number."
+        yield (
+            f"A cluster of {count} nodes survives only as many failures as one of {count - 1} "
+            "nodes. Prefer an odd number of nodes."
+        )
 
 
 def values(

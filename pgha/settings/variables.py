@@ -294,9 +294,9 @@ class Settings:
     pgpool_clients: int = variable(
         kinds.whole(1, 1000, "a number of clients", or_zero=True),
         "0",
-        "How many clients each node's Pgpool-II serves at once; more are queued. pgha sizes "
-        "max_connections to match. 0: pgha derives the limit from memory, up to 100 per node "
-        "(per cluster if MODE is single).",
+        "The maximum number of concurrent Pgpool-II clients per node; extra clients wait. pgha "
+        "sizes max_connections to match. 0: automatic, based on memory (at most 100 per node, or "
+        "100 in total if MODE is single).",
     )
 
     postgres_version: int = variable(
@@ -316,8 +316,8 @@ class Settings:
     archive_max_mb: int = variable(
         kinds.whole(32, 99_999_999, "a number of megabytes"),
         "1024",
-        "The size limit of each node's local WAL archive, in MB. The newest 64 MB are always "
-        "kept. The witness also keeps any WAL that an offline node may need.",
+        "The size limit of each node's local WAL archive, in MB. Values below 64 act as 64. The "
+        "witness may exceed the limit to keep WAL that an offline node may need.",
     )
     wal_keep_max_mb: int = variable(
         kinds.whole(32, 99_999_999, "a number of megabytes", or_zero=True),
@@ -340,7 +340,7 @@ class Settings:
         "0",
         "How much memory this cluster's data nodes may use together on one host, in MB. "
         "PostgreSQL and Pgpool-II are tuned for it. 0: `init` divides the host's memory by the "
-        "number of clusters on the host, without shrinking the other clusters.",
+        "number of clusters on the host. Existing clusters keep their settings.",
     )
     shm_size_mb: int = variable(
         kinds.whole(64, 99_999_999, "a number of megabytes"),
@@ -371,13 +371,13 @@ class Settings:
     backup_schedule: str = variable(
         backups.SCHEDULE,
         "",
-        "The time of the daily backup, in UTC. Empty: only `inv backup` takes one.",
+        "The time of the daily backup, in UTC. Empty: no scheduled backups; run `backup` manually.",
     )
     backup_rehearse: int = variable(
         kinds.whole(1, 999, "a number of days", or_zero=True),
         "0",
-        "The number of days between restore tests, in which the witness restores the newest backup"
-        " and reads every table. 0: only `inv restore --rehearse` tests it.",
+        "The number of days between restore tests, in which the witness restores the newest "
+        "backup and reads every table. 0: no automatic tests; run `restore --rehearse` manually.",
     )
     backup_key: Secret = variable(
         kinds.MAYBE_PASSWORD,
@@ -441,7 +441,8 @@ class Settings:
         kinds.ON_OFF,
         "off",
         "on: also publish MONITOR_PORT on the host addresses in PUBLISH, without TLS or a "
-        "password. ALLOW also restricts this port; its ROLE@NETWORK entries grant no access.",
+        "password. Only plain network entries in ALLOW give access to this port; ROLE@NETWORK "
+        "entries are ignored.",
     )
 
     docker_hub_image: bool = variable(
@@ -540,7 +541,8 @@ class Settings:
     machine_storage_path: str = variable(
         kinds.MAYBE_FILE,
         "",
-        "docker-machine's directory. Its hosts override the SSH config. Empty: ~/.docker/machine.",
+        "docker-machine's storage directory. Machines defined there take precedence over hosts "
+        "of the same name in the SSH config. Empty: ~/.docker/machine.",
     )
     ssh_config: str = variable(
         kinds.MAYBE_FILE,
@@ -574,7 +576,8 @@ class Settings:
     volume_root: str = variable(
         kinds.HOST_DIRECTORY,
         "/data/docker/postgres-cluster",
-        "The parent directory, on every host, of each *_VOLUME_* directory that you do not set.",
+        "The base directory for the cluster's volumes on each host. The *_VOLUME_* settings "
+        "override individual paths.",
         opens="Directories on the hosts",
     )
     master_volume_etc_pgpool: str = volume("master", "etc/pgpool2")

@@ -83,8 +83,8 @@ def of_backups(state: ClusterState) -> Iterator[Problem]:
         yield Problem("backup-gap", None, message, "inv backup --full")
     if found.bad_pages:
         message = (
-            "The last backup contains corrupt pages (checksum failures), as does the node it was "
-            "taken from. To find that node and the affected files, check the nodes' logs."
+            "The last backup contains corrupt pages (checksum failures). Both the backup and its "
+            "source node are affected. The nodes' logs show which node and files."
         )
         yield Problem("backup-damaged", None, message, "inv backups")
     yield from _of_runs(state)

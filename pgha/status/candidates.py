@@ -35,6 +35,6 @@ def _of_pause(state: ClusterState) -> Iterator[Problem]:
     last = max(pauses.values(), key=lambda pause: pause.until)
     where = "" if len(pauses) == len(state.answering) else f" on {' and '.join(pauses)}"
     until = f"{datetime.fromtimestamp(last.until, UTC):%Y-%m-%d %H:%M:%S} UTC"
-    why = f": {last.reason.rstrip('.')}" if last.reason else ""
-    message = f"Automatic failover is paused{where} until {until}, by {last.by}{why}."
+    why = f" (reason: {last.reason.rstrip('.')})" if last.reason else ""
+    message = f"Automatic failover is paused{where} until {until}. Paused by {last.by}{why}."
     yield Problem("paused", None, message, "inv resume")

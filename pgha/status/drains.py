@@ -102,11 +102,14 @@ def of_drains(state: ClusterState) -> Iterator[Problem]:
             remedy = "inv reboot" if name in left else end_drain(name)
             yield Problem("drained", name, described(drain), remedy)
         else:
-            message = f"{name} is still in service: {drain.by}'s drain is running or interrupted."
+            message = (
+                f"{name} is still in service: the drain started by {drain.by} has not finished. "
+                "Cancel it with --end, or run it again to finish it."
+            )
             remedy = f"{end_drain(name)}, or inv drain {name}"
             yield Problem("drain-unfinished", name, message, remedy)
     if left:
-        message = f"A rolling reboot is not finished yet for {' and '.join(left)}."
+        message = f"The rolling reboot has not finished. Remaining nodes: {' and '.join(left)}."
         yield Problem("rebooting", None, message, "inv reboot, or inv reboot --cancel")
     else:
         yield from _of_outdated_lists(state)

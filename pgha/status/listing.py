@@ -70,8 +70,8 @@ def listing_of(document: Mapping[str, Any]) -> Listing:
 
 
 def life_in_a_line(life: Summary) -> str:
-    """`5c1e09aa: began 2026-12-21 10:30:00Z, restored from first; last commit …`"""
+    """`ID '5c1e09aa': began 2026-12-21 10:30:00Z, restored from first; last commit …`"""
     origin = f"restored from {life.parent}" if life.parent else "created by init"
     commit = f"last commit {shown(life.last_commit)}" if life.last_commit else "no commit was found"
     unusable = "; not restorable" if life.first is None else ""
-    return f"{life.life}: began {shown(life.began)}, {origin}; {commit}{unusable}"
+    return f"ID '{life.life}': began {shown(life.began)}, {origin}; {commit}{unusable}"

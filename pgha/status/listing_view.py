@@ -32,8 +32,8 @@ def print_listing(listing: Listing, console: Console) -> None:
     say(in_a_line(listing.row) or "There is no backup yet.")
     if len(listing.lives) > 1 and not any(life.present for life in listing.lives):
         say(
-            "The repository has several backup histories for this cluster (each init, restore or "
-            "upgrade starts one). Pass the ID of one to --life."
+            "The repository has several sets of backups (backup histories) for this cluster, "
+            "because each init, restore or upgrade starts a new set. Choose one with --life ID."
         )
 
 

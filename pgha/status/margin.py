@@ -33,7 +33,7 @@ def one_more_loss(state: ClusterState) -> str:
     if tolerated is None or state.primary is None:
         return ""
     if state.topology.has_one_node:
-        return f"There is no failover: {state.primary.name} is the only node."
+        return f"Failover is not possible: {state.primary.name} is the only node."
     if tolerated:
         lost = "one node is" if tolerated == 1 else f"{tolerated} nodes are"
         return f"Writes continue if any {lost} lost."

@@ -62,7 +62,10 @@ def of_passwords(state: ClusterState, own: Iterable[tuple[str, str, Secret]]) ->
     for variable, role, password in own:
         if hints.get(role) and not scram.fits_hint(hints[role], password.reveal()):
             message = f"{variable} does not match the password of role {role} in the cluster."
-            remedy = "correct the password in the env file, or change the role's with inv apply"
+            remedy = (
+                "correct the password in the env file, or give the role the env file's password "
+                "with inv apply"
+            )
             yield Problem("other-password", None, message, remedy)
 
 
@@ -80,7 +83,7 @@ def _of_monitors(state: ClusterState) -> Iterator[Problem]:
     """Once for all nodes: they have the same receiver."""
     told = [n.report.monitor for n in state.answering if n.report and n.report.monitor]
     if error := next((each.error for each in told if each.error), ""):
-        message = f"Cannot send notifications to NOTIFY_URL: {error}."
+        message = f"Cannot send notifications to NOTIFY_URL. Delivery failed for {error}."
         yield Problem("notify-failing", None, message, "inv notify --test")
     if error := next((each.heartbeat_error for each in told if each.heartbeat_error), ""):
         message = f"Cannot send the heartbeat to HEARTBEAT_URL: {error}."
@@ -101,8 +104,8 @@ def _of_roles(state: ClusterState) -> Iterator[Problem]:
     shown = ", ".join(names[:SHOWN]) + (" and more" if len(names) > SHOWN else "")
     way = "through Pgpool-II only over TLS" if over_tls else "only on the PostgreSQL port"
     message = (
-        f"{shown} can log in {way}, because Pgpool-II does not have the "
-        f"{'passwords' if several else 'password'} set with CREATE ROLE or ALTER ROLE."
+        f"The role{'s' * several} {shown} can log in {way}. Pgpool-II does not know passwords "
+        "that were set in SQL instead of with pgha."
     )
     remedy = "inv user.passwords" if several else f"inv user.password {shlex.quote(names[0])}"
     yield Problem("unknown-role", None, message, remedy)
@@ -148,5 +151,8 @@ def _of_tablespaces(state: ClusterState) -> Iterator[Problem]:
                 f"{node.name}: the tablespace in {place} is not on a volume and will be lost when "
                 "the container is removed."
             )
-            remedy = f"ALTER TABLE ALL IN TABLESPACE … SET TABLESPACE …, to one in {paths.VOLUME}"
+            remedy = (
+                f"move the tables to a tablespace under {paths.VOLUME}: ALTER TABLE ALL IN "
+                "TABLESPACE … SET TABLESPACE …"
+            )
             yield Problem("tablespace-outside", node.name, message, remedy)

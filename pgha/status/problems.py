@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from pgha.layout import Kind
-from pgha.problem import Problem
+from pgha.problem import Problem, on_host
 from pgha.protocol.report import LATE, Disk, Role, WalFault
 from pgha.status import links
 from pgha.status.disks import (
@@ -46,7 +46,7 @@ def _of_container(state: ClusterState, node: NodeState) -> Iterator[Problem]:
         message = f"{node.host} is unreachable: {node.error or 'reason unknown'}"
         yield Problem("host-unreachable", name, message, node.next or node.typed("docker info"))
     elif status is ContainerStatus.MISSING:
-        message = f"{name} has no container on host {node.host}."
+        message = f"{on_host(name, node.host)} has no container."
         yield Problem("container-missing", name, message, "inv start")
     elif status is ContainerStatus.STOPPED:
         remedy = f"inv recovery --node {name}" if state.primary else instead(state)
@@ -84,7 +84,8 @@ def _of_role(state: ClusterState, node: NodeState) -> Iterator[Problem]:
         yield Problem("down", name, f"{name} {what}{because(error)}.", remedy)
     elif node.role is Role.UNKNOWN:
         error = report.postgres.error if report.postgres else ""
-        message = f"PostgreSQL on {name} is not accepting connections{because(error)}."
+        why = " yet" if error == "it is not accepting connections yet" else because(error)
+        message = f"PostgreSQL on {name} is not accepting connections{why}."
         role = node.locked_out
         if name == links.speechless_primary(state) and not role:
             return  # told of the whole cluster

@@ -23,7 +23,10 @@ class ContainerStatus(StrEnum):
 
 
 # What helps where a node's `locked_out` names a role.
-LET_IN = "ALTER ROLE … RENAME TO {role}, or ALTER ROLE {role} LOGIN, as another superuser on PGPORT"
+LET_IN = (
+    "connect to PGPORT as another superuser and run ALTER ROLE … RENAME TO {role} (if it was "
+    "renamed), or ALTER ROLE {role} LOGIN"
+)
 # What `start` starts.
 NOT_RUNNING = (ContainerStatus.STOPPED, ContainerStatus.MISSING)
 

@@ -42,9 +42,9 @@ def of_pooler_programs(state: ClusterState) -> Iterator[Problem]:
         yield Problem("pooler-vulnerable", None, message, UPDATE)
     if names := [n for n, each in programs.items() if each and not each.patched]:
         message = (
-            f"PgBouncer on {', '.join(names)} is running without pgha's patch: if the primary "
-            "fails, clients may be disconnected instead of waiting, and with TLS=required a reload "
-            "may crash it."
+            f"PgBouncer on {', '.join(names)} is missing pgha's fixes for two problems. Clients "
+            "may be disconnected during a failover instead of being queued. With TLS=required, "
+            "PgBouncer may crash on reload."
         )
         remedy = "make sure that applications reconnect (docs/reference/images.md)"
         yield Problem("pooler-unpatched", None, message, remedy)

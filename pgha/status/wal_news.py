@@ -40,9 +40,9 @@ def _of_archive(name: str, keeper: Keeper) -> Iterator[Problem]:
         yield Problem("archive-stuck", name, message, "free up disk space for CLUSTER_ARCHIVE")
     if keeper.left_out:
         message = (
-            f"{name}'s WAL archive is missing {keeper.left_out * SEGMENT_MB} MB of WAL from the "
-            "last hour, because WAL was written faster than it could be archived. If pg_rewind "
-            "needs that WAL to resync a node, the node may need a full copy instead."
+            f"Archiving on {name} could not keep up and skipped {keeper.left_out * SEGMENT_MB} MB "
+            "of WAL in the last hour. If pg_rewind needs it, the rejoining node may have to be "
+            "copied from the primary again."
         )
         yield Problem("archive-gap", name, message, "give CLUSTER_ARCHIVE a faster disk")
 

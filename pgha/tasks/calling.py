@@ -82,9 +82,10 @@ def _meant(
     project = project_of(context.config, root)
     fallback = os.environ.get("PGHA_ENV") or project.env
     if named and (named != [fallback or "default"]):
+        command = f"`{invocation.called_as}`" if invocation.called_as else "A task"
         raise Usage(
-            f"{invocation.called_as or 'A task'} was not run because no cluster was selected for "
-            f"it: -e {' and '.join(named)} applies only to the command it follows.",
+            f"{command} was not run because it needs its own -e: -e {' and '.join(named)} applies "
+            "only to the command it follows.",
             next=f"{invocation.again()} -e {named[0]}" if is_typed else "",
         )
     if not fallback and not named and project.require_env:

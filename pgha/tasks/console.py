@@ -257,8 +257,8 @@ class Printer:
         yes = self.caller.again("--yes")
         if not (sys.stdin and sys.stdin.isatty() and self.err.isatty()):
             raise Refused(
-                f"{sentence(plan.loses)} Nothing was changed: confirmation requires a terminal or"
-                " --yes.",
+                "Nothing was changed: confirmation requires a terminal or --yes. The prompt "
+                f'would have been: "{sentence(plan.loses)}"',
                 next=yes,
             )
         self.say(f"{plan.title}.")

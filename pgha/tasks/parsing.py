@@ -170,7 +170,7 @@ def _do_each(ours: list[ParserContext], core: ParserContext) -> None:
     known = "no-dedupe" in core.args
     if _others_in_call or not known:
         raise wrong_usage(
-            f"Nothing was run: the command {again.name} was given twice.",
+            f"Nothing was run: `{again.name}` was given twice on the command line.",
             f"{program_name()} --no-dedupe …" if known else "",
             again,
         )
@@ -184,11 +184,11 @@ def _check_environments(ours: list[ParserContext]) -> None:
         return
     if len({env or default for _, env in chosen}) == 1:
         return
-    said = ", ".join(f"{name} on {env or f'{default} (no -e)'}" for name, env in chosen)
+    said = ", ".join(f"`{name}` has {f'-e {env}' if env else 'no -e'}" for name, env in chosen)
     env = next(env for _, env in chosen if env is not None)
     command = " ".join(f"{name} -e {env}" for name, _ in chosen)
     raise wrong_usage(
-        f"Each command needs its own -e; nothing was run: {said}.",
+        f"Nothing was run: {said}. Each command needs its own -e.",
         f"{program_name()} {command}",
         ours[0],
     )

@@ -153,7 +153,7 @@ def _text(file: str, what: str, most: int) -> str:
         why = error.strerror or type(error).__name__
         raise Usage(f"The {what} {file} cannot be read: {why}.") from None
     except NoText as no_text:
-        raise Usage(f"The {what} {file} is not valid UTF-8: it is {no_text}.") from None
+        raise Usage(f"The {what} {file} is not valid UTF-8: it seems to be {no_text}.") from None
     if len(data) > most:
         raise Usage(f"The {what} {file} is larger than {most} bytes.")
     return text

@@ -31,8 +31,8 @@ if TYPE_CHECKING:
     from pgha.tasks.console import Printer
 
 HELP = {
-    "env NAME": "The cluster: NAME selects env/NAME.env; a path also works. Default: $PGHA_ENV, "
-    "then pgha.env in invoke.yaml, then env/default.env.",
+    "env NAME": "The cluster's name (uses env/NAME.env) or the path to an env file. Default: "
+    "$PGHA_ENV, then the `env` key under `pgha:` in invoke.yaml, then env/default.env.",
     "dry-run": "Print the plan with its commands, and change nothing.",
     "yes": "Do not ask for confirmation, even if data may be lost.",
     "json": "Print one JSON document on standard output, and nothing else.",

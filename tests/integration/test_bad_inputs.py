@@ -290,7 +290,7 @@ USAGE = (
     unimported("a file without end", "import-env /dev/zero", "too large"),
     unimported("a flag", "import-env --bogus", "must not begin with '-'"),
     unimported("a program", "import-env bin/demo", "the file sets no pgha variable"),
-    unimported("a path to write to", "import-env env/ha.env --into ../x", "--into must be a NAME"),
+    unimported("a path to write to", "import-env env/ha.env --into ../x", "--into takes a name"),
     unimported("an environment", "import-env env/ha.env -e prod", "got an unexpected argument"),
 )
 
@@ -433,7 +433,7 @@ IN_THE_WAY = (
     ),
     in_the_way("a file system that is full", "MB of free space"),
     in_the_way("a file in a volume's place", "etc/ssh on localhost"),
-    in_the_way("data of somebody else", "node-1 already has data on localhost"),
+    in_the_way("data of somebody else", "node-1 on localhost already has data"),
     Case(
         "data that somebody else uses",
         ("init", "-f", "--yes"),

@@ -226,7 +226,7 @@ def test_an_init_that_was_cut_off_needs_no_force(tmp_path: Path, step: str) -> N
         cut(cluster, "init", at=step)
         assert cluster.inv("init", check=None).code in ((0, 3) if "complete" in step else (0,))
         cluster.becomes("healthy")
-        assert "node-0 already has data" in cluster.inv("init", check=3).stderr
+        assert "node-0 on localhost already has data" in cluster.inv("init", check=3).stderr
     finally:
         cluster.tear_down()
 
@@ -260,7 +260,7 @@ def test_an_init_that_was_cut_off_starts_what_served_and_died_since(tmp_path: Pa
         cluster.inv("init")
         cluster.becomes("healthy")
         assert cluster.client.psql("SELECT n FROM kept") == "1"
-        assert "node-0 already has data" in cluster.inv("init", check=3).stderr
+        assert "node-0 on localhost already has data" in cluster.inv("init", check=3).stderr
     finally:
         cluster.tear_down()
 

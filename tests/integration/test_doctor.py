@@ -31,7 +31,7 @@ def findings(cluster: RealCluster, *, code: int, **environ: str) -> list[dict[st
 
 def test_before_there_is_a_cluster_nothing_of_it_is_missed(cluster: RealCluster) -> None:
     assert findings(cluster, code=0) == []
-    assert "No cluster yet" in cluster.inv("doctor").stdout
+    assert "No cluster found" in cluster.inv("doctor").stdout
     (found,) = findings(cluster, code=3, BASE_IMAGE="nobody/has:this")
     assert (found["check"], found["level"]) == ("image", "wrong")
     assert found["remedy"].startswith("inv build")

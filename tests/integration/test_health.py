@@ -120,7 +120,7 @@ def test_top_cancel_and_psql_work_when_a_superuser_has_every_connection(watched)
 
     try:
         assert all(is_full() for _ in range(5))
-        assert "Idle longest: PID" in watched.inv("top").stderr
+        assert "has been idle the longest" in watched.inv("top").stderr
         watched.inv("top", "--statements")
         assert watched.sql("SELECT current_database()", "template1") == "template1"
         ((pid,),) = leaked[0].run("SELECT pg_backend_pid()")

@@ -205,7 +205,7 @@ def test_a_moment_is_restored_from_a_repository_that_takes_nothing(made: Recorde
         made.write()
         said = made.inv(*IN_PLACE, moment, "--yes").stderr
         assert made.rows() == rows
-    assert "last WAL from before the restore was not uploaded" in said
+    assert "latest WAL was not uploaded before the restore" in said
     made.write()
     made.printed_range()
 

@@ -221,7 +221,7 @@ def test_two_commands_of_which_one_lacks_its_environment_are_refused_before_anyt
     desk.mount()
     for program in ("inv", "fab"):
         done = desk.run(program, "mine", "db.init", "db.status", "-e", "prod")
-        refused_as_usage(done, "db.init on default (no -e), db.status on prod")
+        refused_as_usage(done, "`db.init` has no -e, `db.status` has -e prod")
         assert done.stdout == ""
 
 
@@ -240,7 +240,7 @@ def test_beside_others_tasks_a_command_that_is_there_twice_is_refused_before_any
     desk.mount()
     words = ("mine", *("db.import-env", "env.sh", "--dry-run") * 2)
     done = desk.run("inv", *words)
-    refused_as_usage(done, "db.import-env was given twice", "→ inv --no-dedupe …")
+    refused_as_usage(done, "`db.import-env` was given twice", "→ inv --no-dedupe …")
     assert done.stdout == ""
     # What it says to do is done, and Fabric does each of them anyway.
     for each in (("inv", "--no-dedupe", *words), ("inv", *words, "--no-dedupe"), ("fab", *words)):

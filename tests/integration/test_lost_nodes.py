@@ -75,7 +75,7 @@ def test_it_is_named_and_made_anew(cluster: RealCluster, role: str) -> None:
             )
         for words, code in ((("start",), 0), (("recovery", "--node", name), 3)):
             said = cluster.inv(*words, check=code)
-            assert f"{name}'s directories on localhost are missing" in said.stdout + said.stderr
+            assert f"directories of {name} on localhost are missing" in said.stdout + said.stderr
             assert again in said.stdout + said.stderr
         cluster.inv("recovery", "--node", name, "--force")
         assert_whole(cluster, name)
@@ -102,7 +102,7 @@ def test_only_the_disk_of_its_data_is_another_one(cluster: RealCluster) -> None:
     data = cluster.client.topology.node(name).volumes.postgres_data
     assert data is not None
     shutil.rmtree(data)
-    assert f"{name}'s directories on localhost are missing" in cluster.inv("start").stderr
+    assert f"directories of {name} on localhost are missing" in cluster.inv("start").stderr
     said = cluster.inv("recovery", "--node", name, "--force")
     assert "aside/" in said.stdout + said.stderr
     assert_whole(cluster, name)

@@ -68,7 +68,10 @@ def test_a_login_trigger_that_writes_stops_no_failover(cluster: Nodes) -> None:
     cluster.sql("a", f"ALTER ROLE replication RESET ALL; {LOGINS}")
     before = faults(cluster, "a")
     hand_over(cluster)
-    assert before == ["Login triggers can lock out replication (no event_triggers=off)."]
+    assert before == [
+        "A login trigger could block the role 'replication', because event_triggers is not "
+        "turned off for that role."
+    ]
     assert faults(cluster, "b") == []
     # It fires for everybody else: here, for the session that asks.
     assert cluster.sql("b", "SELECT string_agg(who, ' ') FROM logins;") == "postgres"

@@ -52,7 +52,7 @@ def writing_without_errors(cluster):
 @first_line
 def test_status_and_commands_say_that_there_is_no_failover(one):
     said = one.inv("status").stdout
-    assert "There is no failover" in said
+    assert "Failover is not possible" in said
     assert "only copy of the data" in said
     for words in (["failover"], ["drain", "node-0"]):
         assert "inv grow" in one.inv(*words, check=3).stderr

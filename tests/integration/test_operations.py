@@ -99,7 +99,7 @@ def test_doctor_names_a_database_in_which_words_are_not_found(cluster: RealClust
     found = cluster.inv("doctor", "--json").json["findings"]
     cluster.client.psql('DROP DATABASE "o\'ld"')
     (letters,) = (f for f in found if f["check"] == "letters")
-    assert "only ASCII letters in o'ld, so" in letters["message"]
+    assert "in databases that use the C locale: o'ld." in letters["message"]
 
 
 @first_line

@@ -18,7 +18,7 @@ def test_init_leaves_the_directories_of_a_cluster_without_containers_alone(tmp_p
     try:
         file.write_text(json.dumps({"cluster": "prod"}))
         said = cluster.inv("init", "-f", "--yes", check=3).stderr
-        assert "the cluster prod has its files" in said
+        assert "the cluster prod already has its files" in said
         assert "VOLUME_ROOT" in said
 
         file.write_text(json.dumps({"cluster": cluster.name}))

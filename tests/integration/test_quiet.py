@@ -281,7 +281,7 @@ def test_what_a_restore_cannot_bring_is_said_also_without_the_database_postgres(
     )
     invalid, unlogged, sequence, prepared = remarks(copy.privileged)
     assert invalid.startswith('Database "dropped" is invalid')
-    assert unlogged.startswith('Database "shop": 7 unlogged tables are emptied')
+    assert unlogged.startswith('Database "shop": 7 unlogged tables are empty after the restore')
     assert unlogged.endswith('"public"."u3", "public"."u4" and 2 more.')
     assert "1 unlogged sequence is reset" in sequence
     assert "1 prepared transaction is left open: 'it''s'." in prepared

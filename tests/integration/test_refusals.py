@@ -48,7 +48,7 @@ RUNNING = (
 )
 
 PAUSED = (
-    refused("failover without a majority", "failover", "1 of 3 nodes can vote (2 needed)"),
+    refused("failover without a majority", "failover", "needs 2 of 3 nodes, but only 1 can"),
     refused("failover --force, nobody to ask", "failover --force", "requires a terminal or --yes"),
     refused("failover to a node that is away", "failover --to node-0", "node-0"),
     refused("failback with the home away", "failback", "node-0"),

@@ -170,7 +170,9 @@ def test_the_second_holder_learns_who_is_at_work_since_when(host: Host, server: 
     with host.lock("test-two", note_now("failover by anna")):
         for other in others:
             with (
-                pytest.raises(Locked, match=r"test-two is locked by failover by anna since 20\d\d"),
+                pytest.raises(
+                    Locked, match=r"test-two is locked by failover by anna, running since 20\d\d"
+                ),
                 other.lock("test-two", note_now("me")),
             ):
                 pass

@@ -250,7 +250,7 @@ def test_where_its_ssh_server_is_silent_the_engine_is_the_way_in(
 @pytest.mark.parametrize(
     ("fault", "sentence"),
     [
-        (("kill",), "is exited"),
+        (("kill",), "has exited"),
         (("pause",), "is paused"),
         (("rm", "-f"), "There is no container"),
     ],

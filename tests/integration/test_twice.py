@@ -27,7 +27,7 @@ def test_init(cluster: RealCluster) -> None:
     before = cluster.fingerprint()
     done = cluster.inv("init", check=3)
     assert "nothing was changed" in done.stderr
-    assert "node-0 already has data" in done.stderr
+    assert "node-0 on localhost already has data" in done.stderr
     assert cluster.fingerprint() == before
 
 

@@ -101,7 +101,7 @@ def test_17_becomes_18_under_a_writer(tmp_path, nodes, way):
             rows = set(writer.written.acknowledged)
             wait_until(lambda: rows <= got(), timeout_s=90, what="the consumer has every row")
             assert major(cluster) == 18
-            assert "Clients will wait about" in said
+            assert "Expected downtime: about" in said
             assert ("emptied: shop.public.cache" in said) == (way == "links")
             assert ('ALTER EXTENSION "pg_stat_statements" UPDATE' in said) == (way == "links")
             assert (
@@ -149,7 +149,7 @@ def test_the_real_pair_is_refused_by_links_and_clients_notice_nothing(tmp_path):
             assert "was released before the one the cluster runs" in said
             assert "Expected downtime: about" in said
             assert "--by-dump" in said.splitlines()[-1]
-            assert "Clients will wait" in cluster.inv("upgrade", "--by-dump", "--rehearse").stderr
+            assert "Expected downtime:" in cluster.inv("upgrade", "--by-dump", "--rehearse").stderr
             assert "--yes" in cluster.inv("upgrade", "--by-dump", check=3).stderr
             cluster.inv("upgrade", "--dry-run")
             assert cluster.fingerprint() == before
@@ -168,7 +168,7 @@ def test_the_rehearsal_names_what_is_in_the_way(tmp_path):
         sql(cluster, "CREATE DATABASE shut ALLOW_CONNECTIONS false")
         said = cluster.inv("upgrade", "--rehearse", check=3).stderr
         assert "logical slots are inactive: idle" in said
-        assert "refuse connections: shut" in said
+        assert "do not allow connections: shut" in said
         sql(cluster, "SELECT pg_drop_replication_slot('idle'); DROP DATABASE shut;")
         sql(cluster, "CREATE EXTENSION vector")
         cluster.change(**version(18))
@@ -177,11 +177,11 @@ def test_the_rehearsal_names_what_is_in_the_way(tmp_path):
         sql(cluster, "CREATE SUBSCRIPTION feed CONNECTION '' PUBLICATION p WITH (connect = false)")
         assert "subscriptions: feed" in cluster.inv("upgrade", "--by-dump", check=3).stderr
         sql(cluster, "DROP EXTENSION vector")
-        assert "Clients will wait" in cluster.inv("upgrade", "--rehearse").stderr
+        assert "Expected downtime:" in cluster.inv("upgrade", "--rehearse").stderr
         sql(cluster, "ALTER SUBSCRIPTION feed SET (slot_name = NONE); DROP SUBSCRIPTION feed")
         sql(cluster, 'CREATE TABLE t (name text COLLATE "de-x-icu" UNIQUE)')
         said = cluster.inv("upgrade", "--rehearse", check=3).stderr
         assert re.search(r"postgres uses collation version \S+ of ICU", said)
         assert "A test upgrade by dump and restore succeeded" in said
         cluster.change(SHM_SIZE_MB="300")
-        assert "settings changes are unapplied" in cluster.inv("upgrade", check=3).stderr
+        assert "configuration changes are pending" in cluster.inv("upgrade", check=3).stderr

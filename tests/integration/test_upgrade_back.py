@@ -52,7 +52,7 @@ def test_a_failure_of_pg_upgrade_returns_by_itself_and_clients_keep_their_sessio
         done = cluster.interrupted("upgrade", "--yes", at="pgha-node backup", by=spoil)
         goes_on(writer)
     assert done.code == 1, done
-    assert "Rolled back to PostgreSQL 17; nothing was lost" in done.stderr
+    assert "Rolled back to PostgreSQL 17; your data is intact" in done.stderr
     assert "public.late.a" in done.stderr
     assert writer.written.errors == {}
     assert cluster.status()["verdict"] == "healthy"

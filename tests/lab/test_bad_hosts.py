@@ -153,7 +153,7 @@ FAULTS = (
     ),
     Fault(
         "another user's lock",
-        "{cluster} is locked by anna@desk: recovery since 2026-01-02T03:04:05+00:00",
+        "{cluster} is locked by anna@desk: recovery, running since 2026-01-02T03:04:05+00:00",
         harm=somebody_at_work,
         init=6,
         status=None,

@@ -52,7 +52,8 @@ def test_a_swarm_that_took_our_subnet_is_found(bare: Hosts) -> None:
     subnet = str(bare.cluster.settings.postgres_backend_subnet)
     bare.docker("node-0", "swarm", "init", "--default-addr-pool", subnet)
     said = bare.cluster.inv("init", check=3).stderr
-    assert f"overlaps with the network ingress ({subnet}), used by Swarm, on node-0" in said
+    assert "On node-0, the network " in said
+    assert f"overlaps with Swarm's network ingress ({subnet})" in said
     bare.nothing_is_made()
 
 
@@ -66,7 +67,8 @@ def test_swarms_that_cannot_be_used_are_named(bare: Hosts) -> None:
     # Of a cluster of node-1 and node-2, none is a manager.
     two = {"MASTER_NODE": "node-1", "STANDBY_NODE": "node-2", "WITNESS_NODE": ""}
     said = bare.cluster.inv("init", check=3, environ=two).stderr
-    assert "None of the cluster's hosts is a Swarm manager. Run docker node promote node-1" in said
+    assert "None of the cluster's hosts is a Swarm manager." in said
+    assert "for example: docker node promote node-1" in said
     bare.nothing_is_made()
 
 
@@ -266,7 +268,7 @@ def test_hosts_join_the_swarm_that_one_of_them_is_in(bare: Hosts) -> None:
     bare.docker("node-1", "swarm", "init", *POOL)
     token = bare.docker("node-1", "swarm", "join-token", "--quiet", "manager")
     done = bare.cluster.inv("init")
-    assert "The join tokens of the Swarm on node-1 are rotated" in done.stderr
+    assert "the Swarm on node-1, pgha rotates the join tokens" in done.stderr
     assert "SWMTKN" not in done.stdout + done.stderr
     assert bare.docker("node-1", "info", "--format", "{{.Swarm.Managers}}") == "3"
     assert bare.docker("node-1", "swarm", "join-token", "--quiet", "manager") != token

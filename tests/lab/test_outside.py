@@ -75,7 +75,7 @@ def test_a_port_that_is_taken_is_named_before_anything_is_made(
     same = ",".join(cluster.settings.publish)
     other = LabCluster(four, "second", tmp_path, PUBLISH=same)
     refused = other.inv("init", check=3).stderr
-    assert f"cannot publish {address}:5432 on node-0: address already in use" in refused
+    assert f"Cannot publish {address}:5432 on node-0: address already in use" in refused
 
 
 def test_an_interface_that_a_host_lacks_is_named_before_a_node_restarts(

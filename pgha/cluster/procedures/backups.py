@@ -42,7 +42,10 @@ _KINDS = {"due": "due", "full": "full", "incremental": "incr", "incr": "incr"}
 def make_backup(context: Context, kind: str, *, dry_run: bool) -> Outcome:
     """Have a node make a backup. Raises Usage for an unknown kind, Failed if the backup fails."""
     if kind not in _KINDS:
-        raise Usage(f"Invalid backup type {kind!r}. Use 'full', 'incremental' or 'due' (auto).")
+        raise Usage(
+            f"Invalid backup type {kind!r}. Use 'full', 'incremental' or 'due' (pgha chooses the "
+            "type)."
+        )
     access, changing, listener = context.access, context.changing, context.listener
     request, configured = secrets.token_hex(8), bool(access.settings.backup_repo)
     begun = changing.change(
@@ -54,7 +57,10 @@ def make_backup(context: Context, kind: str, *, dry_run: bool) -> Outcome:
     if dry_run:
         return begun
     outcome, run = _done(access, listener, begun, request, "Back up {} to the repository")
-    sizes = f"{size_shown(run.total_bytes or 0)}, {size_shown(run.done_bytes)} in the repository"
+    sizes = (
+        f"{size_shown(run.total_bytes or 0)} of data, stored as {size_shown(run.done_bytes)} in "
+        "the repository"
+    )
     _open_range(access)
     return with_notes(outcome, f"The backup {run.label} is complete: {sizes}.")
 

@@ -43,7 +43,9 @@ def destroy(context: Context, *, data: bool, dry_run: bool, confirm: Confirm | N
         if dry_run:
             return Outcome(plan, (), state, 0.0)
         if plan.loses and not (confirm and confirm(plan)):
-            raise Refused(f"{plan.loses} You did not confirm, so nothing was changed.")
+            raise Refused(
+                f'You did not confirm, so nothing was changed. The prompt was: "{plan.loses}"'
+            )
         done = list[StepDone]()
         for part in _parts(context, removal, state):
             with after(done):
@@ -77,7 +79,7 @@ def _planned(context: Context, removal: Removal, state: ClusterState) -> Plan:
     opening = _firewall(context, removal)
     found, notes = (*found, *opening.stages), (*removal.notes(), *opening.notes)
     if not found:
-        gone = f"Found nothing of the cluster {cluster} to remove: nothing to do."
+        gone = f"No resources were found for the cluster {cluster}: nothing to do."
         return Plan(gone, notes=(*notes, *removal.hindrances))
     if settings.backup_repo:
         notes += (backups_note(settings),)
@@ -85,7 +87,7 @@ def _planned(context: Context, removal: Removal, state: ClusterState) -> Plan:
         swarm = ", the image and the Swarm" if context.access.topology.swarm else " and the image"
         notes += (f"The env file{swarm} are kept.",)
     loses, to_type = removal.question(state)
-    title = f"Destroy the cluster {cluster}{' with its data' if removal.data else ''}"
+    title = f"Destroy the cluster {cluster}{' and delete its data' if removal.data else ''}"
     return Plan(title, found, loses, notes, to_type=to_type)
 
 
@@ -157,7 +159,9 @@ def _require_gone(context: Context, data: bool, known: Removal | None) -> None:
             details=left.hindrances,
         )
     if left.remains:
-        raise Failed(f"Still left to do after cleanup: {', '.join(left.remains)}.", next=AGAIN)
+        raise Failed(
+            f"Cleanup is incomplete. These steps remain: {'; '.join(left.remains)}.", next=AGAIN
+        )
 
 
 def _forget(context: Context, data: bool) -> None:

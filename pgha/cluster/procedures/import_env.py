@@ -31,8 +31,8 @@ def import_env(
     """Write env/INTO.env below `root`. Raises Usage; Occupied if another file is there."""
     if into is not None and not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,99}", into):
         raise Usage(
-            "--into must be a NAME for env/NAME.env: letters, digits, '-', '_' and '.', starting "
-            "with a letter or digit."
+            "--into takes a name, such as staging (for env/staging.env). Use letters, digits, "
+            "hyphens, underscores and dots, starting with a letter or digit."
         )
     # A file's name need not be text.
     shown = str(file).encode(errors="backslashreplace").decode()

@@ -111,10 +111,10 @@ def _same_hosts(path: Path, wanted: tuple[Destination, ...], *, one_node: bool) 
     count = len(topology(settings).nodes)
     if found != wanted or (not wanted and one_node != (count == 1)):
         hosts = (
-            " ".join(map(str, found)) or f"this machine only, with {count} node{'s' * (count > 1)}"
+            ", ".join(map(str, found)) or f"this machine only, with {count} node{'s' * (count > 1)}"
         )
         raise Refused(
-            f"env/{path.name} already exists and uses {hosts}; nothing was changed.",
+            f"env/{path.name} already exists (hosts: {hosts}); nothing was changed.",
             details=("Choose a different name for a new cluster, or edit that file.",),
         )
     return settings

@@ -91,7 +91,9 @@ class NewHosts:
             return Outcome(plan, (), unseen(access.topology), 0.0)
         with self.context.changing.locked_for_all(self._command):
             if plan.loses and not (confirm and confirm(plan)):
-                raise Refused(f"{plan.loses} You did not confirm, so nothing was changed.")
+                raise Refused(
+                    f'You did not confirm, so nothing was changed. The prompt was: "{plan.loses}"'
+                )
             outcomes, state = run_parts(access, self._parts(joining))
         done = tuple(step for outcome in outcomes for step in outcome.done)
         notes = (*(note for outcome in outcomes for note in outcome.plan.notes), *plan.notes)
@@ -145,8 +147,12 @@ def _published(context: Context, site: Site, name: str) -> dict[str, str]:
     if len(best) != 1:
         kind = "public" if is_public(was) else "private"
         raise Refused(
-            f"Cannot choose an address to replace {was} in PUBLISH: {name} has "
-            f"{' and '.join(best) or 'no ' + kind + ' address'}. Nothing was changed.",
-            details=(f"In PUBLISH, replace {was} with an interface name of {name}, then retry.",),
+            f"PUBLISH lists the old host's address, {was}. pgha cannot choose a replacement, "
+            f"because the new host {name} has {' and '.join(best) or 'no ' + kind + ' address'}. "
+            "Nothing was changed.",
+            details=(
+                f"In PUBLISH, replace {was} with the name of an interface on {name} (such as "
+                "eth1), then retry.",
+            ),
         )
     return {"PUBLISH": ",".join((*settings.publish[:index], *best, *settings.publish[index + 1 :]))}

@@ -87,4 +87,7 @@ def _notes(context: Context, host: str) -> Iterator[str]:
     if networks and all(network.prefixlen for network in networks):
         yield f"Check that ALLOW ({', '.join(map(str, networks))}) includes HAProxy's address."
     if context.settings.tls_files:
-        yield f"The certificates in TLS_FILES must be valid for {host}; --address sets that name."
+        yield (
+            f"Clients will connect to {host}, so the certificates in TLS_FILES must be valid for "
+            "it. Use --address to choose a different address."
+        )

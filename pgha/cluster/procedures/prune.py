@@ -64,7 +64,9 @@ def prune(
             return replace(seen, removed=due)
         plan = planning.prune(due, hosts, seen.cluster)
         if not (confirm and confirm(plan)):
-            raise Refused(f"{plan.loses} You did not confirm, so nothing was changed.")
+            raise Refused(
+                f'You did not confirm, so nothing was changed. The prompt was: "{plan.loses}"'
+            )
         # The lock does not hold agents: one may have begun a rewind while we waited for the answer.
         hosts, now = _look(access)
         free = {(each.host, each.name) for each in now.found if not each.kept}

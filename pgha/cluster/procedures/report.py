@@ -51,7 +51,11 @@ def write_report(
     start, name = start_of(since, now), f"pgha-report-{cluster}-{now:%Y%m%dT%H%M%SZ}.txt"
     path = Path(to or ".", name) if os.path.isdir(to or ".") else Path(to or name)
     if os.path.lexists(path):
-        raise Refused(f"{path} already exists; nothing was changed.", next="inv report")
+        raise Refused(
+            f"{path} already exists; nothing was changed. Choose another file name, or omit --to "
+            "to have one generated.",
+            next="inv report",
+        )
     allowlist = None if include_data else OwnMessages(_names(context))
     redactor = Redactor(_secrets(context), allowlist)
     sections, missing = list[str](), dict[str, str]()

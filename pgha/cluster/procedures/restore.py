@@ -251,7 +251,10 @@ def advising(*, nodes_run: bool) -> Iterator[None]:
         if error.code == "loss":
             staging.advise_on_loss(error, nodes_run=nodes_run)
         elif error.code == "restore":
-            error.details += (f"PostgreSQL's log, if any, is {paths.RESTORE_LOG} on {error.node}.",)
+            error.details += (
+                f"See PostgreSQL's log of the restore, {paths.RESTORE_LOG} on {error.node}, if it "
+                "exists.",
+            )
         raise
 
 

@@ -43,7 +43,10 @@ def retire(context: Context, old: str, node: Node | None = None) -> Outcome:
         try:
             plan = _planned(wide, survey_networks(access.reach, access.provision), old)
         except Unreachable:
-            note = f"{old} is unreachable. Erase its disk: it still has data and private keys."
+            note = (
+                f"The removed host {old} is unreachable and still has data and private keys. "
+                "Erase its disk before reusing or discarding it."
+            )
             plan = Plan("", notes=(note,))
         if not plan.stages:
             return Outcome(plan, (), unseen(topology), 0.0)

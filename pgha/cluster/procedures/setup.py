@@ -70,7 +70,9 @@ def setup(context: Context, *, dry_run: bool, confirm: Confirm | None) -> Outcom
         return _foreseen(context, plan, systems)
     with context.changing.locked_for_all("setup"):
         if plan.loses and not (confirm and confirm(replace(plan, title=_title(access)))):
-            raise Refused(f"{plan.loses} You did not confirm, so nothing was changed.")
+            raise Refused(
+                f'You did not confirm, so nothing was changed. The prompt was: "{plan.loses}"'
+            )
         outcomes, state = run_parts(access, _parts(context, found, confirm))
     whole = _as_one(access, [outcome.plan for outcome in outcomes], systems)
     whole = replace(whole, notes=(*whole.notes, _NEXT))

@@ -139,7 +139,10 @@ def _planned(state: ClusterState, provision: Provision, mark: Upgrade, rehearses
     plan = rehearsal.rehearsal(state, provision, mark.old, by_dump=not mark.shared)
     if not rehearses:
         then = forward.switch(state, provision, mark)
-        note = "Then pgha rebuilds the other standbys, gathers statistics and takes a backup."
+        note = (
+            "After upgrading the primary, pgha will rebuild the remaining standbys, run ANALYZE "
+            "and take a backup."
+        )
         plan = Plan(then.title, (*plan.stages, *then.stages), notes=(note,))
     return Outcome(plan, (), state, 0.0)
 
@@ -155,7 +158,10 @@ def _prepared(
         title = f"Upgrade from PostgreSQL {mark.old} to {mark.new}"
         question = Plan(title, loses=" ".join(whole.plan.notes))
         if not (confirm and confirm(question)):
-            raise Refused(f"{question.loses} You did not confirm, so nothing was changed.")
+            raise Refused(
+                "You did not confirm the upgrade, so nothing was changed. The prompt was: "
+                f'"{question.loses}"'
+            )
         context.listener.said(question.loses)
         whole = replace(whole, plan=replace(question, stages=whole.plan.stages))
         if context.settings.backup_repo:
@@ -184,8 +190,12 @@ def _after_failure(context: Context, error: Failed | KeyboardInterrupt) -> Outco
     except PghaError as other:
         message = f"The upgrade failed, and so did the rollback: {other.message}"
         raise Failed(message, details=(why, *own, *_causes(other)), next=BACK) from other
-    message = f"The upgrade failed. Rolled back to PostgreSQL {course.mark.old}; nothing was lost."
-    own += ("Unlogged tables are empty, as after a failover.",) * (state.term > course.mark.term)
+    message = (
+        f"The upgrade failed. Rolled back to PostgreSQL {course.mark.old}; your data is intact."
+    )
+    own += ("The only exception is unlogged tables, which were emptied, as after a failover.",) * (
+        state.term > course.mark.term
+    )
     raise Failed(message, details=(why, *own, *away(state, BACK)), next="inv status") from error
 
 
@@ -238,8 +248,8 @@ def _finish(context: Context, course: Course, *, dry_run: bool) -> Outcome:
     mark, change = course.mark, partial(context.changing.change, "upgrade", hold=False)
     if context.settings.postgres_version != mark.new:
         raise Refused(
-            f"{course.unfinished} To finish the upgrade, set POSTGRES_VERSION={mark.new}. Nothing "
-            "was changed.",
+            f"{course.unfinished} To finish the upgrade, set POSTGRES_VERSION={mark.new}. A "
+            "rollback with --back does not need that setting. Nothing was changed.",
             next=f"set POSTGRES_VERSION={mark.new} in the env file, then {FORWARD}, or {BACK}",
         )
     plan = partial(forward.go_on, provision=context.access.provision)
@@ -284,7 +294,7 @@ def _unfinished(mark: Upgrade) -> Iterator[None]:
 
 def _causes(error: PghaError) -> tuple[str, ...]:
     """Return its details without the dozens of steps that were done."""
-    return tuple(x for x in error.details if not x.startswith(("Already done", "No earlier step")))
+    return tuple(x for x in error.details if not x.startswith("Already done"))
 
 
 def _await_backups(context: Context) -> ClusterState:

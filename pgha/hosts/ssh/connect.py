@@ -154,7 +154,7 @@ def _start(name: str, channel: paramiko.Channel, line: str, deadline: Deadline) 
             channel.exec_command(line)
     except (paramiko.SSHException, EOFError, OSError):
         within = f" within {deadline}" if deadline.passed else ""
-        raise Unreachable(f"The SSH server of {name} did not start a command{within}.") from None
+        raise Unreachable(f"The SSH server on {name} did not start the command{within}.") from None
 
 
 def _dial_host(machine: Machine, credentials: Credentials, deadline: Deadline) -> _Wire:

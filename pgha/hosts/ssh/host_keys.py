@@ -137,7 +137,10 @@ def explained(
         return _changed(error, name) if error.changed else _unknown(error, name, look)
     if isinstance(error, paramiko.BadHostKeyException):
         # A container's: its engine has told us the key.
-        return Unreachable(f"{name} presented an SSH host key that is not its container's key.")
+        return Unreachable(
+            f"SSH host key mismatch for {name}: the key presented differs from the one stored in "
+            "the container."
+        )
     if isinstance(error, TimeoutError) or limit.passed:
         # An agent may have taken the time.
         message = f"The connection to {name} timed out after {limit}."

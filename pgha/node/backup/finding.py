@@ -43,11 +43,15 @@ def remark(answer: Answer, asked: Repository) -> str:
         return ""
     if life.mark and life.mark.before and at < life.mark.at:
         return (
-            f"The target time is before the start of backup history {life.stanza} (an init, "
-            "restore or upgrade). You get the data from the start of that history instead."
+            f"The target time is before the start of backup history {life.stanza}, which began "
+            "when the cluster was created, restored or upgraded. Using that starting point "
+            "instead."
         )
     if at > (life.complete or 0.0) and not (asked.current and life.stanza == asked.present):
-        return f"The WAL of {life.stanza} in the repository ends before the target time."
+        return (
+            f"The archived WAL of backup history {life.stanza} ends before the target time, so "
+            "later changes are not included."
+        )
     return ""
 
 

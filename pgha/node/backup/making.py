@@ -46,7 +46,7 @@ class Request:
 def leave(node: Node, request: str, *, full: bool | None = None, rehearse: bool = False) -> None:
     """For the worker to find. Raises Refused where it is busy, or there is no repository."""
     if not node.backups:
-        raise Refused("no-repository", "This cluster has no repository: BACKUP_REPO is empty.")
+        raise Refused("no-repository", "No backup repository is configured: BACKUP_REPO is empty.")
     if paths.BACKUP_WANTED.exists():
         raise Refused("busy", f"A backup job is already running on {node.node}.")
     wanted = Request(request, full, rehearse)

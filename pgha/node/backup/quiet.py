@@ -209,7 +209,7 @@ def remarks(sql: Sql) -> tuple[str, ...]:
 
 
 def _unlogged(database: Database) -> Iterator[str]:
-    for kind, noun, fate in (("r", "table", "emptied"), ("S", "sequence", "reset")):
+    for kind, noun, fate in (("r", "table", "empty after the restore"), ("S", "sequence", "reset")):
         found = database.select(
             ("nspname", "relname", "count(*) OVER ()"),
             "FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace WHERE relpersistence = 'u'"

@@ -122,7 +122,7 @@ class Replay:
             elif self._finds_damage(found):
                 return False
             else:
-                why = next(iter(_ERROR.findall(self.server.said)), "it exited")
+                why = next(iter(_ERROR.findall(self.server.said)), "the server exited")
                 raise Failed("restore", f"PostgreSQL cannot replay the WAL: {why}.")
         return True
 

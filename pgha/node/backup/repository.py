@@ -36,8 +36,8 @@ def look(stanza: str) -> Catalog:
     except catalog.WrongKey as error:
         raise Failed(
             "key",
-            f"BACKUP_KEY cannot decrypt the backups of {stanza}: they use a different key or are "
-            "not encrypted",
+            f"BACKUP_KEY does not match the backups of {stanza}. They were made with a different "
+            "key or without encryption",
         ) from error
     except ValueError as error:
         raise Failed("repository", f"Could not read the backups of {stanza}: {error}") from error

@@ -33,7 +33,10 @@ from pgha.protocol.verbs import Stage
 # The cluster is down meanwhile.
 SHIP_REST_S = 20.0
 _STAGED, _UNSHIPPED = "staged.json", "unshipped"
-_NO_UNDO = "The last WAL from before the restore was not uploaded to the repository."
+_NO_UNDO = (
+    "The cluster's latest WAL was not uploaded before the restore, so its most recent writes may "
+    "be missing from the backups."
+)
 
 
 @dataclass(frozen=True)

@@ -182,9 +182,11 @@ def _search(life: Life, wal: Wal, kind: str, name: str) -> Route:
                 found = to_lsn(life, wal, record.lsn - excluded)
                 return replace(found, lost=found.lost or unread) if kind == "name" else found
     what = "restore point" if kind == "name" else "transaction"
-    unless = f", unless it is in {unread}, which is missing or corrupt" if unread else ""
+    unless = f" It may be in {unread}, which is missing or corrupt." if unread else ""
     raise Refused(
-        "not-there", f"There is no {what} {name} in the WAL after the oldest backup{unless}."
+        "not-there",
+        f"The {what} '{name}' was not found. Only {what}s since the oldest backup can be "
+        f"used.{unless}",
     )
 
 

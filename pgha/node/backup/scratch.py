@@ -52,7 +52,7 @@ def require_room(archive: Path, size_bytes: int) -> None:
         raise Refused(
             "no-room",
             "Not enough disk space in CLUSTER_ARCHIVE: a temporary restore needs "
-            f"{size_bytes >> 20} MB and may use only half of the {free >> 20} MB that are free.",
+            f"{2 * size_bytes >> 20} MB free (twice its size), but only {free >> 20} MB is free.",
         )
 
 

@@ -117,7 +117,11 @@ class Store:
         """Return the timelines that lead to one of a stanza's."""
         text, name = self.history(stanza, timeline), commands.history_name(timeline)
         if text is None:
-            raise Failed("repository", f"Backup file {name} of {stanza} is missing or corrupt.")
+            raise Failed(
+                "repository",
+                f"The file {name} is missing or corrupt in the repository (backup history "
+                f"{stanza}).",
+            )
         return lineage.legs_of(stanza, timeline, text)
 
 

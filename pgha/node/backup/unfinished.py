@@ -31,7 +31,11 @@ def ship(node: Node) -> str:
     shipping = Shipping(node)
     shipping.ship_all()
     if shipping.place is None:
-        raise Failed("repository", f"{node.node} found no backup history to upload its WAL to.")
+        raise Failed(
+            "repository",
+            f"Cannot upload WAL: {node.node} could not find this cluster's backups in the "
+            "repository.",
+        )
     name = segment_name(end.timeline, lineage.floor(max(0, end.lsn - 1)), SEGMENT_BYTES)
     segment = Segment(shipping.place.stanza, name)
     _push(node, segment)

@@ -288,8 +288,8 @@ def _of_trouble(view: View, state: str, env: str, new: list[str]) -> _Draft:
         return _Draft(state, text, _remedy(view, env), topics, _conditions(view))
     away = ", ".join(node.name for node in seen.state.nodes if not node.answers)
     text = (
-        f"{view.me} cannot reach {away}. Writes have stopped, or continue on a primary that this "
-        "node cannot reach."
+        f"{view.me} cannot reach {away}, so it cannot tell whether the cluster is still accepting "
+        "writes."
     )
     own = [p for p in _faults(view) if p.node and seen.state.node(p.node).answers]
     text = f"{text} {_listed(own)}"

@@ -28,7 +28,8 @@ HELP = {
     "endpoint_up": "1 if the last probe through this node's Pgpool-II or PgBouncer passed.",
     "failovers_total": "Number of times this node was promoted to primary.",
     "failover_last_timestamp_seconds": "Time of the last automatic failover; 0 if there was none.",
-    "outage_seconds_total": "Seconds of write downtime in automatic failovers to this node.",
+    "outage_seconds_total": "Total seconds that writes were unavailable during automatic "
+    "failovers that promoted this node.",
     "wal_position_bytes": "End of this node's WAL (LSN), in bytes.",
     "lag_bytes": "On the primary: replication lag of a standby or witness, in bytes.",
     "lag_seconds": "On the primary: replication lag of a standby or witness; 0 if caught up.",

@@ -130,7 +130,11 @@ def steer(primary: str, up: Sequence[str]) -> tuple[Backend, ...]:
             raise Failed("overtaken", f"{primary} is no longer the primary.")
         if time.monotonic() >= end:
             stop()
-            raise Failed("not-steered", f"Pgpool-II did not switch to {primary}: {_said(now)}.")
+            raise Failed(
+                "not-steered",
+                f"Pgpool-II did not switch to the primary, {primary}. Its view of the nodes: "
+                f"{_said(now)}.",
+            )
         if fresh and _leads_to(now, primary) and _attached(now) < wanted:
             _attach(index, sorted(wanted - _attached(now)))
             fresh = False  # where that did not do, its main process hangs
@@ -322,4 +326,4 @@ def _leads_to(seen: Sequence[Backend], primary: str) -> bool:
 
 
 def _said(seen: Sequence[Backend]) -> str:
-    return ", ".join(f"it sees {b.name} {b.status} as {b.role}" for b in seen) or "no response"
+    return ", ".join(f"{b.name} ({b.role}, {b.status})" for b in seen) or "no response"

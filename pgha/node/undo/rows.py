@@ -92,7 +92,9 @@ def read_accident(wal: Wal, restore: Restore, database: int, xid: int, commit: i
     with (wal.place / "versions").open("w") as out:
         versions = read_versions(wal, xid, commit, out)
     if not any(file.split("/")[1] == str(database) for file in versions.changed):
-        raise Refused("nothing", f"Transaction {xid} deleted or updated no rows in this database.")
+        raise Refused(
+            "nothing", f"Transaction {xid} did not delete or update any rows in this database."
+        )
     with restore(commit - 1) as server:
         reader = Reader(server, database, wal.place)
         found = json.loads(reader.run(tables.query({*versions.changed, *versions.inserted})))

@@ -152,7 +152,11 @@ def _turned(node: Node, asked: Upgrade) -> Upgrade:
     if mark is own and mark.phase in (Phase.BACK, Phase.RETURNED):
         return mark
     if mark.opened and not asked.opened and node.node == mark.primary:
-        raise Refused("opened", f"Cannot roll back: PostgreSQL {mark.new} may have new writes.")
+        raise Refused(
+            "opened",
+            "Cannot roll back the upgrade: any data written since the switch to PostgreSQL "
+            f"{mark.new} would be lost.",
+        )
     if mark is own and asked.opened and paths.UPGRADE_PASSWORDS.exists():
         # The old data has the old passwords. The cluster's own roles follow the env file.
         own_roles = node.postgres_user, node.replication_user
@@ -233,7 +237,11 @@ def lead(node: Node, term: int) -> str:
     life, as after a restore."""
     mark, told = require(Phase.RETURNED), read_assignment()
     if (told.term, told.voted_for) != (term, node.node):
-        raise Refused("voted", "Cannot roll back the upgrade on this node: it was not elected.")
+        raise Refused(
+            "voted",
+            "Cannot roll back the upgrade: the nodes have not agreed to make this node the "
+            "primary again.",
+        )
     life = lineage.Mark(parent=mark.stanza, before=mark.left, ended=bool(mark.left))
     by = programs.of_image(mark.old)
     server.begin_term(by, paths.DATA, term, life if mark.opened else None, {})

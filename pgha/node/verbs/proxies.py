@@ -49,7 +49,7 @@ def _roles(listed: Secret) -> Mapping[str, str]:
 
 def _check(c: verbs.SqlUserCheck) -> str:
     if c.expect not in ("absent", "free"):
-        raise Failed("usage", f"Internal error: cannot check whether a role is {c.expect!r}.")
+        raise Failed("usage", f"Internal error: unknown role check {c.expect!r}.")
     return users.check(read_node(), c.name, c.expect)
 
 

@@ -45,7 +45,7 @@ def run(name: str, values: Mapping[str, Any], *, report: bool = True) -> tuple[i
     cause. report: add the node's state, which its own agent does not need."""
     handler = find(name)
     if handler is None or not issubclass(handler.declared, Operation):
-        return failure(Failed("usage", f"Internal error: unknown node operation {name}."))
+        return failure(Failed("usage", f"This node does not support the operation '{name}'."))
     offline, reported = values.get("offline") in (True, "true"), str(values.get("report", ""))
     light = not handler.full and reported != "full"
     look = partial(probe.probe, offline=offline, light=light, limit_s=_seconds(reported))

@@ -18,8 +18,10 @@ def allow_change(node: str, now: str, after: str, superuser: str, *, opened: boo
     if has == gets or not opened:
         return None
     wider = widening(has, gets, superuser)
-    more = " and ".join(f"{e.role or 'every ordinary role'} from {e.network}" for e in wider)
-    warning = more and f"The new ALLOW value opens the published ports to {more}."
+    more = " and ".join(f"from {e.network} as {e.role or 'any non-superuser role'}" for e in wider)
+    warning = more and (
+        f"With the new ALLOW value, clients can connect to the published ports {more}."
+    )
     return Change("ALLOW", _shown(has), _shown(gets), Cost.RELOAD, (node,), warning=warning)
 
 

@@ -123,7 +123,7 @@ def differences(actual: Actual, wanted: Wanted) -> Iterator[Change]:
     if _differs(actual, wanted, _SSHD):
         yield _change(actual, "sshd_config", EARLIER, PRESENT, Cost.RESTART)
     if CERTIFICATE in actual.files and _differs(actual, wanted, CERTIFICATE):
-        yield _change(actual, CERTIFIED, "different", "from TLS_FILES", Cost.RELOAD)
+        yield _change(actual, CERTIFIED, "the current one", "the one in TLS_FILES", Cost.RELOAD)
     for path, variable in PASSWORDS.items():
         if _differs(actual, wanted, path):
             yield _change(actual, variable, "***", "***", Cost.NOTHING)
@@ -309,4 +309,7 @@ def of_the_data(actual: Actual, wanted: Wanted, version: int) -> Iterator[str]:
     now, after = node_values(actual.files), node_values(wanted.files)
     for key, variable in _OF_DATA.items():
         if now and now.get(key) != after.get(key):
-            yield f"{variable} is {now.get(key)} in this cluster, but is set to {after.get(key)}."
+            yield (
+                f"{variable} is {now.get(key)} in this cluster, but {after.get(key)} in your new "
+                "settings."
+            )

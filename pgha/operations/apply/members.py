@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
-from pgha.checks.preflight import held, in_words, obstacles_of
+from pgha.checks.preflight import aside_in_words, held, obstacles_of
 from pgha.checks.site import Site
 from pgha.errors import Refused
 from pgha.limits import COUNT_S
@@ -36,6 +36,7 @@ from pgha.operations.steps import (
     follow,
     steer,
 )
+from pgha.problem import on_host
 from pgha.protocol import verbs
 from pgha.protocol.report import Report, Role
 from pgha.provision.container import Provision
@@ -184,13 +185,9 @@ def join(state: ClusterState, node: Node, now: Electorate, ground: Ground) -> Pl
     elif node.carries_data and not can_follow(seen, primary):
         copied = copy(seen, primary.name, term)
     moved = () if ready else held(ground.site, node)
-    where = (
-        f"the subdirectory aside/{ground.heritage.birth.stamp} (under {in_words(moved)})"
-        if moved
-        else ""
-    )
+    where = aside_in_words(moved, ground.heritage.birth.stamp) if moved else ""
     return Plan(
-        f"Create {node.name} on {node.host}, replicating from {primary.name}",
+        f"Create {on_host(node.name, node.host)}, replicating from {primary.name}",
         stages(
             *(() if ready else _made(state, node, now, ground)),
             _admitted(state, node, now, ground),

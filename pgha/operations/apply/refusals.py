@@ -61,15 +61,17 @@ def require_empty(state: ClusterState, names: Iterable[str]) -> None:
         node, report = state.node(name), state.node(name).report
         if report is None and node.container is ContainerStatus.STOPPED:
             raise Refused(
-                f"{name}'s stopped container may hold a tablespace, which replacing it would "
-                f"delete. The check failed: {node.silence}. Nothing was changed.",
+                f"Cannot safely replace {name}'s stopped container: any tablespace inside it "
+                f"would be lost, and pgha could not check for one ({node.silence}). Nothing was "
+                "changed.",
                 next="inv status",
             )
         if report is not None and report.tablespaces_outside:
             raise Refused(
                 f"The container of {name} must be replaced, which would delete the tablespace in "
                 f"{report.tablespaces_outside[0]}. Move its tables first. Nothing was changed.",
-                next=f"ALTER TABLE ALL IN TABLESPACE … SET TABLESPACE …, to one in {paths.VOLUME}",
+                next=f"move the tables to a tablespace under {paths.VOLUME}: ALTER TABLE ALL IN "
+                "TABLESPACE … SET TABLESPACE …",
             )
 
 

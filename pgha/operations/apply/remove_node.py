@@ -14,6 +14,7 @@ from pgha.operations.failover.switchover import failover
 from pgha.operations.plan import Plan, Run, Stage, stages, verb, while_up
 from pgha.operations.recovery.rejoin import primary_of
 from pgha.operations.startstop import stop_container
+from pgha.problem import on_host
 from pgha.programs.sending import program
 from pgha.protocol import verbs
 from pgha.protocol.report import Role
@@ -79,7 +80,7 @@ def gone(state: ClusterState, node: Node, after: Electorate) -> tuple[Stage, ...
 
 
 def left(state: ClusterState, node: Node) -> str:
-    where = f"{node.name}'s container and directories on {node.host} were not deleted"
+    where = f"The container and directories of {on_host(node.name, node.host)} were not deleted"
     if state.node(node.name).container is ContainerStatus.UNKNOWN:
         return f"{where}. The host is unreachable, so the container may still be running."
     return f"{where}. The container is stopped."

@@ -68,8 +68,8 @@ class Removal:
         for host in self.hosts:
             if host.unread:
                 raise Refused(
-                    f"Cannot check which cluster owns {in_words(host.unread)}, because {host.host} "
-                    "has no pgha image to run the check in; nothing was changed.",
+                    f"{host.host} has no pgha image, so pgha cannot check which cluster owns "
+                    f"{in_words(host.unread)}; nothing was changed.",
                     next="inv build" if host.engine else "inv setup --dry-run",
                 )
         found = [
@@ -80,7 +80,10 @@ class Removal:
                 f"Cannot delete the data of {self._cluster}: some directories may belong to "
                 "another cluster or container; nothing was changed.",
                 next="inv config",
-                details=(*dict.fromkeys(found), "Without --data, destroy deletes no directory."),
+                details=(
+                    *dict.fromkeys(found),
+                    "To remove the cluster but keep its directories, run destroy without --data.",
+                ),
             )
 
     def stages(self) -> tuple[Stage, ...]:
@@ -198,7 +201,9 @@ class Removal:
         lines = [f"The cluster {self._cluster} is running. Clients will be disconnected."] * runs
         doomed = self._places() if self.data else ""
         if doomed:
-            lines.append(f"The cluster's current and moved-aside data will be deleted: {doomed}.")
+            lines.append(
+                f"All of the cluster's data will be deleted, including old copies: {doomed}."
+            )
             lines.append(self._about_backups(state))
         for node in () if self.data else state.nodes:
             if node.container is not ContainerStatus.MISSING and node.report:
@@ -247,7 +252,8 @@ class Removal:
             used = (p for c in host.of(self._cluster) for p in ownership.volumes_of(c))
             if other := tuple(path for path in used if path not in named):
                 yield (
-                    f"Keeping {in_words(other)} on {host.host}: only configured paths are deleted."
+                    f"Keeping {in_words(other)} on {host.host}: pgha deletes only the directories "
+                    "that the env file specifies."
                 )
         for host, node in self._nodes if self.data else ():
             kept, ours = repositories(host, self.provision), owned(host, node, self._cluster)

@@ -81,7 +81,7 @@ def objections(found: Inventory, node: Node, provision: Provision) -> Iterator[s
                 yield f"{where} on {found.host} belongs to the cluster {theirs} (see node.json)."
         for each in _strangers(found, cluster, real, repositories(found, provision)):
             theirs = each.labels.get(CLUSTER_LABEL, "")
-            whose = f" of the cluster {theirs}" if theirs else ""
+            whose = f" (cluster {theirs})" if theirs else ""
             yield f"The container {each.name}{whose} on {found.host} uses {path}."
 
 

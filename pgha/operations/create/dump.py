@@ -135,7 +135,8 @@ def after_take_over(
         raise _incomplete((*found.lacking, *differing), (*found.remarks, *notes), "")
     # Applications may be writing here already.
     counted = [
-        f"{line} The cause is writes made since this cluster took over from the source."
+        f"{line} The difference comes from writes made since this cluster took over from the "
+        "source."
         for line in differing
     ]
     return (*(counted or [_all_here(found, rows)]), *found.remarks, *notes)
@@ -146,10 +147,10 @@ def require_same_rows(facts: Mapping[str, Any]) -> None:
     that run may have been a trial."""
     if differing := tuple(left_out.other_rows(facts)):
         raise Refused(
-            "Cannot finish the migration: this cluster stopped replicating in an earlier run, and "
-            "its rows now differ from the source server's. Nothing was changed.",
-            next="if that was a test run: inv stop, then this command with --follow -f instead of "
-            "--take-over",
+            "Cannot finish the migration: an earlier --take-over stopped replication, and this "
+            "cluster's rows now differ from the source server's. Nothing was changed.",
+            next="to discard this copy and start over: inv stop, then this command with --follow "
+            "-f instead of --take-over",
             details=differing,
         )
 

@@ -262,9 +262,10 @@ def _at_risk(state: ClusterState, theirs: Original) -> str:
             "then will be missing from this cluster."
         )
     if theirs.clients:
+        clients = "; ".join(f"user {c.replace(' in ', ', database ', 1)}" for c in theirs.clients)
         return (
-            f"Clients are still connected to the source server ({', '.join(theirs.clients)}). "
-            "Anything they write from now on will be missing from this cluster."
+            f"Clients are still connected to the source server ({clients}). Anything they write "
+            "from now on will be missing from this cluster."
         )
     return ""
 

@@ -8,12 +8,12 @@ from dataclasses import replace
 
 from pgha.checks.networks import network_obstacles
 from pgha.checks.preflight import (
+    aside_in_words,
     begun_with_force,
     cut_off,
     foreign_directories,
     has_database,
     held,
-    in_words,
     is_ours,
     may_have_served,
     obstacles,
@@ -151,8 +151,7 @@ def empty_nodes(
             *_about_voters(topology),
             *_about_memory(site, provision),
             *(
-                f"{name}'s old files were moved to the subdirectory aside/{birth.stamp} (under "
-                f"{in_words(paths)})."
+                f"{name}'s old files were moved to {aside_in_words(paths, birth.stamp)}."
                 for name, paths in moved.items()
                 if paths
             ),
@@ -169,8 +168,8 @@ def _about_memory(site: Site, provision: Provision) -> Iterator[str]:
         if beside:
             others = f"{beside} other cluster{'s' if beside > 1 else ''}"
             yield (
-                f"{host.name} has {others}, so PostgreSQL and Pgpool-II are sized for "
-                f"1/{beside + 1} of its memory. Set MEMORY_MB to override this."
+                f"{host.name} also hosts {others}, so PostgreSQL and Pgpool-II are sized for "
+                f"1/{beside + 1} of the host's memory. Set MEMORY_MB to override this."
             )
 
 
@@ -288,7 +287,8 @@ def _require_no_cluster(state: ClusterState, site: Site, found: tuple[str, ...])
             next="inv status" if runs else "inv start",
             details=(
                 *found,
-                "To start over, stop the cluster and add -f. Its data is moved aside.",
+                "To start over, stop the cluster and rerun with -f. The existing data will be "
+                "moved aside.",
             ),
         )
 
@@ -297,9 +297,11 @@ def _refusal(found: tuple[str, ...], still_with_force: bool) -> Refused:
     """still_with_force: something would be in the way with -f too."""
     named = (c for c in ("inv build", "inv stop") if any(line.endswith(c) for line in found))
     remedy = next(named, "" if still_with_force else "inv init -f")
-    count = "One problem prevents" if len(found) == 1 else f"{len(found)} problems prevent"
+    count = "this problem" if len(found) == 1 else f"these {len(found)} problems"
     return Refused(
-        f"{count} creating the cluster; nothing was changed.", next=remedy, details=found
+        f"Cannot create the cluster because of {count}; nothing was changed.",
+        next=remedy,
+        details=found,
     )
 
 

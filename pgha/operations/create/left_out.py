@@ -77,8 +77,8 @@ def not_restored(facts: Mapping[str, Any], replication_user: str) -> Iterator[st
     yield from (f"Roles: {error}" for error in _first(roles["errors"]))
     if roles["taken"]:
         yield (
-            f"The source's role {replication_user} cannot be copied: the nodes use that name for "
-            "replication. Choose a different REPLICATION_USER."
+            f"The role '{replication_user}' cannot be copied, because this cluster uses that name "
+            "for its own replication user. Choose a different REPLICATION_USER."
         )
     if names := roles["bare"]:
         yield (

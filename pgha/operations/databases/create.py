@@ -149,8 +149,10 @@ def _notes(wanted: Wanted, found: DatabaseEntry | None, catalog: Catalog) -> tup
             f"For a new one and its URL: inv db.create {shlex.quote(name)}{flag} --new-password"
         )
     elif role is not None:
-        why = "An earlier run was interrupted, so " if role.untold else "From now on "
-        notes.append(f"{why}{owner} has a new password. Previous passwords no longer work.")
+        why = " because an earlier run was interrupted" if role.untold else ""
+        notes.append(
+            f"The role {owner} has a new password{why}. Previous passwords no longer work."
+        )
     if found is not None and found.public and not found.unfinished:
         notes.append(
             f"The existing database {name} still lets all roles connect (granted to PUBLIC)."

@@ -25,7 +25,10 @@ def db_delete(name: str, psql: Psql, catalog: Catalog) -> Plan:
     found = catalog.databases.get(name)
     if found is None:
         if any(role.group and role.unused for role in catalog.roles.values()):
-            return Plan(f"Drop leftover access roles ({name} does not exist)", stages(groups))
+            return Plan(
+                f"Drop the roles left over from deleted databases (there is no database {name})",
+                stages(groups),
+            )
         raise Refused(f"There is no database {name}. Nothing was changed.", next="inv db.list")
     # FORCE ends the sessions, also those that Pgpool-II and PgBouncer keep; new ones wait.
     drop = psql.run(f"DROP DATABASE {quote_identifier(name)} WITH (FORCE)")

@@ -138,7 +138,10 @@ def switch(found: DatabaseEntry, aside: str, psql: Psql, state: ClusterState) ->
         ),
     )
     # People see it only if a step fails.
-    note = f"If inv db.list shows {aside} (the old database, renamed), the load succeeded."
+    note = (
+        f"Could not confirm that the load finished. Run inv db.list to check: if it shows {aside} "
+        "(the old database, renamed), the load succeeded."
+    )
     return Plan(f"Replace the database {name}", steps, notes=(note,))
 
 

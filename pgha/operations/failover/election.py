@@ -173,8 +173,9 @@ def what_may_be_lost(state: ClusterState, election: Election, force: bool) -> st
     names = " and ".join(n.name for n in silent)
     if topology.quorum_commit:
         why = (
-            f"{len(election.voters)} of {len(topology.nodes)} nodes can vote ({topology.majority} "
-            f"needed), and {names} may have acknowledged writes that are missing on {heir.name}"
+            f"a safe failover needs {topology.majority} of {len(topology.nodes)} nodes, but only "
+            f"{len(election.voters)} can take part. {names} may have commits that are missing on "
+            f"{heir.name}"
         )
     else:
         why = f"replication is asynchronous, so {heir.name} may be missing writes from {names}"

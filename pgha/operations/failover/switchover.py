@@ -88,7 +88,8 @@ def failover(state: ClusterState, to: str | None = None, *, force: bool = False)
     heir = _heir(state, primary, to)
     if heir.name in state.topology.never_primary and not force:
         raise Refused(
-            f"Cannot switch over: NEVER_PRIMARY lists every available standby of {primary.name}.",
+            f"Cannot switch over: all available standbys of {primary.name} are excluded by "
+            "NEVER_PRIMARY. If another standby has failed, recover it first.",
             next="inv recovery",
         )
     if not force:
@@ -186,7 +187,7 @@ def _heir(state: ClusterState, primary: NodeState, to: str | None) -> NodeState:
             )
     if to is None:
         raise Refused(
-            f"No standby is streaming from {primary.name} to switch over to.", next="inv recovery"
+            f"Cannot switch over: no standby is streaming from {primary.name}.", next="inv recovery"
         )
     raise Refused(
         f"{to} is {state.node(to).role.value} and is not streaming from {primary.name}.",

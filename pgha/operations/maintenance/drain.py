@@ -52,7 +52,7 @@ def drain(state: ClusterState, provision: Provision, wanted: Drain) -> tuple[str
     primary = require_primary(state, "Nothing was changed.")
     if not node.answers:
         raise Refused(
-            f"{name} is not responding: {node.silence}. Nothing was changed.", next="inv status"
+            f"Cannot drain {name} ({node.silence}). Nothing was changed.", next="inv status"
         )
     require_spare(state, name)
     return f"Drain {name}", Work((), (move, stop) if node is primary else (stop,), notes, loses)

@@ -45,7 +45,8 @@ def require_image(state: ClusterState, purpose: str) -> None:
     """Raise Refused if a node's image is from before `pause` and `drain`."""
     if old := [n.name for n in state.answering if n.report and not n.report.knows_maintenance]:
         raise Refused(
-            f"The image of {' and '.join(old)} is too old for {purpose}. Nothing was changed.",
+            f"The image on {' and '.join(old)} is too old to support {purpose}. Nothing was "
+            "changed.",
             next="inv build, then inv apply",
         )
 

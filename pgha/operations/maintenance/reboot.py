@@ -49,7 +49,7 @@ def begin(state: ClusterState, boots: Mapping[str, str]) -> Plan:
             if drain.reason != REASON:
                 why = f"{described(drain)} End the drain first."
                 raise Refused(f"{why} Nothing was changed.", next=end_drain(drain.node))
-        return Plan(f"Resume the reboot of {', then '.join(left)}")
+        return Plan(f"Resume the rolling reboot (remaining: {', '.join(left)})")
     require_image(state, "a reboot")
     require_undrained(state)
     primary = require_primary(state, "No host was rebooted.")
@@ -104,7 +104,7 @@ def cancel(state: ClusterState) -> Plan:
         return Plan(
             "Mark the previous rolling reboot as finished",
             stages(told),
-            notes=("No host was left to reboot.",),
+            notes=("There are no more hosts to reboot.",),
         )
     if not listed.reboots:
         return Plan("No reboot is in progress.")

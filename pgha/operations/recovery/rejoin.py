@@ -24,6 +24,7 @@ from pgha.operations.steps import (
     start_container,
     steer,
 )
+from pgha.problem import on_host
 from pgha.protocol import verbs
 from pgha.protocol.report import Role, WalFault
 from pgha.settings.topology import Kind
@@ -210,7 +211,7 @@ def gone_note(node: NodeState) -> str:
 
 
 def _gone(node: NodeState) -> str:
-    return f"Some or all of {node.name}'s directories on {node.host} are missing."
+    return f"Some or all of the directories of {on_host(node.name, node.host)} are missing."
 
 
 def _anew(node: NodeState) -> str:
@@ -297,7 +298,7 @@ def keep_wal(state: ClusterState, name: str) -> Step:
 def admit(state: ClusterState, name: str) -> Step:
     primary = state.primary.name if state.primary else ""
     return Step(
-        f"Retain WAL for {name} on {primary} and add it to the quorum",
+        f"Add {name} to the quorum and make {primary} retain WAL for {name}",
         primary,
         has_role(primary, Role.PRIMARY),
         verb(verbs.Admit(name)),

@@ -11,7 +11,7 @@ import json
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
-from pgha.checks.preflight import held, in_words, obstacles_of
+from pgha.checks.preflight import aside_in_words, held, obstacles_of
 from pgha.checks.site import Site
 from pgha.commands import docker
 from pgha.commands.base import Command, Secret
@@ -21,6 +21,7 @@ from pgha.operations.plan import Plan, Run, Step, stages, unchecked, while_up
 from pgha.operations.poolers import pooler_as_others
 from pgha.operations.recovery.rejoin import admit, counted, keep_wal, kept, pgpools_to, primary_of
 from pgha.operations.steps import begin_container, complete, first_copy, follow, opening
+from pgha.problem import on_host
 from pgha.programs.sending import program
 from pgha.provision.certificates import names_of
 from pgha.provision.container import Provision
@@ -104,7 +105,7 @@ def replacement(
     moved = held(there, node)
     older = from_the_past(state, primary)
     return Plan(
-        f"Rebuild {name} on {node.host} as a replica of {primary.name}",
+        f"Rebuild {on_host(name, node.host)} as a replica of {primary.name}",
         stages(
             *network_stages(there, provision),
             tuple(introduce(topology.node(n.name), birth, topology.node(name)) for n in others),
@@ -128,10 +129,7 @@ def _notes(
     primary: str, name: str, absent: list[str], birth: Birth, moved: tuple[str, ...]
 ) -> Iterator[str]:
     if moved:
-        yield (
-            f"The previous files were moved to the subdirectory aside/{birth.stamp} (under "
-            f"{in_words(moved)})."
-        )
+        yield (f"The previous files were moved to {aside_in_words(moved, birth.stamp)}.")
     if absent:
         names, several = " and ".join(absent), len(absent) > 1
         yield (

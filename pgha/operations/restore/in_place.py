@@ -110,7 +110,8 @@ def preparation(state: ClusterState, provision: Provision, source: Origin, where
         alone = sum(node.carries_data for node in state.topology.nodes) == 1
         if state.primary is not None and state.primary.name == name and not alone:
             raise Refused(
-                f"{name} just became the primary, so the restore cannot delete its data for space.",
+                f"The restore needs to delete {name}'s data to free disk space, but cannot, "
+                f"because {name} just became the primary.",
                 next="inv status",
             )
     return Plan(

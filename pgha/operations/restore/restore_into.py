@@ -20,6 +20,7 @@ from pgha.operations.create.init import init
 from pgha.operations.plan import Plan, stages
 from pgha.operations.restore.staging import Origin
 from pgha.operations.startstop import stop
+from pgha.problem import on_host
 from pgha.provision.container import Provision
 from pgha.provision.keys import Birth
 from pgha.settings.topology import Node, Topology
@@ -162,7 +163,7 @@ def _found(site: Site, node: Node) -> Iterator[str]:
     if node.container in dict(site.of(node).containers):
         yield f"The container {node.container} already exists on {node.host}."
     if paths := held(site, node):
-        yield f"{node.name} has data on {node.host}: {in_words(paths)}."
+        yield f"{on_host(node.name, node.host)} already has data in {in_words(paths)}."
 
 
 def _mounted_elsewhere(site: Site, node: Node) -> Iterator[str]:
@@ -180,7 +181,7 @@ def require_apart(original: Topology, copy: Topology, file: str) -> None:
         return
     if shared := tuple(dict.fromkeys(_shared(original, copy))):
         raise Refused(
-            f"{file} uses resources of the cluster {original.cluster}; nothing was changed.",
+            f"{file} conflicts with the cluster {original.cluster}; nothing was changed.",
             details=(*shared, f"Correct {file}, or use --into with an unused cluster name."),
         )
 
@@ -194,7 +195,7 @@ def _shared(original: Topology, copy: Topology) -> Iterator[str]:
     for node in copy.nodes:
         theirs = [p for n in original.nodes if n.host == node.host for p in n.volumes.all()]
         if both := tuple(p for p in node.volumes.all() if any(_nested(p, t) for t in theirs)):
-            yield f"{node.name} shares paths with the cluster {original.cluster}: {in_words(both)}."
+            yield f"On {node.host}, the cluster {original.cluster} already uses {in_words(both)}."
 
 
 def _nested(one: str, other: str) -> bool:

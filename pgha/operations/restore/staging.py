@@ -103,7 +103,11 @@ def refusal(refused: Mapping[str, str], listing: Listing, until: RecoveryTarget)
     """Explain the `refused` of the verb `repository`, with what can be restored."""
     code, row = refused["code"], listing.row
     lives = tuple(map(life_in_a_line, listing.lives))
-    details = (*lives, "Choose one of the listed backup histories, and select it with --life ID.")
+    details = (
+        *lives,
+        "Each init, restore or upgrade starts a new set of backups, called a backup history. "
+        "Select one of those above with --life ID.",
+    )
     if code in ("which-life", "no-life"):
         return Refused(refused["error"], details=details if lives else ())
     details = details if len(lives) > 1 else ()

@@ -68,7 +68,10 @@ def _require_way(state: ClusterState, course: Course) -> None:
         message = f"Cannot roll back to PostgreSQL {old} until a majority of nodes is reachable."
         raise Refused(message, details=details, next=f"bring their hosts back, then {BACK}")
     if not course.has_old_data:
-        message = f"Cannot roll back: the PostgreSQL {old} data is gone, or its node is down."
+        message = (
+            f"Cannot roll back: no reachable node has the PostgreSQL {old} data. It was deleted, "
+            "or the node that holds it is down."
+        )
         otherwise = "inv restore --to TIME --into NAME, with a time before the upgrade"
         bring = f"bring that host back, then {BACK}"
         raise Refused(message, details=details, next=bring if unread else otherwise)

@@ -83,7 +83,7 @@ def require_ready(state: ClusterState, provision: Provision) -> None:
     require_empty(state, state.topology.names)
     if any(unapplied(state, fingerprint(provision.settings, provision.server.text))):
         raise Refused(
-            "Cannot upgrade while other settings changes are unapplied. Nothing was changed.",
+            "Cannot upgrade while other configuration changes are pending. Nothing was changed.",
             details=("The env file has changes other than POSTGRES_VERSION.",),
             next="apply them with the old POSTGRES_VERSION, or revert them until after the upgrade",
         )
@@ -92,7 +92,10 @@ def require_ready(state: ClusterState, provision: Provision) -> None:
 def obstacles(facts: Facts) -> Iterator[str]:
     """Yield what keeps any upgrade from working, with what helps."""
     if facts.closed:
-        yield f"These databases refuse connections: {_listed(facts.closed)}. Open or drop them."
+        yield (
+            f"These databases do not allow connections: {_listed(facts.closed)}. Run ALTER "
+            "DATABASE … ALLOW_CONNECTIONS true, or drop them."
+        )
     if facts.prepared:
         yield f"Commit or roll back these prepared transactions: {_listed(facts.prepared)}."
     if facts.idle_slots:
@@ -107,8 +110,8 @@ def against_links(state: ClusterState, sorted_otherwise: Sequence[str]) -> Itera
     yield from sorted_otherwise
     if not roles_of(state).later:
         yield (
-            "Too few standbys for pg_upgrade --link: it needs one spare standby, beyond the "
-            "commit quorum, to keep the old data for a rollback."
+            "Too few standbys for pg_upgrade --link: it needs an additional standby, which keeps "
+            "the old data for a rollback while the other nodes confirm commits."
         )
 
 
@@ -196,7 +199,10 @@ def costs(
     roles = roles_of(state)
     copied = [name for name in roles.first if by_dump and state.node(name).kind is Kind.DATA]
     copy = f", plus the time to copy the data to {' and '.join(copied)}" if copied else ""
-    said = [f"Clients will wait {_wait(result)}{copy}; only PgBouncer clients keep their sessions."]
+    said = [
+        f"Expected downtime: {_wait(result)}{copy}. PgBouncer clients will stay connected; all "
+        "others will be disconnected."
+    ]
     if facts.unlogged and not by_dump:
         said.append(f"Unlogged relations will be emptied: {_listed(facts.unlogged)}.")
     if by_dump:

@@ -16,8 +16,8 @@ if TYPE_CHECKING:
     from pgha.operations.execute import Outcome
 
 LIFE = (
-    "The ID of the backup history to restore from, as listed by `backups`. Each init, restore "
-    "or upgrade starts a new one."
+    "Which set of backups (backup history) to restore from. Each init, restore or upgrade starts "
+    "a new set; `backups` lists their IDs."
 )
 ACCEPT_LOSS = "If WAL is missing or damaged, restore up to the gap."
 
@@ -59,7 +59,7 @@ def backup(
     group=Group.BACKUPS,
     examples={
         "restore --to '10 minutes ago' --into before -e prod": (
-            "Restore the data of 10 minutes ago into a new cluster named 'before'."
+            "Restore the data as it was 10 minutes ago into a new cluster named 'before'."
         ),
         "restore --to '2026-12-21 10:30:00Z' --in-place -e prod": (
             "Roll this cluster back to 10:30 UTC on 21 December 2026."
@@ -73,7 +73,8 @@ def backup(
         "into NAME": "The new cluster's name; select it later with -e NAME.",
         "replace": "With --into: overwrite a cluster that an earlier restore created. pgha stops "
         "it and moves its data aside.",
-        "one-node": "With --into: give the copy one node, for staging or to try a migration.",
+        "one-node": "With --into: create a single-node cluster, for staging or to test a "
+        "migration.",
         "rehearse": "Test that the newest backup can be restored; nothing changes.",
         "in-place": "Restore into the existing cluster. Its current data is moved aside.",
         "life ID": LIFE,
@@ -138,8 +139,8 @@ def restore(
     },
     help={
         "key": "Print the public key to authorize on the SFTP server; contacts no host.",
-        "life ID": "List the backup history with this ID instead of the current one. Each "
-        "init, restore or upgrade starts a new one; `backups` shows the IDs.",
+        "life ID": "List an earlier set of backups (backup history). Each init, restore or "
+        "upgrade starts a new set; run without this flag to see the IDs.",
         "verify": "Read all archived WAL, and repair it from the nodes; exit code 1 if damage "
         "remains.",
     },

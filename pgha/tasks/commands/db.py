@@ -33,9 +33,10 @@ NAME = "The database's name."
         "write FILE": "Save the URL as DATABASE_URL in this dotenv file instead of printing it. "
         "The CA file goes into the same directory.",
         "new-password": "Reset the password of the database's owner if that role already exists.",
-        "direct": "The URL connects directly to the primary, bypassing Pgpool-II.",
+        "direct": "Print a URL that connects directly to the primary, bypassing Pgpool-II.",
         "pooler": "The URL connects through PgBouncer.",
-        "inside": "Print a URL for containers on the cluster's network, even if PUBLISH is set.",
+        "inside": "Print a URL with the internal Docker network address, even if ports are "
+        "published on the hosts (PUBLISH).",
         **URL_HELP,
     },
 )
@@ -140,7 +141,7 @@ def list_(c: Context, env: str | None = None, json: bool = False) -> Work:
 @cluster_task(
     "db.delete",
     group=Group.DATABASES,
-    examples={"db.delete shop -e prod": "Ask, then delete the database named shop."},
+    examples={"db.delete shop -e prod": "Delete the database shop after confirmation."},
     help={"name": NAME},
 )
 def delete(
@@ -180,7 +181,8 @@ def delete(
         "the same values as `restore --to`.",
         "table": "Only [SCHEMA.]TABLE, with its partitions. Default schema: public. Repeatable.",
         "plain": "Write SQL for psql instead of the custom format.",
-        "life ID": "With --at: the ID of the backup history to read, as listed by `backups`.",
+        "life ID": "With --at: which set of backups (backup history) to read. Each init, restore "
+        "or upgrade starts a new set; `backups` lists their IDs.",
         "accept-loss": "With --at: if WAL is missing or damaged, stop at the gap.",
     },
 )
@@ -241,7 +243,8 @@ def dump(
     help={
         "name": NAME,
         "file FILE": "The dump's file or directory. Default: standard input.",
-        "accept_no_footer": "Skip the truncation check, which looks for pg_dump's last comment.",
+        "accept_no_footer": "Load the dump even if it is missing pg_dump's 'dump complete' "
+        "footer and may be incomplete.",
     },
 )
 def load(

@@ -17,8 +17,8 @@ URL_HELP = {
     "or env.",
     "proxy HOST": "Connect through HAProxy at HOST or HOST:PORT (see the `proxy` command).",
     "ca-path PATH": "The path of the CA file on the application's machine.",
-    "fail-fast": "Make the client give up on a silent host after 1 s (libpq and pgjdbc only). A "
-    "brief network stall can then drop a session.",
+    "fail-fast": "Make the client give up on an unresponsive host after 1 s (libpq and pgjdbc "
+    "only). A brief network stall can then drop a session.",
 }
 
 
@@ -37,7 +37,8 @@ URL_HELP = {
         "database NAME": "The database. Default: postgres.",
         "direct": "Connect directly to the primary, bypassing Pgpool-II.",
         "pooler": "Connect through PgBouncer, at POOLER_PORT.",
-        "inside": "Print a URL for containers on the cluster's network, even if PUBLISH is set.",
+        "inside": "Print a URL with the internal Docker network address, even if ports are "
+        "published on the hosts (PUBLISH).",
         "read": "Connect directly to a standby, or to the primary if there is none.",
     },
 )

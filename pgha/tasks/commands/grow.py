@@ -15,7 +15,8 @@ from pgha.tasks.task import Group, cluster_task
     several=True,
     examples={"grow db2 ops@db3 -e prod": "Add a standby and a witness to a one-node cluster."},
     help={
-        "host": "A host to add: [USER@]HOST[:PORT]. Omit it if the cluster runs on this machine."
+        "host": "A host to add: [USER@]HOST[:PORT]. For a local cluster, omit it: the new nodes "
+        "also run on this machine."
     },
 )
 def grow(

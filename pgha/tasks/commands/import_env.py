@@ -41,7 +41,7 @@ def import_env(
     yes: bool = False,
     json: bool = False,
 ) -> Work:
-    """Convert db_ctl.sh's env.sh into an env file.
+    """Convert a legacy env.sh to pgha's format.
 
     Runs nothing in FILE and contacts no host. It reads each value as db_ctl.sh did, and reports the
     lines that a shell would read differently. It reports and skips variables that pgha does not

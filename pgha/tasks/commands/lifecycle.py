@@ -88,9 +88,8 @@ def build(
         "life ID": "With --from backup:CLUSTER: which backup history to restore. `backups` "
         "lists the IDs.",
         "accept-loss": "With --from backup:CLUSTER: if WAL is damaged, restore up to the damage.",
-        "trust-owners": "Continue even if constraints, indexes or generated columns call "
-        "functions written by ordinary roles. Copying the data may run those functions with "
-        "superuser privileges.",
+        "trust-owners": "Allow functions owned by non-superusers to run as superuser during the "
+        "copy (in constraints, indexes or generated columns). Use only if you trust their owners.",
     },
 )
 def init(
@@ -125,7 +124,10 @@ def init(
     if (life or accept_loss) and not (from_ or "").startswith(BACKUP):
         raise Usage("--life and --accept-loss are restore options. Add --from backup:CLUSTER.")
     if from_ == BACKUP:
-        raise Usage("--from backup:CLUSTER needs the other cluster's COMPOSE_PROJECT_NAME.")
+        raise Usage(
+            "In --from backup:CLUSTER, CLUSTER must be the source cluster's name (its "
+            "COMPOSE_PROJECT_NAME)."
+        )
 
     def work(cluster: Cluster, how: How) -> Outcome:
         if from_ is None:

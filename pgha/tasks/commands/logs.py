@@ -87,7 +87,8 @@ def _print(session: Session, found: Logs) -> None:
     examples={"report -e prod": "Write a diagnostic file for a support request."},
     help={
         "to FILE": "The output file or directory. Default: ./pgha-report-CLUSTER-TIME.txt.",
-        "since TIME": f"How far back to include logs. {SINCE} Default: 1d.",
+        "since TIME": "Include logs since this time: an age (10m, 2h, 3d) or a timestamp with "
+        "time zone. Default: 1d.",
         "include-data": "Include SQL and unrecognized log messages, which may contain user data.",
     },
 )

@@ -41,7 +41,7 @@ def new(
     json: bool = False,
     one_node: bool = False,
 ) -> Work:
-    """Write the env file of a new cluster.
+    """Create an env file for a new cluster.
 
     Generates random passwords and a unique name, directories and subnets. The first host runs the
     primary; with three or more hosts, the last runs the witness. Adds tasks.py and .gitignore if

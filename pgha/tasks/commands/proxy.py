@@ -22,7 +22,8 @@ if TYPE_CHECKING:
     trailing="database",
     examples={
         "proxy --write proxy -e prod": "Write the HAProxy files into proxy/, and print the URL.",
-        "proxy shop --user shop --address db -e prod": "Print the URL for a Compose project.",
+        "proxy shop --user shop --address db -e prod": "Print the database URL for an app that "
+        "reaches the proxy as the Compose service 'db'.",
     },
     help={
         "write DIRECTORY": "The output directory. Default: proxy/.",

@@ -85,7 +85,7 @@ def cancel(
             was = cluster.cancel(int(pid), terminate=terminate, node=node, dry_run=session.dry_run)
         what = f"Session {was.pid}" if terminate else f"The statement of session {was.pid}"
         done = f"{'would be' if session.dry_run else 'was'} {'ended' if terminate else 'cancelled'}"
-        title = f"{what} ({was.user} in {was.database}) {done}."
+        title = f"{what} (user {was.user}, database {was.database}) {done}."
         if json:
             document = {"ok": True, "dry_run": session.dry_run, "title": title}
             session.printer.document({**document, "session": asdict(was)})
@@ -125,12 +125,12 @@ def _idle_groups(session: Session, idle: Sequence[sessions.Session]) -> None:
     """Name the clients with many idle sessions, so that a connection leak can be found."""
     groups = dict[str, list[int]]()
     for each in sorted(idle, key=lambda each: -(each.state_s or 0.0)):
-        client = f"{each.user}@{each.database} from {each.client or 'the local socket'}"
+        client = f"{each.client or 'the local socket'} (user {each.user}, database {each.database})"
         groups.setdefault(client, []).append(each.pid)
     for client, pids in groups.items():
         if len(pids) >= MANY_IDLE:
             session.printer.say(
-                f"{len(pids)} idle sessions: {client}. Idle longest: PID {pids[0]}."
+                f"{len(pids)} idle sessions from {client}. PID {pids[0]} has been idle the longest."
             )
 
 

@@ -25,7 +25,8 @@ if TYPE_CHECKING:
     },
     help={
         "name": "The database.",
-        "since TIME": "Where to start: an age (30m, 3h, 2d) or a time with its zone. Default: 1h.",
+        "since TIME": "Start time: an age (30m, 3h, 2d) or a timestamp with time zone. Default: "
+        "1h.",
         "until TIME": "The end of the time span. Default: now.",
         "table": "Only transactions that changed this table.",
         "limit N": "How many of the largest deletes and updates to list. Default: 10.",
@@ -82,7 +83,7 @@ def _show(session: Session, database: str, found: Changes) -> None:
         if remedy := _remedy(session, database, each):
             printer.text("", f"  → {remedy}")
     if not found.transactions:
-        printer.say("No deletes, updates or DDL were found. --since extends the time span.")
+        printer.say("No deletes, updates or DDL were found. Use --since to look further back.")
     for note in found.notes:
         printer.say(note)
     if found.gaps:
@@ -137,7 +138,8 @@ def _typed(session: Session, command: str, *words: str) -> str:
         "xid": "The transaction ID, from `changes`.",
         "write FILE": "The SQL file. Default: standard output.",
         "triggers ON_OFF": "Whether table triggers fire when the SQL file restores the rows: on "
-        "or off. Without this flag, you must edit the file to choose, if the tables have triggers.",
+        "or off. If the tables have triggers and you omit this flag, you must set this in the "
+        "SQL file before running it.",
         "force": "Replace the file if it exists.",
     },
 )
@@ -159,7 +161,9 @@ def undo(
     if triggers not in (None, "on", "off"):
         raise Usage("--triggers takes on or off.")
     if json and write in (None, "-"):
-        raise Usage("--json needs --write FILE: both cannot go to standard output.")
+        raise Usage(
+            "--json needs --write FILE, because the JSON and the SQL cannot share standard output."
+        )
 
     def work(session: Session) -> object:
         if session.dry_run:

@@ -14,15 +14,15 @@ from pgha.tasks.task import Group, cluster_task
     group=Group.OPERATE,
     examples={
         "upgrade --rehearse -e prod": "Test the upgrade and estimate the downtime.",
-        "upgrade -e prod": "Upgrade to the POSTGRES_VERSION of the env file.",
+        "upgrade -e prod": "Upgrade to the POSTGRES_VERSION set in the env file.",
     },
     help={
         "rehearse": "Only test the upgrade on a copy, while the cluster keeps serving clients.",
         "by-dump": "Dump and restore all data if pg_upgrade --link cannot work. Adds downtime.",
         "back": "Roll back to the previous version. Asks first if writes would be lost.",
-        "trust-owners": "Continue even if constraints, indexes or generated columns call "
-        "functions written by ordinary roles. The upgrade may run those functions with superuser "
-        "privileges.",
+        "trust-owners": "Allow functions owned by non-superusers to run as superuser during the "
+        "upgrade (in constraints, indexes or generated columns). Use only if you trust their "
+        "owners.",
     },
 )
 def upgrade(

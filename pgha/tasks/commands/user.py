@@ -27,7 +27,8 @@ PASSWORD_HELP = {
     examples={
         "user.create shop -e prod": "Ask for the password, and create the role.",
         "user.create shop --password-file shop.pw -e prod": "Read the password from a file.",
-        "user.create reports --reads shop,blog -e prod": "Create a role that reads shop and blog.",
+        "user.create reports --reads shop,blog -e prod": "Create a role with read access to the "
+        "databases shop and blog.",
     },
     trailing="password",
     help={
@@ -74,7 +75,7 @@ def create(
     examples={"user.list -e prod": "List the roles."},
 )
 def list_(c: Context, env: str | None = None, json: bool = False) -> Work:
-    """List the roles, and what each owns, reads and writes."""
+    """List the roles, what they own, and their access."""
 
     def work(session: Session) -> object:
         from pgha.tasks.tables import print_users
@@ -138,7 +139,7 @@ def passwords(
     yes: bool = False,
     json: bool = False,
 ) -> Work:
-    """Set the passwords of many roles, also in Pgpool-II.
+    """Set many passwords in PostgreSQL and Pgpool-II.
 
     Use it after restoring a dump with roles. For connections without TLS, Pgpool-II needs each
     role's password. Passwords that already match are kept, so it is safe to repeat.

@@ -90,7 +90,7 @@ def test_where_all_is_well_it_says_so_and_ends_with_0() -> None:
         ),
         (
             replace(FACTS, ascii_only=("shop", "blog")),
-            *(Level.WARNING, "letters", "", "only ASCII letters in shop, blog"),
+            *(Level.WARNING, "letters", "", "use the C locale: shop, blog"),
         ),
         (
             replace(FACTS, mis_sorted=("shop",)),
@@ -207,7 +207,7 @@ def test_a_cluster_that_is_not_there_yet_is_no_fault() -> None:
     nowhere = NodeFacts("node-0", "node-0", exists=False)
     found = checkup(replace(FACTS, nodes=(nowhere,), verdict="down"))
     assert bad(found) == []
-    assert found.findings[-1].message.startswith("No cluster yet: inv init creates one")
+    assert found.findings[-1].message.startswith("No cluster found. Run inv init to create one")
     # Where nobody could look, nothing is said of a new one.
     unseen = replace(
         FACTS, nodes=(NodeFacts("node-0", "node-0"),), verdict="down", problems=(DOWN,)

@@ -53,7 +53,7 @@ def test_what_publish_opens_to_strangers_is_no_default_password_and_no_plain_tex
     taken = replace(facts, not_offered=(("127.0.0.1:5532", "address already in use"),))
     provision = replace(provision, settings=settings, topology=topology(settings))
     (found,) = obstacles(hosts.whole(rest=True), Site((taken,)), provision, force=False)
-    assert found.startswith("node-1 cannot publish 127.0.0.1:5532 on ")
+    assert found.startswith("Cannot publish 127.0.0.1:5532 on ")
 
 
 ETC = two_and_a_witness().node("node-0").volumes.etc_pgpool

@@ -15,11 +15,14 @@ NODES = {"a": {"10.1.0.1"}, "b": {"10.1.0.2"}}
     ("records", "remedies"),
     [
         ("10.1.0.1 10.1.0.2", []),
-        ("10.1.0.1", ["add an A record of db for 10.1.0.2"]),
-        ("10.1.0.1 10.1.0.2 fd00::1", ["remove the record of db for fd00::1"]),
+        ("10.1.0.1", ["add an A record for db pointing to 10.1.0.2"]),
+        ("10.1.0.1 10.1.0.2 fd00::1", ["remove the record that points db to fd00::1"]),
         (
             "10.1.0.1 10.1.0.9",
-            ["add an A record of db for 10.1.0.2", "remove the record of db for 10.1.0.9"],
+            [
+                "add an A record for db pointing to 10.1.0.2",
+                "remove the record that points db to 10.1.0.9",
+            ],
         ),
     ],
 )

@@ -129,8 +129,8 @@ def test_hosts_outside_join_the_swarm_that_others_are_in() -> None:
     assert (plan.head, plan.remote, plan.pool) == ("node-1", "192.168.56.11:2377", "")
     assert [(j.host, j.manager) for j in plan.joining] == [("node-0", True), ("node-2", True)]
     assert network_notes(of, provision()) == (
-        "The join tokens of the Swarm on node-1 are rotated afterwards, because they are visible "
-        "in process lists while node-0 and node-2 join.",
+        "After node-0 and node-2 join the Swarm on node-1, pgha rotates the join tokens, because "
+        "joining exposes them in the process list.",
     )
 
 
@@ -138,8 +138,8 @@ def test_a_swarm_with_too_few_managers_is_remarked_upon() -> None:
     first = member("node-0", of=("node-0",))
     others = [member(n, manager=False, of=("node-0",)) for n in ("node-1", "node-2")]
     assert network_notes(site(first, *others), provision()) == (
-        "The Swarm of node-0 has 1 manager. While a manager is down, no database container can "
-        "start. Use `docker node promote` to get three managers, which tolerate one failure.",
+        "The Swarm of node-0 has 1 manager. If it goes down, no database container can start. "
+        "Use `docker node promote` to get three managers, which tolerate one failure.",
     )
 
 
@@ -264,8 +264,8 @@ def test_the_network_that_a_swarm_took_for_itself_is_found_before_anything_is_ma
     hosts = [replace(m, networks=(*m.networks, ingress)) for m in map(member, NAMES)]
     found = network_obstacles(site(*hosts), provision())
     assert found[0] == (
-        "10.0.0.0/24 (postgres-cluster-backend) overlaps with the network ingress (10.0.0.0/24), "
-        "used by Swarm, on node-0."
+        "On node-0, the network postgres-cluster-backend (10.0.0.0/24) overlaps with Swarm's "
+        "network ingress (10.0.0.0/24)."
     )
     assert len(found) == 3
 
@@ -304,8 +304,9 @@ def test_a_swarm_that_is_not_in_order_is_named(seen: SwarmInfo, said: str) -> No
 def test_a_swarm_whose_managers_are_others_is_refused_with_the_command_that_helps() -> None:
     workers = [member(n, manager=False, of=("node-8", "node-9")) for n in NAMES]
     assert swarm_obstacles(site(*workers), provision()) == (
-        "None of the cluster's hosts is a Swarm manager. Run docker node promote node-0.example or "
-        "node-1.example or node-2.example on a manager (192.168.56.18:2377, 192.168.56.19:2377).",
+        "None of the cluster's hosts is a Swarm manager. On a manager (192.168.56.18:2377, "
+        "192.168.56.19:2377), promote one of them, for example: docker node promote "
+        "node-0.example",
     )
 
 

@@ -237,7 +237,7 @@ def test_what_else_may_be_lost_by_the_time_of_the_answer_is_asked_anew() -> None
         site.state = cluster(ahead, standby("node-1"), away, of=three_hosts())
         return len(asked_for) == 1
 
-    with pytest.raises(Refused, match=r"at least 4096 bytes of WAL.*did not confirm"):
+    with pytest.raises(Refused, match=r"did not confirm.*at least 4096 bytes of WAL"):
         site.cluster.failover(force=True, confirm=yes_once)
     first, second = asked_for
     assert "amount unknown" in first

@@ -88,7 +88,7 @@ def test_pg_encs_entry_is_found_among_its_chatter() -> None:
         "trying to read key from file /etc/pgpool2/pgpoolkey\n\nqQ==\npool_passwd string: AESqQ==\n"
     )
     assert pgpool.parse_encrypted(output, 1) == ("AESqQ==",)
-    with pytest.raises(ValueError, match="printed 0 pool_passwd strings, not 1"):
+    with pytest.raises(ValueError, match="encrypted 0 of 1 passwords"):
         pgpool.parse_encrypted("trying to read key from file /etc/pgpool2/pgpoolkey\n", 1)
 
 

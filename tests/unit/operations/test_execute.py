@@ -135,7 +135,7 @@ def test_stages_run_one_after_the_other() -> None:
 
 def test_a_step_whose_needs_do_not_hold_is_not_done() -> None:
     world = Told(HEALTHY)
-    with pytest.raises(Failed, match='"b" requires that the moon is full') as failure:
+    with pytest.raises(Failed, match='"b" unless the moon is full') as failure:
         run(world, step("a"), step("b", needs=always(False)))
     assert failure.value.details == ("node-1 was last seen as standby.", "Already done: a.")
     assert failure.value.next == "inv status"
@@ -215,10 +215,7 @@ def test_a_result_that_does_not_come_fails_with_what_was_last_seen() -> None:
     ) as failure:
         run(world, step("a", ensures=always(False)))
     assert failure.value.next == "inv status"
-    assert failure.value.details == (
-        "node-1 was last seen as standby.",
-        "No earlier step was completed.",
-    )
+    assert failure.value.details == ("node-1 was last seen as standby.",)
 
 
 def test_nobody_waits_for_what_will_not_come() -> None:
@@ -265,7 +262,7 @@ def test_a_step_that_must_not_fail_ends_the_plan_and_the_others_failures_are_tol
     plan = Plan("all", stages(spare("b"), step("c"), step("d")))
     with pytest.raises(Failed, match="c broke") as failure:
         execute(plan, HEALTHY, world, recorder)
-    assert failure.value.details == ("b is away.", "No earlier step was completed.")
+    assert failure.value.details == ("b is away.",)
     assert "do d" not in world.log
 
 
@@ -335,10 +332,7 @@ def test_a_plan_of_which_only_a_part_could_fail_tells_its_notes_too() -> None:
 def test_a_plan_that_nothing_was_done_of_has_no_notes_to_tell() -> None:
     with pytest.raises(Failed) as failure:
         execute(noted(step("a", needs=always(False))), HEALTHY, Told(HEALTHY), Listener())
-    assert failure.value.details == (
-        "node-1 was last seen as standby.",
-        "No earlier step was completed.",
-    )
+    assert failure.value.details == ("node-1 was last seen as standby.",)
 
 
 class Watched(Model):

@@ -133,9 +133,7 @@ def test_who_was_left_out_by_a_promotion_by_force_is_not_started_as_the_last_pri
     out = {"left_out_by": "node-1", "left_out_in": 100}
     old = stopped("node-0", Role.PRIMARY, timeline=3, **out)
     error = refusal(cluster(old, unknown("node-1"), stopped("node-2", Role.WITNESS, **out)))
-    assert (
-        "node-0 reports that a failover began to replace it (election number 100)" in error.message
-    )
+    assert "node-0 reports that a failover away from node-0 was started" in error.message
     assert error.next == "inv failover"
 
 
@@ -159,7 +157,7 @@ def test_two_that_were_the_primary_of_one_term_are_refused() -> None:
         stopped("node-1", Role.PRIMARY),
         stopped("node-2", Role.WITNESS),
     )
-    assert "node-0 and node-1 both hold a primary's data" in refusal(state).message
+    assert "node-0 and node-1 are both marked as primary" in refusal(state).message
 
 
 def test_the_primary_of_the_later_term_wins() -> None:
@@ -184,13 +182,13 @@ def test_a_failover_that_was_begun_must_be_finished(voted: int) -> None:
         stopped("node-2", Role.WITNESS, timeline=3, term=4),
     )
     error = refusal(state)
-    assert "a failover began" in error.message
+    assert "a failover away from" in error.message
     assert error.next == "inv failover"
 
 
 def test_where_the_primary_was_fenced_a_standby_must_be_promoted() -> None:
     error = refusal(cluster(fenced("node-0"), standby("node-1"), idle_witness("node-2")))
-    assert "demoted: node-0" in error.message
+    assert "node-0 had been stopped and demoted" in error.message
     assert error.next == "inv failover"
 
 
@@ -258,7 +256,7 @@ def test_a_node_that_does_not_answer_is_stopped_by_its_container() -> None:
 
 def test_a_host_that_does_not_answer_is_named() -> None:
     plan = stop(cluster(primary("node-0"), unknown("node-1"), witness("node-2")))
-    assert plan.notes == ("node-1 was not stopped because localhost is unreachable.",)
+    assert plan.notes == ("Could not stop node-1 on localhost: its host is unreachable.",)
 
 
 def test_only_paused_containers_are_refused() -> None:

@@ -18,7 +18,10 @@ def test_who_is_away_learns_it_when_it_is_back() -> None:
         user_delete(SETTINGS, "app"),
     ):
         (told,) = operation(STATE).notes
-        assert told == "node-1 is not responding. Its Pgpool-II is updated when it is back."
+        assert told == (
+            "node-1 is not responding. Its Pgpool-II configuration will be updated when the node "
+            "is back."
+        )
 
 
 def test_where_all_answer_nothing_more_is_said() -> None:

@@ -346,8 +346,8 @@ def test_a_file_without_a_project_has_a_name_all_the_same(desk: Path) -> None:
         (b"PCP_USER=d\xf6ner", {}, 2, "expected UTF-8 text"),
         (b"A=1\n" * 300_000, {}, 2, "too large"),
         (None, {}, 2, "cannot be read: No such file"),
-        (b"", {"into": "../x"}, 2, "--into must be a NAME"),
-        (b"", {"into": ""}, 2, "--into must be a NAME"),
+        (b"", {"into": "../x"}, 2, "--into takes a name"),
+        (b"", {"into": ""}, 2, "--into takes a name"),
     ],
 )
 def test_what_is_wrong_is_said_and_nothing_is_written(

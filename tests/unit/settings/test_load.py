@@ -254,7 +254,7 @@ def test_secrets_do_not_show() -> None:
 # ---- Bad input: each makes exactly one line
 
 PORT = "a port from 1 to 65535"
-SERVICE_PORT = f"{PORT} except 22, 5439, 9898 and, with monitoring, 5438"
+SERVICE_PORT = f"{PORT} (reserved: 22, 22, 22; also 5438 if monitoring is on)"
 NODE = "a host name (up to 63 letters, digits and inner '-', '_', '.')"
 APART = "the directories must be different and not nested"
 NO_COLON = "a path without ':', ',' or control characters"
@@ -792,7 +792,7 @@ def test_a_file_that_is_no_text_is_refused_with_its_line(place: Path) -> None:
     with pytest.raises(Usage) as caught:
         load("bad.env", environ={}, cwd=place)
     assert caught.value.details == (
-        "bad.env:2: expected UTF-8 text, but this is another encoding, such as Latin-1",
+        "bad.env:2: expected UTF-8 text, but this is in another encoding, such as Latin-1",
     )
 
 

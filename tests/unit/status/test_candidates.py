@@ -81,7 +81,7 @@ def test_a_node_of_never_primary_takes_over_only_by_force():
 
 def test_a_switchover_waits_for_a_standby_that_may_lead():
     state = five("NEVER_PRIMARY=node-2,node-3", unknown("node-1"))
-    with pytest.raises(Refused, match="NEVER_PRIMARY lists every available standby of node-0"):
+    with pytest.raises(Refused, match="standbys of node-0 are excluded by NEVER_PRIMARY"):
         failover(state)
     assert status_of(state).as_dict()["failures_tolerated"] == 0
 

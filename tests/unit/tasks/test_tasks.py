@@ -253,7 +253,7 @@ def test_beside_others_tasks_a_command_that_is_there_twice_is_wrong_usage(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     argv = ("db.status", "mine", "db.build", "db.status")
-    with pytest.raises(WrongUsage, match=r"db\.status was given twice") as wrong:
+    with pytest.raises(WrongUsage, match=r"`db\.status` was given twice") as wrong:
         parse_all(*argv, of=mounted())
     assert (wrong.value.code, wrong.value.next) == (2, "inv --no-dedupe …")
     monkeypatch.setattr("sys.argv", ["inv", "--no-dedupe", *argv])

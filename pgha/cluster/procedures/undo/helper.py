@@ -36,7 +36,7 @@ _CLEANUP_S = 20
 _REFUSALS = {
     "nothing": "",
     "no-backup": "inv backup",
-    "no-room": "free up disk space on any node, then run the command again",
+    "no-room": "free up disk space on at least one node, then run the command again",
     **dict.fromkeys(("gap", "loss", "lost"), "inv backups --verify"),
 }
 

@@ -69,5 +69,5 @@ def move_diverged(archive: Path, history: commands.History, timeline: int) -> st
     if not wrong:
         return ""
     return move_files(
-        archive, wrong, f"The WAL files next to this note diverged from timeline {timeline}."
+        archive, wrong, f"The WAL files in this directory diverged from timeline {timeline}."
     )

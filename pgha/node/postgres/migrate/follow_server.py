@@ -49,8 +49,12 @@ class Diverged(Failed):
     """The copy has WAL that the other server lost in a failover."""
 
     def __init__(self) -> None:
-        what = "This node has WAL that the source server lost in a failover"
-        super().__init__("diverged", f"{what}. Rerun with --follow to copy the source again.")
+        what = (
+            "The source server failed over and is now missing WAL that this node already received"
+        )
+        super().__init__(
+            "diverged", f"{what}. Run `init --from URI --follow` again to make a new copy."
+        )
 
 
 def told(node: Node) -> Mirror | None:
@@ -121,8 +125,8 @@ def take_over(node: Node, term: int, superuser_password: str) -> str:
     if found is None or not found.left:
         raise Refused(
             "no-mirror",
-            "Cannot finish the migration: this node has not completed its replication from the "
-            "source server.",
+            "Cannot finish the migration: this node has not yet caught up with the source server "
+            "and detached from it.",
         )
     _keep_agent_out()
     postgres.stop(STUCK_S)
@@ -170,7 +174,10 @@ def _copy(node: Node, source: Source) -> None:
     (size,) = ask(source, "SELECT sum(pg_tablespace_size(oid)) FROM pg_tablespace;\n")
     disk = os.statvfs(paths.VOLUME)
     if lack := room.shortage(int(size), disk.f_bavail * disk.f_frsize):
-        raise Refused("no-room", f"{node.node} has no space to copy {source.address}: {lack}")
+        raise Refused(
+            "no-room",
+            f"Not enough disk space on {node.node} for a copy of {source.address}: {lack}",
+        )
     _drop_slot(node, source)
     # pg_basebackup would make it after its checkpoint: another node's may have removed WAL by then.
     ask(source, commands.slots_sql((_slot(node),)))

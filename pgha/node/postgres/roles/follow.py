@@ -105,7 +105,9 @@ def follow(
     before = read_assignment()
     lead.require_current(before, term)
     if source == node.node:
-        raise Refused("unknown-node", f"Cannot replicate from {source}: that is this node itself.")
+        raise Refused(
+            "unknown-node", f"Cannot replicate from {source}: a node cannot replicate from itself."
+        )
     node.member(source)
     role = Role.WITNESS if node.kind == "witness" else Role.STANDBY
     wait_s = BUSY_S if timeout_s > BUSY_S else 0.0

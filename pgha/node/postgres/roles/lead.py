@@ -41,7 +41,7 @@ def require_not_primary(node: Node) -> None:
 
 def require_current(told: Assignment, term: int, code: str = "old-term") -> None:
     if told.term > term:
-        raise Refused(code, f"Aborted: primary election {term} was superseded by {told.term}.")
+        raise Refused(code, "Aborted because a newer failover or switchover has started.")
 
 
 def slots_sql(node: Node) -> str:
@@ -118,7 +118,7 @@ def revive(node: Node, term: int) -> str:
     require_data_node(node)
     told = read_assignment()
     if (told.role, told.term, told.stopped) != (Role.PRIMARY, term, False):
-        raise Refused("not-primary", f"This node is no longer primary (election number {term}).")
+        raise Refused("not-primary", "This node is no longer the primary.")
     if data.pid() is None:
         _require_own_log(term)
         gate.close()
@@ -152,7 +152,7 @@ def confirm(node: Node, term: int, wait_s: float = 0.5) -> str:
     """
     assignment = read_assignment()
     if (assignment.role, assignment.term) != (Role.PRIMARY, term) or data.pid() is None:
-        raise Refused("not-primary", f"This node is no longer primary (election number {term}).")
+        raise Refused("not-primary", "This node is no longer the primary.")
     names = assignment.voters or tuple(m.name for m in node.nodes)
     others = ", ".join(commands.quote_literal(name) for name in names if name != node.node)
     needed = len(names) // 2 if node.quorum_commit else 0
@@ -329,7 +329,9 @@ def _reserve_numbers(node: Node, timeline: int, term: int) -> None:
     in pg_wal, where followers fetch every number's file from, and in the archive.
     """
     if term <= timeline:
-        why = f"its data is already on timeline {timeline}"
+        why = (
+            f"promotion must start a newer timeline, and its data is already on timeline {timeline}"
+        )
         raise Refused("old-term", f"Cannot promote this node to timeline {term}: {why}.")
     pg_wal, archive = paths.DATA / "pg_wal", Path(node.archive)
     if (pg_wal / commands.history_name(term)).exists():

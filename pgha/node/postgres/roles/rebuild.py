@@ -155,9 +155,11 @@ def _require_room(node: Node, source: str) -> None:
     aside_is_used = (paths.VOLUME / aside.NAME).is_dir()
     lack = room.shortage(coming, disk.f_bavail * disk.f_frsize)
     if lack:
-        where = f" Old data that was moved aside is in {paths.VOLUME / aside.NAME}."
+        where = f" Old data is stored in {paths.VOLUME / aside.NAME}."
         raise Refused(
-            "no-room", f"{node.node} has no space to copy {source}: {lack}{where * aside_is_used}"
+            "no-room",
+            f"Not enough disk space on {node.node} for a copy of {source}: "
+            f"{lack}{where * aside_is_used}",
         )
 
 

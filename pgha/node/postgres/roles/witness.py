@@ -156,7 +156,9 @@ def make_way(node: Node, source: upstream.Upstream, end: wal.End | None) -> str:
         at = left.get(timeline, 0)
         if at is not None and (start >= at or (not fits and start + wal.SEGMENT_BYTES > at)):
             wrong.append(file)
-    note = f"The WAL next to this note diverged from {source.name}'s timeline {source.timeline}."
+    note = (
+        f"The WAL files in this directory diverged from {source.name}'s timeline {source.timeline}."
+    )
     if not wrong and _is_behind(end, source):
         # What is missing is nowhere any more. It goes on where its slot is.
         wrong = [f for f in Path(node.archive).iterdir() if commands.is_segment(f.name)]

@@ -37,9 +37,7 @@ def open_to_all(term: int) -> None:
     with only_writer():
         told = read_assignment()
         if (told.role, told.term) != (Role.PRIMARY, term):
-            raise Refused(
-                "not-primary", f"This node is no longer primary (election number {term})."
-            )
+            raise Refused("not-primary", "This node is no longer the primary.")
         _write(_lets_in())
     postgres.reload()
 

@@ -101,7 +101,11 @@ def _of_role(name: str, role: dict[str, Any] | None) -> tuple[str, ...]:
         (not role["limited"], f"CONNECTION LIMIT or VALID UNTIL can lock out the role {name}."),
         # Where the database is gone, that is said.
         (role["enters"] is not False and role["reads"], f"The role {name} is missing privileges."),
-        (not role["triggers"], f"Login triggers can lock out {name} (no event_triggers=off)."),
+        (
+            not role["triggers"],
+            f"A login trigger could block the role '{name}', because event_triggers is not turned "
+            "off for that role.",
+        ),
         (_opens(role["verifier"], password_of(name)), f"The role {name} has the wrong password."),
     )
     return tuple(sentence for holds, sentence in found if not holds)

@@ -133,8 +133,9 @@ def require_beginning(end: End, upstream: Upstream) -> None:
     if not is_beginning_of(end.timeline, end.lsn, upstream.history, upstream.timeline):
         raise Refused(
             "diverged",
-            f"This node's WAL has diverged from {upstream.name}'s (timeline {upstream.timeline}):"
-            f" it ends at {show_lsn(end.lsn)} of timeline {end.timeline}.",
+            f"This node's WAL has diverged from {upstream.name}'s. This node is at "
+            f"{show_lsn(end.lsn)} on timeline {end.timeline}; {upstream.name} is on timeline "
+            f"{upstream.timeline}.",
         )
 
 

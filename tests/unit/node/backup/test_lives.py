@@ -80,7 +80,7 @@ def test_an_lsn_is_restored_from_the_newest_backup_before_it() -> None:
 
 
 def test_a_point_that_is_nowhere_is_refused() -> None:
-    with pytest.raises(Refused, match="no restore point release"):
+    with pytest.raises(Refused, match="restore point 'release' was not found"):
         find(Repository("db", RecoveryTarget("name", "release")))
 
 
@@ -91,7 +91,7 @@ def test_a_point_before_a_segment_that_cannot_be_read_may_not_be_the_newest_of_i
     )
     found = route.route(A, wal, RecoveryTarget("name", "release"))
     assert (found.stop, found.lost) == (0x6000028, "000000010000000000000007")
-    with pytest.raises(Refused, match="unless it is in 000000010000000000000007"):
+    with pytest.raises(Refused, match="It may be in 000000010000000000000007"):
         route.route(A, wal, RecoveryTarget("xid", "812"))
 
 

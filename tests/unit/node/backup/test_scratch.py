@@ -17,5 +17,5 @@ def test_only_directories_that_no_process_uses_are_swept(tmp_path, monkeypatch):
 
 
 def test_a_backup_that_does_not_fit_is_refused(tmp_path):
-    with pytest.raises(Refused, match="may use only half"):
+    with pytest.raises(Refused, match="twice its size"):
         scratch.require_room(tmp_path, 1 << 60)

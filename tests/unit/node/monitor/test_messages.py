@@ -67,7 +67,7 @@ def test_degraded_is_told_after_a_minute():
 def test_the_last_node_says_no_more_than_it_knows():
     nodes = Monitors()
     (message,) = nodes.see(ALONE, 3600)
-    assert "node-2 cannot reach node-0, node-1. Writes have stopped, or" in message.text
+    assert "node-2 cannot reach node-0, node-1, so it cannot tell whether" in message.text
     assert kinds(nodes.see(NO_STANDBY, 60)) == ["degraded"]
 
 

@@ -302,7 +302,7 @@ def test_what_is_in_the_data_stays() -> None:
     with pytest.raises(Refused) as refusal:
         applied("POSTGRES_USER=boss")
     assert refusal.value.details == (
-        "POSTGRES_USER is postgres in this cluster, but is set to boss.",
+        "POSTGRES_USER is postgres in this cluster, but boss in your new settings.",
     )
 
 

@@ -39,8 +39,8 @@ def test_a_new_image_replaces_one_pooler_after_the_other_once_its_clients_have_f
     work = applied(POOLED, pooled(image="sha256:old"))
     assert [(c.name, c.cost) for c in work.changes] == [("pooler's image", Cost.POOLER)]
     assert titles(work) == [
-        *("Let clients finish on node-0's PgBouncer", "Start node-0's PgBouncer"),
-        *("Let clients finish on node-1's PgBouncer", "Start node-1's PgBouncer"),
+        *("Drain client connections from node-0's PgBouncer", "Start node-0's PgBouncer"),
+        *("Drain client connections from node-1's PgBouncer", "Start node-1's PgBouncer"),
     ]
     *turns, _logins = work.turns
     assert all(len(stage) == 1 for turn in turns for stage in turn.operation(HEALTHY).stages)
@@ -70,7 +70,7 @@ def test_poolers_encrypt_before_postgresql_insists_on_it():
 
 def test_poolers_that_are_not_wanted_any_more_let_their_clients_finish():
     assert titles(applied("", pooled()))[-2:] == [
-        "Let clients finish on node-1's PgBouncer",
+        "Drain client connections from node-1's PgBouncer",
         "Remove node-1's PgBouncer",
     ]
 

@@ -51,9 +51,9 @@ def test_its_own_directories_go(found: Inventory) -> None:
     [
         (stock(etc={"cluster": "shop-2"}), "belongs to the cluster shop-2"),
         (stock(data={"inside": {f"{DATA}/etc": "copy"}}), "belongs to the cluster copy"),
-        (stock(OURS, container("other-node-0", "other", DATA)), "of the cluster other"),
+        (stock(OURS, container("other-node-0", "other", DATA)), "(cluster other)"),
         (stock(container("app", "", f"{DATA}/files")), "The container app"),
-        (stock(container(NODE.container, "shop", "/elsewhere")), "uses /elsewhere"),
+        (stock(container(NODE.container, "shop", "/elsewhere")), "mounts /elsewhere"),
         (replace(stock(container("app", "", "/link")), real={"/link": DATA}), "container app"),
     ],
 )

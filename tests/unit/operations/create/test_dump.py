@@ -182,7 +182,7 @@ def test_what_a_dump_does_not_bring_is_named_in_the_plan_and_fails_the_command(d
         ({"roles": {"changed": ["", "web"]}}, "the settings of all roles, web", True),
         ({"app": {"errors": ["CREATE INDEX i: no"]}}, "app: CREATE INDEX i: no", False),
         ({"roles": {"errors": ["GRANT a TO b: no"]}}, "GRANT a TO b: no", False),
-        ({"roles": {"taken": True}}, "The source's role repl cannot be copied", False),
+        ({"roles": {"taken": True}}, "The role 'repl' cannot be copied", False),
         ({"roles": {"bare": ["web"]}}, "have none: web", False),
     ],
 )
@@ -202,9 +202,8 @@ def test_what_is_copied_and_works_otherwise_is_only_a_note():
 def test_after_a_take_over_other_counts_fail_only_if_clients_were_still_there():
     found, rows = understood(DOCUMENT, 17, follows=True), {"app": [1500, 1502]}
     assert after_take_over(found, rows, (), at_risk=False) == (
-        "app has 1,500 rows in this cluster and 1,502 on the source. "
-        "The cause is writes made since this "
-        "cluster took over from the source.",
+        "app has 1,500 rows in this cluster and 1,502 on the source. The difference comes from "
+        "writes made since this cluster took over from the source.",
     )
     with pytest.raises(Failed):
         after_take_over(found, rows, (), at_risk=True)
@@ -220,5 +219,5 @@ def test_a_take_over_fails_without_the_rows_of_unlogged_tables():
 
 def test_a_take_over_of_an_earlier_trial_is_not_todays():
     require_same_rows(facts())
-    with pytest.raises(Refused, match="stopped replicating in an earlier run"):
+    with pytest.raises(Refused, match="an earlier --take-over stopped replication"):
         require_same_rows(facts(app={"differing": ["a.t"]}))

@@ -249,7 +249,7 @@ def test_a_standby_on_an_older_timeline_is_refused() -> None:
 
 
 def test_where_nobody_streams_nobody_takes_over() -> None:
-    with pytest.raises(Refused, match="No standby is streaming") as refusal:
+    with pytest.raises(Refused, match="no standby is streaming") as refusal:
         failover(cluster(primary("node-0"), down("node-1", upstream="node-0"), witness("node-2")))
     assert refusal.value.next == "inv recovery"
 
@@ -438,7 +438,7 @@ def test_a_fetch_is_passed_over_where_the_votes_show_that_nothing_is_lacking() -
 
 def test_without_a_majority_it_is_refused_and_the_sentence_says_what_would_help() -> None:
     state = cluster(GONE, standby("node-1"), unknown("node-2", "connection refused"))
-    with pytest.raises(Refused, match=r"1 of 3 nodes can vote \(2 needed\)") as refusal:
+    with pytest.raises(Refused, match=r"needs 2 of 3 nodes, but only 1 can") as refusal:
         failover(state)
     assert refusal.value.next == "inv failover --to node-1 --force"
     assert "node-2: connection refused." in refusal.value.details
@@ -447,7 +447,9 @@ def test_without_a_majority_it_is_refused_and_the_sentence_says_what_would_help(
 def test_force_says_what_may_be_lost_and_makes_a_cluster_of_those_that_answer() -> None:
     state = cluster(GONE, standby("node-1"), unknown("node-2"))
     plan = failover(state, force=True)
-    assert plan.loses.startswith("Acknowledged writes may be lost: 1 of 3 nodes can vote")
+    assert plan.loses.startswith(
+        "Acknowledged writes may be lost: a safe failover needs 2 of 3 nodes, but only 1 can"
+    )
     assert argument(plan, "Promote node-1", "voters") == "node-1"
 
 
@@ -458,7 +460,9 @@ def test_force_lets_a_primary_go_on_whose_followers_are_gone(to: str | None) -> 
     state = cluster(primary("node-1", timeline=2), *gone)
     plan = failover(state, to, force=True)
     assert plan.title == "Promote node-1: node-1 is waiting for replicas that are unavailable"
-    assert plan.loses.startswith("Acknowledged writes may be lost: 1 of 3 nodes can vote")
+    assert plan.loses.startswith(
+        "Acknowledged writes may be lost: a safe failover needs 2 of 3 nodes, but only 1 can"
+    )
     assert argument(plan, "Promote node-1", "voters") == "node-1"
 
 
@@ -588,7 +592,7 @@ def test_a_node_whose_rewind_was_cut_off_is_asked_for_nothing(force: bool) -> No
         of=three_and_a_witness(),
     )
     if not force:
-        with pytest.raises(Refused, match=r"2 of 4 nodes can vote \(3 needed\)") as refusal:
+        with pytest.raises(Refused, match=r"needs 3 of 4 nodes, but only 2 can") as refusal:
             failover(state)
         assert "node-0: its pg_rewind was interrupted." in refusal.value.details
         assert refusal.value.next == "inv failover --to node-2 --force"
@@ -623,7 +627,7 @@ def test_a_majority_that_was_left_out_by_force_does_not_go_on_unasked() -> None:
 def test_a_witness_that_lost_its_log_has_no_voice() -> None:
     """With it went what it may have acknowledged: node-0's disk may have that."""
     empty = idle_witness("node-2", lsn=None)
-    with pytest.raises(Refused, match=r"1 of 3 nodes can vote \(2 needed\)") as refusal:
+    with pytest.raises(Refused, match=r"needs 2 of 3 nodes, but only 1 can") as refusal:
         failover(cluster(GONE, standby("node-1"), empty))
     assert "node-2: its WAL is missing." in refusal.value.details
 
@@ -632,7 +636,7 @@ def test_a_witness_that_lost_its_log_has_no_voice_while_a_verb_is_at_work_on_it(
     state = cluster(GONE, standby("node-1"), idle_witness("node-2", lsn=None))
     empty = state.node("node-2")
     busy = replace(empty, report=replace(empty.report, busy="tend"))
-    with pytest.raises(Refused, match=r"1 of 3 nodes can vote \(2 needed\)") as refusal:
+    with pytest.raises(Refused, match=r"needs 2 of 3 nodes, but only 1 can") as refusal:
         failover(state.with_nodes(busy))
     assert "node-2: its WAL is missing." in refusal.value.details
 
@@ -701,7 +705,7 @@ def test_of_four_voters_whose_primary_is_gone_three_vote_and_both_others_follow(
 
 def test_of_four_voters_two_are_no_majority() -> None:
     state = four(GONE, unknown("node-1"), idle_witness("node-3"))
-    with pytest.raises(Refused, match=r"2 of 4 nodes can vote \(3 needed\)") as refusal:
+    with pytest.raises(Refused, match=r"needs 3 of 4 nodes, but only 2 can") as refusal:
         failover(state)
     assert refusal.value.next == "inv failover --to node-2 --force"
     plan = failover(state, force=True)

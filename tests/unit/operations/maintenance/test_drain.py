@@ -84,7 +84,7 @@ def test_the_clients_of_its_pooler_finish_before_it_stops():
     node = state.node("node-1")
     state = state.with_nodes(replace(node, report=replace(node.report, pooler=True)))
     assert plans(state, "node-1", pooled)[0].titles[3:] == (
-        "Let clients finish on node-1's PgBouncer",
+        "Drain client connections from node-1's PgBouncer",
         "Remove node-1's PgBouncer",
         "Stop all services on node-1",
     )

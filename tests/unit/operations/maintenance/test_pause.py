@@ -84,7 +84,8 @@ def test_status_tells_of_a_pause_without_calling_anybody():
     assert seen["failures_tolerated"] == 0
     assert [(p["message"], p["remedy"]) for p in seen["problems"]] == [
         (
-            "Automatic failover is paused until 2026-12-23 04:26:40 UTC, by ann@desk: new switch.",
+            "Automatic failover is paused until 2026-12-23 04:26:40 UTC. Paused by ann@desk "
+            "(reason: new switch).",
             "inv resume",
         )
     ]

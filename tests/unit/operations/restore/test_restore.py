@@ -87,10 +87,12 @@ def test_a_backup_is_advised_only_if_no_life_has_one() -> None:
 
 def test_lives_that_ran_side_by_side_are_listed_with_their_last_commits() -> None:
     assert refused("which-life", replace(LISTING, lives=(OWN, DRILL))).details == (
-        "5c1e09aa: began 1970-01-01 00:16:40Z, created by init; last commit 1970-01-01 01:48:20Z",
-        "0000d111: began 1970-01-01 00:50:00Z, restored from 5c1e09aa; no commit was found; "
+        "ID '5c1e09aa': began 1970-01-01 00:16:40Z, created by init; last commit 1970-01-01 "
+        "01:48:20Z",
+        "ID '0000d111': began 1970-01-01 00:50:00Z, restored from 5c1e09aa; no commit was found; "
         "not restorable",
-        "Choose one of the listed backup histories, and select it with --life ID.",
+        "Each init, restore or upgrade starts a new set of backups, called a backup history. "
+        "Select one of those above with --life ID.",
     )
 
 

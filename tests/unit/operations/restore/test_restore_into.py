@@ -91,7 +91,7 @@ def test_a_name_that_no_copy_can_have_is_refused_at_once(prod: Cluster, name: st
     ("kept", "why"),
     [
         ("COMPOSE_PROJECT_NAME", "Both have COMPOSE_PROJECT_NAME=shop"),
-        ("VOLUME_ROOT", "shares paths with the cluster shop"),
+        ("VOLUME_ROOT", "the cluster shop already uses"),
         ("POSTGRES_FRONTEND_SUBNET", "overlaps with a subnet of shop"),
     ],
 )
@@ -101,7 +101,7 @@ def test_an_env_file_that_has_something_of_the_original_is_refused_at_once(
     values = beside(prod.settings, "copy", [])
     values[kept] = str(getattr(prod.settings, kept.lower()))
     (tmp_path / "env/copy.env").write_text("".join(f"{k}={v}\n" for k, v in values.items()))
-    with pytest.raises(Refused, match=r"env/copy\.env uses resources of the cluster") as refusal:
+    with pytest.raises(Refused, match=r"env/copy\.env conflicts with the cluster") as refusal:
         prod.restore("latest", "copy", replace=True)
     assert why in refusal.value.details[0]
     assert refusal.value.next == ""

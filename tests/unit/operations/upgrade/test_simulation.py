@@ -152,7 +152,7 @@ def test_no_node_gives_up_its_new_data_while_the_only_old_ones_are_away():
     model, provision = begin("witness")
     upgrade(model, provision)
     model.nodes["node-1"].reachable = False
-    with pytest.raises(Refused, match="the PostgreSQL 17 data is gone"):
+    with pytest.raises(Refused, match="no reachable node has the PostgreSQL 17 data"):
         go_back(model, provision, agrees=True)
     assert course_of(model.whole()).is_finished
 

@@ -86,7 +86,7 @@ def test_a_copy_that_would_fill_the_disk_is_refused_with_both_numbers() -> None:
     assert shortage(100 * GIB, 200 * GIB) == ""
     assert shortage(None, 0) == "", "nobody knows: it is tried"
     said = shortage(812 * GIB, 700 * GIB)
-    assert "the data to copy is 812.0 GB, and 700.0 GB are free" in said
+    assert "812.2 GB needed (with headroom), 700.0 GB free" in said
     assert "another 112.2 GB" in said
 
 

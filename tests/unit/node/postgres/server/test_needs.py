@@ -59,7 +59,7 @@ def test_nothing_is_wrong_where_all_is_as_init_made_it(node: Node) -> None:
         ({"limited": True}, "CONNECTION LIMIT or VALID UNTIL can lock out"),
         ({"enters": False}, "is missing privileges"),
         ({"reads": False}, "is missing privileges"),
-        ({"triggers": True}, "(no event_triggers=off)"),
+        ({"triggers": True}, "event_triggers is not turned off"),
         ({"home": None, "enters": None}, "The database postgres does not exist"),
         ({"home": False}, "is set to limit or deny logins"),
     ],
