@@ -48,6 +48,11 @@ class Refused(PghaError):
     exit_code = 3
 
 
+def declined(prompt: str) -> Refused:
+    """Return the error for a question that was not answered with yes."""
+    return Refused(f'You did not confirm, so nothing was changed. The prompt was: "{prompt}"')
+
+
 class Locked(PghaError):
     """Somebody else's command is at work on this cluster."""
 

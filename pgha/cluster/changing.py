@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from pgha.cluster.connections import Access
 from pgha.cluster.held import Held, held_here, holding, in_a_task
 from pgha.commands import docker
-from pgha.errors import Failed, PghaError, Refused
+from pgha.errors import Failed, PghaError, Refused, declined
 from pgha.limits import DOCKER_S, SETTLES_PAUSE_S
 
 if TYPE_CHECKING:
@@ -94,9 +94,7 @@ class Changing:
                         next="inv status",
                     )
                 plan = now  # something else may be lost now: that is another question
-            raise Refused(
-                f'You did not confirm, so nothing was changed. The prompt was: "{plan.loses}"'
-            )
+            raise declined(plan.loses)
 
     def in_turn(
         self, command: str, prepare: Prepare, *, dry_run: bool, confirm: Confirm | None = None
@@ -130,9 +128,7 @@ class Changing:
             if self._listener is not None and work.changes and not dry_run:
                 self._listener.planned(whole)
             if work.loses and not dry_run and not (confirm and confirm(whole)):
-                raise Refused(
-                    f'You did not confirm, so nothing was changed. The prompt was: "{work.loses}"'
-                )
+                raise declined(work.loses)
             for turn in () if dry_run else work.turns:
                 with after(done):
                     outcome = self._taken(command, turn)

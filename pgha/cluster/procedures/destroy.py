@@ -15,7 +15,7 @@ from pgha.cluster.procedures.certificates import authority_file
 from pgha.cluster.procedures.hosts import change_units
 from pgha.cluster.procedures.swarm import firewall_removal, run_on_hosts
 from pgha.cluster.repository import ship_newest
-from pgha.errors import Failed, PghaError, Refused
+from pgha.errors import Failed, PghaError, Refused, declined
 from pgha.hosts.container_keys import KeyCache, cache_directory
 from pgha.limits import GONE_S, SETTLES_PAUSE_S
 from pgha.operations.cleanup.destroy import Removal, shipper, stop_and_ship
@@ -43,9 +43,7 @@ def destroy(context: Context, *, data: bool, dry_run: bool, confirm: Confirm | N
         if dry_run:
             return Outcome(plan, (), state, 0.0)
         if plan.loses and not (confirm and confirm(plan)):
-            raise Refused(
-                f'You did not confirm, so nothing was changed. The prompt was: "{plan.loses}"'
-            )
+            raise declined(plan.loses)
         done = list[StepDone]()
         for part in _parts(context, removal, state):
             with after(done):

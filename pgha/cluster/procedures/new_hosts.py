@@ -18,7 +18,7 @@ from pgha.cluster.context import Context
 from pgha.cluster.procedures.setup import Part, host_parts, preparation, run_parts, units_part
 from pgha.cluster.procedures.swarm import tend_swarm
 from pgha.cluster.repository_guard import before_new_hosts
-from pgha.errors import Refused, Usage
+from pgha.errors import Refused, Usage, declined
 from pgha.operations.apply.electorate import Electorate
 from pgha.operations.apply.members import require_ready
 from pgha.operations.execute import Outcome, unseen
@@ -91,9 +91,7 @@ class NewHosts:
             return Outcome(plan, (), unseen(access.topology), 0.0)
         with self.context.changing.locked_for_all(self._command):
             if plan.loses and not (confirm and confirm(plan)):
-                raise Refused(
-                    f'You did not confirm, so nothing was changed. The prompt was: "{plan.loses}"'
-                )
+                raise declined(plan.loses)
             outcomes, state = run_parts(access, self._parts(joining))
         done = tuple(step for outcome in outcomes for step in outcome.done)
         notes = (*(note for outcome in outcomes for note in outcome.plan.notes), *plan.notes)

@@ -16,7 +16,7 @@ from pgha.cluster.connections import Access
 from pgha.cluster.context import Context
 from pgha.commands import docker
 from pgha.commands.docker_answers import parse_images
-from pgha.errors import Failed, PghaError, Refused, Usage
+from pgha.errors import Failed, PghaError, Refused, Usage, declined
 from pgha.images.inputs import BUILD_LABEL
 from pgha.limits import DIRECTORIES_S, DOCKER_S
 from pgha.operations.cleanup import prune as planning
@@ -64,9 +64,7 @@ def prune(
             return replace(seen, removed=due)
         plan = planning.prune(due, hosts, seen.cluster)
         if not (confirm and confirm(plan)):
-            raise Refused(
-                f'You did not confirm, so nothing was changed. The prompt was: "{plan.loses}"'
-            )
+            raise declined(plan.loses)
         # The lock does not hold agents: one may have begun a rewind while we waited for the answer.
         hosts, now = _look(access)
         free = {(each.host, each.name) for each in now.found if not each.kept}

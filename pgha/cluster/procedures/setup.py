@@ -26,7 +26,7 @@ from pgha.cluster.procedures.create import create
 from pgha.cluster.procedures.hosts import build_image, change_units
 from pgha.cluster.procedures.lifecycle import start
 from pgha.cluster.procedures.swarm import settled, tend_swarm
-from pgha.errors import Failed, PghaError, Refused
+from pgha.errors import Failed, PghaError, Refused, declined
 from pgha.images.base import tool_here
 from pgha.images.build import lacks_base, look_at_images
 from pgha.images.plan import named
@@ -70,9 +70,7 @@ def setup(context: Context, *, dry_run: bool, confirm: Confirm | None) -> Outcom
         return _foreseen(context, plan, systems)
     with context.changing.locked_for_all("setup"):
         if plan.loses and not (confirm and confirm(replace(plan, title=_title(access)))):
-            raise Refused(
-                f'You did not confirm, so nothing was changed. The prompt was: "{plan.loses}"'
-            )
+            raise declined(plan.loses)
         outcomes, state = run_parts(access, _parts(context, found, confirm))
     whole = _as_one(access, [outcome.plan for outcome in outcomes], systems)
     whole = replace(whole, notes=(*whole.notes, _NEXT))

@@ -129,7 +129,7 @@ def _notes(
     primary: str, name: str, absent: list[str], birth: Birth, moved: tuple[str, ...]
 ) -> Iterator[str]:
     if moved:
-        yield (f"The previous files were moved to {aside_in_words(moved, birth.stamp)}.")
+        yield f"The previous files were moved to {aside_in_words(moved, birth.stamp)}."
     if absent:
         names, several = " and ".join(absent), len(absent) > 1
         yield (

@@ -141,7 +141,7 @@ def list_(c: Context, env: str | None = None, json: bool = False) -> Work:
 @cluster_task(
     "db.delete",
     group=Group.DATABASES,
-    examples={"db.delete shop -e prod": "Delete the database shop after confirmation."},
+    examples={"db.delete shop -e prod": "Delete the database 'shop' after confirmation."},
     help={"name": NAME},
 )
 def delete(
