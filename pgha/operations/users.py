@@ -152,7 +152,7 @@ def own_passwords(settings: Settings) -> Operation:
         if away and any(_of_version_0_1(node) for node in state.answering):
             raise Refused(
                 f"{' and '.join(away)} {'are' if len(away) > 1 else 'is'} unreachable and would "
-                "miss the new passwords, because nodes with this old image do not sync passwords. "
+                "miss the new passwords. (With a newer image, nodes fetch them when they return.) "
                 "Nothing was changed.",
                 next="inv status",
             )

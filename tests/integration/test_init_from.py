@@ -197,7 +197,7 @@ SET ROLE owner; CREATE TABLE t AS SELECT 1 AS n;
 """)
         closed, secret, passwords = copy(cluster, server, user="owner", check=1).splitlines()
         assert "closed is skipped" in closed
-        assert "secret is skipped because the user cannot read public.hidden" in secret
+        assert "secret is skipped because the --from user cannot read public.hidden" in secret
         assert "have none: boss, owner" in passwords
         assert here(cluster, "SELECT n, pg_has_role('member', 'team', 'USAGE') FROM t", "mine") == (
             "1|t"

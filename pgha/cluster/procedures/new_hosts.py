@@ -58,7 +58,7 @@ class NewHosts:
         source = self.source
         if overridden := [name for name in edits if name in source.environ]:
             raise Refused(
-                f"{self._command} must change {' and '.join(overridden)} in {source.shown}, but "
+                f"`{self._command}` must change {' and '.join(overridden)} in {source.shown}, but "
                 "your shell or SECRETS_COMMAND overrides the file. Remove the override. Nothing "
                 "was changed."
             )

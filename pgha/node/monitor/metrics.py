@@ -22,7 +22,7 @@ HELP = {
     "problems_needing_a_person": "Problems that need attention and will not resolve automatically.",
     "failures_tolerated": "How many nodes can fail before writes stop. Omitted once they stop.",
     "role": "1 if the `role` label is this node's current role, else 0.",
-    "term": "Sequence number of the latest election of a primary that this node has seen.",
+    "term": "Number of the latest primary election seen by this node.",
     "voters_heard": "Nodes that this node's agent gets heartbeats from, including itself.",
     "accepts_writes": "1 on the primary if commits replicate and Pgpool-II and PgBouncer respond.",
     "endpoint_up": "1 if the last probe through this node's Pgpool-II or PgBouncer passed.",

@@ -141,7 +141,7 @@ def begin(
             "The nodes already contain cluster data. Nothing was changed.",
             next="inv status",
             details=(
-                "To start over, run inv stop, then this command with -f. The existing data is "
+                "To start over, run inv stop, then repeat `init` with -f. The data will be "
                 "moved to aside/ subdirectories, not deleted.",
             ),
         )

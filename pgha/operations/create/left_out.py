@@ -32,7 +32,7 @@ def by_a_dump(document: Mapping[str, Any]) -> Iterator[str]:
             yield f"The database {name} is skipped: {each['why'] or 'the user may not connect'}."
         elif not can_be_dumped(each):
             tables = listed(each["unreadable"])
-            yield f"The database {name} is skipped because the user cannot read {tables}."
+            yield f"Database {name} is skipped because the --from user cannot read {tables}."
         else:
             yield from _of_a_database(each, standby=document["standby"])
     if names := document["subscriptions"]:

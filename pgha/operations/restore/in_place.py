@@ -81,7 +81,7 @@ def _require_all(state: ClusterState, source: Origin) -> None:
         raise Refused("The nodes' image is too old to restore this backup.", next="inv apply")
     if state.term >= source.term:
         raise Refused(
-            f"The restore was cancelled because the cluster is unstable: it attempted {SPARE_TERMS}"
+            f"The restore was cancelled because the nodes attempted {SPARE_TERMS}"
             " or more failovers during the restore. The nodes' data is unchanged.",
             next="inv status",
         )

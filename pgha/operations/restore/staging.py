@@ -82,8 +82,8 @@ def require_same_major(source: Origin, to: str) -> None:
     """Raise Refused if the data are of another version than the cluster that is to get them."""
     if source.major:
         raise Refused(
-            f"{source.until} is before the upgrade from PostgreSQL {source.major}, and can only be "
-            "restored into a cluster of that version. Nothing was changed.",
+            f"The data as of {source.until} predates an upgrade, and can only be restored into a "
+            f"PostgreSQL {source.major} cluster. Nothing was changed.",
             next=shlex.join(("inv", "restore", "--to", to, "--into", "before-upgrade")),
         )
 

@@ -36,7 +36,7 @@ def notify(
     def work(session: Session) -> str:
         if not test:
             again = session.printer.caller.again("--test")
-            raise Usage("notify requires --test. Real alerts are sent automatically.", next=again)
+            raise Usage("This command only sends test alerts. Add --test.", next=again)
         with session.cluster() as cluster:
             found = cluster.test_alerts(dry_run=session.dry_run)
         node = found[0].node

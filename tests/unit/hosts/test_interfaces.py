@@ -27,7 +27,7 @@ def test_ports_and_certificates_get_its_first_address(name, address):
 
 
 @pytest.mark.parametrize(
-    ("told", "said"), [(TOLD, "Available: eth1, lo, tun0"), (Unreachable("No route."), "No route.")]
+    ("told", "said"), [(TOLD, "it has eth1, lo, tun0"), (Unreachable("No route."), "No route.")]
 )
 def test_one_without_an_address_is_named_once_with_the_reason(told, said):
     nodes = provision_of("PUBLISH=eth").topology.nodes

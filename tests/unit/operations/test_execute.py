@@ -394,7 +394,7 @@ def test_a_node_that_never_tells_what_it_is_is_named():
     world = Mute(HEALTHY, becomes_true_after=10_000)
     needed = step("a", needs=has_role("node-0", Role.PRIMARY))
     seen = HEALTHY.with_nodes(*world.observe())
-    with pytest.raises(Failed, match="but node-0 did not respond in time") as failure:
+    with pytest.raises(Failed, match="node-0 did not respond in time") as failure:
         execute(Plan("all", ((needed,),)), seen, world, Listener())
     assert failure.value.exit_code == 1
     assert UNTOLD_S < world.clock < UNTOLD_S + 5

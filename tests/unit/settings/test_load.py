@@ -254,7 +254,7 @@ def test_secrets_do_not_show() -> None:
 # ---- Bad input: each makes exactly one line
 
 PORT = "a port from 1 to 65535"
-SERVICE_PORT = f"{PORT} (reserved: 22, 22, 22; also 5438 if monitoring is on)"
+SERVICE_PORT = f"{PORT} (reserved: 22, 5439, 9898; also 5438 if monitoring is on)"
 NODE = "a host name (up to 63 letters, digits and inner '-', '_', '.')"
 APART = "the directories must be different and not nested"
 NO_COLON = "a path without ':', ',' or control characters"

@@ -110,7 +110,7 @@ def test_the_primary_leaves_last_and_nothing_is_copied_while_applications_wait()
 
 
 def test_writes_that_could_be_left_behind_are_asked_about():
-    assert "app in shop" in taken_over(mirrors(), clients=("app in shop",)).loses
+    assert "user app, database shop" in taken_over(mirrors(), clients=("app in shop",)).loses
     assert "earlier `init --take-over`" in taken_over(mirrors(left=True)).loses
 
 
