@@ -59,7 +59,9 @@ def test_one_server_reboots_grows_and_dies_without_losing_a_row(bare, tmp_path):
 
             started = app.psql("SELECT pg_postmaster_start_time()")
             # test_one_node.py interrupts the steps that do not concern the hosts.
-            of_hosts = "Install docker|Export|Load|Add node-1 to|Label|service on node-1"
+            of_hosts = (
+                "Install docker|Export|Load|Add node-1 to(?! the quorum)|Label|service on node-1"
+            )
             hosts, env = ["node-1", "node-2"], tmp_path / "env/prod.env"
             assert grow_with_interruptions(env, environ, hosts, of_hosts) >= 6
             assert app.psql("SELECT pg_postmaster_start_time()") == started

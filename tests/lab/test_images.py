@@ -219,7 +219,7 @@ def test_a_host_that_is_lost_in_the_middle_is_named_and_the_other_has_the_image(
     said = document(building)
     assert said["exit_code"] == 1
     assert "node-1" in said["error"]
-    assert any(line.endswith("is on node-0 and node-2.") for line in said["details"])
+    assert any(line.endswith("is present on node-0 and node-2.") for line in said["details"])
     healed.heal()
     assert images.ids()["node-2"] == made
     assert images.ids().get("node-1") != made
