@@ -163,7 +163,7 @@ def test_a_named_role_comes_from_its_network_alone_and_a_change_ends_no_session(
 
 def test_the_superuser_comes_and_replicates_only_from_where_he_is_named(site):
     done = site.allow(f"{site.office}.0/24,postgres@{site.office}.2,replication@{site.office}.2")
-    assert f"postgres from {site.office}.2/32" in done["changes"][0]["warning"]
+    assert f"from {site.office}.2/32 as postgres" in done["changes"][0]["warning"]
     site.holds(["node-0"], office={*ORDINARY, "postgres"}, home=set())
     site.holds_in_the_lobby(office={*ORDINARY, "postgres"}, home=set())
     ways = site.ways("office")

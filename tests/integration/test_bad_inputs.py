@@ -512,7 +512,7 @@ def test_doctor_names_a_subnet_that_init_refuses(tmp_path: Path) -> None:
     subnet = "{{(index .IPAM.Config 0).Subnet}}"
     taken = docker("network", "inspect", "bridge", "--format", subnet).strip()
     settings = {"COMPOSE_PROJECT_NAME": f"{PREFIX}-way", "POSTGRES_FRONTEND_SUBNET": taken}
-    says = f"{taken} ({PREFIX}-way-frontend) overlaps with the network bridge ({taken})"
+    says = f"{PREFIX}-way-frontend ({taken}) overlaps with the network bridge ({taken})"
     for command in ("doctor", "init"):
         done = Runner(tmp_path)(Case(command, (command,), 3, says, settings))
         assert (done.code, says in done.stdout + done.stderr) == (3, True), done

@@ -236,9 +236,9 @@ def test_a_witness_without_its_log_makes_no_majority(tmp_path: Path) -> None:
         for file in Path(cluster.client.topology.node("node-2").volumes.postgres_archive).iterdir():
             shutil.rmtree(file) if file.is_dir() else file.unlink()
         docker("start", cluster.container("node-2"))
-        assert "(2 needed)" in refused(cluster, "its WAL is missing")
+        assert "needs 2 of 3 nodes" in refused(cluster, "its WAL is missing")
         with at_work(cluster, "node-2"):
-            assert "(2 needed)" in refused(cluster, "its WAL is missing", "--dry-run")
+            assert "needs 2 of 3 nodes" in refused(cluster, "its WAL is missing", "--dry-run")
         cluster.inv("start")
         cluster.inv("recovery", check=None)
         cluster.becomes("healthy")
