@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.chaos.world import ChaosCluster
+from tests.extent import ALL
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -22,9 +23,10 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.skip(reason=why))
 
 
-@pytest.fixture(scope="session")
+# In the long suite, other files bring their own clusters, and an idle one would starve those.
+@pytest.fixture(scope="module" if ALL else "session")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ChaosCluster]:
-    """One for all of a worker's scenarios: each begins and ends healthy."""
+    """Scenarios share it: each begins and ends healthy."""
     name = f"chaos-{os.environ.get('PYTEST_XDIST_WORKER', 'alone')}"
     made = ChaosCluster(name, tmp_path_factory.mktemp(name))
     try:
