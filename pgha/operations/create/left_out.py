@@ -29,7 +29,7 @@ def by_a_dump(document: Mapping[str, Any]) -> Iterator[str]:
     for each in document["databases"]:
         name = each["name"]
         if not each["open"]:
-            yield f"The database {name} is skipped: {each['why'] or 'the user may not connect'}."
+            yield f"Database {name} is skipped: {each['why'] or 'the user may not connect'}."
         elif not can_be_dumped(each):
             tables = listed(each["unreadable"])
             yield f"Database {name} is skipped because the --from user cannot read {tables}."
