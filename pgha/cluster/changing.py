@@ -305,7 +305,11 @@ class Changing:
             if error.refused and listener.untouched:
                 raise Refused(f"{error.message} Nothing was changed.", next=error.next) from error
             raise
-        return Outcome(plan, outcome.done, world.whole(), outcome.seconds)
+        last = world.whole()
+        if outcome.state.primary is not None and last.primary is None:
+            # Callers read the primary from the outcome, and a busy one may only have been late.
+            last = world.whole(patient=True)
+        return Outcome(plan, outcome.done, last, outcome.seconds)
 
     def _look_at_links(self, error: VerbError) -> None:
         """A node did not reach the primary: where the network is why, say so, and what helps."""

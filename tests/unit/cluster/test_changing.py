@@ -1,0 +1,29 @@
+"""What a command returns after its last step."""
+
+from dataclasses import replace
+from types import SimpleNamespace
+
+from pgha.cluster.changing import Changing
+from pgha.operations.failover.switchover import failover
+from tests.unit.builders import provision_of
+from tests.unit.model import Model
+
+
+class BusyPrimary(Model):
+    """After the switchover, the new primary responds only to a patient look."""
+
+    clean_fences = 1.0
+
+    def whole(self, *, rest=False, patient=False):
+        state = super().whole(rest=rest)
+        late = replace(state.node("node-1"), report=None, late=True)
+        return state if patient else state.with_nodes(late)
+
+
+def test_the_outcome_names_a_primary_that_responds_late():
+    world = BusyPrimary.healthy(provision_of("").topology)
+    access = SimpleNamespace(world=world, reach=SimpleNamespace(hosts=tuple))
+    state = world.whole(patient=True)
+    plan = failover(state, "node-1")
+    outcome = Changing(access, None, "ann")._carried_out("failover", plan, state)
+    assert outcome.state.primary.name == "node-1"
