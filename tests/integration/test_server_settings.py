@@ -165,8 +165,9 @@ def test_a_standby_starts_though_its_primary_has_more_connections(cluster) -> No
 
 
 def test_apply_finishes_an_interrupted_restart_of_the_primary(cluster) -> None:
+    write(cluster, "max_connections = 80\n")
     cluster.inv("init")
-    write(cluster, "max_connections = 60\n")
+    write(cluster, "max_connections = 60\n")  # Only a lower limit restarts the primary in place.
     listener = Interrupter("Stop PostgreSQL on node-0")
     loaded = Cluster.load(str(cluster.env), environ={}, cwd=cluster.env.parent, listener=listener)
     with pytest.raises(KeyboardInterrupt), loaded:
