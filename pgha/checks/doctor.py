@@ -264,8 +264,8 @@ def _outside(facts: Facts) -> Iterator[Problem]:
 def _letters(facts: Facts) -> Iterator[Problem]:
     if facts.ascii_only:
         message = (
-            "Full-text search and pg_trgm recognise only ASCII letters, and miss words with "
-            f"other letters, in databases that use the C locale: {', '.join(facts.ascii_only)}."
+            "Full-text search and pg_trgm miss non-ASCII words in databases that use the C "
+            f"locale: {', '.join(facts.ascii_only)}."
         )
         remedy = "Copy the data into new databases with a UTF-8 locale (docs/guides/upgrading.md)."
         yield warning("letters", None, message, remedy)

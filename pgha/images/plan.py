@@ -160,9 +160,9 @@ def about_pulling(settings: Settings) -> tuple[str, ...]:
     if not settings.docker_hub_image:
         return ()
     return (
-        f"pgha builds the image because {settings.docker_hub_image_name} on Docker Hub is not "
-        "published by the pgha project. To pull an image instead, set DOCKER_HUB_IMAGE_NAME to "
-        "one that you trust.",
+        f"pgha builds the image because {settings.docker_hub_image_name} on Docker Hub is not an "
+        "official image. To pull an image instead, set DOCKER_HUB_IMAGE_NAME to one that you "
+        "trust.",
     )
 
 

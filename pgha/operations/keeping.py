@@ -41,7 +41,7 @@ def told(node: NodeState) -> Limits | None:
 
 def _keep(name: str, limits: Limits) -> Step:
     kept = limits.wal_keep_max_mb
-    much = f"{kept} MB" if kept else "available disk space"
+    much = f"{kept} MB" if kept else "limited only by the disk"
     return while_up(
         f"Set WAL limits on {name} (retained WAL: {much}; WAL archive: {limits.archive_max_mb} MB)",
         name,

@@ -14,8 +14,8 @@ def require_no_owner_code(found: Mapping[str, Sequence[str]]) -> None:
     lines = [f"Database {name}: {each}" for name, objects in found.items() for each in objects]
     if lines:
         error = Refused(
-            "Restoring these objects could run code written by ordinary roles with superuser "
-            "privileges. Nothing was changed.",
+            "Restoring these objects could run other users' code as a superuser. Nothing was "
+            "changed.",
             details=(
                 *lines,
                 f"If you trust the listed objects and the functions they call, add {FLAG}.",

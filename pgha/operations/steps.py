@@ -153,7 +153,7 @@ def put_right(primary: NodeState) -> Step | None:
     name = primary.name
     words = f"{name} is ready for replication"
     return Step(
-        f"Repair the replication role and its access to database postgres on {name}",
+        f"Repair the replication role's access on {name}",
         name,
         has_role(name, Role.PRIMARY),
         verb(verbs.PutRight()),

@@ -94,8 +94,8 @@ def require_sorting(reach: Reach, provision: Provision, primary: str) -> None:
     libraries' one. Nothing is changed."""
     if lines := sorted_otherwise(reach, provision, primary):
         raise Refused(
-            "The new image has different collation versions, so the sort order would no longer "
-            "match some databases' indexes and queries would miss rows. Nothing was changed.",
+            "The new image has different collation versions, which can corrupt existing indexes. "
+            "Nothing was changed.",
             next="see docs/reference/images.md on collation versions",
             details=lines,
         )

@@ -90,8 +90,8 @@ def remarks(count: int, *, one_node: bool = False) -> Iterator[str]:
         )
     elif count % 2 == 0:
         yield (
-            f"A cluster of {count} nodes survives only as many failures as one of {count - 1} "
-            "nodes. Prefer an odd number of nodes."
+            f"A cluster of {count} nodes survives no more failures than a cluster of {count - 1}. "
+            "Prefer an odd number of nodes."
         )
 
 

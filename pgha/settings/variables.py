@@ -92,14 +92,14 @@ class Settings:
     master_node: str = variable(
         kinds.HOST_NAME,
         "node-0",
-        "The node on which `init` creates the primary; `failback` moves the primary back to it. "
-        "If MODE is ha, this is also its host's name.",
+        "The name of the initial primary, and the target of `failback`. With MODE=ha, use the "
+        "name of its host.",
     )
     standby_node: str = variable(
         kinds.MAYBE_HOST_NAME,
         "node-1",
-        "The node on which `init` creates the standby. If MODE is ha, this is also its host's"
-        " name. Empty: no standby, and so no failover. For more standbys see STANDBY_2_NODE.",
+        "The name of the initial standby. With MODE=ha, use the name of its host. Empty: no "
+        "standby, and so no failover. For more standbys see STANDBY_2_NODE.",
     )
     witness_node: str = variable(
         kinds.MAYBE_HOST_NAME,
@@ -115,7 +115,8 @@ class Settings:
     leaving_ssh: tuple[tuple[str, Destination], ...] = variable(
         DESTINATIONS,
         "",
-        "How to reach nodes that `apply` is removing. Needed only if `ssh NODE` does not work.",
+        "SSH destinations of nodes that you removed from the env file, so that `apply` can stop "
+        "them. Needed only if `ssh NODE` does not work.",
     )
 
     postgres_user: str = variable(
@@ -168,8 +169,8 @@ class Settings:
     postgres_backend_subnet: IPv4Network = variable(
         kinds.SUBNET,
         "10.0.0.0/24",
-        "The subnet of the network between the nodes. Change it if you created the Docker Swarm "
-        "yourself with the default address pool, because such a Swarm already uses 10.0.0.0/24.",
+        "The subnet of the network between the nodes. If you ran `docker swarm init` yourself, "
+        "avoid 10.0.0.0/24, which Swarm uses by default.",
     )
     postgres_frontend_subnet: IPv4Network = variable(
         kinds.SUBNET, "10.0.1.0/24", "The network that applications join."
@@ -190,8 +191,8 @@ class Settings:
     tls: Tls = variable(
         kinds.choice(Tls),
         "on",
-        "on: nodes use TLS between themselves, and clients choose. required: every client must use"
-        " it too. off: no TLS.",
+        "on: TLS is used between nodes, and optional for clients. required: clients must use TLS "
+        "too. off: TLS is disabled.",
     )
     tls_names: tuple[str, ...] = variable(
         kinds.KNOWN_AS,
@@ -201,8 +202,9 @@ class Settings:
     tls_files: str = variable(
         kinds.MAYBE_FILE,
         "",
-        "A directory on this machine with your own certificates: ca.crt, and for each node"
-        " NODE.crt and NODE.key, or all.crt and all.key. Empty: pgha creates and renews them.",
+        "A local directory with your own certificates. It needs ca.crt, plus NODE.crt and "
+        "NODE.key for each node. To share one certificate between nodes, use all.crt and "
+        "all.key. Empty: pgha creates and renews the certificates.",
     )
     publish: tuple[str, ...] = variable(
         kinds.OWN_ADDRESSES,
@@ -215,8 +217,8 @@ class Settings:
     public_name: str = variable(
         kinds.DNS_NAME,
         "",
-        "With PUBLISH: a DNS name that has an A record for every host. It is added to the "
-        "certificates, and URLs use it instead of a list of hosts.",
+        "A DNS name that resolves to all hosts, for use in connection URLs and TLS certificates. "
+        "Requires PUBLISH.",
     )
     allow: tuple[Allowed, ...] = variable(
         ALLOW,
@@ -246,8 +248,7 @@ class Settings:
     swarm_allow: tuple[IPv4Network, ...] = variable(
         kinds.NETWORKS,
         "",
-        "With SWARM_FIREWALL: additional addresses that may reach Swarm's ports, such as a host"
-        " that is about to join over a public network.",
+        "Additional addresses that SWARM_FIREWALL lets through, such as a new host's public IP.",
     )
 
     synchronous_mode: SynchronousMode = variable(
@@ -287,8 +288,8 @@ class Settings:
     read_balance: bool = variable(
         kinds.ON_OFF,
         "off",
-        "on: Pgpool-II sends reads to standbys too. These reads can see an unacknowledged commit"
-        " that a failover later discards.",
+        "on: Pgpool-II sends reads to standbys too. A standby may return rows whose commit is "
+        "not yet acknowledged, and a failover can still lose such rows.",
     )
 
     pgpool_clients: int = variable(
@@ -316,8 +317,8 @@ class Settings:
     archive_max_mb: int = variable(
         kinds.whole(32, 99_999_999, "a number of megabytes"),
         "1024",
-        "The size limit of each node's local WAL archive, in MB. Values below 64 act as 64. The "
-        "witness may exceed the limit to keep WAL that an offline node may need.",
+        "The size limit of each node's local WAL archive, in MB. At least 64 MB is always "
+        "allowed. The witness may exceed the limit to keep WAL that an offline node may need.",
     )
     wal_keep_max_mb: int = variable(
         kinds.whole(32, 99_999_999, "a number of megabytes", or_zero=True),
@@ -340,7 +341,7 @@ class Settings:
         "0",
         "How much memory this cluster's data nodes may use together on one host, in MB. "
         "PostgreSQL and Pgpool-II are tuned for it. 0: `init` divides the host's memory by the "
-        "number of clusters on the host. Existing clusters keep their settings.",
+        "number of clusters on the host. Other clusters are not retuned.",
     )
     shm_size_mb: int = variable(
         kinds.whole(64, 99_999_999, "a number of megabytes"),
@@ -423,8 +424,8 @@ class Settings:
     heartbeat_url: Secret = variable(
         MAYBE_URL,
         "",
-        "A URL that the cluster calls every minute while it is healthy and backed up, for a"
-        " service that alerts you when the calls stop.",
+        "The ping URL of an uptime monitor (dead man's switch). The cluster calls it every "
+        "minute while it is healthy and backed up.",
     )
     notify: bool = variable(
         kinds.ON_OFF,
@@ -448,8 +449,8 @@ class Settings:
     docker_hub_image: bool = variable(
         kinds.TRUE_FALSE,
         "true",
-        "true: pull the image if you have set your own DOCKER_HUB_IMAGE_NAME, and build it if you "
-        "have not. false: always build the image.",
+        "Whether to pull the image instead of building it. Ignored unless you also change "
+        "DOCKER_HUB_IMAGE_NAME.",
         opens="The image",
     )
     docker_hub_image_name: str = variable(
@@ -504,7 +505,7 @@ class Settings:
         "auto",
         "Where Pgpool-II comes from. With auto, pgha builds it from Debian 13's source and fixes "
         "bugs that affect applications. With a Debian suite such as forky, pgha installs that "
-        "suite's unpatched package. If empty, it installs the unpatched package that APT finds.",
+        "suite's stock package. If empty, it installs the stock package that APT finds.",
     )
     locales: tuple[Locale, ...] = variable(
         LOCALES,
@@ -601,8 +602,8 @@ class Settings:
     )
 
     standby_2_node: str = more_node(
-        "The name of a second standby. If MODE is ha, this is also its host's name. Empty: none. "
-        "You can set any of STANDBY_2_NODE to STANDBY_5_NODE, and skip numbers.",
+        "The name of a second standby. With MODE=ha, use the name of its host. Empty: none. "
+        "STANDBY_3_NODE to STANDBY_5_NODE add more standbys.",
         opens="More standbys",
     )
     standby_2_ssh: Destination = ssh("The SSH destination of STANDBY_2_NODE; see MASTER_SSH.")

@@ -120,7 +120,7 @@ def _of_slots(state: ClusterState) -> Iterator[Problem]:
                 f"A failover to {node.name} would lose these logical replication slots, which are "
                 f"not synchronised to {node.name} yet: {', '.join(slots)}."
             )
-            remedy = "wait for the subscribers to advance them (docs/reference/postgresql.md)"
+            remedy = "wait until the subscribers catch up (docs/reference/postgresql.md)"
             yield Problem("slots-lacking", node.name, message, remedy)
 
 

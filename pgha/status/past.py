@@ -19,7 +19,7 @@ def from_the_past(state: ClusterState, primary: NodeState) -> str:
         return ""
     return (
         f"{primary.name}'s data was reverted to an earlier state, perhaps by a disk snapshot. Its "
-        f"WAL on timeline {mine[0]} ends at {show_lsn(mine[1])}, but {most.name} has that WAL up "
+        f"WAL on timeline {mine[0]} ends at {show_lsn(mine[1])}, but {most.name}'s WAL continues "
         f"to {show_lsn(most.log_end[1])}."
     )
 

@@ -41,8 +41,7 @@ def _of_archive(name: str, keeper: Keeper) -> Iterator[Problem]:
     if keeper.left_out:
         message = (
             f"Archiving on {name} could not keep up and skipped {keeper.left_out * SEGMENT_MB} MB "
-            "of WAL in the last hour. If pg_rewind needs it, the rejoining node may have to be "
-            "copied from the primary again."
+            "of WAL in the last hour. A node that rejoins may need a full copy from the primary."
         )
         yield Problem("archive-gap", name, message, "give CLUSTER_ARCHIVE a faster disk")
 

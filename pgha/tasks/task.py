@@ -116,8 +116,8 @@ class ClusterTask(Task[Callable[..., Any]]):
 
         if not args or not isinstance(args[0], Context):
             raise TypeError(
-                f"Python code called {self.path} without an invoke.Context or a fabric.Connection "
-                "as its first argument."
+                f"The first argument of {self.path} must be an invoke.Context or a "
+                "fabric.Connection."
             )
         try:
             _, *given = inspect.signature(self.body).bind(*args, **kwargs).arguments.items()

@@ -22,9 +22,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealCluster]:
     made = RealCluster("four", tmp_path_factory.mktemp("four"), STANDBY_2_NODE="node-3")
     try:
         said = made.inv("init").stderr
-        assert (
-            "With 4 voting nodes, the quorum is 3. The cluster tolerates losing 1 of them" in said
-        )
+        assert "A cluster of 4 nodes survives no more failures than a cluster of 3" in said
         made.client.start()
         yield made
     finally:

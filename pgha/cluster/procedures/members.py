@@ -196,8 +196,8 @@ def require_a_way(settings: Settings, state: ClusterState, gone: tuple[str, ...]
         silent = not state.node(name).answers and name not in dict(settings.leaving_ssh)
         if silent and is_heard(state, name):
             raise Refused(
-                f"Cannot remove {name}: it is still running, but pgha cannot connect over SSH to "
-                f"the hostname {name} to stop it. Nothing was changed.",
+                f"Cannot remove {name}: it is still running, and `ssh {name}` fails, so pgha "
+                "cannot stop it. Nothing was changed.",
                 details=(f"Specify its SSH address: LEAVING_SSH={name}=[USER@]HOST[:PORT].",),
                 next="add that line to the env file, then inv apply",
             )

@@ -138,7 +138,7 @@ def find(
     present, end = repository.stanza_of(cluster, row), None
     ours = target.chosen in ("", present)
     if row is None and not target.kind:
-        tell("No node reported its WAL position, so the repository may be missing recent writes.")
+        tell("Cannot check that recent writes are backed up: no node reported its WAL position.")
     if row is not None and ours and not dry_run:
         end = _ship_newest(access, state, row, target, tell)
     target = replace(target, accepts_loss=target.accepts_loss or tolerates_gaps)
@@ -149,8 +149,8 @@ def find(
         with contextlib.suppress(Refused):
             return _found(access, state, ask(target))
         tell(
-            f"Dry run: the WAL in the backup repository does not reach {target} yet. A real "
-            "restore first archives the cluster's latest WAL."
+            f"The archived WAL does not reach {target} yet. Without --dry-run, the latest WAL is "
+            "archived first."
         )
         latest = replace(target, kind="", value="")
         return replace(_found(access, state, ask(latest)), until=target)

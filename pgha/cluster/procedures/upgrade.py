@@ -193,9 +193,7 @@ def _after_failure(context: Context, error: Failed | KeyboardInterrupt) -> Outco
     message = (
         f"The upgrade failed. Rolled back to PostgreSQL {course.mark.old}; your data is intact."
     )
-    own += ("The only exception is unlogged tables, which were emptied, as after a failover.",) * (
-        state.term > course.mark.term
-    )
+    own += ("The rollback emptied unlogged tables.",) * (state.term > course.mark.term)
     raise Failed(message, details=(why, *own, *away(state, BACK)), next="inv status") from error
 
 
@@ -248,8 +246,8 @@ def _finish(context: Context, course: Course, *, dry_run: bool) -> Outcome:
     mark, change = course.mark, partial(context.changing.change, "upgrade", hold=False)
     if context.settings.postgres_version != mark.new:
         raise Refused(
-            f"{course.unfinished} To finish the upgrade, set POSTGRES_VERSION={mark.new}. A "
-            "rollback with --back does not need that setting. Nothing was changed.",
+            f"{course.unfinished} Set POSTGRES_VERSION={mark.new} to finish it, or roll it back "
+            "with --back. Nothing was changed.",
             next=f"set POSTGRES_VERSION={mark.new} in the env file, then {FORWARD}, or {BACK}",
         )
     plan = partial(forward.go_on, provision=context.access.provision)

@@ -43,7 +43,7 @@ def objection(shown: bytes, authorities: frozenset[bytes], name: str, now_s: flo
     if isinstance(signer, RSAPublicKey) and _signed_by_sha1(shown, signer):
         return "The host certificate is signed with SHA-1, which is no longer secure."
     if certificate.type is not SSHCertificateType.HOST or certificate.critical_options:
-        return "The host's SSH certificate is a user certificate or has unsupported options."
+        return "The host certificate was rejected: wrong type, or unsupported options."
     if not certificate.valid_after <= now_s < certificate.valid_before:
         return "The host certificate has expired or is not yet valid."
     if names and not any(fnmatchcase(name.lower(), pattern) for pattern in names):

@@ -165,11 +165,15 @@ def explained(
     return Unreachable(message, next=look)
 
 
+def _named(name: str, entry: str) -> str:
+    return name if name == entry else f"{name} ({entry})"
+
+
 def _unknown(error: WrongKey, name: str, look: str) -> Unreachable:
     hop, entry = error.dial.hop, error.dial.entry
     file = hop.known_hosts[0] if hop and hop.known_hosts else "the keys read through Docker"
     return Unreachable(
-        f"The host key of {name} ({hop.known_as if hop else entry}) is not in {file}.",
+        f"The host key of {_named(name, hop.known_as if hop else entry)} is not in {file}.",
         next=look,
         details=(*_shown(error), "Verify the fingerprint on the host before accepting it."),
     )
@@ -181,7 +185,7 @@ def _changed(error: WrongKey, name: str) -> Unreachable:
     entry = hop.known_as
     file = next(each for each in hop.known_hosts if _knows(each, entry))
     return Unreachable(
-        f"The host key of {name} ({entry}) does not match the one in {file}.",
+        f"The host key of {_named(name, entry)} does not match the one in {file}.",
         next=f"ssh-keygen -l -F '{entry}' -f {shlex.quote(str(file))}",
         details=_shown(error),
     )

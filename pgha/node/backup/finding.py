@@ -43,9 +43,8 @@ def remark(answer: Answer, asked: Repository) -> str:
         return ""
     if life.mark and life.mark.before and at < life.mark.at:
         return (
-            f"The target time is before the start of backup history {life.stanza}, which began "
-            "when the cluster was created, restored or upgraded. Using that starting point "
-            "instead."
+            f"The target time is before the start of backup history {life.stanza}. Using its "
+            "earliest restorable point instead."
         )
     if at > (life.complete or 0.0) and not (asked.current and life.stanza == asked.present):
         return (

@@ -20,7 +20,7 @@ HELP = {
     "verdict": "Cluster health seen from this node: 1 for the current `verdict` label, else 0.",
     "problem": "1 for each problem that `status` reports; the label `of` names the affected node.",
     "problems_needing_a_person": "Problems that need attention and will not resolve automatically.",
-    "failures_tolerated": "How many nodes can fail before writes stop. Omitted once they stop.",
+    "failures_tolerated": "How many nodes can fail before writes stop. Absent during an outage.",
     "role": "1 if the `role` label is this node's current role, else 0.",
     "term": "Number of the latest primary election seen by this node.",
     "voters_heard": "Nodes that this node's agent gets heartbeats from, including itself.",
@@ -28,8 +28,7 @@ HELP = {
     "endpoint_up": "1 if the last probe through this node's Pgpool-II or PgBouncer passed.",
     "failovers_total": "Number of times this node was promoted to primary.",
     "failover_last_timestamp_seconds": "Time of the last automatic failover; 0 if there was none.",
-    "outage_seconds_total": "Total seconds that writes were unavailable during automatic "
-    "failovers that promoted this node.",
+    "outage_seconds_total": "Total write downtime of automatic failovers to this node, in seconds.",
     "wal_position_bytes": "End of this node's WAL (LSN), in bytes.",
     "lag_bytes": "On the primary: replication lag of a standby or witness, in bytes.",
     "lag_seconds": "On the primary: replication lag of a standby or witness; 0 if caught up.",

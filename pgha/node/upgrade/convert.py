@@ -118,9 +118,7 @@ def convert() -> str:
     """
     mark = upgrade_mark.read()
     if mark is None or mark.phase is not Phase.STOPPED or WHOLE.exists():
-        raise Refused(
-            "upgrade", "Cannot convert this node's data: the upgrade must stop the node first."
-        )
+        raise Refused("upgrade", "Cannot upgrade this node's data: the node was not stopped first.")
     found, old, new = _facts(), programs.exported(mark.old), programs.of_image(mark.new)
     if old.control(paths.DATA).state != "shut down":
         raise Refused("upgrade", "Cannot upgrade: PostgreSQL did not shut down cleanly.")

@@ -62,7 +62,7 @@ def require_empty(state: ClusterState, names: Iterable[str]) -> None:
         if report is None and node.container is ContainerStatus.STOPPED:
             raise Refused(
                 f"Cannot safely replace {name}'s stopped container: any tablespace inside it "
-                f"would be lost, and pgha could not check for one ({node.silence}). Nothing was "
+                f"would be lost, and pgha could not check. Reason: {node.silence}. Nothing was "
                 "changed.",
                 next="inv status",
             )

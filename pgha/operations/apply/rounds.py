@@ -25,7 +25,7 @@ from pgha.status.state import ClusterState
 
 # For nodes that do not start, for limits that fall, and three for another authority.
 MOST_ROUNDS = 5
-RELAXED = "While the CA is being replaced, unencrypted connections are accepted, as with TLS=on."
+RELAXED = "While the CA is being replaced, clients can also connect without TLS."
 
 Certificates = Mapping[str, tuple[File, ...]]
 

@@ -68,8 +68,8 @@ class Removal:
         for host in self.hosts:
             if host.unread:
                 raise Refused(
-                    f"{host.host} has no pgha image, so pgha cannot check which cluster owns "
-                    f"{in_words(host.unread)}; nothing was changed.",
+                    f"Cannot check which cluster owns {in_words(host.unread)}. The check needs a "
+                    f"pgha image, and {host.host} has none; nothing was changed.",
                     next="inv build" if host.engine else "inv setup --dry-run",
                 )
         found = [

@@ -178,8 +178,8 @@ def _about_voters(topology: Topology) -> Iterator[str]:
     count, majority = len(topology.nodes), topology.majority
     if count > 2 and count % 2 == 0:
         yield (
-            f"With {count} voting nodes, the quorum is {majority}. The cluster tolerates losing "
-            f"{count - majority} of them, the same as with {count - 1} nodes."
+            f"A cluster of {count} nodes survives no more failures than a cluster of {count - 1}, "
+            f"because it needs {majority} nodes for a quorum."
         )
 
 

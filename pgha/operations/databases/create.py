@@ -127,7 +127,7 @@ def _poolers(wanted: Wanted, settings: Settings, state: ClusterState) -> Stage:
     primary = state.primary.name if state.primary else ""
     return tuple(
         while_up(
-            f"Wait until PgBouncer on {node.name} has the password of {wanted.owner}",
+            f"Wait for PgBouncer on {node.name} to load {wanted.owner}'s password",
             node.name,
             Run(
                 (docker.exec_in(node.container, wait),),

@@ -26,7 +26,7 @@ def db_delete(name: str, psql: Psql, catalog: Catalog) -> Plan:
     if found is None:
         if any(role.group and role.unused for role in catalog.roles.values()):
             return Plan(
-                f"Drop the roles left over from deleted databases (there is no database {name})",
+                f"Database {name} does not exist; drop the roles left by deleted databases",
                 stages(groups),
             )
         raise Refused(f"There is no database {name}. Nothing was changed.", next="inv db.list")

@@ -248,7 +248,7 @@ def _up(name: str) -> Condition:
 def _stand_by(name: str, term: int) -> Step:
     """The majority has given its word by now: no other primary can come of what is started here."""
     return Step(
-        f"Start {name} in standby mode, not replicating yet",
+        f"Start {name} in standby mode",
         name,
         pledged(name, term),
         verb(verbs.StandBy(), START_S),

@@ -298,7 +298,7 @@ def keep_wal(state: ClusterState, name: str) -> Step:
 def admit(state: ClusterState, name: str) -> Step:
     primary = state.primary.name if state.primary else ""
     return Step(
-        f"Add {name} to the quorum and make {primary} retain WAL for {name}",
+        f"Add {name} to the quorum, and retain WAL for it on {primary}",
         primary,
         has_role(primary, Role.PRIMARY),
         verb(verbs.Admit(name)),

@@ -81,8 +81,8 @@ def _require_all(state: ClusterState, source: Origin) -> None:
         raise Refused("The nodes' image is too old to restore this backup.", next="inv apply")
     if state.term >= source.term:
         raise Refused(
-            f"The restore was cancelled because the nodes attempted {SPARE_TERMS}"
-            " or more failovers during the restore. The nodes' data is unchanged.",
+            f"The restore was aborted after {SPARE_TERMS} or more failover attempts. The nodes' "
+            "data is unchanged.",
             next="inv status",
         )
 
@@ -110,8 +110,7 @@ def preparation(state: ClusterState, provision: Provision, source: Origin, where
         alone = sum(node.carries_data for node in state.topology.nodes) == 1
         if state.primary is not None and state.primary.name == name and not alone:
             raise Refused(
-                f"The restore needs to delete {name}'s data to free disk space, but cannot, "
-                f"because {name} just became the primary.",
+                f"Cannot delete {name}'s data to free disk space: it just became the primary.",
                 next="inv status",
             )
     return Plan(

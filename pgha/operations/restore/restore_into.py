@@ -86,17 +86,17 @@ def _replacement(
     for node in state.nodes:
         if node.container in (ContainerStatus.PAUSED, ContainerStatus.UNKNOWN):
             raise Refused(
-                f"Cannot replace the cluster {name}, because its node {node.name} cannot be "
+                f"Cannot replace the cluster '{name}', because its node {node.name} cannot be "
                 f"stopped: {node.silence}. Nothing was changed.",
                 next="inv status",
             )
     stopped = state.with_nodes(*(_stopped(n) for n in state.nodes))
     made = init(stopped, _as_complete(site), provision, birth, force=True, source=origin)
     return Plan(
-        f"Replace the restored cluster {name} with {origin.words}",
+        f"Replace the cluster '{name}' with a new restore of {origin.words}",
         stages(*stop(state).stages, *made.stages),
-        loses=f"The existing copy {name} will be stopped and its data moved aside. Changes made to "
-        "it will not be in the new copy.",
+        loses=f"The existing copy '{name}' will be stopped and its data moved aside. Changes made "
+        "to it will not be in the new copy.",
         notes=made.notes,
     )
 
@@ -153,7 +153,7 @@ def require_copy_or_nothing(site: Site, provision: Provision, original: str) -> 
     look = _mounted_elsewhere if marked else _found
     if found := tuple(line for node in topology.nodes for line in look(site, node)):
         raise Refused(
-            f"A cluster named {topology.cluster} already exists, and was not restored from "
+            f"A cluster named '{topology.cluster}' already exists, and was not restored from "
             f"{original}. Only restored copies can be replaced; nothing was changed.",
             details=(*found, ANOTHER_NAME),
         )

@@ -154,7 +154,7 @@ def _seed(primary: Node, standby: Node) -> Step:
 
 
 def _swap(name: str, image: str) -> Step:
-    title = f"Move the old data and WAL of {name} into subdirectories named 'aside'"
+    title = f"Move {name}'s old data and WAL aside"
     return on_node(title, name, verbs.UpgradeSwap(image), in_phase(name, Phase.SWITCHED))
 
 

@@ -110,8 +110,8 @@ def against_links(state: ClusterState, sorted_otherwise: Sequence[str]) -> Itera
     yield from sorted_otherwise
     if not roles_of(state).later:
         yield (
-            "Too few standbys for pg_upgrade --link: it needs an additional standby, which keeps "
-            "the old data for a rollback while the other nodes confirm commits."
+            "Too few standbys for pg_upgrade --link. A spare standby is needed to keep the old "
+            "data for a rollback."
         )
 
 
@@ -153,7 +153,7 @@ def rehearsal(state: ClusterState, provision: Provision, old: int, *, by_dump: b
     )
     tried = helper(provision, node, verbs.UpgradeRehearse(old, new, by_dump), mounts)
     return Plan(
-        f"Test upgrading PostgreSQL {old} to {new} in {'dump' if by_dump else 'link'} mode",
+        f"Test the upgrade from PostgreSQL {old} to {new} in {'dump' if by_dump else 'link'} mode",
         stages(
             unchecked("Stop any earlier test upgrade", name, Run((end_helper(node),))),
             on_node(f"Dump the {what} of {name}", name, verbs.UpgradeExport(by_dump), anything()),

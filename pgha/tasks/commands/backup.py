@@ -16,8 +16,8 @@ if TYPE_CHECKING:
     from pgha.operations.execute import Outcome
 
 LIFE = (
-    "Which set of backups (backup history) to restore from. Each init, restore or upgrade starts "
-    "a new set; `backups` lists their IDs."
+    "The ID of the backup history to restore from, as listed by `backups`. Each init, restore or "
+    "upgrade starts a new history."
 )
 ACCEPT_LOSS = "If WAL is missing or damaged, restore up to the gap."
 
@@ -58,8 +58,8 @@ def backup(
     "restore",
     group=Group.BACKUPS,
     examples={
-        "restore --to '10 minutes ago' --into before -e prod": (
-            "Restore the data as it was 10 minutes ago into a new cluster named 'before'."
+        "restore --to '10 minutes ago' --into prod-copy -e prod": (
+            "Restore the data as it was 10 minutes ago into a new cluster named prod-copy."
         ),
         "restore --to '2026-12-21 10:30:00Z' --in-place -e prod": (
             "Roll this cluster back to 10:30 UTC on 21 December 2026."
@@ -79,7 +79,7 @@ def backup(
         "in-place": "Restore into the existing cluster. Its current data is moved aside.",
         "life ID": LIFE,
         "accept-loss": ACCEPT_LOSS,
-        "delete-old-data": "With --in-place: delete the current data if disk space is too low.",
+        "delete-old-data": "With --in-place: delete the existing data if both copies do not fit.",
     },
 )
 def restore(

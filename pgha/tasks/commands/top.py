@@ -83,7 +83,7 @@ def cancel(
     def work(session: Session) -> object:
         with session.cluster() as cluster:
             was = cluster.cancel(int(pid), terminate=terminate, node=node, dry_run=session.dry_run)
-        what = f"Session {was.pid}" if terminate else f"The statement of session {was.pid}"
+        what = f"Session {was.pid}" if terminate else f"The query in session {was.pid}"
         done = f"{'would be' if session.dry_run else 'was'} {'ended' if terminate else 'cancelled'}"
         title = f"{what} (user {was.user}, database {was.database}) {done}."
         if json:

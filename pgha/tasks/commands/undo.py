@@ -138,8 +138,7 @@ def _typed(session: Session, command: str, *words: str) -> str:
         "xid": "The transaction ID, from `changes`.",
         "write FILE": "The SQL file. Default: standard output.",
         "triggers ON_OFF": "Whether table triggers fire when the SQL file restores the rows: on "
-        "or off. If the tables have triggers and you omit this flag, you must set this in the "
-        "SQL file before running it.",
+        "or off. Without this flag, you choose by editing the SQL file.",
         "force": "Replace the file if it exists.",
     },
 )

@@ -150,8 +150,8 @@ def _marked_as_told(context: Context, psql: Psql, made: CreatedDatabase) -> Crea
         context.access.reach.host(psql.node.name).run(told(made.owner, psql), timeout_s=SQL_S)
     except PghaError:
         note = (
-            "The database URL works and is ready to use. pgha could not record that the password "
-            "was issued, so rerunning this command may replace the password."
+            "The URL works, but pgha could not mark this command as finished. Running it again "
+            "may reset the password."
         )
         return replace(made, outcome=with_notes(made.outcome, *made.outcome.plan.notes, note))
     return made

@@ -82,8 +82,8 @@ def _require_one_step(node: Node, names: set[str]) -> None:
         if known and len(known ^ names) > 1:
             raise Refused(
                 "two-changes",
-                "Cannot add or remove several nodes at once. The current cluster members, "
-                f"according to {node.node}, are {', '.join(sorted(known))}.",
+                f"Cannot add or remove several nodes at once. {node.node}'s member list is "
+                f"{', '.join(sorted(known))}.",
             )
 
 

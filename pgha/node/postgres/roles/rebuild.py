@@ -155,7 +155,7 @@ def _require_room(node: Node, source: str) -> None:
     aside_is_used = (paths.VOLUME / aside.NAME).is_dir()
     lack = room.shortage(coming, disk.f_bavail * disk.f_frsize)
     if lack:
-        where = f" Old data is stored in {paths.VOLUME / aside.NAME}."
+        where = f" Check for old data in {paths.VOLUME / aside.NAME}."
         raise Refused(
             "no-room",
             f"Not enough disk space on {node.node} for a copy of {source}: "

@@ -98,7 +98,7 @@ def _of_role(name: str, role: dict[str, Any] | None) -> tuple[str, ...]:
         return (f"The role {name} does not exist.",)
     found = (
         (role["replicates"], f"The role {name} is missing LOGIN or REPLICATION."),
-        (not role["limited"], f"CONNECTION LIMIT or VALID UNTIL can lock out the role {name}."),
+        (not role["limited"], f"The role {name} has a CONNECTION LIMIT or VALID UNTIL set."),
         # Where the database is gone, that is said.
         (role["enters"] is not False and role["reads"], f"The role {name} is missing privileges."),
         (

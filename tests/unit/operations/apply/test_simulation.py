@@ -218,7 +218,7 @@ def test_ports_and_less_tls_stand_out() -> None:
     assert warnings("tls-required-to-off") == {
         "TLS": "Weaker security: no connection will be encrypted."
     }
-    assert "unencrypted connections" in warnings("tls-authority")["certificate"]
+    assert "without TLS" in warnings("tls-authority")["certificate"]
     opened = warnings("publish", "pooler-stays")["PUBLISH"]
     assert all(f"127.0.0.1:{port}" in opened for port in (5433, 6432, 25432))
 

@@ -649,8 +649,8 @@ def test_an_even_number_of_voters_is_remarked_upon() -> None:
         "two nodes": (),
         "three hosts": (),
         "three data nodes and a witness": (
-            "With 4 voting nodes, the quorum is 3. The cluster tolerates losing 1 of them, "
-            "the same as with 3 nodes.",
+            "A cluster of 4 nodes survives no more failures than a cluster of 3, because it "
+            "needs 3 nodes for a quorum.",
         ),
     }
 

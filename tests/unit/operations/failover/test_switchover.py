@@ -545,7 +545,7 @@ def test_both_data_nodes_fenced_the_one_of_the_newest_timeline_takes_over() -> N
         idle_witness("node-2", timeline=4),
     )
     plan = failover(state)
-    assert "Start node-1 in standby mode, not replicating yet" in plan.titles
+    assert "Start node-1 in standby mode" in plan.titles
     assert argument(plan, "Promote node-1", "term") == 5
 
 
@@ -557,7 +557,7 @@ def test_where_the_last_primary_is_known_and_no_standby_runs_start_is_the_way() 
     # It may be that it cannot be started: then another one is named.
     assert "inv failover --to NODE" in refusal.value.details[0]
     titles = failover(state, "node-1").titles
-    assert "Start node-1 in standby mode, not replicating yet" in titles
+    assert "Start node-1 in standby mode" in titles
     assert "Promote node-1" in titles
 
 
@@ -665,7 +665,7 @@ def test_after_a_power_cut_that_the_primary_did_not_survive_a_stopped_standby_ta
     state = cluster(GONE, stopped("node-1"), stopped("node-2", Role.WITNESS))
     titles = failover(state).titles
     assert set(titles[:2]) == {"Start node-1's container", "Start node-2's container"}
-    assert "Start node-1 in standby mode, not replicating yet" in titles
+    assert "Start node-1 in standby mode" in titles
 
 
 def test_a_standby_that_was_passed_over_is_refused_while_a_newer_one_answers() -> None:
@@ -726,7 +726,7 @@ def test_nobody_within_reach() -> None:
 
 def test_a_fenced_node_of_the_newest_timeline_takes_over_where_it_is_named() -> None:
     state = cluster(fenced("node-0"), standby("node-1", follows=False), idle_witness("node-2"))
-    assert "Start node-0 in standby mode, not replicating yet" in failback(state).titles
+    assert "Start node-0 in standby mode" in failback(state).titles
     assert "Promote node-1" in failover(state).titles
 
 

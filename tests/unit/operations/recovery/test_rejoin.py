@@ -175,7 +175,7 @@ def test_a_node_that_does_not_count_since_a_forced_failover_counts_once_it_strea
         cluster(fenced("node-0", timeline=3), forced, WITNESS), "node-0", force=True
     ).titles
     assert titles.index("Start replication from node-1 to node-0") < titles.index(
-        "Add node-0 to the quorum and make node-1 retain WAL for node-0"
+        "Add node-0 to the quorum, and retain WAL for it on node-1"
     )
 
 
@@ -205,7 +205,7 @@ def test_who_does_not_count_is_not_counted_for_its_slot_before_its_copy() -> Non
             "Retain WAL for node-0 on node-1",
             "Copy node-1's data to node-0, moving its old data aside",
             "Start replication from node-1 to node-0",
-            "Add node-0 to the quorum and make node-1 retain WAL for node-0",
+            "Add node-0 to the quorum, and retain WAL for it on node-1",
         )
     )
     assert slot < copy < follows < voice
@@ -217,7 +217,7 @@ def test_who_does_not_count_is_not_counted_for_its_slot_before_its_copy() -> Non
 def test_a_follower_that_streams_and_does_not_count_is_admitted() -> None:
     forced = primary("node-1", timeline=4, voters=("node-0", "node-1"))
     plan = recovery(cluster(standby("node-0"), forced, WITNESS))
-    assert "Add node-2 to the quorum and make node-1 retain WAL for node-2" in plan.titles
+    assert "Add node-2 to the quorum, and retain WAL for it on node-1" in plan.titles
 
 
 def test_a_door_that_leads_elsewhere_is_put_right_without_touching_a_node() -> None:

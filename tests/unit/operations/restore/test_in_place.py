@@ -120,7 +120,7 @@ def test_the_swap_says_which_life_it_ends_and_whether_a_loss_was_accepted() -> N
 @pytest.mark.parametrize("plan", [preparation, swap])
 def test_the_new_term_is_later_than_all_that_a_node_has_heard_of(plan) -> None:
     assert plan(running(timeline=14), provision(), SOURCE, Layout("node-0")).titles
-    with pytest.raises(Refused, match="or more failovers during the restore"):
+    with pytest.raises(Refused, match="or more failover attempts"):
         plan(running(timeline=15), provision(), SOURCE, Layout("node-0"))
 
 

@@ -115,7 +115,7 @@ def test_recovery_brings_other_limits_to_every_node_that_answers() -> None:
     state = cluster(primary("node-0", **old), standby("node-1", **old), witness("node-2", **old))
     plan = recovery(state, limits=Limits(0, 1024))
     assert [step.node for step in plan.steps] == ["node-0", "node-1", "node-2"]
-    assert all("retained WAL: available disk space" in title for title in plan.titles)
+    assert all("retained WAL: limited only by the disk" in title for title in plan.titles)
     assert recovery(state, limits=Limits(4096, 1024)).stages == ()
 
 

@@ -56,7 +56,7 @@ def test_nothing_is_wrong_where_all_is_as_init_made_it(node: Node) -> None:
         ({"verifier": scram.verifier("of the old cluster", b"x" * 16)}, "the wrong password"),
         ({"verifier": "md5ab"}, "the wrong password"),
         ({"replicates": False}, "is missing LOGIN or REPLICATION"),
-        ({"limited": True}, "CONNECTION LIMIT or VALID UNTIL can lock out"),
+        ({"limited": True}, "has a CONNECTION LIMIT or VALID UNTIL set"),
         ({"enters": False}, "is missing privileges"),
         ({"reads": False}, "is missing privileges"),
         ({"triggers": True}, "event_triggers is not turned off"),
@@ -82,14 +82,12 @@ def test_status_says_it_before_the_next_failover() -> None:
     verdict, (problem,) = judge(changed())
     assert verdict is Verdict.DEGRADED
     assert (problem.code, problem.remedy) == ("cluster-role", "inv recovery")
-    assert recovery(changed()).titles == (
-        "Repair the replication role and its access to database postgres on node-0",
-    )
+    assert recovery(changed()).titles == ("Repair the replication role's access on node-0",)
 
 
 def test_a_hand_over_puts_it_right_before_the_old_primary_is_fenced() -> None:
     titles = failover(changed()).titles
-    assert titles[0] == "Repair the replication role and its access to database postgres on node-0"
+    assert titles[0] == "Repair the replication role's access on node-0"
     assert titles.index("Stop and demote node-0") > 0
 
 
