@@ -163,7 +163,7 @@ def test_setup_names_every_obstacle_before_it_installs_anything(operator):
 
 def test_the_readmes_commands_pass_on_the_first_try(operator):
     lines = re.findall(r"^\$ (pgha [^#\n]*)", (ROOT / "README.md").read_text(), re.MULTILINE)
-    new, setup, create, psql = lines
+    new, setup, create, psql = lines[:4]
     operator.types(" ".join((*new.split()[:3], *FIRST)))
     said = operator.types(f"{setup} --yes")
     assert "still running after" in said

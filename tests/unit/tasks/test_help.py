@@ -64,7 +64,7 @@ def test_an_example_that_is_too_long_goes_on_as_a_shell_reads_it(monkeypatch):
     lines = list(page(namespace["restore"], "fab", "database.restore"))
     assert max(map(len, lines)) <= 50
     joined = " ".join("\n".join(lines).replace("\\\n", "").split())
-    assert "fab database.restore --to '10 minutes ago' --into before -e prod" in joined
+    assert "fab database.restore --to '10 minutes ago' --into prod-copy -e prod" in joined
 
 
 def test_y_is_yes():
