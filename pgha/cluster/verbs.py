@@ -111,7 +111,7 @@ class _Post:
 def _turn(line: _Line, node: str, timeout_s: float | None) -> Iterator[None]:
     """One at a time. None: however long it takes. Raises Unreachable."""
     if not line.lock.acquire(timeout=-1 if timeout_s is None else max(timeout_s, 0.0)):
-        raise Unreachable(f"{node} is not responding: an earlier request is still pending.")
+        raise Unreachable(f"{node} has not responded to an earlier request.")
     try:
         yield
     finally:

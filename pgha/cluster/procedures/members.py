@@ -196,7 +196,7 @@ def require_a_way(settings: Settings, state: ClusterState, gone: tuple[str, ...]
         silent = not state.node(name).answers and name not in dict(settings.leaving_ssh)
         if silent and is_heard(state, name):
             raise Refused(
-                f"Cannot remove {name}: it is still running, and `ssh {name}` fails, so pgha "
+                f"Cannot remove {name}: it is still running but unreachable over SSH, so pgha "
                 "cannot stop it. Nothing was changed.",
                 details=(f"Specify its SSH address: LEAVING_SSH={name}=[USER@]HOST[:PORT].",),
                 next="add that line to the env file, then inv apply",

@@ -193,7 +193,7 @@ def _after_failure(context: Context, error: Failed | KeyboardInterrupt) -> Outco
     message = (
         f"The upgrade failed. Rolled back to PostgreSQL {course.mark.old}; your data is intact."
     )
-    own += ("The rollback emptied unlogged tables.",) * (state.term > course.mark.term)
+    own += ("The exception is unlogged tables, which are empty.",) * (state.term > course.mark.term)
     raise Failed(message, details=(why, *own, *away(state, BACK)), next="inv status") from error
 
 

@@ -90,8 +90,8 @@ class Sessions:
         if kinds.TRANSACTION.match(statement.mask):
             if self._committed_early and kinds.ROLLBACK.match(statement.mask):
                 raise LoadError(
-                    f"line {statement.line}: db.load cannot run ROLLBACK in this transaction. "
-                    "Remove the transaction from the dump."
+                    f"line {statement.line}: db.load cannot run ROLLBACK in a transaction that "
+                    "needs several roles. Remove the transaction from the dump."
                 )
             self.user.run(statement.text)
             self._committed_early &= self.user.in_transaction

@@ -79,7 +79,7 @@ def backup(
         "in-place": "Restore into the existing cluster. Its current data is moved aside.",
         "life ID": LIFE,
         "accept-loss": ACCEPT_LOSS,
-        "delete-old-data": "With --in-place: delete the existing data if both copies do not fit.",
+        "delete-old-data": "With --in-place: delete the existing data if disk space is too low.",
     },
 )
 def restore(
