@@ -1,6 +1,8 @@
-"""Seconds and bytes as people read them."""
+"""Seconds, bytes and lists as people read them."""
 
 from __future__ import annotations
+
+from collections.abc import Sequence
 
 
 def seconds_shown(seconds: float) -> str:
@@ -17,3 +19,9 @@ def size_shown(size_bytes: int) -> str:
             break
         size /= 1024
     return f"{size:.0f} {unit}" if unit == "B" else f"{size:.1f} {unit}"
+
+
+def list_shown(names: Sequence[str], most: int = 5, total: int = 0) -> str:
+    """Return `a, b and 3 more`. total: how many there are, if `names` has only the first ones."""
+    rest = (total or len(names)) - most
+    return ", ".join(names[:most]) + (f" and {rest:,} more" if rest > 0 else "")

@@ -57,7 +57,7 @@ class SwarmPlan:
 def swarm_plan(site: Site, provision: Provision) -> SwarmPlan:
     """How the hosts become one Swarm; for a site in which `swarm_obstacles` finds none."""
     members = [h for h in site.hosts if _swarm(h).state == "active"]
-    head = _head(site, provision) or _home(site, provision)
+    head = _head(site, provision) or site.of(provision.topology.node(provision.topology.home))
     outside = [h for h in site.hosts if h not in members and h is not head]
     swarm, wanted = _swarm(head), provision.settings.swarm_interface
     dead = dead_members(site, provision) if outside else ()
@@ -233,10 +233,6 @@ def _of_addresses(site: Site, provision: Provision, joining: list[HostFacts]) ->
 
 def _swarm(host: HostFacts) -> SwarmInfo:
     return host.engine.swarm if host.engine else NO_SWARM
-
-
-def _home(site: Site, provision: Provision) -> HostFacts:
-    return site.of(provision.topology.node(provision.topology.home))
 
 
 def _head(site: Site, provision: Provision) -> HostFacts | None:

@@ -196,14 +196,8 @@ class Cluster:
         """
         from pgha.cluster.procedures.dsn import UrlOptions, dsn
 
-        return dsn(
-            self._context,
-            user,
-            database,
-            form,
-            UrlOptions(direct, pooler, inside, read, proxy, ca_path, fail_fast),
-            tell,
-        )
+        options = UrlOptions(direct, pooler, inside, read, proxy, ca_path, fail_fast)
+        return dsn(self._context, user, database, form, options, tell)
 
     def dsn_forms(
         self,
@@ -225,13 +219,8 @@ class Cluster:
         """
         from pgha.cluster.procedures.dsn import UrlOptions, all_forms
 
-        return all_forms(
-            self._context,
-            user,
-            database,
-            UrlOptions(direct, pooler, inside, read, proxy, ca_path, fail_fast),
-            tell,
-        )
+        options = UrlOptions(direct, pooler, inside, read, proxy, ca_path, fail_fast)
+        return all_forms(self._context, user, database, options, tell)
 
     def proxy(
         self,

@@ -164,7 +164,6 @@ class ControlData:
     state: str
     timeline: int
     checkpoint_lsn: int
-    redo_lsn: int
     checkpoint_timeline: int
     minimum_lsn: int
     segment_bytes: int
@@ -197,7 +196,6 @@ def parse_controldata(text: str) -> ControlData:
                 int(found["Min recovery ending loc's timeline"]),
             ),
             checkpoint_lsn=parse_lsn(found["Latest checkpoint location"]),
-            redo_lsn=parse_lsn(found["Latest checkpoint's REDO location"]),
             checkpoint_timeline=int(found["Latest checkpoint's TimeLineID"]),
             minimum_lsn=parse_lsn(found["Minimum recovery ending location"]),
             segment_bytes=int(found["Bytes per WAL segment"]),

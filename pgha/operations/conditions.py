@@ -90,8 +90,7 @@ def opened(name: str, term: int) -> Condition:
     """`name` is the primary of `term`, a majority has a commit of that, and clients are let in."""
 
     def test(state: ClusterState) -> bool:
-        report = state.node(name).report
-        postgres = report.postgres if report is not None else None
+        postgres = state.node(name).postgres
         return is_primary(name, term).holds(state) and postgres is not None and postgres.opened
 
     return Condition(f"{name} is accepting connections", (name,), test)

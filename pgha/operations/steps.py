@@ -61,7 +61,7 @@ def start_container(topology: Topology, name: str, ensures: Condition | None = N
 
 def may_be_a_primary(node: NodeState) -> bool:
     """A PostgreSQL runs there that was not started as a standby: it is fenced first."""
-    postgres = node.report.postgres if node.report else None
+    postgres = node.postgres
     return node.answers and postgres is not None and postgres.running and not postgres.in_recovery
 
 
@@ -147,8 +147,7 @@ def put_right(primary: NodeState) -> Step | None:
 
     Without them no node can follow the primary, so this step comes first and waits for no follower.
     """
-    postgres = primary.report.postgres if primary.report else None
-    if postgres is None or not postgres.faults:
+    if primary.postgres is None or not primary.postgres.faults:
         return None
     name = primary.name
     words = f"{name} is ready for replication"

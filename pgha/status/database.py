@@ -19,8 +19,7 @@ SESSIONS_SHARE = 0.80
 
 
 def activity_of(node: NodeState | None) -> Activity | None:
-    postgres = node.report.postgres if node is not None and node.report else None
-    return postgres.activity if postgres else None
+    return node.postgres.activity if node and node.postgres else None
 
 
 def of_database(state: ClusterState) -> Iterator[Problem]:

@@ -141,14 +141,13 @@ def _of_incidents(node: NodeState) -> Iterator[Problem]:
 
 def _of_replay(state: ClusterState, node: NodeState) -> Iterator[Problem]:
     follower, name = state.follower(node.name), node.name
-    postgres = node.report.postgres if node.report else None
-    if follower is None or postgres is None or (follower.replay_lag_s or 0.0) < REPLAY_LAG_S:
+    if follower is None or node.postgres is None or (follower.replay_lag_s or 0.0) < REPLAY_LAG_S:
         return
     message = f"WAL replay on {name} is {follower.replay_lag_s:.0f} s behind the primary"
-    if postgres.replay_paused:
+    if node.postgres.replay_paused:
         resume = f"inv psql --node {name} -c 'SELECT pg_wal_replay_resume()'"
         yield Problem("replay-lag", name, f"{message}, and is paused.", resume)
-    elif postgres.replay_bytes_s:
+    elif node.postgres.replay_bytes_s:
         yield Problem("replay-lag", name, f"{message}.", "inv status --watch")
     else:
         restart = node.typed(f"docker restart {state.topology.node(name).container}")

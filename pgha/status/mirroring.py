@@ -41,5 +41,5 @@ def of_mirrors(state: ClusterState) -> Iterator[Problem]:
 
 
 def _is_ready(node: NodeState, mirror: Mirror | None) -> bool:
-    postgres = node.report.postgres if node.report else None
+    postgres = node.postgres
     return mirror is not None and (mirror.left or (postgres is not None and postgres.receives))

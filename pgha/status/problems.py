@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pgha.layout import Kind
 from pgha.problem import Problem, on_host
 from pgha.protocol.report import LATE, Disk, Role, WalFault
+from pgha.shown import size_shown
 from pgha.status import links
 from pgha.status.disks import (
     full_disk,
@@ -154,18 +155,18 @@ def _of_replication(state: ClusterState, node: NodeState) -> Iterator[Problem]:
         yield Problem("not-accepting", name, message, "inv status --watch")
     elif node.role in (Role.STANDBY, Role.WITNESS) and not state.streams(name):
         if follower is not None and follower.state == "catchup":
-            message = f"{name} is catching up: {_size(follower.lag_bytes)} behind {primary.name}."
+            message = (
+                f"{name} is catching up: {size_shown(follower.lag_bytes)} behind {primary.name}."
+            )
             yield Problem("catching-up", name, message, "inv status --watch")
         else:
             message = f"{name} is not streaming from {primary.name}."
             yield Problem("not-streaming", name, message, _bring_back(state, name))
     elif follower is not None and (lag := to_receive(follower)).is_over(LAG_WARNING_S):
-        message = f"{name} is {_size(follower.lag_bytes)} behind {primary.name}{lag.time}."
+        message = f"{name} is {size_shown(follower.lag_bytes)} behind {primary.name}{lag.time}."
         yield Problem("lagging", name, message, "inv status --watch")
-    elif (unread := to_replay(node.report.postgres if node.report else None)).is_over(
-        LAG_WARNING_S
-    ):
-        message = f"{name} has {_size(unread.left_bytes)} of WAL still to replay{unread.time}."
+    elif (unread := to_replay(node.postgres)).is_over(LAG_WARNING_S):
+        message = f"{name} has {size_shown(unread.left_bytes)} of WAL still to replay{unread.time}."
         yield Problem("lagging", name, message, "inv status --watch")
 
 
@@ -232,7 +233,7 @@ def of_full_disks(state: ClusterState) -> Iterator[Problem]:
 
 
 def _free(disk: Disk) -> str:
-    return f"{_size(disk.free_bytes)} of {_size(disk.total_bytes)} free at {disk.path}"
+    return f"{size_shown(disk.free_bytes)} of {size_shown(disk.total_bytes)} free at {disk.path}"
 
 
 def of_disks(node: NodeState, state: ClusterState, *, grave: bool = True) -> Iterator[Problem]:
@@ -271,16 +272,6 @@ def _of_agent(state: ClusterState, node: NodeState) -> Iterator[Problem]:
         back = _bring_back(state, name, whole=agent.needs_copy)
         remedy = back if state.primary else "inv status --watch"
         yield Problem("agent-says", name, f"{name}: {agent.why.rstrip('.')}.", remedy)
-
-
-def _size(size_bytes: int) -> str:
-    """Bytes in the unit that people read."""
-    size = float(size_bytes)
-    for unit in ("B", "kB", "MB", "GB"):
-        if size < 1024 or unit == "GB":
-            return f"{size:.0f} {unit}" if unit in ("B", "kB") else f"{size:.1f} {unit}"
-        size /= 1024
-    raise AssertionError("unreachable")
 
 
 def of_images(state: ClusterState) -> Iterator[Problem]:

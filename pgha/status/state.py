@@ -9,7 +9,7 @@ from enum import StrEnum
 from functools import cached_property
 
 from pgha.layout import LOCAL_HOST, Kind, Topology
-from pgha.protocol.report import Door, Follower, Report, Role
+from pgha.protocol.report import Door, Follower, Postgres, Report, Role
 
 
 class ContainerStatus(StrEnum):
@@ -65,6 +65,10 @@ class NodeState:
     @property
     def running(self) -> bool:
         return self.container is ContainerStatus.RUNNING
+
+    @property
+    def postgres(self) -> Postgres | None:
+        return self.report.postgres if self.report else None
 
     def typed(self, line: str) -> str:
         """A line for a shell as people type it to have it run on this node's host."""
@@ -156,8 +160,7 @@ class NodeState:
     @property
     def replayed(self) -> int:
         """How far it has come with its WAL: by this one sees that it gets on. 0: not known."""
-        postgres = self.report.postgres if self.report else None
-        seen = (postgres.recovers_at, postgres.replay_lsn) if postgres else ()
+        seen = (self.postgres.recovers_at, self.postgres.replay_lsn) if self.postgres else ()
         return max((lsn for lsn in seen if lsn is not None), default=0)
 
     @property
@@ -195,8 +198,7 @@ class NodeState:
     @property
     def locked_out(self) -> str:
         """The cluster's own superuser, where that may not log in here any more."""
-        postgres = self.report.postgres if self.report else None
-        return postgres.locked_out if postgres is not None and self.running else ""
+        return self.postgres.locked_out if self.postgres is not None and self.running else ""
 
     @property
     def has_data(self) -> bool:
@@ -316,10 +318,9 @@ class ClusterState:
         it. Their files cannot: until the next checkpoint those name the timeline before."""
 
         def had_no_time(node: NodeState) -> bool:
-            postgres = node.report.postgres if node.report else None
-            if postgres is None or postgres.accepting or postgres.locked_out:
+            if node.postgres is None or node.postgres.accepting or node.postgres.locked_out:
                 return False
-            return postgres.recovers_at is None
+            return node.postgres.recovers_at is None
 
         names = (n.name for n in self.having(Role.STANDBY) if had_no_time(n))
         return tuple(name for name in names if self._is_sent_wal(name) and not self.streams(name))

@@ -6,7 +6,8 @@ from collections.abc import Iterator
 
 from pgha.problem import Problem
 from pgha.protocol.report import Keeper
-from pgha.protocol.room import GIB, LEAST_BYTES
+from pgha.protocol.room import LEAST_BYTES
+from pgha.shown import size_shown
 from pgha.status.state import ClusterState
 
 SEGMENT_MB = 16
@@ -22,14 +23,14 @@ def of_kept_wal(state: ClusterState) -> Iterator[Problem]:
             yield from _of_archive(node.name, report.keeper)
             yield from _of_room(node.name, report.keeper, report.wal_keep_max_bytes or 0)
         for copy in report.postgres.copies if report.postgres else ():
-            whole = f" of {_size(copy.total_bytes)}" if copy.total_bytes else ""
+            whole = f" of {size_shown(copy.total_bytes)}" if copy.total_bytes else ""
             who = copy.node or "A client"
-            message = f"{who} is cloning {node.name}: {_size(copy.done_bytes)}{whole} done."
+            message = f"{who} is cloning {node.name}: {size_shown(copy.done_bytes)}{whole} done."
             yield Problem("copying", copy.node, message, "inv status --watch")
         if (rewound := report.rewound) is not None:
             message = (
-                f"{node.name} is running pg_rewind: {_size(rewound.done_bytes)} of "
-                f"{_size(rewound.total_bytes or 0)} done."
+                f"{node.name} is running pg_rewind: {size_shown(rewound.done_bytes)} of "
+                f"{size_shown(rewound.total_bytes or 0)} done."
             )
             yield Problem("copying", node.name, message, "inv status --watch")
 
@@ -51,11 +52,7 @@ def _of_room(name: str, keeper: Keeper, wanted_bytes: int) -> Iterator[Problem]:
     keeps = keeper.keeps_bytes
     if keeps is not None and keeps < (wanted_bytes or LEAST_BYTES):
         message = (
-            f"{name} is low on disk space and can retain at most {_size(keeps)} of WAL for a node "
-            "that is down. A standby that falls further behind may need a full copy."
+            f"{name} is low on disk space and can retain at most {size_shown(keeps)} of WAL for "
+            "a node that is down. A standby that falls further behind may need a full copy."
         )
         yield Problem("wal-room", name, message, "free up space on the node's data disk")
-
-
-def _size(size_bytes: int) -> str:
-    return f"{size_bytes / GIB:.1f} GB"

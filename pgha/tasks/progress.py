@@ -63,7 +63,7 @@ class Progress(Listener):
                 if change.warning:
                     self._line(f"  ! {change.warning}", BOLD)
         elif titles:
-            self._width = min(max(titles), max(self._columns - 16, 10))
+            self._width = min(max(titles), max(shutil.get_terminal_size().columns - 16, 10))
             self._line(plan.title)
 
     def started(self, step: Step) -> None:
@@ -129,10 +129,6 @@ class Progress(Listener):
         """Animate again, after a question was answered."""
         with self._lock:
             self._closed = False
-
-    @property
-    def _columns(self) -> int:
-        return shutil.get_terminal_size((80, 24)).columns
 
     def _line(self, line: str, style: str = "") -> None:
         """A line that stays, above the spinners; its mark alone is coloured."""

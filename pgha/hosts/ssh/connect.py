@@ -27,6 +27,7 @@ from pgha.hosts.host import Channel, FullWire, Host, LostWire, Observer, unobser
 from pgha.hosts.local import LocalHost
 from pgha.hosts.processes import GRACE_S
 from pgha.hosts.remote import SshHost
+from pgha.hosts.splice import hang_up
 from pgha.hosts.ssh.channels import SshChannel
 from pgha.hosts.ssh.host_keys import Dial, WrongKey, belief, explained, known_keys, prefer_known
 from pgha.hosts.ssh.known_hosts import Known
@@ -318,10 +319,8 @@ def _container_transport(sock: Any, **options: Any) -> paramiko.Transport:
 
 def _hang_up(transport: paramiko.Transport) -> None:
     """Close at once. By itself Paramiko's reading thread takes up to 0.1 s to notice."""
-    sock = transport.sock
-    if isinstance(sock, socket.socket):
-        with contextlib.suppress(OSError):
-            sock.shutdown(socket.SHUT_RDWR)
+    if isinstance(transport.sock, socket.socket):
+        hang_up(transport.sock)
     transport.close()
 
 

@@ -21,6 +21,7 @@ from typing import Any
 
 from pgha.node import log, process
 from pgha.node.agent import agent, keeper
+from pgha.node.agent.waking import boot_time_s
 from pgha.node.agent.watchdog import LOOK_S, Vigil, last_sign
 from pgha.node.backup import keeping, worker
 from pgha.node.errors import VerbError
@@ -81,7 +82,7 @@ class Main:
         self._children = (*self.kept, self.agent, *self._watched)
         self._changes, self._exits = Changes(paths.CONFIG), Exits()
         self._monitored = (0, False)
-        self._vigil = Vigil(_now())
+        self._vigil = Vigil(boot_time_s())
         self._pruned = 0.0
         self._said = ""
         self._read: tuple[tuple[int, ...], Node, Assignment] | None = None
@@ -135,7 +136,7 @@ class Main:
     def _look_after_agent(self, node: Node, assignment: Assignment) -> None:
         """The agent runs; one that is silent for too long is ended, and so is a primary beside it:
         nobody else would end it when it is cut off."""
-        now, limit_s = _now(), node.election_timeout_s
+        now, limit_s = boot_time_s(), node.election_timeout_s
         if self._vigil.asleep_s(now) > limit_s:
             # One that was killed meanwhile ends only now.
             process.holds_within(lambda: self.agent.ended, WAKES_S)
@@ -188,7 +189,7 @@ class Main:
             keeps=watch,
             environment=process.environment(),
         )
-        self._vigil.began(_now())
+        self._vigil.began(boot_time_s())
         return started
 
     def _keep_wal(self) -> int:
@@ -233,11 +234,6 @@ class Main:
             self.agent.child.kill()
         for child in (self.monitor, self.health, self.backups, self.keeper, *reversed(self.kept)):
             child.end()
-
-
-def _now() -> float:
-    """Seconds that go on while the machine is suspended."""
-    return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
 def _start_calmly(words: Sequence[str], **how: Any) -> subprocess.Popen[bytes]:

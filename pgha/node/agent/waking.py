@@ -26,14 +26,14 @@ class Waking:
 
     def __init__(self, node: str, election_timeout_s: float, awake: Callable[[], None]) -> None:
         self._node, self._timeout_s, self._awake = node, election_timeout_s, awake
-        self._turned_at = _now()
+        self._turned_at = boot_time_s()
         self._slept_s = 0.0
         self._held_since: float | None = None
 
     def begin(self) -> bool:
         """The loop's first turn. Whether PostgreSQL is held still: the agent before this one may
         have died in the middle of that."""
-        self._turned_at = _now()
+        self._turned_at = boot_time_s()
         server = data.pid()
         if server is not None and stillness.holds(server):
             self._hold()
@@ -42,7 +42,7 @@ class Waking:
     def turn(self) -> float:
         """For how long this node was asleep since the last turn; 0: it was not. A primary is held
         still when this returns."""
-        turned_at, self._turned_at = self._turned_at, _now()
+        turned_at, self._turned_at = self._turned_at, boot_time_s()
         asleep_s = self._turned_at - turned_at
         if asleep_s <= ASLEEP * self._timeout_s:
             return 0.0
@@ -79,6 +79,6 @@ class Waking:
         return None
 
 
-def _now() -> float:
+def boot_time_s() -> float:
     """Seconds that go on while the machine is suspended."""
     return time.clock_gettime(time.CLOCK_BOOTTIME)

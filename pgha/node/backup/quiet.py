@@ -6,10 +6,11 @@ copy that kept its subscriptions would take rows from the publisher that the ori
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from dataclasses import dataclass
 
 from pgha.node.backup.databases import Database, Sql, databases, identifier, literal, opened
+from pgha.shown import list_shown
 
 __all__ = ["Sql", "remarks", "silence"]
 
@@ -105,7 +106,7 @@ def _subscriptions(database: Database) -> Iterator[str]:
             yield _detached(what, enabled == "true", back)
         if tables := [_table(schema, table) for of, schema, table in unsynced if of == oid]:
             yield (
-                f"{what} had not finished copying {_listed(tables, len(tables))}. After enabling "
+                f"{what} had not finished copying {list_shown(tables)}. After enabling "
                 f"it, truncate those tables and run: {alter} REFRESH PUBLICATION;"
             )
 
@@ -160,7 +161,7 @@ def _jobs(database: Database, scheduler: Scheduler, table: str) -> Iterator[str]
     keys = ", ".join(literal(number) for number, _ in jobs)
     yield (
         f"{_count(len(jobs), f'{scheduler.title or scheduler.product} job')} disabled: "
-        f"{_listed(names, len(names))}. To undo this, run: UPDATE {table} SET {switch} = "
+        f"{list_shown(names)}. To undo this, run: UPDATE {table} SET {switch} = "
         f"{scheduler.on} WHERE {key} IN ({keys});"
     )
 
@@ -219,7 +220,7 @@ def _unlogged(database: Database) -> Iterator[str]:
             total, names = int(found[0][2]), [_table(schema, name) for schema, name, _ in found]
             yield (
                 f"{_count(total, f'unlogged {noun}')} {fate}, because backups do not include "
-                f"unlogged data: {_listed(names, total)}."
+                f"unlogged data: {list_shown(names, NAMED, total)}."
             )
 
 
@@ -228,7 +229,7 @@ def _prepared(database: Database) -> Iterator[str]:
     if names := [literal(name) for (name,) in database.select(("gid",), rest)]:
         yield (
             f"{_count(len(names), 'prepared transaction')} left open: "
-            f"{_listed(names, len(names))}. Each keeps its locks and holds back VACUUM until "
+            f"{list_shown(names)}. Each keeps its locks and holds back VACUUM until "
             "COMMIT PREPARED or ROLLBACK PREPARED."
         )
 
@@ -240,8 +241,3 @@ def _table(schema: str, name: str) -> str:
 def _count(number: int, noun: str) -> str:
     """Return `1 job is` or `2 jobs are`."""
     return f"1 {noun} is" if number == 1 else f"{number} {noun}s are"
-
-
-def _listed(names: Sequence[str], total: int) -> str:
-    """Return the first few names, as in `a, b, c, d, e and 3 more`."""
-    return ", ".join(names[:NAMED]) + (f" and {total - NAMED} more" if total > NAMED else "")

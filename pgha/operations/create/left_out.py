@@ -7,16 +7,14 @@ one sentence, and any of them ends the command with exit code 1.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any
+
+from pgha.shown import list_shown
 
 # Of a longer list, the rest is counted.
 NAMED = 20
-
-
-def listed(names: Sequence[str]) -> str:
-    """Join names with commas: "a, b", or "a, b, … and 7 more"."""
-    rest = f" and {len(names) - NAMED:,} more" if len(names) > NAMED else ""
-    return ", ".join(names[:NAMED]) + rest
+listed = partial(list_shown, most=NAMED)
 
 
 def can_be_dumped(database: Mapping[str, Any]) -> bool:

@@ -138,7 +138,7 @@ def _in_past(node: NodeState, heir: NodeState) -> bool:
     """Whether a log of an older timeline is known to be a beginning of the heir's."""
     if node.kind is Kind.WITNESS:
         return True
-    postgres = heir.report.postgres if heir.report else None
+    postgres = heir.postgres
     if postgres is None or node.timeline is None or node.position is None:
         return False
     return is_beginning_of(

@@ -155,7 +155,7 @@ def _best(state: ClusterState, able: list[NodeState]) -> NodeState:
 def _diverged(heir: NodeState, best: NodeState) -> bool:
     """Whether `heir` surely has WAL that the newest log has not: it could fetch nothing from there.
     Where that is not known, the verb `fetch` finds out."""
-    postgres = best.report.postgres if best.report else None
+    postgres = best.postgres
     if postgres is None or postgres.timeline is None:
         return False
     if heir.timeline is None or heir.position is None:
@@ -164,9 +164,8 @@ def _diverged(heir: NodeState, best: NodeState) -> bool:
 
 
 def _how_far(node: NodeState, priority: int) -> tuple[bool, bool, int, int]:
-    postgres = node.report.postgres if node.report else None
     stands_by = node.role is Role.STANDBY
-    accepting = stands_by and bool(postgres and postgres.accepting)
+    accepting = stands_by and bool(node.postgres and node.postgres.accepting)
     return (stands_by, accepting, priority, node.position or 0)
 
 

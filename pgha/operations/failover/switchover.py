@@ -203,7 +203,7 @@ def _require_little_lag(state: ClusterState, heir: NodeState) -> None:
             "it has caught up.",
             next="inv status --watch",
         )
-    unread = to_replay(heir.report.postgres if heir.report else None)
+    unread = to_replay(heir.postgres)
     if unread.is_over(HAND_OVER_S):
         raise Refused(
             f"{heir.name} has {unread.size} left to replay{unread.time}. A switchover would block "

@@ -19,7 +19,7 @@ from pgha.protocol.upgrade import Facts, Rehearsed
 from pgha.provision.container import Provision
 from pgha.provision.fingerprint import fingerprint
 from pgha.settings.topology import Kind
-from pgha.shown import size_shown
+from pgha.shown import list_shown, size_shown
 from pgha.status.news import unapplied
 from pgha.status.state import ClusterState
 from pgha.status.upgrade import BACK, majors_of
@@ -29,7 +29,6 @@ BY_DUMP = "--by-dump"
 # What no rehearsal measures: to stop the nodes, replace their containers and start them
 # (docs/reference/figures.md).
 CONTAINERS_S = 8.0
-SHOWN = 5
 
 
 @dataclass(frozen=True)
@@ -93,14 +92,14 @@ def obstacles(facts: Facts) -> Iterator[str]:
     """Yield what keeps any upgrade from working, with what helps."""
     if facts.closed:
         yield (
-            f"These databases do not allow connections: {_listed(facts.closed)}. Run ALTER "
+            f"These databases do not allow connections: {list_shown(facts.closed)}. Run ALTER "
             "DATABASE … ALLOW_CONNECTIONS true, or drop them."
         )
     if facts.prepared:
-        yield f"Commit or roll back these prepared transactions: {_listed(facts.prepared)}."
+        yield f"Commit or roll back these prepared transactions: {list_shown(facts.prepared)}."
     if facts.idle_slots:
         yield (
-            f"These logical slots are inactive: {_listed(facts.idle_slots)}. The upgrade cannot "
+            f"These logical slots are inactive: {list_shown(facts.idle_slots)}. The upgrade cannot "
             "preserve slots with unconsumed changes. Start their consumers, or drop the slots."
         )
 
@@ -120,7 +119,7 @@ def against_dump(state: ClusterState, facts: Facts) -> Iterator[str]:
     if facts.subscriptions:
         yield (
             "Upgrading by dump and restore would lose the replication progress of these "
-            f"subscriptions: {_listed(facts.subscriptions)}."
+            f"subscriptions: {list_shown(facts.subscriptions)}."
         )
     yield from lacks_room(state, facts, by_dump=True)
 
@@ -165,7 +164,7 @@ def rehearsal(state: ClusterState, provision: Provision, old: int, *, by_dump: b
 def require_extensions(result: Rehearsed, new: int) -> None:
     if result.lacking:
         raise Refused(
-            f"The new image is missing extensions: {_listed(result.lacking)}. Nothing was changed.",
+            f"The new image lacks extensions: {list_shown(result.lacking)}. Nothing was changed.",
             details=(f"Add their packages for PostgreSQL {new} to EXTRA_PACKAGES.",),
             next="inv build",
         )
@@ -204,7 +203,7 @@ def costs(
         "others will be disconnected."
     ]
     if facts.unlogged and not by_dump:
-        said.append(f"Unlogged relations will be emptied: {_listed(facts.unlogged)}.")
+        said.append(f"Unlogged relations will be emptied: {list_shown(facts.unlogged)}.")
     if by_dump:
         said.append("Types and tables get new OIDs. Reconnect applications that cache them.")
     if roles.later:
@@ -215,8 +214,3 @@ def costs(
 def _wait(result: Rehearsed) -> str:
     seconds = math.ceil(result.seconds + CONTAINERS_S)
     return f"about {seconds} s" if seconds < 120 else f"about {math.ceil(seconds / 60)} minutes"
-
-
-def _listed(names: Sequence[str]) -> str:
-    more = f" and {len(names) - SHOWN} more" if len(names) > SHOWN else ""
-    return ", ".join(names[:SHOWN]) + more

@@ -137,6 +137,8 @@ def test_only_quantities_and_choices_of_postgresql_conf_stay(name, value, shown)
     assert REDACTOR.setting(name, value) == f"{name} = {shown}"
 
 
-def test_the_wording_of_earlier_releases_is_kept():
-    said = "node-0 was asleep for 3.5 s"
+@pytest.mark.parametrize(
+    "said", ["node-0 was asleep for 3.5 s", "monitor: HEARTBEAT_URL was not called: it answers 503"]
+)
+def test_the_wording_of_earlier_releases_is_kept(said):
     assert OwnMessages(["node-0"]).kept(said) == said

@@ -11,7 +11,7 @@ from pgha.node import process
 from pgha.node.errors import Failed, Refused
 from pgha.node.postgres import sql
 from pgha.node.postgres.disk import archive, data, placeholders, wal, wal_check
-from pgha.node.postgres.roles import lead, witness
+from pgha.node.postgres.roles import lead, members, witness
 from pgha.node.postgres.server import gate, slots
 from pgha.node.postgres.server import server as postgres
 from pgha.node.postgres.server.receiving import disconnect, drain, receiver_runs
@@ -277,24 +277,4 @@ def _drop_own_slots(node: Node) -> None:
     A follower that was not told of the new primary yet may be back on its slot, since a standby
     hands on WAL as well: its connection is ended, and without a slot it gets no other.
     """
-    sql.sql(
-        node,
-        """DO $$
-DECLARE own record;
-BEGIN
-  FOR i IN 1..200 LOOP
-    FOR own IN SELECT slot_name, active_pid FROM pg_replication_slots
-               WHERE slot_type = 'physical' AND NOT temporary LOOP
-      BEGIN
-        PERFORM pg_terminate_backend(own.active_pid) WHERE own.active_pid IS NOT NULL;
-        PERFORM pg_drop_replication_slot(own.slot_name);
-      EXCEPTION WHEN object_in_use OR undefined_object THEN NULL;
-      END;
-    END LOOP;
-    EXIT WHEN NOT EXISTS (SELECT FROM pg_replication_slots
-                          WHERE slot_type = 'physical' AND NOT temporary);
-    PERFORM pg_sleep(0.01);
-  END LOOP;
-END $$;
-""",
-    )
+    sql.sql(node, members.drop_slots_sql("NOT temporary", tries=200))

@@ -97,21 +97,24 @@ def _agents_list() -> tuple[str, ...]:
 def _slots_gone_sql(slots: Iterable[str]) -> str:
     """Drop these slots, and end who uses them: no WAL is kept for a node that leaves."""
     listed = ", ".join(commands.quote_literal(slot) for slot in slots)
-    if not listed:
-        return ""
+    return drop_slots_sql(f"slot_name IN ({listed})", tries=500) if listed else ""
+
+
+def drop_slots_sql(condition: str, *, tries: int) -> str:
+    """Return SQL that drops the matching physical slots, and ends the sessions that use them."""
+    matching = f"FROM pg_replication_slots WHERE slot_type = 'physical' AND {condition}"
     return f"""DO $$
 DECLARE gone record;
 BEGIN
-  FOR i IN 1..500 LOOP
-    FOR gone IN SELECT slot_name, active_pid FROM pg_replication_slots
-                WHERE slot_type = 'physical' AND slot_name IN ({listed}) LOOP
+  FOR i IN 1..{tries} LOOP
+    FOR gone IN SELECT slot_name, active_pid {matching} LOOP
       BEGIN
         PERFORM pg_terminate_backend(gone.active_pid) WHERE gone.active_pid IS NOT NULL;
         PERFORM pg_drop_replication_slot(gone.slot_name);
       EXCEPTION WHEN object_in_use OR undefined_object THEN NULL;
       END;
     END LOOP;
-    EXIT WHEN NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name IN ({listed}));
+    EXIT WHEN NOT EXISTS (SELECT {matching});
     PERFORM pg_sleep(0.01);
   END LOOP;
 END $$;

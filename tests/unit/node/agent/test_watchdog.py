@@ -94,7 +94,7 @@ def test_a_primary_ends_before_its_next_agent_starts(monkeypatch: pytest.MonkeyP
     looking = object.__new__(main.Main)
     looking.watch = os.pipe()
     os.set_blocking(looking.watch[0], False)
-    looking._vigil = Vigil(main._now() - 10.0)
+    looking._vigil = Vigil(main.boot_time_s() - 10.0)
     looking.agent = types.SimpleNamespace(
         ended=True, kill_hung=lambda: None, tend=lambda: done.append("an agent starts")
     )

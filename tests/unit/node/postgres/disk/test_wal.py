@@ -27,7 +27,6 @@ CONTROL = ControlData(
     state="in archive recovery",
     timeline=1,
     checkpoint_lsn=FOUR,
-    redo_lsn=FOUR,
     checkpoint_timeline=1,
     minimum_lsn=FORK - 0x100,
     segment_bytes=SEGMENT_BYTES,

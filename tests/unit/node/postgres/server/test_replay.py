@@ -27,7 +27,6 @@ CONTROL = ControlData(
     state="in archive recovery",
     timeline=3,
     checkpoint_lsn=SEGMENT_BYTES,
-    redo_lsn=SEGMENT_BYTES,
     checkpoint_timeline=3,
     minimum_lsn=2 * SEGMENT_BYTES,
     segment_bytes=SEGMENT_BYTES,
