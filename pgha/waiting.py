@@ -134,10 +134,7 @@ def wait_until(
 
 
 def at_once(
-    jobs: Mapping[K, Callable[[], T]],
-    *,
-    timeout_s: float,
-    stop: Callable[[], None] | None = None,
+    jobs: Mapping[K, Callable[[], T]], *, timeout_s: float, stop: Callable[[], None] | None = None
 ) -> dict[K, T | PghaError]:
     """Run each job in a thread of its own; what it returned, or the PghaError that it raised.
 

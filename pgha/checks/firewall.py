@@ -115,15 +115,9 @@ def of_firewall(
     names = Names(provision.topology.cluster)
     for host in site.hosts if knows_members(site, provision) else ():
         if seen[host.name].matches(rules_text(site, provision, host), names):
-            unverified = (
-                "configured. Could not verify that nftables has loaded them (requires root)"
-            )
+            unverified = "configured. Could not verify that nftables loaded them (requires root)"
             state = "loaded in nftables" if seen[host.name].loaded else unverified
-            yield fine(
-                "firewall",
-                host.name,
-                f"Firewall rules for Swarm's ports are {state}.",
-            )
+            yield fine("firewall", host.name, f"Firewall rules for Swarm's ports are {state}.")
         elif host.engine and host.engine.swarm.state != "inactive":
             message = "The nftables table that closes Swarm's ports is missing or out of date."
             yield wrong("firewall", host.name, message, "inv apply")

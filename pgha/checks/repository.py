@@ -99,9 +99,7 @@ def of_sharing(directory: str, sharing: Sharing) -> Problem:
         )
     if sharing.unwritable:
         told = f"{unknown}: {writer} cannot write to {directory} ({sharing.unwritable})."
-        return warning(
-            CHECK, None, told, "Backups will fail until you make the directory writable."
-        )
+        return warning(CHECK, None, told, "Backups will fail until the directory is writable.")
     return fine(CHECK, None, f"{', '.join(views)} share the backup directory {directory}.")
 
 
@@ -184,9 +182,7 @@ def _kept(provision: Provision, name: str) -> str:
     """Say where a key can be read that the env file no longer has."""
     node = provision.topology.node(name)
     file = f"{node.volumes.etc_pgpool}/{paths.BACKUP_CONF.relative_to(ETC)}"
-    return (
-        f"To find the BACKUP_KEY that {name} still uses, look up {_KEY} in {file} on {node.host}."
-    )
+    return f"To find the BACKUP_KEY that {name} still uses, see {_KEY} in {file} on {node.host}."
 
 
 def _options(config: str) -> dict[str, str]:

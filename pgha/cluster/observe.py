@@ -43,11 +43,7 @@ class Seen:
 
 
 def observe(
-    reach: Reach,
-    nodes: Nodes,
-    topology: Topology,
-    names: tuple[str, ...] | None,
-    timeout_s: float,
+    reach: Reach, nodes: Nodes, topology: Topology, names: tuple[str, ...] | None, timeout_s: float
 ) -> tuple[NodeState, ...]:
     """The state of these nodes (None: of all), after `timeout_s` seconds at the latest.
 

@@ -416,19 +416,8 @@ def psql(bindir: str, connection: str) -> tuple[str, ...]:
     """psql that reads SQL on standard input, stops at the first error and names it by SQLSTATE."""
     return (
         f"{bindir}/psql",
-        "-X",
-        "-q",
-        "-A",
-        "-t",
-        "-w",
-        "-v",
-        "ON_ERROR_STOP=1",
-        "-v",
-        "VERBOSITY=sqlstate",
-        "-d",
-        connection,
-        "-f",
-        "-",
+        *("-X", "-q", "-A", "-t", "-w", "-v", "ON_ERROR_STOP=1", "-v", "VERBOSITY=sqlstate"),
+        *("-d", connection, "-f", "-"),
     )
 
 
@@ -458,16 +447,8 @@ def receivewal(bindir: str, directory: str, *, connection: str, slot: str) -> tu
     than its own loop of five seconds would."""
     return (
         f"{bindir}/pg_receivewal",
-        "--directory",
-        directory,
-        "--dbname",
-        connection,
-        "--slot",
-        slot,
-        "--synchronous",
-        "--no-loop",
-        "--no-password",
-        "--status-interval=1",
+        *("--directory", directory, "--dbname", connection, "--slot", slot),
+        *("--synchronous", "--no-loop", "--no-password", "--status-interval=1"),
     )
 
 
@@ -477,17 +458,8 @@ def basebackup(bindir: str, target: str, *, connection: str, slot: str | None) -
     `status` tells (PostgreSQL 17, "Progress Reporting")."""
     return (
         f"{bindir}/pg_basebackup",
-        "--pgdata",
-        target,
-        "--dbname",
-        connection,
-        "--wal-method=stream",
-        "--checkpoint=fast",
-        "--no-password",
-        "--no-manifest",
-        "--no-sync",
-        "--verbose",
-        "--progress",
+        *("--pgdata", target, "--dbname", connection, "--wal-method=stream", "--checkpoint=fast"),
+        *("--no-password", "--no-manifest", "--no-sync", "--verbose", "--progress"),
         *(("--slot", slot) if slot else ()),
     )
 

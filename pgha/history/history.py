@@ -83,8 +83,7 @@ def _notes(
         name = record.node
         if record.error:
             yield (
-                f"{name}'s event journal is unavailable, so some events may be missing: "
-                f"{record.error}"
+                f"{name}'s event journal is unavailable, so events may be missing: {record.error}"
             )
         if bad[name]:
             lines = "1 line" if bad[name] == 1 else f"{bad[name]} lines"

@@ -8,14 +8,7 @@ from dataclasses import replace
 from pgha.history.events import Event, Kind
 
 # What agents tell by themselves. What somebody asked for twice was done twice.
-_NEWS = (
-    Kind.LOST,
-    Kind.ELECTED,
-    Kind.STEPPED_DOWN,
-    Kind.WENT_ON,
-    Kind.PASSED_OVER,
-    Kind.REJOINED,
-)
+_NEWS = (Kind.LOST, Kind.ELECTED, Kind.STEPPED_DOWN, Kind.WENT_ON, Kind.PASSED_OVER, Kind.REJOINED)
 
 
 def told_once(events: Sequence[Event]) -> tuple[Event, ...]:

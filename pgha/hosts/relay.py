@@ -95,7 +95,7 @@ class Spool:
         except OSError as error:
             raise Failed(
                 f"Could not buffer the image in {_place() or tempfile.gettempdir()} on this "
-                f"machine: {error.strerror}. Set TMPDIR to use a different directory.",
+                f"machine: {error.strerror}. Set TMPDIR to use a different directory."
             ) from None
         with self._changed:
             self._size += len(data)

@@ -90,13 +90,7 @@ def make_base_there(host: Host, root: Root, name: str, suite: str, report: Repor
 
 
 def make_base(
-    host: Host,
-    name: str,
-    suite: str,
-    report: Report,
-    local: Host,
-    silence: Silence,
-    moved: Moved,
+    host: Host, name: str, suite: str, report: Report, local: Host, silence: Silence, moved: Moved
 ) -> None:
     """Make Debian's `suite` on the machine we run on, and give it to the host's engine as `name`.
 

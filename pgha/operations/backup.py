@@ -77,9 +77,7 @@ def _begin(name: str, title: str, request: str, kind: str) -> Step:
         title,
         name,
         verb(verbs.Backup(request, kind=kind)),
-        Condition(
-            f"{name} has begun the backup job", (name,), lambda s: _begun(s.node(name), request)
-        ),
+        Condition(f"{name} began the backup job", (name,), lambda s: _begun(s.node(name), request)),
     )
 
 

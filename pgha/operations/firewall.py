@@ -23,9 +23,7 @@ def firewall(site: Site, provision: Provision, seen: Mapping[str, Firewall]) -> 
     if not provision.settings.swarm_firewall:
         return removal(names, seen)
     if not knows_members(site, provision):
-        return Plan(
-            "", notes=("The firewall was not checked, since a host or Swarm did not respond.",)
-        )
+        return Plan("", notes=("The firewall was not checked: a host or Swarm did not respond.",))
     wanted = {host.name: rules_text(site, provision, host) for host in site.hosts}
     due = (host for host, rules in wanted.items() if not seen[host].matches(rules, names))
     steps = tuple(_installation(host, seen[host], wanted[host], names) for host in due)

@@ -58,9 +58,7 @@ def last_primary(state: ClusterState) -> NodeState:
         )
     older = from_the_past(state, last[0])
     if older:
-        raise FailoverDecides(
-            f"{older} Run a failover to promote the best node.", next="inv failover"
-        )
+        raise FailoverDecides(f"{older} Fail over to promote the best node.", next="inv failover")
     return last[0]
 
 
@@ -82,10 +80,7 @@ def _require_majority(state: ClusterState) -> None:
     known, majority = state.readable, state.topology.majority
     late = [n for n in state.nodes if n.may_be_busy]
     if len(known) < majority <= len(known) + len(late):
-        raise Refused(
-            f"Cannot determine the last primary: {in_no_time(late)}",
-            next=AGAIN,
-        )
+        raise Refused(f"Cannot determine the last primary: {in_no_time(late)}", next=AGAIN)
     if len(known) < majority:
         silent = [n for n in state.nodes if n.report is None]
         # A stopped node is read by a helper container. (`failover` says what may be lost by going

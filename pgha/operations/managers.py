@@ -62,9 +62,7 @@ def retirement(site: Site, cluster: str, old: str, member_id: str, *, is_idle: b
     if head is None or member is None:
         return Plan("")
     if not is_idle or _clusters(member) - {cluster}:
-        stays = (
-            f"{old} has other containers and stays in the Swarm. Once it is shut down: inv apply"
-        )
+        stays = f"{old} has other containers and stays in the Swarm. After its shutdown: inv apply"
         return Plan("", notes=(stays,))
     demote = _step(f"Demote {old} in the Swarm", head.name, swarm.set_role(member.id, swarm.WORKER))
     return Plan(

@@ -145,9 +145,7 @@ def own_passwords(settings: Settings) -> Operation:
 
     def plan(state: ClusterState) -> Plan:
         if all(node.container is ContainerStatus.MISSING for node in state.nodes):
-            return Plan(
-                "There is no cluster yet. The `init` command will create it with these passwords"
-            )
+            return Plan("There is no cluster yet. `init` will create it with these passwords")
         away = [node.name for node in state.nodes if not node.answers]
         if away and any(_of_version_0_1(node) for node in state.answering):
             raise Refused(
@@ -193,9 +191,7 @@ def _write(node: Node, files: tuple[File, ...]) -> Command:
 def _password_files(settings: Settings, node: Node) -> Step:
     """With which this node follows others, and steers its Pgpool-II."""
     files = (File(str(paths.PASSWORDS_BEGUN), Secret("yes\n")), *password_files(settings))
-    return while_up(
-        f"Update the password files on {node.name}", node.name, Run((_write(node, files),))
-    )
+    return while_up(f"Update password files on {node.name}", node.name, Run((_write(node, files),)))
 
 
 def _end_of_change(settings: Settings, node: Node) -> Step:
@@ -221,10 +217,7 @@ def check(settings: Settings, name: str, password: Secret | None) -> None:
         problem = f"PostgreSQL reserves the name {name}."
     if problem:
         raise Usage(problem)
-    own = {
-        settings.postgres_user: "POSTGRES_USER",
-        settings.replication_user: "REPLICATION_USER",
-    }
+    own = {settings.postgres_user: "POSTGRES_USER", settings.replication_user: "REPLICATION_USER"}
     if name in own:
         raise Refused(
             f"The role {name} is managed through the settings ({own[name]}) and cannot be changed "

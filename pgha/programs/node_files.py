@@ -18,22 +18,8 @@ def psql(sql: str, *login: str) -> subprocess.CompletedProcess[str]:
     node = json.loads(Path(sys.argv[2]).read_text())
     own = ("/var/run/postgresql", str(node["pgport"]), node["postgres_user"], "template1")
     host, port, user, name = login or own
-    words = (
-        "psql",
-        "-XAtqw",
-        "-F",
-        "\t",
-        "-h",
-        host,
-        "-p",
-        port,
-        "-U",
-        user,
-        "-d",
-        name,
-        "-c",
-        sql,
-    )
+    login = ("-h", host, "-p", port, "-U", user, "-d", name)
+    words = ("psql", "-XAtqw", "-F", "\t", *login, "-c", sql)
     return subprocess.run(words, capture_output=True, text=True, stdin=subprocess.DEVNULL)
 
 

@@ -665,13 +665,8 @@ def _build(value: Any, kind: Any) -> Any:
         return tuple(_build(v, k) for v, k in zip(value, inner, strict=True))
     if is_dataclass(kind):
         hints, make = _hints(typing.cast(Any, kind)), typing.cast(Any, kind)
-        return make(
-            **{
-                f.name: _build(value[f.name], hints[f.name])
-                for f in fields(kind)
-                if f.name in value
-            }
-        )
+        names = (f.name for f in fields(kind) if f.name in value)
+        return make(**{name: _build(value[name], hints[name]) for name in names})
     if isinstance(kind, type) and issubclass(kind, Enum):
         return kind(value)
     if kind is float and type(value) is int:

@@ -34,15 +34,8 @@ def login_key(backup_key: str) -> KeyPair:
     blob = _string(_KIND) + _string(public)
     private = bytes(8) + blob + _string(seed + public) + _string(_COMMENT)
     padding = bytes(range(1, 1 + -len(private) % 8))
-    whole = b"".join(
-        (
-            b"openssh-key-v1\0",
-            *map(_string, (b"none", b"none", b"")),
-            struct.pack(">I", 1),
-            _string(blob),
-            _string(private + padding),
-        )
-    )
+    header = b"openssh-key-v1\0" + b"".join(map(_string, (b"none", b"none", b"")))
+    whole = header + struct.pack(">I", 1) + _string(blob) + _string(private + padding)
     lines = textwrap.wrap(b64encode(whole).decode(), 70)
     marks = ("-----BEGIN OPENSSH PRIVATE KEY-----", "-----END OPENSSH PRIVATE KEY-----")
     text = "\n".join((marks[0], *lines, marks[1], ""))

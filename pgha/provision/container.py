@@ -153,12 +153,7 @@ class Provision:
         )
 
     def helper(
-        self,
-        node: Node,
-        words: tuple[str, ...],
-        stdin: Stdin = None,
-        *,
-        reads: bool = False,
+        self, node: Node, words: tuple[str, ...], stdin: Stdin = None, *, reads: bool = False
     ) -> Command:
         """A short-lived container with the node's volumes, as root, without a network.
 

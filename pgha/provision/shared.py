@@ -23,10 +23,7 @@ from pgha.waiting import Deadline
 NODE, AGENT_KEY, POSTGRESQL_CONF = map(str, (paths.NODE, paths.AGENT_KEY, paths.POSTGRESQL_CONF))
 SETTINGS_CONF = str(paths.SETTINGS_CONF)
 AUTHORITY, AUTHORITY_KEY = str(paths.AUTHORITY), str(paths.AUTHORITY_KEY)
-_FILES = (
-    *(AUTHORIZED, KNOWN_HOSTS, POOL_KEY, POOL_PASSWD),
-    *(NODE, AGENT_KEY, POSTGRESQL_CONF),
-)
+_FILES = (*(AUTHORIZED, KNOWN_HOSTS, POOL_KEY, POOL_PASSWD), *(NODE, AGENT_KEY, POSTGRESQL_CONF))
 # Nodes of an older pgha, or without TLS, have none.
 _MAYBE = (SETTINGS_CONF, AUTHORITY, AUTHORITY_KEY)
 _MAX_CONNECTIONS = re.compile(r"^max_connections *= *([0-9]+)$", re.MULTILINE)

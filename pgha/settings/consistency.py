@@ -115,8 +115,7 @@ def _networks(settings: Settings) -> Iterator[Clash]:
     backend, frontend = settings.postgres_backend_subnet, settings.postgres_frontend_subnet
     if backend.overlaps(frontend):
         yield Clash(
-            ("POSTGRES_BACKEND_SUBNET", "POSTGRES_FRONTEND_SUBNET"),
-            "the subnets must not overlap",
+            ("POSTGRES_BACKEND_SUBNET", "POSTGRES_FRONTEND_SUBNET"), "the subnets must not overlap"
         )
     found = addresses(settings)
     # Docker gives the first address after the network's own to the gateway.

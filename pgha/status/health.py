@@ -120,9 +120,7 @@ def _of_checks(node: NodeState) -> Iterator[Problem]:
             yield Problem("check-blocked", name, message, "inv doctor", subject=each.name)
         elif (each.name, each.result) == (Endpoint.POOLER, Endpoint.FULL):
             message = f"PgBouncer on {name} has reached its limit of client connections."
-            yield Problem(
-                "pooler-full", name, message, "look for a connection leak in applications"
-            )
+            yield Problem("pooler-full", name, message, "look for connection leaks in applications")
 
 
 def _of_incidents(node: NodeState) -> Iterator[Problem]:

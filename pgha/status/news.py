@@ -72,9 +72,7 @@ def of_passwords(state: ClusterState, own: Iterable[tuple[str, str, Secret]]) ->
 def _of_pgpools(state: ClusterState) -> Iterator[Problem]:
     for node in state.nodes:
         if node.report and node.report.door and node.report.door.full:
-            message = (
-                f"Pgpool-II on {node.name} has reached its connection limit. New clients must wait."
-            )
+            message = f"Pgpool-II on {node.name} is at its connection limit. New clients must wait."
             remedy = "raise PGPOOL_CLIENTS, or use a connection pool (docs/reference/pgpool.md)"
             yield Problem("door-full", node.name, message, remedy)
 

@@ -155,9 +155,8 @@ def _of_replication(state: ClusterState, node: NodeState) -> Iterator[Problem]:
         yield Problem("not-accepting", name, message, "inv status --watch")
     elif node.role in (Role.STANDBY, Role.WITNESS) and not state.streams(name):
         if follower is not None and follower.state == "catchup":
-            message = (
-                f"{name} is catching up: {size_shown(follower.lag_bytes)} behind {primary.name}."
-            )
+            behind = size_shown(follower.lag_bytes)
+            message = f"{name} is catching up: {behind} behind {primary.name}."
             yield Problem("catching-up", name, message, "inv status --watch")
         else:
             message = f"{name} is not streaming from {primary.name}."

@@ -199,15 +199,8 @@ class Printer:
         if error.again is not None or error.next == AGAIN:
             next = self.caller.again(*error.again or ())
         if self.caller.as_json:
-            self.document(
-                {
-                    "ok": False,
-                    "error": self.caller.typed(error.message),
-                    "next": next,
-                    "exit_code": error.exit_code,
-                    "details": list(details),
-                }
-            )
+            failure = {"ok": False, "error": self.caller.typed(error.message), "next": next}
+            self.document({**failure, "exit_code": error.exit_code, "details": list(details)})
             return
         self.say(self.caller.typed(error.message), RED)
         for detail in details:

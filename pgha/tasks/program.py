@@ -97,11 +97,7 @@ def _wrong_usage() -> Iterator[None]:
 
 
 program = PghaProgram(
-    version=__version__,
-    namespace=namespace,
-    name="pgha",
-    binary="pgha",
-    binary_names=["pgha"],
+    version=__version__, namespace=namespace, name="pgha", binary="pgha", binary_names=["pgha"]
 )
 
 

@@ -15,15 +15,8 @@ def print_databases(databases: Sequence[Database], printer: Printer) -> None:
     if printer.caller.as_json:
         printer.document({"ok": True, "databases": [each.as_dict() for each in databases]})
         return
-    rows = (
-        (
-            d.name,
-            d.owner,
-            "" if d.size_bytes is None else size_shown(d.size_bytes),
-            str(d.connections),
-        )
-        for d in databases
-    )
+    sizes = {d.name: size_shown(d.size_bytes) for d in databases if d.size_bytes is not None}
+    rows = ((d.name, d.owner, sizes.get(d.name, ""), str(d.connections)) for d in databases)
     print_table(("database", "owner", "size", "connections"), rows, rich_console(printer.out))
 
 

@@ -106,7 +106,7 @@ def test_rows_that_the_other_cluster_lost_in_a_failover_are_never_taken_over(old
     on(old, "node-1", "INSERT INTO t VALUES (3); CREATE UNLOGGED TABLE scratch AS SELECT 1")
 
     assert "not-following-server" in [problem["code"] for problem in new.status()["problems"]]
-    assert "failed over and is now missing WAL" in init_from(old, new, "--take-over", check=1)
+    assert "failed over and now lacks WAL" in init_from(old, new, "--take-over", check=1)
     init_from(old, new, "--follow")
     assert "unlogged tables are not copied: public.scratch" in init_from(old, new, "--take-over", 1)
     new.becomes("healthy")

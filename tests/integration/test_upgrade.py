@@ -173,7 +173,7 @@ def test_the_rehearsal_names_what_is_in_the_way(tmp_path):
         sql(cluster, "CREATE EXTENSION vector")
         cluster.change(**version(18))
         cluster.inv("build")
-        assert "missing extensions: vector" in cluster.inv("upgrade", "--rehearse", check=3).stderr
+        assert "lacks extensions: vector" in cluster.inv("upgrade", "--rehearse", check=3).stderr
         sql(cluster, "CREATE SUBSCRIPTION feed CONNECTION '' PUBLICATION p WITH (connect = false)")
         assert "subscriptions: feed" in cluster.inv("upgrade", "--by-dump", check=3).stderr
         sql(cluster, "DROP EXTENSION vector")

@@ -88,9 +88,7 @@ def try_backup(context: Context, *, dry_run: bool) -> Outcome:
     if dry_run:
         return begun
     outcome, run = _done(access, listener, begun, request, "Test-restore the latest backup on {}")
-    return with_notes(
-        outcome, f"The backup {run.label} can be restored, and all tables are readable."
-    )
+    return with_notes(outcome, f"Backup {run.label} can be restored, and all tables are readable.")
 
 
 def _try_in_a_helper(context: Context, state: ClusterState, *, dry_run: bool) -> Outcome:

@@ -219,14 +219,7 @@ class SshStream:
     """A program on the other side of one channel."""
 
     def __init__(
-        self,
-        name: str,
-        command: Command,
-        channel: RawChannel,
-        head: Head,
-        kill: Kill,
-        *,
-        fed: bool,
+        self, name: str, command: Command, channel: RawChannel, head: Head, kill: Kill, *, fed: bool
     ) -> None:
         self._fed = fed
         self._name, self._command = name, command

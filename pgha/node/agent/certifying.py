@@ -28,15 +28,9 @@ from pgha.protocol.report import Certificate, parse_json, read_json, to_json
 LOOK_S, EVERY_S, READS_S = 10.0, 3600.0, 60.0
 # The last days of a certificate, in which Pgpool-II is not let go on with it.
 LAST_S = 7 * 86400.0
+_ROOT = str(Path(__file__).parents[3])
 # With Debian's own packages, which the agent does without.
-_PROGRAM = (
-    "env",
-    "-C",
-    str(Path(__file__).parents[3]),
-    "/usr/bin/python3",
-    "-Esm",
-    f"{__package__}.renewal",
-)
+_PROGRAM = ("env", "-C", _ROOT, "/usr/bin/python3", "-Esm", f"{__package__}.renewal")
 
 
 class Certifying:

@@ -73,9 +73,7 @@ def _found(there: Store, asked: Repository, place: Path) -> dict[str, Any]:
     """Other lives are read only if they can matter: one of them may be damaged."""
     stanzas = survey.stanzas_of(there, asked.cluster)
     if asked.until.chosen and asked.until.chosen not in stanzas:
-        raise Refused(
-            "no-life", "The ID given with --life matches no backup history in the repository."
-        )
+        raise Refused("no-life", "The --life ID matches no backup history in the repository.")
     if only := asked.until.chosen or (asked.present if asked.until.at is None else ""):
         stanzas = [stanza for stanza in stanzas if stanza == only]
     found = _read(there, stanzas, asked, place)

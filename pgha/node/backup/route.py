@@ -98,9 +98,7 @@ def to_lsn(life: Life, wal: Wal, lsn: int) -> Route:
         if isinstance(found, Route):
             return replace(found, lost=lost)
         lost, lsn = lineage.segment_at(life.legs, found).name, found - 1
-    raise Refused(
-        "lost", f"WAL segment {lost} is missing or corrupt, so no backup can be restored."
-    )
+    raise Refused("lost", f"WAL segment {lost} is missing or corrupt: no backup can be restored.")
 
 
 def _last_stop(wal: Wal, backup: Backup, lsn: int) -> Route | int:

@@ -231,9 +231,7 @@ class Ballot:
         if self._phase is Phase.WINNING:
             return Would(term, local.term, False, f"it was elected primary (term {self._term})")
         if self._phase is Phase.STANDING:
-            return Would(
-                term, local.term, False, f"it is a candidate for primary (term {self._term})"
-            )
+            return Would(term, local.term, False, f"it is a candidate itself (term {self._term})")
         return self._votes.asked(now, local, sender, term)
 
     def answered(self, sender: str, answer: Would) -> None:

@@ -29,11 +29,7 @@ def greeting(said: bytes) -> Greeting:
         return Greeting.ENCRYPTED
     if len(said) < BYTES:
         return Greeting.UNHEARD
-    known = {
-        _SSL: Greeting.ENCRYPTED,
-        _GSS: Greeting.ASKS_FOR_GSS,
-        _CANCEL: Greeting.CANCELS,
-    }
+    known = {_SSL: Greeting.ENCRYPTED, _GSS: Greeting.ASKS_FOR_GSS, _CANCEL: Greeting.CANCELS}
     return known.get(int.from_bytes(said[4:8]), Greeting.PLAIN)
 
 

@@ -212,11 +212,7 @@ def _wait_for_answer(started: subprocess.Popen[bytes]) -> tuple[Backend, ...]:
             return None, error.message
 
     return process.wait_until(
-        look,
-        timeout_s=START_S,
-        code="pgpool-silent",
-        what="Pgpool-II responds",
-        pause_s=0.005,
+        look, timeout_s=START_S, code="pgpool-silent", what="Pgpool-II responds", pause_s=0.005
     )
 
 

@@ -238,8 +238,7 @@ def lead(node: Node, term: int) -> str:
     mark, told = require(Phase.RETURNED), read_assignment()
     if (told.term, told.voted_for) != (term, node.node):
         raise Refused(
-            "voted",
-            "Cannot roll back the upgrade: this node was not re-elected as the primary.",
+            "voted", "Cannot roll back the upgrade: this node was not re-elected as the primary."
         )
     life = lineage.Mark(parent=mark.stanza, before=mark.left, ended=bool(mark.left))
     by = programs.of_image(mark.old)

@@ -19,9 +19,7 @@ def allow_change(node: str, now: str, after: str, superuser: str, *, opened: boo
         return None
     wider = widening(has, gets, superuser)
     more = " and ".join(f"from {e.network} as {e.role or 'any non-superuser role'}" for e in wider)
-    warning = more and (
-        f"With the new ALLOW value, clients can connect to the published ports {more}."
-    )
+    warning = more and f"With the new ALLOW value, clients can reach the published ports {more}."
     return Change("ALLOW", _shown(has), _shown(gets), Cost.RELOAD, (node,), warning=warning)
 
 

@@ -321,18 +321,13 @@ def _count(name: str, before: Electorate, after: Electorate) -> Step:
         reports = [node.report for node in others if node.answers]
         return all(_has(r, before) or _has(r, after) or _comes(r, before) for r in reports)
 
+    nodes = json.dumps(_as_json(after.nodes))
+    members = verbs.Members(nodes, quorum_commit=after.quorum_commit, joining=tuple(after.joining))
     return Step(
         f"Set {name}'s member list to {', '.join(after.names)}",
         name,
         container_runs(name) & Condition("the other member lists agree", after.names, test),
-        verb(
-            verbs.Members(
-                json.dumps(_as_json(after.nodes)),
-                quorum_commit=after.quorum_commit,
-                joining=tuple(after.joining),
-            ),
-            COUNT_S,
-        ),
+        verb(members, COUNT_S),
         Condition(
             f"{name} lists the cluster members {', '.join(after.names)}",
             (name,),

@@ -140,9 +140,7 @@ class Removal:
         words = on_directories(
             host.image, self._cluster, "delete", paths=doomed, keep=kept, root=root
         )
-        run = Run(
-            (words,), DIRECTORIES_S, fails=f"Not all of {node.name}'s files could be deleted."
-        )
+        run = Run((words,), DIRECTORIES_S, fails=f"Could not delete all of {node.name}'s files.")
         return unchecked(f"Delete {node.name}'s directories on host {host.host}", node.name, run)
 
     def _labels(self) -> Step | None:
@@ -156,9 +154,7 @@ class Removal:
                 commands.append(swarm.unlabel(host_id, (ours, *role)))
         if manager is None or not commands:
             return None
-        return unchecked(
-            "Remove the hosts' labels in the Swarm", manager.node, Run(tuple(commands))
-        )
+        return unchecked("Remove the hosts' Swarm labels", manager.node, Run(tuple(commands)))
 
     def _own_networks(self) -> dict[str, Inventory]:
         """Return each network that we made, with the host to tell: of a Swarm, a manager."""
@@ -201,9 +197,7 @@ class Removal:
         lines = [f"The cluster {self._cluster} is running. Clients will be disconnected."] * runs
         doomed = self._places() if self.data else ""
         if doomed:
-            lines.append(
-                f"All of the cluster's data will be deleted, including old copies: {doomed}."
-            )
+            lines.append(f"All the cluster's data will be deleted, including old copies: {doomed}.")
             lines.append(self._about_backups(state))
         for node in () if self.data else state.nodes:
             if node.container is not ContainerStatus.MISSING and node.report:

@@ -150,9 +150,7 @@ def _notes(wanted: Wanted, found: DatabaseEntry | None, catalog: Catalog) -> tup
         )
     elif role is not None:
         why = " because an earlier run was interrupted" if role.untold else ""
-        notes.append(
-            f"The role {owner} has a new password{why}. Previous passwords no longer work."
-        )
+        notes.append(f"The role {owner} has a new password{why}. Old passwords no longer work.")
     if found is not None and found.public and not found.unfinished:
         notes.append(
             f"The existing database {name} still lets all roles connect (granted to PUBLIC)."

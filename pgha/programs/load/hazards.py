@@ -31,9 +31,7 @@ def disarm(sessions: Sessions, notes: Notes) -> None:
     for number, role, *_ in sorted({*_jobs(admin)} - {*_jobs(target)}):
         if role in sessions.roles.privileged or role not in sessions.roles.existing:
             admin.run("UPDATE cron.job SET active = false WHERE jobid = $1", number)
-            notes.add(
-                "pg_cron jobs deactivated, since their role is a superuser or missing", number
-            )
+            notes.add("pg_cron jobs deactivated, as their role is a superuser or missing", number)
 
 
 def _jobs(session: Session) -> Rows:

@@ -125,9 +125,7 @@ def _signed(
 
     certificate = builder.sign(signer, hashes.SHA256())
     text = key.private_bytes(
-        serialization.Encoding.PEM,
-        serialization.PrivateFormat.PKCS8,
-        serialization.NoEncryption(),
+        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )
     pem = certificate.public_bytes(serialization.Encoding.PEM)
     return Issued(pem.decode(), Secret(text.decode()))

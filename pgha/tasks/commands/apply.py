@@ -17,11 +17,7 @@ from pgha.tasks.task import Group, cluster_task
     },
 )
 def apply(
-    c: Context,
-    env: str | None = None,
-    dry_run: bool = False,
-    yes: bool = False,
-    json: bool = False,
+    c: Context, env: str | None = None, dry_run: bool = False, yes: bool = False, json: bool = False
 ) -> Work:
     """Apply the env file's changes to the running cluster.
 

@@ -82,11 +82,7 @@ def shell(c: Context, node: str, command: str | None = None, env: str | None = N
     help={"port PORT": "The port on 127.0.0.1. Default: any free port.", "node NODE": NODE},
 )
 def tunnel(
-    c: Context,
-    port: str = "0",
-    node: str | None = None,
-    env: str | None = None,
-    json: bool = False,
+    c: Context, port: str = "0", node: str | None = None, env: str | None = None, json: bool = False
 ) -> Work:
     """Forward a local port to PostgreSQL over SSH, until Ctrl-C.
 

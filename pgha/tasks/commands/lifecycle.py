@@ -27,11 +27,7 @@ BACKUP = "backup:"
     },
 )
 def setup(
-    c: Context,
-    env: str | None = None,
-    dry_run: bool = False,
-    yes: bool = False,
-    json: bool = False,
+    c: Context, env: str | None = None, dry_run: bool = False, yes: bool = False, json: bool = False
 ) -> Work:
     """Turn fresh hosts into a cluster that starts at boot.
 
@@ -160,11 +156,7 @@ def init(
 
 @cluster_task("start", group=Group.OPERATE, examples={"start -e prod": "Start every node."})
 def start(
-    c: Context,
-    env: str | None = None,
-    dry_run: bool = False,
-    yes: bool = False,
-    json: bool = False,
+    c: Context, env: str | None = None, dry_run: bool = False, yes: bool = False, json: bool = False
 ) -> Work:
     """Start a stopped cluster.
 
@@ -178,11 +170,7 @@ def start(
     "stop", group=Group.OPERATE, examples={"stop -e prod": "Stop every node; the data is kept."}
 )
 def stop(
-    c: Context,
-    env: str | None = None,
-    dry_run: bool = False,
-    yes: bool = False,
-    json: bool = False,
+    c: Context, env: str | None = None, dry_run: bool = False, yes: bool = False, json: bool = False
 ) -> Work:
     """Stop the cluster cleanly.
 

@@ -77,9 +77,7 @@ def monitoring(
         _done(session, title, files=names)
         if not json and not cluster.settings.monitor_publish:
             network = cluster.topology.frontend_network
-            session.printer.say(
-                f"Attach Prometheus to the network {network}, or set MONITOR_PUBLISH."
-            )
+            session.printer.say(f"Attach Prometheus to network {network}, or set MONITOR_PUBLISH.")
         return files
 
     return work

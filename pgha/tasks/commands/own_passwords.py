@@ -14,11 +14,7 @@ from pgha.tasks.task import Group, cluster_task
     examples={"passwords -e prod": "Replace the default passwords with random ones."},
 )
 def passwords(
-    c: Context,
-    env: str | None = None,
-    dry_run: bool = False,
-    yes: bool = False,
-    json: bool = False,
+    c: Context, env: str | None = None, dry_run: bool = False, yes: bool = False, json: bool = False
 ) -> Work:
     """Replace the cluster's default passwords.
 

@@ -36,11 +36,7 @@ def pause(
 
 @cluster_task("resume", group=Group.FAILOVER, examples={"resume -e prod": "End the pause now."})
 def resume(
-    c: Context,
-    env: str | None = None,
-    dry_run: bool = False,
-    yes: bool = False,
-    json: bool = False,
+    c: Context, env: str | None = None, dry_run: bool = False, yes: bool = False, json: bool = False
 ) -> Work:
     """Resume automatic failover.
 

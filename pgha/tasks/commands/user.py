@@ -69,11 +69,7 @@ def create(
     )
 
 
-@cluster_task(
-    "user.list",
-    group=Group.DATABASES,
-    examples={"user.list -e prod": "List the roles."},
-)
+@cluster_task("user.list", group=Group.DATABASES, examples={"user.list -e prod": "List the roles."})
 def list_(c: Context, env: str | None = None, json: bool = False) -> Work:
     """List the roles, what they own, and their access."""
 
@@ -113,9 +109,7 @@ def password(
 
     return changes(
         lambda cluster, how: cluster.user_password(
-            name,
-            secret_from(password, password_file, dry_run=how.dry_run),
-            dry_run=how.dry_run,
+            name, secret_from(password, password_file, dry_run=how.dry_run), dry_run=how.dry_run
         )
     )
 

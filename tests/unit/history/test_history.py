@@ -577,7 +577,7 @@ def test_without_events_the_table_is_a_sentence() -> None:
     print_history(history("c", [Record("a"), Record("b", error="away.")]), rich_console(out))
     assert out.getvalue().splitlines() == [
         "c: no events have been recorded.",
-        "b's event journal is unavailable, so some events may be missing: away.",
+        "b's event journal is unavailable, so events may be missing: away.",
     ]
 
 

@@ -71,9 +71,7 @@ def control(timeout_s: float = CONTROLDATA_S) -> commands.ControlData | None:
     (there is no memory for it): nothing is known then.
     """
     done = process.run(
-        commands.controldata(bindir(), str(paths.DATA)),
-        timeout_s=timeout_s,
-        env={"LC_ALL": "C"},
+        commands.controldata(bindir(), str(paths.DATA)), timeout_s=timeout_s, env={"LC_ALL": "C"}
     )
     if done.status not in (0, 1) and has_data():
         raise Failed("control", f"Could not read pg_control: {done.reason}.")

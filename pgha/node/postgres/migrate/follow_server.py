@@ -49,9 +49,7 @@ class Diverged(Failed):
     """The copy has WAL that the other server lost in a failover."""
 
     def __init__(self) -> None:
-        what = (
-            "The source server failed over and is now missing WAL that this node already received"
-        )
+        what = "The source server failed over and now lacks WAL that this node already received"
         super().__init__(
             "diverged", f"{what}. Run `init --from URI --follow` again to make a new copy."
         )
@@ -247,15 +245,8 @@ def _follow(node: Node, source: Source, *, temporary_slot: bool = False) -> None
 
 
 def _start(more: dict[str, str]) -> None:
-    postgres.launch(
-        {
-            "listen_addresses": "",
-            "synchronous_standby_names": "",
-            "archive_mode": "off",
-            "sync_replication_slots": "off",
-            **more,
-        }
-    )
+    isolated = {"listen_addresses": "", "synchronous_standby_names": "", "archive_mode": "off"}
+    postgres.launch({**isolated, "sync_replication_slots": "off", **more})
 
 
 def _position(source: Source) -> WalPosition:

@@ -68,9 +68,7 @@ def vote(node: Node, term: int, candidate: str) -> str:
         wal_check.require_empty(node)
     change(
         lambda a: replace(
-            granted(a),
-            position=end.lsn if end else None,
-            ended_on=end.timeline if end else None,
+            granted(a), position=end.lsn if end else None, ended_on=end.timeline if end else None
         )
     )
     where = f"{show_lsn(end.lsn)} of timeline {end.timeline}" if end else "nothing"

@@ -329,9 +329,7 @@ def _reserve_numbers(node: Node, timeline: int, term: int) -> None:
     in pg_wal, where followers fetch every number's file from, and in the archive.
     """
     if term <= timeline:
-        why = (
-            f"promotion must start a newer timeline, and its data is already on timeline {timeline}"
-        )
+        why = f"promotion needs a newer timeline, and its data is already on timeline {timeline}"
         raise Refused("old-term", f"Cannot promote this node to timeline {term}: {why}.")
     pg_wal, archive = paths.DATA / "pg_wal", Path(node.archive)
     if (pg_wal / commands.history_name(term)).exists():

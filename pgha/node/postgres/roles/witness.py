@@ -78,10 +78,7 @@ def start(node: Node, source: str) -> None:
         return
     complete_partial(Path(node.archive))
     words = commands.receivewal(
-        data.bindir(),
-        node.archive,
-        connection=sql.connection_to(node, source),
-        slot=node.me.slot,
+        data.bindir(), node.archive, connection=sql.connection_to(node, source), slot=node.me.slot
     )
     started = process.spawn(words)
     # Until nice(1) has made way for it, it has another name, by which no vote would find it.
@@ -156,9 +153,7 @@ def make_way(node: Node, source: upstream.Upstream, end: wal.End | None) -> str:
         at = left.get(timeline, 0)
         if at is not None and (start >= at or (not fits and start + wal.SEGMENT_BYTES > at)):
             wrong.append(file)
-    note = (
-        f"The WAL files in this directory diverged from {source.name}'s timeline {source.timeline}."
-    )
+    note = f"The WAL in this directory diverged from {source.name}'s timeline {source.timeline}."
     if not wrong and _is_behind(end, source):
         # What is missing is nowhere any more. It goes on where its slot is.
         wrong = [f for f in Path(node.archive).iterdir() if commands.is_segment(f.name)]
