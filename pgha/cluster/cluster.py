@@ -196,8 +196,14 @@ class Cluster:
         """
         from pgha.cluster.procedures.dsn import UrlOptions, dsn
 
-        options = UrlOptions(direct, pooler, inside, read, proxy, ca_path, fail_fast)
-        return dsn(self._context, user, database, form, options, tell)
+        return dsn(
+            self._context,
+            user,
+            database,
+            form,
+            UrlOptions(direct, pooler, inside, read, proxy, ca_path, fail_fast),
+            tell,
+        )
 
     def dsn_forms(
         self,
@@ -219,8 +225,13 @@ class Cluster:
         """
         from pgha.cluster.procedures.dsn import UrlOptions, all_forms
 
-        options = UrlOptions(direct, pooler, inside, read, proxy, ca_path, fail_fast)
-        return all_forms(self._context, user, database, options, tell)
+        return all_forms(
+            self._context,
+            user,
+            database,
+            UrlOptions(direct, pooler, inside, read, proxy, ca_path, fail_fast),
+            tell,
+        )
 
     def proxy(
         self,

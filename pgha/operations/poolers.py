@@ -57,12 +57,8 @@ def finish_clients(node: Node, port: str, *, is_last: bool = False) -> Step:
     is_last: new clients have no other pooler, so idle ones are not waited for.
     """
     name, console = f"{node.container}-pooler", f"{paths.POOLER}/.s.PGSQL.{port}"
-    words = (
-        *program("drain_pooler.py"),
-        console,
-        str(0 if is_last else CLIENTS_S),
-        str(TRANSACTIONS_S),
-    )
+    timeouts = str(0 if is_last else CLIENTS_S), str(TRANSACTIONS_S)
+    words = (*program("drain_pooler.py"), console, *timeouts)
     drain = docker.exec_detached(name, Command(words, user="postgres"))
     commands = docker.never_restart(name), drain, docker.wait(name)
     title = f"Drain client connections from {node.name}'s PgBouncer"

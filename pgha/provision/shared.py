@@ -92,20 +92,16 @@ def heritage_of(files: Mapping[str, str], topology: Topology) -> Heritage:
         raise ValueError(f"the SSH keys for {' and '.join(lacking)} are missing")
     if connections is None or not isinstance(node, dict):
         raise ValueError("the files are not in the format that `init` writes")
-    return Heritage(
-        Birth(
-            stamp="",
-            operator={},
-            host=hosts,
-            node=nodes,
-            agents=Secret(files[AGENT_KEY]),
-            pgpool=Secret(files[POOL_KEY]),
-            superuser=_NOTHING,
-            replication=_NOTHING,
-            authority=authority_of(files),
-        ),
-        Secret(files[POOL_PASSWD]),
-        node,
-        int(connections[1]),
-        Secret(files.get(SETTINGS_CONF, "")),
+    birth = Birth(
+        stamp="",
+        operator={},
+        host=hosts,
+        node=nodes,
+        agents=Secret(files[AGENT_KEY]),
+        pgpool=Secret(files[POOL_KEY]),
+        superuser=_NOTHING,
+        replication=_NOTHING,
+        authority=authority_of(files),
     )
+    passwords, settings = Secret(files[POOL_PASSWD]), Secret(files.get(SETTINGS_CONF, ""))
+    return Heritage(birth, passwords, node, int(connections[1]), settings)

@@ -208,16 +208,11 @@ def _made(state: ClusterState, node: Node, now: Electorate, ground: Ground) -> t
     shared, nodes = ground.heritage, _as_json((*now.nodes, node))
     knows = {**shared.node, "nodes": nodes, "quorum_commit": now.quorum_commit}
     others = [n for n in now.nodes if state.node(n.name).answers]
+    has_files = bool(held(ground.site, node))
     return stages(
         *(network_stages(ground.site, ground.provision) if node.name == ground.first else ()),
         tuple(introduce(other, shared.birth, node) for other in others),
-        prepare(
-            ground.site,
-            ground.provision,
-            replace(shared, node=knows),
-            node,
-            bool(held(ground.site, node)),
-        ),
+        prepare(ground.site, ground.provision, replace(shared, node=knows), node, has_files),
         begin_container(ground.provision, node, ()),
     )
 

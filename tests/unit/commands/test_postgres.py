@@ -134,8 +134,8 @@ def test_data_that_were_copied_are_not_consistent_before_their_backups_end() -> 
 
 
 def test_pg_controldata_that_lacks_a_line_is_no_answer() -> None:
-    with pytest.raises(ValueError, match="REDO"):
-        pg.parse_controldata("\n".join(x for x in CONTROL.splitlines() if "REDO" not in x))
+    with pytest.raises(ValueError, match="TimeLineID"):
+        pg.parse_controldata("\n".join(x for x in CONTROL.splitlines() if "TimeLineID" not in x))
 
 
 def test_a_history_is_read_from_a_file_and_from_psql() -> None:

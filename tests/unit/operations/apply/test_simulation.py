@@ -228,8 +228,7 @@ def test_allow_is_one_row_and_a_reload_and_stands_out_if_it_lets_more_in() -> No
     assert (row.name, row.now, row.will_be) == ("ALLOW", "10.9.1.0/24", "shop@10.9.0.0/16")
     assert (row.cost, row.price, len(row.nodes)) == (Cost.RELOAD, "", 3)
     assert row.warning == (
-        "With the new ALLOW value, clients can reach the published ports from "
-        "10.9.0.0/16 as shop."
+        "With the new ALLOW value, clients can reach the published ports from 10.9.0.0/16 as shop."
     )
 
 
