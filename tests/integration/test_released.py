@@ -11,8 +11,8 @@ import pytest
 
 from pgha.images.inputs import image_name
 from tests.client.engine import docker
-from tests.extent import first_line
-from tests.integration.image import PREFIX
+from tests.extent import ALL, first_line
+from tests.integration.image import IMAGE, PREFIX
 from tests.integration.real_cluster import LIMIT_S, ROOT, RealCluster, environment
 from tests.integration.releases import check_out, inv_of, released_env
 
@@ -128,6 +128,9 @@ def test_todays_commands_work_on_its_nodes_and_apply_makes_them_new(cluster: Rea
         cluster.inv("user.create", "app", "--password-file", "-", stdin="an application's")
         cluster.inv("failover")
         cluster.inv("failback")
+        if not ALL:
+            # A release's image has no compiled proxies to reuse, and compiling them takes minutes.
+            docker("tag", IMAGE, image_name(cluster.settings))
         cluster.inv("build")
         cluster.inv("apply")
     assert writing.written is not None
