@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -45,6 +46,7 @@ def test_a_schedule_makes_backups_and_tries_them(place: Storage, tmp_path: Path)
         )
         assert told("rehearsal_error") is None
         restored(cluster, tmp_path)
+        undone(cluster, tmp_path)
 
 
 def test_a_new_cluster_is_made_from_an_sftp_server(place: Storage, tmp_path: Path) -> None:
@@ -58,6 +60,7 @@ def test_a_new_cluster_is_made_from_an_sftp_server(place: Storage, tmp_path: Pat
             stalled.result()
         assert "\n1000\n" in cluster.inv("db.dump", "postgres", "--plain", "--at", "latest").stdout
         restored(cluster, tmp_path)
+        undone(cluster, tmp_path)
 
 
 # Holds a backup's workers for longer than the server lets a session be idle.
@@ -115,3 +118,14 @@ def restored(cluster: RealCluster, directory: Path) -> None:
         copy.becomes("healthy")
         copy.client.start()
         assert copy.client.psql("SELECT count(*) FROM kept") == "1001"
+
+
+def undone(cluster, directory):
+    """`changes` and `undo` read this repository too."""
+    cluster.client.psql("ALTER TABLE kept ADD PRIMARY KEY (n)")
+    cluster.client.psql("DELETE FROM kept WHERE n > 1")
+    listed = cluster.inv("changes", "postgres").stdout
+    (xid,) = re.findall(r"xid (\d+)  deleted 1,000 rows in kept", listed)
+    cluster.inv("undo", "postgres", xid, "--write", str(directory / "undo.sql"))
+    cluster.inv("psql", stdin=(directory / "undo.sql").read_text())
+    assert cluster.client.psql("SELECT count(*) FROM kept") == "1001"
