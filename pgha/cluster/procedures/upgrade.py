@@ -201,7 +201,7 @@ def _return(context: Context, course: Course, *, dry_run: bool, confirm: Confirm
     plan = partial(back.go_back, provision=context.access.provision, stamp=course.mark.stamp)
     whole = _in_turns(context, plan, dry_run=dry_run, confirm=confirm)
     if not dry_run and not course.left_behind:
-        _remember(context, whole, f"Return to PostgreSQL {course.mark.old}")
+        _remember(context, whole, f"Roll back to PostgreSQL {course.mark.old}")
         if course.opened:
             _keep_superuser_password(context)
     return whole
