@@ -77,7 +77,7 @@ def ship_newest(access: Access, state: ClusterState, primary: str) -> tuple[int,
     if postgres is None or postgres.lsn is None or not node.timeline:
         raise Failed(f"Cannot upload WAL: {primary} reported no WAL position.", next="inv status")
     end = postgres.lsn // SEGMENT_BYTES * SEGMENT_BYTES
-    name = next(iter(shippers(state)), primary)
+    name, *others = shippers(state) or [primary]
     while not limit.passed:
         try:
             row = row_of(ship(access, name))
@@ -85,6 +85,9 @@ def ship_newest(access: Access, state: ClusterState, primary: str) -> tuple[int,
                 return node.timeline, end
             if row.checked_at is None:
                 ship(access, primary)  # only a primary makes the stanza
+            elif row.gaps or row.waiting:
+                for other in reversed(others):  # a new standby lacks the WAL from before its copy
+                    ship(access, other)
         except Failed:
             failures += 1
             if failures == TRIES:

@@ -1,0 +1,38 @@
+"""Waiting until the newest WAL is in the repository."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from pgha.cluster import repository
+from pgha.commands.lsn import SEGMENT_BYTES
+from pgha.protocol.report import Backups, to_json
+from tests.unit.node.monitor.views import HEALTHY, with_report
+
+
+def nodes_asked(holder, **missing):
+    """Ship while a segment is missing that only `holder` has."""
+    state, asked = HEALTHY, []
+    for name in state.topology.names:
+        state = with_report(state, name, backups=Backups(1.0))
+
+    def query(name, call, timeout_s):
+        asked.append(name)
+        assert len(asked) < 10, f"{holder} is never asked"
+        complete = Backups(1.0, keeps_from=state.primary.position + SEGMENT_BYTES)
+        return {"row": to_json(complete if holder in asked else Backups(1.0, **missing))}
+
+    nodes = SimpleNamespace(query=query, call=lambda *_: state.primary)
+    repository.ship_newest(SimpleNamespace(world=SimpleNamespace(nodes=nodes)), state, "node-0")
+    return asked
+
+
+@pytest.mark.parametrize("missing", ["gaps", "waiting"])
+@pytest.mark.parametrize("holder", ["node-0", "node-1"])
+def test_a_segment_that_the_uploading_node_lacks_comes_from_another(holder, missing, monkeypatch):
+    monkeypatch.setattr(repository, "LOOK_S", 0)
+    assert nodes_asked(holder, **{missing: 1}) == ["node-2", "node-0", "node-1", "node-2"]
+
+
+def test_the_primary_is_left_alone_if_the_witness_has_everything():
+    assert nodes_asked("node-2") == ["node-2"]
