@@ -48,8 +48,12 @@ from pgha.node.postgres.transfer import wal_client
 right, said = wal_client.key(), []
 for key in (right, b"another", b""):
     wal_client.key = lambda: key
-    with wal_client.ask(state.read_node(), sys.argv[1], wants="roles") as coming:
-        said.append(bool(coming.stream.readline()))
+    try:
+        with wal_client.ask(state.read_node(), sys.argv[1], wants="roles") as coming:
+            said.append(bool(coming.stream.readline()))
+    except wal_client.Failed as error:  # with TLS, the agent hangs up before the handshake
+        assert "rejected this node's key" in error.message
+        said.append(False)
 print(json.dumps(said))
 """
 KNOCKS = """

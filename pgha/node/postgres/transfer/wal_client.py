@@ -140,7 +140,7 @@ def ask(
         stream.flush()
         if encrypts:
             if stream.read(1) != ENCRYPTS:
-                raise OSError("it does not encrypt its transfers")
+                raise OSError("it rejected this node's key, or does not support TLS")
             session = encrypted(session)
             stream = session.makefile("rwb")
     except OSError as error:
