@@ -380,7 +380,9 @@ def check(case: Case, done: Done) -> None:
     if "--json" not in case.words and (case.words[0] != "status" or case.code == 2):
         # Progress comes before it where a step looked and refused.
         said_first = [line for line in done.stderr.splitlines() if not line.startswith(" ")]
-        assert any(line.endswith((".", "!", "?")) for line in said_first), f"no sentence: {done}"
+        assert any(line.endswith((".", '."', "!", "?")) for line in said_first), (
+            f"no sentence: {done}"
+        )
 
 
 @first_line
