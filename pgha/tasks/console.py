@@ -273,7 +273,8 @@ class Printer:
         line = visible(line)
         if self.err.isatty() and not line.startswith("→"):
             indent = "  " if line.startswith("  ") else ""
-            line = "\n".join(wrapped(line, _columns(), indent))
+            columns = max(shutil.get_terminal_size((FALLBACK_COLUMNS, 24)).columns, 20)
+            line = "\n".join(wrapped(line, columns, indent))
         # Where the terminal is gone (SIGHUP) there is nobody to tell.
         with contextlib.suppress(OSError):
             print(self._paint(line, style, self.err), file=self.err, flush=True)
@@ -390,7 +391,3 @@ def _changes(plan: Plan) -> dict[str, object]:
 def _open(stream: TextIO | None) -> TextIO:
     """A stream that was closed before we started (`>&-`) takes everything and shows nothing."""
     return stream or open(os.devnull, "w", encoding="utf-8")
-
-
-def _columns() -> int:
-    return max(shutil.get_terminal_size((FALLBACK_COLUMNS, 24)).columns, 20)

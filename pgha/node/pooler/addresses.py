@@ -11,6 +11,7 @@ import os
 import socket
 import time
 from collections.abc import Mapping
+from functools import cache
 from ipaddress import IPv4Network
 
 from pgha.node.pooler import pooler
@@ -25,8 +26,13 @@ FRESH_S = 3.0
 def own_address(subnet: str) -> str:
     """Return this container's address in a subnet. No packet is sent. Raises OSError."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-        probe.connect((str(IPv4Network(subnet)[1]), 9))  # the gateway
+        probe.connect((_gateway(subnet), 9))
         return str(probe.getsockname()[0])
+
+
+@cache
+def _gateway(subnet: str) -> str:
+    return str(IPv4Network(subnet)[1])
 
 
 def record(addresses: Mapping[str, str]) -> None:
