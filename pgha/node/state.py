@@ -79,6 +79,7 @@ class Node:
     never_primary: str = ""
     peer_tls: bool = False
     frontend_subnet: str = ""
+    synchronous_subscriptions: bool = True
 
     @property
     def connects_with_tls(self) -> bool:

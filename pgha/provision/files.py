@@ -227,6 +227,7 @@ def _of_node(provision: Provision, birth: Birth, node: Node, tls: Tls) -> Iterat
         **({"pooler_port": settings.pooler_port} if node.pooler else {}),
         **({"prefer": ",".join(topology.prefer)} if topology.prefer else {}),
         **({"never_primary": ",".join(topology.never_primary)} if topology.never_primary else {}),
+        **({} if settings.synchronous_subscriptions else {"synchronous_subscriptions": False}),
     }
     yield File(f"{OURS}/node.json", Secret(json.dumps(document, indent=2) + "\n"))
     yield File(f"{OURS}/agent.key", birth.agents)

@@ -26,6 +26,7 @@ _LATER: Mapping[str, object] = {
     "backup_s3_iam_role": False,
     "prefer": (),
     "never_primary": (),
+    "synchronous_subscriptions": True,
 }
 # What concerns the operator's side alone, or reaches the nodes by another command too.
 _ELSEWHERE = frozenset(

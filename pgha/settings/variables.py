@@ -258,6 +258,12 @@ class Settings:
         "has it; a failover can then lose commits. auto: on with three nodes or more, else off.",
         opens="Replication and failover",
     )
+    synchronous_subscriptions: bool = variable(
+        kinds.ON_OFF,
+        "on",
+        "on: pgha sets synchronous_commit = on for the subscriptions in this cluster, so that a "
+        "failover loses none of the publisher's rows. off: pgha does not change subscriptions.",
+    )
     auto_failover: bool = variable(
         kinds.ON_OFF,
         "on",

@@ -17,7 +17,7 @@ PACKAGES = (
     *("provision", "hosts.ssh", "hosts", "settings"),
     *("node.agent", "node.monitor", "node.health"),
     *("node.verbs", "node.undo", "node.upgrade", "node.backup", "node.election", "node.pooler"),
-    *("node.postgres", "node.pgpool", "node"),
+    *("node.contents", "node.postgres", "node.pgpool", "node"),
     *("status", "protocol", "commands"),
 )
 # It is sent into a container, and imports from the image there.

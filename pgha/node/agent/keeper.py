@@ -19,6 +19,7 @@ from typing import Any
 from pgha.node import process, state
 from pgha.node.agent.awaiting import Awaiting
 from pgha.node.backup import keeping
+from pgha.node.contents.subscriptions import SubscriptionGuard
 from pgha.node.errors import VerbError
 from pgha.node.postgres import sql
 from pgha.node.postgres.disk import archive, data
@@ -261,7 +262,7 @@ def main(witness: bool) -> int:
         go_on(prune_witness)
     account = Account()
     # A disk of the archive that hangs must not keep the others from being looked after.
-    for turn in (Fitting(account).turn, Awaiting(say).turn):
+    for turn in (Fitting(account).turn, Awaiting(say).turn, SubscriptionGuard(say).turn):
         threading.Thread(target=go_on, args=(turn,), daemon=True).start()
     go_on(Archiving(account).turn)
     return 0

@@ -58,6 +58,7 @@ _OF_AGENT = {
     "tls": "TLS",
     "peer_tls": "TLS between nodes",
     "pooler_port": "POOLER_PORT",
+    "synchronous_subscriptions": "SYNCHRONOUS_SUBSCRIPTIONS",
 }
 _OF_PGPOOL = {"num_init_children": "PGPOOL_CLIENTS"}
 NAMES = "certificate_names"
@@ -69,6 +70,7 @@ _UNSAID = {
     "pooler_port": 0,
     "backup_rehearse_days": 0,
     "backup_schedule": "",
+    "synchronous_subscriptions": True,
 }
 # They follow from TLS, and are not told beside it.
 _OF_TLS = re.compile(r"ssl(_ca_cert|_cert|_key|_cert_file|_key_file)?")

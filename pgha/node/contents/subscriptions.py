@@ -1,0 +1,76 @@
+"""Makes the primary's subscriptions wait for the quorum.
+
+An apply worker commits with `synchronous_commit = off` unless its subscription has another value
+(PostgreSQL 17, "CREATE SUBSCRIPTION"). It then confirms rows that only the primary has. The
+publisher discards them, so a failover loses them permanently. No server setting overrides this.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable
+
+from pgha.commands.synchronous_commit import bypasses_quorum
+from pgha.node import state
+from pgha.node.errors import Failed
+from pgha.node.postgres import sql
+from pgha.node.postgres.disk import data
+from pgha.node.state import Node
+from pgha.protocol import paths
+
+POLL_S, DISABLED_S = 0.5, 2.0
+# Without any subscription, the size of the catalog's file is polled instead of the server.
+IDLE_QUERY_S = 10.0
+
+_CATALOG_FILE = "SELECT pg_relation_filepath('pg_subscription');\n"
+# No apply worker runs in a database that does not allow connections.
+_SUBSCRIPTIONS = """SELECT s.oid, subsynccommit, encode(textsend(subname), 'hex'),
+ encode(textsend(datname), 'hex')
+FROM pg_subscription s JOIN pg_database d ON d.oid = subdbid WHERE datallowconn;
+"""
+# The worker must see the change at once, even if this primary has just lost its quorum.
+_ALTER = """SET synchronous_commit = local; SET lock_timeout = '1s';
+SELECT format('ALTER SUBSCRIPTION %I SET (synchronous_commit = on)', subname)
+FROM pg_subscription WHERE oid = {oid} \\gexec
+"""
+
+
+class SubscriptionGuard:
+    """One of the keeper's loops. log: writes a line to the container's log."""
+
+    def __init__(self, log: Callable[[str], None]) -> None:
+        self._log = log
+        self._catalog_file, self._query_at = "", 0.0
+
+    def turn(self) -> float:
+        """Check once, and return the seconds until the next check. Raises VerbError, OSError."""
+        catalog = paths.DATA / self._catalog_file
+        if time.monotonic() < self._query_at and catalog.stat().st_size == 0:
+            return POLL_S
+        self._query_at = 0.0
+        node = state.read_node()
+        if not (node.synchronous_subscriptions and node.quorum_commit and node.others):
+            return DISABLED_S
+        if data.accepting() and not data.in_recovery_by_file():
+            self._catalog_file, *rows = sql.read(node, _CATALOG_FILE, _SUBSCRIPTIONS)
+            self._query_at = time.monotonic() + IDLE_QUERY_S
+            self._correct_all(node, [row.split("|") for row in rows])
+        return POLL_S
+
+    def _correct_all(self, node: Node, rows: list[list[str]]) -> None:
+        """A subscription that is locked does not delay the others. Raises Failed."""
+        errors = list[str]()
+        for oid, value, *names in (row for row in rows if bypasses_quorum(row[1])):
+            name, database = (os.fsdecode(bytes.fromhex(each)) for each in names)
+            subject = f"subscription {name} in database {database}"
+            try:
+                sql.sql(node, _ALTER.format(oid=int(oid)), database=database)
+            except Failed as error:
+                errors.append(f"could not set synchronous_commit for {subject}: {error.message}")
+                continue
+            text = f"Changed synchronous_commit from {value} to on for {subject}"
+            state.journal({"event": "applied", "by": "main", "text": text})
+            self._log(text)
+        if errors:
+            raise Failed("subscription", "; ".join(errors))
