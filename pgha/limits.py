@@ -137,3 +137,5 @@ SURVEY_S = 30.0
 REPOSITORY_S = 60.0
 # A way in lets a client log in, after new settings. Pgpool-II and poolers need a second or two.
 LOGIN_S = 15.0
+# Reading the inventory of all databases. Those that are not reached in this time get a warning.
+INVENTORY_S = 30.0

@@ -32,6 +32,14 @@ Prepare = Callable[["ClusterState"], "tuple[str, Work]"]
 NEED_ALL = ("apply", "restart", "restore", "passwords")
 
 
+def _is_as_agreed(before: ClusterState, agreed: Plan, state: ClusterState, plan: Plan) -> bool:
+    """Return whether a new plan may run without another question. If only its effects were
+    announced, it may choose a different standby, but the primary must be the same."""
+    if agreed.loses or plan.loses:
+        return (plan.title, plan.loses) == (agreed.title, agreed.loses)
+    return state.term == before.term or plan.impact is None
+
+
 class Changing:
     """What commands have in common that change something.
 
@@ -73,20 +81,27 @@ class Changing:
         question waits for its answer, so that a failover can still happen then. That is why the
         cluster is observed again after the answer.
         """
+        from pgha.cluster.contents import announce, with_effects
         from pgha.operations.execute import Outcome
 
         with self.locked(command, dry_run=dry_run) as hosts:
             self._access.admit(hosts)
             with self._held(command, hold and not dry_run):
                 state, plan = self._planned(command, operation, rest)
-                if dry_run or not plan.stages:
+                if not plan.stages:
                     return Outcome(plan, (), state, 0.0)
-                if not plan.loses:
+                if not (dry_run or plan.loses or plan.impact):
+                    announce(self._listener, plan)  # Effects on a copy need no answer.
                     return self._carried_out(command, plan, state)
-            while confirm and confirm(plan):
+            plan = with_effects(self._access, state, plan)
+            if dry_run:
+                return Outcome(plan, (), state, 0.0)
+            announce(self._listener, plan)
+            while not plan.loses or (confirm and confirm(plan)):
                 with self._held(command, hold):
-                    state, now = self._planned(command, operation, rest)
-                    if (now.title, now.loses) == (plan.title, plan.loses):
+                    before, (state, now) = state, self._planned(command, operation, rest)
+                    now = replace(now, effects=plan.effects)
+                    if _is_as_agreed(before, plan, state, now):
                         return self._carried_out(command, now, state)
                 if not now.loses:
                     raise Refused(
@@ -104,6 +119,7 @@ class Changing:
         prepare: what to do, from the state at the beginning. A node that does not come back from
         its turn gets back what it had; then the rest is left alone.
         """
+        from pgha.cluster.contents import announce, with_effects
         from pgha.operations import membership
         from pgha.operations.execute import Outcome, StepDone, after
         from pgha.operations.plan import Plan
@@ -124,9 +140,13 @@ class Changing:
             plans = [turn.operation(state) for turn in work.turns if not turn.later]
             found = tuple(stage for plan in plans for stage in plan.stages)
             whole = Plan(title, found, work.loses, work.notes, work.changes)
+            impact = next((plan.impact for plan in plans if plan.impact), work.impact)
+            whole = with_effects(self._access, state, replace(whole, impact=impact))
             done = list[StepDone]()
             if self._listener is not None and work.changes and not dry_run:
                 self._listener.planned(whole)
+            if not dry_run:
+                announce(self._listener, whole)
             if work.loses and not dry_run and not (confirm and confirm(whole)):
                 raise declined(work.loses)
             for turn in () if dry_run else work.turns:

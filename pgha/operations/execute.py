@@ -72,6 +72,7 @@ def joined(first: Outcome, then: Outcome) -> Outcome:
         (*first.plan.stages, *then.plan.stages),
         notes=(*first.plan.notes, *then.plan.notes),
         changes=changes,
+        effects=tuple(dict.fromkeys((*first.plan.effects, *then.plan.effects))),
     )
     return Outcome(plan, (*first.done, *then.done), then.state, first.seconds + then.seconds)
 
@@ -92,6 +93,11 @@ class Listener:
 
     def planned(self, plan: Plan) -> None:
         """The plan that is about to run."""
+
+    def announce(self, plan: Plan) -> None:
+        """The plan has `effects`, and none of its steps has run. Raise Refused to prevent it."""
+        for effect in plan.effects:
+            self.said(effect.message)
 
     def started(self, step: Step) -> None:
         """The step's needs hold; its action begins."""

@@ -12,6 +12,7 @@ from pgha.errors import Failed
 from pgha.limits import COMPOSE_HTTP_TIMEOUT_S
 from pgha.operations.change import Change
 from pgha.operations.conditions import Condition, anything, container_runs
+from pgha.operations.effects import Effect, Impact
 from pgha.protocol.calls import Operation
 from pgha.protocol.verbs import Promote, UpgradeStop
 from pgha.status.state import ClusterState
@@ -201,6 +202,8 @@ class Plan:
     notes: what people should know before or afterwards, one sentence each.
     changes: for `apply`, what will be another one than now; None for all other commands.
     to_type: what the operator types to confirm; "": a yes is enough.
+    impact: its kind of operation, unless it preserves all of the databases' contents.
+    effects: what that means for the current contents.
     """
 
     title: str
@@ -209,6 +212,8 @@ class Plan:
     notes: tuple[str, ...] = ()
     changes: tuple[Change, ...] | None = None
     to_type: str = ""
+    impact: Impact | None = None
+    effects: tuple[Effect, ...] = ()
 
     @property
     def steps(self) -> Iterator[Step]:

@@ -236,19 +236,26 @@ class Printer:
 
             print(visible("".join(traceback.format_exception(error))), file=self.err)
 
-    def progress(self) -> Progress:
-        """The listener that shows each step; with --json it keeps what was done, and is silent."""
+    def progress(self, *, asks: bool = False) -> Progress:
+        """The listener that shows each step; with --json it keeps what was done, and is silent.
+
+        asks: at a terminal, it asks before a plan's effects lose data.
+        """
         from pgha.tasks.progress import Progress
 
         stream = None if self.caller.as_json else self.err
-        self._progress = Progress(stream)
+        self._progress = Progress(stream, self.confirm if asks and self._is_interactive else None)
         return self._progress
+
+    @property
+    def _is_interactive(self) -> bool:
+        return bool(sys.stdin and sys.stdin.isatty() and self.err.isatty())
 
     def confirm(self, plan: Plan) -> bool:
         """Ask before something may be lost. Raises Refused on a no, or where nobody is there."""
         self.quieten()
         yes = self.caller.again("--yes")
-        if not (sys.stdin and sys.stdin.isatty() and self.err.isatty()):
+        if not self._is_interactive:
             raise Refused(
                 "Nothing was changed: confirmation requires a terminal or --yes. The prompt "
                 f'would have been: "{sentence(plan.loses)}"',
@@ -327,6 +334,8 @@ def plan_lines(plan: Plan, state: ClusterState, caller: Caller) -> Iterator[str]
             yield from _command_lines(step, state, "         ")
     if plan.loses:
         yield sentence(plan.loses)
+    stated = " ".join((plan.loses, *plan.notes))
+    yield from (effect.message for effect in plan.effects if effect.message not in stated)
     yield from map(caller.typed, plan.notes)
     yield "Nothing was changed."
 
@@ -362,6 +371,7 @@ def plan_document(plan: Plan, state: ClusterState, caller: Caller) -> dict[str, 
             for step in stage
         ],
         "seconds": None,
+        "effects": [effect.as_dict() for effect in plan.effects],
         **_changes(plan),
     }
 
@@ -377,6 +387,7 @@ def outcome_document(outcome: Outcome, caller: Caller) -> dict[str, object]:
             for d in outcome.done
         ],
         "seconds": round(outcome.seconds, 3),
+        "effects": [effect.as_dict() for effect in outcome.plan.effects],
         **_changes(outcome.plan),
     }
 

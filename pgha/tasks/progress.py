@@ -6,7 +6,8 @@ import contextlib
 import shutil
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from dataclasses import replace
 from typing import TYPE_CHECKING, TextIO
 
 from pgha.commands.base import Command
@@ -32,10 +33,14 @@ class Progress(Listener):
 
     done and running are titles, for the account of an interrupted command. debug: each command that
     is run is shown. Steps of one stage start and finish in any order, in any thread.
+    confirm: asks whether effects may lose data, and raises Refused if not. None: only warn.
     """
 
-    def __init__(self, stream: TextIO | None) -> None:
+    def __init__(
+        self, stream: TextIO | None, confirm: Callable[[Plan], bool] | None = None
+    ) -> None:
         self.debug = False
+        self._confirm, self._announced = confirm, set[str]()
         self._stream = stream
         self._lock = threading.RLock()
         self._done: list[str] = []
@@ -65,6 +70,19 @@ class Progress(Listener):
         elif titles:
             self._width = min(max(titles), max(shutil.get_terminal_size().columns - 16, 10))
             self._line(plan.title)
+
+    def announce(self, plan: Plan) -> None:
+        """Warn once of each effect, even if the command has several plans."""
+        new = [effect for effect in plan.effects if effect.message not in self._announced]
+        self._announced.update(effect.message for effect in new)
+        losses = [effect.message for effect in new if effect.loses_data]
+        # A plan with `loses` has a question of its own.
+        asked = losses if self._confirm and not plan.loses else []
+        for effect in new:
+            if effect.message not in asked and not (self._confirm and effect.message in plan.loses):
+                self._line(f"  ! {effect.message}", BOLD)
+        if self._confirm and asked:
+            self._confirm(replace(plan, loses=" ".join(asked)))
 
     def started(self, step: Step) -> None:
         with self._lock:

@@ -44,7 +44,7 @@ class Session:
     @contextmanager
     def cluster(self) -> Iterator[Cluster]:
         """The cluster of `-e`. Raises Usage where its configuration is wrong."""
-        progress = self.printer.progress()
+        progress = self.printer.progress(asks=not self.yes)
         with self._load(progress, progress.ran) as cluster:
             progress.debug = cluster.settings.debug
             if self.changes and cluster.source and not self.printer.caller.as_json:

@@ -15,6 +15,7 @@ from pgha.cluster.procedures.setup import Part
 from pgha.errors import Usage
 from pgha.layout import Topology
 from pgha.operations.apply.repair import stopped_primary
+from pgha.operations.effects import Impact
 from pgha.operations.execute import Outcome
 from pgha.operations.plan import Plan
 from pgha.settings import growing
@@ -37,7 +38,9 @@ def grow(
     hosts = NewHosts(context, "grow", names, edits)
     after, named = hosts.context, " and ".join(names)
     notes = tuple(growing.left_to_do(after.settings, after.located().topology, names))
-    plan = hosts.outline(Plan(f"Add {named} to the cluster", notes=notes))
+    # The primary's memory settings depend on the new hosts.
+    impact = Impact.POSSIBLE_SWITCHOVER if edits else None
+    plan = hosts.outline(Plan(f"Add {named} to the cluster", notes=notes, impact=impact))
     outcome = hosts.add(plan, _joining(after, confirm), dry_run=dry_run, confirm=confirm)
     if outcome.plan.stages:
         return outcome

@@ -27,7 +27,8 @@ from pgha.operations.apply.members import (
 )
 from pgha.operations.apply.pair import Pair
 from pgha.operations.apply.wanted import READ, wanted
-from pgha.operations.change import Change, merged, on_one_node
+from pgha.operations.change import Change, Cost, merged, on_one_node
+from pgha.operations.effects import Impact
 from pgha.protocol import paths
 from pgha.protocol.report import Report
 from pgha.provision.actual import Actual, read_actual
@@ -73,9 +74,10 @@ class Others:
         if self.named.topology.has_one_node:
             found = tuple(on_one_node(found))
         told = merged((*changes(self.now, will_be), *found))
-        return "Update cluster membership to match the env file", Work(
-            told, tuple(made), loses=loses(self.now, will_be)
-        )
+        restarts = any(change.cost is Cost.RESTART for change in found)
+        impact = Impact.POSSIBLE_SWITCHOVER if restarts and len(will_be.nodes) > 1 else None
+        work = Work(told, tuple(made), loses=loses(self.now, will_be), impact=impact)
+        return "Update cluster membership to match the env file", work
 
     def _settings(self) -> tuple[Change, ...]:
         """What will differ besides, once the nodes are those of the file."""

@@ -7,6 +7,7 @@ from functools import partial
 
 from pgha.cluster.changing import Confirm
 from pgha.cluster.connections import Access
+from pgha.cluster.contents import announce
 from pgha.cluster.context import Context
 from pgha.cluster.procedures.create import make
 from pgha.cluster.procedures.sql import run_privileged
@@ -22,6 +23,7 @@ from pgha.operations.create.follow_server import Original, original, sorted_by
 from pgha.operations.create.init import init
 from pgha.operations.execute import Outcome, joined, with_notes
 from pgha.operations.owner_code import require_no_owner_code
+from pgha.operations.plan import Plan
 from pgha.protocol import verbs
 from pgha.provision.sorting import offered_on
 from pgha.status.mirroring import mirrored
@@ -41,6 +43,7 @@ def init_from(
     access, server = context.access, server_of(uri, password)
     access.admit()
     found = look_at(access, server, trust_owners)
+    _announce(context, found, dry_run)
     begun = None
     if force or not access.whole(patient=True).is_made:
         # The other server may go on using IDs during the copy.
@@ -49,8 +52,17 @@ def init_from(
     else:
         found = _with_xid_warning(context, found)
     taken = context.changing.change("init", dump.taking(found, server), dry_run=dry_run, hold=False)
-    taken = joined(begun, taken) if begun else taken
+    taken = _with_effects(joined(begun, taken) if begun else taken, found)
     return taken if dry_run else verified(access, server, taken, found)
+
+
+def _announce(context: Context, found: Elsewhere, dry_run: bool) -> None:
+    if not dry_run:
+        announce(context.listener, Plan("Copy the source server", effects=found.effects))
+
+
+def _with_effects(outcome: Outcome, found: Elsewhere) -> Outcome:
+    return replace(outcome, plan=replace(outcome.plan, effects=found.effects))
 
 
 def _with_xid_warning(context: Context, found: Elsewhere) -> Elsewhere:
@@ -79,13 +91,13 @@ def follow(
     """Make the nodes standbys of the other server, or go on with that."""
     access, server = context.access, server_of(uri, password)
     access.admit()
-    _, theirs = look_at_original(access, server, trust_owners)
+    found, theirs = look_at_original(access, server, trust_owners)
+    _announce(context, found, dry_run)
     if force or not mirrored(access.whole(rest=True, patient=True)):
-        return make(
-            context, partial(follow_server.begin, theirs=theirs, force=force), dry_run, None
-        )
+        begin = partial(follow_server.begin, theirs=theirs, force=force)
+        return _with_effects(make(context, begin, dry_run, None), found)
     plan = partial(follow_server.go_on, provision=context.located(), theirs=theirs)
-    return context.changing.change("init", plan, rest=True, dry_run=dry_run)
+    return _with_effects(context.changing.change("init", plan, rest=True, dry_run=dry_run), found)
 
 
 def take_over(
@@ -101,7 +113,9 @@ def take_over(
     access, server = context.access, server_of(uri, password)
     access.admit()
     found, theirs = look_at_original(access, server, trust_owners)
+    _announce(context, found, dry_run)
     made = make(context, partial(follow_server.take_over, theirs=theirs), dry_run, confirm)
+    made = _with_effects(made, found)
     return made if dry_run else taken_over(access, server, made, found)
 
 

@@ -14,6 +14,7 @@ from functools import partial
 from pgha.checks.addresses import is_public, own_addresses, swarm_address
 from pgha.checks.site import Site
 from pgha.cluster.changing import Confirm
+from pgha.cluster.contents import announce, with_effects
 from pgha.cluster.context import Context
 from pgha.cluster.procedures.setup import Part, host_parts, preparation, run_parts, units_part
 from pgha.cluster.procedures.swarm import tend_swarm
@@ -48,6 +49,7 @@ class NewHosts:
             raise Usage(f"{command} must edit the cluster's env file, but no env file is in use.")
         self.context, self.source, self._command = context, context.source, command
         self._names, self._edits, self._begun = names, dict[str, str](), time.monotonic()
+        self._before = context.access
         self._edit(edits)
         self._found = preparation(self.context, thorough=bool(edits))
         for name in names if edits else ():
@@ -87,16 +89,20 @@ class NewHosts:
     ) -> Outcome:
         """Carry out an `outline`. joining: the parts that create the nodes. Raises Failed too."""
         access = self.context.access
+        if plan.impact:
+            plan = with_effects(self._before, self._before.whole(patient=True), plan)
         if dry_run:
             return Outcome(plan, (), unseen(access.topology), 0.0)
         with self.context.changing.locked_for_all(self._command):
+            announce(self.context.listener, plan)
             if plan.loses and not (confirm and confirm(plan)):
                 raise declined(plan.loses)
             outcomes, state = run_parts(access, self._parts(joining))
         done = tuple(step for outcome in outcomes for step in outcome.done)
         notes = (*(note for outcome in outcomes for note in outcome.plan.notes), *plan.notes)
         steps = stages(*(each.step for each in done))
-        whole = Plan(plan.title, steps, notes=(*dict.fromkeys(notes),))
+        effects = dict.fromkeys(each for outcome in outcomes for each in outcome.plan.effects)
+        whole = Plan(plan.title, steps, notes=(*dict.fromkeys(notes),), effects=tuple(effects))
         return Outcome(whole, done, state, time.monotonic() - self._begun)
 
     def _parts(self, joining: Iterable[Part]) -> Iterator[Part]:

@@ -17,6 +17,7 @@ from pgha.cluster.procedures.retire import retire
 from pgha.cluster.procedures.setup import Part
 from pgha.cluster.procedures.swarm import tend_swarm
 from pgha.errors import Usage
+from pgha.operations.effects import Impact
 from pgha.operations.execute import Outcome, unseen
 from pgha.operations.membership import require_standby
 from pgha.operations.plan import Plan
@@ -58,8 +59,10 @@ def replace_host(
         return hosts.add(plan, _rebuild(after, name, confirm), dry_run=dry_run, confirm=confirm)
     notes = tuple(replacing.left_to_do(after.settings, old, after.located().topology.node(name)))
     loses = f"{old} will leave the cluster." * bool(edits)
+    primary = context.access.whole(patient=True).primary
+    impact = Impact.SWITCHOVER if primary and primary.name == old else Impact.POSSIBLE_SWITCHOVER
     plan = hosts.outline(
-        Plan(f"Replace {old} with {name}", loses=loses, notes=notes),
+        Plan(f"Replace {old} with {name}", loses=loses, notes=notes, impact=impact),
         f"Remove {old} from the cluster and the Swarm; keep its data",
     )
     parts = partial(apply, after, dry_run=False, confirm=confirm), partial(retire, after, old)

@@ -12,8 +12,10 @@ from typing import TYPE_CHECKING
 
 from pgha.advice import meant_for
 from pgha.checks.survey import survey_networks
+from pgha.cluster.contents import read_effects
 from pgha.cluster.procedures.restore import find, make_anew, target_of
 from pgha.errors import Failed, PghaError, Refused, Usage
+from pgha.operations.effects import Impact
 from pgha.operations.restore.recovery_target import as_text
 from pgha.operations.restore.restore_into import (
     ANOTHER_NAME,
@@ -83,13 +85,16 @@ def restore_into(
             details=(ANOTHER_NAME,),
         )
     request = CopyRequest(access.topology.cluster, f"{to} {life}" if life else to, replaces)
+    # The original's current contents stand in for those of the backup.
+    effects = read_effects(access, access.whole(patient=True), Impact.RESTORE_INTO)
 
     def making(state: ClusterState, site: Site, provision: Provision, birth: Birth) -> Plan:
         # No file is written that would lead commands to another cluster of this name.
         require_copy_or_nothing(site, provision, request.original)
         if not dry_run:
             rewrite(file.path, content)
-        return restore_copy(state, site, provision, birth, request=request, origin=origin)
+        plan = restore_copy(state, site, provision, birth, request=request, origin=origin)
+        return replace(plan, effects=effects)
 
     flags = (*(("--life", life) if life else ()), *["--replace"] * replaces)
     command = shlex.join(

@@ -204,7 +204,8 @@ def _as_one(access: Access, plans: Sequence[Plan], systems: Sequence[System]) ->
             "boot, run this in a terminal or with SUDO_PASSWORD set: inv units"
         )
     nothing = f"The cluster {access.topology.cluster} is set up and healthy: nothing to do."
-    return Plan(_title(access) if found else nothing, found, notes=tuple(notes))
+    effects = tuple(effect for plan in plans for effect in plan.effects)
+    return Plan(_title(access) if found else nothing, found, notes=tuple(notes), effects=effects)
 
 
 def _systems(access: Access) -> tuple[System, ...]:

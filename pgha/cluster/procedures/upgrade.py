@@ -10,6 +10,7 @@ from dataclasses import replace
 from functools import partial
 
 from pgha.cluster.changing import Confirm, Operation
+from pgha.cluster.contents import read_effects
 from pgha.cluster.context import Context
 from pgha.cluster.procedures.backups import make_backup
 from pgha.cluster.procedures.databases.catalog import on_primary
@@ -22,6 +23,7 @@ from pgha.errors import Failed, PghaError, Refused
 from pgha.images.inputs import about_testing
 from pgha.limits import BACKUP_S, DATABASE_S, SETTLES_PAUSE_S, SQL_S
 from pgha.operations.backup import run_of
+from pgha.operations.effects import Effect, Impact
 from pgha.operations.execute import Outcome, after, joined, with_notes
 from pgha.operations.owner_code import require_no_owner_code
 from pgha.operations.plan import Plan
@@ -115,11 +117,14 @@ def _anew(
                 require_no_owner_code(owner_code(context, state))
             mark = forward.mark_of(state, stamp(), old, new, by_dump=by_dump)
             warnings = about_testing(context.settings)
+            impact = Impact.UPGRADE_BY_DUMP if by_dump else Impact.UPGRADE
+            effects = read_effects(context.access, state, impact)
             if dry_run:
-                return with_notes(_planned(state, provision, mark, rehearses), *warnings)
+                plan = replace(_planned(state, provision, mark, rehearses), effects=effects)
+                return with_notes(Outcome(plan, (), state, 0.0), *warnings)
             for warning in warnings:
                 context.listener.said(warning)
-            whole = _prepared(context, state, mark, rehearses, confirm)
+            whole = _prepared(context, state, mark, effects, rehearses, confirm)
             if rehearses:
                 return whole
             switch = partial(forward.switch, provision=provision, mark=replace(mark, stamp=stamp()))
@@ -135,7 +140,7 @@ def _anew(
     return _after_failure(context, failure)
 
 
-def _planned(state: ClusterState, provision: Provision, mark: Upgrade, rehearses: bool) -> Outcome:
+def _planned(state: ClusterState, provision: Provision, mark: Upgrade, rehearses: bool) -> Plan:
     plan = rehearsal.rehearsal(state, provision, mark.old, by_dump=not mark.shared)
     if not rehearses:
         then = forward.switch(state, provision, mark)
@@ -144,19 +149,25 @@ def _planned(state: ClusterState, provision: Provision, mark: Upgrade, rehearses
             "and take a backup."
         )
         plan = Plan(then.title, (*plan.stages, *then.stages), notes=(note,))
-    return Outcome(plan, (), state, 0.0)
+    return plan
 
 
 def _prepared(
-    context: Context, state: ClusterState, mark: Upgrade, rehearses: bool, confirm: Confirm | None
+    context: Context,
+    state: ClusterState,
+    mark: Upgrade,
+    effects: tuple[Effect, ...],
+    rehearses: bool,
+    confirm: Confirm | None,
 ) -> Outcome:
     """Rehearse, ask, and make a backup; the rehearsal's files stay only for the switch."""
     with tidied(context, mark.primary, always=rehearses):
         whole = rehearse(context, state, mark.old, by_dump=not mark.shared)
+        notes = (*whole.plan.notes, *(effect.message for effect in effects))
         if rehearses:
-            return whole
+            return replace(whole, plan=replace(whole.plan, notes=notes, effects=effects))
         title = f"Upgrade from PostgreSQL {mark.old} to {mark.new}"
-        question = Plan(title, loses=" ".join(whole.plan.notes))
+        question = Plan(title, loses=" ".join(notes), effects=effects)
         if not (confirm and confirm(question)):
             raise Refused(
                 "You did not confirm the upgrade, so nothing was changed. The prompt was: "

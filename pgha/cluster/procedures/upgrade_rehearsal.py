@@ -50,7 +50,7 @@ def rehearse(context: Context, state: ClusterState, old: int, *, by_dump: bool) 
         outcome, result = tried(by_dump=by_dump)
         against = planning.failure(result, facts)
         if not against:
-            notes = planning.costs(state, facts, result, by_dump=by_dump)
+            notes = planning.costs(state, result, by_dump=by_dump)
             return with_notes(outcome, *notes)
     if by_dump:
         _require_none(*against)

@@ -6,9 +6,13 @@ import contextlib
 import os
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from typing import cast
 
 from pgha.node.errors import Failed
 from pgha.node.postgres.sql import ALWAYS_THERE, HOME
+from pgha.programs import contents
+from pgha.protocol.contents import Inventory
+from pgha.protocol.report import from_json
 
 # (SQL text, database name) -> the non-empty lines of `psql -XAt` in a privileged session. Raises
 # Failed.
@@ -83,6 +87,21 @@ def opened(database: Database, home: Database) -> Iterator[None]:
     finally:
         if not database.takes_connections:
             home.run(allow.format("false"))
+
+
+def inventory(sql: Sql) -> Inventory:
+    """Return the contents of all valid databases, closed ones too. Raises Failed."""
+    home, found = databases(sql)
+    server, by_name = contents.read_server(sql, home.name), {each.name: each for each in found}
+
+    def inspected(entry: contents.Document) -> contents.Document:
+        if not entry["valid"]:
+            return entry
+        with opened(by_name[entry["name"]], home):
+            return contents.read_database(sql, entry)
+
+    document = {**server, "databases": [inspected(each) for each in server["databases"]]}
+    return cast(Inventory, from_json(document, Inventory))
 
 
 def identifier(name: str) -> str:

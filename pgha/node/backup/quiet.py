@@ -9,12 +9,22 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from pgha.node.backup.databases import Database, Sql, databases, identifier, literal, opened
+from pgha.node.backup.databases import (
+    Database,
+    Sql,
+    databases,
+    identifier,
+    inventory,
+    literal,
+    opened,
+)
+from pgha.node.contents.libraries import unloadable
+from pgha.protocol.contents import DatabaseContents, Inventory
 from pgha.shown import list_shown
 
 __all__ = ["Sql", "remarks", "silence"]
 
-NAMED = 5
+INSTALL = "Add its package to EXTRA_PACKAGES, then run inv build and inv apply."
 
 
 @dataclass(frozen=True)
@@ -190,43 +200,35 @@ def _workers(home: Database) -> Iterator[str]:
 
 
 def remarks(sql: Sql) -> tuple[str, ...]:
-    """Return sentences on unlogged tables, invalid databases and prepared transactions.
-
-    Raises Failed.
-    """
-    home, found = databases(sql)
-    said = list[str]()
-    for database in found:
+    """Return sentences on what a restore does not bring back, or leaves unusable. Raises Failed."""
+    found, said = inventory(sql), list[str]()
+    for database in found.databases:
+        name = identifier(database.name)
         if not database.valid:
             said.append(
-                f"Database {database} is invalid, because DROP DATABASE had started. Restore to an "
+                f"Database {name} is invalid, because DROP DATABASE had started. Restore to an "
                 "earlier point in time to recover it."
             )
-            continue
-        with opened(database, home):
-            said += (f"Database {database}: {sentence}" for sentence in _unlogged(database))
-            said += (f"Database {database}: {sentence}" for sentence in _prepared(database))
-    return tuple(said)
+        sentences = (*_unlogged(database), *_prepared(found, database.name))
+        said += (f"Database {name}: {sentence}" for sentence in sentences)
+    return (*said, *(f"{each.message} {INSTALL}" for each in unloadable(found)))
 
 
-def _unlogged(database: Database) -> Iterator[str]:
-    for kind, noun, fate in (("r", "table", "empty after the restore"), ("S", "sequence", "reset")):
-        found = database.select(
-            ("nspname", "relname", "count(*) OVER ()"),
-            "FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace WHERE relpersistence = 'u'"
-            f" AND relkind = '{kind}' ORDER BY nspname, relname LIMIT {NAMED}",
-        )
-        if found:
-            total, names = int(found[0][2]), [_table(schema, name) for schema, name, _ in found]
+def _unlogged(database: DatabaseContents) -> Iterator[str]:
+    for is_sequence, noun, fate in (
+        (False, "table", "empty after the restore"),
+        (True, "sequence", "reset"),
+    ):
+        found = (each for each in database.unlogged if each.is_sequence == is_sequence)
+        if names := [_table(each.schema, each.name) for each in found]:
             yield (
-                f"{_count(total, f'unlogged {noun}')} {fate}, because backups do not include "
-                f"unlogged data: {list_shown(names, NAMED, total)}."
+                f"{_count(len(names), f'unlogged {noun}')} {fate}, because backups do not include "
+                f"unlogged data: {list_shown(names)}."
             )
 
 
-def _prepared(database: Database) -> Iterator[str]:
-    rest = "FROM pg_prepared_xacts WHERE database = current_database() ORDER BY prepared"
-    if names := [literal(name) for (name,) in database.select(("gid",), rest)]:
+def _prepared(found: Inventory, database: str) -> Iterator[str]:
+    if names := [literal(each.gid) for each in found.prepared if each.database == database]:
         yield (
             f"{_count(len(names), 'prepared transaction')} left open: "
             f"{list_shown(names)}. Each keeps its locks and holds back VACUUM until "

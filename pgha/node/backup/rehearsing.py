@@ -12,9 +12,10 @@ from pathlib import Path
 
 from pgha.commands import session
 from pgha.node import process
-from pgha.node.backup import audit, making, replay, scratch, survey
+from pgha.node.backup import audit, databases, making, replay, scratch, survey
 from pgha.node.backup.replay import Replay
 from pgha.node.backup.store import Store
+from pgha.node.contents.libraries import unloadable
 from pgha.node.errors import Failed, Refused, VerbError
 from pgha.node.postgres import private_server
 from pgha.node.state import Node, write_durably
@@ -86,6 +87,8 @@ def _try(node: Node, stanza: str) -> None:
 def _read_all(made: Replay) -> None:
     """pg_amcheck knows tables and B-trees; the checksums cover the pages of all other indexes."""
     server, directory = made.server, str(replay.DATA)
+    for library in unloadable(databases.inventory(server.sql)):
+        raise Failed("rehearsal", f"{library.message} Add its package to EXTRA_PACKAGES")
     login = ("--host", str(server.place), "--port", private_server.PORT)
     _check(made, "pg_amcheck", "--all", "--install-missing", *login, "-U", server.user)
     made.stop()

@@ -13,9 +13,7 @@ from pgha.node.errors import Failed, Refused
 from pgha.node.postgres.private_server import PrivateServer
 from pgha.node.undo.reader import login
 from pgha.node.undo.workspace import FRAME_BYTES
-
-_UNLOGGED = """SELECT string_agg(oid::regclass::text, ', ') FROM pg_class
-WHERE relpersistence = 'u' AND relkind = 'r';"""
+from pgha.programs import contents
 
 
 def notes(server: PrivateServer, database: str) -> list[str]:
@@ -24,7 +22,8 @@ def notes(server: PrivateServer, database: str) -> list[str]:
     if server.sql(f"SELECT count(*) FROM pg_database WHERE {valid};", "postgres") == ["0"]:
         why = f"The database {database} did not exist at that time, or was being dropped."
         raise Refused("nothing", why)
-    unlogged = " ".join(server.sql(_UNLOGGED, database))
+    found = contents.read_database(server.sql, {"name": database, "locales": ()})["unlogged"]
+    unlogged = ", ".join(f"{t['schema']}.{t['name']}" for t in found if not t["is_sequence"])
     return [f"Unlogged tables have no rows in a backup: {unlogged}."] * bool(unlogged)
 
 

@@ -44,6 +44,7 @@ from pgha.operations.apply.reload import (
 )
 from pgha.operations.apply.rolling import Renewal, Turn, forget, roll
 from pgha.operations.change import Change, Cost, merged
+from pgha.operations.effects import Impact
 from pgha.operations.keeping import TITLE, Limits, keeping, told
 from pgha.operations.plan import Plan, stages
 from pgha.operations.primary import require_primary
@@ -60,12 +61,13 @@ from pgha.status.state import NOT_RUNNING, ClusterState
 @dataclass(frozen=True)
 class Work:
     """What differs, and the turns that change it; notes: what people should know afterwards.
-    loses: as in a Plan."""
+    loses: as in a Plan. impact: that of the turns that can only be planned later."""
 
     changes: tuple[Change, ...]
     turns: tuple[Turn, ...] = ()
     notes: tuple[str, ...] = ()
     loses: str = ""
+    impact: Impact | None = None
 
 
 def apply(state: ClusterState, provision: Provision, pairs: Mapping[str, Pair]) -> Work:
@@ -104,7 +106,7 @@ def apply(state: ClusterState, provision: Provision, pairs: Mapping[str, Pair]) 
     )
     if len(pooled) < len(poolers) or Cost.RESTART in costs.values():
         turns = (*turns, Turn(partial(_tried, provision)))
-    return Work(changes, turns, _moved(state, turns))
+    return Work(changes, turns, _moved(state, turns), impact=_impact(state, turns))
 
 
 def changes_of(
@@ -149,6 +151,12 @@ def _as_taken(state: ClusterState, pair: Pair) -> Pair:
     return replace(pair, now=replace(now, runs=False)) if starting else pair
 
 
+def _impact(state: ClusterState, turns: Iterable[Turn]) -> Impact | None:
+    primary = state.primary
+    moves = primary and any(turn.primary not in ("", primary.name) for turn in turns)
+    return Impact.SWITCHOVER if moves else None
+
+
 def _moved(state: ClusterState, turns: Iterable[Turn]) -> tuple[str, ...]:
     """A note where the primary leaves its home."""
     home = state.topology.home
@@ -173,7 +181,7 @@ def restart(
     require_all(state)
     names = (node,) if node else state.topology.names
     turns = roll(state, provision, now, {name: Renewal() for name in names})
-    return Work((), turns, _moved(state, turns))
+    return Work((), turns, _moved(state, turns), impact=_impact(state, turns))
 
 
 def _cheap_turns(

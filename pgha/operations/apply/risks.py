@@ -9,6 +9,7 @@ from pgha.errors import Refused
 from pgha.operations.apply.changes import Work, of_passwords
 from pgha.operations.apply.differences import PCP_LOGIN, node_values
 from pgha.operations.apply.pair import Pair
+from pgha.operations.effects import Impact
 from pgha.operations.failover.switchover import slots_ending
 from pgha.provision.container import Provision
 from pgha.settings.remarks import public_passwords
@@ -58,9 +59,8 @@ def loses(
 
 def of_a_switchover(state: ClusterState, work: Work) -> str:
     """Say which logical slots end if these turns move the primary; "": none."""
-    primary = state.primary
-    moves = primary and any(turn.primary not in ("", primary.name) for turn in work.turns)
-    return slots_ending(primary) if primary and moves else ""
+    moves = work.impact is Impact.SWITCHOVER
+    return slots_ending(state.primary) if state.primary and moves else ""
 
 
 def _new_passwords(

@@ -11,6 +11,7 @@ from pgha.errors import Failed, Refused
 from pgha.limits import COPY_S, SQL_S
 from pgha.operations.conditions import serves
 from pgha.operations.create import left_out
+from pgha.operations.effects import Effect, Impact, effects
 from pgha.operations.plan import Plan, Step, Verb, stages, verb
 from pgha.protocol import verbs
 from pgha.shown import size_shown
@@ -33,6 +34,7 @@ class Elsewhere:
     lacking: tuple[str, ...] = ()
     remarks: tuple[str, ...] = ()
     next_xid: int = 0
+    effects: tuple[Effect, ...] = ()
 
 
 def understood(document: Mapping[str, Any], version: int, *, follows: bool = False) -> Elsewhere:
@@ -70,6 +72,7 @@ def understood(document: Mapping[str, Any], version: int, *, follows: bool = Fal
         tuple(left_out.by_following(document) if follows else left_out.by_a_dump(document)),
         tuple(left_out.remarks(document)),
         document.get("next_xid", 0),
+        effects(left_out.inventory_of(document), Impact.FOLLOW if follows else Impact.COPY),
     )
 
 

@@ -7,14 +7,31 @@ one sentence, and any of them ends the command with exit code 1.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from pgha.operations.effects import Impact, effects
+from pgha.protocol.contents import (
+    DatabaseContents,
+    Inventory,
+    PreparedTransaction,
+    ReplicationSlot,
+    Subscription,
+    UnloggedRelation,
+)
+from pgha.protocol.report import from_json
 from pgha.shown import list_shown
 
 # Of a longer list, the rest is counted.
 NAMED = 20
 listed = partial(list_shown, most=NAMED)
+# The effects that make a copy incomplete, by their codes. Others are only announced.
+_SLOTS = ("logical-slots", "failover-slots")
+_INCOMPLETE = {
+    Impact.COPY: ("unlogged-tables-on-standby", "subscriptions", "prepared-transactions", *_SLOTS),
+    Impact.FOLLOW: ("unlogged-tables", *_SLOTS),
+}
 
 
 def can_be_dumped(database: Mapping[str, Any]) -> bool:
@@ -32,18 +49,12 @@ def by_a_dump(document: Mapping[str, Any]) -> Iterator[str]:
             tables = listed(each["unreadable"])
             yield f"Database {name} is skipped because the --from user cannot read {tables}."
         else:
-            yield from _of_a_database(each, standby=document["standby"])
-    if names := document["subscriptions"]:
-        yield f"Subscriptions are not copied, so they keep running on the source: {listed(names)}."
-    if names := document["prepared"]:
-        yield f"Changes made by prepared transactions are not copied: {listed(names)}."
-    yield from _slots(document)
+            yield from _of_a_database(each)
+    yield from _lost(document, Impact.COPY)
 
 
-def _of_a_database(database: Mapping[str, Any], *, standby: bool) -> Iterator[str]:
+def _of_a_database(database: Mapping[str, Any]) -> Iterator[str]:
     name = database["name"]
-    if standby:
-        yield from _unlogged(database)
     if tables := database.get("oids"):
         yield f"{name}: the OIDs of tables WITH OIDS are not copied: {listed(tables)}."
     if servers := database["mappings"]:
@@ -54,19 +65,46 @@ def _of_a_database(database: Mapping[str, Any], *, standby: bool) -> Iterator[st
 
 def by_following(document: Mapping[str, Any]) -> Iterator[str]:
     """Yield what a standby does not get."""
-    for each in document["databases"]:
-        yield from _unlogged(each)
-    yield from _slots(document)
+    return _lost(document, Impact.FOLLOW)
 
 
-def _unlogged(database: Mapping[str, Any]) -> Iterator[str]:
-    if tables := database.get("unlogged"):
-        yield f"{database['name']}: the rows of unlogged tables are not copied: {listed(tables)}."
+def _lost(document: Mapping[str, Any], impact: Impact) -> Iterator[str]:
+    found = effects(inventory_of(document), impact)
+    return (each.message for each in found if each.code in _INCOMPLETE[impact])
 
 
-def _slots(document: Mapping[str, Any]) -> Iterator[str]:
-    if names := document.get("slots"):
-        yield f"Logical replication slots are not copied: {listed(names)}."
+def inventory_of(document: Mapping[str, Any]) -> Inventory:
+    """Return the source's contents, without the physical slots of pgha's own nodes."""
+    if "contents" not in document:
+        return _from_older_image(document)
+    found: Inventory = from_json(document["contents"], Inventory)
+    slots = (s for s in found.slots if s.database or not (document["pgha"] or _is_ours(s.name)))
+    return replace(found, slots=tuple(slots))
+
+
+def _is_ours(slot: str) -> bool:
+    """`--follow` gives its slots such names."""
+    return slot.startswith("pgha_")
+
+
+def _from_older_image(document: Mapping[str, Any]) -> Inventory:
+    """Before 0.4, `look_at` named these contents under keys of their own, without databases."""
+
+    def database(entry: Mapping[str, Any]) -> DatabaseContents:
+        tables = (UnloggedRelation(*name.partition(".")[::2]) for name in entry.get("unlogged", ()))
+        return DatabaseContents(entry["name"], unlogged=tuple(tables))
+
+    where = "the source"
+    return Inventory(
+        standby=document.get("standby", False),
+        databases=tuple(map(database, document["databases"])),
+        slots=tuple(ReplicationSlot(name, where) for name in document.get("slots", ())),
+        subscriptions=tuple(
+            Subscription(name, where) for name in document.get("subscriptions", ())
+        ),
+        prepared=tuple(PreparedTransaction(gid, where) for gid in document.get("prepared", ())),
+        tablespaces=tuple(document.get("tablespaces", ())),
+    )
 
 
 def not_restored(facts: Mapping[str, Any], replication_user: str) -> Iterator[str]:

@@ -8,6 +8,7 @@ from pgha.advice import AGAIN
 from pgha.errors import Refused
 from pgha.limits import FENCE_S, PROMOTE_S
 from pgha.operations.conditions import fenced_at_known_lsn, has_role, in_sync, is_primary
+from pgha.operations.effects import SLOTS_WITHOUT_FAILOVER, Impact
 from pgha.operations.failover.promotion import barred, promotion
 from pgha.operations.membership import require_undrained
 from pgha.operations.plan import Plan, PositionOf, Stage, Step, stages, verb, verb_at
@@ -100,11 +101,9 @@ def failover(state: ClusterState, to: str | None = None, *, force: bool = False)
 def slots_ending(primary: NodeState) -> str:
     """Say which logical slots a switchover ends, since no standby copies them; "": none."""
     slots = primary.report.postgres.subscribed if primary.report and primary.report.postgres else ()
-    names = ", ".join(slot.name for slot in slots if not slot.failover and not slot.invalid)
-    return names and (
-        f"Logical slots created without `failover` will be lost in the switchover: {names}. Their "
-        "subscribers must be resynchronized."
-    )
+    names = (slot.name for slot in slots if not slot.failover and not slot.invalid)
+    effect = SLOTS_WITHOUT_FAILOVER.effect(Impact.SWITCHOVER, names)
+    return effect.message if effect else ""
 
 
 def _require_access(state: ClusterState) -> None:
@@ -308,4 +307,5 @@ def _hand_over(state: ClusterState, primary: NodeState, heir: NodeState) -> Plan
             ),
         ),
         notes=not_followers(state, (old, new, *others)),
+        impact=Impact.SWITCHOVER,
     )

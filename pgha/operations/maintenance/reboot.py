@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from pgha.errors import Refused
+from pgha.operations.effects import Impact
 from pgha.operations.failover.switchover import failover, slots_ending
 from pgha.operations.maintenance.drain import end, require_spare, tell_all
 from pgha.operations.maintenance.pause import require_image
@@ -73,6 +74,7 @@ def begin(state: ClusterState, boots: Mapping[str, str]) -> Plan:
         stages(tell_all(state, listed, "a rolling reboot has started")),
         loses=" ".join(filter(None, (risk, slots_ending(primary)))),
         notes=(f"Each node is drained before its reboot, with a switchover for {primary.name}.",),
+        impact=Impact.SWITCHOVER,
     )
 
 

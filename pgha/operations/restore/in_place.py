@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 
 from pgha.errors import Refused
 from pgha.operations.conditions import container_runs, is_primary, services_stopped
+from pgha.operations.effects import Impact
 from pgha.operations.plan import Plan, Step, stages
 from pgha.operations.restore.staging import Origin, in_a_helper, staged, swapped
 from pgha.operations.startstop import halt
@@ -118,6 +119,7 @@ def preparation(state: ClusterState, provision: Provision, source: Origin, where
         stages(*make_room, staged(provision, name, source, quiet=False)),
         loses=loses,
         notes=source.notes,
+        impact=Impact.RESTORE,
     )
 
 

@@ -11,6 +11,7 @@ from pgha.commands import docker
 from pgha.errors import Refused
 from pgha.limits import COPY_S, START_AGAIN_S, START_S
 from pgha.operations.conditions import Condition, anything, container_runs, reports
+from pgha.operations.effects import Impact
 from pgha.operations.plan import Plan, Run, Step, stages, unchecked, verb
 from pgha.operations.steps import start_container, vote
 from pgha.operations.upgrade.forward import stanza_of
@@ -105,6 +106,7 @@ def _undo(state: ClusterState, old: Provision, course: Course, due: list[str]) -
             tuple(_begin(old, name) for name in due),
         ),
         loses=_loss(course),
+        impact=Impact.RESTORE if _loss(course) else None,
     )
 
 

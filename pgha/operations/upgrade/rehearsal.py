@@ -191,9 +191,7 @@ def refusal(against: Sequence[str], by_dump: Rehearsed | Sequence[str]) -> Refus
     return error
 
 
-def costs(
-    state: ClusterState, facts: Facts, result: Rehearsed, *, by_dump: bool
-) -> tuple[str, ...]:
+def costs(state: ClusterState, result: Rehearsed, *, by_dump: bool) -> tuple[str, ...]:
     """Say what clients will notice."""
     roles = roles_of(state)
     copied = [name for name in roles.first if by_dump and state.node(name).kind is Kind.DATA]
@@ -202,8 +200,6 @@ def costs(
         f"Expected downtime: {_wait(result)}{copy}. PgBouncer clients will stay connected; all "
         "others will be disconnected."
     ]
-    if facts.unlogged and not by_dump:
-        said.append(f"Unlogged relations will be emptied: {list_shown(facts.unlogged)}.")
     if by_dump:
         said.append("Types and tables get new OIDs. Reconnect applications that cache them.")
     if roles.later:

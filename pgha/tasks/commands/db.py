@@ -224,7 +224,8 @@ def dump(
         session.printer.quieten()
         if json:
             shown = {"file": str(made.file), "seconds": round(made.seconds, 3)}
-            session.printer.document({"ok": True, **vars(made), **shown})
+            effects = [effect.as_dict() for effect in made.effects]
+            session.printer.document({"ok": True, **vars(made), **shown, "effects": effects})
         else:
             size, took = size_shown(made.size_bytes), seconds_shown(made.seconds)
             session.printer.say(f"Wrote {size} to {made.file or 'standard output'} in {took}.")

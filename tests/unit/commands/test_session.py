@@ -23,7 +23,7 @@ CONNECTS = re.compile(
 )
 USES = re.compile(r"\bsession\.(?:options|privileged|statements)\(|session import options")
 OWN_SETTINGS = re.compile(
-    r"PGOPTIONS\W+-c|search_path|event_triggers|role ?= ?none|SET (?:ROLE|SESSION AUTH)"
+    r"PGOPTIONS\W+-c|search_path|event_triggers\W*(?:=|:) ?'?off|role ?= ?none|SET (?:ROLE|SESSION AUTH)"
 )
 # Modules that name a client and not the definition, and why that is safe.
 EXEMPT = {
@@ -45,6 +45,7 @@ EXEMPT = {
     "node/upgrade/links.py": "with programs.SESSION",
     "node/upgrade/server.py": "through Programs.run_words",
     "operations/upgrade/rehearsal.py": "only names a command",
+    "programs/contents.py": "inherits the environment from read_inventory",
     "programs/drain_pooler.py": "PgBouncer's console",
     "programs/logins.py": "its callers are checked",
     "programs/node_files.py": "its callers are checked",

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from pgha.advice import AGAIN
+from pgha.cluster.contents import announce, read_effects
 from pgha.cluster.context import Context
 from pgha.cluster.procedures.databases.catalog import on_primary, read_catalog
 from pgha.cluster.procedures.databases.transfer import Meter, cleaned_up, streaming
@@ -22,6 +23,7 @@ from pgha.commands.dump import dump_options
 from pgha.errors import Failed, Refused, Usage
 from pgha.hosts.host import last_lines
 from pgha.operations.databases.catalog import check_name
+from pgha.operations.effects import Effect, Impact
 from pgha.operations.execute import Listener, StepDone
 from pgha.operations.plan import Plan, stages
 from pgha.operations.restore.recovery_target import as_text
@@ -40,6 +42,7 @@ class Dumped:
     size_bytes: int
     seconds: float
     notes: tuple[str, ...] = ()
+    effects: tuple[Effect, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -95,7 +98,9 @@ def _of_backups(context: Context, name: str, file: BinaryIO, what: Selection) ->
 
 
 def _of_primary(context: Context, name: str, file: BinaryIO, what: Selection) -> Dumped:
-    psql, listener = on_primary(context), context.listener
+    context.access.admit()
+    state, listener = context.access.whole(patient=True), context.listener
+    psql = on_primary(context, state)
     read_catalog(context, psql).database(name)
     called, node = f"pgha db.dump {secrets.token_hex(4)}", psql.node.name
     options = dump_options(what.tables, plain=what.plain)
@@ -104,7 +109,10 @@ def _of_primary(context: Context, name: str, file: BinaryIO, what: Selection) ->
     # Docker does not end a program with its client, and this one holds locks.
     end = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = "
     remains = f"pg_dump may still be running on {node} (application_name '{called}')."
-    listener.planned(Plan(f"Dump the database {name}", stages(step)))
+    effects = () if what.tables else read_effects(context.access, state, Impact.DUMP, name)
+    plan = Plan(f"Dump the database {name}", stages(step), effects=effects)
+    announce(listener, plan)
+    listener.planned(plan)
     listener.started(step)
     meter = Meter(listener, name, None)
     with (
@@ -121,7 +129,7 @@ def _of_primary(context: Context, name: str, file: BinaryIO, what: Selection) ->
             )
     meter.end()
     listener.finished(StepDone(step, meter.seconds))
-    return Dumped(name, None, meter.size_bytes, meter.seconds)
+    return Dumped(name, None, meter.size_bytes, meter.seconds, effects=effects)
 
 
 def _put(file: BinaryIO, piece: bytes) -> None:

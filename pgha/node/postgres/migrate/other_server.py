@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import json
-import locale
 import os
 from collections.abc import Iterable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -16,30 +16,28 @@ from pgha.commands.source import Source
 from pgha.node import process
 from pgha.node.errors import Failed
 from pgha.node.postgres.disk.data import bindir
+from pgha.programs import contents
+from pgha.programs.requirements import has_locale
 from pgha.protocol import paths
+from pgha.protocol.contents import Inventory
+from pgha.protocol.report import from_json
 
 ASK_S = 60.0
 APPLICATION = "pgha copy"
 NEXT_XID = "txid_snapshot_xmax(txid_current_snapshot())"
 _IS_PGHA = f"""EXISTS (SELECT FROM pg_settings
    WHERE name = 'config_file' AND setting = '{paths.POSTGRESQL_CONF}')"""
-# A catalog's row as JSON has the columns that this version has; the others are NULL then.
 _SERVER = f"""SELECT json_build_object(
  'next_xid', {NEXT_XID},
  'version', current_setting('server_version_num')::int / 10000,
  'superuser', (SELECT rolsuper FROM pg_roles WHERE rolname = current_user),
  'standby', pg_is_in_recovery(),
  'pgha', {_IS_PGHA},
- 'roles', (SELECT count(*) FROM pg_roles WHERE rolname !~ '^pg_'),
- 'tablespaces', ARRAY(SELECT spcname FROM pg_tablespace WHERE spcname !~ '^pg_' ORDER BY 1),
- 'slots', ARRAY(SELECT slot_name FROM pg_replication_slots s WHERE slot_type = 'logical'
-   AND row_to_json(s) ->> 'temporary' IS DISTINCT FROM 'true' ORDER BY 1),
- 'prepared', ARRAY(SELECT gid FROM pg_prepared_xacts ORDER BY 1));
+ 'roles', (SELECT count(*) FROM pg_roles WHERE rolname !~ '^pg_'));
 """
 _MD5 = """SELECT to_json(ARRAY(SELECT rolname FROM pg_authid
  WHERE rolcanlogin AND rolpassword ~ '^md5' ORDER BY 1));
 """
-_SUBSCRIPTIONS = "SELECT to_json(ARRAY(SELECT subname FROM pg_subscription ORDER BY 1));\n"
 # A limit of -2 marks what a DROP DATABASE that was interrupted has left.
 _DATABASES = """SELECT to_json(ARRAY(SELECT json_build_object('name', datname, 'open', open,
  'bytes', CASE WHEN open THEN pg_database_size(id) END, 'locales', ARRAY[datcollate, datctype],
@@ -64,18 +62,10 @@ _INSIDE = f"""SELECT json_build_object('used', {USED},
  'superuser', (SELECT rolsuper FROM pg_roles WHERE rolname = session_user),
  'owner_code', {OWNER_CODE},
  'encoding', getdatabaseencoding(),
- 'extensions', ARRAY(SELECT extname FROM pg_extension),
- 'locales', ARRAY(SELECT DISTINCT unnest(ARRAY[collcollate, collctype]::text[]) FROM pg_collation l
-   WHERE coalesce(row_to_json(l) ->> 'collprovider', 'c') = 'c' AND collcollate <> ''
-   AND (collnamespace <> 11 OR oid IN
-     (SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_collation'::regclass))),
  'money', CASE WHEN current_setting('lc_monetary') !~ '^(C|POSIX|en_US)([.]|$)' AND (
      EXISTS (SELECT FROM pg_attribute WHERE atttypid IN ('money'::regtype, 'money[]'::regtype))
      OR EXISTS (SELECT FROM pg_type WHERE typbasetype = 'money'::regtype))
    THEN current_setting('lc_monetary') END,
- 'unlogged', ARRAY(SELECT c.oid::regclass::text {OWN_RELATIONS} AND relkind = 'r'
-   AND relpersistence = 'u'
-   AND CASE WHEN pg_is_in_recovery() THEN true ELSE pg_relation_size(c.oid) > 0 END ORDER BY 1),
  'oids', ARRAY(SELECT c.oid::regclass::text {OWN_RELATIONS}
    AND row_to_json(c) ->> 'relhasoids' = 'true' ORDER BY 1),
  'unreadable', ARRAY(SELECT c.oid::regclass::text {OWN_RELATIONS} AND relkind IN ('r', 'p', 'S')
@@ -160,7 +150,7 @@ def is_pgha(source: Source) -> bool:
 
 
 def inside(source: Source, database: str) -> dict[str, Any]:
-    """Return what a database needs, and what a copy of it would lack. Raises NoAnswer."""
+    """Return what decides whether, and how, this user can dump a database. Raises NoAnswer."""
     found: dict[str, Any] = ask_json(source, _INSIDE, database)
     return found
 
@@ -169,41 +159,54 @@ def look(source: Source, *, follows: bool = False) -> dict[str, Any]:
     """What there is to copy, and what the image lacks for it. No server runs here. follows: its
     files are to be copied, not its rows."""
     server = ask_json(source, _SERVER)
-    server["subscriptions"] = ask_json(source, _SUBSCRIPTIONS) if server["version"] >= 10 else []
     server["md5"] = ask_json(source, _MD5) if server["superuser"] else []
+    query = partial(ask, source)
+    document = contents.read_server(query, "")
+    entries = {each["name"]: each for each in document["databases"]}
     found = [_database(source, each) for each in ask_json(source, _DATABASES)]
-    opened = [each for each in found if each["open"]]
+    opened = [each["name"] for each in found if each["open"]]
+    document["databases"] = [contents.read_database(query, entries[name]) for name in opened]
+    inventory = from_json(document, Inventory)
     here = {file.stem for file in Path("/usr/share/postgresql").glob("*/extension/*.control")}
-    extensions = {name for each in opened for name in each["extensions"]} - here
-    locales = {name for each in (found if follows else opened) for name in each["locales"]}
+    extensions = {e.name for each in inventory.databases for e in each.extensions} - here
+    locales = {name for each in inventory.databases for name in each.locales}
+    locales |= {name for each in found if follows for name in each["locales"]}
     if follows and server["superuser"] and str(server["version"]) == Path(bindir()).parent.name:
-        server["files"] = _files(source, (each["name"] for each in opened))
-    wanting = {"extensions": sorted(extensions), "locales": sorted(filter(_is_lacking, locales))}
-    return {**server, "databases": found, **wanting}
+        server["files"] = _files(source, opened)
+    return {
+        **server,
+        **_for_older_commands(inventory, found),
+        "contents": document,
+        "extensions": sorted(extensions),
+        "locales": sorted(name for name in locales if not has_locale(name)),
+    }
+
+
+def _for_older_commands(inventory: Inventory, databases: list[dict[str, Any]]) -> dict[str, Any]:
+    """Return the keys under which pgha 0.3 reads the inventory."""
+    unlogged = {
+        each.name: [f"{t.schema}.{t.name}" for t in each.tables_with_unlogged_rows]
+        for each in inventory.databases
+    }
+    return {
+        "databases": [{**each, "unlogged": unlogged.get(each["name"], [])} for each in databases],
+        "tablespaces": inventory.tablespaces,
+        "slots": [each.name for each in inventory.slots if each.database],
+        "prepared": [each.gid for each in inventory.prepared],
+        "subscriptions": [each.name for each in inventory.subscriptions],
+    }
 
 
 def _database(source: Source, row: dict[str, Any]) -> dict[str, Any]:
     if not row["open"]:
         return row
     try:
-        more = inside(source, row["name"])
+        return {**row, **inside(source, row["name"])}
     except NoAnswer as error:
         # Managed servers keep a database of their own closed by pg_hba.conf.
         if not error.apart or "FATAL" not in error.reason:
             raise
         return {**row, "open": False, "why": error.reason.rpartition("FATAL:")[2].strip()}
-    return {**row, **more, "locales": [*row["locales"], *more["locales"]]}
-
-
-def _is_lacking(name: str) -> bool:
-    """Ask the C library, as PostgreSQL would: it knows several spellings of one locale."""
-    before = locale.setlocale(locale.LC_COLLATE)
-    try:
-        locale.setlocale(locale.LC_COLLATE, name)
-    except locale.Error:
-        return True
-    locale.setlocale(locale.LC_COLLATE, before)
-    return False
 
 
 def _files(source: Source, databases: Iterable[str]) -> dict[str, Any]:

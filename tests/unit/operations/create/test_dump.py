@@ -214,7 +214,7 @@ def test_a_take_over_fails_without_the_rows_of_unlogged_tables():
     assert understood(document, 17).lacking == ()
     with pytest.raises(Failed) as failure:
         after_take_over(understood(document, 17, follows=True), {}, (), at_risk=False)
-    assert failure.value.details == ("app: the rows of unlogged tables are not copied: a.u.",)
+    assert failure.value.details == ("The rows of unlogged tables are not copied: a.u in app.",)
 
 
 def test_a_take_over_of_an_earlier_trial_is_not_todays():

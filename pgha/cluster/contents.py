@@ -1,0 +1,40 @@
+"""Gives a plan its effects on the databases' contents, and announces them."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from pgha.cluster.connections import Access
+from pgha.errors import Failed
+from pgha.operations.effects import Effect, Impact, effects, of_database, uninspected
+from pgha.operations.execute import Listener
+from pgha.operations.plan import Plan
+from pgha.provision.contents import read_inventory
+from pgha.status.state import ClusterState
+
+
+def read_effects(
+    access: Access, state: ClusterState, impact: Impact | None, database: str = ""
+) -> tuple[Effect, ...]:
+    """Inspect the primary, or one of its databases. A failure to do so is only a warning: a lock
+    that a client holds must not prevent a switchover."""
+    if impact is None or state.primary is None:
+        return ()
+    name = state.primary.name
+    try:
+        found = read_inventory(access.reach, access.provision, name, database=database)
+    except Failed as error:
+        reason = error.message.partition(f" on {name}: ")[2] or error.message
+        return (uninspected({f"the databases on {name}": reason}, impact),)
+    return effects(of_database(found, database) if database else found, impact)
+
+
+def with_effects(access: Access, state: ClusterState, plan: Plan) -> Plan:
+    """Return the plan with the effects of its `impact`."""
+    return replace(plan, effects=(*plan.effects, *read_effects(access, state, plan.impact)))
+
+
+def announce(listener: Listener | None, plan: Plan) -> None:
+    """Report a plan's effects before its first step. Raises Refused if the operator declines."""
+    if listener is not None and plan.effects:
+        listener.announce(plan)

@@ -1,0 +1,322 @@
+"""What each kind of operation does to the databases' contents. Pure.
+
+`CONTENTS` lists every exception; anything else is preserved. Plans take their warnings from it, the
+manual its table, and tests/integration/test_contents.py compares it with real clusters.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, replace
+from enum import Enum
+
+from pgha.protocol.contents import DatabaseContents, Inventory
+from pgha.shown import list_shown
+
+# A message counts the rest.
+MOST_NAMES = 20
+# Extensions whose jobs `pgha.node.backup.quiet` disables in a restored copy.
+_SCHEDULERS = ("pg_cron", "pgagent", "timescaledb", "pg_partman", "pglogical")
+
+
+class Impact(Enum):
+    """The kinds of operation that do not preserve everything. A clean restart does."""
+
+    SWITCHOVER = "switchover, failover"
+    # Whether it needs one is known only after the command's first part.
+    POSSIBLE_SWITCHOVER = "possible switchover"
+    RESTORE = "`restore --in-place`"
+    RESTORE_INTO = "`restore --into`"
+    UPGRADE = "`upgrade`"
+    UPGRADE_BY_DUMP = "`upgrade --by-dump`"
+    COPY = "`init --from`"
+    FOLLOW = "`init --from --follow`"
+    DUMP = "`db.dump`, `db.load`"
+
+
+@dataclass(frozen=True)
+class Effect:
+    """What a plan does to some of the contents.
+
+    code: a stable name for that kind of contents. objects: the names of all that are affected.
+    loses_data: they do not remain anywhere, so an operator at a terminal is asked first.
+    """
+
+    code: str
+    message: str
+    objects: tuple[str, ...]
+    loses_data: bool = False
+
+    def as_dict(self) -> dict[str, object]:
+        return {**vars(self), "objects": list(self.objects)}
+
+
+@dataclass(frozen=True)
+class Consequence:
+    """summary: for the manual's table. message: a template with `{}` for the objects' names."""
+
+    summary: str
+    message: str
+    loses_data: bool = False
+
+
+@dataclass(frozen=True)
+class Contents:
+    """One kind of contents. find: returns the names of those in an inventory."""
+
+    code: str
+    title: str
+    find: Callable[[Inventory], Iterable[str]]
+    consequences: Mapping[Impact, Consequence]
+
+    def effect(self, impact: Impact, names: Iterable[str]) -> Effect | None:
+        """Return the effect on these objects; None if there are none, or they are preserved."""
+        consequence, objects = self.consequences.get(impact), tuple(names)
+        if consequence is None or not objects:
+            return None
+        message = consequence.message.format(list_shown(objects, MOST_NAMES))
+        return Effect(self.code, message, objects, consequence.loses_data)
+
+
+def _in_databases(
+    find: Callable[[DatabaseContents], Iterable[str]],
+) -> Callable[[Inventory], Iterator[str]]:
+    return lambda found: (f"{name} in {d.name}" for d in found.databases for name in find(d))
+
+
+_unlogged_tables = _in_databases(
+    lambda d: (f"{each.schema}.{each.name}" for each in d.tables_with_unlogged_rows)
+)
+_unlogged_sequences = _in_databases(
+    lambda d: (f"{r.schema}.{r.name}" for r in d.unlogged if r.is_sequence and r.has_data)
+)
+
+
+def _for(consequence: Consequence, *impacts: Impact) -> dict[Impact, Consequence]:
+    return dict.fromkeys(impacts, consequence)
+
+
+def _not_copied(message: str, *impacts: Impact) -> dict[Impact, Consequence]:
+    return _for(Consequence("not copied", message), *impacts)
+
+
+_UPGRADES = (Impact.UPGRADE, Impact.UPGRADE_BY_DUMP)
+# These replay WAL, in place or into a copy. Unlogged relations write none.
+_REPLAYS = (Impact.SWITCHOVER, Impact.RESTORE, Impact.UPGRADE)
+_PHYSICAL_COPIES = (Impact.RESTORE_INTO, Impact.FOLLOW)
+_COPIES = (*_PHYSICAL_COPIES, Impact.COPY)
+_RESYNCHRONIZE = "Their subscribers must be resynchronized."
+_LOGICAL_SLOTS = {
+    Impact.RESTORE: Consequence(
+        "lost", f"Logical replication slots will be lost: {{}}. {_RESYNCHRONIZE}", True
+    ),
+    **_not_copied("Logical replication slots are not copied: {}.", *_COPIES, Impact.DUMP),
+}
+
+SLOTS_WITHOUT_FAILOVER = Contents(
+    "logical-slots",
+    "logical slots without `failover`",
+    lambda found: (s.name for s in found.slots if s.database and not (s.failover or s.invalid)),
+    {
+        Impact.SWITCHOVER: Consequence(
+            "lost",
+            "Logical slots created without `failover` will be lost in the switchover: {}. "
+            + _RESYNCHRONIZE,
+            True,
+        ),
+        **_LOGICAL_SLOTS,
+    },
+)
+CONTENTS = (
+    Contents(
+        "unlogged-tables",
+        "rows of unlogged tables",
+        _unlogged_tables,
+        {
+            **_for(Consequence("lost", "Unlogged tables will be emptied: {}.", True), *_REPLAYS),
+            **_not_copied("The rows of unlogged tables are not copied: {}.", *_PHYSICAL_COPIES),
+        },
+    ),
+    Contents(
+        "unlogged-tables-on-standby",
+        "rows of unlogged tables, if the source is a standby",
+        lambda found: _unlogged_tables(found) if found.standby else (),
+        _not_copied("The rows of unlogged tables are not copied: {}.", Impact.COPY),
+    ),
+    Contents(
+        "unlogged-sequences",
+        "values of unlogged sequences",
+        _unlogged_sequences,
+        {
+            **_for(Consequence("reset", "Unlogged sequences will be reset: {}.", True), *_REPLAYS),
+            **_for(
+                Consequence("reset", "Unlogged sequences are reset in the copy: {}."),
+                *_PHYSICAL_COPIES,
+            ),
+        },
+    ),
+    SLOTS_WITHOUT_FAILOVER,
+    Contents(
+        "failover-slots",
+        "logical slots with `failover`",
+        lambda found: (s.name for s in found.slots if s.failover and not s.invalid),
+        _LOGICAL_SLOTS,
+    ),
+    Contents(
+        "physical-slots",
+        "physical slots of your own",
+        lambda found: (each.name for each in found.slots if not each.database),
+        {
+            **_for(
+                Consequence("lost", "Physical replication slots must be created again: {}."),
+                *_REPLAYS,
+                Impact.UPGRADE_BY_DUMP,
+            ),
+            **_not_copied("Physical replication slots are not copied: {}.", *_COPIES, Impact.DUMP),
+        },
+    ),
+    Contents(
+        "subscriptions",
+        "subscriptions",
+        lambda found: (f"{each.name} in {each.database}" for each in found.subscriptions),
+        {
+            Impact.RESTORE: Consequence(
+                "miss changes",
+                "Publishers will not resend the discarded changes, so these subscriptions must be "
+                "resynchronized: {}.",
+                True,
+            ),
+            Impact.RESTORE_INTO: Consequence(
+                "disabled", "Subscriptions are disabled in the copy: {}."
+            ),
+            Impact.UPGRADE_BY_DUMP: Consequence(
+                "refused", "The upgrade will be refused while these subscriptions exist: {}."
+            ),
+            **_not_copied(
+                "Subscriptions are not copied, so they keep running on the source: {}.", Impact.COPY
+            ),
+            **_not_copied("db.load does not create the dump's subscriptions: {}.", Impact.DUMP),
+        },
+    ),
+    Contents(
+        "replication-origins",
+        "replication origins of your own",
+        lambda found: found.origins,
+        {
+            **_for(
+                Consequence("lost", "Replication origins will lose their progress: {}.", True),
+                *_UPGRADES,
+            ),
+            **_not_copied("Replication origins are not copied: {}.", Impact.COPY, Impact.DUMP),
+        },
+    ),
+    Contents(
+        "prepared-transactions",
+        "prepared transactions",
+        lambda found: (each.gid for each in found.prepared),
+        {
+            **_for(
+                Consequence(
+                    "refused", "These prepared transactions must be committed or rolled back: {}."
+                ),
+                *_UPGRADES,
+                Impact.FOLLOW,
+            ),
+            **_not_copied(
+                "Changes made by prepared transactions are not copied: {}.",
+                *(Impact.COPY, Impact.DUMP),
+            ),
+        },
+    ),
+    Contents(
+        "materialized-views",
+        "rows of materialized views",
+        _in_databases(lambda database: database.materialized_views),
+        _for(
+            Consequence("refreshed", "Materialized views get new rows from a refresh: {}."),
+            *(Impact.UPGRADE_BY_DUMP, Impact.COPY, Impact.DUMP),
+        ),
+    ),
+    Contents(
+        "event-triggers",
+        "event triggers",
+        _in_databases(lambda database: database.event_triggers),
+        {
+            Impact.DUMP: Consequence(
+                "disabled", "db.load disables event triggers that its target does not have: {}."
+            )
+        },
+    ),
+    Contents(
+        "scheduled-jobs",
+        "jobs of schedulers such as pg_cron",
+        _in_databases(lambda d: (e.name for e in d.extensions if e.name in _SCHEDULERS)),
+        {
+            Impact.RESTORE_INTO: Consequence(
+                "disabled", "The jobs of these extensions are disabled in the copy: {}."
+            )
+        },
+    ),
+    Contents(
+        "tablespaces",
+        "tablespaces",
+        lambda found: found.tablespaces,
+        {
+            **_not_copied(
+                "Objects from these tablespaces move to the default tablespace: {}.", Impact.COPY
+            ),
+            **_not_copied("The dump does not create its tablespaces: {}.", Impact.DUMP),
+            Impact.FOLLOW: Consequence("refused", "--follow does not support tablespaces: {}."),
+        },
+    ),
+    Contents(
+        "roles",
+        "roles",
+        lambda found: (name for database in found.databases for name in database.roles),
+        _not_copied("The dump does not create the roles that it refers to: {}.", Impact.DUMP),
+    ),
+    Contents(
+        "database-settings",
+        "settings from `ALTER DATABASE`",
+        lambda found: (
+            f"{each.name} in {each.database}" for each in found.settings if each.database
+        ),
+        _not_copied("db.load does not apply the database's settings: {}.", Impact.DUMP),
+    ),
+)
+
+
+def effects(inventory: Inventory, impact: Impact) -> tuple[Effect, ...]:
+    """Return what an operation does to these contents."""
+    if impact is Impact.POSSIBLE_SWITCHOVER:
+        condition = "If the primary needs a switchover to get its new settings:"
+        return tuple(
+            replace(each, message=f"{condition} {each.message}", loses_data=False)
+            for each in effects(inventory, Impact.SWITCHOVER)
+        )
+    found = (kind.effect(impact, kind.find(inventory)) for kind in CONTENTS)
+    closed = (each for each in inventory.databases if each.valid and not each.is_inspected)
+    reasons = {each.name: each.error or "it allows no connections" for each in closed}
+    return (*filter(None, found), *([uninspected(reasons, impact)] if reasons else ()))
+
+
+def uninspected(reasons: Mapping[str, str], impact: Impact) -> Effect:
+    """Return the warning about databases whose contents are unknown. reasons: by their names."""
+    names = list_shown([f"{name} ({why})" for name, why in reasons.items()])
+    empties = impact in _REPLAYS
+    risk = " Any unlogged tables there will be emptied." * empties
+    return Effect("uninspected", f"Could not inspect {names}.{risk}", tuple(reasons), empties)
+
+
+def of_database(inventory: Inventory, name: str) -> Inventory:
+    """Return the part of an inventory that belongs to one database."""
+    databases = tuple(each for each in inventory.databases if each.name == name)
+    return Inventory(
+        databases=databases,
+        slots=tuple(each for each in inventory.slots if each.database in (name, "")),
+        subscriptions=tuple(each for each in inventory.subscriptions if each.database == name),
+        prepared=tuple(each for each in inventory.prepared if each.database == name),
+        settings=tuple(each for each in inventory.settings if each.database == name),
+        origins=inventory.origins,
+        tablespaces=tuple(space for each in databases for space in each.tablespaces),
+    )

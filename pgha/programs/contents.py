@@ -1,0 +1,259 @@
+"""Reads the inventory of a server's contents, as the JSON of `pgha.protocol.contents.Inventory`.
+
+Nodes import this module. Commands also send it to a node of any image, where it runs psql:
+`contents.py SECONDS [--sequences] [DATABASE]`. The queries work from PostgreSQL 9.4 on, for any
+role. They read only catalogs, since planning a query on a table can run its owner's functions.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any
+
+# (SQL text, database name) -> the lines that it returns.
+Sql = Callable[[str, str], list[str]]
+Document = dict[str, Any]
+
+# A sequence is listed once it has used this share of its range, or of a column's.
+EXHAUSTED_SHARE = 0.8
+# Reading a sequence locks it until the transaction ends, so each transaction reads only this many.
+SEQUENCE_BATCH = 200
+# A migration that waits behind one of our locks waits at most this long for us to give up.
+_BEGIN = "BEGIN; SET LOCAL lock_timeout = '200ms';"
+_CONNECT_S = 5
+_SMALLINT_MAX = 2**15 - 1
+_UTF8 = "CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END::name"
+
+# A catalog's row as JSON has the columns of its version; the others are NULL. A connection limit of
+# -2 marks an interrupted DROP DATABASE.
+_SERVER = """json_build_object(
+ 'standby', pg_is_in_recovery(),
+ 'databases', ARRAY(SELECT json_build_object('name', datname, 'allows_connections', datallowconn,
+     'valid', datconnlimit <> -2, 'locales', ARRAY[datcollate, datctype])
+   FROM pg_database WHERE datallowconn OR datname <> 'template0' ORDER BY datname),
+ 'slots', ARRAY(SELECT json_build_object('name', slot_name, 'active', active,
+     'database', coalesce(database, ''), 'plugin', coalesce(plugin, ''),
+     'failover', coalesce(j ->> 'failover' = 'true', false),
+     'invalid', j ->> 'invalidation_reason' IS NOT NULL)
+   FROM pg_replication_slots s, row_to_json(s) j WHERE j ->> 'temporary' IS DISTINCT FROM 'true'
+   ORDER BY slot_name),
+ 'prepared', ARRAY(SELECT json_build_object('gid', gid, 'database', database)
+   FROM pg_prepared_xacts ORDER BY prepared),
+ 'settings', ARRAY(SELECT json_build_object('database', coalesce(datname, ''),
+     'role', coalesce(rolname, ''), 'name', split_part(entry, '=', 1),
+     'value', substr(entry, strpos(entry, '=') + 1))
+   FROM pg_db_role_setting LEFT JOIN pg_database d ON d.oid = setdatabase
+   LEFT JOIN pg_roles r ON r.oid = setrole, unnest(setconfig) entry ORDER BY datname, rolname),
+ 'tablespaces', ARRAY(SELECT spcname FROM pg_tablespace WHERE spcname !~ '^pg_' ORDER BY 1),
+ 'available', ARRAY(SELECT json_build_object('name', name, 'version', default_version)
+   FROM pg_available_extensions WHERE default_version IS NOT NULL))"""
+# From PostgreSQL 10 on. Before 15, only a superuser can read subsynccommit.
+_REPLICATION = """json_build_object(
+ 'subscriptions', ARRAY(SELECT json_build_object('name', subname, 'database', datname,
+     'synchronous_commit', {synchronous_commit})
+   FROM pg_subscription JOIN pg_database d ON d.oid = subdbid ORDER BY datname, subname),
+ 'origins', ARRAY(SELECT roname FROM pg_replication_origin WHERE roname !~ '^pg_' ORDER BY 1))"""
+
+_HERE = "(SELECT oid FROM pg_database WHERE datname = current_database())"
+# Relations that a migration has locked, or is waiting to lock.
+_LOCKED = f"""(SELECT relation FROM pg_locks WHERE locktype = 'relation' AND database = {_HERE}
+   AND mode IN ('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock'))"""
+_EXTENSION_OF = """coalesce((SELECT extname FROM pg_depend JOIN pg_extension e ON e.oid = refobjid
+   WHERE classid = {0}.tableoid AND objid = {0}.oid AND deptype = 'e'), '')"""
+# OIDs below 16384 are initdb's (src/include/access/transam.h, FirstNormalObjectId), and namespace
+# 11 is pg_catalog. A table that is not empty on disk counts as having rows.
+_DATABASE = f"""json_build_object(
+ 'extensions', ARRAY(SELECT json_build_object('name', extname, 'version', extversion)
+   FROM pg_extension ORDER BY extname),
+ 'libraries', ARRAY(SELECT json_build_object('name', probin, 'extension', max(extension))
+   FROM (SELECT probin, {_EXTENSION_OF.format("p")}::text AS extension
+     FROM pg_proc p WHERE oid >= 16384 AND probin <> '') f GROUP BY probin ORDER BY probin),
+ 'locales', ARRAY(SELECT DISTINCT unnest(ARRAY[collcollate, collctype]::text[]) FROM pg_collation l
+   WHERE coalesce(row_to_json(l) ->> 'collprovider', 'c') = 'c' AND collcollate <> ''
+   AND (collnamespace <> 11 OR oid IN
+     (SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_collation'::regclass))),
+ 'unlogged', ARRAY(SELECT json_build_object('schema', nspname, 'name', relname,
+     'is_sequence', relkind = 'S', 'extension', {_EXTENSION_OF.format("c")},
+     'has_data', CASE WHEN relkind = 'S' THEN NOT EXISTS (SELECT FROM pg_depend
+         JOIN pg_class t ON t.oid = refobjid AND refclassid = t.tableoid AND t.relpersistence = 'u'
+         WHERE classid = c.tableoid AND objid = c.oid)
+       WHEN pg_is_in_recovery() OR c.oid IN {_LOCKED} THEN true
+       ELSE coalesce(pg_relation_size(c.oid) > 0, false) END)
+   FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+   WHERE relpersistence = 'u' AND relkind IN ('r', 'S') ORDER BY nspname, relname),
+ 'materialized_views', ARRAY(SELECT oid::regclass::text FROM pg_class
+   WHERE relkind = 'm' AND relispopulated ORDER BY 1),
+ 'event_triggers', ARRAY(SELECT evtname FROM pg_event_trigger t
+   WHERE evtenabled <> 'D' AND {_EXTENSION_OF.format("t")} = '' ORDER BY 1),
+ 'roles', ARRAY(SELECT rolname FROM pg_roles WHERE oid IN (SELECT refobjid FROM pg_shdepend
+   WHERE dbid = {_HERE} AND refclassid = 'pg_authid'::regclass)
+   AND oid <> (SELECT datdba FROM pg_database WHERE datname = current_database()) ORDER BY 1),
+ 'tablespaces', ARRAY(SELECT spcname FROM pg_tablespace
+   WHERE spcname !~ '^pg_' AND oid IN (SELECT reltablespace FROM pg_class) ORDER BY 1))"""
+
+_SEQUENCE_OIDS = f"""to_json(ARRAY(SELECT oid::int8 FROM pg_class
+ WHERE relkind = 'S' AND relpersistence <> 't' AND oid NOT IN {_LOCKED}))"""
+# The columns that store a sequence's values: its owner, those whose default is its plain value,
+# and foreign keys to these. An inherited column is altered with its parent.
+_COLUMNS = """WITH fed (relid, number) AS (
+   SELECT refobjid, refobjsubid FROM pg_depend
+   WHERE classid = 'pg_class'::regclass AND objid = s.seqrelid AND refobjsubid > 0
+   UNION SELECT adrelid, adnum FROM pg_depend JOIN pg_attrdef d ON d.oid = objid
+   WHERE refclassid = 'pg_class'::regclass AND refobjid = s.seqrelid AND classid = d.tableoid
+   AND adbin::text !~ 'OPEXPR')
+ SELECT json_build_object('table', attrelid::regclass::text, 'name', quote_ident(attname),
+   'maximum', CASE attlen WHEN 2 THEN 32767 ELSE 2147483647 END)
+ FROM (TABLE fed UNION SELECT conrelid, conkey[array_position(confkey, number::int2)]
+   FROM fed JOIN pg_constraint ON confrelid = relid) c
+ JOIN pg_attribute ON (attrelid, attnum) = (relid, number) JOIN pg_type t ON t.oid = atttypid
+ WHERE attinhcount = 0 AND ARRAY[t.oid, typbasetype] && '{int2,int4}'::regtype[]::oid[]
+ ORDER BY attrelid, attnum"""
+_SEQUENCES = f"""to_json(ARRAY(SELECT json_build_object('name', seqrelid::regclass::text,
+   'value', value, 'first', first, 'last', last, 'cycles', seqcycle,
+   'columns', ARRAY({_COLUMNS}))
+ FROM (SELECT *, pg_sequence_last_value(seqrelid) AS value,
+     CASE WHEN seqincrement > 0 THEN seqmin ELSE seqmax END AS first,
+     CASE WHEN seqincrement > 0 THEN seqmax ELSE seqmin END AS last
+   FROM pg_sequence WHERE seqrelid IN (OIDS) OFFSET 0) s
+ WHERE abs(value::numeric) >= {EXHAUSTED_SHARE} * {_SMALLINT_MAX}
+   OR (value::numeric - first) / (last::numeric - first) >= {EXHAUSTED_SHARE}))"""
+
+
+def select(sql: Sql, database: str, *expressions: str, shared: bool = False) -> list[Any]:
+    """Return the value of each JSON expression, read in a transaction of its own.
+
+    shared: they read shared catalogs, whose names have no particular encoding.
+    """
+    encoded = "textsend(({})::text)" if shared else f"convert_to(({{}})::text, {_UTF8})"
+    queries = (f"SELECT encode({encoded.format(each)}, 'hex');" for each in expressions)
+    lines = sql("".join(f"{_BEGIN} {query} COMMIT;\n" for query in queries), database)
+    errors = "surrogateescape" if shared else "replace"
+    return [json.loads(bytes.fromhex(line).decode(errors=errors)) for line in lines]
+
+
+def read_server(sql: Sql, home: str) -> Document:
+    """Return the inventory without the insides of its databases. home: the database to ask."""
+    version_sql = "current_setting('server_version_num')::int / 10000"
+    version, server = select(sql, home, version_sql, _SERVER, shared=True)
+    if version >= 10:
+        column = "subsynccommit" if version >= 15 else "''"
+        server |= select(sql, home, _REPLICATION.format(synchronous_commit=column), shared=True)[0]
+    return {"version": version, **server}
+
+
+def read_database(sql: Sql, database: Document) -> Document:
+    """Return an entry of `read_server`'s databases, with what is inside that database."""
+    (inside,) = select(sql, database["name"], _DATABASE)
+    return {**database, **inside, "locales": sorted({*database["locales"], *inside["locales"]})}
+
+
+def read_sequences(sql: Sql, database: str) -> list[Document]:
+    """Return the nearly exhausted sequences. It needs a superuser on a primary."""
+    (oids,) = select(sql, database, _SEQUENCE_OIDS)
+    batches = (oids[at : at + SEQUENCE_BATCH] for at in range(0, len(oids), SEQUENCE_BATCH))
+    queries = [_SEQUENCES.replace("OIDS", ", ".join(map(str, batch))) for batch in batches]
+    rows = (row for batch in (select(sql, database, *queries) if queries else ()) for row in batch)
+    return [found for row in rows for found in exhausted(row)]
+
+
+def exhausted(sequence: Document) -> Iterator[Document]:
+    """Yield the sequence with the limits that it is close to, if there are any.
+
+    A bigint sequence at 2,100,000,000 that fills an integer column yields that column.
+    """
+    value, first, last = sequence["value"], sequence["first"], sequence["last"]
+    sign = 1 if last > first else -1
+
+    def is_near(limit: int) -> bool:
+        start = min(0, sign * first) if limit != last else sign * first
+        return bool(sign * value - start >= EXHAUSTED_SHARE * (sign * limit - start))
+
+    at_own_limit = not sequence["cycles"] and is_near(last)
+    reachable = (c for c in sequence["columns"] if at_own_limit or c["maximum"] < sign * last)
+    columns = [column for column in reachable if is_near(sign * column["maximum"])]
+    limits = [*[last] * at_own_limit, *(sign * column["maximum"] for column in columns)]
+    if limits:
+        yield {
+            "name": sequence["name"],
+            "value": value,
+            "limit": min(limits, key=lambda limit: sign * limit),
+            "ascends": sign > 0,
+            "at_own_limit": at_own_limit,
+            "columns": columns,
+        }
+
+
+def read(
+    sql: Sql,
+    home: str,
+    tolerated: tuple[type[Exception], ...] = (),
+    *,
+    sequences: bool = False,
+    only: Sequence[str] = (),
+) -> Document:
+    """Return the whole inventory.
+
+    tolerated: errors that become a database's `error`. only: these databases, instead of all.
+    """
+    server = read_server(sql, home)
+
+    def inspected(database: Document) -> Document:
+        if not (database["allows_connections"] and database["valid"]):
+            return database
+        try:
+            found = read_database(sql, database)
+            if sequences and not server["standby"]:
+                found["sequences"] = read_sequences(sql, database["name"])
+        except tolerated as error:
+            return {**database, "error": str(error)}
+        return found
+
+    wanted = (each for each in server["databases"] if not only or each["name"] in only)
+    return {**server, "databases": [inspected(each) for each in wanted]}
+
+
+class PsqlError(Exception):
+    """psql failed, or ran out of time."""
+
+
+def main(seconds: str, *words: str) -> None:
+    """Print the inventory. The environment has the connection's parameters."""
+    deadline = time.monotonic() + float(seconds)
+
+    def psql(text: str, database: str) -> list[str]:
+        try:
+            done = subprocess.run(
+                ("psql", "-XAtq", "--set=ON_ERROR_STOP=1", "--set=VERBOSITY=terse"),
+                input=text.encode(),
+                capture_output=True,
+                env={**os.environ, "PGDATABASE": database, "PGCONNECT_TIMEOUT": str(_CONNECT_S)},
+                timeout=deadline - time.monotonic(),
+            )
+        except subprocess.TimeoutExpired:
+            raise PsqlError(f"timed out after {seconds} s") from None
+        if done.returncode:
+            first_line = done.stderr.decode(errors="replace").partition("\n")[0]
+            raise PsqlError(first_line.rpartition(":  ")[2].rpartition(" failed: ")[2])
+        return done.stdout.decode().split()
+
+    sequences = words[:1] == ("--sequences",)
+    # Users may drop, close or lock either database.
+    for home in ("postgres", "template1"):
+        try:
+            found = read(psql, home, (PsqlError,), sequences=sequences, only=words[sequences:])
+        except PsqlError as error:
+            print(error, file=sys.stderr)
+        else:
+            text = json.dumps(found, ensure_ascii=False)
+            sys.stdout.buffer.write(text.encode(errors="replace"))
+            return
+    sys.exit(1)
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

@@ -1,0 +1,41 @@
+"""Reads the inventory of a node's databases. The program is sent along, so any image will do."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from pgha.commands import docker, session
+from pgha.commands.base import Command
+from pgha.errors import Failed
+from pgha.hosts.reach import Reach
+from pgha.limits import DOCKER_S, INVENTORY_S
+from pgha.programs.sending import program
+from pgha.protocol import paths
+from pgha.protocol.contents import Inventory
+from pgha.protocol.report import parse_json
+from pgha.provision.container import Provision
+from pgha.waiting import Deadline
+
+
+def read_inventory(
+    reach: Reach, provision: Provision, name: str, *, sequences: bool = False, database: str = ""
+) -> Inventory:
+    """Return a node's inventory, without the slots of the cluster's own nodes. Raises Failed.
+
+    sequences: also find those that are nearly exhausted. database: inspect only that one.
+    """
+    settings, topology, host = provision.settings, provision.topology, reach.host(name)
+    login = (
+        f"PGHOST={paths.SOCKETS}",
+        f"PGPORT={settings.pgport}",
+        f"PGUSER={settings.postgres_user}",
+    )
+    words = f"{INVENTORY_S:g}", *["--sequences"] * sequences, *filter(None, (database,))
+    inner = session.privileged(*login, "PGAPPNAME=pgha", *program("contents.py"), *words)
+    command = docker.exec_in(topology.node(name).container, Command(inner, user="postgres"))
+    result = host.answer(command, Deadline(INVENTORY_S + DOCKER_S))
+    if result.status:
+        reason = result.stderr.strip().rpartition("\n")[2] or f"exit code {result.status}"
+        raise Failed(f"Could not inspect the databases on {name}: {reason}", next="inv status")
+    found, own = parse_json(result.stdout, Inventory), {node.slot for node in topology.nodes}
+    return replace(found, slots=tuple(each for each in found.slots if each.name not in own))
