@@ -115,6 +115,9 @@ class HandOut(Call[str]):
     from_: Lsn = None
 
 
+class Replay(Operation): ...
+
+
 class Promote(Operation):
     term: Term
     lsn: Lsn = None

@@ -76,7 +76,7 @@ _TARGET = "a standby must replay all WAL to be able to become the primary"
 _LOG = "all messages go to the container log (docker logs), limited by LOG_MAX_MB in the env file"
 _DAMAGE = "it hides corruption, which would reach the standbys; SET it only in a repair session"
 _CRASH = "must be on, or a crash could lose or corrupt acknowledged writes"
-_QUERY = "with -1 a query on a standby could delay a failover for as long as it runs"
+_QUERY = "with -1 a query on a standby could stop its WAL replay for as long as it runs"
 
 # With these pgha reckons; `pgha.provision.server_limits` has the least values.
 NUMBERS = (

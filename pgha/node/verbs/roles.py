@@ -8,7 +8,7 @@ from pgha.node.pooler import pooler
 from pgha.node.postgres import sql
 from pgha.node.postgres.disk import checksums
 from pgha.node.postgres.roles import follow, lead, members, rebuild, rewind
-from pgha.node.postgres.server import needs, wal_limits
+from pgha.node.postgres.server import needs, replay, wal_limits
 from pgha.node.postgres.transfer import fetch
 from pgha.node.state import read_node
 from pgha.node.verbs import tend
@@ -61,6 +61,7 @@ on(verbs.StandAside, lambda c: follow.stand_aside(read_node(), c.primary, c.term
 on(verbs.StandBy, lambda c: follow.stand_by(read_node()))
 on(verbs.Fetch, lambda c: fetch.fetch(read_node(), c.source))
 on(verbs.HandOut, _hand_out)
+on(verbs.Replay, lambda c: replay.catch_up(read_node()), lock=None)
 on(verbs.Promote, lambda c: lead.promote(read_node(), c.term, c.lsn, c.voters))
 on(verbs.Follow, _follow)
 on(verbs.Rewind, lambda c: rewind.rewind(read_node(), c.upstream, c.check), full=True)

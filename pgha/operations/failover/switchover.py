@@ -7,11 +7,11 @@ from dataclasses import replace
 from pgha.advice import AGAIN
 from pgha.errors import Refused
 from pgha.limits import FENCE_S, PROMOTE_S
-from pgha.operations.conditions import fenced_at_known_lsn, has_role, in_sync, is_primary
+from pgha.operations.conditions import Condition, fenced_at_known_lsn, has_role, in_sync, is_primary
 from pgha.operations.effects import SLOTS_WITHOUT_FAILOVER, Impact
 from pgha.operations.failover.promotion import barred, promotion
 from pgha.operations.membership import require_undrained
-from pgha.operations.plan import Plan, PositionOf, Stage, Step, stages, verb, verb_at
+from pgha.operations.plan import Plan, PositionOf, Stage, Step, stages, verb, verb_at, while_up
 from pgha.operations.poolers import pauses
 from pgha.operations.primary import in_no_time
 from pgha.operations.steps import (
@@ -39,6 +39,8 @@ from pgha.status.state import LET_IN, ClusterState, NodeState
 # A fast shutdown waits until every standby has all the WAL, and a promotion until it is replayed:
 # what lags is a client's outage.
 HAND_OVER_S = 2.0
+# Longer than the default max_standby_streaming_delay, after which replay continues anyway.
+REPLAY_S = 10.0
 
 
 def failover(state: ClusterState, to: str | None = None, *, force: bool = False) -> Plan:
@@ -259,6 +261,31 @@ def _fencing(state: ClusterState, old: str, new: str, *, written: bool) -> tuple
     return stages(tuple(close(n.name) for n in state.answering if written), fence)
 
 
+def _replay_first(heir: NodeState) -> Step | None:
+    """Return the step that verifies, while the primary still serves, that no query blocks replay on
+    its successor. With an older image it can only wait, and only a promotion ends a pause."""
+    name, report, postgres = heir.name, heir.report, heir.postgres
+    if report is None or postgres is None or postgres.replay_lsn is None:
+        return None
+    if not report.unblocks_replay and (
+        postgres.replay_paused or not to_replay(postgres).left_bytes
+    ):
+        return None
+
+    def replayed(state: ClusterState) -> int:
+        now = state.node(name).postgres
+        return (now.replay_lsn if now else None) or 0
+
+    words = f"{name} has replayed its WAL, which a query on that standby may be blocking"
+    done = Condition(
+        words, (name,), lambda s: replayed(s) >= (postgres.lsn or 0), progress=replayed
+    )
+    action = verb(verbs.Replay() if report.unblocks_replay else verbs.Probe(), PROMOTE_S)
+    return replace(
+        while_up(f"Replay pending WAL on {name}", name, action, done), timeout_s=REPLAY_S
+    )
+
+
 def _hand_over(state: ClusterState, primary: NodeState, heir: NodeState) -> Plan:
     """Raft's leadership transfer: the primary stops, the heir has all and is promoted."""
     _require_little_lag(state, heir)
@@ -290,6 +317,7 @@ def _hand_over(state: ClusterState, primary: NodeState, heir: NodeState) -> Plan
         stages(
             put_right(primary),
             checkpoint(old) if written else None,
+            _replay_first(heir),
             tuple(vote(name, term, new) for name in before),
             pauses(state, leaves=old),
             *_fencing(state, old, new, written=written),

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import shutil
+import time
 from dataclasses import replace
 from pathlib import Path
 
@@ -12,7 +14,7 @@ from pgha.node.errors import Failed, Refused
 from pgha.node.postgres import sql
 from pgha.node.postgres.disk import archive, data, placeholders, wal, wal_check
 from pgha.node.postgres.roles import lead, members, witness
-from pgha.node.postgres.server import gate, slots
+from pgha.node.postgres.server import gate, readers, slots
 from pgha.node.postgres.server import server as postgres
 from pgha.node.postgres.server.receiving import disconnect, drain, receiver_runs
 from pgha.node.postgres.sql import SqlFailed
@@ -25,6 +27,8 @@ STREAM_S = 60.0
 # How long a command waits for a busy primary to let this node in. The agent gives `follow` less
 # time than that and does not wait: it has to be free to vote.
 BUSY_S = 15.0
+# A standby whose replay is not blocked usually streams sooner.
+UNBLOCK_AFTER_S = 0.5
 
 
 def vote(node: Node, term: int, candidate: str) -> str:
@@ -243,6 +247,8 @@ def stand_by(node: Node) -> str:
 
 
 def _wait_streaming(node: Node, source: str, timeout_s: float) -> None:
+    unblock_at = time.monotonic() + UNBLOCK_AFTER_S
+
     def look() -> tuple[bool | None, str]:
         if data.pid() is None:
             raise postgres.exited("before it started streaming", "not-streaming")
@@ -250,6 +256,10 @@ def _wait_streaming(node: Node, source: str, timeout_s: float) -> None:
             return None, f"it is replaying WAL and will then follow {source} automatically"
         if streams_from(node, source):
             return True, ""
+        if time.monotonic() > unblock_at:
+            # Only replay starts a WAL receiver, and commits may be waiting for this node.
+            with contextlib.suppress(SqlFailed):  # The next look reports a server that is gone.
+                readers.end_blockers(node)
         return None, "its WAL receiver is not streaming"
 
     process.wait_until(

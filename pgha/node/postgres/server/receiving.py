@@ -10,8 +10,9 @@ from pgha.node import process
 from pgha.node.postgres import sql
 from pgha.node.postgres.disk import data, wal
 from pgha.node.postgres.disk.wal import End
-from pgha.node.postgres.server import gate, slots
+from pgha.node.postgres.server import gate, readers, slots
 from pgha.node.postgres.server import server as postgres
+from pgha.node.postgres.sql import SqlFailed
 from pgha.node.state import Node, read_assignment
 from pgha.protocol import paths
 
@@ -25,8 +26,7 @@ ORPHANS_S = 2.0
 # A record that came in part is never replayed. Two of the startup process's waits (100 ms each, our
 # wal_retrieve_retry_interval) without progress say that it has looked everywhere.
 STILL_ROUNDS = 100
-# Replay looks for a new setting between two records; a query here may hold one up for 3 s
-# (max_standby_streaming_delay).
+# Replay looks for a new setting between two records, and one record can drop a large table.
 READ_S = 5.0
 # A receiver that was asked for before that is there by then.
 COMES_S = 0.05
@@ -87,16 +87,13 @@ def _end_receiver(node: Node) -> bool:
     pause only after it has read what is new (src/backend/access/transam/xlogrecovery.c,
     recoveryPausesHere), so a short one proves that it knows of no upstream any more.
     """
-    rounds = int(READ_S / ROUND_S)
+    until_paused = "EXIT WHEN pg_get_wal_replay_pause_state() = 'paused';"
     text = f"""{_UNTIL_READ * 20}
 DO $$
 BEGIN
   PERFORM pg_wal_replay_resume();
   PERFORM pg_wal_replay_pause();
-  FOR i IN 1..{rounds} LOOP
-    EXIT WHEN pg_get_wal_replay_pause_state() = 'paused';
-    PERFORM pg_sleep({ROUND_S});
-  END LOOP;
+  {readers.polling(until_paused, READ_S, ROUND_S)}
   PERFORM set_config('pgha.knows', (current_setting('primary_conninfo') = ''
     AND pg_get_wal_replay_pause_state() = 'paused')::text, false);
   PERFORM pg_wal_replay_resume();
@@ -106,8 +103,11 @@ EXCEPTION WHEN query_canceled THEN
 END $$;
 SELECT current_setting('pgha.knows', true);
 """
-    if sql.sql(node, text, timeout_s=READ_S + 5)[-1:] != ["true"]:
-        return False
+    try:
+        if sql.sql(node, text, timeout_s=READ_S + 5)[-1:] != ["true"]:
+            return False
+    except SqlFailed:
+        return False  # The caller stops PostgreSQL, which needs no session.
     for _ in range(3):
         for receiver in _receivers():
             process.send(receiver, signal.SIGTERM)
@@ -133,32 +133,26 @@ def _still(node: Node, *, alone: bool) -> End | None:
     # One that has an upstream may find it meanwhile, and go on receiving.
     receives = "EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'walreceiver')"
     receives = receives if alone else "false"
+    look = f"""EXIT WHEN pg_is_wal_replay_paused();
+IF EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'startup' AND wait_event IN ({waits}))
+   AND NOT ({receives}) THEN
+  rounds := rounds + 1;
+  IF pg_last_wal_replay_lsn() >= coalesce(pg_last_wal_receive_lsn(), '0/0')
+     OR rounds > {STILL_ROUNDS} THEN
+    PERFORM set_config('pgha.still', 't', false);
+    RETURN;
+  END IF;
+END IF;"""
     text = f"""{_UNTIL_READ if alone else ""}
-DO $$
-DECLARE first int;
-BEGIN
-  FOR i IN 1..{int(QUIET_S / ROUND_S)} LOOP
-    EXIT WHEN pg_is_wal_replay_paused();
-    PERFORM pg_stat_clear_snapshot();
-    IF EXISTS (SELECT FROM pg_stat_activity
-               WHERE backend_type = 'startup' AND wait_event IN ({waits}))
-       AND NOT ({receives}) THEN
-      first := coalesce(first, i);
-      IF pg_last_wal_replay_lsn() >= coalesce(pg_last_wal_receive_lsn(), '0/0')
-         OR i - first > {STILL_ROUNDS} THEN
-        PERFORM set_config('pgha.still', 't', false);
-        RETURN;
-      END IF;
-    END IF;
-    PERFORM pg_sleep({ROUND_S});
-  END LOOP;
-END $$;
+DO $$ DECLARE rounds int := 0; BEGIN {readers.polling(look, QUIET_S, ROUND_S)} END $$;
 SELECT {read} AND coalesce(current_setting('pgha.still', true), '') = 't';
 IDENTIFY_SYSTEM;
 SELECT pg_last_wal_replay_lsn();
 """
-
-    lines = sql.sql(node, text, timeout_s=QUIET_S + 5, replication=True)
+    try:
+        lines = sql.sql(node, text, timeout_s=QUIET_S + 5, replication=True)
+    except SqlFailed:
+        return None  # The caller reads the files instead.
     if lines[-3] != "t":
         return None
     timeline, lsn = int(lines[-2].split("|")[1]), parse_lsn(lines[-1])

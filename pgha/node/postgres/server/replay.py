@@ -14,11 +14,14 @@ from pgha.node.errors import Failed
 from pgha.node.postgres import sql
 from pgha.node.postgres.disk import data
 from pgha.node.postgres.disk.wal import SEGMENT_BYTES, End
+from pgha.node.postgres.server import readers
 from pgha.node.postgres.server import server as postgres
 from pgha.node.state import Node
 
-# So long it may stand still: one record can drop a large table, or wait for a query on the standby.
+# So long it may stand still: one record can drop a large table.
 SILENT_S = 60.0
+# The same before a switchover, which can simply be tried again.
+BEFORE_SWITCHOVER_S = 10.0
 LOOK_S = 1.0
 PAUSE_S = 0.02
 # A probe has no longer for it.
@@ -40,10 +43,23 @@ class Patience:
         return now - self._since > self._limit_s
 
 
-def up_to(node: Node, lsn: int, passed: Callable[[int], None] = lambda lsn: None) -> None:
+def catch_up(node: Node) -> str:
+    """Replay what this standby has received, before a switchover. Raises Failed("replay")."""
+    lsn = parse_lsn(sql.sql(node, "SELECT coalesce(pg_last_wal_receive_lsn(), '0/0');")[0])
+    up_to(node, lsn, silent_s=BEFORE_SWITCHOVER_S)
+    return f"replayed WAL up to {show_lsn(lsn)}"
+
+
+def up_to(
+    node: Node,
+    lsn: int,
+    passed: Callable[[int], None] = lambda lsn: None,
+    silent_s: float = SILENT_S,
+) -> None:
     """Wait until a server that takes connections has replayed up to `lsn`; a pause of its replay
-    ends. passed: told now and then how far it is. Raises Failed("replay")."""
-    patience = Patience()
+    ends, and so do sessions that block it. passed: told now and then how far it is. Raises
+    Failed("replay")."""
+    patience = Patience(silent_s)
     while True:
         replayed = _look(node, lsn)
         passed(replayed)
@@ -52,7 +68,7 @@ def up_to(node: Node, lsn: int, passed: Callable[[int], None] = lambda lsn: None
         if patience.is_over(replayed):
             raise Failed(
                 "replay",
-                f"WAL replay has been stuck at {show_lsn(replayed)} for {SILENT_S:g} s, and must "
+                f"WAL replay has been stuck at {show_lsn(replayed)} for {silent_s:g} s, and must "
                 f"reach {show_lsn(lsn)}. See the container's log.",
             )
 
@@ -60,11 +76,10 @@ def up_to(node: Node, lsn: int, passed: Callable[[int], None] = lambda lsn: None
 def _look(node: Node, lsn: int) -> int:
     """How far it is, as soon as that is `lsn`, or after a moment. It waits in the server, at 5 ms:
     each look from here would cost a process."""
+    until_there = f"EXIT WHEN pg_last_wal_replay_lsn() >= '{show_lsn(lsn)}';"
     text = (
         "SELECT pg_wal_replay_resume() WHERE pg_is_wal_replay_paused();\n"
-        f"DO $$ BEGIN FOR i IN 1..{int(LOOK_S / 0.005)} LOOP"
-        f" EXIT WHEN pg_last_wal_replay_lsn() >= '{show_lsn(lsn)}'; PERFORM pg_sleep(0.005);"
-        " END LOOP; END $$;\n"
+        f"DO $$ BEGIN {readers.polling(until_there, LOOK_S, 0.005)} END $$;\n"
         "SELECT pg_last_wal_replay_lsn();\n"
     )
     return parse_lsn(sql.sql(node, text)[-1])
