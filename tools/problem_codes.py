@@ -43,6 +43,7 @@ pgpool-failing | Probes through a Pgpool-II fail or time out. | `pgha restart --
 pooler-failing | Probes through a pooler fail or time out. | `docker restart` of the pooler
 no-pooler | No pooler is running. | `pgha start`
 checksum-failure | The node has a corrupt page. | [Rebuild it](../guides/failures.md#corrupt-data)
+files-missing | A database has lost a file. | [Rebuild it](../guides/failures.md#corrupt-data)
 disk-low | Under 10 % and under 1 GiB are free, or under 64 MB. | Free disk space
 disk-hangs | Writes to the data disk neither finish nor fail. | Check `dmesg` on the host
 disk-read-only | A file system is read-only, or returns I/O errors. | Repair it; `pgha recovery`
@@ -64,6 +65,10 @@ connections-low | 80 % of `max_connections` are in use. | `pgha top`
 old-transaction | A transaction has been open for 15 minutes. | `pgha top`
 blocked | A session has waited for a lock for 5 minutes. | `pgha top`
 wraparound wraparound-near | The XID age is 500 million, or 1,500 million. | `VACUUM`
+sequence-low | A sequence or its column has used 80 % of its range. | The printed `ALTER`
+subscription-failing | A subscription has failed or been disconnected for 30 s. | `pgha logs`
+library-missing | The image cannot load a library that a database uses. | Add it to `EXTRA_PACKAGES`
+temp-files | Temporary files nearly filled the disk in the last 10 minutes. | `pgha logs`
 disk-filling | A disk is 80 % full. | Free disk space
 disk-low | Either under 10 % or under 1 GiB is free. | Free disk space
 wal-room | The primary can keep little WAL for a node that is down. | Free disk space

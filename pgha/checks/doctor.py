@@ -53,7 +53,9 @@ def checkup(facts: Facts) -> Checkup:
             *facts.public_name,
             *_letters(facts),
             *_sorting(facts),
-            *(replace(p, code="cluster") for p in facts.news),
+            *facts.contents,
+            # `contents` has the sequences' current values.
+            *(replace(p, code="cluster") for p in facts.news if p.code != "sequence-low"),
             *_cluster(facts),
         ),
     )

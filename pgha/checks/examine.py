@@ -8,6 +8,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TypeVar
 
+from pgha.checks.contents import check_contents
 from pgha.checks.drift import Held, ask_held, fitted, parse_held
 from pgha.checks.facts import Facts, HostFacts, NodeFacts
 from pgha.checks.findings import warning
@@ -36,6 +37,7 @@ from pgha.limits import DOCKER_S, DOCTOR_S, MIRROR_S
 from pgha.problem import Problem
 from pgha.provision.backups import backup_directory
 from pgha.provision.container import Provision, unit_name
+from pgha.provision.contents import read_inventory
 from pgha.provision.sorting import ask_sorted, differing, parse_sorted
 from pgha.settings.topology import LOCAL_HOST, Node
 from pgha.status.drains import without_drained
@@ -97,9 +99,17 @@ def examine(
         ),
         outside=knock(provision, [topology.node(n.name) for n in at_work]),
         public_name=check_public_name(provision),
+        contents=_contents(reach, provision, state),
         repository=_repository(reach, provision, state, hosts),
         updates=tuple(dict.fromkeys(_updates(reach, provision, state, hosts))),
     )
+
+
+def _contents(reach: Reach, provision: Provision, state: ClusterState) -> tuple[Problem, ...]:
+    if state.primary is None:
+        return ()
+    read = partial(read_inventory, reach, provision, state.primary.name, sequences=True)
+    return check_contents(provision, _tried(read))
 
 
 def _updates(

@@ -65,6 +65,7 @@ class Facts:
     repository: whether the hosts share BACKUP_REPO, and whether BACKUP_KEY opens it.
     updates: what the package mirror has for the images. testing: warnings about their suite.
     exposure: the firewall, the MTU, and ports that are open to the internet.
+    contents: the findings inside the databases.
     """
 
     cluster: str
@@ -87,6 +88,7 @@ class Facts:
     public_name: tuple[Problem, ...] = ()
     exposure: tuple[Problem, ...] = ()
     testing: tuple[str, ...] = ()
+    contents: tuple[Problem, ...] = ()
 
     @property
     def exists(self) -> bool:

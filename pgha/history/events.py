@@ -36,6 +36,7 @@ class Kind(StrEnum):
     START = "start"
     STOP = "stop"
     ENDED = "ended"
+    TERMINATED = "terminated"
 
 
 @dataclass(frozen=True)

@@ -229,6 +229,8 @@ def _of_agent(entry: Entry) -> Event | None:
         return replace(event, text="PostgreSQL exited with a full data disk", cause=_DISK_FULL)
     if entry.event == "applied":
         return replace(event, kind=Kind.APPLIED, text=entry.text("text"), by=entry.by, nodes=())
+    if entry.event == "terminated":
+        return replace(event, kind=Kind.TERMINATED)
     if entry.event == "elected":
         text = f"{node} was elected primary but did not take over (election number {entry.term})"
         return replace(event, kind=Kind.ELECTED, text=text, by=entry.by, to=node)

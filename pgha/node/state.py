@@ -80,6 +80,7 @@ class Node:
     peer_tls: bool = False
     frontend_subnet: str = ""
     synchronous_subscriptions: bool = True
+    temp_file_limit_percent: int = 0
 
     @property
     def connects_with_tls(self) -> bool:

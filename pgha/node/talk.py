@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import contextlib
 import math
+import os
 import socket
 import struct
 import threading
 import time
-from collections.abc import Generator, Iterator
+from collections.abc import Generator, Iterator, Mapping
 from dataclasses import dataclass
 from functools import lru_cache
 from pathlib import Path
@@ -20,6 +21,7 @@ from pathlib import Path
 from pgha.node.errors import Failed
 
 _VERSION = 196608
+_CACHED_BYTES = 4096
 GOODBYE = b"X\0\0\0\4"
 Rows = list[tuple[str | None, ...]]
 
@@ -34,6 +36,14 @@ class Server:
     database: str
     options: str = ""
     replication: bool = False
+
+
+class ServerError(Failed):
+    """The server refused the connection or the query."""
+
+    def __init__(self, fields: Mapping[str, str]) -> None:
+        super().__init__("refused", fields.get("M", "refused"))
+        self.sqlstate = fields.get("C", "")
 
 
 def ask(server: Server, text: str, timeout_s: float) -> Rows:
@@ -128,9 +138,9 @@ def _answer(server: Server, answers: Iterator[tuple[bytes, bytes]]) -> Rows:
     rows: Rows = []
     for kind, body in answers:
         if kind == b"E":
-            raise Failed("refused", error_fields(body).get("M", "refused"))
+            raise ServerError(error_fields(body))
         if kind == b"D":
-            rows.append(_values(body))
+            rows.append(_cached_values(body) if len(body) < _CACHED_BYTES else _values(body))
         if kind == b"Z":
             return rows
     raise Failed("silent", f"The server on socket {server.path} disconnected while responding")
@@ -139,8 +149,9 @@ def _answer(server: Server, answers: Iterator[tuple[bytes, bytes]]) -> Rows:
 def greeting(user: str, database: str, **more: str) -> bytes:
     """The first message of a session. more: its other parameters; empty ones are left out."""
     given = {"user": user, "database": database, **more}
-    words = "".join(f"{name}\0{value}\0" for name, value in given.items() if value).encode() + b"\0"
-    return struct.pack("!II", 8 + len(words), _VERSION) + words
+    words = "".join(f"{name}\0{value}\0" for name, value in given.items() if value)
+    body = os.fsencode(words) + b"\0"  # A database's name need not be valid UTF-8.
+    return struct.pack("!II", 8 + len(body), _VERSION) + body
 
 
 def messages(session: socket.socket) -> Generator[tuple[bytes, bytes], None, None]:
@@ -159,7 +170,6 @@ def error_fields(body: bytes) -> dict[str, str]:
     return {part[:1]: part[1:] for part in parts if part}
 
 
-@lru_cache(maxsize=64)  # Polls get the same few rows again and again.
 def _values(body: bytes) -> tuple[str | None, ...]:
     values, at = list[str | None](), 2
     while at < len(body):
@@ -167,3 +177,7 @@ def _values(body: bytes) -> tuple[str | None, ...]:
         values.append(None if size < 0 else body[at : at + size].decode(errors="replace"))
         at += max(size, 0)
     return tuple(values)
+
+
+# Polls get the same few small rows again and again.
+_cached_values = lru_cache(maxsize=64)(_values)

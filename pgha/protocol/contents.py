@@ -5,7 +5,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+from pgha.shown import list_shown
 
 
 @dataclass(frozen=True)
@@ -137,3 +140,46 @@ class UnloadableLibrary:
     def message(self) -> str:
         where = f" in database {self.database}" if self.database else ""
         return f"The library {self.name}, needed by {self.used_by}{where}, {self.error}."
+
+
+@dataclass(frozen=True)
+class MissingFile:
+    """A file that the catalog refers to, and a node does not have."""
+
+    database: str
+    path: str  # Relative to the data directory. Empty if only PostgreSQL's `error` is known.
+    relation: str = ""  # Empty if the whole database is unusable.
+    error: str = ""
+    found_at: float = field(default=0.0, compare=False)  # In seconds since 1970.
+
+    @property
+    def description(self) -> str:
+        """Return `table orders in database shop (base/16384/16385)`."""
+        relation = f"{self.relation} in " if self.relation else ""
+        return f"{relation}database {self.database} ({self.path or self.error})"
+
+
+@dataclass(frozen=True)
+class FailingSubscription:
+    name: str
+    database: str
+    errors: int  # Since its statistics were reset. 0: it has not connected to its publisher.
+    disabled: bool = False  # By `disable_on_error`.
+
+
+@dataclass(frozen=True)
+class Findings:
+    """The latest results of a node's periodic checks. Only a primary checks sequences and
+    subscriptions."""
+
+    missing_files: tuple[MissingFile, ...] = ()
+    libraries: tuple[UnloadableLibrary, ...] = ()
+    sequences: tuple[tuple[str, ExhaustedSequence], ...] = ()  # Each with its database.
+    subscriptions: tuple[FailingSubscription, ...] = ()
+    # The temporary files of a session that was recently terminated to keep the disk from filling.
+    temp_files_bytes: int = 0
+
+
+def described(files: Sequence[MissingFile]) -> str:
+    """Return the first few of them, as part of a sentence."""
+    return list_shown([each.description for each in files], 3)

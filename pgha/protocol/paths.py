@@ -66,6 +66,8 @@ RESTORE_LOG, REHEARSAL_LOG = CONFIG / "restore.log", CONFIG / "rehearsal.log"
 REHEARSED = CONFIG / "rehearsed.json"
 # When a page of the current data last failed its checksum, and when all pages last passed.
 CHECKSUM_FAILED, CHECKSUM_VERIFIED = CONFIG / "checksum-failed", CONFIG / "checksum-verified"
+# The files that were found missing from the current data.
+MISSING_FILES = CONFIG / "missing-files.json"
 
 VOLUME = Path("/var/lib/pgha/volume")
 DATA = VOLUME / "pgdata"
@@ -93,7 +95,7 @@ LOG = RUN / "log"
 # The log's last FATAL and PANIC lines, and the postmaster that was started last. In memory: a full
 # or stalled disk must neither lose them nor hold up the log.
 FATAL_LINES, LAST_POSTMASTER = Path("/dev/shm/pgha-fatal"), Path("/dev/shm/pgha-postmaster")
-PROBES = Path("/dev/shm/pgha-probes")
+PROBES, FINDINGS = Path("/dev/shm/pgha-probes"), Path("/dev/shm/pgha-findings")
 # Recent restarts and crashes, by the process that records them.
 INCIDENTS = {
     **{name: Path(f"/dev/shm/pgha-incidents-{name}") for name in ("main", "health", "log")},
@@ -104,6 +106,9 @@ STATE_LOCK = RUN / "state.lock"
 HOLD = RUN / "hold.lock"
 DOOR_LOCK = RUN / "door.lock"
 SHIPPING_LOCK = RUN / "shipping.lock"
+MISSING_FILES_LOCK = RUN / "missing-files.lock"
+# temp_file_limit for the data disk's size; postgresql.conf includes it.
+TEMP_FILES_CONF = RUN / "temp-files.conf"
 AGENT = RUN / "agent.json"
 # What `archive_command` need not copy any more, a file for each segment: postgresql.conf names it.
 ARCHIVED = RUN / "archived"

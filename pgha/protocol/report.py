@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any, ClassVar, TypeVar, get_args, get_origin, get_type_hints
 
 from pgha.commands.pgpool import Backend
+from pgha.protocol.contents import Findings
 
 T = TypeVar("T")
 
@@ -569,6 +570,7 @@ class Report:
     packages were downloaded, in seconds since 1970; None with an older image, as is health.
     checksum_failed_at: when a corrupt page was last found in the current data.
     unblocks_replay: its image has the verb `replay`.
+    findings: None in a light report, and from an older image.
     """
 
     node: str
@@ -614,6 +616,7 @@ class Report:
     health: Health | None = None
     checksum_failed_at: float | None = None
     unblocks_replay: bool = False
+    findings: Findings | None = None
 
 
 def to_json(value: Any) -> Any:

@@ -193,6 +193,7 @@ def tls_values(topology: Topology, node: Node, tls: Tls) -> dict[str, object]:
 
 def _of_node(provision: Provision, birth: Birth, node: Node, tls: Tls) -> Iterator[File]:
     settings, topology = provision.settings, provision.topology
+    percent = settings.temp_file_limit_percent
     document = {
         "cluster": topology.cluster,
         "node": node.name,
@@ -228,6 +229,7 @@ def _of_node(provision: Provision, birth: Birth, node: Node, tls: Tls) -> Iterat
         **({"prefer": ",".join(topology.prefer)} if topology.prefer else {}),
         **({"never_primary": ",".join(topology.never_primary)} if topology.never_primary else {}),
         **({} if settings.synchronous_subscriptions else {"synchronous_subscriptions": False}),
+        **({"temp_file_limit_percent": percent} if percent else {}),
     }
     yield File(f"{OURS}/node.json", Secret(json.dumps(document, indent=2) + "\n"))
     yield File(f"{OURS}/agent.key", birth.agents)
@@ -258,6 +260,7 @@ def _of_postgres(provision: Provision, size: Sizing, tls: Tls) -> Iterator[File]
         archive_waiting=kept_mb // room.SEGMENT_MB,
         max_wal_size_mb=size.max_wal_mb,
         superuser_reserved=size.superuser_reserved,
+        temp_files_conf=paths.TEMP_FILES_CONF if settings.temp_file_limit_percent else "",
         certificate="" if tls is Tls.OFF else str(paths.CERTIFICATE),
     )
     host = "hostssl" if tls is Tls.REQUIRED else "host"

@@ -27,6 +27,8 @@ _LATER: Mapping[str, object] = {
     "prefer": (),
     "never_primary": (),
     "synchronous_subscriptions": True,
+    "temp_file_limit_percent": 0,
+    "pooler_server_lifetime": 10,
 }
 # What concerns the operator's side alone, or reaches the nodes by another command too.
 _ELSEWHERE = frozenset(

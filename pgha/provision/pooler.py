@@ -31,6 +31,7 @@ def pooler_files(provision: Provision, node: Node, size: Sizing, tls: Tls) -> di
         peers={_peer_id(each): each.pooler for each in provision.topology.data_nodes},
         clients=POOLER_CLIENTS,
         connections=size.pooled,
+        lifetime_s=provision.settings.pooler_server_lifetime,
         certificate="" if tls is Tls.OFF else str(paths.POOLER / paths.CERTIFICATE.name),
         ca=CA if provision.peer_tls else "",
         required=tls is Tls.REQUIRED,

@@ -123,6 +123,8 @@ def values(
         "POSTGRES_FRONTEND_SUBNET": str(frontend),
         "POOLER_PORT": "6432",
         "MONITOR_PORT": "9630",
+        # A parallel query has three processes by default.
+        "TEMP_FILE_LIMIT_PERCENT": "20",
         "DOCKER_HUB_IMAGE": "false",
         **({"IMAGE_DISTRIBUTION": "ssh", "SWARM_FIREWALL": "on"} if hosts else {}),
         **({"BASE_IMAGE": "debian:trixie"} if place.pulls_base else {}),

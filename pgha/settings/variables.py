@@ -161,6 +161,12 @@ class Settings:
         "The port of PgBouncer, which runs next to each data node. Its DNS name is the value of "
         "PGPOOL_ALIAS plus `-pooler`. 0: disabled.",
     )
+    pooler_server_lifetime: int = variable(
+        kinds.whole(1, 86_400, "a number of seconds"),
+        "10",
+        "How long PgBouncer reuses a server connection, in seconds. Session state that a client "
+        "leaves there, such as a SET, can reach other clients for up to twice as long.",
+    )
     pgpool_alias: str = variable(
         kinds.HOST_NAME,
         "db",
@@ -353,6 +359,12 @@ class Settings:
         kinds.whole(64, 99_999_999, "a number of megabytes"),
         "2048",
         "The size of each container's shared memory (/dev/shm), in MB; parallel queries use it.",
+    )
+    temp_file_limit_percent: int = variable(
+        kinds.whole(1, 100, "a percentage", or_zero=True),
+        "0",
+        "The share of the data disk that one PostgreSQL process may fill with temporary files "
+        "(temp_file_limit). 0: no limit until the disk is nearly full.",
     )
     postgresql_conf: str = variable(
         kinds.MAYBE_FILE,

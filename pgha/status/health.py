@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 from pgha.layout import Kind
 from pgha.problem import Problem
+from pgha.protocol.contents import MissingFile, described
 from pgha.protocol.report import STALE_S, Endpoint, Incident, Role
 from pgha.status.backups import shown
 from pgha.status.state import ClusterState, NodeState
@@ -76,8 +77,13 @@ def of_unwritable_disks(state: ClusterState) -> Iterator[Problem]:
             yield Problem("disk-read-only", node.name, f"{node.name}: {found[0]}.", remedy)
 
 
+def missing_files(node: NodeState) -> tuple[MissingFile, ...]:
+    return node.report.findings.missing_files if node.report and node.report.findings else ()
+
+
 def is_corrupt(node: NodeState) -> bool:
-    return node.report is not None and node.report.checksum_failed_at is not None
+    has_bad_page = node.report is not None and node.report.checksum_failed_at is not None
+    return has_bad_page or bool(missing_files(node))
 
 
 def repair_advice(state: ClusterState, node: NodeState) -> str:
@@ -97,6 +103,9 @@ def of_corrupt_data(state: ClusterState) -> Iterator[Problem]:
         if node.report and (at := node.report.checksum_failed_at):
             message = f"{node.name} has corrupt data: a page failed its checksum at {shown(at)}."
             yield Problem("checksum-failure", node.name, message, repair_advice(state, node))
+        if files := missing_files(node):
+            message = f"{node.name} is missing files of {described(files)}."
+            yield Problem("files-missing", node.name, message, repair_advice(state, node))
 
 
 def health_warnings(state: ClusterState) -> Iterator[Problem]:

@@ -13,6 +13,7 @@ from pgha.problem import Problem
 from pgha.protocol import paths
 from pgha.status.backups import of_backups
 from pgha.status.candidates import of_candidates
+from pgha.status.contents import of_contents
 from pgha.status.database import of_database
 from pgha.status.disks import of_filling_disks
 from pgha.status.drains import not_of_drained, of_drains
@@ -38,6 +39,7 @@ def news(state: ClusterState) -> Iterator[Problem]:
     yield from (p for node in state.nodes for p in of_disks(node, state, grave=False))
     yield from of_filling_disks(state)
     yield from of_database(state)
+    yield from of_contents(state)
     yield from not_of_drained(state, health_warnings(state))
     yield from _of_monitors(state)
     yield from of_kept_wal(state)

@@ -6,6 +6,7 @@ import contextlib
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from pgha.cluster.procedures.image_check import check_image
 from pgha.cluster.procedures.members import other_members
 from pgha.cluster.procedures.retire import shed_hosts
 from pgha.cluster.procedures.swarm import tend_swarm
@@ -128,6 +129,7 @@ class Applying:
         work, self._goes_on = due.work, not due.last
         if state.primary and any(p.now.image != p.now.newest for p in pairs.values()):
             require_sorting(reach, provision, state.primary.name)
+        work = replace(work, notes=(*work.notes, *check_image(self._access, state, now)))
         work = replace(work, loses=risks.loses(state, provision, pairs, work, self._doubts))
         title = "Apply the configuration"
         return (title if work.turns else "The cluster matches its configuration"), work

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from pgha.checks.survey import survey
 from pgha.cluster.connections import Access
+from pgha.cluster.procedures.image_check import check_image
 from pgha.commands import docker
 from pgha.commands.base import Command
 from pgha.commands.documents import documents, rows, text_of
@@ -61,8 +62,10 @@ class Others:
         else in the file could not be done afterwards."""
         will_be = electorate_of(self.named.topology)
         require_own_certificates(self.named.settings, self.named.topology)
-        found = self._settings()
+        actual = read_actual(self.named.reach, self.named.provision, READ)
+        found = self._settings(actual)
         require_ready(state, self.now, will_be)
+        check_image(self.access, state, actual)  # A new node is created from the new image.
 
         @cache
         def ground() -> Ground:
@@ -79,10 +82,9 @@ class Others:
         work = Work(told, tuple(made), loses=loses(self.now, will_be), impact=impact)
         return "Update cluster membership to match the env file", work
 
-    def _settings(self) -> tuple[Change, ...]:
+    def _settings(self, now: Mapping[str, Actual]) -> tuple[Change, ...]:
         """What will differ besides, once the nodes are those of the file."""
         named = self.named
-        now = read_actual(named.reach, named.provision, READ)
         will = wanted(named.provision, now)
         text = will[named.topology.home].files[str(paths.NODE)]
         there = {name: _with_members(a, json.loads(text)) for name, a in now.items() if a.files}

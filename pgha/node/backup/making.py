@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from pgha.commands import session
 from pgha.node import process
-from pgha.node.backup import catalog, commands, repository
+from pgha.node.backup import catalog, commands, completeness, repository
 from pgha.node.errors import Failed, Refused, VerbError
 from pgha.node.postgres.disk import data
 from pgha.node.state import Node, write_durably
@@ -69,6 +69,8 @@ def make(
     tell(BackupRun(request, running=True))
     try:
         before = repository.look(stanza)
+        if omitted := completeness.omissions(node, primary):
+            raise Failed("backup", f"A backup would be incomplete, because {omitted}")
         if full is None:
             full = catalog.full_is_due(before.backups, time.time())
         leads = primary == node.node
@@ -83,10 +85,14 @@ def make(
             done = _run(stanza, words, request, tell)
         if done.status != 0:
             raise Failed("backup", repository.reason(done))
-        after = repository.look(stanza).backups
+        newest = max(repository.look(stanza).backups, key=lambda b: b.ended)
+        # Only this node's files can have vanished since pgBackRest listed the primary's.
+        if omitted := completeness.omissions(node, node.node):
+            raise Failed("backup", f"Backup {newest.label} may be incomplete, because {omitted}")
     except VerbError as error:
         return BackupRun(request, running=False, error=error.message)
-    newest = max(after, key=lambda b: b.ended)
+    except OSError as error:
+        return BackupRun(request, running=False, error=f"{error.filename}: {error.strerror}")
     return BackupRun(request, False, newest.label, "", newest.stored_bytes, newest.size_bytes)
 
 

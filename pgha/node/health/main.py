@@ -10,8 +10,10 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from pgha.node import hold, process, state
+from pgha.node.contents.checker import ContentsChecker
+from pgha.node.contents.temp_files import TempFileGuard
 from pgha.node.errors import Failed, VerbError
-from pgha.node.health import probes
+from pgha.node.health import pooler_logins, probes
 from pgha.node.pgpool import process as pgpool
 from pgha.node.pooler import logins
 from pgha.node.postgres.disk import checksums, data
@@ -128,5 +130,9 @@ def main() -> int:
     endpoints = {Endpoint.PGPOOL: probes.through_pgpool, Endpoint.POOLER: probes.through_pooler}
     for each in endpoints.items():
         threading.Thread(target=checker.watch, args=each, daemon=True).start()
+    if state.read_node().kind != "witness":
+        guard = TempFileGuard()
+        for work in (guard.run, ContentsChecker(guard.recently_ended_bytes).run, pooler_logins.run):
+            threading.Thread(target=work, daemon=True).start()
     checker.scan()
     return 0

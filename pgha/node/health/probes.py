@@ -45,10 +45,23 @@ def through_pooler(node: Node, primary: str) -> Endpoint | None:
     if logins.query(node, _HAS_LOGIN_TRIGGER):
         attempt = partial(_console_query, node)
     else:
-        host = f"{node.cluster}-{node.node}-pooler"
-        attempt = partial(_query, node, host, node.pooler_port, databases.HEALTH_CHECK)
+        attempt = partial(
+            _query, node, _pooler_host(node), node.pooler_port, databases.HEALTH_CHECK
+        )
     found = _probe(node, primary, Endpoint.POOLER, attempt, partial(_pooler_is_full, node))
     return None if pooler.pause() else found
+
+
+def logs_in(node: Node, pool: pooler.Pool, password: str) -> bool:
+    """Return whether a pool's role can log in at the pooler. It runs no query."""
+    target = {"host": _pooler_host(node), "port": str(node.pooler_port), "user": pool.user}
+    target |= {"dbname": pool.database, "gssencmode": "disable"}
+    words = ("psql", "-Xq", "--password", "-d", conninfo(target), "-c", "\\quit")
+    return process.run(words, timeout_s=FIRST_TRY_S, stdin=password + "\n").status == 0
+
+
+def _pooler_host(node: Node) -> str:
+    return f"{node.cluster}-{node.node}-pooler"
 
 
 def _probe(

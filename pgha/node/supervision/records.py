@@ -28,7 +28,7 @@ def say(text: str) -> None:
     print(f"pgha: {text}", file=sys.stderr, flush=True)
 
 
-def _write(file: Path, document: object) -> None:
+def write(file: Path, document: object) -> None:
     """Replace the file. Root writes here too, so no existing name is opened."""
     try:
         with tempfile.NamedTemporaryFile("w", dir=file.parent, delete=False) as new:
@@ -59,7 +59,7 @@ class Incidents:
 
     def add(self, program: str, kind: str) -> None:
         self._recent = [*self._recent, (program, kind, time.monotonic())][-KEPT:]
-        _write(self._file, self._recent)
+        write(self._file, self._recent)
 
 
 def _incidents() -> Iterator[Incident]:
@@ -80,7 +80,7 @@ def generation(endpoint: str, agent: Agent, pooler_port: int) -> str:
 
 
 def record_probes(results: tuple[Endpoint, ...]) -> None:
-    _write(paths.PROBES, {"at": time.monotonic(), "endpoints": to_json(results)})
+    write(paths.PROBES, {"at": time.monotonic(), "endpoints": to_json(results)})
 
 
 def probes(agent: Agent, pooler_port: int) -> Health | None:

@@ -15,6 +15,7 @@ from pgha.commands.lsn import parse_lsn
 from pgha.commands.postgres import copied
 from pgha.node import drains, lock, pause, process, upgrade_mark
 from pgha.node.backup import keeping
+from pgha.node.contents.findings import findings
 from pgha.node.errors import VerbError
 from pgha.node.pooler import pooler, program
 from pgha.node.postgres import knock, sql
@@ -150,6 +151,7 @@ def probe(*, offline: bool = False, light: bool = False, limit_s: float = PART_S
         mirror=follow_server.told(node),
         checkpoints=True,
         unblocks_replay=True,
+        findings=None if light else findings(),
         cluster=node.cluster,
         monitor=monitor,
         backup_schedule=node.backup_schedule,

@@ -59,6 +59,7 @@ _OF_AGENT = {
     "peer_tls": "TLS between nodes",
     "pooler_port": "POOLER_PORT",
     "synchronous_subscriptions": "SYNCHRONOUS_SUBSCRIPTIONS",
+    "temp_file_limit_percent": "TEMP_FILE_LIMIT_PERCENT",
 }
 _OF_PGPOOL = {"num_init_children": "PGPOOL_CLIENTS"}
 NAMES = "certificate_names"
@@ -71,6 +72,7 @@ _UNSAID = {
     "backup_rehearse_days": 0,
     "backup_schedule": "",
     "synchronous_subscriptions": True,
+    "temp_file_limit_percent": 0,
 }
 # They follow from TLS, and are not told beside it.
 _OF_TLS = re.compile(r"ssl(_ca_cert|_cert|_key|_cert_file|_key_file)?")

@@ -74,17 +74,12 @@ def _lost(document: Mapping[str, Any], impact: Impact) -> Iterator[str]:
 
 
 def inventory_of(document: Mapping[str, Any]) -> Inventory:
-    """Return the source's contents, without the physical slots of pgha's own nodes."""
+    """Return the source's contents, without the slots that `--follow` has created there."""
     if "contents" not in document:
         return _from_older_image(document)
     found: Inventory = from_json(document["contents"], Inventory)
-    slots = (s for s in found.slots if s.database or not (document["pgha"] or _is_ours(s.name)))
+    slots = (each for each in found.slots if each.database or not each.name.startswith("pgha_"))
     return replace(found, slots=tuple(slots))
-
-
-def _is_ours(slot: str) -> bool:
-    """`--follow` gives its slots such names."""
-    return slot.startswith("pgha_")
 
 
 def _from_older_image(document: Mapping[str, Any]) -> Inventory:

@@ -28,9 +28,11 @@ from pgha.operations.steps import (
     vote,
 )
 from pgha.protocol import verbs
+from pgha.protocol.contents import described
 from pgha.protocol.report import Role
 from pgha.settings.topology import Kind
 from pgha.status.drains import without_drained
+from pgha.status.health import missing_files
 from pgha.status.lag import to_receive, to_replay
 from pgha.status.past import from_the_past
 from pgha.status.problems import shortage
@@ -97,6 +99,7 @@ def failover(state: ClusterState, to: str | None = None, *, force: bool = False)
         )
     if not force:
         _require_slots(state, heir.name)
+        _require_files(heir)
     return replace(_hand_over(state, primary, heir), loses=slots_ending(primary))
 
 
@@ -165,11 +168,11 @@ def _astray(state: ClusterState, name: str, up: tuple[str, ...]) -> bool:
     return bool(report.door.backends and state.misplaced(report.door, up))
 
 
-def fitness(state: ClusterState, standby: NodeState) -> tuple[bool, bool, bool, int, int]:
+def fitness(state: ClusterState, standby: NodeState) -> tuple[bool, bool, bool, bool, int, int]:
     """Return a key that is highest for the standby that a switchover should choose."""
     name, priority = standby.name, state.topology.priority(standby.name)
-    has_slots = not state.slots_lacking(name)
-    return priority >= 0, state.streams(name), has_slots, priority, standby.position or 0
+    has_files, has_slots = not missing_files(standby), not state.slots_lacking(name)
+    return priority >= 0, state.streams(name), has_files, has_slots, priority, standby.position or 0
 
 
 def _heir(state: ClusterState, primary: NodeState, to: str | None) -> NodeState:
@@ -210,6 +213,14 @@ def _require_little_lag(state: ClusterState, heir: NodeState) -> None:
             f"{heir.name} has {unread.size} left to replay{unread.time}. A switchover would block "
             "writes until it has caught up. A long-running query there may be delaying replay.",
             next="inv status --watch",
+        )
+
+
+def _require_files(heir: NodeState) -> None:
+    if files := missing_files(heir):
+        raise Refused(
+            f"Cannot switch over to {heir.name}: it is missing files of {described(files)}.",
+            next="inv status",
         )
 
 

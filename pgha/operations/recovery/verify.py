@@ -22,5 +22,5 @@ def verification(state: ClusterState, name: str | None) -> Plan:
             next="inv build, then inv apply",
         )
     names, action = [node.name for node in nodes], verb(verbs.Verify(), COPY_S)
-    steps = (while_up(f"Read all data pages on {n}", n, action) for n in names)
-    return Plan(f"Verify the data checksums on {' and '.join(names)}", stages(tuple(steps)))
+    steps = (while_up(f"Check all data files on {n}", n, action) for n in names)
+    return Plan(f"Verify the data files on {' and '.join(names)}", stages(tuple(steps)))

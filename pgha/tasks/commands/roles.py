@@ -116,9 +116,9 @@ def verify(
     yes: bool = False,
     json: bool = False,
 ) -> Work:
-    """Check all data pages for corruption.
+    """Check for corrupt pages and missing files.
 
-    Each node reads its data files twice while PostgreSQL keeps running. A node that passes is no
-    longer reported as corrupt by `status`.
+    Each node compares its data files with the catalog and reads them twice, while PostgreSQL keeps
+    running. A node that passes is no longer reported as corrupt by `status`.
     """
     return changes(lambda cluster, how: cluster.verify(node, dry_run=how.dry_run))

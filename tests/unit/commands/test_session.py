@@ -23,7 +23,8 @@ CONNECTS = re.compile(
 )
 USES = re.compile(r"\bsession\.(?:options|privileged|statements)\(|session import options")
 OWN_SETTINGS = re.compile(
-    r"PGOPTIONS\W+-c|search_path|event_triggers\W*(?:=|:) ?'?off|role ?= ?none|SET (?:ROLE|SESSION AUTH)"
+    r"PGOPTIONS\W+-c|search_path|event_triggers\W*(?:=|:) ?'?off|role ?= ?none"
+    r"|SET (?:ROLE|SESSION AUTH)"
 )
 # Modules that name a client and not the definition, and why that is safe.
 EXEMPT = {
@@ -54,6 +55,7 @@ EXEMPT = {
     "tasks/commands/upgrade.py": "only names a command",
     "programs/load/roles.py": "only names a command",
     "programs/load/sources.py": "inherits the environment from Psql.program",
+    "status/contents.py": "only names a command",
     "status/database.py": "only names a command",
     "status/health.py": "only names a command",
     "tasks/commands/connect.py": "only names a command",

@@ -99,6 +99,7 @@ def into_place() -> None:
     """pgdata.incoming becomes pgdata; it carries no configuration."""
     data.clear_configuration(paths.INCOMING_DATA)
     paths.CHECKSUM_FAILED.unlink(missing_ok=True)
+    paths.MISSING_FILES.unlink(missing_ok=True)
     os.rename(paths.INCOMING_DATA, paths.DATA)
     sync_directory(paths.VOLUME)
 

@@ -14,7 +14,7 @@ from pgha.commands.limits_of_standbys import too_low
 from pgha.commands.lsn import segment_start
 from pgha.node import log, process
 from pgha.node.errors import Failed
-from pgha.node.postgres.disk import archive, tablespaces
+from pgha.node.postgres.disk import archive, tablespaces, temp_limit
 from pgha.node.postgres.disk.data import (
     SEGMENT_BYTES,
     accepting,
@@ -64,7 +64,9 @@ def launch(settings: Mapping[str, str] | None = None) -> None:
     require_whole()
     tablespaces.require_there()
     found = need_control()
-    archive.drop_incoming(Path(read_node().archive))
+    archive.drop_incoming(Path((node := read_node()).archive))
+    with contextlib.suppress(OSError):  # The health checker tries again.
+        temp_limit.update(node)
     texts = _configuration()
     own: dict[str, object] = dict(settings or {})
     if commands.may_syncfs(os.uname().release, *texts):

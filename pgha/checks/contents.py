@@ -1,0 +1,80 @@
+"""`doctor`'s checks of the databases' contents. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+from pgha.checks.findings import fine, warning
+from pgha.commands.postgres import quote_identifier
+from pgha.commands.synchronous_commit import bypasses_quorum
+from pgha.errors import PghaError
+from pgha.problem import Problem
+from pgha.protocol.contents import Inventory, RoleSetting
+from pgha.provision.container import Provision
+from pgha.status.contents import in_psql, of_sequence
+from pgha.status.extensions import pending_updates
+
+
+def check_contents(provision: Provision, found: Inventory | PghaError) -> tuple[Problem, ...]:
+    """Return the findings about the primary's inventory."""
+    if isinstance(found, PghaError):
+        return (warning("contents", None, found.message, "inv doctor"),)
+    topology = provision.topology
+    problems = (
+        *(_bypassing(found) if topology.quorum_commit and not topology.has_one_node else ()),
+        *_of_databases(found),
+        *_of_temp_files(provision),
+    )
+    return problems or (fine("contents", None, "No problems found inside the databases."),)
+
+
+def _bypassing(found: Inventory) -> Iterator[Problem]:
+    for setting in found.settings:
+        if setting.name == "synchronous_commit" and bypasses_quorum(setting.value):
+            subject, target = _scope(setting)
+            message = (
+                f"{subject} has synchronous_commit = {setting.value}, so a failover can lose its "
+                "acknowledged writes."
+            )
+            remedy = in_psql("postgres", f"ALTER {target} RESET synchronous_commit")
+            yield warning("quorum", None, message, remedy)
+    for each in (each for each in found.subscriptions if bypasses_quorum(each.synchronous_commit)):
+        message = (
+            f"Subscription {each.name} in database {each.database} has synchronous_commit = "
+            f"{each.synchronous_commit}, so a failover can lose the publisher's rows."
+        )
+        alter = f"ALTER SUBSCRIPTION {quote_identifier(each.name)} SET (synchronous_commit = on)"
+        yield warning("quorum", None, message, in_psql(each.database, alter))
+
+
+def _scope(setting: RoleSetting) -> tuple[str, str]:
+    """Return whom a setting applies to: for a sentence, and for ALTER."""
+    role = f"ROLE {quote_identifier(setting.role)}" if setting.role else "ROLE ALL"
+    subject = f"Role {setting.role}" if setting.role else "Every role"
+    if not setting.database:
+        return subject, role
+    database = f"DATABASE {quote_identifier(setting.database)}"
+    if not setting.role:
+        return f"Database {setting.database}", database
+    return f"{subject} in database {setting.database}", f"{role} IN {database}"
+
+
+def _of_databases(found: Inventory) -> Iterator[Problem]:
+    for database in found.databases:
+        if database.error:
+            message = f"Could not inspect database {database.name}: {database.error}"
+            yield warning("contents", None, message, "inv status")
+        for sequence in database.sequences:
+            yield replace(of_sequence(database.name, sequence), code="sequences")
+    for name, statements in pending_updates(found, found.available):
+        message = f"The image has newer versions of extensions in database {name}."
+        yield warning("extensions", None, message, in_psql(name, statements))
+
+
+def _of_temp_files(provision: Provision) -> Iterator[Problem]:
+    if provision.settings.temp_file_limit_percent or "temp_file_limit" in provision.server.values:
+        return
+    message = "Temporary files have no limit, so one query can use nearly all of the data disk."
+    remedy = "set TEMP_FILE_LIMIT_PERCENT=20 in the env file, then inv apply"
+    yield warning("temp-files", None, message, remedy)

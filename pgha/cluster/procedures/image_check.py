@@ -1,0 +1,57 @@
+"""Compares a new image with the databases before `apply` gives it to any node."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from pgha.cluster.connections import Access
+from pgha.limits import DOCKER_S
+from pgha.operations.apply import image_contents
+from pgha.operations.apply.image_contents import ImageContents
+from pgha.programs.sending import program
+from pgha.protocol.contents import Inventory
+from pgha.protocol.report import parse_json
+from pgha.provision.actual import Actual
+from pgha.provision.contents import read_inventory
+from pgha.status.extensions import Requirement, requirements
+from pgha.status.state import ClusterState
+
+
+def check_image(access: Access, state: ClusterState, now: Mapping[str, Actual]) -> tuple[str, ...]:
+    """Return notes on pending extension updates. Raises Refused if the image breaks a database."""
+    current = now.get(state.primary.name) if state.primary else None
+    current = current or next((each for each in now.values() if each.image), None)
+    # One node for each distinct new image.
+    new = {a.newest: name for name, a in now.items() if a.newest and a.newest != a.image}
+    if current is None or not new:
+        return ()
+    inventory = Inventory()
+    if state.primary is not None:
+        inventory = read_inventory(access.reach, access.provision, state.primary.name)
+    required, notes = tuple(requirements(inventory)), list[str]()
+    had = _ask(access, current.name, current.image, required)
+    for image, name in new.items():
+        has = _ask(access, name, image, required)
+        image_contents.require_met(required, had, has)
+        if state.primary is None:
+            why, advice = "the cluster is stopped", "inv start, then inv apply"
+            image_contents.require_nothing_removed(why, advice, had, has)
+        for database in (d for d in inventory.databases if d.valid and not d.is_inspected):
+            reason = database.error or "it allows no connections"
+            why = f"it could not inspect database {database.name} ({reason})"
+            image_contents.require_nothing_removed(why, "make that database accessible", had, has)
+        notes += image_contents.update_notes(inventory, required, has)
+    return tuple(dict.fromkeys(notes))
+
+
+def _ask(access: Access, name: str, image: str, required: Sequence[Requirement]) -> ImageContents:
+    """Ask a helper container without volumes, on that node's host."""
+    words = (*program("requirements.py"), str(access.settings.postgres_version))
+    questions = json.dumps([(each.kind, each.name, each.version) for each in required])
+    helper = replace(access.provision, image=image)
+    command = helper.run_helper(words, user="postgres", stdin=questions.encode())
+    return parse_json(
+        access.reach.host(name).run(command, timeout_s=DOCKER_S).stdout, ImageContents
+    )

@@ -1,0 +1,68 @@
+"""Checks that a backup can include every database and table.
+
+pgBackRest lists the primary's files, copies most of them from the standby, and silently skips any
+that is missing on either. Such a backup would also let the complete ones expire.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator, Sequence
+
+from pgha.commands.lsn import parse_lsn
+from pgha.node import process
+from pgha.node.contents import files, queries
+from pgha.node.errors import Failed
+from pgha.node.postgres import sql
+from pgha.node.postgres.transfer import upstream
+from pgha.node.state import Node
+from pgha.programs import contents
+from pgha.protocol.contents import MissingFile, described
+
+ASK_S, REPLAY_S = 60.0, 60.0
+
+
+def omissions(node: Node, primary: str) -> str:
+    """Return a sentence on the files that a backup would omit; "" if none. Raises VerbError."""
+    run = queries.runner(node, low_priority=True)
+    name, (missing, _) = node.node, files.check_all(run)
+    if not missing and primary != node.node:
+        name, missing = primary, tuple(_missing_on(primary, node, run))
+    return f"{name} is missing files of {described(missing)}" if missing else ""
+
+
+def _missing_on(primary: str, node: Node, run: contents.Sql) -> Iterator[MissingFile]:
+    """Yield the files in this standby's catalog that the primary lacks, and has not dropped."""
+    connection = upstream.database_connection(node, primary)
+    for database in files.directories(run):
+        expected = list(database.essential_files)
+        if database.allows_connections:
+            # A locked catalog is no reason to go without a backup.
+            with contextlib.suppress(Failed):
+                expected += files.segments(files.relations(run, database.name), files.size_of)
+        absent, lsn = _absent(connection, expected)
+        if not absent or not _replays(node, lsn) or database not in files.directories(run):
+            continue
+        if absent[0] in database.essential_files:
+            yield MissingFile(database.name, absent[0])
+        else:
+            yield from files.named(run, database.name, absent)
+
+
+def _absent(connection: str, paths: Sequence[str]) -> tuple[list[str], int]:
+    """Return the paths that do not exist on the primary, and its LSN after that was checked."""
+    text = f"""SELECT path FROM unnest('{{{",".join(paths)}}}'::text[]) path
+WHERE (pg_stat_file(path, true)).size IS NULL;
+SELECT pg_current_wal_flush_lsn();
+"""
+    *absent, lsn = sql.ask(connection, text, timeout_s=ASK_S)
+    return absent, parse_lsn(lsn)
+
+
+def _replays(node: Node, lsn: int) -> bool:
+    """Wait for the drops that the primary has made. A standby that stays behind cannot judge."""
+
+    def has_replayed() -> bool:
+        return parse_lsn(sql.read(node, "SELECT pg_last_wal_replay_lsn();")[0]) >= lsn
+
+    return process.holds_within(has_replayed, REPLAY_S, 0.2)

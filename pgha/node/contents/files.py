@@ -1,0 +1,203 @@
+"""Compares a node's data files with its catalog, and remembers those that are missing.
+
+PostgreSQL notices a missing file only when a query opens it. WAL replay even creates it again,
+without its earlier rows, so a file that reappears is not thereby repaired.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import time
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+
+from pgha.node import talk
+from pgha.node.contents import queries
+from pgha.node.contents.findings import missing_files
+from pgha.node.errors import Failed
+from pgha.node.lock import locked
+from pgha.node.postgres.sql import HOME
+from pgha.node.state import Node, write_durably
+from pgha.programs import contents
+from pgha.protocol import paths
+from pgha.protocol.contents import MissingFile, described
+from pgha.protocol.report import to_json
+
+# PostgreSQL 17, "Database File Layout": a relation continues in PATH.1, PATH.2 and so on.
+SEGMENT_BYTES, SEGMENT_PAGES = 1024**3, 131072
+# A report has at most this many of each database.
+MOST_FILES = 20
+LOCK_S = 10.0
+# undefined_file, data_corrupted, index_corrupted
+_DAMAGE = ("58P01", "XX001", "XX002")
+
+# A database whose DROP DATABASE has begun has a connection limit of -2.
+DATABASES = """to_json(ARRAY(SELECT json_build_array(datname, datallowconn,
+   CASE WHEN spcname = 'pg_default' THEN 'base/' ELSE format('pg_tblspc/%s/PG_%s_%s/', t.oid,
+     current_setting('server_version_num')::int / 10000, (pg_control_system()).catalog_version_no)
+   END || d.oid)
+ FROM pg_database d JOIN pg_tablespace t ON t.oid = dattablespace WHERE datconnlimit <> -2))"""
+# pg_relation_filepath takes no lock. A standby has no data files of unlogged relations.
+_RELATIONS = f"""(SELECT coalesce(json_object_agg(path, relpages), '{{}}')
+ FROM pg_class, pg_relation_filepath(oid) path WHERE path IS NOT NULL
+ AND (relpersistence = 'p' OR relpersistence = 'u' AND NOT pg_is_in_recovery())
+ AND (NOT relisshared OR current_database() = '{HOME}'))"""
+_NAMES = """(SELECT coalesce(json_object_agg(path, CASE WHEN relkind = 'i' THEN 'index '
+     WHEN relkind = 'S' THEN 'sequence ' ELSE 'table ' END || oid::regclass), '{{}}')
+ FROM pg_class, pg_relation_filepath(oid) path WHERE path = ANY ('{{{paths}}}'))"""
+
+
+@dataclass(frozen=True)
+class DatabaseDirectory:
+    name: str
+    allows_connections: bool
+    path: str  # Relative to the data directory.
+
+    @property
+    def essential_files(self) -> tuple[str, ...]:
+        """Without these, nobody can connect."""
+        return f"{self.path}/PG_VERSION", f"{self.path}/pg_filenode.map"
+
+
+@dataclass(frozen=True)
+class Scan:
+    """missing: what one database lacks now. relations: the paths in its catalog; None if that was
+    not read."""
+
+    missing: tuple[MissingFile, ...]
+    relations: Collection[str] | None = None
+
+
+def directories(run: contents.Sql) -> list[DatabaseDirectory]:
+    """Return every valid database. Raises Failed."""
+    return [DatabaseDirectory(*row) for row in queries.select_shared(run, DATABASES)[0]]
+
+
+def relations(run: contents.Sql, database: str) -> dict[str, int]:
+    """Return the path of each relation, and its size in pages when it was last analyzed."""
+    found: dict[str, int] = contents.select(run, database, _RELATIONS)[0]
+    return found
+
+
+def segments(relations: Mapping[str, int], size_of: Callable[[str], int | None]) -> Iterator[str]:
+    """Yield the files that must exist. The page count is an estimate, so a later segment is
+    required only if the one before it is full."""
+    for path, pages in relations.items():
+        file, number = path, 1
+        yield file
+        while number * SEGMENT_PAGES < pages and size_of(file) == SEGMENT_BYTES:
+            file, number = f"{path}.{number}", number + 1
+            yield file
+
+
+def size_of(path: str) -> int | None:
+    """Return the size of a file in the data directory; None if it does not exist."""
+    try:
+        return os.stat(f"{paths.DATA}/{path}").st_size
+    except (FileNotFoundError, NotADirectoryError):
+        return None
+
+
+def named(run: contents.Sql, database: str, files: Sequence[str]) -> tuple[MissingFile, ...]:
+    """Name the files' relations. It omits those that have been dropped or rewritten meanwhile."""
+    if not files:
+        return ()
+    wanted = ",".join(map(_first_segment, files[:MOST_FILES]))
+    (names,) = contents.select(run, database, _NAMES.format(paths=wanted))
+    return tuple(
+        MissingFile(_printable(database), file, names[_first_segment(file)], found_at=time.time())
+        for file in files
+        if _first_segment(file) in names
+    )
+
+
+def _first_segment(file: str) -> str:
+    return file.partition(".")[0]
+
+
+def _printable(name: str) -> str:
+    return os.fsencode(name).decode(errors="replace")
+
+
+def scan_directory(run: contents.Sql, database: DatabaseDirectory) -> Scan:
+    """Check the essential files only, which needs no session in the database. Raises Failed."""
+    absent = [path for path in database.essential_files if size_of(path) is None]
+    if absent and database in directories(run):  # It was not dropped or moved just now.
+        return Scan((MissingFile(_printable(database.name), absent[0]),))
+    return Scan(())
+
+
+def scan(run: contents.Sql, database: DatabaseDirectory) -> Scan:
+    """Check all files of a database. Raises Failed if it is busy, or was dropped meanwhile."""
+    found = scan_directory(run, database)
+    if found.missing or not database.allows_connections:
+        return found
+    try:
+        listed = relations(run, database.name)
+        absent = [file for file in segments(listed, size_of) if size_of(file) is None]
+        return Scan(named(run, database.name, absent), listed)
+    except talk.ServerError as error:
+        if error.sqlstate not in _DAMAGE:
+            raise
+        return Scan((MissingFile(_printable(database.name), "", error=error.message),))
+
+
+def still_missing(
+    known: Sequence[MissingFile], found: Scan, is_put_back: Callable[[MissingFile], bool]
+) -> tuple[MissingFile, ...]:
+    """Combine one database's earlier findings with a new scan.
+
+    A relation stays damaged until it is dropped or rewritten, or its original file is put back.
+    """
+    kept = (
+        each
+        for each in known
+        if each.relation
+        and (found.relations is None or _first_segment(each.path) in found.relations)
+        and not is_put_back(each)
+    )
+    return tuple(dict.fromkeys((*kept, *found.missing)))[:MOST_FILES]
+
+
+def _is_put_back(file: MissingFile) -> bool:
+    try:
+        return os.stat(paths.DATA / file.path).st_mtime < file.found_at
+    except (FileNotFoundError, NotADirectoryError):
+        return False
+
+
+def record(existing: Sequence[DatabaseDirectory], scans: Mapping[str, Scan]) -> None:
+    """Update the record with the scans of some databases, by name. Raises Refused, OSError."""
+    with locked("a check of the data files", LOCK_S, paths.MISSING_FILES_LOCK):
+        known, now = missing_files(), list[MissingFile]()
+        for name in (each.name for each in existing):
+            own = [each for each in known if each.database == _printable(name)]
+            now += still_missing(own, scans[name], _is_put_back) if name in scans else own
+        if {*now} != {*known}:
+            write_durably(paths.MISSING_FILES, json.dumps(to_json(tuple(now))).encode())
+
+
+def check_all(run: contents.Sql) -> tuple[tuple[MissingFile, ...], dict[str, str]]:
+    """Scan every database now. Return all that is missing, and why some were not scanned.
+
+    Raises VerbError, OSError.
+    """
+    existing, scans, errors = directories(run), dict[str, Scan](), dict[str, str]()
+    for database in existing:
+        try:
+            scans[database.name] = scan(run, database)
+        except Failed as error:
+            errors[database.name] = error.message
+    record(existing, scans)
+    left = {each.name for each in directories(run)}
+    return missing_files(), {_printable(name): why for name, why in errors.items() if name in left}
+
+
+def verify(node: Node) -> None:
+    """Compare all files with the catalog. Raises Failed: "damaged", "verify"."""
+    missing, errors = check_all(queries.runner(node))
+    if missing:
+        raise Failed("damaged", f"Files are missing for {described(missing)}.")
+    for name, why in errors.items():
+        raise Failed("verify", f"Could not read the catalog of database {name}: {why}.")

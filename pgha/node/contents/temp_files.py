@@ -1,0 +1,113 @@
+"""Keeps the temporary files of queries from filling the data disk.
+
+`temp_file_limit` applies to each process, so several can fill the disk together. Every writer would
+fail then, and PostgreSQL exits if it cannot write WAL.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import re
+import shutil
+import signal
+import time
+from collections import Counter
+from collections.abc import Mapping
+from pathlib import Path
+from typing import NoReturn
+
+from pgha.node import process, state
+from pgha.node.errors import VerbError
+from pgha.node.postgres.disk import temp_limit
+from pgha.node.postgres.server import server as postgres
+from pgha.node.supervision import progress, records
+from pgha.protocol import paths
+from pgha.shown import size_shown
+
+MEGABYTE = 1024 * 1024
+# The disk is checked before it could have reached its reserve at this speed.
+FASTEST_WRITE_BYTES_S = 2048 * MEGABYTE
+SHORTEST_PAUSE_S, LONGEST_PAUSE_S = 0.1, 5.0
+EXIT_S, REPORTED_S = 5.0, 600.0
+# PostgreSQL 17, "Database File Layout". A parallel query's directory has its leader's PID.
+_NAME = re.compile(r"pgsql_tmp(\d+)\.")
+
+
+def reserve_bytes(total_bytes: int) -> int:
+    """Return the free space that is kept for writers: 5 % of the disk, from 256 MB to 2 GB."""
+    return max(256 * MEGABYTE, min(total_bytes // 20, 2048 * MEGABYTE))
+
+
+def process_to_end(usage: Mapping[int, int], free_bytes: int) -> int | None:
+    """Return the PID with the most temporary bytes. None if ending them all would not even double
+    the free space: something else is filling the disk then."""
+    return max(usage, key=usage.__getitem__) if sum(usage.values()) > free_bytes else None
+
+
+def _usage() -> Counter[int]:
+    """Return the size of each process's temporary files on the data disk."""
+    usage, disk = Counter[int](), paths.DATA.stat().st_dev
+    patterns = "base/pgsql_tmp/*", "pg_tblspc/*/*/pgsql_tmp/*"
+    for entry in (each for pattern in patterns for each in paths.DATA.glob(pattern)):
+        if (match := _NAME.match(entry.name)) and process.is_named(int(match[1]), "postgres"):
+            usage[int(match[1])] += _size(entry, disk)
+    return usage
+
+
+def _size(entry: Path, disk: int) -> int:
+    try:
+        found = [each.stat() for each in (entry.iterdir() if entry.is_dir() else (entry,))]
+    except FileNotFoundError:  # Its query is removing its files.
+        return 0
+    return sum(each.st_size for each in found if each.st_dev == disk)
+
+
+class TempFileGuard:
+    """A thread of the health checker."""
+
+    def __init__(self) -> None:
+        self._ended_bytes, self._ended_at, self._limit_at = 0, -math.inf, -math.inf
+
+    def recently_ended_bytes(self) -> int:
+        """Return the temporary bytes of a session that was recently terminated; else 0."""
+        return self._ended_bytes if time.monotonic() - self._ended_at < REPORTED_S else 0
+
+    def run(self) -> NoReturn:
+        while True:
+            progress.beat(LONGEST_PAUSE_S + EXIT_S + progress.FIRST_BEAT_S)
+            pause_s = LONGEST_PAUSE_S
+            # The node has no data yet, or its report says what is wrong with the disk.
+            with contextlib.suppress(VerbError, OSError):
+                pause_s = self._check_disk()
+                self._update_limit()
+            time.sleep(pause_s)
+
+    def _update_limit(self) -> None:
+        if time.monotonic() - self._limit_at >= LONGEST_PAUSE_S:
+            self._limit_at = time.monotonic()
+            if temp_limit.update(state.read_node()):
+                postgres.reload()
+
+    def _check_disk(self) -> float:
+        """Return the seconds until the next check."""
+        disk = shutil.disk_usage(paths.VOLUME)
+        spare_bytes = disk.free - reserve_bytes(disk.total)
+        if spare_bytes < 0 and paths.DATA.exists():
+            usage = _usage()
+            if (pid := process_to_end(usage, disk.free)) is not None:
+                self._end(pid, usage[pid], disk.free)
+        return min(max(spare_bytes / FASTEST_WRITE_BYTES_S, SHORTEST_PAUSE_S), LONGEST_PAUSE_S)
+
+    def _end(self, pid: int, size_bytes: int, free_bytes: int) -> None:
+        """A cancel request would not free a cursor's files, and would report a commit that is
+        waiting for the quorum as successful."""
+        process.send(pid, signal.SIGTERM)
+        self._ended_bytes, self._ended_at = size_bytes, time.monotonic()
+        process.holds_within(lambda: not process.is_named(pid, "postgres"), EXIT_S)
+        text = (
+            f"terminated session {pid}, which had {size_shown(size_bytes)} of temporary files with "
+            f"{size_shown(free_bytes)} left on the data disk"
+        )
+        records.say(text)
+        state.journal({"event": "terminated", "by": "main", "text": text})

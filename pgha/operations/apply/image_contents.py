@@ -1,0 +1,87 @@
+"""Whether a new image has everything that the databases use. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from pgha.errors import Refused
+from pgha.protocol.contents import Extension, Inventory
+from pgha.shown import list_shown
+from pgha.status.contents import in_psql
+from pgha.status.extensions import EXTENSION, LIBRARY, LOCALE, Requirement, pending_updates
+
+
+@dataclass(frozen=True)
+class Answer:
+    """What an image has of one requirement."""
+
+    error: str = ""  # `is missing`. Empty if the image meets it.
+    version: str = ""  # An extension's default version.
+    package: str = ""
+
+
+@dataclass(frozen=True)
+class ImageContents:
+    """The output of `pgha/programs/requirements.py`."""
+
+    answers: tuple[Answer, ...] = ()  # In the order of the requirements.
+    extensions: tuple[tuple[str, str], ...] = ()  # All of them, each with its package.
+
+
+def require_met(required: Sequence[Requirement], now: ImageContents, new: ImageContents) -> None:
+    """Raise Refused if the new image fails a requirement that the current one meets."""
+    rows = zip(required, now.answers, new.answers, strict=True)
+    broken = [(need, had, has) for need, had, has in rows if has.error and not had.error]
+    # A missing extension's libraries would only repeat it.
+    named = {
+        (need.database, f"extension {need.name}") for need, *_ in broken if need.kind == EXTENSION
+    }
+    broken = [row for row in broken if (row[0].database, row[0].used_by) not in named]
+    if broken:
+        variables = sorted(
+            {"LOCALES" if n.kind == LOCALE else "EXTRA_PACKAGES" for n, *_ in broken}
+        )
+        raise Refused(
+            "The new image lacks something that a database uses. Nothing was changed.",
+            details=tuple(dict.fromkeys(_explained(*row) for row in broken)),
+            next=f"add it to {' and '.join(variables)}, then inv build, then inv apply",
+        )
+
+
+def _explained(need: Requirement, had: Answer, has: Answer) -> str:
+    who = f"Database {need.database}" if need.database else "Every database"
+    what = f"{need.kind} {need.name} {need.version}".strip()
+    if need.kind == LIBRARY:
+        what += f" for {need.used_by}"
+    package = f" from the package {had.package}" if had.package else ""
+    return f"{who} uses the {what}{package}. In the new image it {has.error}."
+
+
+def require_nothing_removed(why: str, advice: str, now: ImageContents, new: ImageContents) -> None:
+    """Raise Refused if the new image drops any extension. For databases that cannot be inspected.
+
+    why: a clause that says why they cannot.
+    """
+    kept = dict(new.extensions)
+    removed = [(name, package) for name, package in now.extensions if name not in kept]
+    if removed:
+        names = [f"{name} ({package})" if package else name for name, package in removed]
+        raise Refused(
+            f"The new image lacks extensions that may be in use: {list_shown(names)}. pgha cannot "
+            f"check that, because {why}. Nothing was changed.",
+            next=f"keep their packages in EXTRA_PACKAGES, or {advice}",
+        )
+
+
+def update_notes(
+    inventory: Inventory, required: Sequence[Requirement], new: ImageContents
+) -> Iterator[str]:
+    """Yield the commands that update extensions to the new image's versions."""
+    rows = zip(required, new.answers, strict=True)
+    newest = (Extension(r.name, a.version) for r, a in rows if r.kind == EXTENSION and not a.error)
+    for database, statements in pending_updates(inventory, newest):
+        yield (
+            f"The new image has newer versions of extensions in database {database}. Once all "
+            f"nodes have it, run: {in_psql(database, statements)}"
+        )

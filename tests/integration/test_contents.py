@@ -1,0 +1,266 @@
+"""Every kind of contents through every operation: it is preserved, or the plan said otherwise.
+
+The expected exceptions are `CONTENTS`, from which the manual's table is generated too.
+"""
+
+import re
+from contextlib import ExitStack
+
+import pytest
+
+from pgha.operations.effects import CONTENTS, Impact
+from pgha.protocol import paths
+from pgha.waiting import wait_until
+from tests.client.engine import docker
+from tests.integration.contents import ROWS, TABLESPACE
+from tests.integration.networks import own_address
+from tests.integration.plain_server import PASSWORD, plain_server
+from tests.integration.real_cluster import RealCluster
+from tests.integration.test_published import free_base
+from tests.integration.upgrades import fit_for_links, version
+
+WAITS_S = 90.0
+ONE_NODE = {"STANDBY_NODE": "", "WITNESS_NODE": ""}
+SETTINGS = {"wal_level": "logical", "max_prepared_transactions": "4"}
+CONSEQUENCES = {kind.code: kind.consequences for kind in CONTENTS}
+
+
+def psql(container, text, database="shop", *, check=True):
+    script = 'exec psql -XAtq -v ON_ERROR_STOP=1 -p "$(sed -n 4p "$0")" "$1"'
+    words = (container, "sh", "-c", script, str(paths.POSTMASTER_PID), database)
+    return docker("exec", "-i", "-u", "postgres", *words, stdin=text, check=check).strip()
+
+
+def primary(cluster):
+    return cluster.container(cluster.becomes("healthy")["primary"])
+
+
+class Scene:
+    """A cluster with one object for each row, and what the rows' checks return there."""
+
+    def __init__(self, directory, stack):
+        self.directory, self._stack, self.rows = directory, stack, list(ROWS)
+        self.publisher = stack.enter_context(plain_server())
+        self.publisher.sql(
+            "CREATE TABLE fed (n serial PRIMARY KEY); CREATE PUBLICATION p FOR TABLE fed"
+        )
+
+    def new_cluster(self, name, **settings):
+        (self.directory / name).mkdir()
+        cluster = RealCluster(name, self.directory / name, **settings)
+        self._stack.callback(cluster.tear_down)
+        cluster.set_server(**SETTINGS)
+        return cluster
+
+    def furnish(self, **settings):
+        self.cluster = cluster = self.new_cluster("contents", **settings)
+        cluster.inv("init")
+        cluster.client.start()
+        for node in cluster.client.topology.data_nodes:
+            docker("exec", "-u", "postgres", node.container, "mkdir", TABLESPACE)
+        at = self.publisher
+        login = f"host={at.address} port={at.port} dbname=postgres user=boss password='{PASSWORD}'"
+        psql(primary(cluster), "CREATE DATABASE shop", "postgres")
+        *script, prepare = (row.create.replace("PUBLISHER", login) for row in ROWS)
+        psql(primary(cluster), ";\n".join(script))
+        self._consume_slots()
+        psql(primary(cluster), prepare)
+        self.publish()
+        return cluster
+
+    def _consume_slots(self):
+        """A standby synchronizes a slot only once it is read, and an upgrade needs that too."""
+        client = self.cluster.client
+        where = client.conninfo(door=False).replace("dbname=postgres", "dbname=shop")
+        for slot in ("cdc", "cdc_failover"):
+            how = ("--start", f"--slot={slot}", "--file=/tmp/changes", "-F1", "-s1")
+            docker("exec", "-d", client.name, "pg_recvlogical", *how, "-d", where)
+
+        def synchronized():
+            psql(primary(self.cluster), "SELECT pg_current_xact_id(), pg_log_standby_snapshot()")
+            return "slots-lacking" not in {p["code"] for p in self.cluster.status()["problems"]}
+
+        wait_until(synchronized, timeout_s=WAITS_S, what="the standby has the slot", pause_s=1)
+
+    def publish(self, container=None):
+        """Add a row at the publisher, and wait until it has arrived."""
+        number = self.publisher.sql("INSERT INTO fed DEFAULT VALUES RETURNING n")
+        container = container or primary(self.cluster)
+        arrived = f"SELECT true FROM fed WHERE n = {number}"
+        wait_until(lambda: psql(container, arrived), timeout_s=WAITS_S, what="the row arrives")
+
+    def results(self, container):
+        return {row.title: psql(container, row.check, check=False) for row in self.rows}
+
+    def remember(self):
+        self.before = self.results(primary(self.cluster))
+        assert [title for title, result in self.before.items() if not result] == []
+
+    def exceptions(self, impact):
+        return [row for row in self.rows if impact in CONSEQUENCES.get(row.code, ())]
+
+    def assert_announced(self, impact, document):
+        """The effects name exactly the rows that the table lists."""
+        objects = {each["code"]: " ".join(each["objects"]) for each in document["effects"]}
+        expected = self.exceptions(impact)
+        assert {row.title for row in expected if row.name not in objects.get(row.code, "")} == set()
+        assert objects.keys() == {row.code for row in expected}
+
+    def remove_obstacles(self, impact):
+        for row in self.exceptions(impact):
+            if CONSEQUENCES[row.code][impact].summary == "refused":
+                psql(primary(self.cluster), row.remove)
+                self.rows.remove(row)
+
+    def assert_outcome(self, impact, container):
+        """Exactly the rows that the table lists have changed."""
+        after = self.results(container)
+        changed = {title for title, result in after.items() if result != self.before[title]}
+        assert changed == {row.title for row in self.exceptions(impact)}
+        if "CREATE SUBSCRIPTION" in after.keys() - changed:
+            self.publish(container)
+
+    def run(self, impact, *words):
+        """Run a command as a runbook would, after its dry run."""
+        self.assert_announced(impact, self.cluster.inv(*words, "--dry-run", "--json").json)
+        self.remember()
+        said = self.cluster.inv(*words, "--yes").stderr
+        assert [row.name for row in self.exceptions(impact) if row.name not in said] == []
+        self.assert_outcome(impact, primary(self.cluster))
+
+
+@pytest.fixture
+def scene(tmp_path):
+    with ExitStack() as stack:
+        yield Scene(tmp_path, stack)
+
+
+def test_there_is_a_row_for_every_create_command_and_every_exception():
+    """psql's help is generated from the manual's reference pages."""
+    with plain_server() as server:
+        commands = set(re.findall(r"^Command: +(CREATE .*)$", server.sql("\\help CREATE"), re.M))
+    assert len(commands) > 40
+    assert commands - {row.title for row in ROWS} == set()
+    # test_quiet.py runs the schedulers; the standby as a source has a unit test.
+    elsewhere = {"scheduled-jobs", "unlogged-tables-on-standby"}
+    assert CONSEQUENCES.keys() - {row.code for row in ROWS} == elsewhere
+
+
+def test_a_switchover(scene):
+    scene.furnish()
+    scene.run(Impact.SWITCHOVER, "failover")
+
+
+def test_a_failover(scene):
+    cluster = scene.furnish()
+    scene.remember()
+    cluster.kill("node-0")
+    cluster.becomes("degraded")
+    cluster.follow_advice()
+    scene.assert_outcome(Impact.SWITCHOVER, cluster.container("node-1"))
+
+
+def test_apply_with_a_rolling_restart(scene):
+    scene.furnish().set_server(max_locks_per_transaction="128")
+    scene.run(Impact.SWITCHOVER, "apply")
+
+
+def test_apply_with_a_restart_of_the_primary_in_place(scene):
+    scene.furnish().set_server(max_prepared_transactions="3")
+    scene.run(None, "apply")
+
+
+def test_apply_with_a_restart_of_the_only_node(scene):
+    scene.furnish(**ONE_NODE).set_server(max_locks_per_transaction="128")
+    scene.run(None, "apply")
+
+
+def test_grow(scene):
+    """Whether the primary's new memory settings need a switchover depends on the hosts."""
+    cluster = scene.furnish(**ONE_NODE)
+    scene.assert_announced(Impact.SWITCHOVER, cluster.inv("grow", "--dry-run", "--json").json)
+    scene.remember()
+    cluster.inv("grow", "--yes")
+    cluster.change(STANDBY_NODE="node-1", WITNESS_NODE="node-2")
+    stayed = primary(cluster) == cluster.container("node-0")
+    scene.assert_outcome(None if stayed else Impact.SWITCHOVER, primary(cluster))
+
+
+def backed_up(scene):
+    cluster = scene.furnish(BACKUP_REPO=str(scene.directory / "repository"), **ONE_NODE)
+    cluster.inv("backup")
+    psql(primary(cluster), "SELECT pg_create_restore_point('full'), pg_current_xact_id()")
+    return cluster
+
+
+def test_restore_in_place(scene):
+    backed_up(scene)
+    scene.publish()
+    scene.run(Impact.RESTORE, "restore", "--to", "point:full", "--in-place")
+
+
+def test_restore_into_a_copy(scene):
+    cluster = backed_up(scene)
+    name, words = f"{cluster.name}-copy", ("restore", "--to", "point:full", "--into")
+    scene.assert_announced(
+        Impact.RESTORE_INTO, cluster.inv(*words, name, "--dry-run", "--json").json
+    )
+    scene.remember()
+    try:
+        scene.assert_announced(Impact.RESTORE_INTO, cluster.inv(*words, name, "--json").json)
+        scene.assert_outcome(Impact.RESTORE_INTO, f"{name}-node-0")
+    finally:
+        cluster.typed(f"inv destroy --data --yes -e {cluster.env.with_name(f'{name}.env')}")
+
+
+@pytest.mark.parametrize(
+    ("impact", "flags"), [(Impact.UPGRADE, ()), (Impact.UPGRADE_BY_DUMP, ("--by-dump",))]
+)
+def test_upgrade(scene, impact, flags):
+    cluster, words = scene.furnish(**version(17)), ("upgrade", "--trust-owners", *flags)
+    cluster.change(**version(18))
+    cluster.inv("build")
+    scene.assert_announced(impact, cluster.inv(*words, "--dry-run", "--json").json)
+    assert "two-phase" in cluster.inv(*words, "--yes", check=3).stderr
+    scene.remove_obstacles(impact)
+    fit_for_links(cluster)
+    scene.run(impact, *words)
+
+
+def copying(scene):
+    """Return an empty cluster, and its command that copies the furnished one."""
+    base = free_base()
+    ports = {"PUBLISH": own_address(), "PGPOOL_PORT": str(base), "PGPORT": str(base + 1)}
+    password = scene.furnish(**ONE_NODE, **ports).settings.postgres_password.reveal()
+    uri = f"postgresql://postgres:{password}@{own_address()}:{base + 1}/"
+    return scene.new_cluster("target", **ONE_NODE), ("init", "--from", uri, "--trust-owners")
+
+
+def test_init_from(scene):
+    target, words = copying(scene)
+    scene.assert_announced(Impact.COPY, target.inv(*words, "--dry-run", "--json").json)
+    scene.remember()
+    assert "not everything was copied" in target.inv(*words, check=1).stderr
+    scene.assert_outcome(Impact.COPY, primary(target))
+
+
+def test_init_from_by_following(scene):
+    target, words = copying(scene)
+    assert "fast" in target.inv(*words, "--follow", check=3).stderr
+    scene.remove_obstacles(Impact.FOLLOW)
+    scene.assert_announced(Impact.FOLLOW, target.inv(*words, "--follow", "--json").json)
+    scene.remember()
+    assert "baskets" in target.inv(*words, "--take-over", "--yes", check=1).stderr
+    scene.cluster.inv("stop")  # A slot serves one subscriber.
+    scene.assert_outcome(Impact.FOLLOW, primary(target))
+
+
+def test_dump_and_load(scene):
+    source, file = scene.furnish(**ONE_NODE), str(scene.directory / "shop.dump")
+    scene.remember()
+    scene.assert_announced(Impact.DUMP, source.inv("db.dump", "shop", file, "--json").json)
+    target = scene.new_cluster("target", **ONE_NODE)
+    target.inv("init")
+    target.inv("db.create", "shop")
+    target.inv("db.load", "shop", file)
+    scene.assert_outcome(Impact.DUMP, primary(target))
