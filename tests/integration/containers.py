@@ -409,6 +409,7 @@ def postgresql_conf(cluster: str) -> str:
         effective_cache_size_mb=256,
         maintenance_work_mem_mb=32,
         work_mem_mb=4,
+        temp_files_conf="",
         wal_keep_mb=128,
         max_slot_wal_keep_mb=1024,
         archive_waiting=64,

@@ -80,7 +80,10 @@ class ModelAccess:
         def run(command, **_):
             return SimpleNamespace(stdout=self.model.on_host(name, command.words))
 
-        return SimpleNamespace(name=name, run=run)
+        def empty_inventory(*_):
+            return SimpleNamespace(status=0, stdout="{}")
+
+        return SimpleNamespace(name=name, run=run, answer=empty_inventory)
 
     def admit(self, hosts=None):
         pass
