@@ -101,8 +101,8 @@ def _metrics() -> Iterator[str]:
 def _contents() -> Iterator[str]:
     yield from ("# What operations preserve", GENERATED.format("pgha/operations/effects.py"))
     yield (
-        "The table lists every exception for objects in the databases. An empty cell means that the "
-        "contents are preserved. A planned operation [names the affected objects beforehand]"
+        "The table lists every exception for objects in the databases. An empty cell means that "
+        "the contents are preserved. A planned operation [names the affected objects beforehand]"
         "(../guides/contents.md#warnings-before-an-operation); an automatic failover cannot."
     )
     impacts = [each for each in Impact if each is not Impact.POSSIBLE_SWITCHOVER]

@@ -99,20 +99,33 @@ _DATABASE = f"""json_build_object(
 _SEQUENCE_OIDS = f"""to_json(ARRAY(SELECT oid::int8 FROM pg_class
  WHERE relkind = 'S' AND relpersistence <> 't' AND oid NOT IN {_LOCKED}))"""
 # The columns that store a sequence's values: its owner, those whose default is its plain value,
-# and foreign keys to these. An inherited column is altered with its parent.
-_COLUMNS = """WITH fed (relid, number) AS (
+# and chains of foreign keys to these. An inherited column is altered with its parent. The modifier
+# of numeric(p, 0) is p * 65536 + 4.
+_COLUMNS = """WITH RECURSIVE fed (relid, number) AS (
    SELECT refobjid, refobjsubid FROM pg_depend
    WHERE classid = 'pg_class'::regclass AND objid = s.seqrelid AND refobjsubid > 0
    UNION SELECT adrelid, adnum FROM pg_depend JOIN pg_attrdef d ON d.oid = objid
    WHERE refclassid = 'pg_class'::regclass AND refobjid = s.seqrelid AND classid = d.tableoid
-   AND adbin::text !~ 'OPEXPR')
+   AND adbin::text !~ 'OPEXPR'
+   UNION SELECT conrelid, conkey[array_position(confkey, number::int2)]
+   FROM fed JOIN pg_depend
+   ON (refclassid, refobjid, refobjsubid) = ('pg_class'::regclass, relid, number)
+   JOIN pg_constraint k ON k.oid = objid AND classid = k.tableoid AND confrelid = relid)
  SELECT json_build_object('table', attrelid::regclass::text, 'name', quote_ident(attname),
-   'maximum', CASE attlen WHEN 2 THEN 32767 ELSE 2147483647 END)
- FROM (TABLE fed UNION SELECT conrelid, conkey[array_position(confkey, number::int2)]
-   FROM fed JOIN pg_constraint ON confrelid = relid) c
- JOIN pg_attribute ON (attrelid, attnum) = (relid, number) JOIN pg_type t ON t.oid = atttypid
- WHERE attinhcount = 0 AND ARRAY[t.oid, typbasetype] && '{int2,int4}'::regtype[]::oid[]
- ORDER BY attrelid, attnum"""
+   'maximum', maximum, 'obstacle', coalesce(
+     CASE typtype WHEN 'd'
+       THEN 'would lose the constraints of its domain ' || atttypid::regtype END,
+     (SELECT 'is part of the partition key' FROM pg_partitioned_table
+       WHERE partrelid = relid AND number = ANY (partattrs)),
+     (SELECT 'is used by the view ' || ev_class::regclass FROM pg_depend
+       JOIN pg_rewrite r ON r.oid = objid AND classid = r.tableoid WHERE
+       (refclassid, refobjid, refobjsubid) = ('pg_class'::regclass, relid, number) LIMIT 1), ''))
+ FROM fed JOIN pg_attribute ON (attrelid, attnum) = (relid, number)
+ JOIN pg_type t ON t.oid = atttypid, LATERAL (SELECT CASE coalesce(nullif(typbasetype, 0), t.oid)
+     WHEN 'int2'::regtype THEN 32767 WHEN 'int4'::regtype THEN 2147483647
+     WHEN 'numeric'::regtype THEN CASE WHEN atttypmod % 65536 = 4 AND atttypmod / 65536 <= 18
+       THEN repeat('9', atttypmod / 65536)::int8 END END AS maximum) m
+ WHERE attinhcount = 0 AND maximum IS NOT NULL ORDER BY attrelid, attnum"""
 _SEQUENCES = f"""to_json(ARRAY(SELECT json_build_object('name', seqrelid::regclass::text,
    'value', value, 'first', first, 'last', last, 'cycles', seqcycle,
    'columns', ARRAY({_COLUMNS}))

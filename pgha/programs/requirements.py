@@ -13,6 +13,7 @@ import re
 import subprocess
 import sys
 from collections.abc import Iterable
+from functools import lru_cache
 from pathlib import Path
 
 _LOAD_S = 60
@@ -40,6 +41,11 @@ def library_errors(major: int, names: Iterable[str]) -> dict[str, str]:
 def _link_error(major: int, *files: Path) -> str:
     """Link the files into PostgreSQL's program. LOAD would also run their initialization, which
     fails for libraries that must be preloaded."""
+    return _linked(major, files, tuple(each.stat().st_ctime_ns for each in files))
+
+
+@lru_cache(maxsize=256)
+def _linked(major: int, files: tuple[Path, ...], _versions: tuple[int, ...]) -> str:
     done = subprocess.run(
         (f"/usr/lib/postgresql/{major}/bin/postgres", "--version"),
         env={"LD_PRELOAD": ":".join(map(str, files)), "LD_BIND_NOW": "1"},

@@ -41,6 +41,7 @@ class Column:
 
     table: str
     name: str
+    obstacle: str = ""  # Why ALTER COLUMN alone cannot widen it: `is used by the view v`.
 
 
 @dataclass(frozen=True)
@@ -144,7 +145,7 @@ class UnloadableLibrary:
 
 @dataclass(frozen=True)
 class MissingFile:
-    """A file that the catalog refers to, and a node does not have."""
+    """A file that the catalog refers to, and that a node does not have or has only as zeros."""
 
     database: str
     path: str  # Relative to the data directory. Empty if only PostgreSQL's `error` is known.
@@ -156,7 +157,7 @@ class MissingFile:
     def description(self) -> str:
         """Return `table orders in database shop (base/16384/16385)`."""
         relation = f"{self.relation} in " if self.relation else ""
-        return f"{relation}database {self.database} ({self.path or self.error})"
+        return f"{relation}database {self.database} ({f'{self.path} {self.error}'.strip()})"
 
 
 @dataclass(frozen=True)
@@ -165,6 +166,7 @@ class FailingSubscription:
     database: str
     errors: int  # Since its statistics were reset. 0: it has not connected to its publisher.
     disabled: bool = False  # By `disable_on_error`.
+    lacks_worker: bool = False  # It has tables to copy, and no worker is copying one.
 
 
 @dataclass(frozen=True)

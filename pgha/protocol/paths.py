@@ -109,6 +109,8 @@ SHIPPING_LOCK = RUN / "shipping.lock"
 MISSING_FILES_LOCK = RUN / "missing-files.lock"
 # temp_file_limit for the data disk's size; postgresql.conf includes it.
 TEMP_FILES_CONF = RUN / "temp-files.conf"
+# Settings of a primary that has subscriptions; postgresql.conf includes it.
+SUBSCRIBER_CONF = RUN / "subscriber.conf"
 AGENT = RUN / "agent.json"
 # What `archive_command` need not copy any more, a file for each segment: postgresql.conf names it.
 ARCHIVED = RUN / "archived"

@@ -569,7 +569,7 @@ class Report:
     pooler_program: None without a pooler, or with an older image. packages_date: when the image's
     packages were downloaded, in seconds since 1970; None with an older image, as is health.
     checksum_failed_at: when a corrupt page was last found in the current data.
-    unblocks_replay: its image has the verb `replay`.
+    checks_contents: its image has the verbs `replay` and `check_files`.
     findings: None in a light report, and from an older image.
     """
 
@@ -615,7 +615,7 @@ class Report:
     packages_date: float | None = None
     health: Health | None = None
     checksum_failed_at: float | None = None
-    unblocks_replay: bool = False
+    checks_contents: bool = False
     findings: Findings | None = None
 
 

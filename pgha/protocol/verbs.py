@@ -40,6 +40,9 @@ class Notify(Call[Document]): ...
 class Verify(Operation): ...
 
 
+class CheckFiles(Operation): ...
+
+
 # Hosts and new nodes
 class Survey(Call[Document]):
     root: str

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from pgha.problem import Problem
 from pgha.protocol.contents import ExhaustedSequence, FailingSubscription, Findings
-from pgha.shown import size_shown
+from pgha.shown import list_shown, size_shown
 from pgha.status.state import ClusterState
 
 INSTALL = "add its package to EXTRA_PACKAGES, then inv build, then inv apply"
@@ -26,10 +26,12 @@ def of_contents(state: ClusterState) -> Iterator[Problem]:
             yield Problem("library-missing", node.name, message, INSTALL, subject=subject)
         if found.temp_files_bytes:
             message = (
-                f"A session on {node.name} was terminated, because its temporary files "
-                f"({size_shown(found.temp_files_bytes)}) had nearly filled the data disk."
+                f"Temporary files nearly filled the data disk of {node.name}, so sessions were "
+                f"terminated. The last one had {size_shown(found.temp_files_bytes)} of them."
             )
-            yield Problem("temp-files", node.name, message, f"inv logs --node {node.name}")
+            yield Problem(
+                "temp-files", node.name, message, f"inv logs --node {node.name} --since 15m"
+            )
         if node is state.primary:
             yield from (of_sequence(*each) for each in found.sequences)
             yield from (_of_subscription(node.name, each) for each in found.subscriptions)
@@ -50,23 +52,30 @@ def of_sequence(database: str, sequence: ExhaustedSequence) -> Problem:
     remedy = in_psql(database, "; ".join(statements))
     if sequence.limit in _BIGINT_LIMITS:
         remedy = f"continue in an unused range: ALTER SEQUENCE {name} RESTART WITH …"
-    rewrites = " Changing a column's type locks its table while it is rewritten." * bool(columns)
+    elif blocked := [f"{c.table}.{c.name} {c.obstacle}" for c in columns if c.obstacle]:
+        remedy = f"write a migration, because {' and '.join(blocked)}: {'; '.join(statements)}"
     message = (
-        f"Sequence {name} in database {database} has reached {sequence.value:,}. Inserts will fail "
-        f"beyond {sequence.limit:,}.{rewrites}"
+        f"Sequence {name} in database {database} has reached {sequence.value:,}, and inserts fail "
+        f"beyond {sequence.limit:,}."
     )
+    if columns:
+        names = list_shown([f"{each.table}.{each.name}" for each in columns])
+        message += f" Widening {names} rewrites each table, and locks it meanwhile."
     return Problem("sequence-low", None, message, remedy, subject=f"{database} {name}")
 
 
 def _of_subscription(primary: str, subscription: FailingSubscription) -> Problem:
-    what = f"Subscription {subscription.name} in database {subscription.database}"
+    remedy = f"inv logs --node {primary} --since 5m --grep 'ERROR|WARNING'"
     if subscription.disabled:
-        message = f"{what} was disabled after an error."
+        how = "was disabled after an error. Remove the cause, then ALTER SUBSCRIPTION … ENABLE"
+        remedy = f"inv logs --node {primary} --grep 'logical replication'"
     elif subscription.errors:
-        message = f"{what} is failing repeatedly."
+        how = "is failing repeatedly"
+    elif subscription.lacks_worker:
+        how = "has no worker to copy its tables"
+        remedy = "raise max_logical_replication_workers and max_worker_processes, then inv apply"
     else:
-        message = f"{what} is not receiving changes from its publisher."
-    message += f" The publisher retains WAL for it meanwhile. The log of {primary} has the cause."
-    subject = f"{subscription.database} {subscription.name}"
-    remedy = f"inv logs --node {primary}"
-    return Problem("subscription-failing", None, message, remedy, subject=subject)
+        how = "is not receiving changes from its publisher"
+    name, database = subscription.name, subscription.database
+    message = f"Subscription {name} in database {database} {how}. Its publisher is retaining WAL."
+    return Problem("subscription-failing", None, message, remedy, subject=f"{database} {name}")

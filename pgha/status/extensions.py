@@ -7,9 +7,11 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from pgha.commands.postgres import quote_identifier
+from pgha.protocol import paths
 from pgha.protocol.contents import Extension, Inventory
 
 EXTENSION, LIBRARY, LOCALE = "extension", "library", "locale"
+_VOLUMES = (f"{paths.VOLUME}/", f"{paths.CONFIG.parent}/")
 # Settings that name libraries, and the directory in which PostgreSQL looks for them.
 _PRELOADS = {"session_preload_libraries": "", "local_preload_libraries": "$libdir/plugins/"}
 
@@ -30,7 +32,8 @@ def requirements(inventory: Inventory) -> Iterator[Requirement]:
     for database in (each for each in inventory.databases if each.valid):
         name = database.name
         yield from (Requirement(name, EXTENSION, e.name, e.version) for e in database.extensions)
-        for library in database.libraries:
+        # A library on one of the node's volumes does not come from the image.
+        for library in (each for each in database.libraries if not each.name.startswith(_VOLUMES)):
             user = f"extension {library.extension}" if library.extension else "a C function"
             yield Requirement(name, LIBRARY, library.name, used_by=user)
         yield from (Requirement(name, LOCALE, each) for each in dict.fromkeys(database.locales))

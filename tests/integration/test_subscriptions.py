@@ -8,6 +8,8 @@ from pgha.waiting import wait_until
 from tests.client.engine import docker
 from tests.integration.plain_server import NAME, PASSWORD, plain_server
 from tests.integration.real_cluster import RealCluster
+from tests.integration.test_contents import psql
+from tests.integration.test_contents_checks import in_a_shell, reported
 from tests.integration.upgrades import sql
 
 WAITS_S = 90.0
@@ -79,3 +81,29 @@ def test_an_existing_subscription_is_corrected_unless_the_operator_opts_out(subs
     subscriber.change(SYNCHRONOUS_SUBSCRIPTIONS="on")
     subscriber.inv("apply")
     becomes(subscriber, SETTING, "on")
+
+
+def test_only_the_primary_has_postgresqls_default_timeouts_for_subscriptions(subscriber):
+    times = "SHOW wal_receiver_timeout; SHOW wal_retrieve_retry_interval"
+    for _ in range(2):
+        subscriber.inv("failover")
+        becomes(subscriber, times, "1min\n5s")
+    assert psql(subscriber.container("node-1"), times, "postgres") == "5s\n100ms"
+
+
+def test_a_conflict_and_a_copy_that_gets_no_worker_are_reported(subscriber, publisher):
+    subscriber.set_server(max_logical_replication_workers="1")
+    subscriber.inv("apply")
+    publisher.sql("CREATE TABLE more (i int); ALTER PUBLICATION p ADD TABLE more")
+    sql(subscriber, """CREATE TABLE more (i int); ALTER SUBSCRIPTION "it's" REFRESH PUBLICATION""")
+    (problem,) = reported(subscriber, "subscription-failing")
+    assert "max_logical_replication_workers" in problem["remedy"]
+    sql(subscriber, "INSERT INTO t VALUES (1)")
+    publisher.sql("INSERT INTO t VALUES (1)")
+
+    def conflict():
+        (problem,) = reported(subscriber, "subscription-failing")
+        return "failing repeatedly" in problem["message"] and problem
+
+    problem = wait_until(conflict, timeout_s=WAITS_S, what="the conflict is reported", pause_s=1)
+    assert "duplicate key" in in_a_shell(problem["remedy"])

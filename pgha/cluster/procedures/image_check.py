@@ -7,6 +7,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from pgha.cluster.connections import Access
+from pgha.commands import docker
+from pgha.commands.base import Command
 from pgha.limits import DOCKER_S
 from pgha.operations.apply import image_contents
 from pgha.operations.apply.image_contents import ImageContents
@@ -31,7 +33,7 @@ def check_image(access: Access, state: ClusterState, now: Mapping[str, Actual]) 
     if state.primary is not None:
         inventory = read_inventory(access.reach, access.provision, state.primary.name)
     required, notes = tuple(requirements(inventory)), list[str]()
-    had = _ask(access, current.name, current.image, required)
+    had = _ask(access, current.name, "" if state.primary else current.image, required)
     for image, name in new.items():
         has = _ask(access, name, image, required)
         image_contents.require_met(required, had, has)
@@ -47,11 +49,15 @@ def check_image(access: Access, state: ClusterState, now: Mapping[str, Actual]) 
 
 
 def _ask(access: Access, name: str, image: str, required: Sequence[Requirement]) -> ImageContents:
-    """Ask a helper container without volumes, on that node's host."""
+    """Ask a helper container of an image on that node's host. Without an image, ask the node's own
+    container, into which an operator may have installed packages."""
     words = (*program("requirements.py"), str(access.settings.postgres_version))
-    questions = json.dumps([(each.kind, each.name, each.version) for each in required])
+    stdin = json.dumps([(each.kind, each.name, each.version) for each in required]).encode()
     helper = replace(access.provision, image=image)
-    command = helper.run_helper(words, user="postgres", stdin=questions.encode())
-    return parse_json(
-        access.reach.host(name).run(command, timeout_s=DOCKER_S).stdout, ImageContents
+    command = (
+        helper.run_helper(words, user="postgres", stdin=stdin)
+        if image
+        else docker.exec_in(access.topology.node(name).container, Command(words, stdin, "postgres"))
     )
+    answer = access.reach.host(name).run(command, timeout_s=DOCKER_S)
+    return parse_json(answer.stdout, ImageContents)

@@ -57,6 +57,9 @@ def _run(context: Context, node: Node, words: list[str], database: str, terminal
         "PGUSER": settings.postgres_user,
         "PGDATABASE": database,
     }
+    if not all(word.isascii() for word in words):
+        # Without a terminal, psql assumes the database's encoding. Arguments are sent as UTF-8.
+        environment["PGCLIENTENCODING"] = "UTF8"
     command = docker.exec_attached(node.container, words, environment, terminal=terminal)
     machine = machine_of(settings, node.host)
     return run_attached(machine, command, context.access.credentials, terminal=terminal)

@@ -16,7 +16,6 @@ from pgha.node.errors import Failed
 from pgha.node.postgres import sql
 from pgha.node.postgres.transfer import upstream
 from pgha.node.state import Node
-from pgha.programs import contents
 from pgha.protocol.contents import MissingFile, described
 
 ASK_S, REPLAY_S = 60.0, 60.0
@@ -24,14 +23,14 @@ ASK_S, REPLAY_S = 60.0, 60.0
 
 def omissions(node: Node, primary: str) -> str:
     """Return a sentence on the files that a backup would omit; "" if none. Raises VerbError."""
-    run = queries.runner(node, low_priority=True)
+    run = queries.Runner(node, low_priority=True)
     name, (missing, _) = node.node, files.check_all(run)
     if not missing and primary != node.node:
         name, missing = primary, tuple(_missing_on(primary, node, run))
     return f"{name} is missing files of {described(missing)}" if missing else ""
 
 
-def _missing_on(primary: str, node: Node, run: contents.Sql) -> Iterator[MissingFile]:
+def _missing_on(primary: str, node: Node, run: queries.Runner) -> Iterator[MissingFile]:
     """Yield the files in this standby's catalog that the primary lacks, and has not dropped."""
     connection = upstream.database_connection(node, primary)
     for database in files.directories(run):

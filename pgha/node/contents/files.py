@@ -7,15 +7,17 @@ without its earlier rows, so a file that reappears is not thereby repaired.
 from __future__ import annotations
 
 import json
+import math
 import os
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from itertools import takewhile
 
 from pgha.node import talk
-from pgha.node.contents import queries
+from pgha.node.contents import lost_pages, queries
 from pgha.node.contents.findings import missing_files
-from pgha.node.errors import Failed
+from pgha.node.errors import Failed, Refused
 from pgha.node.lock import locked
 from pgha.node.postgres.sql import HOME
 from pgha.node.state import Node, write_durably
@@ -29,6 +31,9 @@ SEGMENT_BYTES, SEGMENT_PAGES = 1024**3, 131072
 # A report has at most this many of each database.
 MOST_FILES = 20
 LOCK_S = 10.0
+# Before a switchover, databases that are locked or slow are skipped after this time.
+BEFORE_SWITCHOVER_S = 10.0
+LOST_PAGES = "has lost its pages"
 # undefined_file, data_corrupted, index_corrupted
 _DAMAGE = ("58P01", "XX001", "XX002")
 
@@ -128,7 +133,7 @@ def scan_directory(run: contents.Sql, database: DatabaseDirectory) -> Scan:
     return Scan(())
 
 
-def scan(run: contents.Sql, database: DatabaseDirectory) -> Scan:
+def scan(run: queries.Runner, database: DatabaseDirectory) -> Scan:
     """Check all files of a database. Raises Failed if it is busy, or was dropped meanwhile."""
     found = scan_directory(run, database)
     if found.missing or not database.allows_connections:
@@ -136,7 +141,9 @@ def scan(run: contents.Sql, database: DatabaseDirectory) -> Scan:
     try:
         listed = relations(run, database.name)
         absent = [file for file in segments(listed, size_of) if size_of(file) is None]
-        return Scan(named(run, database.name, absent), listed)
+        blank = named(run, database.name, lost_pages.lost(run, listed))
+        lost = (replace(each, error=LOST_PAGES) for each in blank)
+        return Scan((*named(run, database.name, absent), *lost), listed)
     except talk.ServerError as error:
         if error.sqlstate not in _DAMAGE:
             raise
@@ -155,9 +162,10 @@ def still_missing(
         for each in known
         if each.relation
         and (found.relations is None or _first_segment(each.path) in found.relations)
-        and not is_put_back(each)
+        and (each.error or not is_put_back(each))
     )
-    return tuple(dict.fromkeys((*kept, *found.missing)))[:MOST_FILES]
+    by_path = {each.path: each for each in (*found.missing, *kept)}
+    return tuple(by_path.values())[:MOST_FILES]
 
 
 def _is_put_back(file: MissingFile) -> bool:
@@ -178,13 +186,16 @@ def record(existing: Sequence[DatabaseDirectory], scans: Mapping[str, Scan]) -> 
             write_durably(paths.MISSING_FILES, json.dumps(to_json(tuple(now))).encode())
 
 
-def check_all(run: contents.Sql) -> tuple[tuple[MissingFile, ...], dict[str, str]]:
+def check_all(
+    run: queries.Runner, limit_s: float = math.inf
+) -> tuple[tuple[MissingFile, ...], dict[str, str]]:
     """Scan every database now. Return all that is missing, and why some were not scanned.
 
     Raises VerbError, OSError.
     """
     existing, scans, errors = directories(run), dict[str, Scan](), dict[str, str]()
-    for database in existing:
+    deadline = time.monotonic() + limit_s
+    for database in takewhile(lambda _: time.monotonic() < deadline, existing):
         try:
             scans[database.name] = scan(run, database)
         except Failed as error:
@@ -196,8 +207,17 @@ def check_all(run: contents.Sql) -> tuple[tuple[MissingFile, ...], dict[str, str
 
 def verify(node: Node) -> None:
     """Compare all files with the catalog. Raises Failed: "damaged", "verify"."""
-    missing, errors = check_all(queries.runner(node))
+    missing, errors = check_all(queries.Runner(node))
     if missing:
         raise Failed("damaged", f"Files are missing for {described(missing)}.")
     for name, why in errors.items():
         raise Failed("verify", f"Could not read the catalog of database {name}: {why}.")
+
+
+def require_all(node: Node) -> str:
+    """Check a standby before a switchover to it. Raises Refused("files-missing"), Failed."""
+    run = queries.Runner(node, timeout_s=BEFORE_SWITCHOVER_S / 2)
+    missing, _ = check_all(run, BEFORE_SWITCHOVER_S)
+    if missing:
+        raise Refused("files-missing", f"Files are missing for {described(missing)}.")
+    return "found no missing files"

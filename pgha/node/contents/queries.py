@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import os
+import time
+from collections.abc import Iterator
 from typing import Any
 
 from pgha.commands import probing, session
@@ -26,22 +28,47 @@ _OPTIONS = session.options(
 )
 
 
-def runner(node: Node, *, low_priority: bool = False) -> contents.Sql:
-    """Return a function that runs each text in a new session. It raises Failed."""
-    socket = paths.SOCKETS / f".s.PGSQL.{node.pgport}"
+class Runner:
+    """A `contents.Sql` that runs each text in a new session. It raises Failed.
 
-    def run(text: str, database: str) -> list[str]:
+    cpu_s: the CPU time that the server has spent on sessions of low priority.
+    """
+
+    def __init__(
+        self, node: Node, *, low_priority: bool = False, timeout_s: float = QUERY_S
+    ) -> None:
+        self.node, self.cpu_s = node, 0.0
+        self._low_priority, self._timeout_s = low_priority, timeout_s
+
+    def __call__(self, text: str, database: str) -> list[str]:
         progress.still_waiting()
-        server = talk.Server(socket, node.postgres_user, database, _OPTIONS)
-        with contextlib.closing(talk.Session(server)) as connection:
-            if low_priority:
-                ((pid,),) = connection.ask("SELECT pg_backend_pid()", QUERY_S)
-                # It may have exited, or have a lower priority already.
-                with contextlib.suppress(ProcessLookupError, PermissionError):
-                    os.setpriority(os.PRIO_PROCESS, int(pid or ""), LOW_PRIORITY)
-            return [value or "" for (value,) in connection.ask(text, QUERY_S)]
+        socket = paths.SOCKETS / f".s.PGSQL.{self.node.pgport}"
+        server = talk.Server(socket, self.node.postgres_user, database, _OPTIONS)
+        with contextlib.closing(talk.Session(server)) as connection, self._prioritized(connection):
+            return [value or "" for (value,) in connection.ask(text, self._timeout_s)]
 
-    return run
+    @contextlib.contextmanager
+    def _prioritized(self, connection: talk.Session) -> Iterator[None]:
+        if not self._low_priority:
+            yield
+            return
+        pid = int(connection.ask("SELECT pg_backend_pid()", self._timeout_s)[0][0] or "")
+        # It may have exited, or have a lower priority already.
+        with contextlib.suppress(ProcessLookupError, PermissionError):
+            os.setpriority(os.PRIO_PROCESS, pid, LOW_PRIORITY)
+        begun = time.monotonic()
+        try:
+            yield
+        finally:
+            self.cpu_s += _cpu_s(pid) or time.monotonic() - begun
+
+
+def _cpu_s(pid: int) -> float | None:
+    """Return a process's CPU time; None if it has exited, as it does after an error."""
+    try:
+        return time.clock_gettime(~pid << 3 | 2)  # Linux's value of clock_getcpuclockid(3).
+    except OSError:
+        return None
 
 
 def select_shared(run: contents.Sql, *expressions: str) -> list[Any]:

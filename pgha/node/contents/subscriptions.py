@@ -1,4 +1,4 @@
-"""Makes the primary's subscriptions wait for the quorum.
+"""Makes the primary's subscriptions wait for the quorum, and gives them suitable timeouts.
 
 An apply worker commits with `synchronous_commit = off` unless its subscription has another value
 (PostgreSQL 17, "CREATE SUBSCRIPTION"). It then confirms rows that only the primary has. The
@@ -16,13 +16,17 @@ from pgha.node import state
 from pgha.node.errors import Failed
 from pgha.node.postgres import sql
 from pgha.node.postgres.disk import data
+from pgha.node.postgres.server import server as postgres
 from pgha.node.state import Node
 from pgha.protocol import paths
 
-POLL_S, DISABLED_S = 0.5, 2.0
+POLL_S = 0.5
 # Without any subscription, the size of the catalog's file is polled instead of the server.
 IDLE_QUERY_S = 10.0
 
+# PostgreSQL's defaults. With a standby's times, a publisher that is busy with one large transaction
+# is disconnected again and again, and a failing worker reconnects ten times a second.
+_DEFAULT_TIMES = b"wal_receiver_timeout = 60s\nwal_retrieve_retry_interval = 5s\n"
 _CATALOG_FILE = "SELECT pg_relation_filepath('pg_subscription');\n"
 # No apply worker runs in a database that does not allow connections.
 _SUBSCRIPTIONS = """SELECT s.oid, subsynccommit, encode(textsend(subname), 'hex'),
@@ -49,13 +53,15 @@ class SubscriptionGuard:
         if time.monotonic() < self._query_at and catalog.stat().st_size == 0:
             return POLL_S
         self._query_at = 0.0
-        node = state.read_node()
-        if not (node.synchronous_subscriptions and node.quorum_commit and node.others):
-            return DISABLED_S
         if data.accepting() and not data.in_recovery_by_file():
+            node = state.read_node()
             self._catalog_file, *rows = sql.read(node, _CATALOG_FILE, _SUBSCRIPTIONS)
             self._query_at = time.monotonic() + IDLE_QUERY_S
-            self._correct_all(node, [row.split("|") for row in rows])
+            if node.synchronous_subscriptions and node.quorum_commit and node.others:
+                self._correct_all(node, [row.split("|") for row in rows])
+            if rows and not paths.SUBSCRIBER_CONF.exists() and not data.in_recovery_by_file():
+                state.write_atomically(paths.SUBSCRIBER_CONF, _DEFAULT_TIMES)
+                postgres.reload()
         return POLL_S
 
     def _correct_all(self, node: Node, rows: list[list[str]]) -> None:

@@ -29,7 +29,7 @@ MEGABYTE = 1024 * 1024
 # The disk is checked before it could have reached its reserve at this speed.
 FASTEST_WRITE_BYTES_S = 2048 * MEGABYTE
 SHORTEST_PAUSE_S, LONGEST_PAUSE_S = 0.1, 5.0
-EXIT_S, REPORTED_S = 5.0, 600.0
+REPORTED_S = 600.0
 # PostgreSQL 17, "Database File Layout". A parallel query's directory has its leader's PID.
 _NAME = re.compile(r"pgsql_tmp(\d+)\.")
 
@@ -68,6 +68,8 @@ class TempFileGuard:
 
     def __init__(self) -> None:
         self._ended_bytes, self._ended_at, self._limit_at = 0, -math.inf, -math.inf
+        # The sessions that were told to exit and still have files, and the free bytes at that time.
+        self._exiting = dict[int, int]()
 
     def recently_ended_bytes(self) -> int:
         """Return the temporary bytes of a session that was recently terminated; else 0."""
@@ -75,7 +77,7 @@ class TempFileGuard:
 
     def run(self) -> NoReturn:
         while True:
-            progress.beat(LONGEST_PAUSE_S + EXIT_S + progress.FIRST_BEAT_S)
+            progress.beat(LONGEST_PAUSE_S + progress.FIRST_BEAT_S)
             pause_s = LONGEST_PAUSE_S
             # The node has no data yet, or its report says what is wrong with the disk.
             with contextlib.suppress(VerbError, OSError):
@@ -93,9 +95,12 @@ class TempFileGuard:
         """Return the seconds until the next check."""
         disk = shutil.disk_usage(paths.VOLUME)
         spare_bytes = disk.free - reserve_bytes(disk.total)
-        if spare_bytes < 0 and paths.DATA.exists():
-            usage = _usage()
-            if (pid := process_to_end(usage, disk.free)) is not None:
+        usage = _usage() if spare_bytes < 0 and paths.DATA.exists() else Counter[int]()
+        self._exiting = {pid: free for pid, free in self._exiting.items() if pid in usage}
+        # While one session is removing its files, another is ended only if space still shrinks.
+        if all(disk.free < free for free in self._exiting.values()):
+            others = {pid: size for pid, size in usage.items() if pid not in self._exiting}
+            if (pid := process_to_end(others, disk.free)) is not None:
                 self._end(pid, usage[pid], disk.free)
         return min(max(spare_bytes / FASTEST_WRITE_BYTES_S, SHORTEST_PAUSE_S), LONGEST_PAUSE_S)
 
@@ -104,7 +109,7 @@ class TempFileGuard:
         waiting for the quorum as successful."""
         process.send(pid, signal.SIGTERM)
         self._ended_bytes, self._ended_at = size_bytes, time.monotonic()
-        process.holds_within(lambda: not process.is_named(pid, "postgres"), EXIT_S)
+        self._exiting[pid] = free_bytes
         text = (
             f"terminated session {pid}, which had {size_shown(size_bytes)} of temporary files with "
             f"{size_shown(free_bytes)} left on the data disk"

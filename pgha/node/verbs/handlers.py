@@ -13,7 +13,7 @@ from pgha.protocol.calls import Call
 
 C = TypeVar("C", bound=Call[Any])
 # Imported in this order until a verb is found: clients wait for the first, and imports take time.
-GROUPS = ("roles", "proxies", "hosts", "backups", "migrate", "upgrade", "undo")
+GROUPS = ("roles", "proxies", "contents", "hosts", "backups", "migrate", "upgrade", "undo")
 
 
 @dataclass(frozen=True)

@@ -150,7 +150,7 @@ def probe(*, offline: bool = False, light: bool = False, limit_s: float = PART_S
         pooler=None if light or offline or not node.pooler_port else pooler.runs(node),
         mirror=follow_server.told(node),
         checkpoints=True,
-        unblocks_replay=True,
+        checks_contents=True,
         findings=None if light else findings(),
         cluster=node.cluster,
         monitor=monitor,

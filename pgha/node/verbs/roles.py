@@ -6,7 +6,6 @@ from pgha.node import drains, hold, pause, records
 from pgha.node.errors import Refused
 from pgha.node.pooler import pooler
 from pgha.node.postgres import sql
-from pgha.node.postgres.disk import checksums
 from pgha.node.postgres.roles import follow, lead, members, rebuild, rewind
 from pgha.node.postgres.server import needs, replay, wal_limits
 from pgha.node.postgres.transfer import fetch
@@ -40,13 +39,6 @@ def _members(c: verbs.Members) -> str:
     return members.count(read_node(), counted, c.quorum_commit, c.joining)
 
 
-def _verify(_: verbs.Verify) -> str:
-    from pgha.node.contents import files  # A failover must not wait for this import.
-
-    files.verify(node := read_node())
-    return checksums.verify(node)
-
-
 def _put_right(_: verbs.PutRight) -> str:
     if not sql.runs_as_primary(node := read_node()):
         raise Refused("not-primary", "Cannot change roles or databases: this is not the primary.")
@@ -57,7 +49,6 @@ on(verbs.Probe, lambda c: "", lock=None, full=True)
 on(verbs.Hold, lambda c: hold.take(c.reason), lock=None)
 on(verbs.Release, lambda c: hold.release(), lock=None)
 on(verbs.Journal, lambda c: records.journal())
-on(verbs.Verify, _verify, lock=None, full=True)
 on(verbs.Initdb, _initdb, full=True)
 on(verbs.Serve, lambda c: lead.serve(read_node(), c.term, c.voters))
 on(verbs.Revive, lambda c: lead.revive(read_node(), c.term))

@@ -100,7 +100,7 @@ def failover(state: ClusterState, to: str | None = None, *, force: bool = False)
     if not force:
         _require_slots(state, heir.name)
         _require_files(heir)
-    return replace(_hand_over(state, primary, heir), loses=slots_ending(primary))
+    return replace(_hand_over(state, primary, heir, force=force), loses=slots_ending(primary))
 
 
 def slots_ending(primary: NodeState) -> str:
@@ -272,13 +272,21 @@ def _fencing(state: ClusterState, old: str, new: str, *, written: bool) -> tuple
     return stages(tuple(close(n.name) for n in state.answering if written), fence)
 
 
+def _check_files(heir: NodeState) -> Step | None:
+    """The node's own last check may be minutes old. An older image has no such check."""
+    if heir.report is None or not heir.report.checks_contents:
+        return None
+    action = verb(verbs.CheckFiles(), PROMOTE_S)
+    return while_up(f"Check the data files on {heir.name}", heir.name, action)
+
+
 def _replay_first(heir: NodeState) -> Step | None:
     """Return the step that verifies, while the primary still serves, that no query blocks replay on
     its successor. With an older image it can only wait, and only a promotion ends a pause."""
     name, report, postgres = heir.name, heir.report, heir.postgres
     if report is None or postgres is None or postgres.replay_lsn is None:
         return None
-    if not report.unblocks_replay and (
+    if not report.checks_contents and (
         postgres.replay_paused or not to_replay(postgres).left_bytes
     ):
         return None
@@ -291,13 +299,13 @@ def _replay_first(heir: NodeState) -> Step | None:
     done = Condition(
         words, (name,), lambda s: replayed(s) >= (postgres.lsn or 0), progress=replayed
     )
-    action = verb(verbs.Replay() if report.unblocks_replay else verbs.Probe(), PROMOTE_S)
+    action = verb(verbs.Replay() if report.checks_contents else verbs.Probe(), PROMOTE_S)
     return replace(
         while_up(f"Replay pending WAL on {name}", name, action, done), timeout_s=REPLAY_S
     )
 
 
-def _hand_over(state: ClusterState, primary: NodeState, heir: NodeState) -> Plan:
+def _hand_over(state: ClusterState, primary: NodeState, heir: NodeState, *, force: bool) -> Plan:
     """Raft's leadership transfer: the primary stops, the heir has all and is promoted."""
     _require_little_lag(state, heir)
     old, new, term = primary.name, heir.name, state.term + 1
@@ -326,6 +334,7 @@ def _hand_over(state: ClusterState, primary: NodeState, heir: NodeState) -> Plan
     return Plan(
         f"Switch over from {old} to {new}",
         stages(
+            None if force else _check_files(heir),
             put_right(primary),
             checkpoint(old) if written else None,
             _replay_first(heir),

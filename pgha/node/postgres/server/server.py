@@ -65,6 +65,8 @@ def launch(settings: Mapping[str, str] | None = None) -> None:
     tablespaces.require_there()
     found = need_control()
     archive.drop_incoming(Path((node := read_node()).archive))
+    with contextlib.suppress(OSError):
+        paths.SUBSCRIBER_CONF.unlink()  # It would slow a standby's failover.
     with contextlib.suppress(OSError):  # The health checker tries again.
         temp_limit.update(node)
     texts = _configuration()

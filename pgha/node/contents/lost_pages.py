@@ -1,0 +1,96 @@
+"""Finds data files that exist but have lost their contents.
+
+If a file is deleted, WAL replay silently creates it again and fills it with zeros up to the page it
+needs. Pages of zeros are also legitimate, so only another node's copy can prove the loss.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import struct
+from collections.abc import Iterator, Mapping, Sequence
+
+from pgha.commands.lsn import parse_lsn
+from pgha.node.contents.queries import Runner, select_shared
+from pgha.node.postgres import sql
+from pgha.node.postgres.transfer import upstream
+from pgha.node.state import Node
+from pgha.protocol import paths
+
+PAGE_BYTES, ASK_S, CATCH_UP_S = 8192, 10.0, 2.0
+# A free space map has three pages or more, and two after VACUUM has truncated its table to nothing.
+_EMPTY_FSM_BYTES = 2 * PAGE_BYTES
+# PostgreSQL 17, "Database Page Layout": pd_lsn in two halves.
+_LSN = struct.Struct("=II")
+_POSITION = """(CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn()
+ ELSE pg_current_wal_flush_lsn() END)"""
+
+Page = tuple[str, int]  # A file, and an offset in it.
+
+
+def lost(run: Runner, relations: Mapping[str, int]) -> list[str]:
+    """Return the relations' files that have lost pages. Raises Failed.
+
+    relations: their paths, each with its size in pages when it was last analyzed.
+    """
+    # Before the files are read: every page that is older than this checkpoint is on disk.
+    (redo,) = select_shared(run, "to_json((pg_control_checkpoint()).redo_lsn)")
+    blank = [page for path, pages in relations.items() for page in _blank_pages(path, pages)]
+    if not blank:
+        return []
+    (position,) = select_shared(run, f"to_json({_POSITION})")
+    # A second look, since VACUUM truncates a table's files one after the other.
+    emptied = [path for path, _ in blank if _is_emptied(path)]
+    theirs = _lsns_elsewhere(run.node, blank, position)
+    proven = (path for (path, _), lsn in theirs.items() if 0 < lsn < parse_lsn(redo))
+    return list(dict.fromkeys((*emptied, *proven)))
+
+
+def _blank_pages(path: str, pages: int) -> Iterator[Page]:
+    """Sample the first page and the one in the middle."""
+    with contextlib.suppress(FileNotFoundError):  # The caller checks for that.
+        size = os.stat(f"{paths.DATA}/{path}").st_size
+        if size == 0 and (pages or _is_emptied(path)):
+            yield path, 0
+        elif size > PAGE_BYTES:
+            with open(f"{paths.DATA}/{path}", "rb", buffering=0) as file:
+                for offset in (0, size // 2 // PAGE_BYTES * PAGE_BYTES):
+                    if not any(os.pread(file.fileno(), 32, offset)):
+                        yield path, offset
+
+
+def _is_emptied(path: str) -> bool:
+    """Return whether a table's file is empty although its free space map describes pages."""
+    try:
+        sizes = [os.stat(f"{paths.DATA}/{name}").st_size for name in (path, f"{path}_fsm")]
+    except FileNotFoundError:
+        return False
+    return sizes[0] == 0 and sizes[1] > _EMPTY_FSM_BYTES
+
+
+def _lsns_elsewhere(node: Node, pages: Sequence[Page], position: str) -> dict[Page, int]:
+    """Return the pages' LSNs on the first other node that has replayed up to our position, and so
+    has truncated whatever we have. Without such a node the result is empty."""
+    files, offsets = (",".join(map(str, column)) for column in zip(*pages, strict=True))
+    has_replayed = f"{_POSITION} >= '{position}'"
+    text = f"""DO $$ BEGIN WHILE NOT {has_replayed}
+ AND clock_timestamp() < statement_timestamp() + interval '{CATCH_UP_S:g} s'
+ LOOP PERFORM pg_sleep(0.05); END LOOP; END $$;
+SELECT file, at, encode(pg_read_binary_file(file, at, {_LSN.size}, true), 'hex')
+FROM unnest('{{{files}}}'::text[], '{{{offsets}}}'::int8[]) p (file, at)
+WHERE (SELECT {has_replayed});
+"""
+    for other in (each for each in node.others if each.kind == "data"):
+        with contextlib.suppress(sql.SqlFailed):  # It is down. Its own report says so.
+            connection = upstream.database_connection(node, other.name)
+            if rows := [row.split("|") for row in sql.ask(connection, text, timeout_s=ASK_S)]:
+                return {(file, int(at)): _lsn(header) for file, at, header in rows}
+    return {}
+
+
+def _lsn(header: str) -> int:
+    if len(header) < 2 * _LSN.size:
+        return 0
+    high, low = _LSN.unpack(bytes.fromhex(header))
+    return int(high << 32 | low)

@@ -1,0 +1,103 @@
+"""An image without something that a database uses."""
+
+import pytest
+
+from tests.client.engine import docker
+from tests.integration.image import VERSION
+from tests.integration.real_cluster import RealCluster
+from tests.integration.test_contents import ONE_NODE, primary, psql
+from tests.integration.test_contents_checks import cleared, in_a_shell, reported
+
+VECTOR, WAL2JSON = (f"postgresql-{VERSION}-{name}" for name in ("pgvector", "wal2json"))
+FULL = {"EXTRA_PACKAGES": f"{VECTOR} {WAL2JSON}", "LOCALES": "de_DE.UTF-8"}
+BARE = {"EXTRA_PACKAGES": "", "LOCALES": ""}
+
+
+@pytest.fixture(scope="module")
+def built(tmp_path_factory):
+    place = tmp_path_factory.mktemp("image")
+    cluster = RealCluster("image", place, BACKUP_REPO=str(place / "repository"), **ONE_NODE, **FULL)
+    cluster.set_server(wal_level="logical")
+    try:
+        cluster.inv("build")
+        cluster.inv("init")
+        psql(primary(cluster), "CREATE DATABASE shop", "postgres")
+        psql(primary(cluster), "CREATE EXTENSION vector; CREATE TABLE t AS SELECT '[1]'::vector")
+        yield cluster
+    finally:
+        cluster.tear_down()
+
+
+@pytest.fixture
+def cluster(built):
+    """It runs the full image, and its env file names the bare one."""
+    built.change(**BARE)
+    built.inv("build")
+    yield built
+    built.change(**FULL)
+
+
+def test_apply_names_each_database_with_what_it_would_lose_and_the_package(cluster):
+    more = """CREATE DATABASE german LOCALE_PROVIDER libc LOCALE 'de_DE.UTF-8' TEMPLATE template0;
+    SELECT set_config(name, 'wal2json', false) FROM pg_settings WHERE name ~ '^output_plugin_lib';
+    SELECT pg_create_logical_replication_slot('cdc', 'wal2json')"""
+    psql(primary(cluster), more)
+    for flags in (("--dry-run",), ("--yes",)):
+        details = cluster.inv("apply", "--json", *flags, check=3).json["details"]
+        locale, extension, plugin = details
+        assert "Database german uses the locale de_DE.UTF-8" in locale
+        assert "Database shop uses the extension vector" in extension
+        assert (VECTOR in extension, WAL2JSON in plugin, "slot cdc" in plugin) == (True, True, True)
+    assert psql(primary(cluster), "TABLE t") == "[1]"
+    psql(primary(cluster), "DROP DATABASE german; SELECT pg_drop_replication_slot('cdc')")
+
+
+def test_grow_creates_no_node_from_that_image(cluster):
+    cluster.change(STANDBY_NODE="node-1", WITNESS_NODE="node-2")
+    try:
+        assert VECTOR in cluster.inv("apply", check=3).stderr
+    finally:
+        cluster.change(**ONE_NODE)
+
+
+def test_a_stopped_cluster_is_not_given_that_image_either(cluster):
+    cluster.inv("stop")
+    try:
+        assert VECTOR in cluster.inv("apply", check=3).stderr
+    finally:
+        cluster.inv("start")
+    assert psql(primary(cluster), "TABLE t") == "[1]"
+
+
+def test_a_backup_is_not_called_restorable_with_that_image(cluster):
+    cluster.inv("backup")
+    said = cluster.inv("restore", "--rehearse", check=1).stderr
+    assert "needed by extension vector in database shop, is missing" in said
+    cluster.change(**FULL)
+    assert "can be restored" in cluster.inv("restore", "--rehearse").stderr
+
+
+def test_a_pending_update_is_listed_and_an_older_version_is_refused(cluster):
+    cluster.change(**{**FULL, "LOCALES": ""})
+    cluster.inv("build")
+    node = primary(cluster)
+    psql(node, "CREATE EXTENSION hstore VERSION '1.7'")
+    (note,) = cluster.inv("apply", "--dry-run", "--json").json["notes"]
+    in_a_shell(note.partition("run: ")[2])
+    assert cluster.inv("apply", "--dry-run", "--json").json["notes"] == []
+    # As if the running container had a later release of the extension than the new image.
+    docker("exec", node, "touch", f"/usr/share/postgresql/{VERSION}/extension/hstore--1.8--9.9.sql")
+    psql(node, "ALTER EXTENSION hstore UPDATE TO '9.9'")
+    assert "does not support version 9.9" in cluster.inv("apply", check=3).stderr
+    psql(node, "DROP EXTENSION hstore")
+
+
+def test_a_library_that_does_not_load_is_reported(cluster):
+    library = f"/usr/lib/postgresql/{VERSION}/lib/vector.so"
+    docker("exec", primary(cluster), "sh", "-c", f"mv {library} /tmp/; echo junk > {library}")
+    psql(primary(cluster), "CREATE TABLE changed ()")
+    (problem,) = reported(cluster, "library-missing")
+    assert "extension vector in database shop, cannot be loaded" in problem["message"]
+    docker("exec", primary(cluster), "mv", "/tmp/vector.so", library)
+    psql(primary(cluster), "DROP TABLE changed")
+    cleared(cluster, "library-missing")

@@ -1,0 +1,57 @@
+"""The decisions of a node's checks of the databases' contents."""
+
+from pgha.node.contents.checker import BUDGET_SHARE, BURST_S, Budget
+from pgha.node.contents.files import SEGMENT_BYTES, SEGMENT_PAGES, Scan, segments, still_missing
+from pgha.node.contents.subscription_watch import SubscriptionWatch
+from pgha.node.contents.temp_files import MEGABYTE, process_to_end, reserve_bytes
+from pgha.protocol.contents import FailingSubscription, MissingFile
+
+ORDERS = MissingFile("shop", "base/5/7.1", "table orders")
+
+
+def test_a_later_segment_is_required_only_after_a_full_one():
+    sizes = {"a": SEGMENT_BYTES, "a.1": SEGMENT_BYTES, "b": 8192, "c": SEGMENT_BYTES}
+    pages = {"a": 3 * SEGMENT_PAGES, "b": 3 * SEGMENT_PAGES, "c": SEGMENT_PAGES, "d": 0}
+    assert list(segments(pages, sizes.get)) == ["a", "a.1", "a.2", "b", "c", "d"]
+
+
+def test_a_recreated_file_stays_missing_until_its_relation_is_gone_or_the_original_is_back():
+    assert still_missing([ORDERS], Scan((), {"base/5/7"}), lambda _: False) == (ORDERS,)
+    assert still_missing([ORDERS], Scan(()), lambda _: False) == (ORDERS,)
+    assert still_missing([ORDERS], Scan((), {"base/5/8"}), lambda _: False) == ()
+    assert still_missing([ORDERS], Scan((), {"base/5/7"}), lambda _: True) == ()
+
+
+def failing(*checks):
+    """checks: the error count and whether the subscription is receiving."""
+    watch = SubscriptionWatch()
+    return [bool(watch.failing([(FailingSubscription("s", "db", n), not up)])) for n, up in checks]
+
+
+def test_a_subscription_is_failing_while_its_errors_increase_or_it_receives_nothing():
+    assert failing((5, True), (9, True), (12, True), (12, True)) == [False, False, True, False]
+    assert failing((0, False), (0, False), (0, False), (0, True)) == [False, False, True, False]
+    assert failing((5, True), (5, True), (5, False), (5, True)) == [False] * 4
+
+
+def test_slow_checks_keep_to_their_share_of_the_time():
+    budget, worked_s, hour = Budget(), 0.0, 3600
+    for now in range(0, hour, 10):
+        while budget.allows(now):
+            budget.spend(now, 0.1)
+            worked_s += 0.1
+    assert hour * BUDGET_SHARE <= worked_s <= (hour + BURST_S) * BUDGET_SHARE + 0.1
+
+
+def test_one_long_check_does_not_suspend_the_others_for_long():
+    budget = Budget()
+    budget.spend(0, 600)
+    assert (budget.allows(BURST_S - 1), budget.allows(BURST_S)) == (False, True)
+
+
+def test_only_sessions_that_matter_to_the_free_space_are_terminated():
+    assert process_to_end({7: 300, 8: 500, 9: 100}, free_bytes=600) == 8
+    assert process_to_end({7: 300}, free_bytes=600) is None
+    assert process_to_end({}, free_bytes=0) is None
+    sizes_mb = (1024, 20 * 1024, 1024 * 1024)
+    assert [reserve_bytes(mb * MEGABYTE) // MEGABYTE for mb in sizes_mb] == [256, 1024, 2048]
