@@ -52,6 +52,7 @@ ON_THEIR_OWN = (
     "bench.shipping",
     "bench.behind",
     "bench.changes",
+    "bench.contents",
     "bench.faults",
     "bench.first_build",
     "bench.growth",
