@@ -59,7 +59,7 @@ class SubscriptionGuard:
             self._query_at = time.monotonic() + IDLE_QUERY_S
             if node.synchronous_subscriptions and node.quorum_commit and node.others:
                 self._correct_all(node, [row.split("|") for row in rows])
-            if rows and not paths.SUBSCRIBER_CONF.exists() and not data.in_recovery_by_file():
+            if rows and not _has_default_times() and not data.in_recovery_by_file():
                 state.write_atomically(paths.SUBSCRIBER_CONF, _DEFAULT_TIMES)
                 postgres.reload()
         return POLL_S
@@ -80,3 +80,7 @@ class SubscriptionGuard:
             self._log(text)
         if errors:
             raise Failed("subscription", "; ".join(errors))
+
+
+def _has_default_times() -> bool:
+    return paths.SUBSCRIBER_CONF.exists() and paths.SUBSCRIBER_CONF.stat().st_size > 0

@@ -66,7 +66,8 @@ def launch(settings: Mapping[str, str] | None = None) -> None:
     found = need_control()
     archive.drop_incoming(Path((node := read_node()).archive))
     with contextlib.suppress(OSError):
-        paths.SUBSCRIBER_CONF.unlink()  # It would slow a standby's failover.
+        # Its settings would slow a standby's failover, and each process logs a missing file.
+        paths.SUBSCRIBER_CONF.write_bytes(b"")
     with contextlib.suppress(OSError):  # The health checker tries again.
         temp_limit.update(node)
     texts = _configuration()
