@@ -102,7 +102,7 @@ def test_17_becomes_18_under_a_writer(tmp_path, nodes, way):
             wait_until(lambda: rows <= got(), timeout_s=90, what="the consumer has every row")
             assert major(cluster) == 18
             assert "Expected downtime: about" in said
-            assert ("emptied: shop.public.cache" in said) == (way == "links")
+            assert ("emptied: public.cache in shop" in said) == (way == "links")
             assert ('ALTER EXTENSION "pg_stat_statements" UPDATE' in said) == (way == "links")
             assert (
                 sql(cluster, "SELECT count(*) FROM cache", "shop")
