@@ -6,6 +6,10 @@ configuration, 3 refused, 6 somebody else holds the lock. (4 and 5 are `status`'
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
+NOTHING_CHANGED, ALREADY_DONE = "Nothing was changed.", "Already done"
+
 
 class PghaError(Exception):
     """The base of all typed errors: nothing else leaves the package.
@@ -13,6 +17,7 @@ class PghaError(Exception):
     message: what is true now, one sentence.
     next: the command to type, or "" where there is none.
     details: further lines, one fact each (all the mistakes of a file, what was done so far).
+    unchanged: the command has changed nothing, and `summary` says so.
     again: not None if `next` is the very command that failed, with these flags added. The console
     then prints it as the operator typed it.
     """
@@ -20,11 +25,33 @@ class PghaError(Exception):
     exit_code = 1
     again: tuple[str, ...] | None = None
 
-    def __init__(self, message: str, *, next: str = "", details: tuple[str, ...] = ()) -> None:
+    def __init__(
+        self,
+        message: str,
+        *,
+        next: str = "",
+        details: tuple[str, ...] = (),
+        unchanged: bool = False,
+    ) -> None:
         super().__init__(message)
         self.message = message
         self.next = next
         self.details = details
+        self.unchanged = unchanged
+
+    def __str__(self) -> str:
+        return self.summary
+
+    @property
+    def summary(self) -> str:
+        """Return the message as it is printed."""
+        return f"{self.message} {NOTHING_CHANGED}" if self.unchanged else self.message
+
+    def add_done(self, titles: Iterable[str], *, first: bool = False) -> None:
+        """List steps that were completed. first: before the other details."""
+        lines = tuple(f"{ALREADY_DONE}: {title}." for title in titles)
+        self.details = (*lines, *self.details) if first else (*self.details, *lines)
+        self.unchanged = self.unchanged and not lines
 
     @property
     def in_full(self) -> str:
@@ -50,7 +77,7 @@ class Refused(PghaError):
 
 def declined(prompt: str) -> Refused:
     """Return the error for a question that was not answered with yes."""
-    return Refused(f'You did not confirm, so nothing was changed. The prompt was: "{prompt}"')
+    return Refused(f'You did not confirm. The prompt was: "{prompt}"', unchanged=True)
 
 
 class Locked(PghaError):

@@ -134,7 +134,7 @@ def _access(provision: Provision) -> str:
 def require_shared(found: Problem) -> tuple[str, ...]:
     """Return the notes for a finding of `of_sharing`. Raises Refused if it is wrong."""
     if found.level is Level.WRONG:
-        raise Refused(f"{found.message} Nothing was changed.", next=found.remedy)
+        raise Refused(found.message, next=found.remedy, unchanged=True)
     return notes(found)
 
 
@@ -156,10 +156,11 @@ def require_key(
     if trial.error and others:
         raise Refused(
             f"BACKUP_KEY differs from the key on {others[0]}, and existing backups may need the "
-            "old key. Nothing was changed.",
+            "old key.",
             next="Restore the previous BACKUP_KEY. To keep the new key instead, make the "
             f"repository readable and retry. {found.remedy}",
             details=(found.message, *kept),
+            unchanged=True,
         )
     # Nodes that have this very key and place lose nothing by it: other changes may go on.
     directory = backup_directory(provision.settings)
@@ -169,7 +170,7 @@ def require_key(
         for name, options in had.items()
     )
     if trial.unopened and (anew or not nodes or not same):
-        raise Refused(f"{found.message} Nothing was changed.", next=found.remedy, details=kept)
+        raise Refused(found.message, next=found.remedy, details=kept, unchanged=True)
     return notes(found)
 
 

@@ -323,7 +323,7 @@ class Changing:
             if error.code == UNREACHED:
                 self._look_at_links(error)
             if error.refused and listener.untouched:
-                raise Refused(f"{error.message} Nothing was changed.", next=error.next) from error
+                raise Refused(error.message, next=error.next, unchanged=True) from error
             raise
         last = world.whole()
         if outcome.state.primary is not None and last.primary is None:

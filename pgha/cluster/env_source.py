@@ -145,14 +145,16 @@ class Source:
             if name in self.environ and name not in shell_of(self.environ):
                 raise Refused(
                     f"SECRETS_COMMAND returns the default password for {name}, and pgha cannot "
-                    "write to your secret store; nothing was changed.",
+                    "write to your secret store.",
                     next="put a new password in the secret store, then inv passwords",
+                    unchanged=True,
                 )
             if name in self.environ:
                 raise Refused(
                     f"Your shell exports {name} with pgha's default password. That would override "
-                    "a new password in the env file; nothing was changed.",
+                    "a new password in the env file.",
                     next=f"unset {name}",
+                    unchanged=True,
                 )
         values = {name: new() for name in names}
         # Read as it will be: other lines may refer to these.

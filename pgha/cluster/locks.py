@@ -41,7 +41,8 @@ def lock_all(
             raise Refused(
                 first.message,
                 next=first.next,
-                details=(*first.details, *(o.message for o in others), "Nothing was changed."),
+                details=(*first.details, *(o.message for o in others)),
+                unchanged=True,
             )
         yield tuple(answering)
 

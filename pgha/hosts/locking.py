@@ -124,8 +124,9 @@ def locked_error(
         document = json.loads(note)
         if document.get("taking") == ours.taking:
             return Refused(
-                f"{host} is the same machine as another host of the cluster; nothing was changed.",
+                f"{host} is the same machine as another host of the cluster.",
                 next=f"ssh -G {ssh_name or host} | grep -i ^hostname",
+                unchanged=True,
             )
         who, since = str(document["owner"]), f", running since {document['since']}"
     except (ValueError, KeyError, TypeError, AttributeError):

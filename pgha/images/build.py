@@ -43,7 +43,7 @@ from pgha.images.plan import (
     with_unnamed,
 )
 from pgha.limits import IMAGE_S, LOOK_AT_IMAGES_S
-from pgha.operations.execute import Listener, Outcome, StepDone, done_before, unseen
+from pgha.operations.execute import Listener, Outcome, StepDone, unseen
 from pgha.operations.plan import Plan, Stage, Step
 from pgha.settings.load import Settings
 from pgha.settings.topology import Topology
@@ -189,7 +189,7 @@ class _Work:
             for number, stage in enumerate(plan.stages):
                 self._stage(stage, makes=makes and number == 0)
         except PghaError as error:
-            error.details = (*error.details, *done_before(self.done))
+            error.add_done(item.step.title for item in self.done)
             raise
         ids = self._ids()
         self._require_one(ids)

@@ -131,7 +131,7 @@ def execute(plan: Plan, state: ClusterState, world: World, listener: Listener) -
             state = _run_stage(due, state, world, listener, course)
         course.raise_first()
     except PghaError as error:
-        error.details = (*error.details, *course.account(plan, error))
+        course.account(plan, error)
         error.next = error.next or "inv status"
         raise
     return Outcome(plan, tuple(course.done), state, world.now() - begun)
@@ -172,16 +172,11 @@ class _Course:
         for error in self._failures:
             raise error
 
-    def account(self, plan: Plan, error: PghaError) -> tuple[str, ...]:
-        """What is to be told beside the error that ended the plan."""
-        others = (other.message for other in self._failures if other is not error)
-        notes = plan.notes if self.acted else ()
-        return (*others, *done_before(self.done), *notes)
-
-
-def done_before(done: Iterable[StepDone]) -> tuple[str, ...]:
-    """What is told of these steps beside an error that came after them."""
-    return tuple(f"Already done: {item.step.title}." for item in done)
+    def account(self, plan: Plan, error: PghaError) -> None:
+        """Add the plan's other failures, completed steps and notes to the error that ended it."""
+        error.details += tuple(other.message for other in self._failures if other is not error)
+        error.add_done(item.step.title for item in self.done)
+        error.details += plan.notes if self.acted else ()
 
 
 @contextmanager
@@ -195,8 +190,7 @@ def after(done: Sequence[StepDone]) -> Iterator[None]:
     except PghaError as error:
         if not done:
             raise
-        error.details = (*done_before(done), *error.details)
-        error.message = error.message.replace(" Nothing was changed.", "")
+        error.add_done((item.step.title for item in done), first=True)
         if isinstance(error, Refused):
             raise Failed(error.message, next=error.next, details=error.details) from error
         raise

@@ -43,8 +43,9 @@ def removal(names: Names, seen: Mapping[str, Firewall]) -> Plan:
 def _installation(host: str, has: Firewall, rules: str, names: Names) -> Step:
     if not has.has_nft:
         raise Refused(
-            f"SWARM_FIREWALL=on needs nftables, which is missing on {host}. Nothing was changed.",
+            f"SWARM_FIREWALL=on needs nftables, which is missing on {host}.",
             next="install it there; inv setup does that too",
+            unchanged=True,
         )
     # One command: a file that was never loaded would look as if nothing were left to do.
     load = (
@@ -77,8 +78,9 @@ def _removal(host: str, has: Firewall, names: Names) -> Step:
 def _step(title: str, host: str, has: Firewall, commands: Sequence[Command]) -> Step:
     if has.root is None:
         raise Refused(
-            f"SWARM_FIREWALL needs root on {host}. Nothing was changed.",
+            f"SWARM_FIREWALL needs root on {host}.",
             details=("Set SUDO_PASSWORD, or use root as the host's SSH user.",),
             next=AGAIN,
+            unchanged=True,
         )
     return unchecked(title, host, Run(tuple(map(has.root.of, commands)), DOCKER_S))

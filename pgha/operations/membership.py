@@ -24,10 +24,11 @@ def require_members(state: ClusterState) -> None:
     message = f"{node.name}'s member list is {counted}, but the env file lists {named}"
     if not state.answering:
         raise Refused(
-            f"{message}. A stopped cluster cannot add or remove nodes. Nothing was changed.",
+            f"{message}. A stopped cluster cannot add or remove nodes.",
             next="revert the node list in the env file, then inv start",
+            unchanged=True,
         )
-    raise Refused(f"{message}. Nothing was changed.", next="inv apply")
+    raise Refused(f"{message}.", next="inv apply", unchanged=True)
 
 
 def _is_under_way(state: ClusterState) -> bool:
@@ -48,13 +49,13 @@ def require_own_directories(state: ClusterState) -> None:
         if node.report is not None and node.report.cluster not in ("", ours):
             theirs, place = node.report.cluster, state.topology.node(node.name).volumes.etc_pgpool
             raise Refused(
-                f"The directories of {node.name} belong to the cluster {theirs}, not to {ours}. "
-                "Nothing was changed.",
+                f"The directories of {node.name} belong to the cluster {theirs}, not to {ours}.",
                 details=(
                     f"{theirs} keeps its configuration in {place} on {node.host}.",
                     f"For a separate cluster, give {ours} a different VOLUME_ROOT in its env file.",
                     f"To use the existing cluster, set COMPOSE_PROJECT_NAME={theirs}.",
                 ),
+                unchanged=True,
             )
 
 
@@ -62,13 +63,13 @@ def require_no_mirror(state: ClusterState) -> None:
     """Raise Refused while the nodes follow another server: they are no cluster yet."""
     if server := mirrored(state):
         raise Refused(
-            f"The migration is not finished: the nodes are still standbys of {server}. Nothing "
-            "was changed.",
+            f"The migration is not finished: the nodes are still standbys of {server}.",
             next=FOLLOW,
             details=(
                 "To keep replicating, run init with --follow. To finish the migration, use "
                 "--take-over instead. To start over: inv init -f",
             ),
+            unchanged=True,
         )
 
 
@@ -76,7 +77,7 @@ def require_no_upgrade(state: ClusterState) -> None:
     """Raise Refused while nodes wait for an upgrade, or for the way back from it."""
     course = course_of(state)
     if course is not None and course.holds_back:
-        raise Refused(f"{course.unfinished} Nothing was changed.", next=course.remedy)
+        raise Refused(course.unfinished, next=course.remedy, unchanged=True)
 
 
 def require_version(state: ClusterState, version: int) -> None:
@@ -84,8 +85,9 @@ def require_version(state: ClusterState, version: int) -> None:
     if others := {*majors_of(state).values()} - {version}:
         raise Refused(
             f"The cluster has PostgreSQL {max(others)}, but POSTGRES_VERSION is {version}. This "
-            "command needs them to match. Nothing was changed.",
+            "command needs them to match.",
             next=f"set POSTGRES_VERSION={max(others)} in the env file, then inv build",
+            unchanged=True,
         )
 
 
@@ -95,11 +97,12 @@ def require_a_host(state: ClusterState) -> None:
         return
     reasons = tuple(dict.fromkeys(node.error for node in state.nodes if node.error))
     if len(reasons) == 1:
-        raise Refused(f"{reasons[0].rstrip('.')}; nothing was changed.", next="inv status")
+        raise Refused(f"{reasons[0].rstrip('.')}.", next="inv status", unchanged=True)
     raise Refused(
-        "All Docker hosts of the cluster are unreachable; nothing was changed.",
+        "All Docker hosts of the cluster are unreachable.",
         next="inv status",
         details=reasons,
+        unchanged=True,
     )
 
 
@@ -108,14 +111,15 @@ def require_undrained(state: ClusterState, node: str | None = None) -> None:
     for drain in drained(state).values():
         if node in (None, drain.node):
             why = f"{described(drain)} End the drain first."
-            raise Refused(f"{why} Nothing was changed.", next=end_drain(drain.node))
+            raise Refused(why, next=end_drain(drain.node), unchanged=True)
 
 
 def require_standby(topology: Topology, action: str, *otherwise: str) -> None:
     """Raise Refused for a one-node cluster. action: such as `fail over`."""
     if topology.has_one_node:
         raise Refused(
-            f"Cannot {action}: {topology.home} is the only node. Nothing was changed.",
+            f"Cannot {action}: {topology.home} is the only node.",
             details=otherwise,
             next=f"to add a standby and a witness: inv grow{' HOST HOST' * topology.swarm}",
+            unchanged=True,
         )

@@ -14,12 +14,12 @@ def require_no_owner_code(found: Mapping[str, Sequence[str]]) -> None:
     lines = [f"Database {name}: {each}" for name, objects in found.items() for each in objects]
     if lines:
         error = Refused(
-            "Restoring these objects could run other users' code as a superuser. Nothing was "
-            "changed.",
+            "Restoring these objects could run other users' code as a superuser.",
             details=(
                 *lines,
                 f"If you trust the listed objects and the functions they call, add {FLAG}.",
             ),
+            unchanged=True,
         )
         error.again = (FLAG,)
         raise error

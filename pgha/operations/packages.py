@@ -112,8 +112,8 @@ def together(found: Sequence[Refused]) -> Refused:
     """Return one refusal for all. Its next command is that of the first."""
     first, *others = found
     lines = (*first.details, *(line for e in others for line in (e.message, *e.details)))
-    details = (*dict.fromkeys(lines), "Nothing was changed.")
-    return Refused(first.message, next=first.next or AGAIN, details=details)
+    details = tuple(dict.fromkeys(lines))
+    return Refused(first.message, next=first.next or AGAIN, details=details, unchanged=True)
 
 
 def _obstacles(system: System, wanted: tuple[str, ...], needs: Needs) -> Iterator[Refused]:

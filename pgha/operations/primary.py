@@ -12,15 +12,19 @@ from pgha.status import links
 from pgha.status.state import ClusterState, NodeState
 
 
-def require_primary(state: ClusterState, refused: str) -> NodeState:
-    """refused: what cannot be done without it, as a sentence. Raises Refused where none is seen."""
+def require_primary(state: ClusterState, refused: str = "") -> NodeState:
+    """Return the primary. Raises Refused where none is seen.
+
+    refused: what was not done, as a sentence; "": nothing was changed.
+    """
     if state.primary is not None:
         return state.primary
+    why, remedy = "There is no primary.", "inv status"
     if links.heard_as_primary(state) is not None:
-        raise Refused(f"{links.without_primary(state)}. {refused}", next=AGAIN)
-    if late := might_lead(state):
-        raise Refused(f"{in_no_time(late)} {refused}", next=AGAIN)
-    raise Refused(f"There is no primary. {refused}", next="inv status")
+        why, remedy = f"{links.without_primary(state)}.", AGAIN
+    elif late := might_lead(state):
+        why, remedy = in_no_time(late), AGAIN
+    raise Refused(f"{why} {refused}".rstrip(), next=remedy, unchanged=not refused)
 
 
 def require_not_overtaken(state: ClusterState) -> None:

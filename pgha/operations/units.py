@@ -118,9 +118,10 @@ def plan_units(provision: Provision, seen: Sequence[HostUnits], *, remove: bool 
 def _require(facts: HostUnits, remove: bool) -> None:
     if not facts.booted and not remove:
         raise Refused(
-            f"Cannot set up start at boot: {facts.host} does not use systemd; nothing was changed.",
+            f"Cannot set up start at boot: {facts.host} does not use systemd.",
             details=("Configure the host's init system to `docker start` the containers at boot.",),
             next="inv status",
+            unchanged=True,
         )
     if facts.as_root is not None:
         return
@@ -131,10 +132,10 @@ def _require(facts: HostUnits, remove: bool) -> None:
             next=f'sudo env "PATH=$PATH" "PGHA_ENV=$PGHA_ENV" inv units{flag}',
         )
     raise Refused(
-        f"Only root can change systemd units, and pgha is not root on {facts.host}: nothing was "
-        "changed.",
+        f"Only root can change systemd units, and pgha is not root on {facts.host}.",
         details=("Set SUDO_PASSWORD, or use root as the host's SSH user.",),
         next=f"inv units{flag}",
+        unchanged=True,
     )
 
 

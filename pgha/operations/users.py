@@ -150,9 +150,9 @@ def own_passwords(settings: Settings) -> Operation:
         if away and any(_of_version_0_1(node) for node in state.answering):
             raise Refused(
                 f"{' and '.join(away)} {'are' if len(away) > 1 else 'is'} unreachable and would "
-                "miss the new passwords. (With a newer image, nodes fetch them when they return.) "
-                "Nothing was changed.",
+                "miss the new passwords. (With a newer image, nodes fetch them when they return.)",
                 next="inv status",
+                unchanged=True,
             )
         primary, topology = _primary(state), state.topology
         return Plan(

@@ -94,8 +94,8 @@ def require_sorting(reach: Reach, provision: Provision, primary: str) -> None:
     libraries' one. Nothing is changed."""
     if lines := sorted_otherwise(reach, provision, primary):
         raise Refused(
-            "The new image has different collation versions, which can corrupt existing indexes. "
-            "Nothing was changed.",
+            "The new image has different collation versions, which can corrupt existing indexes.",
             next="see docs/reference/images.md on collation versions",
             details=lines,
+            unchanged=True,
         )

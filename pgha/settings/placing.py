@@ -40,7 +40,7 @@ def place(target: Path, text: str, *, stamp: str = "", force: bool, dry_run: boo
                 target.chmod(0o600)
             return Placed(changed=False)
         if there and not force:
-            raise Occupied(f"{target} already exists and its contents differ; nothing was changed.")
+            raise Occupied(f"{target} already exists and its contents differ.", unchanged=True)
         stamp = stamp or datetime.now(UTC).strftime("%Y%m%dT%H%M%S.%fZ")
         aside = target.with_name(f"{target.name}.{stamp}") if there else None
         if not dry_run:

@@ -33,8 +33,7 @@ def parse_roles(text: str) -> dict[str, Secret]:
     if wrong:
         more = (f"and {len(wrong) - MOST_TOLD} more",) if len(wrong) > MOST_TOLD else ()
         raise Usage(
-            "The list of roles is invalid; nothing was changed.",
-            details=(*wrong[:MOST_TOLD], *more),
+            "The list of roles is invalid.", details=(*wrong[:MOST_TOLD], *more), unchanged=True
         )
     if not found:
         raise Usage("The list contains no roles. Write a name and a password on each line.")

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Protocol, TextIO
 
 from pgha.advice import AGAIN
-from pgha.errors import PghaError, Refused
+from pgha.errors import NOTHING_CHANGED, PghaError, Refused
 from pgha.plain_text import visible, visible_json, wrapped
 from pgha.shown import seconds_shown
 from pgha.tasks.terminal import BOLD, GREEN, RED, animated, coloured, columns_of, rich_console
@@ -199,10 +199,10 @@ class Printer:
         if error.again is not None or error.next == AGAIN:
             next = self.caller.again(*error.again or ())
         if self.caller.as_json:
-            failure = {"ok": False, "error": self.caller.typed(error.message), "next": next}
+            failure = {"ok": False, "error": self.caller.typed(error.summary), "next": next}
             self.document({**failure, "exit_code": error.exit_code, "details": list(details)})
             return
-        self.say(self.caller.typed(error.message), RED)
+        self.say(self.caller.typed(error.summary), RED)
         for detail in details:
             for line in detail.splitlines() or ("",):
                 self.say(f"  {line}")
@@ -213,18 +213,14 @@ class Printer:
         """Ctrl-C or a signal: what was done, and that the same command finishes the work."""
         done = self._progress.done if self._progress else ()
         running = self._progress.running if self._progress else ()
-        error = PghaError("Interrupted: nothing was changed.")
+        error = PghaError("Interrupted.", unchanged=self.caller.task != "status")
         if done or running:
             error = PghaError(
                 "Interrupted: run the same command again to finish.",
                 next=self.caller.again(),
-                details=(
-                    *(f"Already done: {title}." for title in done),
-                    *(f"Interrupted: {title}." for title in running),
-                ),
+                details=tuple(f"Interrupted: {title}." for title in running),
             )
-        elif self.caller.task == "status":
-            error = PghaError("Interrupted.")
+            error.add_done(done, first=True)
         self.error(error)
 
     def unexpected(self, kept_in: str, error: Exception) -> None:
@@ -257,9 +253,10 @@ class Printer:
         yes = self.caller.again("--yes")
         if not self._is_interactive:
             raise Refused(
-                "Nothing was changed: confirmation requires a terminal or --yes. The prompt "
+                "Confirmation requires a terminal or --yes. The prompt "
                 f'would have been: "{sentence(plan.loses)}"',
                 next=yes,
+                unchanged=True,
             )
         self.say(f"{plan.title}.")
         self.say(sentence(plan.loses), RED)
@@ -268,9 +265,9 @@ class Printer:
         answer = sys.stdin.readline().strip()
         if plan.to_type and answer != plan.to_type:
             # No advice of --yes here: a slip must not lead past the question.
-            raise Refused(f"You did not type {plan.to_type}; nothing was changed.", next=AGAIN)
+            raise Refused(f"You did not type {plan.to_type}.", next=AGAIN, unchanged=True)
         if not plan.to_type and answer.lower() not in ("y", "yes"):
-            raise Refused("You did not answer yes; nothing was changed.", next=yes)
+            raise Refused("You did not answer yes.", next=yes, unchanged=True)
         if self._progress is not None:
             self._progress.reopen()
         return True
@@ -320,7 +317,7 @@ def plan_lines(plan: Plan, state: ClusterState, caller: Caller) -> Iterator[str]
     if not plan.stages:
         yield sentence(plan.title)
         yield from map(caller.typed, plan.notes)
-        yield "Nothing was changed."
+        yield NOTHING_CHANGED
         return
     yield plan.title
     for number, stage in enumerate(plan.stages, 1):
@@ -337,7 +334,7 @@ def plan_lines(plan: Plan, state: ClusterState, caller: Caller) -> Iterator[str]
     stated = " ".join((plan.loses, *plan.notes))
     yield from (effect.message for effect in plan.effects if effect.message not in stated)
     yield from map(caller.typed, plan.notes)
-    yield "Nothing was changed."
+    yield NOTHING_CHANGED
 
 
 def _command_lines(step: Step, state: ClusterState, indent: str) -> Iterator[str]:

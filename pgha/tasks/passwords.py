@@ -105,7 +105,7 @@ def _asked() -> str:
     except EOFError:
         raise Usage("No password was given.") from None
     if first != second:
-        raise Usage("The passwords do not match; nothing was changed.")
+        raise Usage("The passwords do not match.", unchanged=True)
     return first
 
 

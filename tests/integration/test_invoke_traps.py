@@ -606,7 +606,7 @@ def test_a_signal_ends_a_command_in_a_sentence(desk: Desk, program: str, number:
     out, err = process.communicate(timeout=LIMIT_S)
     assert process.returncode == 1
     assert err.startswith("Cluster traps-")
-    assert (out, err.splitlines()[1:]) == ("", ["Interrupted: nothing was changed."])
+    assert (out, err.splitlines()[1:]) == ("", ["Interrupted. Nothing was changed."])
 
 
 @first_line
@@ -616,7 +616,7 @@ def test_with_json_an_interruption_is_a_document(desk: Desk) -> None:
     wait_for(started, process)
     process.send_signal(signal.SIGTERM)
     out, err = process.communicate(timeout=LIMIT_S)
-    assert json.loads(out)["error"] == "Interrupted: nothing was changed."
+    assert json.loads(out)["error"] == "Interrupted. Nothing was changed."
     assert err == ""
 
 
@@ -725,7 +725,7 @@ def test_at_a_terminal_ctrl_c_at_the_question_for_a_password_changes_nothing(des
         os.write(screen, b"\x03")
         rest = read_until(screen, b"")
         assert process.wait(LIMIT_S) == 1
-        assert b"Interrupted: nothing was changed." in rest
+        assert b"Interrupted. Nothing was changed." in rest
         assert b"Traceback" not in rest
 
 

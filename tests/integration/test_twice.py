@@ -26,7 +26,7 @@ def nothing_happens(cluster: RealCluster, *words: str, says: str) -> None:
 def test_init(cluster: RealCluster) -> None:
     before = cluster.fingerprint()
     done = cluster.inv("init", check=3)
-    assert "nothing was changed" in done.stderr
+    assert "Nothing was changed." in done.stderr
     assert "node-0 on localhost already has data" in done.stderr
     assert cluster.fingerprint() == before
 

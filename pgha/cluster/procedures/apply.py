@@ -123,7 +123,7 @@ class Applying:
         is_new = any(pair.new_server_settings for pair in pairs.values())
         if is_new and (mistakes := check_server_settings(reach, provision)):
             raise Refused(
-                "PostgreSQL cannot use its new settings; nothing was changed.", details=mistakes
+                "PostgreSQL cannot use its new settings.", details=mistakes, unchanged=True
             )
         due = next_round(state, provision, pairs, certificates)
         work, self._goes_on = due.work, not due.last

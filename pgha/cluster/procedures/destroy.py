@@ -118,9 +118,10 @@ def _ship(context: Context, state: ClusterState, primary: str) -> None:
         ship_newest(context.access, state, primary)
     except Failed as error:
         raise Refused(
-            "Could not upload the latest WAL to the repository; nothing was changed.",
+            "Could not upload the latest WAL to the repository.",
             next="inv status",
             details=(error.message, "To skip the WAL upload, run inv stop, then destroy again."),
+            unchanged=True,
         ) from error
 
 

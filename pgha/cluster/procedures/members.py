@@ -136,9 +136,10 @@ def other_members(access: Access) -> Others | None:
         wide.close()
         lines = (f"{name} lists {', '.join(each.names)}." for name, each in lists.items())
         raise Refused(
-            "The nodes disagree about cluster membership; nothing was changed.",
+            "The nodes disagree about cluster membership.",
             next="inv status",
             details=tuple(lines),
+            unchanged=True,
         )
     now, moves = found
     if left:
@@ -201,9 +202,10 @@ def require_a_way(settings: Settings, state: ClusterState, gone: tuple[str, ...]
         if silent and is_heard(state, name):
             raise Refused(
                 f"Cannot remove {name}: it is still running but unreachable over SSH, so pgha "
-                "cannot stop it. Nothing was changed.",
+                "cannot stop it.",
                 details=(f"Specify its SSH address: LEAVING_SSH={name}=[USER@]HOST[:PORT].",),
                 next="add that line to the env file, then inv apply",
+                unchanged=True,
             )
 
 

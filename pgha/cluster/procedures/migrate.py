@@ -157,7 +157,7 @@ def _seen(
     try:
         document = result_of(call, home, answer)
     except VerbError as error:
-        raise Refused(f"{error.sentence} Nothing was changed.") from error
+        raise Refused(error.sentence, unchanged=True) from error
     except CommandFailed as error:
         message = f"{home} cannot inspect the source server: {answer.stderr.strip()}"
         raise Failed(message, next="inv build") from error

@@ -114,8 +114,9 @@ def _same_hosts(path: Path, wanted: tuple[Destination, ...], *, one_node: bool) 
             ", ".join(map(str, found)) or f"this machine only, with {count} node{'s' * (count > 1)}"
         )
         raise Refused(
-            f"env/{path.name} already exists (hosts: {hosts}); nothing was changed.",
+            f"env/{path.name} already exists (hosts: {hosts}).",
             details=("Choose a different name for a new cluster, or edit that file.",),
+            unchanged=True,
         )
     return settings
 

@@ -61,8 +61,8 @@ class NewHosts:
         if overridden := [name for name in edits if name in source.environ]:
             raise Refused(
                 f"`{self._command}` must change {' and '.join(overridden)} in {source.shown}, but "
-                "your shell or SECRETS_COMMAND overrides the file. Remove the override. Nothing "
-                "was changed."
+                "your shell or SECRETS_COMMAND overrides the file. Remove the override.",
+                unchanged=True,
             )
         self._edits |= edits
         text = decoded(source.with_values(self._edits))
@@ -152,11 +152,11 @@ def _published(context: Context, site: Site, name: str) -> dict[str, str]:
         kind = "public" if is_public(was) else "private"
         raise Refused(
             f"PUBLISH lists the old host's address, {was}. pgha cannot choose a replacement, "
-            f"because the new host {name} has {' and '.join(best) or 'no ' + kind + ' address'}. "
-            "Nothing was changed.",
+            f"because the new host {name} has {' and '.join(best) or 'no ' + kind + ' address'}.",
             details=(
                 f"In PUBLISH, replace {was} with the name of an interface on {name} (such as "
                 "eth1), then retry.",
             ),
+            unchanged=True,
         )
     return {"PUBLISH": ",".join((*settings.publish[:index], *best, *settings.publish[index + 1 :]))}

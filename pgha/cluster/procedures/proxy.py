@@ -75,8 +75,9 @@ def _require_ours(file: Path) -> None:
         raise Refused(f"Could not read {file}: {error.strerror}.") from None
     if is_foreign:
         raise Refused(
-            f"{file} exists and was not written by pgha. Nothing was changed.",
+            f"{file} exists and was not written by pgha.",
             next="choose an empty directory for --write",
+            unchanged=True,
         )
 
 

@@ -67,8 +67,9 @@ def cancel_reboot(context: Context, *, dry_run: bool) -> Outcome:
 def _require_hosts(access: Access) -> None:
     if not access.topology.swarm:
         raise Refused(
-            "A rolling reboot is impossible with all nodes on this machine. Nothing was changed.",
+            "A rolling reboot is impossible with all nodes on this machine.",
             next="inv stop, reboot this machine, then inv start",
+            unchanged=True,
         )
     if held_here(access.topology) is not None:
         raise Refused("Cannot reboot inside `with cluster.locked()`: the lock would be lost.")

@@ -52,9 +52,9 @@ def write_report(
     path = Path(to or ".", name) if os.path.isdir(to or ".") else Path(to or name)
     if os.path.lexists(path):
         raise Refused(
-            f"{path} already exists; nothing was changed. Choose another file name, or omit --to "
-            "to have one generated.",
+            f"{path} already exists. Choose another file name, or omit --to to have one generated.",
             next="inv report",
+            unchanged=True,
         )
     allowlist = None if include_data else OwnMessages(_names(context))
     redactor = Redactor(_secrets(context), allowlist)

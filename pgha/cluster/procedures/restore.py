@@ -199,9 +199,10 @@ def _ship_newest(
         needs_it = target.kind in ("", "time") and not has_it
         if (needs_it and not target.accepts_loss) or foreign:
             raise Refused(
-                "Could not upload the latest WAL to the repository; nothing was changed.",
+                "Could not upload the latest WAL to the repository.",
                 next="inv backups",
                 details=(error.message, f"Use an earlier time or --to latest {staging.ACCEPT}."),
+                unchanged=True,
             ) from error
         tell(f"The latest WAL is not in the repository: {error.message}")
         return None

@@ -66,9 +66,9 @@ def restore_into(
     written = _apart(access, file, file_text(file.path, file.shown)) if exists(file.path) else None
     if one_node and written and not topology(written).has_one_node:
         raise Refused(
-            f"--one-node conflicts with {file.shown}, which lists several nodes. Nothing was "
-            "changed.",
+            f"--one-node conflicts with {file.shown}, which lists several nodes.",
             details=(ANOTHER_NAME,),
+            unchanged=True,
         )
     origin = replace(find(access, target, said, dry_run=dry_run), before="")
     content = (
@@ -81,8 +81,9 @@ def restore_into(
     if settings.postgres_version != major:
         raise Refused(
             f"The recovery target needs PostgreSQL {major}, but the existing file {file.shown} "
-            f"has POSTGRES_VERSION={settings.postgres_version}. Nothing was changed.",
+            f"has POSTGRES_VERSION={settings.postgres_version}.",
             details=(ANOTHER_NAME,),
+            unchanged=True,
         )
     request = CopyRequest(access.topology.cluster, f"{to} {life}" if life else to, replaces)
     # The original's current contents stand in for those of the backup.

@@ -121,9 +121,6 @@ def _resumable(done: Sequence[StepDone]) -> Iterator[None]:
         with after(done):
             yield
     except PghaError as error:
-        if done:
-            error.message = error.message.replace("; nothing was changed", "")
-            error.details = tuple(d for d in error.details if d != "Nothing was changed.")
         if error.next in ("", "inv build", "inv init", "inv units"):
             error.next = AGAIN
         raise

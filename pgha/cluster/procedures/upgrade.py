@@ -19,7 +19,7 @@ from pgha.commands import scram
 from pgha.commands.base import Secret
 from pgha.commands.postgres import quote_literal
 from pgha.commands.session import SILENT
-from pgha.errors import Failed, PghaError, Refused
+from pgha.errors import ALREADY_DONE, Failed, PghaError, Refused
 from pgha.images.inputs import about_testing
 from pgha.limits import BACKUP_S, DATABASE_S, SETTLES_PAUSE_S, SQL_S
 from pgha.operations.backup import run_of
@@ -59,7 +59,7 @@ def upgrade(
     if course is None or course.is_finished:
         whole = anew()
     elif rehearses:
-        raise Refused(f"{course.unfinished} Nothing was changed.", next=course.remedy)
+        raise Refused(course.unfinished, next=course.remedy, unchanged=True)
     elif not course.goes_back:
         whole = _finish(context, course, dry_run=dry_run)
     else:
@@ -170,8 +170,8 @@ def _prepared(
         question = Plan(title, loses=" ".join(notes), effects=effects)
         if not (confirm and confirm(question)):
             raise Refused(
-                "You did not confirm the upgrade, so nothing was changed. The prompt was: "
-                f'"{question.loses}"'
+                f'You did not confirm the upgrade. The prompt was: "{question.loses}"',
+                unchanged=True,
             )
         context.listener.said(question.loses)
         whole = replace(whole, plan=replace(question, stages=whole.plan.stages))
@@ -258,8 +258,9 @@ def _finish(context: Context, course: Course, *, dry_run: bool) -> Outcome:
     if context.settings.postgres_version != mark.new:
         raise Refused(
             f"{course.unfinished} Set POSTGRES_VERSION={mark.new} to finish it, or roll it back "
-            "with --back. Nothing was changed.",
+            "with --back.",
             next=f"set POSTGRES_VERSION={mark.new} in the env file, then {FORWARD}, or {BACK}",
+            unchanged=True,
         )
     plan = partial(forward.go_on, provision=context.access.provision)
     if dry_run:
@@ -296,14 +297,14 @@ def _unfinished(mark: Upgrade) -> Iterator[None]:
         first = error.next not in ("", "inv status", FORWARD)
         raise Failed(
             f"The cluster is on PostgreSQL {mark.new}, but its upgrade is not finished.",
-            details=(error.message.replace(" Nothing was changed.", ""), *_causes(error)),
+            details=(error.message, *_causes(error)),
             next=f"{error.next}, then {FORWARD}" if first else FORWARD,
         ) from error
 
 
 def _causes(error: PghaError) -> tuple[str, ...]:
     """Return its details without the dozens of steps that were done."""
-    return tuple(x for x in error.details if not x.startswith("Already done"))
+    return tuple(x for x in error.details if not x.startswith(ALREADY_DONE))
 
 
 def _await_backups(context: Context) -> ClusterState:

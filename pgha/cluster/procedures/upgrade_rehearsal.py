@@ -34,7 +34,7 @@ def rehearse(context: Context, state: ClusterState, old: int, *, by_dump: bool) 
         n.name for n in state.nodes if not image_of(reach.host(n.name), provision.image)
     ]:
         message = f"{', '.join(without)}: the image {provision.image} is missing."
-        raise Refused(f"{message} Nothing was changed.", next="inv build")
+        raise Refused(message, next="inv build", unchanged=True)
     facts = context.access.world.nodes.query(primary, verbs.UpgradeFacts(), DATABASE_S)
     against_dump = tuple(planning.against_dump(state, facts))
     _require_none(
@@ -72,7 +72,7 @@ def owner_code(context: Context, state: ClusterState) -> dict[str, list[str]]:
 
 def _require_none(*obstacles: str) -> None:
     if obstacles:
-        raise Refused("The cluster cannot be upgraded yet. Nothing was changed.", details=obstacles)
+        raise Refused("The cluster cannot be upgraded yet.", details=obstacles, unchanged=True)
 
 
 def _tried(context: Context, primary: str, old: int, *, by_dump: bool) -> tuple[Outcome, Rehearsed]:

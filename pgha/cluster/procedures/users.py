@@ -82,8 +82,9 @@ def renew_own_passwords(context: Context, *, dry_run: bool) -> Outcome:
         raise Usage("Cannot save new passwords: no env file is in use.")
     if shell := " ".join(name for name in _OWN if name in source.overridden):
         raise Refused(
-            f"Your shell exports {shell}, which overrides {source.shown}. Nothing was changed.",
+            f"Your shell exports {shell}, which overrides {source.shown}.",
             next=f"unset {shell}",
+            unchanged=True,
         )
     settings, values = source.renewed(context.settings)
 

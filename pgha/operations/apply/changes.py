@@ -143,9 +143,9 @@ def _as_taken(state: ClusterState, pair: Pair) -> Pair:
     untold = node.kind is Kind.DATA and differ and not now.contexts
     if untold and node is state.primary:
         raise Refused(
-            f"PostgreSQL on {node.name} did not report which new settings need a restart. Nothing "
-            "was changed.",
+            f"PostgreSQL on {node.name} did not report which new settings need a restart.",
             next="inv status",
+            unchanged=True,
         )
     starting = untold or node.container in NOT_RUNNING
     return replace(pair, now=replace(now, runs=False)) if starting else pair

@@ -43,9 +43,10 @@ def require_met(required: Sequence[Requirement], now: ImageContents, new: ImageC
             {"LOCALES" if n.kind == LOCALE else "EXTRA_PACKAGES" for n, *_ in broken}
         )
         raise Refused(
-            "The new image lacks something that a database uses. Nothing was changed.",
+            "The new image lacks something that a database uses.",
             details=tuple(dict.fromkeys(_explained(*row) for row in broken)),
             next=f"add it to {' and '.join(variables)}, then inv build, then inv apply",
+            unchanged=True,
         )
 
 
@@ -69,8 +70,9 @@ def require_nothing_removed(why: str, advice: str, now: ImageContents, new: Imag
         names = [f"{name} ({package})" if package else name for name, package in removed]
         raise Refused(
             f"The new image lacks extensions that may be in use: {list_shown(names)}. pgha cannot "
-            f"check that, because {why}. Nothing was changed.",
+            f"check that, because {why}.",
             next=f"keep their packages in EXTRA_PACKAGES, or {advice}",
+            unchanged=True,
         )
 
 

@@ -139,29 +139,32 @@ def require_ready(state: ClusterState, now: Electorate, wanted: Electorate) -> N
     for node in stay:
         if not node.answers:
             raise Refused(
-                f"Cannot add or remove nodes. {node.name}: {node.silence}. Nothing was changed.",
+                f"Cannot add or remove nodes. {node.name}: {node.silence}.",
                 next="inv status",
+                unchanged=True,
             )
         # After a failover on the way it and the new primary may not list each other yet.
         known = _knows(node.report, primary.name) and _knows(primary.report, node.name)
         if node is not primary and known and not state.streams(node.name):
             raise Refused(
                 f"Cannot add or remove nodes while {node.name} is not replicating from "
-                f"{primary.name}. Nothing was changed.",
+                f"{primary.name}.",
                 next="revert the node list in the env file, then inv recovery",
+                unchanged=True,
             )
     if primary.report is not None and primary.report.assignment.voters:
         raise Refused(
             f"{primary.name} was promoted with --force, and some nodes have not rejoined since. "
-            "They must rejoin before you add or remove nodes. Nothing was changed.",
+            "They must rejoin before you add or remove nodes.",
             next="revert the node list in the env file, then inv recovery",
+            unchanged=True,
         )
     old = [n.name for n in stay if n.report and n.report.agent and not n.report.agent.members]
     if old:
         raise Refused(
-            f"The image of {old[0]} is too old to support adding or removing nodes. Nothing was "
-            "changed.",
+            f"The image of {old[0]} is too old to support adding or removing nodes.",
             next="revert the node list in the env file, then inv build, then inv apply",
+            unchanged=True,
         )
 
 

@@ -21,8 +21,9 @@ def require_one_by_one(whole: tuple[Change, ...]) -> None:
     if whole:
         names = ", ".join(change.name for change in merged(whole))
         raise Refused(
-            f"These changes require stopping the whole cluster: {names}. Nothing was changed.",
+            f"These changes require stopping the whole cluster: {names}.",
             next="inv stop, then inv apply, then inv start",
+            unchanged=True,
         )
 
 
@@ -30,9 +31,10 @@ def require_any(pairs: Mapping[str, Pair]) -> None:
     """Raise Refused if no node that the settings name was ever made."""
     if not any(pair.now.made or pair.now.files for pair in pairs.values()):
         raise Refused(
-            f"Found no cluster containers or files for {', '.join(pairs)}. Nothing was changed.",
+            f"Found no cluster containers or files for {', '.join(pairs)}.",
             details=("If you meant to create a new cluster, run `inv init`.",),
             next="if the cluster exists, put its current nodes back in the env file",
+            unchanged=True,
         )
 
 
@@ -44,14 +46,13 @@ def require_changeable(pairs: Mapping[str, Pair], version: int) -> None:
     has = {int(text) for p in pairs.values() if (text := p.now.files.get(VERSION, "").strip())}
     if len(lines) == 1 and has and max(has) < version:
         message = f"The cluster has PostgreSQL {max(has)}, but the env file specifies {version}."
-        raise Refused(
-            f"{message} Upgrade PostgreSQL first; nothing was changed.", next="inv upgrade"
-        )
+        raise Refused(f"{message} Upgrade PostgreSQL first.", next="inv upgrade", unchanged=True)
     if lines:
         raise Refused(
-            "These settings cannot be changed after a cluster is created; nothing was changed.",
+            "These settings cannot be changed after a cluster is created.",
             next="restore the cluster's current values in the env file",
             details=tuple(lines),
+            unchanged=True,
         )
 
 
@@ -62,16 +63,17 @@ def require_empty(state: ClusterState, names: Iterable[str]) -> None:
         if report is None and node.container is ContainerStatus.STOPPED:
             raise Refused(
                 f"Cannot safely replace {name}'s stopped container: any tablespace inside it "
-                f"would be lost, and pgha could not check. Reason: {node.silence}. Nothing was "
-                "changed.",
+                f"would be lost, and pgha could not check. Reason: {node.silence}.",
                 next="inv status",
+                unchanged=True,
             )
         if report is not None and report.tablespaces_outside:
             raise Refused(
                 f"The container of {name} must be replaced, which would delete the tablespace in "
-                f"{report.tablespaces_outside[0]}. Move its tables first. Nothing was changed.",
+                f"{report.tablespaces_outside[0]}. Move its tables first.",
                 next=f"move the tables to a tablespace under {paths.VOLUME}: ALTER TABLE ALL IN "
                 "TABLESPACE … SET TABLESPACE …",
+                unchanged=True,
             )
 
 
@@ -80,8 +82,9 @@ def require_image(provision: Provision, pairs: Mapping[str, Pair]) -> None:
     without = [name for name, pair in pairs.items() if not pair.now.newest]
     if without:
         raise Refused(
-            f"{', '.join(without)}: the image {provision.image} is missing. Nothing was changed.",
+            f"{', '.join(without)}: the image {provision.image} is missing.",
             next="inv build",
+            unchanged=True,
         )
 
 
@@ -91,23 +94,25 @@ def require_all(state: ClusterState) -> None:
     silent = [n for n in state.nodes if not n.answers and n.container not in NOT_RUNNING]
     if silent:
         raise Refused(
-            f"{silent[0].name} is not responding: {silent[0].silence}. Nothing was changed.",
+            f"{silent[0].name} is not responding: {silent[0].silence}.",
             next="inv status",
+            unchanged=True,
         )
-    primary = require_primary(state, "Nothing was changed.")
+    primary = require_primary(state)
     if state.overtaken:
         raise Refused(
-            f"A failover away from {primary.name} was started but not finished. Nothing was "
-            "changed.",
+            f"A failover away from {primary.name} was started but not finished.",
             next="inv failover",
+            unchanged=True,
         )
     others = [n.name for n in state.answering if n is not primary]
     astray = [name for name in others if not state.streams(name)]
     if astray:
         raise Refused(
             f"{astray[0]} is not replicating from {primary.name}, so apply cannot safely restart "
-            "other nodes. Nothing was changed.",
+            "other nodes.",
             next="inv recovery",
+            unchanged=True,
         )
 
 
@@ -119,11 +124,12 @@ def require_level(state: ClusterState, provision: Provision) -> None:
     if slots and not logical.is_logical(provision.server.text):
         raise Refused(
             "The new settings lower wal_level, but these replication slots need wal_level = "
-            f"logical: {', '.join(slots)}. Nothing was changed.",
+            f"logical: {', '.join(slots)}.",
             next="DROP SUBSCRIPTION …, or SELECT pg_drop_replication_slot('…')",
+            unchanged=True,
         )
 
 
 def require_unexposed(provision: Provision) -> None:
     if found := (*exposed(provision.settings), *without_address(provision.topology.nodes)):
-        raise Refused(" ".join((*found, "Nothing was changed.")))
+        raise Refused(" ".join(found), unchanged=True)

@@ -43,9 +43,10 @@ def loses(
     if missing := " and ".join(name for name in passwords if name in public):
         raise Refused(
             f"{doubts.file} does not set {missing}, so the cluster would revert to the publicly "
-            "known default password. Nothing was changed.",
+            "known default password.",
             details=("Add the cluster's password to the file, or generate new passwords:",),
             next="inv passwords",
+            unchanged=True,
         )
     backed_up = any(node_values(pair.now.files).get("backups") for pair in pairs.values())
     ends = "Backups will stop. Data written from now on cannot be restored."

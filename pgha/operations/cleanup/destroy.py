@@ -69,8 +69,9 @@ class Removal:
             if host.unread:
                 raise Refused(
                     f"Cannot check which cluster owns {in_words(host.unread)}. The check needs a "
-                    f"pgha image, and {host.host} has none; nothing was changed.",
+                    f"pgha image, and {host.host} has none.",
                     next="inv build" if host.engine else "inv setup --dry-run",
+                    unchanged=True,
                 )
         found = [
             line for h, n in self._nodes for line in ownership.objections(h, n, self.provision)
@@ -78,12 +79,13 @@ class Removal:
         if found:
             raise Refused(
                 f"Cannot delete the data of {self._cluster}: some directories may belong to "
-                "another cluster or container; nothing was changed.",
+                "another cluster or container.",
                 next="inv config",
                 details=(
                     *dict.fromkeys(found),
                     "To remove the cluster but keep its directories, run destroy without --data.",
                 ),
+                unchanged=True,
             )
 
     def stages(self) -> tuple[Stage, ...]:

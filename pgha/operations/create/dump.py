@@ -151,10 +151,11 @@ def require_same_rows(facts: Mapping[str, Any]) -> None:
     if differing := tuple(left_out.other_rows(facts)):
         raise Refused(
             "Cannot finish the migration: an earlier --take-over stopped replication, and this "
-            "cluster's rows now differ from the source server's. Nothing was changed.",
+            "cluster's rows now differ from the source server's.",
             next="to discard this copy and start over: inv stop, then this command with --follow "
             "-f instead of --take-over",
             details=differing,
+            unchanged=True,
         )
 
 

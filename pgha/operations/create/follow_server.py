@@ -67,9 +67,10 @@ def original(
     """
     if found := tuple(_obstacles(document, settings, offered)):
         raise Refused(
-            "The source server cannot be replicated with --follow. Nothing was changed.",
+            "The source server cannot be replicated with --follow.",
             next="inv init --from URI copies it with pg_dump",
             details=found,
+            unchanged=True,
         )
     files = document["files"]
     return Original(
@@ -138,12 +139,13 @@ def begin(
     # To `empty_nodes` what an interrupted `init` has left is no obstacle, even if it is in use.
     if not force and any(may_have_served(state, site, n) for n in provision.topology.nodes):
         raise Refused(
-            "The nodes already contain cluster data. Nothing was changed.",
+            "The nodes already contain cluster data.",
             next="inv status",
             details=(
                 "To start over, run inv stop, then repeat `init` with -f. The data will be "
                 "moved to aside/ subdirectories, not deleted.",
             ),
+            unchanged=True,
         )
     made = init.empty_nodes(state, site, provision, birth, force=force)
     return _following(state, theirs, made.stages, made.notes)
@@ -154,7 +156,7 @@ def go_on(state: ClusterState, provision: Provision, theirs: Original) -> Plan:
     _require_same(state, theirs)
     if _has_left(state, state.topology.home):
         raise Refused(
-            "Cannot use --follow after --take-over began. Nothing was changed.", next=TAKE_OVER
+            "Cannot use --follow after --take-over began.", next=TAKE_OVER, unchanged=True
         )
     return _following(state, theirs, _containers(state, provision), ())
 
@@ -235,12 +237,13 @@ def _require_ready(state: ClusterState, theirs: Original) -> None:
         follows = _mirror(state, node.name) and state.node(node.name).role is Role.STANDBY
         if not follows and not _has_left(state, node.name):
             raise Refused(
-                f"{node.name} is not replicating from the source. Nothing was changed.", next=FOLLOW
+                f"{node.name} is not replicating from the source.", next=FOLLOW, unchanged=True
             )
     if theirs.prepared:
         raise Refused(
-            "Cannot migrate: the source server has prepared transactions. Nothing was changed.",
+            "Cannot migrate: the source server has prepared transactions.",
             next="commit or roll back the transactions in pg_prepared_xacts on the source server",
+            unchanged=True,
         )
 
 
@@ -250,8 +253,9 @@ def _require_same(state: ClusterState, theirs: Original) -> None:
         data = node.report.data if node.report else None
         if data is not None and data.system_identifier != theirs.identifier:
             raise Refused(
-                f"{node.name} is not a copy of the server given in --from. Nothing was changed.",
+                f"{node.name} is not a copy of the server given in --from.",
                 next="inv status",
+                unchanged=True,
             )
 
 

@@ -196,9 +196,9 @@ def _in_use(
     if state.primary is not None and names and (state.primary.name in names or not force):
         if state.overtaken:
             raise Refused(
-                "Cannot resume init until an interrupted failover is finished; nothing was "
-                "changed.",
+                "Cannot resume init until an interrupted failover is finished.",
                 next="inv failover",
+                unchanged=True,
             )
         return state.primary
     served = tuple(n.name for n in begun if may_have_served(state, site, n))
@@ -208,8 +208,9 @@ def _in_use(
     if silent:
         raise Refused(
             f"Cannot resume the interrupted init: {silent[0]} is not responding, and may hold "
-            "data that clients have written since; nothing was changed.",
+            "data that clients have written since.",
             next="inv status",
+            unchanged=True,
         )
     try:
         last = last_primary(state)
@@ -219,8 +220,9 @@ def _in_use(
     if last.name not in names:
         raise Refused(
             f"Cannot resume the interrupted init: {last.name} has since run as the primary and "
-            "may hold client data; nothing was changed.",
+            "may hold client data.",
             next="inv start",
+            unchanged=True,
         )
     return last
 
@@ -283,13 +285,14 @@ def _require_no_cluster(state: ClusterState, site: Site, found: tuple[str, ...])
     replaced = any(begun_with_force(site, n) for n in topology.nodes)
     if runs or (any(has_database(site, n) for n in made) and not replaced):
         raise Refused(
-            f"The cluster {topology.cluster} already exists; nothing was changed.",
+            f"The cluster {topology.cluster} already exists.",
             next="inv status" if runs else "inv start",
             details=(
                 *found,
                 "To start over, stop the cluster and rerun with -f. The existing data will be "
                 "moved aside.",
             ),
+            unchanged=True,
         )
 
 
@@ -299,9 +302,7 @@ def _refusal(found: tuple[str, ...], still_with_force: bool) -> Refused:
     remedy = next(named, "" if still_with_force else "inv init -f")
     count = "this problem" if len(found) == 1 else f"these {len(found)} problems"
     return Refused(
-        f"Cannot create the cluster because of {count}; nothing was changed.",
-        next=remedy,
-        details=found,
+        f"Cannot create the cluster because of {count}.", next=remedy, details=found, unchanged=True
     )
 
 

@@ -105,12 +105,12 @@ class Catalog:
         """Return a database that must be there. Raises Refused."""
         found = self.databases.get(name)
         if found is None:
-            raise Refused(f"There is no database {name}. Nothing was changed.", next="inv db.list")
+            raise Refused(f"There is no database {name}.", next="inv db.list", unchanged=True)
         if found.unfinished:
             raise Refused(
-                f"An earlier db.create of {name} did not finish. Run it again. Nothing was "
-                "changed.",
+                f"An earlier db.create of {name} did not finish. Run it again.",
                 next=f"inv db.create {shlex.quote(name)} --owner {shlex.quote(found.owner)}",
+                unchanged=True,
             )
         return found
 
@@ -193,7 +193,7 @@ def check_name(name: str, *, but: tuple[str, ...] = SYSTEM) -> None:
     except ValueError as error:
         raise Usage(str(error)) from None
     if name in but:
-        raise Refused(f"{name} is a system database. Nothing was changed.", next="inv db.list")
+        raise Refused(f"{name} is a system database.", next="inv db.list", unchanged=True)
 
 
 def unused_name(stem: str, suffix: str, taken: Mapping[str, object]) -> str:

@@ -59,9 +59,9 @@ def db_create(wanted: Wanted, psql: Psql, catalog: Catalog, state: ClusterState)
     found = catalog.databases.get(name)
     if found is not None and found.owner != owner:
         raise Refused(
-            f"The database {name} already exists and is owned by {found.owner}, not {owner}. "
-            "Nothing was changed.",
+            f"The database {name} already exists and is owned by {found.owner}, not {owner}.",
             next="inv db.list",
+            unchanged=True,
         )
     sets = wanted.sets_password(catalog)
     planned = stages(

@@ -29,7 +29,7 @@ def db_delete(name: str, psql: Psql, catalog: Catalog) -> Plan:
                 f"Database {name} does not exist; drop the roles left by deleted databases",
                 stages(groups),
             )
-        raise Refused(f"There is no database {name}. Nothing was changed.", next="inv db.list")
+        raise Refused(f"There is no database {name}.", next="inv db.list", unchanged=True)
     # FORCE ends the sessions, also those that Pgpool-II and PgBouncer keep; new ones wait.
     drop = psql.run(f"DROP DATABASE {quote_identifier(name)} WITH (FORCE)")
     left_over = staging_name(name) in catalog.databases

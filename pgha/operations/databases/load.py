@@ -68,8 +68,9 @@ def prepare(found: DatabaseEntry, psql: Psql, *, has_objects: bool) -> Plan:
     if found.replicated:
         raise Refused(
             f"{name} has a logical replication slot or subscription, which db.load would lose. "
-            "Drop it first. Nothing was changed.",
+            "Drop it first.",
             next=f"inv psql {shlex.quote(name)}",
+            unchanged=True,
         )
     make = psql.run(
         f"CREATE DATABASE {staging_name(name)} TEMPLATE template0 CONNECTION LIMIT 0"

@@ -68,9 +68,10 @@ def user_with_rights(
     role = catalog.roles.get(name)
     if role is not None and not has_password:
         raise Refused(
-            f"The role {name} already exists with a different password. Nothing was changed.",
+            f"The role {name} already exists with a different password.",
             details=("Retry with the role's current password, or reset the password first.",),
             next=f"inv user.password {shlex.quote(name)}",
+            unchanged=True,
         )
     taken: dict[str, object] = dict(catalog.roles)
     steps, groups = list[Step](), list[str]()

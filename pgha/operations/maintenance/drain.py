@@ -49,11 +49,9 @@ def drain(state: ClusterState, provision: Provision, wanted: Drain) -> tuple[str
     if _rest_of_move(state, name).stages:
         rest = Turn(partial(_rest_of_move, name=name), hold=True)
         return f"Drain {name}", Work((), (rest, replace(move, later=True), stop), notes, loses)
-    primary = require_primary(state, "Nothing was changed.")
+    primary = require_primary(state)
     if not node.answers:
-        raise Refused(
-            f"Cannot drain {name} ({node.silence}). Nothing was changed.", next="inv status"
-        )
+        raise Refused(f"Cannot drain {name} ({node.silence}).", next="inv status", unchanged=True)
     require_spare(state, name)
     return f"Drain {name}", Work((), (move, stop) if node is primary else (stop,), notes, loses)
 

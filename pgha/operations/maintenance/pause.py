@@ -45,9 +45,9 @@ def require_image(state: ClusterState, purpose: str) -> None:
     """Raise Refused if a node's image is from before `pause` and `drain`."""
     if old := [n.name for n in state.answering if n.report and not n.report.knows_maintenance]:
         raise Refused(
-            f"The image on {' and '.join(old)} is too old to support {purpose}. Nothing was "
-            "changed.",
+            f"The image on {' and '.join(old)} is too old to support {purpose}.",
             next="inv build, then inv apply",
+            unchanged=True,
         )
 
 
@@ -61,8 +61,9 @@ def pause(state: ClusterState, for_s: int, by: str, reason: str) -> Plan:
     if len(away) >= state.topology.majority:
         raise Refused(
             f"Cannot pause automatic failover: {' and '.join(away)} are unreachable and could "
-            "elect a primary on their own. Nothing was changed.",
+            "elect a primary on their own.",
             next="inv status",
+            unchanged=True,
         )
     action = verb(verbs.Pause(for_s, by, reason=reason))
     steps = tuple(

@@ -49,7 +49,7 @@ def begin(state: ClusterState, boots: Mapping[str, str]) -> Plan:
         for drain in drains_of(state).nodes:
             if drain.reason != REASON:
                 why = f"{described(drain)} End the drain first."
-                raise Refused(f"{why} Nothing was changed.", next=end_drain(drain.node))
+                raise Refused(why, next=end_drain(drain.node), unchanged=True)
         return Plan(f"Resume the rolling reboot (remaining: {', '.join(left)})")
     require_image(state, "a reboot")
     require_undrained(state)

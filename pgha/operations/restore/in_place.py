@@ -67,8 +67,9 @@ def layout(state: ClusterState, source: Origin, *, deletes: bool) -> Layout:
 def _no_room(source: Origin, details: tuple[str, ...]) -> Refused:
     need = size_shown(source.size_bytes + SPARE_BYTES)
     error = Refused(
-        f"The restore needs {need} of free disk space on each node; nothing was changed.",
+        f"The restore needs {need} of free disk space on each node.",
         details=(*details, f"Free up space, or add {DELETE} to delete the current data."),
+        unchanged=True,
     )
     error.again = (DELETE,)
     return error

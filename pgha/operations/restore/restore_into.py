@@ -71,9 +71,9 @@ def restore_copy(
         return init(state, site, provision, birth, source=origin)
     if not request.replace:
         raise CopyExists(
-            f"{topology.cluster} already exists as a restored copy of {request.original}; nothing "
-            "was changed.",
+            f"{topology.cluster} already exists as a restored copy of {request.original}.",
             details=("Add --replace to stop that cluster, move its data aside and restore again.",),
+            unchanged=True,
         )
     return _replacement(state, site, provision, birth, origin)
 
@@ -87,8 +87,9 @@ def _replacement(
         if node.container in (ContainerStatus.PAUSED, ContainerStatus.UNKNOWN):
             raise Refused(
                 f"Cannot replace the cluster '{name}', because its node {node.name} cannot be "
-                f"stopped: {node.silence}. Nothing was changed.",
+                f"stopped: {node.silence}.",
                 next="inv status",
+                unchanged=True,
             )
     stopped = state.with_nodes(*(_stopped(n) for n in state.nodes))
     made = init(stopped, _as_complete(site), provision, birth, force=True, source=origin)
@@ -140,13 +141,14 @@ def require_copy_or_nothing(site: Site, provision: Provision, original: str) -> 
     for host in site.hosts:
         if host.error:
             raise Refused(
-                f"Cannot inspect {host.name}; nothing was changed.",
+                f"Cannot inspect {host.name}.",
                 next="inv doctor",
                 details=(host.error,),
+                unchanged=True,
             )
         if not host.image:
-            message = f"{host.name} has no image {provision.image}; nothing was changed."
-            raise Refused(message, next="inv build")
+            message = f"{host.name} has no image {provision.image}."
+            raise Refused(message, next="inv build", unchanged=True)
     # One mark is enough: a node that `recovery` has made anew has none.
     begin = copy_mark(original, topology)
     marked = any(entry.startswith(begin) for n in topology.nodes for entry in _marks(site, n))
@@ -154,8 +156,9 @@ def require_copy_or_nothing(site: Site, provision: Provision, original: str) -> 
     if found := tuple(line for node in topology.nodes for line in look(site, node)):
         raise Refused(
             f"A cluster named '{topology.cluster}' already exists, and was not restored from "
-            f"{original}. Only restored copies can be replaced; nothing was changed.",
+            f"{original}. Only restored copies can be replaced.",
             details=(*found, ANOTHER_NAME),
+            unchanged=True,
         )
 
 
@@ -181,8 +184,9 @@ def require_apart(original: Topology, copy: Topology, file: str) -> None:
         return
     if shared := tuple(dict.fromkeys(_shared(original, copy))):
         raise Refused(
-            f"{file} conflicts with the cluster {original.cluster}; nothing was changed.",
+            f"{file} conflicts with the cluster {original.cluster}.",
             details=(*shared, f"Correct {file}, or use --into with an unused cluster name."),
+            unchanged=True,
         )
 
 

@@ -73,7 +73,7 @@ def origin(found: Mapping[str, Any], until: RecoveryTarget, *, term: int) -> Ori
 def require_whole(source: Origin, *, nodes_run: bool) -> None:
     """Raise Refused if the WAL ends before the moment, and nobody has accepted that."""
     if source.lost and not source.accepts_loss:
-        error = Refused(f"{loss(source.lost, source.moment)} Nothing was changed.")
+        error = Refused(loss(source.lost, source.moment), unchanged=True)
         advise_on_loss(error, nodes_run=nodes_run)
         raise error
 
@@ -83,8 +83,9 @@ def require_same_major(source: Origin, to: str) -> None:
     if source.major:
         raise Refused(
             f"The data as of {source.until} predates an upgrade, and can only be restored into a "
-            f"PostgreSQL {source.major} cluster. Nothing was changed.",
+            f"PostgreSQL {source.major} cluster.",
             next=shlex.join(("inv", "restore", "--to", to, "--into", "before-upgrade")),
+            unchanged=True,
         )
 
 

@@ -67,7 +67,7 @@ def switch(state: ClusterState, provision: Provision, mark: Upgrade) -> Plan:
     roles = roles_of(state)
     if (roles.primary, state.term) != (mark.primary, mark.term):
         message = f"Upgrade cancelled: {roles.primary} was elected primary during the test upgrade."
-        raise Refused(f"{message} Nothing was changed. Try again.", next=FORWARD)
+        raise Refused(f"{message} Try again.", next=FORWARD, unchanged=True)
     return Plan(
         f"Upgrade from PostgreSQL {mark.old} to {mark.new}",
         stages(

@@ -58,16 +58,17 @@ def present_major(state: ClusterState, version: int) -> int:
     majors = majors_of(state)
     if old := [node.name for node in state.answering if node.name not in majors]:
         raise Refused(
-            f"The image of {' and '.join(old)} is too old for an upgrade. Nothing was changed.",
+            f"The image of {' and '.join(old)} is too old for an upgrade.",
             details=("First rebuild the image with the PostgreSQL version that is running now.",),
             next="set POSTGRES_VERSION back in the env file, then inv build, then inv apply",
+            unchanged=True,
         )
     if not majors:
-        raise Refused("No node is reachable. Nothing was changed.", next="inv status")
+        raise Refused("No node is reachable.", next="inv status", unchanged=True)
     major = max(majors.values())
     if major > version:
         message = f"The cluster has PostgreSQL {major}, but POSTGRES_VERSION is {version}."
-        raise Refused(f"{message} Nothing was changed.", next=f"set it to {major}, or {BACK}")
+        raise Refused(message, next=f"set it to {major}, or {BACK}", unchanged=True)
     return major
 
 
@@ -77,14 +78,17 @@ def require_ready(state: ClusterState, provision: Provision) -> None:
     require_all(state)
     verdict, problems = judge(state)
     if verdict is not Verdict.HEALTHY:
-        message = "Cannot upgrade: the cluster is not healthy. Nothing was changed."
-        raise Refused(message, details=(problems[0].message,), next=problems[0].remedy)
+        message = "Cannot upgrade: the cluster is not healthy."
+        raise Refused(
+            message, details=(problems[0].message,), next=problems[0].remedy, unchanged=True
+        )
     require_empty(state, state.topology.names)
     if any(unapplied(state, fingerprint(provision.settings, provision.server.text))):
         raise Refused(
-            "Cannot upgrade while other configuration changes are pending. Nothing was changed.",
+            "Cannot upgrade while other configuration changes are pending.",
             details=("The env file has changes other than POSTGRES_VERSION.",),
             next="apply them with the old POSTGRES_VERSION, or revert them until after the upgrade",
+            unchanged=True,
         )
 
 
@@ -164,9 +168,10 @@ def rehearsal(state: ClusterState, provision: Provision, old: int, *, by_dump: b
 def require_extensions(result: Rehearsed, new: int) -> None:
     if result.lacking:
         raise Refused(
-            f"The new image lacks extensions: {list_shown(result.lacking)}. Nothing was changed.",
+            f"The new image lacks extensions: {list_shown(result.lacking)}.",
             details=(f"Add their packages for PostgreSQL {new} to EXTRA_PACKAGES.",),
             next="inv build",
+            unchanged=True,
         )
 
 
@@ -182,11 +187,15 @@ def failure(result: Rehearsed, facts: Facts) -> tuple[str, ...]:
 
 def refusal(against: Sequence[str], by_dump: Rehearsed | Sequence[str]) -> Refused:
     """Refuse links. by_dump: the rehearsal of that way, or why it is none either."""
-    message = "The cluster cannot be upgraded with pg_upgrade --link. Nothing was changed."
+    message = "The cluster cannot be upgraded with pg_upgrade --link."
     if not isinstance(by_dump, Rehearsed):
-        return Refused(message, details=(*against, "Dump and restore is not possible:", *by_dump))
+        return Refused(
+            message,
+            details=(*against, "Dump and restore is not possible:", *by_dump),
+            unchanged=True,
+        )
     offer = f"A test upgrade by dump and restore succeeded. Expected downtime: {_wait(by_dump)}."
-    error = Refused(message, details=(*against, offer))
+    error = Refused(message, details=(*against, offer), unchanged=True)
     error.again = (BY_DUMP,)
     return error
 

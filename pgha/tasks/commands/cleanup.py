@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from invoke.context import Context
 
+from pgha.errors import NOTHING_CHANGED
 from pgha.shown import size_shown
 from pgha.tasks.session import Ended, Session, Work, changes
 from pgha.tasks.task import Group, cluster_task
@@ -93,7 +94,7 @@ def _show(session: Session, pruned: Pruned, older_than: str | None) -> None:
     elif not pruned.removed:
         last = f"No unused data directories or images are older than {older_than}."
     elif session.dry_run:
-        last = f"This would free {total(pruned.removed)}. Nothing was changed."
+        last = f"This would free {total(pruned.removed)}. {NOTHING_CHANGED}"
     else:
         last = f"Freed {total(pruned.removed)}."
     for line in (*pruned.unseen, last):

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from invoke.context import Context
 
-from pgha.errors import Usage
+from pgha.errors import NOTHING_CHANGED, Usage
 from pgha.plain_text import visible
 from pgha.tasks.session import Session, Work
 from pgha.tasks.task import Group, cluster_task
@@ -109,6 +109,6 @@ def _title(placed: Placed, target: Path, *, dry_run: bool) -> str:
         return f"{target} is already up to date."
     if dry_run:
         aside = f" and move the existing file to {placed.aside}" if placed.aside else ""
-        return f"Would write {target}{aside}. Nothing was changed."
+        return f"Would write {target}{aside}. {NOTHING_CHANGED}"
     aside = f" and moved the previous file to {placed.aside}" if placed.aside else ""
     return f"Wrote {target}{aside}."

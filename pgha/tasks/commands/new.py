@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from invoke.context import Context
 
+from pgha.errors import NOTHING_CHANGED
 from pgha.tasks.session import Session, Work
 from pgha.tasks.task import Group, cluster_task
 
@@ -92,4 +93,4 @@ def _title(made: NewFiles, *, dry_run: bool) -> str:
         said = f"{verb} {file} for the cluster {made.cluster}{beside and f', and also {beside}'}."
     else:
         said = f"{file} already exists for these hosts.{beside and f' {verb} {beside}.'}"
-    return f"{said} Nothing was changed." if dry_run or not made.written else said
+    return f"{said} {NOTHING_CHANGED}" if dry_run or not made.written else said

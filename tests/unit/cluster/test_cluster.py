@@ -222,7 +222,7 @@ def test_a_node_that_does_not_reach_the_primary_is_refused_with_what_helps_the_n
     )
     with pytest.raises(Refused, match=sentence) as refusal:
         site.cluster.recovery("node-0")
-    assert refusal.value.message.endswith("Nothing was changed.")
+    assert str(refusal.value).endswith("Nothing was changed.")
     assert (refusal.value.next or "").endswith(command)
 
 

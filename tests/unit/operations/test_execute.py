@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from pgha.errors import Failed, PghaError, Refused, Unreachable
+from pgha.errors import Failed, PghaError, Refused, Unreachable, Usage
 from pgha.limits import FRESH_S, NEEDED_S, UNTOLD_S
 from pgha.operations.conditions import Condition, anything, has_role
 from pgha.operations.execute import Listener, StepDone, after, execute
@@ -156,14 +156,20 @@ def test_a_later_plan_that_fails_names_what_earlier_ones_did() -> None:
 
 
 def test_a_refusal_is_a_failure_once_something_was_done() -> None:
-    refusal = Refused("b is away. Nothing was changed.", next="inv recovery")
+    refusal = Refused("b is away.", next="inv recovery", unchanged=True)
     with pytest.raises(Refused) as first, after(()):
         raise refusal
-    assert (first.value.message, first.value.details) == ("b is away. Nothing was changed.", ())
+    assert (str(first.value), first.value.details) == ("b is away. Nothing was changed.", ())
     with pytest.raises(Failed) as later, after(run(Told(HEALTHY), step("a"))):
         raise refusal
-    told = later.value.message, later.value.details, later.value.next
+    told = str(later.value), later.value.details, later.value.next
     assert told == ("b is away.", ("Already done: a.",), "inv recovery")
+
+
+def test_no_error_says_that_nothing_was_changed_after_a_completed_step() -> None:
+    with pytest.raises(Usage) as error, after(run(Told(HEALTHY), step("a"))):
+        raise Usage("The dump is empty.", unchanged=True)
+    assert (str(error.value), error.value.details) == ("The dump is empty.", ("Already done: a.",))
 
 
 def test_needs_are_looked_at_again_before_a_step_is_given_up() -> None:

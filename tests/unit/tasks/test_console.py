@@ -491,7 +491,7 @@ def test_with_json_an_error_is_the_one_document_on_stdout() -> None:
 def test_interrupted_before_anything_was_done_says_that_nothing_was_changed() -> None:
     printer, _, err = streams(env="prod")
     printer.interrupted()
-    assert err.getvalue() == "Interrupted: nothing was changed.\n"
+    assert err.getvalue() == "Interrupted. Nothing was changed.\n"
 
 
 def test_interrupted_in_the_middle_says_what_was_done_and_the_command_that_finishes_it() -> None:
@@ -528,7 +528,7 @@ def test_a_defect_names_the_file_to_report_and_shows_no_traceback() -> None:
 
 def test_without_a_terminal_what_may_be_lost_is_refused_and_the_next_command_says_yes() -> None:
     printer, _, _ = streams(env="prod", force=True)
-    with pytest.raises(Refused, match="confirmation requires a terminal") as refusal:
+    with pytest.raises(Refused, match="Confirmation requires a terminal") as refusal:
         printer.confirm(plan("Writes may be lost"))
     assert refusal.value.next == "inv failover -f -e prod --yes"
     assert refusal.value.exit_code == 3

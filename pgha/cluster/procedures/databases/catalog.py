@@ -28,7 +28,7 @@ def on_primary(context: Context, state: ClusterState | None = None) -> Psql:
     if state is None:
         context.access.admit()
         state = context.access.whole(patient=True)
-    primary = require_primary(state, "Nothing was changed.")
+    primary = require_primary(state)
     return Psql(context.settings, state.topology.node(primary.name))
 
 

@@ -124,8 +124,9 @@ def _with_password(name: str, owner: str, new_password: bool) -> Wanted:
 def _no_url(wanted: Wanted, file: DotenvFile) -> Refused:
     error = Refused(
         f"Cannot write {KEY} to {file.path}: the role {wanted.owner} already exists and its "
-        "password cannot be retrieved. Nothing was changed.",
+        "password cannot be retrieved.",
         details=("--new-password sets a new password; the old one stops working.",),
+        unchanged=True,
     )
     error.again = ("--new-password",)
     return error

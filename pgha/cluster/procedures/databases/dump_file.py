@@ -63,9 +63,9 @@ def format_of(head: bytes) -> Format:
     try:
         start = zlib.decompressobj(wbits=31).decompress(head, 4096) if gzipped else head[:4096]
     except zlib.error:
-        raise Usage("The dump's gzip data is corrupt. Nothing was changed.") from None
+        raise Usage("The dump's gzip data is corrupt.", unchanged=True) from None
     if not start:
-        raise Usage("The dump is empty. Nothing was changed.")
+        raise Usage("The dump is empty.", unchanged=True)
     if start.startswith(b"PGDMP"):
         return Format("custom", gzipped)
     if start[257:263] in (b"ustar\0", b"ustar ") and b"\0" in start[:257]:

@@ -58,7 +58,7 @@ def set_passwords(node: Node, wanted: Mapping[str, str]) -> str:
     if missing:
         shown = ", ".join(missing[:MAX_OBJECTS])
         more = f" and {len(missing) - MAX_OBJECTS} more" if len(missing) > MAX_OBJECTS else ""
-        raise Refused("missing", f"Database roles not found: {shown}{more}. Nothing was changed.")
+        raise Refused("missing", f"Database roles not found: {shown}{more}.")
     new = {
         name: verifier_of(password)
         for name, password in wanted.items()

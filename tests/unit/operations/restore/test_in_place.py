@@ -48,7 +48,7 @@ def test_with_room_everywhere_the_primary_makes_the_data() -> None:
 
 def test_without_room_nothing_is_deleted_unless_the_flag_says_so() -> None:
     state = running(disk(ENOUGH - 1), disk(ENOUGH), of=three_hosts())
-    with pytest.raises(Refused, match="nothing was changed") as refusal:
+    with pytest.raises(Refused, match="Nothing was changed") as refusal:
         layout(state, SOURCE, deletes=False)
     assert refusal.value.details[0].startswith("node-0 has ")
     assert refusal.value.again == ("--delete-old-data",)
