@@ -13,6 +13,7 @@ from pathlib import Path
 
 from pgha.node.errors import Failed
 from pgha.protocol import paths
+from pgha.protocol.durability import sync_directory as sync_directory
 from pgha.protocol.report import Assignment, from_json, parse_json, to_json
 
 JOURNAL_MAX_BYTES = 1_000_000
@@ -160,14 +161,22 @@ def read_assignment(file: Path = paths.STATE) -> Assignment:
     return found
 
 
-def write_durably(file: Path, content: bytes, mode: int = 0o600) -> None:
-    """All or nothing, over a power cut too: written beside, synced, renamed, directory synced."""
+def write_durably(
+    file: Path, content: bytes, mode: int = 0o600, owner: tuple[int, int] | None = None
+) -> None:
+    """All or nothing, over a power cut too: written beside, synced, renamed, directory synced.
+
+    owner: the file's user and group IDs, if they are not this process's.
+    """
     beside = file.with_name(file.name + ".new")
     # Root writes in directories of others, where a link may lead to somewhere else.
     if beside.is_symlink():
         beside.unlink()
     handle = os.open(beside, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, mode)
     try:
+        if owner is not None:
+            os.fchown(handle, *owner)
+            os.fchmod(handle, mode)
         view = memoryview(content)
         while view:
             view = view[os.write(handle, view) :]
@@ -183,15 +192,6 @@ def write_atomically(file: Path, content: bytes) -> None:
     beside = file.with_name(file.name + ".new")
     beside.write_bytes(content)
     beside.replace(file)
-
-
-def sync_directory(directory: Path) -> None:
-    """Make a rename or a new file in it durable."""
-    handle = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(handle)
-    finally:
-        os.close(handle)
 
 
 def file_stamp(file: Path) -> int:

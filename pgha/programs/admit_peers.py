@@ -23,5 +23,6 @@ if known:
         file.flush()
         os.fsync(file.fileno())
     os.replace(rules + ".new", rules)
+    os.fsync(os.open(Path(rules).parent, os.O_RDONLY))
     with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # PostgreSQL does not run
         os.kill(int(Path(postmaster).read_text().split()[0]), signal.SIGHUP)

@@ -3,6 +3,7 @@
 replace() {
     IFS= read -r line
     awk -v "name=$2" "\$$3 != name" "$1" > "$1.new" || return
-    [ -z "$line" ] || printf '%s\n' "$line" >> "$1.new" && mv "$1.new" "$1"
+    [ -z "$line" ] || printf '%s\n' "$line" >> "$1.new" && sync "$1.new" &&
+        mv "$1.new" "$1" && sync "$(dirname "$1")"
 }
 umask 077; replace "$1" "$2" NF && replace "$3" "$4" 1

@@ -3,5 +3,5 @@
 umask 077
 for path do
     IFS= read -r line && printf '%s\n' "$line" > "$path.given" && sync "$path.given" &&
-        mv "$path.given" "$path" || exit 1
+        mv "$path.given" "$path" && sync "$(dirname "$path")" || exit 1
 done

@@ -13,6 +13,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from pgha.errors import Refused
+from pgha.protocol.durability import sync_directory_if_supported
 
 
 class Occupied(Refused):
@@ -79,6 +80,7 @@ def add(target: Path, text: str, *, private: bool) -> None:
             _name(draft, target)
         finally:
             draft.unlink(missing_ok=True)
+        sync_directory_if_supported(target.parent)
 
 
 def _name(draft: Path, target: Path) -> None:
@@ -148,3 +150,4 @@ def _write(
         with contextlib.suppress(FileNotFoundError):
             os.unlink(name)
         raise
+    sync_directory_if_supported(target.parent)

@@ -47,6 +47,6 @@ class Awaiting:
                 return
         except FileNotFoundError:
             pass
-        state.write_atomically(paths.AWAITED_CONF, text.encode())
+        state.write_durably(paths.AWAITED_CONF, text.encode())
         postgres.reload()
         self._say(f"logical replication waits for {' and '.join(names) or 'no other node'}")

@@ -185,7 +185,7 @@ class Fitting:
         keeps = room.keeps(disk, wanted, lifted=lifted, before_bytes=self._keeps)
         if keeps != self._keeps:
             setting = f"max_slot_wal_keep_size = {keeps >> 20}MB\n"
-            state.write_atomically(paths.KEPT_CONF, setting.encode())
+            state.write_durably(paths.KEPT_CONF, setting.encode())
             postgres.reload()
             self._keeps = keeps
             self._account.keeps(keeps)

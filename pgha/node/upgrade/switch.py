@@ -27,6 +27,7 @@ from pgha.node.upgrade import programs, server
 from pgha.node.upgrade.convert import NEXT, WHOLE, WORK
 from pgha.node.upgrade_mark import major_of, old_data
 from pgha.protocol import lineage, paths
+from pgha.protocol.durability import remove_durably
 from pgha.protocol.paths import stamp
 from pgha.protocol.report import Assignment, Phase, Role, Upgrade
 
@@ -91,7 +92,7 @@ def _assign(node: Node, image: str, role: Role, upstream: str | None) -> None:
     """Have the node's files fit other data and another image."""
     gate.close()
     postgres.write_role_conf(node, None, ())
-    paths.AWAITED_CONF.unlink(missing_ok=True)
+    remove_durably(paths.AWAITED_CONF)
     values = {**json.loads(paths.NODE.read_text()), "image": image}
     write_durably(paths.NODE, f"{json.dumps(values, indent=2)}\n".encode())
 

@@ -12,6 +12,7 @@ from pgha.node.errors import Failed
 from pgha.node.postgres.disk import aside
 from pgha.node.state import write_durably
 from pgha.protocol import paths
+from pgha.protocol.durability import remove_durably, sync_directory
 
 
 def prepare(document: Mapping[str, Any]) -> str:
@@ -35,13 +36,13 @@ def prepare(document: Mapping[str, Any]) -> str:
             if path == paths.CONFIG:
                 # From now on until `complete`, what stands here is nobody's cluster yet.
                 paths.INITIALISING.touch()
+                sync_directory(path)
         for entry in _list(document, "files"):
             path = Path(entry["path"])
             if not path.parent.exists():
                 path.parent.mkdir(parents=True)
                 _own(path.parent, {**entry, "mode": "0700"})
-            write_durably(path, str(entry["content"]).encode(), _mode(entry))
-            _own(path, entry)
+            write_durably(path, str(entry["content"]).encode(), _mode(entry), _owner(entry))
     except OSError as error:
         raise Failed("prepare", f"{error.filename}: {error.strerror}") from error
     except (KeyError, TypeError, ValueError) as error:
@@ -71,14 +72,19 @@ def _mode(entry: Mapping[str, Any]) -> int:
     return int(mode, 8) if isinstance(mode, str) else int(mode)
 
 
-def _own(path: Path, entry: Mapping[str, Any]) -> None:
-    owner = pwd.getpwnam(str(entry["owner"]))
-    os.chown(path, owner.pw_uid, owner.pw_gid, follow_symlinks=False)
-    os.chmod(path, _mode(entry))
+def _owner(entry: Mapping[str, Any]) -> tuple[int, int]:
+    user = pwd.getpwnam(str(entry["owner"]))
+    return user.pw_uid, user.pw_gid
+
+
+def _own(directory: Path, entry: Mapping[str, Any]) -> None:
+    os.chown(directory, *_owner(entry), follow_symlinks=False)
+    os.chmod(directory, _mode(entry))
+    sync_directory(directory)
 
 
 def complete() -> str:
     """Take the mark of an `init` that is under way from this node's configuration."""
-    paths.MIRROR.unlink(missing_ok=True)
-    paths.INITIALISING.unlink(missing_ok=True)
+    remove_durably(paths.MIRROR)
+    remove_durably(paths.INITIALISING)
     return "the node is initialized"

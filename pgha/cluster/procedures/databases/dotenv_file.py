@@ -17,6 +17,7 @@ from dotenv.parser import parse_stream
 
 from pgha.commands.base import Secret
 from pgha.errors import Refused
+from pgha.protocol.durability import sync_directory_if_supported
 
 KEY = "DATABASE_URL"
 _BOM = "\ufeff"
@@ -79,6 +80,7 @@ class DotenvFile:
             file.flush()
             os.fsync(file.fileno())
             beside.replace(os.path.realpath(self.path))
+            sync_directory_if_supported(beside.parent)
 
     def _text(self) -> str:
         return self.path.read_bytes().decode(errors="surrogateescape") if self.path.exists() else ""

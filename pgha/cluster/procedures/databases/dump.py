@@ -28,6 +28,7 @@ from pgha.operations.execute import Listener, StepDone
 from pgha.operations.plan import Plan, stages
 from pgha.operations.restore.recovery_target import as_text
 from pgha.protocol import verbs
+from pgha.protocol.durability import sync_directory_if_supported
 from pgha.protocol.recovery import loss
 
 _ONLY_TABLES = "The dump omits views and incoming foreign keys of the selected tables."
@@ -164,6 +165,7 @@ def whole_file(path: Path, *, force: bool) -> Iterator[BinaryIO]:
                 os.fsync(file.fileno())
                 _require_free(path, force=force)
                 partial.replace(target)
+                sync_directory_if_supported(target.parent)
     except BrokenPipeError:
         raise
     except OSError as error:

@@ -20,6 +20,7 @@ from pgha.node.postgres.server import server as postgres
 from pgha.node.postgres.sql import SqlFailed
 from pgha.node.state import Node, change, read_assignment, sync_directory, try_change
 from pgha.protocol import paths
+from pgha.protocol.durability import remove_durably
 from pgha.protocol.report import Assignment, Role
 
 PROMOTE_S = 60.0
@@ -268,7 +269,7 @@ def promote(node: Node, term: int, lsn: int | None, voters: tuple[str, ...] = ()
     new_quorum = postgres.quorum(node, after.voters) != before
     promotes = _promote_unasked if unasked else _promote
     taken = promotes(node, barrier=new_quorum)
-    paths.INITIALISING.unlink(missing_ok=True)  # in use, whatever became of its `init`
+    remove_durably(paths.INITIALISING)  # in use, whatever became of its `init`
     if taken != term:
         raise Failed("timeline", f"Promoted to the wrong timeline: {taken}, expected {term}.")
     return f"promoted to primary on timeline {taken}"
@@ -475,7 +476,7 @@ def halt(node: Node, reason: str) -> str:
     unsaid = try_change(lambda a: replace(a, stopped=True, reason=reason))
     if not unsaid:
         # What is stopped on purpose was in use: no `init` that was cut off may go on over it.
-        paths.INITIALISING.unlink(missing_ok=True)
+        remove_durably(paths.INITIALISING)
     if node.kind == "witness":
         witness.stop()
         return "; ".join(filter(None, ("stopped receiving WAL", unsaid)))

@@ -20,6 +20,7 @@ from pgha.node.postgres.server import users as roles
 from pgha.node.postgres.transfer import upstream
 from pgha.node.state import Node, change, read_assignment, sync_directory
 from pgha.protocol import paths, room
+from pgha.protocol.durability import remove_durably
 from pgha.protocol.report import Role
 
 INITDB_S = 600.0
@@ -98,8 +99,8 @@ def _roles(node: Node, superuser_password: str, replication_password: str) -> st
 def into_place() -> None:
     """pgdata.incoming becomes pgdata; it carries no configuration."""
     data.clear_configuration(paths.INCOMING_DATA)
-    paths.CHECKSUM_FAILED.unlink(missing_ok=True)
-    paths.MISSING_FILES.unlink(missing_ok=True)
+    remove_durably(paths.CHECKSUM_FAILED)
+    remove_durably(paths.MISSING_FILES)
     os.rename(paths.INCOMING_DATA, paths.DATA)
     sync_directory(paths.VOLUME)
 

@@ -70,6 +70,7 @@ def launch(settings: Mapping[str, str] | None = None) -> None:
         paths.SUBSCRIBER_CONF.write_bytes(b"")
     with contextlib.suppress(OSError):  # The health checker tries again.
         temp_limit.update(node)
+    _drop_unwritten_settings()
     texts = _configuration()
     own: dict[str, object] = dict(settings or {})
     if commands.may_syncfs(os.uname().release, *texts):
@@ -120,6 +121,15 @@ def _on_the_data() -> frozenset[int]:
             if os.readlink(f"/proc/{number}/cwd") == here:
                 found.add(number)
     return frozenset(found)
+
+
+def _drop_unwritten_settings() -> None:
+    """Empty the optional settings files that a power cut has filled with zeros, on which
+    PostgreSQL would not start. A running primary writes its own again."""
+    for file in (paths.KEPT_CONF, paths.AWAITED_CONF, paths.DATA / "postgresql.auto.conf"):
+        with contextlib.suppress(OSError):  # PostgreSQL reports a file that it cannot read.
+            if set(file.read_bytes()) == {0}:
+                os.truncate(file, 0)
 
 
 def _configuration() -> list[str]:

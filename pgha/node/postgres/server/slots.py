@@ -12,6 +12,7 @@ from pgha.node.postgres import sql
 from pgha.node.postgres.disk import data
 from pgha.node.state import Node
 from pgha.protocol import paths
+from pgha.protocol.durability import remove_durably
 
 # PostgreSQL's process on a standby that copies slots.
 _WORKER = re.compile(r"postgres: (\S+: )?slotsync worker\b")
@@ -38,7 +39,7 @@ def role_lines(node: Node, connection: str) -> tuple[str, tuple[str, ...]]:
         return connection, ()
     if connection:
         # Its word is of the time when this node was the primary.
-        paths.AWAITED_CONF.unlink(missing_ok=True)
+        remove_durably(paths.AWAITED_CONF)
         return f"{connection} dbname='{sql.HOME}'", logical.COPIES
     return "", logical.leads(member.slot for member in node.others)
 
