@@ -13,7 +13,7 @@ from pgha.node import process
 from pgha.node.errors import Failed, Refused
 from pgha.node.postgres import sql
 from pgha.node.postgres.disk import archive, data, placeholders, wal, wal_check
-from pgha.node.postgres.roles import lead, members, witness
+from pgha.node.postgres.roles import incomplete_record, lead, members, witness
 from pgha.node.postgres.server import gate, readers, slots
 from pgha.node.postgres.server import server as postgres
 from pgha.node.postgres.server.receiving import disconnect, drain, receiver_runs
@@ -147,6 +147,9 @@ def follow(
         _drop_own_slots(node)
         return f"is streaming from {source}"
     end, theirs = _check(node, source, before, term, wait_s)
+    if incomplete_record.blocks_streaming(end.timeline, theirs):
+        postgres.stop()
+        incomplete_record.set_aside(Path(node.archive), end.timeline, theirs)
     if upstream.cannot_send(end, theirs):
         if data.pid() is None:
             stand_by(node)

@@ -1,0 +1,48 @@
+"""Removes the beginning of a WAL record that the old primary died in.
+
+The new timeline forks where that record begins. A standby that has the first segments of the record
+requests the following segment from the new primary, which has not written that far, and so it never
+streams. No commit was acknowledged for an incomplete record.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from pgha.commands import postgres as commands
+from pgha.commands.lsn import SEGMENT_BYTES, segment_name, show_lsn
+from pgha.node.postgres.disk import aside, wal
+from pgha.node.postgres.transfer import fetch
+from pgha.node.postgres.transfer.upstream import Upstream
+from pgha.protocol import paths
+
+
+def blocks_streaming(timeline: int, upstream: Upstream) -> bool:
+    """Return whether this node's WAL fills the segment in which the upstream left its timeline."""
+    fork = dict(upstream.history).get(timeline)
+    if fork is None:
+        return False
+    start, offset = fork - fork % SEGMENT_BYTES, SEGMENT_BYTES - commands.PAGE_BYTES
+    file = paths.DATA / "pg_wal" / segment_name(timeline, start, SEGMENT_BYTES)
+    try:
+        with file.open("rb") as segment:
+            segment.seek(offset)
+            last_page = segment.read()
+    except FileNotFoundError:
+        return False
+    after_fork = last_page[max(0, fork - start - offset) :]
+    return bool(commands.valid_pages(last_page, start + offset)) and any(after_fork)
+
+
+def set_aside(archive: Path, timeline: int, upstream: Upstream) -> None:
+    """Move the record's segments aside, and cut the first one at the fork. PostgreSQL must be
+    stopped, and have no complete record after the fork.
+
+    The cut comes last, so that an interrupted call is repeated.
+    """
+    fork, log = dict(upstream.history)[timeline], wal.log_of(paths.DATA / "pg_wal", timeline)
+    aside.move_diverged(archive, upstream.history, upstream.timeline)
+    if later := [file for at, file in log.files.items() if at > fork and log.has_begun(at)]:
+        note = f"These segments hold part of an incomplete WAL record at {show_lsn(fork)}."
+        aside.move_files(paths.VOLUME, later, note)
+    fetch.cut(timeline, fork)

@@ -1,0 +1,53 @@
+"""The primary dies in the middle of a WAL record that spans many segments."""
+
+from pathlib import Path
+
+import pytest
+
+from tests.chaos.watch import until
+from tests.chaos.world import GOES_ON_S, ChaosCluster
+from tests.client.engine import docker
+from tests.integration.test_contents import psql
+
+STOP_INSIDE_A_RECORD = """
+import os, signal, subprocess, sys, time
+def finished():
+    return {name[:24] for name in os.listdir("/var/lib/pgha/volume/pgdata/pg_wal/archive_status")}
+before = finished()
+record = "SELECT pg_logical_emit_message(true, 'test', repeat('x', 400000000))"
+words = ("psql", "-XAtq", "-p", sys.argv[1], "-c", "SELECT pg_backend_pid()", "-c", record)
+session = subprocess.Popen(words, stdout=subprocess.PIPE)
+backend = int(session.stdout.readline())
+while len(finished() - before) < 4:
+    assert session.poll() is None
+    time.sleep(0.002)
+os.kill(backend, signal.SIGSTOP)
+time.sleep(2)
+"""
+
+
+@pytest.fixture(
+    params=[{}, {"WITNESS_NODE": "", "STANDBY_2_NODE": "node-2"}], ids=["witness", "two standbys"]
+)
+def cluster(request, tmp_path):
+    made = ChaosCluster("long-record", tmp_path, **request.param)
+    try:
+        made.inv("init")
+        yield made
+    finally:
+        made.tear_down()
+
+
+def test_every_node_rejoins_without_a_command(cluster):
+    old, port = cluster.container("node-0"), str(cluster.settings.pgport)
+    psql(old, "CREATE TABLE kept AS SELECT 1")
+    docker(
+        "exec", "-u", "postgres", old, "python3", "-c", STOP_INSIDE_A_RECORD, port, timeout_s=120
+    )
+    cluster.kill("node-0")
+    until(lambda: cluster.status()["primary"], timeout_s=GOES_ON_S, what="a new primary")
+    docker("start", old)
+    psql(cluster.container(cluster.heals(120).primary), "INSERT INTO kept VALUES (2)")
+    until(lambda: psql(old, "SELECT count(*) FROM kept") == "2", timeout_s=GOES_ON_S, what="replay")
+    aside = Path(cluster.topology.node("node-0").volumes.postgres_data, "aside")
+    assert any("incomplete WAL record" in note.read_text() for note in aside.glob("*/NOTE"))
