@@ -86,7 +86,7 @@ backup-stuck | The repository cannot be used. | Repair it, or change `BACKUP_REP
 backup-behind | 1 GB of WAL is waiting for upload. | Check the connection to the repository
 backup-gap | WAL since the last backup is lost. | `pgha backup --full`
 notify-failing heartbeat-failing | Delivery has been failing for 30 s. | `pgha notify --test`
-certificate-ends | A certificate of the node's chain expires within 30 days. | Renew it
+certificate-ends | A certificate expires within 30 days. Expired on the primary: `down`. | Renew it
 default-passwords | A password has its public default. | Change it; `pgha apply`
 other-password | A password in the env file differs from the role's. | Correct it, or `pgha apply`
 env-file-open | Other users can read the env file. | `chmod 600`

@@ -381,7 +381,7 @@ class Certificate:
     """By which clients know this node. ends: in seconds since 1970. names: of hosts, and addresses.
     former: when the one before it ends, which Pgpool-II may still have (None: there was none).
     error: why it is not renewed ("": it is). issuer: the CA certificate that expires at `ends`; "":
-    the node's own expires first. supplied: it comes from TLS_FILES."""
+    the node's own expires first. supplied: it comes from TLS_FILES. expired: by the node's clock."""
 
     ends: float
     names: tuple[str, ...] = ()
@@ -389,6 +389,7 @@ class Certificate:
     error: str = ""
     issuer: str = ""
     supplied: bool = False
+    expired: bool = False
 
 
 @dataclass(frozen=True)

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
 from pgha.problem import Problem
 from pgha.protocol.report import Certificate
 from pgha.status.backups import shown
-from pgha.status.state import ClusterState
+from pgha.status.state import ClusterState, NodeState
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -49,18 +49,40 @@ def told(state: ClusterState) -> Iterator[tuple[str, Certificate]]:
             yield node.name, node.report.certificate
 
 
+def has_expired(node: NodeState | None) -> bool:
+    return bool(
+        node and node.report and node.report.certificate and node.report.certificate.expired
+    )
+
+
+def of_expired(state: ClusterState) -> Iterator[Problem]:
+    """Yield the certificates that clients and the other nodes reject."""
+    for name, certificate in told(state):
+        if certificate.expired:
+            problem = _problem(name, certificate, "expired")
+            yield replace(
+                problem, message=f"{problem.message} Clients that verify it cannot connect."
+            )
+
+
 def of_certificates(state: ClusterState, now_s: float) -> Iterator[Problem]:
     """Those that end soon: something keeps their nodes from renewing them."""
     for name, certificate in told(state):
-        if certificate.ends - now_s < SOON_S:
-            why = f": {certificate.error}" if certificate.error else ""
-            ends = f"expires {shown(certificate.ends)}" if certificate.ends else "cannot be read"
-            message = f"{name}'s certificate {ends}{why}."
-            if certificate.issuer:
-                message = f"The CA certificate {certificate.issuer} in {name}'s chain {ends}."
-            renew = "renew the certificates in TLS_FILES, then inv apply"
-            remedy = renew if certificate.supplied else "inv certificates"
-            yield Problem("certificate-ends", name, message, remedy, is_news=True)
+        if certificate.ends - now_s < SOON_S and not certificate.expired:
+            verb = "expires" if certificate.ends > now_s else "expired"
+            yield replace(_problem(name, certificate, verb), is_news=True)
+
+
+def _problem(name: str, certificate: Certificate, verb: str) -> Problem:
+    why = f": {certificate.error}" if certificate.error else ""
+    ends = f"{verb} {shown(certificate.ends)}" if certificate.ends else "cannot be read"
+    message = f"{name}'s certificate {ends}{why}."
+    if certificate.issuer:
+        message = f"The CA certificate {certificate.issuer} in {name}'s chain {ends}."
+    renew = "renew the certificates in TLS_FILES, then inv apply"
+    return Problem(
+        "certificate-ends", name, message, renew if certificate.supplied else "inv certificates"
+    )
 
 
 def print_certificates(found: Certificates, console: Console) -> None:

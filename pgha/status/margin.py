@@ -5,6 +5,7 @@ from __future__ import annotations
 from pgha.layout import Kind
 from pgha.problem import Problem
 from pgha.status.candidates import pauses_of
+from pgha.status.certificates import has_expired
 from pgha.status.state import ClusterState
 
 # These pass by themselves, or say only what somebody has left undone on purpose.
@@ -21,9 +22,10 @@ def needs_a_person(problem: Problem) -> bool:
 def failures_tolerated(state: ClusterState) -> int | None:
     """Return how many nodes, whichever they are, may be lost while writes go on by themselves.
 
-    Three healthy nodes give 1; two give 0. None: there is no primary, or commits wait already.
+    Three healthy nodes give 1; two give 0. None: there is no primary, commits wait already, or
+    clients reject the primary's certificate.
     """
-    spare = _spare_voters(state)
+    spare = None if has_expired(state.primary) else _spare_voters(state)
     return None if spare is None else min(spare, _standbys(state) if _elects(state) else 0)
 
 

@@ -9,6 +9,7 @@ from enum import StrEnum
 from pgha.problem import Problem
 from pgha.protocol.report import Role
 from pgha.status import links
+from pgha.status.certificates import has_expired, of_expired
 from pgha.status.disks import room_for_a_primary
 from pgha.status.drains import not_of_drained, of_needed
 from pgha.status.health import of_corrupt_data, of_failing_endpoints, of_unwritable_disks
@@ -87,6 +88,7 @@ def _of_nodes(state: ClusterState) -> tuple[Verdict, tuple[Problem, ...]]:
     coming = state.uncounted
     of_nodes = (*of_all_nodes(state), *of_failing_endpoints(state), *of_corrupt_data(state))
     problems = (
+        *of_expired(state),
         *not_of_drained(state, of_unwritable_disks(state)),
         *of_full_disks(state),
         *(of_needed(state) if down else ()),
@@ -102,7 +104,7 @@ def _of_nodes(state: ClusterState) -> tuple[Verdict, tuple[Problem, ...]]:
         return Verdict.DOWN, down  # that each of its nodes is stopped says nothing more
     # These are news, and no reason to call anybody at night: the verdict is without them.
     told = (*problems, *(replace(p, is_news=True) for p in (*of_images(state), *news(state))))
-    if down:
+    if down or has_expired(state.primary):
         return Verdict.DOWN, told
     return (Verdict.DEGRADED if problems else Verdict.HEALTHY), told
 

@@ -234,7 +234,8 @@ def _keeper() -> Keeper | None:
 
 def _certificate() -> Certificate | None:
     """As the agent has read it."""
-    return read_json(paths.CERTIFIED, Certificate)
+    found = read_json(paths.CERTIFIED, Certificate)
+    return found and replace(found, expired=0 < found.ends < time.time())
 
 
 def _monitor() -> Monitor | None:

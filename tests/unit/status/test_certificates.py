@@ -1,0 +1,39 @@
+"""An expired certificate is an outage, and one that expires soon is a warning."""
+
+from dataclasses import replace
+
+import pytest
+
+from pgha.protocol.report import Certificate
+from pgha.status.certificates import of_certificates
+from pgha.status.margin import one_more_loss
+from pgha.status.verdict import judge
+from tests.unit.builders import cluster, primary, standby, witness
+
+NOW = 1_800_000_000.0
+
+
+def with_certificate(name, certificate):
+    nodes = primary("node-0"), standby("node-1"), witness("node-2")
+    return cluster(
+        *(
+            replace(n, report=replace(n.report, certificate=certificate)) if n.name == name else n
+            for n in nodes
+        )
+    )
+
+
+@pytest.mark.parametrize(("name", "expected"), [("node-0", "down"), ("node-1", "degraded")])
+def test_an_expired_certificate_is_the_first_problem(name, expected):
+    state = with_certificate(name, Certificate(NOW - 1, supplied=True, expired=True))
+    verdict, (first, *_) = judge(state)
+    assert (verdict, first.code, first.is_news) == (expected, "certificate-ends", False)
+    assert "certificate expired" in first.message
+    assert ("Writes continue" in one_more_loss(state)) == (expected != "down")
+    assert list(of_certificates(state, NOW)) == []
+
+
+def test_one_that_expires_soon_leaves_the_cluster_healthy():
+    state = with_certificate("node-0", Certificate(NOW + 3600))
+    assert judge(state)[0] == "healthy"
+    assert ["expires" in p.message for p in of_certificates(state, NOW)] == [True]
