@@ -13,7 +13,7 @@ from pgha.operations import startstop
 from pgha.operations.execute import Outcome, with_notes
 from pgha.operations.networks import cut_loose, lost_networks
 from pgha.operations.plan import Plan
-from pgha.operations.recovery.replace import lost_nodes
+from pgha.operations.recovery.replace import lost_nodes, require_same_directories
 from pgha.provision.applied import Applied, as_applied, read_applied
 from pgha.provision.fingerprint import fingerprint
 from pgha.status.state import NOT_RUNNING, ClusterState
@@ -58,7 +58,9 @@ def _start(context: Context, dry_run: bool) -> Outcome:
             return startstop.start(state, provision)
         site = survey_networks(reach, provision)
         gone, loose = lost_networks(site, provision), cut_loose(site, provision)
-        lost = lost_nodes(state, site_of_unread(context.access, state))
+        volumes = site_of_unread(context.access, state)
+        require_same_directories(state, volumes)
+        lost = lost_nodes(state, volumes)
         return startstop.start(state, provision, gone, lost=lost, loose=loose)
 
     return context.changing.change("start", operation, rest=True, dry_run=dry_run)

@@ -31,6 +31,7 @@ from pgha.operations.apply.refusals import (
     require_empty,
     require_image,
     require_level,
+    require_moved,
     require_one_by_one,
     require_unexposed,
 )
@@ -76,6 +77,7 @@ def apply(state: ClusterState, provision: Provision, pairs: Mapping[str, Pair]) 
     Raises Refused with what cannot be changed, or not now.
     """
     require_any(pairs)
+    require_moved(pairs)
     require_changeable(pairs, provision.settings.postgres_version)
     require_unexposed(provision)
     whole = tuple(c for p in pairs.values() for c in of_all_nodes(p.now, p.wanted))

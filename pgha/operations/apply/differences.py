@@ -34,7 +34,7 @@ _RULES = (*LOGIN_RULES, f"{OURS}/pg_ident.conf")
 _OF_BACKUPS = (str(paths.BACKUP_CONF), str(paths.BACKUP_LOGIN))
 POOL_RULES = f"{ETC}/pool_hba.conf"
 _SSHD = f"{SSH}/sshd_config"
-CERTIFIED = "certificate"
+CERTIFIED, DIRECTORY = "certificate", "the directory for"
 EARLIER, PRESENT = "older version", "current version"
 
 _LINE = re.compile(r"^\s*([A-Za-z_][\w.]*)\s*=\s*('(?:[^']|'')*'|[^#\s]+)", re.MULTILINE)
@@ -281,15 +281,18 @@ def of_all_nodes(actual: Actual, wanted: Wanted) -> Iterator[Change]:
         before, then = (_subnets(each.files.get(path, "")) for each in (actual, wanted))
         if before and before != then:
             yield _change(actual, variable, " ".join(before), " ".join(then), Cost.STOP)
-    for target, source in wanted.mounts.items():
-        if actual.mounts.get(target, source) != source:
-            yield _change(
-                actual, f"the directory for {target}", actual.mounts[target], source, Cost.STOP
-            )
+    yield from of_directories(actual, wanted)
     there, addresses = _addresses(now), _addresses(after)
     for name, address in addresses.items():
         if there.get(name, address) != address:
             yield _change(actual, f"{name}'s address", there[name], address, Cost.STOP)
+
+
+def of_directories(actual: Actual, wanted: Wanted) -> Iterator[Change]:
+    """Yield the container's directories that differ, with their full paths."""
+    for target, source in wanted.mounts.items():
+        if (now := actual.mounts.get(target, source)) != source:
+            yield Change(f"{DIRECTORY} {target}", now, source, Cost.STOP, (actual.name,))
 
 
 def _subnets(rules: str) -> list[str]:

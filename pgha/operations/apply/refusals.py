@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from pgha.checks.publishing import exposed, without_address
 from pgha.commands import logical
 from pgha.errors import Refused
-from pgha.operations.apply.differences import of_the_data
+from pgha.operations.apply.differences import DIRECTORY, node_values, of_directories, of_the_data
 from pgha.operations.apply.pair import Pair
 from pgha.operations.apply.wanted import VERSION
 from pgha.operations.change import Change, merged
@@ -16,13 +16,39 @@ from pgha.protocol import paths
 from pgha.provision.container import Provision
 from pgha.status.state import NOT_RUNNING, ClusterState, ContainerStatus
 
+PUT_BACK = "set VOLUME_ROOT (or …_VOLUME_…) back to the directories in use"
+MOVE = "inv stop, move the directories, inv apply, inv start"
+
 
 def require_one_by_one(whole: tuple[Change, ...]) -> None:
-    if whole:
-        names = ", ".join(change.name for change in merged(whole))
+    if not whole:
+        return
+    changes = merged(whole)
+    names = ", ".join(dict.fromkeys(change.name for change in changes))
+    remedy = "inv stop, then inv apply, then inv start"
+    if any(change.name.startswith(DIRECTORY) for change in changes):
+        remedy = f"{PUT_BACK}. To move the data instead: {MOVE}"
+    raise Refused(
+        f"These changes require stopping the whole cluster: {names}.",
+        next=remedy,
+        details=tuple(map(_both_values, changes)),
+        unchanged=True,
+    )
+
+
+def _both_values(change: Change) -> str:
+    where = f"On {', '.join(change.nodes)}, {change.name}"
+    return f"{where} is {change.now}, but {change.will_be} in the env file."
+
+
+def require_moved(pairs: Mapping[str, Pair]) -> None:
+    """Raise Refused if a stopped node would get directories that do not have its files."""
+    empty = (pair for pair in pairs.values() if not node_values(pair.now.files))
+    if changes := merged(c for pair in empty for c in of_directories(pair.now, pair.wanted)):
         raise Refused(
-            f"These changes require stopping the whole cluster: {names}.",
-            next="inv stop, then inv apply, then inv start",
+            "The env file names directories that do not have the cluster's files.",
+            next=f"{PUT_BACK}, or move the directories and run inv apply",
+            details=tuple(map(_both_values, changes)),
             unchanged=True,
         )
 

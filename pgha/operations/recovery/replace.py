@@ -16,6 +16,7 @@ from pgha.checks.site import Site
 from pgha.commands import docker
 from pgha.commands.base import Command, Secret
 from pgha.errors import Refused
+from pgha.operations.apply.refusals import PUT_BACK
 from pgha.operations.networks import network_stages
 from pgha.operations.plan import Plan, Run, Step, stages, unchecked, while_up
 from pgha.operations.poolers import pooler_as_others
@@ -51,6 +52,26 @@ def lost_nodes(state: ClusterState, site: Site) -> frozenset[str]:
     if not site.hosts:
         return frozenset()
     return frozenset(n.name for n in unread(state) if is_lost(site, state.topology.node(n.name)))
+
+
+def require_same_directories(state: ClusterState, site: Site) -> None:
+    """Raise Refused if all data seems lost, but the containers use other directories than the env
+    file names. A restore or `init` would be the wrong advice then."""
+    if lost_nodes(state, site) != set(state.topology.names):
+        return
+    for node in state.topology.nodes:
+        used = sorted(path for name, path in site.of(node).mounted if name == node.container)
+        if used and node.volumes.etc_pgpool not in used:
+            raise Refused(
+                f"The env file names {node.volumes.etc_pgpool} for {node.name}, which does not have "
+                "the cluster's files.",
+                next=PUT_BACK,
+                details=(
+                    f"Its container uses {', '.join(used)}.",
+                    "Only if those are lost: inv restore --to latest --in-place",
+                ),
+                unchanged=True,
+            )
 
 
 def unread(state: ClusterState) -> tuple[NodeState, ...]:

@@ -291,7 +291,9 @@ def test_what_all_nodes_agree_on_changes_while_none_runs(line, name) -> None:
     with pytest.raises(Refused) as refusal:
         applied(line)
     assert name in refusal.value.message
-    assert refusal.value.next == "inv stop, then inv apply, then inv start"
+    assert line.partition("=")[2] in refusal.value.details[0]
+    stops = refusal.value.next == "inv stop, then inv apply, then inv start"
+    assert stops != line.startswith("VOLUME_ROOT")
     work = applied(line, state=AT_REST)
     assert name in [change.name for change in work.changes]
     assert {change.cost for change in work.changes} == {Cost.NOTHING}
