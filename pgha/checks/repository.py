@@ -12,6 +12,7 @@ from pgha.protocol import paths
 from pgha.provision.backups import backup_config, backup_directory
 from pgha.provision.container import Provision
 from pgha.provision.files import ETC
+from pgha.status.backups import START_AGAIN
 
 CHECK = "repository"
 _KEY = "repo1-cipher-pass"
@@ -27,8 +28,9 @@ _NEW_PLACE = "or set BACKUP_REPO to a new, empty location"
 class KeyTrial:
     """What came of trying BACKUP_KEY at the repository.
 
-    stanzas: the cluster's, each with `opens`, `encrypted` (with another key), `plain` (not
-    encrypted, while there is a key) or `empty`. error: why the repository could not be read.
+    stanzas: the cluster's, each with `opens`, `incomplete` (it opens, but lacks an info file),
+    `encrypted` (with another key), `plain` (not encrypted, while there is a key) or `empty`.
+    error: why the repository could not be read.
     """
 
     stanzas: Mapping[str, str] = field(default_factory=dict)
@@ -37,7 +39,7 @@ class KeyTrial:
     @property
     def unopened(self) -> frozenset[str]:
         """How the stanzas that the key does not open are stored: `encrypted`, `plain`."""
-        return frozenset(self.stanzas.values()) - {"opens", "empty"}
+        return frozenset(self.stanzas.values()) - {"opens", "incomplete", "empty"}
 
 
 @dataclass(frozen=True)
@@ -119,6 +121,9 @@ def of_key(provision: Provision, trial: KeyTrial) -> Problem:
         return wrong(CHECK, None, f"BACKUP_KEY is empty, but {backups} are encrypted.", earlier)
     if trial.unopened:
         return wrong(CHECK, None, f"BACKUP_KEY cannot decrypt {backups}.", earlier)
+    if damaged := [name for name, found in trial.stanzas.items() if found == "incomplete"]:
+        told = f"{place} has lost archive.info or backup.info of {', '.join(damaged)}."
+        return warning(CHECK, None, told, f"To repair it, {START_AGAIN}.")
     if "opens" not in trial.stanzas.values():
         return fine(CHECK, None, f"{place} has no backups of {cluster} yet.")
     return fine(CHECK, None, f"{backups} are readable.")

@@ -656,6 +656,12 @@ class Cluster:
 
         return make_backup(self._context, kind, dry_run=dry_run)
 
+    def cancel_backup(self, *, dry_run: bool = False) -> Outcome:
+        """End the running backup, if there is one."""
+        from pgha.cluster.procedures.backups import cancel_backup
+
+        return cancel_backup(self._context, dry_run=dry_run)
+
     def rehearse(self, *, dry_run: bool = False) -> Outcome:
         """Restore the newest backup on the witness or another node, check it, and discard it."""
         from pgha.cluster.procedures.backups import try_backup

@@ -13,6 +13,7 @@ from pgha.protocol import paths, verbs
 from pgha.protocol.report import BackupRun, Role
 from pgha.provision.container import Provision
 from pgha.settings.topology import Kind
+from pgha.status.backups import running
 from pgha.status.state import ClusterState, NodeState
 
 
@@ -25,12 +26,34 @@ def backup(state: ClusterState, request: str, kind: str, *, configured: bool) ->
         raise Refused("BACKUP_REPO is empty. Set it to a backup location, then run inv apply.")
     under_way = next((n for n in state.answering if (run := run_of(n)) and run.running), None)
     if under_way is not None:
-        raise Refused(f"{under_way.name} is already taking a backup.", next="inv status --watch")
+        can_cancel = under_way.kind is Kind.DATA
+        details = ("To end that one: inv backup --cancel",) if can_cancel else ()
+        message = f"{under_way.name} is already taking a backup."
+        raise Refused(message, next="inv status --watch", details=details)
     node = chosen(state, state.primary)
     if node.report is None or node.report.backups is None:
         raise Refused("BACKUP_REPO has not been applied to the nodes yet.", next="inv apply")
     begin = _begin(node.name, f"Start a backup of {node.name}", request, kind)
     return Plan(f"Back up {node.name}, the {node.role.value}", stages(begin))
+
+
+def cancel(state: ClusterState) -> Plan:
+    """Plan the end of the running backup. Raises Refused if its node's image is too old."""
+    steps = tuple(_cancel(node) for node, _ in running(state))
+    return Plan("Cancel the backup" if steps else "No backup is running", stages(steps))
+
+
+def _cancel(node: NodeState) -> Step:
+    name = node.name
+    if node.report is None or not node.report.checks_contents:  # Both are new in 0.4.0.
+        message = f"The image of {name} is too old to cancel a backup. A restart ends it too."
+        raise Refused(message, next=f"inv restart --node {name}", unchanged=True)
+
+    def has_ended(state: ClusterState) -> bool:
+        return all(each.name != name for each, _ in running(state))
+
+    ended = Condition(f"the backup on {name} has ended", (name,), has_ended)
+    return while_up(f"Cancel the backup on {name}", name, verb(verbs.CancelBackup()), ended)
 
 
 def witness_of(state: ClusterState) -> NodeState | None:

@@ -63,19 +63,26 @@ def keys(cluster: str, config: str, login: str) -> dict[str, Any]:
 
 
 def _tried(words: tuple[str, ...], stanza: str) -> str:
-    """Return `opens`; `encrypted` or `plain` for a stanza that the key does not open; or `empty`
+    """Return `opens`; `incomplete` if it opens, but both copies of one info file are missing;
+    `encrypted` or `plain` for a stanza that the key does not open; or `empty`
     if none of its info files is there and whole. Raises UnreadableError."""
     found = "empty"
     for file in (each.format(stanza) for each in _INFO):
         opened = _run(*words, "repo-get", file)
         if opened.returncode == 0 and opened.stdout.startswith(_PLAIN):
-            return "opens"
+            return "opens" if _has_both_info_files(words, stanza) else "incomplete"
         raw = _read(*words, "--raw", "--ignore-missing", "repo-get", file, fine=(0, 1))
         if raw.startswith(_PLAIN):
             found = "plain"
         elif raw.startswith(_ENCRYPTED):
             found = "encrypted"
     return found
+
+
+def _has_both_info_files(words: tuple[str, ...], stanza: str) -> bool:
+    get = (*words, "--raw", "--ignore-missing", "repo-get")
+    copies = (_INFO[:2], _INFO[2:])
+    return all(any(_read(*get, f.format(stanza), fine=(0, 1)) for f in each) for each in copies)
 
 
 def _run(*words: str) -> subprocess.CompletedProcess[bytes]:

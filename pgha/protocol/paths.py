@@ -125,6 +125,7 @@ REWIND_LOG = RUN / "rewind.log"
 # What the worker for backups says, what it is asked to do, and pgBackRest's own locks.
 BACKUP = RUN / "backup.json"
 BACKUP_WANTED = RUN / "backup.wanted"
+BACKUP_CANCELLED = RUN / "backup.cancelled"
 # Another process has changed the repository: the worker looks at it again.
 BACKUP_CHANGED = RUN / "backup.changed"
 BACKUP_LOCKS = RUN / "backup-locks"

@@ -337,7 +337,7 @@ class Rehearsal:
 class BackupRun:
     """A backup that this node makes, or made last; or a rehearsal, on the witness. asked: by which
     request ("": the schedule). label: its name, once it is done. error: why there is none.
-    total_bytes: None: not known yet."""
+    total_bytes: None: not known yet. ended_at: in seconds since 1970; None: not known."""
 
     asked: str
     running: bool
@@ -345,6 +345,8 @@ class BackupRun:
     error: str = ""
     done_bytes: int = 0
     total_bytes: int | None = None
+    ended_at: float | None = None
+    cancelled: bool = False
 
 
 @dataclass(frozen=True)
@@ -381,7 +383,8 @@ class Certificate:
     """By which clients know this node. ends: in seconds since 1970. names: of hosts, and addresses.
     former: when the one before it ends, which Pgpool-II may still have (None: there was none).
     error: why it is not renewed ("": it is). issuer: the CA certificate that expires at `ends`; "":
-    the node's own expires first. supplied: it comes from TLS_FILES. expired: by the node's clock."""
+    the node's own expires first. supplied: it comes from TLS_FILES.
+    expired: by the node's clock."""
 
     ends: float
     names: tuple[str, ...] = ()

@@ -256,6 +256,9 @@ class Backup(Operation):
     kind: str = "due"
 
 
+class CancelBackup(Operation): ...
+
+
 class FinishSegment(Operation):
     report: str = ""
 

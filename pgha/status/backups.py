@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -9,8 +10,9 @@ from typing import Any
 
 from pgha.layout import Kind
 from pgha.problem import Problem
-from pgha.protocol.report import Backups, Rehearsal
-from pgha.status.state import ClusterState
+from pgha.protocol.report import BackupRun, Backups, Rehearsal
+from pgha.shown import size_shown
+from pgha.status.state import ClusterState, NodeState
 
 DAY_S = 86_400.0
 # A full backup is due after a week.
@@ -19,6 +21,14 @@ OLD_S = 8 * DAY_S
 LATE_S = DAY_S + 7200.0
 # 1 GB: so much WAL waits only where the repository takes none, or takes it too slowly.
 MANY = 64
+_LOST_METADATA = re.compile(
+    r"FileMissingError.*(archive|backup)\.info|(archive|backup)\.info (is missing|cannot be opened)"
+    r"|(archive|backup) directory not empty"
+)
+START_AGAIN = (
+    "put archive.info and backup.info back from a copy, or set BACKUP_REPO to a new, empty "
+    "location, then inv apply, then inv backup --full. The old files stay"
+)
 
 
 def repository(state: ClusterState) -> Backups | None:
@@ -57,6 +67,34 @@ def rehearsal(state: ClusterState) -> Rehearsal | None:
     return max(found, key=lambda r: r.at, default=None)
 
 
+def running(state: ClusterState) -> Iterator[tuple[NodeState, BackupRun]]:
+    """Yield the backups that are being taken."""
+    return ((node, run) for node, run in _runs(state) if run.running)
+
+
+def _runs(state: ClusterState) -> Iterator[tuple[NodeState, BackupRun]]:
+    """Yield each data node's latest backup. A witness's run is a test restore."""
+    for node in state.answering:
+        run = node.report.backups.run if node.report and node.report.backups else None
+        if run is not None and node.kind is Kind.DATA:
+            yield node, run
+
+
+def progress_lines(state: ClusterState) -> Iterator[str]:
+    for node, run in running(state):
+        done = (
+            f": {size_shown(run.done_bytes)} of {size_shown(run.total_bytes)}"
+            if run.total_bytes
+            else ""
+        )
+        yield f"A backup is running on {node.name}{done}."
+
+
+def has_lost_metadata(error: str) -> bool:
+    """Return whether pgBackRest's error means that archive.info or backup.info is gone."""
+    return _LOST_METADATA.search(error) is not None
+
+
 def of_backups(state: ClusterState) -> Iterator[Problem]:
     """What keeps a restore from being possible, or will."""
     found = repository(state)
@@ -70,7 +108,8 @@ def of_backups(state: ClusterState) -> Iterator[Problem]:
         return
     if found.error:
         message = f"The backup repository cannot be used: {found.error}."
-        yield Problem("backup-stuck", None, message, "inv backups")
+        remedy = START_AGAIN if has_lost_metadata(found.error) else "inv backups"
+        yield Problem("backup-stuck", None, message, remedy)
     if found.waiting >= MANY:
         message = f"{found.waiting * 16} MB of WAL is waiting for upload to the backup repository."
         yield Problem("backup-behind", None, message, "inv backups")
@@ -87,7 +126,7 @@ def of_backups(state: ClusterState) -> Iterator[Problem]:
             "source node are affected. The nodes' logs show which node and files."
         )
         yield Problem("backup-damaged", None, message, "inv backups")
-    yield from _of_runs(state)
+    yield from _of_runs(state, found.newest)
     if found.checked_at is None or found.error:
         return
     if found.newest is None:
@@ -104,14 +143,14 @@ def _scheduled(state: ClusterState) -> bool:
     return any(report.backup_schedule for report in reports) and not running
 
 
-def _of_runs(state: ClusterState) -> Iterator[Problem]:
+def _of_runs(state: ClusterState, newest: float | None) -> Iterator[Problem]:
     tried = rehearsal(state)
     if tried is not None and tried.error:
         message = f"The test restore of backup {tried.label} failed: {tried.error}."
         yield Problem("rehearsal-failed", None, message, "inv restore --rehearse")
-    for node in state.answering:
-        run = node.report.backups.run if node.report and node.report.backups else None
-        if run is not None and run.error and node.kind is Kind.DATA:
+    for node, run in _runs(state):
+        superseded = newest is not None and run.ended_at is not None and newest > run.ended_at
+        if run.error and not run.cancelled and not superseded:
             message = f"The last backup attempt on {node.name} failed: {run.error}."
             yield Problem("backup-failed", node.name, message, "inv backup")
 

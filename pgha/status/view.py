@@ -64,6 +64,8 @@ def status_lines(
     told = backups.repository(status.state)
     if told is not None and (line := backups.in_a_line(told)):
         yield from indented(line)
+    for line in backups.progress_lines(status.state):
+        yield from indented(line)
     for problem in status.problems:
         yield from indented(typed(problem.message))
         if problem.remedy:

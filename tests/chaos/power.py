@@ -1,4 +1,4 @@
-"""Power cuts that lose what was never synced: a disk stops without flushing its cache or journal."""
+"""Power cuts that lose what was never synced: a disk stops without flushing anything."""
 
 import fcntl
 import os

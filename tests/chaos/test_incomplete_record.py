@@ -40,6 +40,7 @@ def cluster(request, tmp_path):
 
 def test_every_node_rejoins_without_a_command(cluster):
     old, port = cluster.container("node-0"), str(cluster.settings.pgport)
+    psql(old, "CREATE DATABASE shop", "postgres")
     psql(old, "CREATE TABLE kept AS SELECT 1")
     docker(
         "exec", "-u", "postgres", old, "python3", "-c", STOP_INSIDE_A_RECORD, port, timeout_s=120
@@ -47,7 +48,10 @@ def test_every_node_rejoins_without_a_command(cluster):
     cluster.kill("node-0")
     until(lambda: cluster.status()["primary"], timeout_s=GOES_ON_S, what="a new primary")
     docker("start", old)
-    psql(cluster.container(cluster.heals(120).primary), "INSERT INTO kept VALUES (2)")
+    psql(
+        cluster.container(cluster.becomes("healthy", within_s=120)["primary"]),
+        "INSERT INTO kept VALUES (2)",
+    )
     until(lambda: psql(old, "SELECT count(*) FROM kept") == "2", timeout_s=GOES_ON_S, what="replay")
     aside = Path(cluster.topology.node("node-0").volumes.postgres_data, "aside")
     assert any("incomplete WAL record" in note.read_text() for note in aside.glob("*/NOTE"))

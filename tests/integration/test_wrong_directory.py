@@ -9,7 +9,7 @@ def test_every_refusal_names_the_directory_in_use_and_a_real_move_works(tmp_path
     used, new = tmp_path / "volumes", tmp_path / "elsewhere"
     try:
         cluster.inv("init")
-        psql(cluster.container("node-0"), "CREATE TABLE kept AS SELECT 1")
+        psql(cluster.container("node-0"), "CREATE TABLE kept AS SELECT 1", "postgres")
         cluster.change(VOLUME_ROOT=str(new))
         refusals = [cluster.inv("apply", "--json", check=3).json]
         cluster.inv("stop", "--yes")
@@ -20,6 +20,6 @@ def test_every_refusal_names_the_directory_in_use_and_a_real_move_works(tmp_path
         used.rename(new)
         cluster.inv("apply")
         cluster.inv("start")
-        assert psql(cluster.container("node-0"), "TABLE kept") == "1"
+        assert psql(cluster.container("node-0"), "TABLE kept", "postgres") == "1"
     finally:
         cluster.tear_down()

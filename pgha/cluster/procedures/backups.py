@@ -14,6 +14,7 @@ from pgha.limits import BACKUP_S, BACKUPS_S
 from pgha.operations.backup import (
     backup,
     by_load,
+    cancel,
     rehearsal,
     rehearsal_in_a_helper,
     run_of,
@@ -63,6 +64,11 @@ def make_backup(context: Context, kind: str, *, dry_run: bool) -> Outcome:
     )
     _open_range(access)
     return with_notes(outcome, f"The backup {run.label} is complete: {sizes}.")
+
+
+def cancel_backup(context: Context, *, dry_run: bool) -> Outcome:
+    """End the running backup, if there is one."""
+    return context.changing.change("backup", cancel, dry_run=dry_run, hold=False)
 
 
 def _open_range(access: Access) -> None:

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from pgha.commands import session
 from pgha.node import process
-from pgha.node.backup import catalog, commands, completeness, repository
+from pgha.node.backup import catalog, commands, completeness, repository, watchdog
 from pgha.node.errors import Failed, Refused, VerbError
 from pgha.node.postgres.disk import data
 from pgha.node.state import Node, write_durably
@@ -90,7 +90,8 @@ def make(
         if omitted := completeness.omissions(node, node.node):
             raise Failed("backup", f"Backup {newest.label} may be incomplete, because {omitted}")
     except VerbError as error:
-        return BackupRun(request, running=False, error=error.message)
+        cancelled = error.code == "cancelled"
+        return BackupRun(request, running=False, error=error.message, cancelled=cancelled)
     except OSError as error:
         return BackupRun(request, running=False, error=f"{error.filename}: {error.strerror}")
     return BackupRun(request, False, newest.label, "", newest.stored_bytes, newest.size_bytes)
@@ -99,6 +100,7 @@ def make(
 def _run(
     stanza: str, words: tuple[str, ...], request: str, tell: Callable[[BackupRun], None]
 ) -> process.Done:
+    progress = watchdog.Progress()
     with subprocess.Popen(
         [*process.as_urgent_as_others(), *words],
         stdin=subprocess.DEVNULL,
@@ -111,6 +113,7 @@ def _run(
                 said, _ = child.communicate(timeout=LOOK_S)
                 break
             except subprocess.TimeoutExpired:
+                watchdog.check(child.pid, progress, time.monotonic())
                 with contextlib.suppress(VerbError):  # it goes on without being watched
                     found = repository.look(stanza)
                     done, total = found.done_bytes or 0, found.total_bytes

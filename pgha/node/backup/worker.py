@@ -138,6 +138,7 @@ class Worker:
         return Request("") if due else None
 
     def _do(self, wanted: Request, primary: str) -> None:
+        paths.BACKUP_CANCELLED.unlink(missing_ok=True)
         stanza, began = self._stanza(wanted), time.time()
         if stanza is None:
             why = self._shipping.told.error or "The primary has not set up the repository yet"
@@ -149,7 +150,9 @@ class Worker:
         else:
             self._run = making.make(self._node, stanza, primary, wanted, self._tell_run)
             did = f"took the backup {self._run.label}"
-        if self._run.error:
+        self._run = replace(self._run, ended_at=time.time())
+        # A scheduled backup that was cancelled is not tried again until the next one is due.
+        if self._run.error and not self._run.cancelled:
             self._again = catalog.again_from(began, time.time())
         elif not wanted.rehearse:
             self._made = began

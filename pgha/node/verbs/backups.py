@@ -1,6 +1,6 @@
 """The verbs of backups and restores."""
 
-from pgha.node.backup import audit, listing, making, rehearsing, restoring, unfinished
+from pgha.node.backup import audit, listing, making, rehearsing, restoring, unfinished, watchdog
 from pgha.node.backup.shipping import Shipping
 from pgha.node.errors import Failed
 from pgha.node.state import read_node
@@ -39,6 +39,7 @@ def _swap(c: verbs.Swap) -> str:
 
 
 on(verbs.Backup, _backup, lock=None)
+on(verbs.CancelBackup, lambda c: watchdog.cancel(), lock=None)
 on(verbs.ShipLast, lambda c: unfinished.ship(read_node()), lock=None)
 on(verbs.Backups, _backups)
 on(verbs.Repository, _repository)

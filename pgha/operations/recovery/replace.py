@@ -63,8 +63,8 @@ def require_same_directories(state: ClusterState, site: Site) -> None:
         used = sorted(path for name, path in site.of(node).mounted if name == node.container)
         if used and node.volumes.etc_pgpool not in used:
             raise Refused(
-                f"The env file names {node.volumes.etc_pgpool} for {node.name}, which does not have "
-                "the cluster's files.",
+                f"The env file names {node.volumes.etc_pgpool} for {node.name}, which does not "
+                "have the cluster's files.",
                 next=PUT_BACK,
                 details=(
                     f"Its container uses {', '.join(used)}.",

@@ -32,6 +32,7 @@ ACCEPT_LOSS = "If WAL is missing or damaged, restore up to the gap."
     help={
         "full": "Take a full backup, even if an incremental one would do.",
         "incremental": "Copy only what changed, even if a full backup is due.",
+        "cancel": "End the running backup.",
     },
 )
 def backup(
@@ -42,6 +43,7 @@ def backup(
     dry_run: bool = False,
     yes: bool = False,
     json: bool = False,
+    cancel: bool = False,
 ) -> Work:
     """Take a backup now, from a standby if there is one.
 
@@ -50,6 +52,10 @@ def backup(
     """
     if full and incremental:
         raise Usage("--full and --incremental cannot be used together.")
+    if cancel and (full or incremental):
+        raise Usage("--cancel cannot be used with --full or --incremental.")
+    if cancel:
+        return changes(lambda cluster, how: cluster.cancel_backup(dry_run=how.dry_run))
     kind = "full" if full else "incr" if incremental else "due"
     return changes(lambda cluster, how: cluster.backup(kind, dry_run=how.dry_run))
 

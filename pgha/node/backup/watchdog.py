@@ -1,0 +1,70 @@
+"""Ends a backup that an operator has cancelled, or that makes no progress."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+from pathlib import Path
+
+from pgha.node import process
+from pgha.node.errors import Failed
+from pgha.protocol import paths
+
+# A hung backup still exchanges keep-alive messages, so a few bytes are not progress.
+STALL_S, PROGRESS_BYTES = 1800.0, 1024**2
+EXIT_S = 10.0
+
+
+class Progress:
+    """Decides whether a count of bytes has stalled."""
+
+    def __init__(self) -> None:
+        self._bytes, self._since = 0, math.inf
+
+    def has_stalled(self, now: float, moved_bytes: int) -> bool:
+        """The count falls when a process exits, which is progress too."""
+        if abs(moved_bytes - self._bytes) >= PROGRESS_BYTES or now < self._since:
+            self._bytes, self._since = moved_bytes, now
+        return now - self._since > STALL_S
+
+
+def cancel() -> str:
+    """Ask the worker to end the running backup."""
+    paths.BACKUP_CANCELLED.touch()
+    return "asked the backup to end"
+
+
+def check(pid: int, progress: Progress, now: float) -> None:
+    """Kill pgBackRest and raise Failed if the backup must end. The next backup resumes it."""
+    pids = _tree(pid)
+    if paths.BACKUP_CANCELLED.exists():
+        error = Failed("cancelled", "An operator cancelled the backup")
+    elif progress.has_stalled(now, sum(map(_moved_bytes, pids))):
+        why = f"It made no progress for {STALL_S / 60:.0f} minutes, and was ended"
+        error = Failed("backup", why)
+    else:
+        return
+    process.kill(pids, EXIT_S)
+    raise error
+
+
+def _tree(pid: int) -> list[int]:
+    """Return a process and its descendants."""
+    children = dict[int, list[int]]()
+    for file in Path("/proc").glob("[0-9]*/stat"):
+        with contextlib.suppress(OSError, IndexError):  # It has just exited.
+            parent = int(file.read_text(errors="replace").rpartition(")")[2].split()[1])
+            children.setdefault(parent, []).append(int(file.parent.name))
+    found = [pid]
+    for each in found:
+        found += children.get(each, ())
+    return found
+
+
+def _moved_bytes(pid: int) -> int:
+    """Return `rchar` plus `wchar` of proc(5); 0 for a process that has exited."""
+    try:
+        words = Path(f"/proc/{pid}/io").read_text().split()
+    except OSError:
+        return 0
+    return int(words[1]) + int(words[3])
