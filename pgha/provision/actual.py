@@ -103,13 +103,16 @@ def read_node(reach: Reach, provision: Provision, node: Node, wanted: tuple[str,
     own = found.get(node.container, {})
     newest = image_of(host, provision.image)
     runs = text(table(own, "State"), "Status") == "running"
-    told = _read(host, provision, node, wanted, runs=runs, exists=bool(own))
+    mounts = {text(m, "Destination"): text(m, "Source") for m in rows(own, "Mounts")}
+    volumes = (mount for mount in provision.mounts(node) if mount.target != str(paths.BACKUPS))
+    moved = not runs and any(mounts.get(m.target, m.source) != m.source for m in volumes)
+    told = _read(host, provision, node, wanted, runs=runs, exists=bool(own) and not moved)
     settings = list(_rows(told, "settings"))
     return Actual(
         name=node.name,
         runs=runs,
         made=made_with(own, provision.topology.frontend_network) if own else {},
-        mounts={text(m, "Destination"): text(m, "Source") for m in rows(own, "Mounts")},
+        mounts=mounts,
         image=text(own, "Image"),
         newest=newest.id if newest else "",
         before=names[1] in found,
@@ -134,8 +137,8 @@ def _read(
     runs: bool,
     exists: bool,
 ) -> Table:
-    """Its output has passwords: no observer is shown it. exists: the node has a container. Without
-    one, and without directories, it has yet to be made."""
+    """Its output has passwords: no observer is shown it. exists: a container uses the node's
+    directories, so they must be readable. Otherwise they may not have been made."""
     asks = "yes" if runs and node.kind is Kind.DATA else ""
     words = (*program("node_files.py"), "read", str(paths.NODE), asks, *wanted)
     command = (

@@ -289,9 +289,10 @@ def of_all_nodes(actual: Actual, wanted: Wanted) -> Iterator[Change]:
 
 
 def of_directories(actual: Actual, wanted: Wanted) -> Iterator[Change]:
-    """Yield the container's directories that differ, with their full paths."""
+    """Yield the container's volumes that differ, with their full paths. Another directory for
+    the repository needs only a rolling restart, as BACKUP_REPO."""
     for target, source in wanted.mounts.items():
-        if (now := actual.mounts.get(target, source)) != source:
+        if target != str(paths.BACKUPS) and (now := actual.mounts.get(target, source)) != source:
             yield Change(f"{DIRECTORY} {target}", now, source, Cost.STOP, (actual.name,))
 
 
