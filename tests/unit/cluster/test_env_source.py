@@ -186,7 +186,8 @@ def test_the_files_of_a_node_are_written_whole_for_its_owner_alone(tmp_path: Pat
 
 def test_an_agent_that_writes_the_same_file_meanwhile_is_not_in_the_way(tmp_path: Path) -> None:
     file = tmp_path / "pgpass"
-    stops_at_sync = f"sync() {{ echo written; read -r _; }}\n{program('write_lines.sh')[2]}"
+    stops_at_sync = 'sync() { [ -d "$1" ] || { echo written; read -r _; }; }\n'
+    stops_at_sync += program("write_lines.sh")[2]
     words = ("sh", "-c", stops_at_sync, "write", str(file))
     with subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as shell:
         shell.stdin.write(b"given\n")

@@ -14,13 +14,9 @@ NOW = 1_800_000_000.0
 
 
 def with_certificate(name, certificate):
-    nodes = primary("node-0"), standby("node-1"), witness("node-2")
-    return cluster(
-        *(
-            replace(n, report=replace(n.report, certificate=certificate)) if n.name == name else n
-            for n in nodes
-        )
-    )
+    state = cluster(primary("node-0"), standby("node-1"), witness("node-2"))
+    node = state.node(name)
+    return state.with_nodes(replace(node, report=replace(node.report, certificate=certificate)))
 
 
 @pytest.mark.parametrize(("name", "expected"), [("node-0", "down"), ("node-1", "degraded")])
