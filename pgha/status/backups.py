@@ -23,10 +23,10 @@ LATE_S = DAY_S + 7200.0
 MANY = 64
 _LOST_METADATA = re.compile(
     r"FileMissingError.*(archive|backup)\.info|(archive|backup)\.info (is missing|cannot be opened)"
-    r"|(archive|backup) directory not empty"
+    r"|(archive|backup) directory not empty|no longer contains any data"
 )
 START_AGAIN = (
-    "put archive.info and backup.info back from a copy, or set BACKUP_REPO to a new, empty "
+    "put the missing files back, or set BACKUP_REPO to a new, empty "
     "location, then inv apply, then inv backup --full. The old files stay"
 )
 
@@ -91,7 +91,7 @@ def progress_lines(state: ClusterState) -> Iterator[str]:
 
 
 def has_lost_metadata(error: str) -> bool:
-    """Return whether pgBackRest's error means that archive.info or backup.info is gone."""
+    """Return whether a node's error means that archive.info or backup.info is gone."""
     return _LOST_METADATA.search(error) is not None
 
 
