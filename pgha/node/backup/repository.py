@@ -15,6 +15,7 @@ from pgha.node.errors import Failed
 from pgha.node.state import Node
 
 ASK_S, PUSH_S = 120.0, 300.0
+PUT_ATTEMPTS = 3
 # pgBackRest's exit codes: repo-get found no such file; CryptoError (src/build/error/error.yaml).
 MISSING, GARBLED = 1, 95
 # The directory of a stanza's WAL, such as `17-1`. A stanza keeps its own for ever.
@@ -89,7 +90,14 @@ def put(stanza: str, name: str, text: str) -> None:
     and replaces one that is no segment. Raises Failed("repository")."""
     with tempfile.TemporaryDirectory() as place:
         Path(place, name).write_text(text)
-        push(stanza, Path(place, name))
+        # Writers of one note share pgBackRest's temporary file, so another one may rename it first.
+        for attempts_left in reversed(range(PUT_ATTEMPTS)):
+            try:
+                push(stanza, Path(place, name))
+                return
+            except Failed as error:
+                if not attempts_left or "[FileMoveError]" not in error.message:
+                    raise
 
 
 def begin(node: Node, stanza: str) -> None:
