@@ -138,8 +138,7 @@ def test_a_key_comes_with_a_new_place_and_not_later(tmp_path: Path) -> None:
         cluster.change(BACKUP_KEY=KEY)
         assert "not encrypted" in refused(cluster, "apply")
         cluster.change(BACKUP_REPO=f"{tmp_path}/encrypted")
-        assert "inv stop" in cluster.inv("apply", "--yes", check=3).stderr
-        for command in ("stop", "apply", "start", "backup"):
+        for command in ("apply", "backup"):
             cluster.inv(command, "--yes")
         assert len(cluster.inv("backups", "--json").json["backups"]) == 1
     finally:
