@@ -68,6 +68,8 @@ REHEARSED = CONFIG / "rehearsed.json"
 CHECKSUM_FAILED, CHECKSUM_VERIFIED = CONFIG / "checksum-failed", CONFIG / "checksum-verified"
 # The files that were found missing from the current data.
 MISSING_FILES = CONFIG / "missing-files.json"
+# A second copy of the configuration and keys, in a volume that belongs to root.
+CONFIG_COPY = Path("/etc/ssh/pgha/config-copy.json")
 
 VOLUME = Path("/var/lib/pgha/volume")
 DATA = VOLUME / "pgdata"
@@ -98,7 +100,9 @@ FATAL_LINES, LAST_POSTMASTER = Path("/dev/shm/pgha-fatal"), Path("/dev/shm/pgha-
 PROBES, FINDINGS = Path("/dev/shm/pgha-probes"), Path("/dev/shm/pgha-findings")
 # Recent restarts and crashes, by the process that records them.
 INCIDENTS = {
-    **{name: Path(f"/dev/shm/pgha-incidents-{name}") for name in ("main", "health", "log")},
+    **{
+        name: Path(f"/dev/shm/pgha-incidents-{name}") for name in ("main", "health", "log", "agent")
+    },
     **{name: POOLER / f"incidents-{name}.json" for name in ("pooler", "stand-in")},
 }
 MAIN_PID = RUN / "main.pid"

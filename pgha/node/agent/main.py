@@ -21,6 +21,7 @@ from typing import Any
 
 from pgha.node import log, process
 from pgha.node.agent import agent, keeper
+from pgha.node.agent.file_repair import FileRepair, repair_at_start
 from pgha.node.agent.waking import boot_time_s
 from pgha.node.agent.watchdog import LOOK_S, Vigil, last_sign
 from pgha.node.backup import keeping, worker
@@ -83,12 +84,14 @@ class Main:
         self._changes, self._exits = Changes(paths.CONFIG), Exits()
         self._monitored = (0, False)
         self._vigil = Vigil(boot_time_s())
+        self._files = FileRepair()
         self._pruned = 0.0
         self._said = ""
         self._read: tuple[tuple[int, ...], Node, Assignment] | None = None
 
     def turn(self) -> None:
         """Check the agent; tend the other children if something has changed; then wait."""
+        self._files.tend()
         if any(each.is_overdue for each in self._watched):
             self._changes.reset()
         if self._changes.due(time.monotonic()) or self._read is None:
@@ -315,6 +318,7 @@ def main() -> int:
     if taken := claim(paths.CONFIG.parent, paths.VOLUME):
         say(f"another container uses {taken}: each cluster needs a VOLUME_ROOT of its own")
         return 1
+    repair_at_start()
     make_places()
     this = Main()
     rebuild.free_half_a_copy()

@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from pgha.node import config_copy
 from pgha.node.errors import Failed
 from pgha.node.postgres.disk import aside
 from pgha.node.state import write_durably
@@ -37,17 +38,23 @@ def prepare(document: Mapping[str, Any]) -> str:
                 # From now on until `complete`, what stands here is nobody's cluster yet.
                 paths.INITIALISING.touch()
                 sync_directory(path)
-        for entry in _list(document, "files"):
-            path = Path(entry["path"])
-            if not path.parent.exists():
-                path.parent.mkdir(parents=True)
-                _own(path.parent, {**entry, "mode": "0700"})
-            write_durably(path, str(entry["content"]).encode(), _mode(entry), _owner(entry))
+        with config_copy.locked(wait=True):
+            for entry in _list(document, "files"):
+                _write(entry)
+            config_copy.synchronize([str(entry["path"]) for entry in _list(document, "files")])
     except OSError as error:
         raise Failed("prepare", f"{error.filename}: {error.strerror}") from error
     except (KeyError, TypeError, ValueError) as error:
         raise Failed("prepare", f"Internal error: invalid node setup request: {error}") from error
     return "prepared" + (f"; moved the previous contents to {', '.join(moved)}" if moved else "")
+
+
+def _write(entry: Mapping[str, Any]) -> None:
+    path = Path(entry["path"])
+    if not path.parent.exists():
+        path.parent.mkdir(parents=True)
+        _own(path.parent, {**entry, "mode": "0700"})
+    write_durably(path, str(entry["content"]).encode(), _mode(entry), _owner(entry))
 
 
 def _aside(document: Mapping[str, Any]) -> list[str]:

@@ -1,0 +1,92 @@
+"""Repairs the node's own files: all when the container starts, its configuration at any time."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import pwd
+import time
+from collections.abc import Iterator
+
+from pgha.node import config_copy, process, state
+from pgha.node.supervision.fork import Offspring
+from pgha.node.supervision.records import say
+from pgha.protocol import paths
+from pgha.protocol.durability import sync_directory
+
+CHECK_EVERY_S = 2.0
+# PostgreSQL does not start without them. The verbs write them before it does.
+_REQUIRED = (paths.ROLE_CONF, paths.GATE)
+# They hold a node back by existing, whatever they contain.
+_MARKS = (
+    *(paths.INITIALISING, paths.MIRROR, paths.UPGRADE, paths.PASSWORDS_BEGUN),
+    *(paths.CHECKSUM_FAILED, paths.MISSING_FILES),
+)
+
+
+def repair_at_start() -> None:
+    """A node whose disk is not writable must still start, and report that."""
+    if not paths.CONFIG.is_dir():
+        return
+    try:
+        restored = _restore_configuration()
+        _report(*restored, *_discard_unwritten())
+    except OSError as error:
+        say(f"could not check the node's files: {error}")
+
+
+def _restore_configuration() -> Iterator[str]:
+    with config_copy.locked(wait=False):
+        restored = config_copy.synchronize()
+    return (f"restored {path}, which was missing or damaged" for path in restored)
+
+
+def _discard_unwritten() -> Iterator[str]:
+    """Remove files that have only zeros. Without its state file a node is fenced, and takes no part
+    in elections until `recovery` has made it a follower."""
+    for file in (*paths.CONFIG.iterdir(), *paths.POOLER.glob("*")):
+        if file.is_symlink() or not file.is_file() or file in config_copy.FILES:
+            continue
+        content = file.read_bytes()
+        if not content.strip(b"\0") and (content or file == paths.STATE) and file not in _MARKS:
+            file.unlink()
+            sync_directory(file.parent)
+            yield f"removed {file}, which had lost its content"
+    owner = pwd.getpwnam("postgres")
+    for file in (file for file in _REQUIRED if not file.exists()):
+        state.write_durably(file, b"", owner=(owner.pw_uid, owner.pw_gid))
+
+
+def _report(*repairs: str) -> None:
+    for text in repairs:
+        say(text)
+
+
+class FileRepair:
+    """Does the work in a child, since the main process must not wait for a disk."""
+
+    def __init__(self) -> None:
+        self._child: Offspring | None = None
+        self._stamps, self._checked_at = config_copy.stamps(), time.monotonic()
+
+    def tend(self) -> None:
+        if time.monotonic() - self._checked_at < CHECK_EVERY_S:
+            return
+        self._checked_at = time.monotonic()
+        if self._child is not None:
+            if (status := self._child.poll()) is None:
+                return
+            self._child, self._stamps = None, () if status else self._stamps
+        if (stamps := config_copy.stamps()) != self._stamps:
+            self._stamps, environment = stamps, process.environment()
+            self._child = Offspring(
+                "pgha-files", _synchronize, user="root", keeps=2, environment=environment
+            )
+
+
+def _synchronize() -> int:
+    os.setpriority(os.PRIO_PROCESS, 0, 0)
+    with contextlib.suppress(OSError):  # Tried again; `status` reports a disk that fails.
+        _report(*_restore_configuration())
+        return 0
+    return 1

@@ -1,0 +1,110 @@
+"""A second copy of the node's configuration and keys, from which a damaged file is restored.
+
+Only root reads or writes the copy. It never has the node's state: an outdated `state.json` could
+forget a vote.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import json
+import os
+import stat
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+from pgha.node.state import file_stamp, write_durably
+from pgha.protocol import paths
+from pgha.protocol.report import read_json, to_json
+
+_NAMES = {
+    paths.CONFIG.parent: "pgpool.conf pool_hba.conf pcp.conf pcppass pgpoolkey pool_passwd",
+    paths.CONFIG: "node.json agent.key monitor.json pgbackrest.conf backup_login postgresql.conf "
+    "settings.conf pg_hba.conf clients_hba.conf pg_ident.conf pgpass ca.crt ca.key node.pem",
+    paths.POOLER: "pgbouncer.ini hba.conf ca.crt",
+    paths.CONFIG_COPY.parent: "sshd_config ssh_host_ed25519_key ssh_host_ed25519_key.pub",
+    Path("/root/.ssh"): "id_ed25519 authorized_keys",
+    Path("/var/lib/postgresql/.ssh"): "id_ed25519 authorized_keys known_hosts",
+}
+FILES = tuple(directory / name for directory, names in _NAMES.items() for name in names.split())
+
+
+@dataclass(frozen=True)
+class SavedFile:
+    """content: its bytes, decoded as Latin-1."""
+
+    path: str
+    content: str
+    mode: int
+    uid: int
+    gid: int
+
+
+@dataclass(frozen=True)
+class Saved:
+    files: tuple[SavedFile, ...] = ()
+
+
+def is_damaged(found: SavedFile | None, saved: SavedFile) -> bool:
+    """All these files are text. A file system leaves zeros where it has lost a block."""
+    return found is None or "\0" in found.content or (not found.content and bool(saved.content))
+
+
+def reconcile(
+    found: Mapping[str, SavedFile], saved: Saved, written: Collection[str] = ()
+) -> tuple[Saved, tuple[SavedFile, ...]]:
+    """Return the new copy, and the files to restore. written: files that pgha has just written,
+    which may be empty on purpose."""
+    known = (each for each in saved.files if each.path not in written)
+    damaged = tuple(each for each in known if is_damaged(found.get(each.path), each))
+    intact = {path: each for path, each in found.items() if "\0" not in each.content}
+    files = intact | {each.path: each for each in damaged}
+    return Saved(tuple(files[path] for path in sorted(files))), damaged
+
+
+def stamps() -> tuple[int, ...]:
+    """Return a value that changes with any of the files, and with their copy."""
+    return tuple(map(file_stamp, (*FILES, paths.CONFIG_COPY)))
+
+
+@contextlib.contextmanager
+def locked(*, wait: bool) -> Iterator[None]:
+    """Keep `synchronize` from taking a file that was just emptied on purpose for a damaged one.
+    Raises BlockingIOError instead of waiting."""
+    handle = os.open(paths.CONFIG_COPY.parent, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        fcntl.flock(handle, fcntl.LOCK_EX | (0 if wait else fcntl.LOCK_NB))
+        yield
+    finally:
+        os.close(handle)
+
+
+def synchronize(written: Collection[str] = ()) -> tuple[str, ...]:
+    """Restore damaged files, and update the copy. Return the restored paths. Raises OSError."""
+    if not paths.CONFIG.is_dir():
+        return ()  # The volume is lost or not mounted, and must not look like a node's.
+    before = read_json(paths.CONFIG_COPY, Saved) or Saved()
+    found = {str(path): each for path in FILES if (each := _read(path))}
+    after, damaged = reconcile(found, before, written)
+    restorable = [each for each in damaged if _is_own_directory(Path(each.path).parent)]
+    for each in restorable:
+        content = each.content.encode("latin-1")
+        write_durably(Path(each.path), content, each.mode, (each.uid, each.gid))
+    if after != before:
+        write_durably(paths.CONFIG_COPY, json.dumps(to_json(after)).encode())
+    return tuple(each.path for each in restorable)
+
+
+def _is_own_directory(directory: Path) -> bool:
+    """The user postgres could replace a directory with a link to one that only root may use."""
+    return directory.is_dir() and directory.resolve() == directory
+
+
+def _read(path: Path) -> SavedFile | None:
+    if not _is_own_directory(path.parent) or path.is_symlink() or not path.is_file():
+        return None
+    with open(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as file:
+        found, content = os.fstat(file.fileno()), file.read().decode("latin-1")
+    return SavedFile(str(path), content, stat.S_IMODE(found.st_mode), found.st_uid, found.st_gid)

@@ -1,0 +1,41 @@
+"""Which of a node's files are restored from their second copy."""
+
+import pytest
+
+from pgha.node.config_copy import FILES, Saved, SavedFile, reconcile
+from pgha.protocol import paths
+from pgha.provision.files import files, node_sizing
+from pgha.provision.keys import make_birth
+from tests.unit.builders import provision_of
+
+GOOD = SavedFile("/a", "text", 0o600, 1, 1)
+
+
+def found(content):
+    return {} if content is None else {"/a": SavedFile("/a", content, 0o600, 1, 1)}
+
+
+@pytest.mark.parametrize("content", [None, "", "\0\0\0\0", "te\0\0"])
+def test_a_damaged_file_is_restored_and_does_not_replace_its_copy(content):
+    assert reconcile(found(content), Saved((GOOD,))) == (Saved((GOOD,)), (GOOD,))
+
+
+def test_a_changed_file_replaces_its_copy():
+    assert reconcile(found("new"), Saved((GOOD,))) == (Saved((found("new")["/a"],)), ())
+
+
+def test_a_file_that_pgha_has_emptied_stays_empty():
+    saved, restored = reconcile(found(""), Saved((GOOD,)), written=["/a"])
+    assert restored == reconcile(found(""), saved)[1] == ()
+
+
+def test_zeros_are_never_saved():
+    assert reconcile(found("\0"), Saved()) == (Saved(), ())
+
+
+def test_every_file_that_init_writes_has_a_copy_but_the_gate():
+    provision = provision_of("POOLER_PORT=6432\nMONITOR_PORT=9187\nBACKUP_REPO=/backups\n")
+    node = provision.topology.nodes[0]
+    birth = make_birth(provision.settings, provision.topology)
+    written = files(provision, birth, node, node_sizing(provision, node, {node.host: 1 << 32}))
+    assert {file.path for file in written} - set(map(str, FILES)) == {str(paths.GATE)}
