@@ -185,6 +185,7 @@ class Postgres:
     receives: its WAL receiver streams, be it from a server outside the cluster. subscribed: all of
     a primary's logical slots. password_hints: a primary's own roles, each with its `scram.hint`.
     activity: None in a light report, and from an older image.
+    unreadable: pgha's own session fails on a damaged file; `error` says how.
     """
 
     running: bool
@@ -213,6 +214,7 @@ class Postgres:
     password_hints: tuple[tuple[str, str], ...] = ()
     activity: Activity | None = field(default=None, compare=False)
     replay_paused: bool = False
+    unreadable: bool = False
 
 
 # The error of a part of the probe that took too long.
@@ -360,7 +362,7 @@ class Backups:
     since then can be restored. newest: when the last backup ended. run: the last one made here.
     rehearsal: the last one that was tried here. life: the stanza that this node's WAL goes to; "":
     it does not know yet; None: its image knows no lives. bad_pages: the last backup met pages with
-    a wrong checksum.
+    a wrong checksum. lost_at: when the newest backup ended whose files are gone.
     """
 
     checked_at: float | None = None
@@ -376,6 +378,7 @@ class Backups:
     rehearsal: Rehearsal | None = None
     life: str | None = None
     bad_pages: bool = False
+    lost_at: float | None = None
 
 
 @dataclass(frozen=True)
@@ -453,6 +456,7 @@ class Incident:
     CRASHED: ClassVar = "crashed"
     RESTARTED: ClassVar = "restarted"
     RESUMED: ClassVar = "resumed"
+    PROMOTED: ClassVar = "promoted"
 
     program: str
     kind: str

@@ -25,6 +25,8 @@ _LOST_METADATA = re.compile(
     r"FileMissingError.*(archive|backup)\.info|(archive|backup)\.info (is missing|cannot be opened)"
     r"|(archive|backup) directory not empty|no longer contains any data"
 )
+REHEARSE = "inv restore --rehearse"
+NEW_REHEARSAL = f"inv backup --full, then {REHEARSE}"
 START_AGAIN = (
     "put the missing files back, or set BACKUP_REPO to a new, empty "
     "location, then inv apply, then inv backup --full. The old files stay"
@@ -42,12 +44,14 @@ def repository(state: ClusterState) -> Backups | None:
     if not looked:
         return told[0] if told else None
     ships = next((b for b in reversed(looked) if b.ships), looked[-1])
-    latest = max(looked, key=lambda b: b.newest or 0)
+    # A node that has not looked since a backup was found incomplete still counts that backup.
+    lost_at = max(b.lost_at or 0 for b in looked)
+    latest = max(looked, key=lambda b: (not lost_at or b.newest != lost_at, b.newest or 0))
     knows = ships if latest.newest == ships.newest else latest
     found = replace(
         ships, newest=knows.newest, restores_from=knows.restores_from, bad_pages=knows.bad_pages
     )
-    return replace(promised(found), rehearsal=rehearsal(state))
+    return replace(promised(found), rehearsal=rehearsal(state), lost_at=lost_at or None)
 
 
 def promised(found: Backups) -> Backups:
@@ -90,6 +94,13 @@ def progress_lines(state: ClusterState) -> Iterator[str]:
         yield f"A backup is running on {node.name}{done}."
 
 
+def running_as_dicts(state: ClusterState) -> list[dict[str, Any]]:
+    return [
+        {"node": node.name, "done_bytes": run.done_bytes, "total_bytes": run.total_bytes}
+        for node, run in running(state)
+    ]
+
+
 def has_lost_metadata(error: str) -> bool:
     """Return whether a node's error means that archive.info or backup.info is gone."""
     return _LOST_METADATA.search(error) is not None
@@ -129,7 +140,13 @@ def of_backups(state: ClusterState) -> Iterator[Problem]:
     yield from _of_runs(state, found.newest)
     if found.checked_at is None or found.error:
         return
-    if found.newest is None:
+    if found.lost_at is not None and found.lost_at > (found.newest or 0.0):
+        message = (
+            f"The last backup, taken at {shown(found.lost_at)}, cannot be restored: files that it "
+            "needs are gone from the repository."
+        )
+        yield Problem("backup-incomplete", None, message, "inv backup --full")
+    elif found.newest is None:
         yield Problem("no-backup", None, "There is no backup yet.", "inv backup")
     elif found.checked_at - found.newest > (LATE_S if _scheduled(state) else OLD_S):
         message = f"A backup is overdue: the last one was taken at {shown(found.newest)}."
@@ -147,7 +164,8 @@ def _of_runs(state: ClusterState, newest: float | None) -> Iterator[Problem]:
     tried = rehearsal(state)
     if tried is not None and tried.error:
         message = f"The test restore of backup {tried.label} failed: {tried.error}."
-        yield Problem("rehearsal-failed", None, message, "inv restore --rehearse")
+        replaced = newest is not None and newest > tried.at
+        yield Problem("rehearsal-failed", None, message, REHEARSE if replaced else NEW_REHEARSAL)
     for node, run in _runs(state):
         superseded = newest is not None and run.ended_at is not None and newest > run.ended_at
         if run.error and not run.cancelled and not superseded:

@@ -53,6 +53,7 @@ class Status:
             "failures_tolerated": failures_tolerated(self.state),
             "needs_a_person": self.needs_a_person,
             "backups": backups.as_dict(backups.repository(self.state)),
+            "running_backups": backups.running_as_dicts(self.state),
             "nodes": [_node(self.state, node) for node in self.state.nodes],
         }
 

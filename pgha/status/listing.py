@@ -16,7 +16,8 @@ class Listing:
     """backups: the oldest first. row: how the WAL is. timeline: the highest number in use there.
     usable: the labels of the backups from which the WAL leads to the present without a gap. lives:
     all that the repository has of the cluster, oldest first. faults: the segments of WAL that are
-    known to be missing or damaged."""
+    known to be missing or damaged. incomplete: the labels of the backups whose files are gone;
+    they are not among `backups`."""
 
     backups: tuple[Backup, ...]
     row: Backups
@@ -24,6 +25,7 @@ class Listing:
     usable: tuple[str, ...]
     lives: tuple[Summary, ...] = ()
     faults: tuple[str, ...] = ()
+    incomplete: tuple[str, ...] = ()
 
     def as_dict(self) -> dict[str, Any]:
         """The document of `backups --json` (docs/reference/json.md)."""
@@ -55,6 +57,7 @@ class Listing:
                 for life in self.lives
             ],
             "faults": list(self.faults),
+            "incomplete": list(self.incomplete),
         }
 
 
@@ -66,7 +69,8 @@ def listing_of(document: Mapping[str, Any]) -> Listing:
     lives = tuple(from_json(each, Summary) for each in document.get("lives", ()))
     faults = tuple(document.get("faults", ()))
     row = row if "lives" in document else promised(row)
-    return Listing(backups, row, int(document["timeline"]), usable, lives, faults)
+    incomplete = tuple(document.get("incomplete", ()))
+    return Listing(backups, row, int(document["timeline"]), usable, lives, faults, incomplete)
 
 
 def life_in_a_line(life: Summary) -> str:

@@ -24,12 +24,18 @@ def print_listing(listing: Listing, console: Console) -> None:
         say()
     if damaged := [b.label for b in listing.backups if b.failed]:
         say(f"These backups contain pages with checksum failures: {', '.join(damaged)}.")
+    if listing.incomplete:
+        labels = ", ".join(listing.incomplete)
+        say(f"These backups cannot be restored, because files that they need are gone: {labels}.")
     if listing.row.gaps:
         last = f", most recently {listing.faults[-1]}" if listing.faults else ""
         say(f"Missing or damaged WAL segments: {listing.row.gaps}{last}.")
     if listing.row.error:
         say(f"Cannot upload WAL to the repository: {listing.row.error}", markup=False)
-    say(in_a_line(listing.row) or "There is no backup yet.")
+    say(
+        in_a_line(listing.row)
+        or f"There is no {'usable backup' if listing.incomplete else 'backup yet'}."
+    )
     if len(listing.lives) > 1 and not any(life.present for life in listing.lives):
         say(
             "The repository has several sets of backups (backup histories) for this cluster, "

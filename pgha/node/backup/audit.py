@@ -10,7 +10,7 @@ import random
 from collections.abc import Iterable
 
 from pgha.commands.lsn import SEGMENT_BYTES
-from pgha.node.backup import local, pushing, store
+from pgha.node.backup import local, lost_files, pushing, repository, store
 from pgha.node.backup.store import Store
 from pgha.node.state import Node
 from pgha.protocol import lineage
@@ -61,8 +61,15 @@ class Audit:
     def __init__(self) -> None:
         self._read_to: int | None = None
         self._next: int | None = None
+        self._unsearched: list[str] = []
         # Each round reads other segments of a directory.
         self._round = random.randrange(DIRECTORY_BYTES // SEGMENT_BYTES)
+
+    def search_backups(self, stanza: str) -> None:
+        """Look for the files of the next backups. Raises VerbError."""
+        labels = [each.label for each in reversed(repository.look(stanza).backups)]
+        self._unsearched = [each for each in self._unsearched if each in labels] or labels
+        del self._unsearched[: len(lost_files.update_note(stanza, self._unsearched))]
 
     def turn(self, node: Node, legs: Legs, begin: int, end: int) -> None:
         """Look at some of the WAL from `begin` to `end`. Raises VerbError, OSError."""

@@ -23,7 +23,9 @@ _ABSENT, _OTHER = (1, 3), 99
 class Catalog:
     """known: the cluster has a part in the repository. system: the identifier of its data.
     done_bytes, total_bytes: of a backup that is made on the node that was asked (None: none is).
-    archive: the directory of its WAL; last: the segment there with the highest name."""
+    archive: the directory of its WAL; last: the segment there with the highest name.
+    references: each backup's label, with those of the backups that it is based on.
+    lost: the backups that `lost_files` has taken out of `backups`."""
 
     known: bool
     backups: tuple[Backup, ...] = ()
@@ -32,6 +34,8 @@ class Catalog:
     total_bytes: int | None = None
     archive: str = ""
     last: str = ""
+    references: tuple[tuple[str, tuple[str, ...]], ...] = ()
+    lost: tuple[Backup, ...] = ()
 
     @property
     def major(self) -> int:
@@ -64,6 +68,9 @@ def parse(text: str) -> Catalog:
             total_bytes=running.get("size") if running.get("held") else None,
             archive=f"{database['version']}-{database['id']}",
             last=max((found["max"] or "" for found in stanza["archive"]), default=""),
+            references=tuple(
+                (found["label"], tuple(found.get("reference") or ())) for found in stanza["backup"]
+            ),
         )
     except (KeyError, IndexError, TypeError, AttributeError) as error:
         raise ValueError(f"pgBackRest's output is missing {error}") from error

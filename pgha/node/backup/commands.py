@@ -86,6 +86,16 @@ def file(stanza: str, path: str) -> tuple[str, ...]:
     return (*_command("repo-get", stanza, *_GET), f"archive/{stanza}/{path}")
 
 
+def backup_files(stanza: str, label: str) -> tuple[str, ...]:
+    """Everything in a backup's directory, with its size, as JSON."""
+    return (*_command("repo-ls", stanza, "--recurse", "--output=json"), f"backup/{stanza}/{label}")
+
+
+def backup_file(stanza: str, label: str, name: str) -> tuple[str, ...]:
+    """A file of a backup, decrypted."""
+    return (*_command("repo-get", stanza, *_GET), f"backup/{stanza}/{label}/{name}")
+
+
 def remove(stanza: str, path: str) -> tuple[str, ...]:
     """Take a file of the archived WAL away."""
     return (*_command("repo-rm", stanza), f"archive/{stanza}/{path}")

@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from pgha.node.backup import finding, lives, survey
+from pgha.node.backup import finding, lives, lost_files, survey
 from pgha.node.backup.lives import Life
 from pgha.node.backup.store import Log, Store
 from pgha.node.errors import Refused
@@ -45,7 +45,7 @@ def document(asked: Repository) -> dict[str, Any]:
 
     Raises Failed.
     """
-    there = Store()
+    there = Store(lost_files.searched)
     with tempfile.TemporaryDirectory(prefix="pgha-wal-") as name:
         place, refused = Path(name), None
         if asked.finds:
@@ -117,5 +117,6 @@ def _listing(there: Store, found: list[Life], asked: Repository) -> dict[str, An
         "usable": [each.label for each in usable],
         "timeline": life.legs[-1].timeline if life else 0,
         "lives": [to_json(each) for each in finding.summaries(asked.cluster, found, present)],
+        "incomplete": [b.label for each in meant for b in there.catalog(each.stanza).lost],
         "faults": [fault.name for fault in lives.needed_faults(life)] if life else [],
     }

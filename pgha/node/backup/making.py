@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from pgha.commands import session
 from pgha.node import process
-from pgha.node.backup import catalog, commands, completeness, repository, watchdog
+from pgha.node.backup import catalog, commands, completeness, lost_files, repository, watchdog
 from pgha.node.errors import Failed, Refused, VerbError
 from pgha.node.postgres.disk import data
 from pgha.node.state import Node, write_durably
@@ -71,6 +71,8 @@ def make(
         before = repository.look(stanza)
         if omitted := completeness.omissions(node, primary):
             raise Failed("backup", f"A backup would be incomplete, because {omitted}")
+        if not full and not _can_be_continued(stanza, before):
+            full = True
         if full is None:
             full = catalog.full_is_due(before.backups, time.time())
         leads = primary == node.node
@@ -95,6 +97,15 @@ def make(
     except OSError as error:
         return BackupRun(request, running=False, error=f"{error.filename}: {error.strerror}")
     return BackupRun(request, False, newest.label, "", newest.stored_bytes, newest.size_bytes)
+
+
+def _can_be_continued(stanza: str, found: catalog.Catalog) -> bool:
+    """Return whether an incremental backup would be based on backups that have their files."""
+    if not found.references:
+        return True
+    label, needs = found.references[-1]
+    lost_files.update_note(stanza, (*needs, label))
+    return all(each.label != label for each in lost_files.noted(stanza, found).lost)
 
 
 def _run(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import subprocess
 import tempfile
@@ -58,6 +59,17 @@ def content(stanza: str, path: str) -> bytes | None:
     """Read a file of the WAL's part; None if it is missing or cannot be decrypted. Raises
     Failed("repository") if the storage fails."""
     return _read(commands.file(stanza, path), path)
+
+
+def backup_files(stanza: str, label: str) -> frozenset[str]:
+    """List a backup's files that are not empty. Raises Failed("repository")."""
+    listed = json.loads(_run(f"The backup {label}", commands.backup_files(stanza, label), PUSH_S))
+    return frozenset(name for name, entry in listed.items() if entry.get("size"))
+
+
+def backup_file(stanza: str, label: str, name: str) -> bytes | None:
+    """Read a file of a backup, as `content` does."""
+    return _read(commands.backup_file(stanza, label, name), f"{label}/{name}")
 
 
 def note(stanza: str, name: str) -> bytes | None:

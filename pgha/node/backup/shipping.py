@@ -15,6 +15,7 @@ from pgha.node.backup import (
     catalog,
     lives,
     local,
+    lost_files,
     pushing,
     repository,
     row,
@@ -73,7 +74,7 @@ class Shipping:
 
     def __init__(self, node: Node) -> None:
         self._node = node
-        self._store = Store()
+        self._store = Store(lost_files.noted)
         self._shipped = Shipped()
         self._has_history = False
         self._first: int | None = None
@@ -136,7 +137,7 @@ class Shipping:
 
     def _check(self, writer: local.Writer) -> None:
         """Forget what was listed, and ask for the backups again."""
-        self._store = Store()
+        self._store = Store(lost_files.noted)
         stanza = local.stanza_of(self._node.cluster, writer, self._store)
         self.told = replace(self.told, life=stanza)
         if not self._store.catalog(stanza).known:
@@ -147,7 +148,7 @@ class Shipping:
             if read_assignment().role is not Role.PRIMARY:
                 return
             repository.begin(self._node, stanza)
-            self._store = Store()
+            self._store = Store(lost_files.noted)
         legs = writer.legs(stanza)
         self._has_history = self._store.history(stanza, writer.timeline) == writer.history
         self.place = Place(writer, legs, *survey.inherited(self._store, legs))
@@ -215,7 +216,7 @@ class Shipping:
         return float(math.floor(min(finished, next(commits, finished))))
 
     def _tell(self, place: Place, found: row.Row, ships: bool) -> None:
-        now = time.time()
+        now, lost = time.time(), self._store.catalog(place.stanza).lost
         faults = place.faults.union(Segment(place.stanza, name) for name in found.gaps)
         needed = place.begin(now) or math.inf
         own = (fault for fault in lives.on(place.legs, faults) if fault.stanza == place.stanza)
@@ -230,6 +231,7 @@ class Shipping:
             restores_from=lives.begins_alone(place.legs, place.backups, faults),
             newest=max((float(backup.ended) for backup in place.backups), default=None),
             life=place.stanza,
+            lost_at=max((float(backup.ended) for backup in lost), default=None),
             bad_pages=bool(place.backups) and place.backups[-1].failed,
         )
 

@@ -6,7 +6,7 @@ from __future__ import annotations
 import hashlib
 import json
 import re
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -47,16 +47,21 @@ def by_name(listing: str) -> dict[str, str]:
 
 
 class Store:
-    """Asks the repository, and remembers its answers. Every method raises Failed("repository")."""
+    """Asks the repository, and remembers its answers. Every method raises Failed("repository").
 
-    def __init__(self) -> None:
+    usable: takes from a stanza's catalog the backups that are not to be offered.
+    """
+
+    def __init__(self, usable: Callable[[str, Catalog], Catalog] = lambda _, found: found) -> None:
+        self._usable = usable
         self._catalogs: dict[str, Catalog] = {}
         self._directories: dict[tuple[str, str], dict[str, str]] = {}
 
     def catalog(self, stanza: str) -> Catalog:
         """Return a stanza's backups; "" is no stanza."""
         if stanza not in self._catalogs:
-            self._catalogs[stanza] = repository.look(stanza) if stanza else Catalog(known=False)
+            found = repository.look(stanza) if stanza else Catalog(known=False)
+            self._catalogs[stanza] = self._usable(stanza, found)
         return self._catalogs[stanza]
 
     def has(self, segment: Segment, *, whole: bool = False) -> bool:
@@ -131,7 +136,7 @@ def _checksum(content: bytes) -> str:
 
 def shipped(stanza: str) -> Shipped:
     """Read what a life's nodes last said; nothing, in a repository of format version 2."""
-    found = _note(stanza, SHIPPED)
+    found = read_note(stanza, SHIPPED)
     segment, complete, at = (found.get(key) for key in ("segment", "complete", "at"))
     if isinstance(segment, str) and isinstance(complete, float | None) and isinstance(at, float):
         return Shipped(segment, complete, at)
@@ -145,7 +150,7 @@ def note_shipped(stanza: str, said: Shipped) -> None:
 
 def faults(stanza: str) -> frozenset[Segment]:
     """Read which segments a life's nodes have found missing or damaged, its ancestors' too."""
-    pairs = _note(stanza, FAULTS).get("segments")
+    pairs = read_note(stanza, FAULTS).get("segments")
     return frozenset(Segment(*pair) for pair in (pairs if isinstance(pairs, list) else ()))
 
 
@@ -159,7 +164,7 @@ def note_faults(stanza: str, found: Iterable[Segment], mended: Collection[Segmen
         repository.put(stanza, FAULTS, json.dumps({"format": FORMAT, "segments": pairs}))
 
 
-def _note(stanza: str, name: str) -> dict[str, object]:
+def read_note(stanza: str, name: str) -> dict[str, object]:
     """One that two nodes wrote at once may be garbled: it counts as absent, and is written anew."""
     text = repository.note(stanza, name)
     try:

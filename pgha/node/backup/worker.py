@@ -114,6 +114,7 @@ class Worker:
             return
         try:
             audit.turn(self._node, *found)
+            audit.search_backups(found[0][-1].stanza)
         except (VerbError, OSError) as error:
             say(f"could not read back uploaded WAL: {error}")
         self._shipping.check_soon()

@@ -24,6 +24,7 @@ def _backups(c: verbs.Backups) -> verbs.Document:
     shipping.ship_all()
     if c.verify and (found := shipping.shipped_range(inherited=True)):
         audit.verify(node, found[0][-1].stanza, lineage.segments(*found))
+        audit.Audit().search_backups(found[0][-1].stanza)
     paths.BACKUP_CHANGED.touch()
     return {"ok": True, "row": to_json(shipping.told)}
 

@@ -1,0 +1,89 @@
+"""Finds the backups whose files are gone. pgBackRest lists a backup without looking for them.
+
+The nodes keep the result in a note in the repository, since the search lists every file.
+"""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Collection, Iterable, Iterator
+from dataclasses import replace
+
+from pgha.node.backup import repository, store
+from pgha.node.backup.catalog import Catalog
+
+NOTE = "lost-backups.json"
+# No search of another backup begins after this long. Over SFTP each file costs a round trip.
+SEARCH_S = 20.0
+_MANIFESTS = ("backup.manifest", "backup.manifest.copy")
+
+
+def stored_names(manifest: str) -> Iterator[str]:
+    """Yield what a backup has stored itself: bundles, and other files without their extension.
+
+    `pg_data/base/1/112={"bni":2,"size":8192}` gives `bundle/2`.
+    """
+    section = manifest.partition("[target:file]\n")[2].partition("\n\n")[0]
+    for line in section.splitlines():
+        name, _, rest = line.partition("={")
+        entry = json.loads("{" + rest)
+        if entry.get("size") and "reference" not in entry:
+            yield f"bundle/{entry['bni']}" if "bni" in entry else name
+
+
+def is_complete(manifest: str, files: Collection[str]) -> bool:
+    """files: those in the backup's directory that are not empty."""
+    present = {*files, *(name.rpartition(".")[0] for name in files)}
+    return "[target:file]" in manifest and present.issuperset(stored_names(manifest))
+
+
+def without(catalog: Catalog, lost: Collection[str]) -> Catalog:
+    """Remove these backups from a catalog, and the incremental ones that are based on them."""
+    gone = {label for label, needs in catalog.references if any(n in lost for n in (label, *needs))}
+    return replace(
+        catalog,
+        backups=tuple(each for each in catalog.backups if each.label not in gone),
+        lost=tuple(each for each in catalog.backups if each.label in gone),
+    )
+
+
+def noted(stanza: str, catalog: Catalog) -> Catalog:
+    """Return the catalog without the backups that a node has found incomplete."""
+    return without(catalog, _noted_labels(stanza)) if catalog.backups else catalog
+
+
+def searched(stanza: str, catalog: Catalog) -> Catalog:
+    """The same after a search, the newest backup first. It writes nothing."""
+    labels = [each.label for each in reversed(catalog.backups)]
+    return without(catalog, _search(stanza, labels)[0]) if labels else catalog
+
+
+def update_note(stanza: str, labels: Iterable[str]) -> list[str]:
+    """Search these backups in order, and return those for which there was time."""
+    lost, searched_labels = _search(stanza, labels)
+    if lost != _noted_labels(stanza):
+        repository.put(stanza, NOTE, json.dumps({"format": store.FORMAT, "labels": sorted(lost)}))
+    return searched_labels
+
+
+def _search(stanza: str, labels: Iterable[str]) -> tuple[set[str], list[str]]:
+    lost, done, ends = _noted_labels(stanza), [], time.monotonic() + SEARCH_S
+    for label in labels:
+        if time.monotonic() > ends:
+            break
+        (lost.discard if _has_its_files(stanza, label) else lost.add)(label)
+        done.append(label)
+    return lost, done
+
+
+def _has_its_files(stanza: str, label: str) -> bool:
+    """Raises Failed("repository") if the storage fails: that says nothing about the backup."""
+    files = repository.backup_files(stanza, label)
+    manifests = (repository.backup_file(stanza, label, n) for n in _MANIFESTS if n in files)
+    return any(is_complete(text.decode(errors="replace"), files) for text in manifests if text)
+
+
+def _noted_labels(stanza: str) -> set[str]:
+    labels = store.read_note(stanza, NOTE).get("labels")
+    return set(map(str, labels)) if isinstance(labels, list) else set()
