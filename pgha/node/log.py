@@ -24,6 +24,11 @@ CARRIED_S = 0.5
 
 # By our log_line_prefix a session's line has `user@database` after the process: it is not kept.
 _FATAL = re.compile(rb"\[\d+\] (?:FATAL:|PANIC:|LOG:  startup process \(PID \d+\))[^\n]*")
+# In any session's error. These messages have a path in the data directory, and nothing of a user's.
+_FILE = (
+    r"could not (?:open|read) (?:blocks? [\d.]+ in )?file \"(?:base|global|pg_\w+)/[\w/.]+\""
+    r"|invalid page in block \d+ of relation \"?[\w/.]+\"?"
+)
 # The postmaster says this once for each crash. No statistics view counts crashes.
 _CRASH = re.compile(rb"(?m)^\S+ \S+ \S+ \[\d+\] LOG:  terminating any other active server proc")
 # In a connection string, quoted or not, and in a URI, of whose slashes a path keeps only one.
@@ -43,7 +48,7 @@ def carry() -> int:
         unfinished = rest[:LINE_BYTES]
         for _ in _CRASH.finditer(whole):
             incidents.add("postgres", Incident.CRASHED)
-        if found := _FATAL.findall(whole):
+        if found := re.findall(_FILE.encode(), whole)[-1:] + _FATAL.findall(whole):
             kept.extend(line[:LINE_BYTES] for line in found)
             with contextlib.suppress(OSError):  # Parallel queries may have filled it.
                 _store(kept)
@@ -71,7 +76,7 @@ def fatal_lines(text: str, postmaster: int) -> list[str]:
     return list(masked)[:QUOTED_LINES]
 
 
-def why_it_exited() -> str:
+def why_it_exited(wait_s: float = CARRIED_S) -> str:
     """Return the fatal lines of the postmaster that was started last; "" if none is known."""
     postmaster = process.read_pid(paths.LAST_POSTMASTER)
     if postmaster is None:
@@ -82,6 +87,20 @@ def why_it_exited() -> str:
             return "; ".join(fatal_lines(paths.FATAL_LINES.read_text(errors="replace"), postmaster))
         except OSError:
             return ""
+
+    process.holds_within(lambda: bool(quoted()), wait_s)
+    return quoted()
+
+
+def unreadable_file() -> str:
+    """Return PostgreSQL's last complaint about a file of its data; "" if none is known."""
+
+    def quoted() -> str:
+        try:
+            lines = paths.FATAL_LINES.read_text(errors="replace")
+        except OSError:
+            return ""
+        return next(reversed(re.findall(_FILE, lines)), "")
 
     process.holds_within(lambda: bool(quoted()), CARRIED_S)
     return quoted()

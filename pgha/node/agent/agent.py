@@ -34,6 +34,7 @@ from pgha.node.agent.sight import Sight, complaint, disk_is_full
 from pgha.node.agent.waking import Waking
 from pgha.node.agent.watchdog import give_sign
 from pgha.node.election.election import Election
+from pgha.node.election.leading import BY_HAND
 from pgha.node.election.messages import Message
 from pgha.node.election.types import (
     LEAVE,
@@ -55,8 +56,10 @@ from pgha.node.postgres.server import server as postgres
 from pgha.node.postgres.transfer import wal_client as courier
 from pgha.node.state import Node
 from pgha.node.supervision.fork import exit_with_thread
+from pgha.node.supervision.records import Incidents
 from pgha.node.verbs import tend, verbs
 from pgha.protocol import paths
+from pgha.protocol.report import Incident
 
 PORT = courier.PORT
 TICK_S = 0.1
@@ -151,6 +154,7 @@ class Agent:
         )
         pgpool.still_wanted = self._still_wanted
         pgpool.open_lobby, pgpool.leave_lobby = self._lobby.open, self._lobby.leave
+        self._incidents = Incidents(paths.INCIDENTS["agent"])
         self._reviving = False
         self._said: dict[str, str] = {}
         self._told: Mapping[str, Any] = {}
@@ -356,6 +360,8 @@ class Agent:
                     self._workers[action.door].do(action)
                 case Say():
                     say(f"{action.event}: {action.text}")
+                    if action.fields.get("why") == BY_HAND:
+                        self._incidents.add("postgres", Incident.PROMOTED)
                     entry = {"event": action.event, "by": "agent", "text": action.text}
                     state.journal({**entry, **action.fields})
 

@@ -89,6 +89,7 @@ class ContentsChecker:
                     recorded = found
 
     def _check(self, node: Node) -> Findings:
+        data.note_commit_log()
         run = queries.Runner(node)
         rows, writes, subscriptions, standby = queries.select_shared(
             run, files.DATABASES, _WRITES, SUBSCRIPTIONS, "to_json(pg_is_in_recovery())"

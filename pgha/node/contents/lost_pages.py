@@ -1,7 +1,8 @@
 """Finds data files that exist but have lost their contents.
 
 If a file is deleted, WAL replay silently creates it again and fills it with zeros up to the page it
-needs. Pages of zeros are also legitimate, so only another node's copy can prove the loss.
+needs. Pages of zeros are also legitimate, so only another node's copy, or a table's maps, can prove
+the loss.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ PAGE_BYTES, ASK_S, CATCH_UP_S = 8192, 10.0, 2.0
 # A free space map has three pages or more, and two after VACUUM has truncated its table to nothing.
 _EMPTY_FSM_BYTES = 2 * PAGE_BYTES
 # PostgreSQL 17, "Database Page Layout": pd_lsn in two halves.
+_HEADER_BYTES = 24
 _LSN = struct.Struct("=II")
 _POSITION = """(CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn()
  ELSE pg_current_wal_flush_lsn() END)"""
@@ -41,7 +43,7 @@ def lost(run: Runner, relations: Mapping[str, int]) -> list[str]:
         return []
     (position,) = select_shared(run, f"to_json({_POSITION})")
     # A second look, since VACUUM truncates a table's files one after the other.
-    emptied = [path for path, _ in blank if _is_emptied(path)]
+    emptied = [p for p, at in blank if _is_emptied(p) or (not at and _had_rows(p, parse_lsn(redo)))]
     theirs = _lsns_elsewhere(run.node, blank, position)
     proven = (path for (path, _), lsn in theirs.items() if 0 < lsn < parse_lsn(redo))
     return list(dict.fromkeys((*emptied, *proven)))
@@ -67,6 +69,18 @@ def _is_emptied(path: str) -> bool:
     except FileNotFoundError:
         return False
     return sizes[0] == 0 and sizes[1] > _EMPTY_FSM_BYTES
+
+
+def _had_rows(path: str, redo: int) -> bool:
+    """Return whether the visibility map called the first page all-visible before the last
+    checkpoint, which has therefore written that page (PostgreSQL 17, "Visibility Map")."""
+    try:
+        with open(f"{paths.DATA}/{path}_vm", "rb") as file:
+            head = file.read(_HEADER_BYTES + 1)
+    except FileNotFoundError:
+        return False
+    is_set = len(head) > _HEADER_BYTES and head[_HEADER_BYTES] & 1
+    return bool(is_set) and 0 < _lsn(head[: _LSN.size].hex()) < redo
 
 
 def _lsns_elsewhere(node: Node, pages: Sequence[Page], position: str) -> dict[Page, int]:

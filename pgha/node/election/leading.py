@@ -23,6 +23,8 @@ from pgha.node.election.types import (
 )
 from pgha.protocol.report import Role
 
+BY_HAND = "its PostgreSQL was promoted outside pgha"
+
 
 class Tenure:
     """This node's time as the primary, now or lately.
@@ -91,7 +93,8 @@ class Tenure:
                 return ""
             self._unfenced_since = self._unfenced_since or now
             late = now - self._unfenced_since > UNFENCED_S
-            return "fencing was interrupted" if late else ""
+            why = BY_HAND if local.role is Role.STANDBY else "fencing was interrupted"
+            return why if late else ""
         self._unfenced_since = None
         peers, fellows = self._hearing.peers, self._hearing.fellows(local)
         if not local.held:

@@ -167,7 +167,8 @@ class Notifier:
             yield _of_failovers(view, failovers, known, env)
         yield from self._of_health(view, ledger, env)
         verdict = view.status.verdict
-        still = "" if verdict is Verdict.HEALTHY else f" The cluster is still {verdict}."
+        # Any other verdict gets an alert of its own if it lasts.
+        still = f" The cluster is still {verdict}." if told.get(HEALTH) == verdict else ""
         waiting = _waiting(view)
         new = {
             t: p for t, p in waiting.items() if self._lasting_s[t] >= PROBLEM_S and t not in told

@@ -7,7 +7,7 @@ import time
 
 from pgha.commands import postgres as commands
 from pgha.commands import session
-from pgha.node import process, talk
+from pgha.node import log, process, talk
 from pgha.node.errors import Failed
 from pgha.node.postgres import knock
 from pgha.node.postgres.disk.data import bindir, in_recovery_by_file, pid
@@ -21,6 +21,8 @@ OUTLASTS_S = 60
 # Where our own sessions begin, and where they do while that is gone. (Who is connected to template1
 # keeps others from making databases.)
 HOME, ALWAYS_THERE = "postgres", "template1"
+# undefined_file, io_error, data_corrupted, index_corrupted
+FILE_ERRORS = ("58P01", "58030", "XX001", "XX002")
 
 
 class SqlFailed(Failed):
@@ -35,6 +37,8 @@ class SqlFailed(Failed):
         self.apart = done.status == 2
         self.sqlstate = refusal or commands.sqlstate(done.stderr)
         what = f"SQLSTATE {self.sqlstate}" if self.sqlstate else done.reason
+        if self.sqlstate in FILE_ERRORS and (file := log.unreadable_file()):
+            what += f" (last in PostgreSQL's log: {file})"
         super().__init__("sql", f"The query failed: {what}.")
 
 

@@ -13,7 +13,7 @@ from typing import Any
 
 from pgha.commands.lsn import parse_lsn
 from pgha.commands.postgres import copied
-from pgha.node import drains, lock, pause, process, upgrade_mark
+from pgha.node import drains, lock, log, pause, process, upgrade_mark
 from pgha.node.backup import keeping
 from pgha.node.contents.findings import findings
 from pgha.node.errors import VerbError
@@ -102,7 +102,9 @@ def probe(*, offline: bool = False, light: bool = False, limit_s: float = PART_S
         parts["data"] = _data
         parts["log end"] = _log_end
         parts["postgres"] = lambda: (
-            Postgres(running=False) if offline else _postgres(node, limit_s - PART_S + SQL_S, light)
+            Postgres(running=False, error=data.damage())
+            if offline
+            else _postgres(node, limit_s - PART_S + SQL_S, light)
         )
         if not light:
             parts["tablespaces"] = tablespaces.outside
@@ -309,7 +311,7 @@ def _with_end(data: Data | None, log_end: tuple[int, int] | None) -> Data | None
 
 def _postgres(node: Node, limit_s: float, light: bool) -> Postgres:
     if data.pid() is None:
-        return Postgres(running=False)
+        return Postgres(running=False, error=data.damage() or log.why_it_exited(0.0))
     if not data.accepting():
         return Postgres(
             running=True,
@@ -330,7 +332,11 @@ def _postgres(node: Node, limit_s: float, light: bool) -> Postgres:
         out = node.postgres_user if error.sqlstate == knock.LOCKED_OUT else ""
         why = f"the cluster's superuser role {out} does not exist or cannot log in" if out else ""
         return Postgres(
-            running=True, in_recovery=_by_file(), error=why or error.message, locked_out=out
+            running=True,
+            in_recovery=_by_file(),
+            error=why or error.message,
+            locked_out=out,
+            unreadable=error.sqlstate in sql.FILE_ERRORS,
         )
     timeline, identified = int(system[1]), parse_lsn(system[2])
     recovery = bool(found["in_recovery"])

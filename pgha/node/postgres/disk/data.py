@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 from pathlib import Path
 
 from pgha.commands import lsn
 from pgha.commands import postgres as commands
 from pgha.node import process
 from pgha.node.errors import Failed, Refused
+from pgha.node.postgres.disk import commit_log
 from pgha.node.state import sync_directory, write_durably
 from pgha.protocol import paths
 
@@ -22,8 +24,8 @@ def bindir() -> str:
     try:
         version = (paths.DATA / "PG_VERSION").read_text().strip()
     except OSError:
-        version = str(newest_major())
-    return str(LIBRARY / version / "bin")
+        version = ""
+    return str(LIBRARY / (version if version.isdigit() else str(newest_major())) / "bin")
 
 
 def newest_major() -> int:
@@ -70,6 +72,8 @@ def control(timeout_s: float = CONTROLDATA_S) -> commands.ControlData | None:
     Raises Failed("control") where that program takes too long, or does not come to say anything
     (there is no memory for it): nothing is known then.
     """
+    if pid() is None and damage():
+        return None
     done = process.run(
         commands.controldata(bindir(), str(paths.DATA)), timeout_s=timeout_s, env={"LC_ALL": "C"}
     )
@@ -84,8 +88,30 @@ def control(timeout_s: float = CONTROLDATA_S) -> commands.ControlData | None:
 def need_control() -> commands.ControlData:
     found = control()
     if found is None:
-        raise Refused("no-data", "PostgreSQL's data directory is missing or unreadable.")
+        why = damage() or "PostgreSQL's data directory is missing or unreadable"
+        raise Refused("no-data", f"{why}.")
     return found
+
+
+def damage() -> str:
+    """Name a lost file without which no session can start; "" if there is none."""
+    for name in ("PG_VERSION", "global/pg_control", "global/pg_filenode.map"):
+        file = paths.DATA / name
+        if paths.DATA.is_dir() and not (file.exists() and file.read_bytes().strip(b"\0")):
+            return f"{file} is missing or damaged"
+    return ""
+
+
+def require_commit_log() -> None:
+    """Before a start. Raises Refused("no-data") if a segment of pg_xact is lost."""
+    if file := commit_log.lost_file(paths.DATA):
+        raise Refused("no-data", f"{file} is missing or damaged, so committed rows would vanish.")
+    note_commit_log()
+
+
+def note_commit_log() -> None:
+    with contextlib.suppress(OSError):  # Tried again; the report says if the disk is not writable.
+        commit_log.update_note(paths.DATA)
 
 
 def require_whole() -> None:

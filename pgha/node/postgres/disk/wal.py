@@ -290,6 +290,19 @@ def end_of_data(control: commands.ControlData) -> End:
     return end
 
 
+def lost_checkpoint(control: commands.ControlData) -> Path | None:
+    """Return the segment that should have the last checkpoint of stopped data, if that record is
+    gone. Neither crash recovery nor pg_rewind can begin then."""
+    if not control.consistent or (paths.DATA / "backup_label").exists():
+        return None  # Recovery begins elsewhere, with WAL that it has yet to fetch.
+    name = segment_name(control.checkpoint_timeline, control.checkpoint_lsn, SEGMENT_BYTES)
+    for file in (paths.DATA / "pg_wal").glob(f"{'?' * 8}{name[8:]}"):
+        with file.open("rb") as segment:
+            if any(os.pread(segment.fileno(), 8, control.checkpoint_lsn % SEGMENT_BYTES)):
+                return None
+    return paths.DATA / "pg_wal" / name
+
+
 def end_of_witness(node: Node) -> End | None:
     """Where the witness's WAL ends; None where it has none."""
     directory = Path(node.archive)

@@ -52,6 +52,8 @@ def vote(node: Node, term: int, candidate: str) -> str:
         )
     if node.kind != "witness":
         data.require_whole()
+        if data.pid() is None and (lost := wal.lost_checkpoint(data.need_control())):
+            raise Refused("no-data", f"Cannot vote: {lost} is missing or damaged.")
     end: wal.End | None = None
     if node.kind == "witness":
         witness.stop()
@@ -172,6 +174,7 @@ def follow(
             raise
         return f"is not streaming from {source} yet; it may have a lot of WAL to replay first"
     _drop_own_slots(node)
+    data.note_commit_log()  # A new copy has no note yet.
     return f"is streaming from {source}"
 
 
@@ -205,6 +208,8 @@ def _check(
     if control.system_identifier != theirs.system_identifier:
         raise Refused("other-cluster", f"Cannot replicate: {source} belongs to another cluster.")
     runs, end = data.pid() is not None, None
+    if not runs and (lost := wal.lost_checkpoint(control)):
+        raise Refused("diverged", f"Cannot replicate: {lost} is missing or damaged.")
     if runs and before.upstream != source:
         end = disconnect(node)
     elif runs and data.accepting():

@@ -13,7 +13,7 @@ from pgha.node import process
 from pgha.node.errors import Failed, Refused
 from pgha.node.postgres.disk import aside, data, tablespaces, wal
 from pgha.node.postgres.disk.wal import SEGMENT_BYTES, End
-from pgha.node.postgres.roles import lead
+from pgha.node.postgres.roles import lead, rebuild
 from pgha.node.postgres.server import server as postgres
 from pgha.node.postgres.transfer import fetch, gaps, upstream
 from pgha.node.state import Node, change, sync_directory, write_durably
@@ -29,7 +29,7 @@ _DURABLE, _LOST = "durable", "lost"
 
 def rewind(node: Node, source: str, check_only: bool) -> str:
     """The data directory becomes a beginning of the log of `source`, by pg_rewind. One that was cut
-    off is gone on with.
+    off is gone on with. Data that have lost their last checkpoint are replaced with a new copy.
 
     check_only: say whether that could work; nothing is touched. Raises Refused("primary"),
     Refused("cannot-rewind"), Failed("rewind").
@@ -45,6 +45,10 @@ def rewind(node: Node, source: str, check_only: bool) -> str:
         tablespaces.make_room(upstream.tablespaces_of(node, source))
     if paths.REWINDING.exists():
         return _go_on(node, theirs, control, check_only)
+    if data.pid() is None and (lost := wal.lost_checkpoint(control)):
+        if check_only:
+            raise Refused("cannot-rewind", f"Cannot rewind: {lost} is missing or damaged.")
+        return f"{lost} was missing or damaged; {rebuild.copy(node, source)}"
     end = wal.end_of_data(control) if data.pid() is None else wal.own_end(node)
     end = end or End(control.timeline, control.checkpoint_lsn)
     if is_beginning_of(end.timeline, end.lsn, theirs.history, theirs.timeline):

@@ -22,6 +22,7 @@ from pgha.node.postgres.disk.data import (
     in_recovery_by_file,
     need_control,
     pid,
+    require_commit_log,
     require_whole,
 )
 from pgha.node.postgres.disk.wal import drop_unused_numbers
@@ -64,6 +65,7 @@ def launch(settings: Mapping[str, str] | None = None) -> None:
     require_whole()
     tablespaces.require_there()
     found = need_control()
+    require_commit_log()
     archive.drop_incoming(Path((node := read_node()).archive))
     with contextlib.suppress(OSError):
         # Its settings would slow a standby's failover, and each process logs a missing file.
@@ -274,6 +276,7 @@ def reload() -> None:
 def single_user(text: str, timeout_s: float = START_S) -> Done:
     """One session of the stopped server, for nobody else; one statement a line."""
     end_orphans()
+    require_commit_log()
     words = commands.single_user(bindir(), str(paths.DATA), str(paths.POSTGRESQL_CONF))
     return process.run(words, timeout_s=timeout_s, stdin=text, dies_with_us=True, moves_data=True)
 
