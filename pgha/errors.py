@@ -20,10 +20,12 @@ class PghaError(Exception):
     unchanged: the command has changed nothing, and `summary` says so.
     again: not None if `next` is the very command that failed, with these flags added. The console
     then prints it as the operator typed it.
+    failed_on: the node on which a step failed; "" if none did.
     """
 
     exit_code = 1
     again: tuple[str, ...] | None = None
+    failed_on = ""
 
     def __init__(
         self,

@@ -52,6 +52,7 @@ agent-says | The agent cannot bring its node back. | `pgha recovery`
 unheard | The node gets no heartbeats from another one. | Check the network
 """
 WARNING = """
+promoted-by-hand | A standby was promoted outside pgha, and was fenced. | `pgha history`
 process-hung | A process was restarted or resumed in the last 10 minutes. | `pgha logs`
 crash-loop | A process has crashed three times in 10 minutes. | `pgha logs`; check the memory
 check-stale | Probes or the monitor have had no result for 90 s. | `pgha restart --node NODE`
@@ -85,6 +86,7 @@ rehearsal-failed | The last backup could not be restored. | `pgha backup --full`
 backup-stuck | The repository cannot be used. | Repair it, or change `BACKUP_REPO`
 backup-behind | 1 GB of WAL is waiting for upload. | Check the connection to the repository
 backup-gap | WAL since the last backup is lost. | `pgha backup --full`
+backup-incomplete | Files that the last backup needs are gone. | `pgha backup --full`
 notify-failing heartbeat-failing | Delivery has been failing for 30 s. | `pgha notify --test`
 certificate-ends | A certificate expires within 30 days. Expired on the primary: `down`. | Renew it
 default-passwords | A password has its public default. | Change it; `pgha apply`

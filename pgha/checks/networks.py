@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Iterator
+from dataclasses import replace
 from ipaddress import IPv4Network
 
 from pgha.checks.addresses import link_mtu
@@ -49,6 +50,22 @@ def of_mtu(site: Site, provision: Provision) -> Iterator[Problem]:
 def _no_esp(host: str) -> str:
     # Docker says so in its log alone, and sends nothing between the hosts.
     return f"{host}'s kernel is missing ESP (CONFIG_INET_ESP), required by BACKEND_ENCRYPTION=on."
+
+
+def new_subnet_obstacles(site: Site, provision: Provision) -> tuple[str, ...]:
+    """Check the subnets that differ from those of the cluster's networks, as if those were gone."""
+    found, wanted = list[str](), dict(provision.topology.networks)
+    for facts in site.hosts:
+        ours = [network for network in facts.networks if network.name in wanted]
+        freed = {subnet for network in ours for subnet in network.subnets}
+        others = replace(
+            facts,
+            networks=tuple(network for network in facts.networks if network not in ours),
+            routes=tuple(route for route in facts.routes if route.split()[0] not in freed),
+        )
+        for name in (each.name for each in ours if each.subnets != (wanted[each.name],)):
+            found += _of_network(others, provision, name, wanted[name])
+    return tuple(found)
 
 
 def _of_network(facts: HostFacts, provision: Provision, name: str, subnet: str) -> Iterator[str]:

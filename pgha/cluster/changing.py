@@ -311,7 +311,7 @@ class Changing:
 
     def _carried_out(self, command: str, plan: Plan, state: ClusterState) -> Outcome:
         from pgha.cluster.copying import shown
-        from pgha.cluster.verbs import UNREACHED, VerbError
+        from pgha.cluster.verbs import TRANSIENT, UNREACHED, VerbError
         from pgha.operations.execute import Outcome, execute
 
         world, listener = self._access.world, self.guarded()
@@ -320,10 +320,14 @@ class Changing:
             with shown(plan, self._access.reach, listener):
                 outcome = execute(plan, state, world, listener)
         except VerbError as error:
+            if error.code in TRANSIENT:
+                error.failed_on = ""
             if error.code == UNREACHED:
                 self._look_at_links(error)
             if error.refused and listener.untouched:
-                raise Refused(error.message, next=error.next, unchanged=True) from error
+                refusal = Refused(error.message, next=error.next, unchanged=True)
+                refusal.failed_on = error.failed_on
+                raise refusal from error
             raise
         last = world.whole()
         if outcome.state.primary is not None and last.primary is None:

@@ -345,6 +345,7 @@ NEXT = {
     "diverged": "inv recovery --node {node}",
     "cannot-rewind": "inv recovery --node {node} --force",
     "wal-gone": "inv recovery --node {node} --force",
+    "files-missing": "inv recovery --node {node} --force",
     "no-room": "inv recovery --node {node} --force",
     "rewind": "inv recovery --node {node} --force",
     "behind": "inv status",
@@ -355,8 +356,10 @@ NEXT = {
     "waiting": "inv status",
     "busy": "inv status",
     "usage": "inv build",
-    "start": "if PostgreSQL's log reports an invalid setting, correct it and run inv apply",
 }
+# The same verb may succeed once an election, another verb or a network fault is over.
+TRANSIENT = (UNREACHED, "behind", "busy", "old-term", "voted", "waiting")
+SETTING = "If PostgreSQL reports an invalid setting, correct it and run inv apply."
 OLDER = "If {node} uses an older image, update it with inv build, then inv apply."
 
 
@@ -381,7 +384,7 @@ class VerbError(Failed):
         super().__init__(
             f"{node}: {sentence}",
             next=NEXT.get(self.code, "").format(node=node),
-            details=(OLDER.format(node=node),) if older else (),
+            details=(OLDER.format(node=node),) if older else (SETTING,) * (self.code == "start"),
         )
         self.node = node
         self.report = report

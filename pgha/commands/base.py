@@ -78,3 +78,7 @@ class Command:
             return b""
         text = self.stdin.reveal() if isinstance(self.stdin, Secret) else self.stdin
         return text if isinstance(text, bytes) else text.encode()
+
+
+# Makes changes to units and firewall rules survive a power cut.
+SYNC_ETC = Command(("sync", "-f", "/etc"))

@@ -231,6 +231,7 @@ def _run_stage(
     carried = tuple(step for step in stage if step.title not in errors)
     grave = [errors[s.title] for s in stage if s.title in errors and not s.may_fail]
     for step, error in ((s, errors[s.title]) for s in stage if s.title in errors):
+        error.failed_on = step.node
         if error.message.startswith(f"{step.node}: "):  # A node does not know what it was for.
             error.message = f'Step "{step.title}" failed on {error.message}'
         if step.may_fail:
@@ -276,6 +277,7 @@ def _verify(
         try:
             state = _verified(step, state, world)
         except PghaError as error:
+            error.failed_on = step.node
             if not step.may_fail:
                 course.finish(steps[number:], world.now() - begun)
             course.fail(step, error)

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from pgha.advice import AGAIN
 from pgha.checks.firewall import NFT, Firewall, Names, knows_members, rules_text, unit_text
 from pgha.checks.site import Site
-from pgha.commands.base import Command
+from pgha.commands.base import SYNC_ETC, Command
 from pgha.errors import Refused
 from pgha.limits import DOCKER_S
 from pgha.operations.plan import Plan, Run, Step, stages, unchecked
@@ -83,4 +83,4 @@ def _step(title: str, host: str, has: Firewall, commands: Sequence[Command]) -> 
             next=AGAIN,
             unchanged=True,
         )
-    return unchecked(title, host, Run(tuple(map(has.root.of, commands)), DOCKER_S))
+    return unchecked(title, host, Run(tuple(map(has.root.of, (*commands, SYNC_ETC))), DOCKER_S))

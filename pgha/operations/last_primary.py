@@ -94,4 +94,11 @@ def _require_majority(state: ClusterState) -> None:
             details=tuple(f"{n.name}: {n.silence}." for n in silent),
         )
     if not any(n.has_data for n in known):
+        for node in (n for n in known if n.postgres and n.postgres.error):
+            assert node.postgres is not None
+            refusal = Refused(
+                f"Cannot start {node.name}: {node.postgres.error}.", next="inv status"
+            )
+            refusal.failed_on = node.name
+            raise refusal
         raise Refused("No node has data, so there is no cluster to start.", next="inv init")

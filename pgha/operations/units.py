@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from pgha.commands import docker
-from pgha.commands.base import Command, Secret
+from pgha.commands.base import SYNC_ETC, Command, Secret
 from pgha.commands.docker_answers import parse_ps
 from pgha.errors import Failed, Refused
 from pgha.hosts.host import Host
@@ -197,7 +197,9 @@ def _exemption(unit: str) -> str:
 def _step(title: str, node: Node, commands: Sequence[Command], facts: HostUnits) -> Step | None:
     if not commands:
         return None
-    run = Run(tuple(map(Root(facts.as_root or (), facts.password).of, commands)), UNIT_S)
+    run = Run(
+        tuple(map(Root(facts.as_root or (), facts.password).of, (*commands, SYNC_ETC))), UNIT_S
+    )
     return unchecked(title, node.name, run)
 
 

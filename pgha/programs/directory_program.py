@@ -8,6 +8,7 @@ and enters no file system that is mounted there.
 from __future__ import annotations
 
 import contextlib
+import ctypes
 import errno
 import json
 import os
@@ -169,6 +170,7 @@ def main(verb: str, asked: dict[str, Any]) -> object:
         return {**look(paths, asked["others"]), "mounts": sorted(mounts)}
     if verb == "aside":
         return aside(paths, mounts)
+    places = [_existing_directory(path) for path in paths]
     if verb == "claim":
         claim(paths[0], asked)
     elif verb == "delete":
@@ -176,7 +178,18 @@ def main(verb: str, asked: dict[str, Any]) -> object:
     elif verb == "remove":
         for path in paths:
             remove(path, keep)
+    for handle in places:
+        # What was removed must not come back after a power cut. Python has no syncfs(2).
+        if ctypes.CDLL(None, use_errno=True).syncfs(handle):
+            raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), paths[0])
     return None
+
+
+def _existing_directory(path: str) -> int:
+    """Open a directory on the file system that has this path."""
+    while not os.path.isdir(path):
+        path = os.path.dirname(path)
+    return os.open(path, os.O_RDONLY | os.O_DIRECTORY)
 
 
 if __name__ == "__main__":

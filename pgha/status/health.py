@@ -10,6 +10,7 @@ from pgha.problem import Problem
 from pgha.protocol.contents import MissingFile, described
 from pgha.protocol.report import STALE_S, Endpoint, Incident, Role
 from pgha.status.backups import shown
+from pgha.status.certificates import has_expired
 from pgha.status.state import ClusterState, NodeState
 
 REPEATED_CRASHES = 3
@@ -40,6 +41,15 @@ def serves_clients(state: ClusterState) -> bool:
     return any(works(node, Endpoint.PGPOOL) for node in state.answering) and any(
         not node.answers or works(node, Endpoint.POOLER) for node in with_data
     )
+
+
+def rejects_clients(state: ClusterState) -> bool:
+    """Return whether a primary runs that no application can use, by any of its addresses."""
+    primary = state.primary
+    if primary is None or primary.postgres is None:
+        return False
+    is_closed = primary.postgres.accepting and not primary.postgres.opened
+    return is_closed or has_expired(primary)
 
 
 def of_failing_endpoints(state: ClusterState) -> Iterator[Problem]:
@@ -83,7 +93,8 @@ def missing_files(node: NodeState) -> tuple[MissingFile, ...]:
 
 def is_corrupt(node: NodeState) -> bool:
     has_bad_page = node.report is not None and node.report.checksum_failed_at is not None
-    return has_bad_page or bool(missing_files(node))
+    unreadable = node.postgres is not None and node.postgres.unreadable
+    return has_bad_page or unreadable or bool(missing_files(node))
 
 
 def repair_advice(state: ClusterState, node: NodeState) -> str:
@@ -105,6 +116,9 @@ def of_corrupt_data(state: ClusterState) -> Iterator[Problem]:
             yield Problem("checksum-failure", node.name, message, repair_advice(state, node))
         if files := missing_files(node):
             message = f"{node.name} is missing files of {described(files)}."
+            yield Problem("files-missing", node.name, message, repair_advice(state, node))
+        elif node.postgres and node.postgres.unreadable:
+            message = f"{node.name} has a missing or damaged data file. {node.postgres.error}"
             yield Problem("files-missing", node.name, message, repair_advice(state, node))
 
 
@@ -137,7 +151,13 @@ def _of_incidents(node: NodeState) -> Iterator[Problem]:
     for incident, count in Counter(health.incidents if health else ()).items():
         what = f"{_NAMES.get(incident.program, incident.program)} on {node.name}"
         often = f"{count} times in the last 10 minutes"
-        if incident.kind != Incident.CRASHED:
+        if incident.kind == Incident.PROMOTED:
+            message = (
+                f"{what} was promoted outside pgha, so pgha fenced it. To move the primary, use "
+                "`inv failover`."
+            )
+            yield Problem("promoted-by-hand", node.name, message, "inv history")
+        elif incident.kind != Incident.CRASHED:
             message = f"{what} hung and was {incident.kind} automatically"
             message += f", {often}." if count > 1 else "."
             yield Problem("process-hung", node.name, message, logs, subject=incident.program)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pgha.layout import Kind
 from pgha.problem import Problem
 from pgha.status.candidates import pauses_of
-from pgha.status.certificates import has_expired
+from pgha.status.health import is_corrupt, rejects_clients
 from pgha.status.state import ClusterState
 
 # These pass by themselves, or say only what somebody has left undone on purpose.
@@ -23,9 +23,9 @@ def failures_tolerated(state: ClusterState) -> int | None:
     """Return how many nodes, whichever they are, may be lost while writes go on by themselves.
 
     Three healthy nodes give 1; two give 0. None: there is no primary, commits wait already, or
-    clients reject the primary's certificate.
+    no client can connect.
     """
-    spare = None if has_expired(state.primary) else _spare_voters(state)
+    spare = None if rejects_clients(state) else _spare_voters(state)
     return None if spare is None else min(spare, _standbys(state) if _elects(state) else 0)
 
 
@@ -68,7 +68,7 @@ def _spare_voters(state: ClusterState) -> int | None:
 
 def _standbys(state: ClusterState) -> int:
     """Return how many standbys follow and may take over."""
-    names = (node.name for node in state.nodes if node.kind is Kind.DATA)
+    names = (node.name for node in state.nodes if node.kind is Kind.DATA and not is_corrupt(node))
     return sum(_follows(state, name) for name in names if name not in state.topology.never_primary)
 
 

@@ -76,6 +76,8 @@ def _of_role(state: ClusterState, node: NodeState) -> Iterator[Problem]:
         whole = agent is not None and agent.needs_copy
         remedy = _bring_back(state, name, whole=whole) if state.primary else instead(state)
         message = f"{name} is fenced ({reason}) and rejects clients until it rejoins as a standby."
+        if (error := report.postgres.error if report.postgres else "") and error not in reason:
+            message += f" PostgreSQL is not running{because(error)}."
         yield Problem("fenced", name, message, remedy)
     elif node.role is Role.DOWN:
         what = "is not receiving WAL" if node.kind is Kind.WITNESS else "is not running PostgreSQL"

@@ -9,10 +9,15 @@ from enum import StrEnum
 from pgha.problem import Problem
 from pgha.protocol.report import Role
 from pgha.status import links
-from pgha.status.certificates import has_expired, of_expired
+from pgha.status.certificates import of_expired
 from pgha.status.disks import room_for_a_primary
 from pgha.status.drains import not_of_drained, of_needed
-from pgha.status.health import of_corrupt_data, of_failing_endpoints, of_unwritable_disks
+from pgha.status.health import (
+    of_corrupt_data,
+    of_failing_endpoints,
+    of_unwritable_disks,
+    rejects_clients,
+)
 from pgha.status.mirroring import mirrored, of_mirrors
 from pgha.status.news import news
 from pgha.status.past import from_the_past
@@ -79,14 +84,12 @@ def _of_nodes(state: ClusterState) -> tuple[Verdict, tuple[Problem, ...]]:
         others = (*of_full_disks(state), *of_all_nodes(state), *of_images(state))
         return Verdict.SPLIT_BRAIN, (_split_brain(state, primaries), *others)
     if all(n.container is ContainerStatus.MISSING and not n.has_data for n in state.nodes):
-        # What the volumes hold is not read here: `init` refuses where they hold something.
-        remedy = "inv init, or inv start if the cluster's data directories still exist"
-        if state.topology.has_one_node:
-            remedy += ", or inv restore --to latest --in-place if they are lost"
+        # The volumes are not read here. `start` reads them, and says what to do if they are lost.
+        remedy = "inv start, or inv init for a new cluster"
         return Verdict.DOWN, (Problem("not-initialised", None, "No node has a container.", remedy),)
     down = (*_no_primary(state), *_no_quorum(state))
     coming = state.uncounted
-    of_nodes = (*of_all_nodes(state), *of_failing_endpoints(state), *of_corrupt_data(state))
+    of_nodes = (*of_corrupt_data(state), *of_all_nodes(state), *of_failing_endpoints(state))
     problems = (
         *of_expired(state),
         *not_of_drained(state, of_unwritable_disks(state)),
@@ -104,7 +107,7 @@ def _of_nodes(state: ClusterState) -> tuple[Verdict, tuple[Problem, ...]]:
         return Verdict.DOWN, down  # that each of its nodes is stopped says nothing more
     # These are news, and no reason to call anybody at night: the verdict is without them.
     told = (*problems, *(replace(p, is_news=True) for p in (*of_images(state), *news(state))))
-    if down or has_expired(state.primary):
+    if down or rejects_clients(state):
         return Verdict.DOWN, told
     return (Verdict.DEGRADED if problems else Verdict.HEALTHY), told
 

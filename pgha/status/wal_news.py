@@ -21,6 +21,7 @@ def of_kept_wal(state: ClusterState) -> Iterator[Problem]:
             continue
         if report.keeper is not None:
             yield from _of_archive(node.name, report.keeper)
+        if report.keeper is not None and not state.topology.has_one_node:
             yield from _of_room(node.name, report.keeper, report.wal_keep_max_bytes or 0)
         for copy in report.postgres.copies if report.postgres else ():
             whole = f" of {size_shown(copy.total_bytes)}" if copy.total_bytes else ""

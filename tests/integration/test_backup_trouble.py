@@ -1,5 +1,6 @@
 """A backup that hangs or fails, and a repository that has lost its metadata."""
 
+import shutil
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -41,6 +42,7 @@ def test_a_backup_that_hangs_is_shown_and_can_be_cancelled(cluster):
         hung = pool.submit(cluster.inv, "backup", "--full", check=1)
         try:
             wait_until(has_progress, timeout_s=90, what="status shows the backup", pause_s=1.0)
+            assert [each["node"] for each in cluster.status()["running_backups"]] == ["node-1"]
             assert "backup --cancel" in cluster.inv("backup", check=3).stderr
         finally:
             cluster.inv("backup", "--cancel")
@@ -60,6 +62,51 @@ def test_a_later_backup_on_another_node_clears_a_failure(cluster):
     cluster.inv("failover")
     cluster.inv("backup")
     cleared(cluster, "backup-failed")
+
+
+@pytest.mark.parametrize("lost", ["bundle/1", "backup.manifest*", "*"])
+def test_a_backup_whose_files_are_gone_is_not_offered(cluster, lost):
+    for words in (("backup", "--full"), ("backup",)):
+        cluster.inv(*words)
+    *older, full, incremental = (
+        b["label"] for b in cluster.inv("backups", "--json").json["backups"]
+    )
+    for found in list(cluster.directory.glob(f"repository/backup/*/{full}/{lost}")):
+        shutil.rmtree(found) if found.is_dir() else found.unlink()
+    listing = cluster.inv("backups", "--json").json
+    assert [backup["label"] for backup in listing["backups"]] == older
+    assert listing["incomplete"][-2:] == [full, incremental]
+    cluster.inv("backups", "--verify")
+    (problem,) = reported(cluster, "backup-incomplete")
+    assert problem["remedy"].startswith("inv backup --full")
+    cluster.inv("backup")
+    assert cluster.inv("backups", "--json").json["backups"][-1]["kind"] == "full"
+    cleared(cluster, "backup-incomplete")
+    cluster.inv("restore", "--rehearse")
+
+
+def test_advice_escalates_while_backups_fail(cluster):
+    node = cluster.becomes("healthy")["primary"]
+    shell(cluster, node, "echo x > unreadable; chmod 0 unreadable")
+    try:
+        advice = [cluster.inv("backup", "--json", check=1).json["next"]]
+        advice += [reported(cluster, "backup-failed")[0]["remedy"]]
+        advice += [cluster.inv("backup", "--full", "--json", check=1).json["next"]]
+        advice += [reported(cluster, "backup-failed")[0]["remedy"]]
+    finally:
+        shell(cluster, node, "rm -f unreadable")
+    assert all(each.startswith("inv backup --full") for each in advice[:2]), advice
+    assert all(each.startswith("correct the cause") for each in advice[2:]), advice
+    cluster.inv("backup", "--full")
+    cleared(cluster, "backup-failed")
+
+
+def test_a_standby_that_is_promoted_by_hand_is_reported(cluster):
+    nodes = cluster.becomes("healthy")["nodes"]
+    standby = next(node["name"] for node in nodes if node["role"] == "standby")
+    psql(cluster.container(standby), "SELECT pg_promote(false)", "postgres")
+    assert [p["node"] for p in reported(cluster, "promoted-by-hand")] == [standby]
+    cluster.follow_advice()
 
 
 @pytest.mark.parametrize(

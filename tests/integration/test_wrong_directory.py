@@ -1,5 +1,6 @@
-"""An env file with a wrong VOLUME_ROOT does not take a working cluster down."""
+"""An env file with a wrong VOLUME_ROOT or subnet does not take a working cluster down."""
 
+from tests.client.engine import docker
 from tests.integration.real_cluster import RealCluster
 from tests.integration.test_contents import ONE_NODE, psql
 
@@ -10,6 +11,14 @@ def test_every_refusal_names_the_directory_in_use_and_a_real_move_works(tmp_path
     try:
         cluster.inv("init")
         psql(cluster.container("node-0"), "CREATE TABLE kept AS SELECT 1", "postgres")
+        frontend = cluster.settings.postgres_frontend_subnet
+        taken = docker("network", "inspect", "-f", "{{(index .IPAM.Config 0).Subnet}}", "bridge")
+        cluster.change(POSTGRES_FRONTEND_SUBNET=taken.strip())
+        refusal = cluster.inv("apply", "--json", check=3).json
+        assert "stop" not in refusal["next"]
+        assert "overlaps" in refusal["details"][0]
+        cluster.change(POSTGRES_FRONTEND_SUBNET=str(frontend))
+
         cluster.change(VOLUME_ROOT=str(new))
         refusals = [cluster.inv("apply", "--json", check=3).json]
         cluster.inv("stop", "--yes")

@@ -6,6 +6,8 @@ import contextlib
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from pgha.checks.networks import new_subnet_obstacles
+from pgha.checks.survey import survey
 from pgha.cluster.procedures.image_check import check_image
 from pgha.cluster.procedures.members import other_members
 from pgha.cluster.procedures.retire import shed_hosts
@@ -15,6 +17,8 @@ from pgha.errors import Failed, Refused
 from pgha.layout import Node
 from pgha.operations.apply import risks
 from pgha.operations.apply.changes import Work
+from pgha.operations.apply.differences import changes_subnets
+from pgha.operations.apply.refusals import require_usable_subnets
 from pgha.operations.apply.repair import resumed_restart
 from pgha.operations.apply.rounds import MOST_ROUNDS, next_round, pairs_of
 from pgha.operations.apply.wanted import READ
@@ -125,6 +129,9 @@ class Applying:
             raise Refused(
                 "PostgreSQL cannot use its new settings.", details=mistakes, unchanged=True
             )
+        if any(changes_subnets(pair.now, pair.wanted) for pair in pairs.values()):
+            site = survey(reach, provision, ports=False)
+            require_usable_subnets(pairs, new_subnet_obstacles(site, provision))
         due = next_round(state, provision, pairs, certificates)
         work, self._goes_on = due.work, not due.last
         if state.primary and any(p.now.image != p.now.newest for p in pairs.values()):

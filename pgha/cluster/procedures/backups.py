@@ -7,6 +7,7 @@ import time
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from pgha.cluster.attempts import escalating
 from pgha.cluster.connections import Access
 from pgha.cluster.repository import LOOK_S, listing, present, ship_newest, stanza_of
 from pgha.errors import Failed, Refused, Usage
@@ -26,7 +27,8 @@ from pgha.protocol import verbs
 from pgha.protocol.report import BackupRun
 from pgha.provision.backups import login
 from pgha.shown import size_shown
-from pgha.status.backups import repository
+from pgha.status.backups import REHEARSE, START_AGAIN, has_lost_metadata, repository
+from pgha.status.escalation import BACKUP, FULL_BACKUP
 from pgha.status.state import ClusterState
 from pgha.waiting import Deadline
 
@@ -57,7 +59,8 @@ def make_backup(context: Context, kind: str, *, dry_run: bool) -> Outcome:
     )
     if dry_run:
         return begun
-    outcome, run = _done(access, listener, begun, request, "Back up {} to the repository")
+    with escalating(access, FULL_BACKUP if kind == "full" else BACKUP, dry_run=False):
+        outcome, run = _done(access, listener, begun, request, "Back up {} to the repository")
     sizes = (
         f"{size_shown(run.total_bytes or 0)} of data, stored as {size_shown(run.done_bytes)} in "
         "the repository"
@@ -83,6 +86,11 @@ def _open_range(access: Access) -> None:
 
 def try_backup(context: Context, *, dry_run: bool) -> Outcome:
     """Restore the newest backup and read it. Raises Refused; Failed if the test fails."""
+    with escalating(context.access, REHEARSE, dry_run=dry_run):
+        return _try_backup(context, dry_run=dry_run)
+
+
+def _try_backup(context: Context, *, dry_run: bool) -> Outcome:
     access, changing, listener = context.access, context.changing, context.listener
     access.admit()
     request, state = secrets.token_hex(8), access.whole(patient=True)
@@ -136,7 +144,10 @@ def _done(
     listener.started(step)
     run = _waited_for(access, listener, name, request)
     if run.error:
-        raise Failed(f'Step "{step.title}" failed: {run.error}.', next="inv status")
+        advice = START_AGAIN if has_lost_metadata(run.error) else "inv status"
+        error = Failed(f'Step "{step.title}" failed: {run.error}.', next=advice)
+        error.failed_on = "" if run.cancelled else name
+        raise error
     done = StepDone(step, time.monotonic() - since)
     listener.finished(done)
     seconds = begun.seconds + done.seconds

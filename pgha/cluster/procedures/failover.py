@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
+from pgha.cluster.attempts import escalating
 from pgha.cluster.changing import Confirm
 from pgha.cluster.context import Context
 from pgha.operations.execute import Outcome
@@ -26,7 +27,11 @@ def failover(
             require_standby(state.topology, "fail over")
         return switchover.failover(state, to, force=force)
 
-    return context.changing.change("failover", plan, rest=True, dry_run=dry_run, confirm=confirm)
+    command = f"inv failover{f' --to {to}' if to else ''}{' --force' if force else ''}"
+    with escalating(context.access, command, dry_run=dry_run):
+        return context.changing.change(
+            "failover", plan, rest=True, dry_run=dry_run, confirm=confirm
+        )
 
 
 def failback(context: Context, *, force: bool, dry_run: bool, confirm: Confirm | None) -> Outcome:

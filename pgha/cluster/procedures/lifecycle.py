@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from pgha.checks.survey import survey_networks
+from pgha.cluster.attempts import escalating
 from pgha.cluster.context import Context
 from pgha.cluster.procedures.recovery import site_of_unread
 from pgha.hosts.engine import image_of
@@ -23,6 +24,11 @@ _UNAPPLIED = "The cluster is running with its previous settings. To apply your e
 
 def start(context: Context, *, dry_run: bool) -> Outcome:
     """Start what is not running, with the settings that were last applied."""
+    with escalating(context.access, "inv start", dry_run=dry_run):
+        return _start_as_applied(context, dry_run)
+
+
+def _start_as_applied(context: Context, dry_run: bool) -> Outcome:
     access, settings = context.access, context.settings
     access.admit()
     found, provision = read_applied(access.reach, access.provision), access.provision

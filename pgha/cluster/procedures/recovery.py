@@ -7,6 +7,7 @@ from dataclasses import replace
 from pgha.checks.knock import look_at_ports
 from pgha.checks.site import Site
 from pgha.checks.survey import survey
+from pgha.cluster.attempts import escalating
 from pgha.cluster.changing import Confirm
 from pgha.cluster.connections import Access
 from pgha.cluster.context import Context
@@ -45,9 +46,11 @@ def recover(
         kept = Limits(settings.wal_keep_max_mb, settings.archive_max_mb)
         return recovery(state, node, force=force, lost=lost_nodes(state, site), limits=kept)
 
-    return context.changing.change(
-        "recovery", operation, rest=True, dry_run=dry_run, confirm=confirm
-    )
+    command = f"inv recovery{f' --node {node}' if node else ''}{' --force' if force else ''}"
+    with escalating(access, command, dry_run=dry_run):
+        return context.changing.change(
+            "recovery", operation, rest=True, dry_run=dry_run, confirm=confirm
+        )
 
 
 def verify(context: Context, node: str | None, *, dry_run: bool) -> Outcome:

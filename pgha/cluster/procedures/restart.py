@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from pgha.cluster.attempts import escalating
 from pgha.cluster.changing import Confirm
 from pgha.cluster.context import Context
 from pgha.operations.apply import changes
@@ -31,4 +32,6 @@ def restart(
                 context.listener.said(f"Expect {RESTART_DOWNTIME}.")
         return title, replace(work, loses=of_a_switchover(state, work))
 
-    return context.changing.in_turn("restart", prepare, dry_run=dry_run, confirm=confirm)
+    command = f"inv restart --node {node}" if node else "inv restart"
+    with escalating(context.access, command, dry_run=dry_run):
+        return context.changing.in_turn("restart", prepare, dry_run=dry_run, confirm=confirm)

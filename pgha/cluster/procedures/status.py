@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from pgha.checks.image_age import image_age
 from pgha.checks.verdict import status_with_hosts
+from pgha.cluster.attempts import with_escalation
 from pgha.cluster.context import Context
 from pgha.cluster.env_source import exposures
 from pgha.cluster.running import running_command
@@ -34,4 +35,5 @@ def status(context: Context, *, patient: bool) -> Status:
         *image_age(access.reach, seen.state),
     )
     # First: the other advice may be wrong while a colleague's command is running.
-    return replace(seen, problems=(*running_command(access), *seen.problems, *news))
+    problems = (*running_command(access), *with_escalation(access, seen).problems, *news)
+    return replace(seen, problems=problems)

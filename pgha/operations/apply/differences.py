@@ -288,6 +288,10 @@ def of_all_nodes(actual: Actual, wanted: Wanted) -> Iterator[Change]:
             yield _change(actual, f"{name}'s address", there[name], address, Cost.STOP)
 
 
+def changes_subnets(actual: Actual, wanted: Wanted) -> bool:
+    return any(change.name in _SUBNETS.values() for change in of_all_nodes(actual, wanted))
+
+
 def of_directories(actual: Actual, wanted: Wanted) -> Iterator[Change]:
     """Yield the container's volumes that differ, with their full paths. Another directory for
     the repository needs only a rolling restart, as BACKUP_REPO."""

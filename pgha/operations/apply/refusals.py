@@ -7,7 +7,13 @@ from collections.abc import Iterable, Mapping
 from pgha.checks.publishing import exposed, without_address
 from pgha.commands import logical
 from pgha.errors import Refused
-from pgha.operations.apply.differences import DIRECTORY, node_values, of_directories, of_the_data
+from pgha.operations.apply.differences import (
+    DIRECTORY,
+    node_values,
+    of_all_nodes,
+    of_directories,
+    of_the_data,
+)
 from pgha.operations.apply.pair import Pair
 from pgha.operations.apply.wanted import VERSION
 from pgha.operations.change import Change, merged
@@ -39,6 +45,18 @@ def require_one_by_one(whole: tuple[Change, ...]) -> None:
 def _both_values(change: Change) -> str:
     where = f"On {', '.join(change.nodes)}, {change.name}"
     return f"{where} is {change.now}, but {change.will_be} in the env file."
+
+
+def require_usable_subnets(pairs: Mapping[str, Pair], obstacles: tuple[str, ...]) -> None:
+    """Raise Refused before anybody stops the cluster for subnets with which it would not start."""
+    if obstacles:
+        changes = merged(c for pair in pairs.values() for c in of_all_nodes(pair.now, pair.wanted))
+        raise Refused(
+            "The cluster could not start with the subnets in the env file.",
+            next="put the subnets in use back in the env file, or choose free ones",
+            details=(*obstacles, *map(_both_values, changes)),
+            unchanged=True,
+        )
 
 
 def require_moved(pairs: Mapping[str, Pair]) -> None:

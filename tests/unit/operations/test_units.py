@@ -31,6 +31,7 @@ SETTINGS = parse("WITNESS_NODE=node-2", source="test.env", environ={})
 TOPOLOGY = topology(SETTINGS)
 PROVISION = Provision(SETTINGS, TOPOLOGY, "image")
 NODE = TOPOLOGY.node("node-1")
+SYNC = "sync -f /etc"
 NAME = "pgha-postgres-cluster-node-1.service"
 
 EXPECTED = r"""
@@ -206,6 +207,7 @@ def test_where_no_unit_is_all_of_it_is_done() -> None:
         "systemctl daemon-reload",
         f"systemctl reenable {NAME}",
         f"systemctl start {NAME}",
+        SYNC,
     ]
 
 
@@ -219,15 +221,19 @@ def test_another_text_is_replaced_and_no_running_unit_is_restarted() -> None:
     assert commands(host(node_1=installed("node-1", text="# mine\n"))) == [
         f"install -m 0644 /dev/stdin /etc/systemd/system/{NAME} < stdin",
         "systemctl daemon-reload",
+        SYNC,
     ]
 
 
 def test_a_call_that_was_cut_off_before_the_reload_is_finished() -> None:
-    assert commands(host(node_1=installed("node-1", stale=True))) == ["systemctl daemon-reload"]
+    assert commands(host(node_1=installed("node-1", stale=True))) == [
+        "systemctl daemon-reload",
+        SYNC,
+    ]
 
 
 def test_a_unit_that_only_one_of_two_starts_is_enabled_again() -> None:
-    anew = [f"systemctl reenable {unit_name(node)}" for node in TOPOLOGY.nodes]
+    anew = [c for n in TOPOLOGY.nodes for c in (f"systemctl reenable {unit_name(n)}", SYNC)]
     assert found("multi-user.target") == found("docker.service") == anew
     assert found("docker.service multi-user.target") == []
 
@@ -246,13 +252,18 @@ def test_the_file_goes_before_the_unit_stops_so_that_its_container_goes_on() -> 
         "systemctl daemon-reload",
         f"systemctl stop {NAME}",
         f"rm /etc/needrestart/conf.d/{NAME}.conf",
+        SYNC,
     ]
     # It may be enabled for one of them alone (a unit of an older text).
     half = host(node_0=Unit(), node_1=installed("node-1", enabled=False), node_2=Unit())
     assert commands(half, remove=True) == commands(only, remove=True)
     # Cut off before the reload: systemd would still run ExecStop.
     cut_off = host(node_0=Unit(), node_1=Unit(active=True), node_2=Unit())
-    assert commands(cut_off, remove=True) == ["systemctl daemon-reload", f"systemctl stop {NAME}"]
+    assert commands(cut_off, remove=True) == [
+        "systemctl daemon-reload",
+        f"systemctl stop {NAME}",
+        SYNC,
+    ]
 
 
 def test_removing_what_is_not_there_is_nothing() -> None:

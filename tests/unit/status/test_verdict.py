@@ -281,7 +281,7 @@ def test_nothing_there_at_all() -> None:
     state = cluster(*bare, missing("node-2", Role.WITNESS, readable=False))
     verdict, problems = judge(state)
     assert (verdict, problems[0].code) == (Verdict.DOWN, "not-initialised")
-    assert problems[0].remedy.startswith("inv init")
+    assert problems[0].remedy == "inv start, or inv init for a new cluster"
 
 
 def test_a_stopped_cluster() -> None:

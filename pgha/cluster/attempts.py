@@ -1,0 +1,91 @@
+"""Remembers the remedies that have failed, on the operator's machine, to escalate advice."""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import json
+import time
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from pgha.cluster.connections import Access
+from pgha.errors import PghaError
+from pgha.hosts.container_keys import cache_directory
+from pgha.protocol.report import read_json, to_json
+from pgha.provision.fingerprint import fingerprint
+from pgha.status import escalation
+from pgha.status.document import Status
+from pgha.status.escalation import Attempt
+from pgha.status.state import ClusterState
+
+
+@dataclass(frozen=True)
+class _Record:
+    attempts: tuple[Attempt, ...] = ()
+
+
+@contextlib.contextmanager
+def escalating(access: Access, command: str, *, dry_run: bool) -> Iterator[None]:
+    """Around a remedy. If it fails, its error advises a stronger one, and so does `status`."""
+    try:
+        yield
+    except PghaError as error:
+        if not dry_run and escalation.attempt_of(command, error, "", 0.0):
+            _escalate(access, command, error)
+        raise
+    if not dry_run:
+        _store(access, tuple(each for each in _load(access) if each.command != command))
+
+
+def _escalate(access: Access, command: str, error: PghaError) -> None:
+    state, now = access.whole(), time.time()
+    if command.startswith(escalation.FAILOVER) and state.primary and not state.overtaken:
+        return  # A switchover is no remedy, and `status` reports what it has left.
+    situation = _situation(access, state)
+    failed = escalation.attempt_of(command, error, situation, now)
+    assert failed is not None
+    earlier = escalation.current(_load(access), situation, now)
+    failed = replace(failed, repeated=any(each.command == command for each in earlier))
+    attempts = (*(each for each in earlier if each.command != command), failed)
+    _store(access, attempts)
+    error.next = escalation.next_remedy(failed, attempts, state)
+
+
+def with_escalation(access: Access, status: Status) -> Status:
+    """Replace the remedies that have failed. Forget those that no problem advises any more."""
+    if not (stored := _load(access)):
+        return status
+    attempts = escalation.current(stored, _situation(access, status.state), time.time())
+    problems = tuple(escalation.escalated(p, attempts, status.state) for p in status.problems)
+    if problems == status.problems and all(each.is_news for each in problems):
+        _store(access, ())
+    return replace(status, problems=problems)
+
+
+def _situation(access: Access, state: ClusterState) -> str:
+    settings = fingerprint(access.settings, access.provision.server.text)
+    return escalation.situation_of(state, settings)
+
+
+def _file(access: Access) -> Path:
+    places = " ".join(f"{n.host}:{n.volumes.etc_pgpool}" for n in access.topology.nodes)
+    digest = hashlib.sha256(places.encode()).hexdigest()[:16]
+    return cache_directory() / "failed-remedies" / f"{access.topology.cluster}-{digest}.json"
+
+
+def _load(access: Access) -> tuple[Attempt, ...]:
+    return (read_json(_file(access), _Record) or _Record()).attempts
+
+
+def _store(access: Access, attempts: tuple[Attempt, ...]) -> None:
+    file = _file(access)
+    # Without a writable home directory, only the command itself escalates.
+    with contextlib.suppress(OSError):
+        if attempts:
+            file.parent.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            file.parent.mkdir(mode=0o700, exist_ok=True)
+            file.write_text(json.dumps(to_json(_Record(attempts))))
+        else:
+            file.unlink(missing_ok=True)

@@ -1,0 +1,145 @@
+"""Replaces advice that has failed with the next stronger remedy. Pure.
+
+Commands and `status` both ask `next_remedy`, so they agree.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
+
+from pgha.advice import AGAIN
+from pgha.errors import PghaError, Refused, Unreachable
+from pgha.problem import Problem
+from pgha.status.backups import NEW_REHEARSAL, REHEARSE
+from pgha.status.state import ClusterState
+
+START, FAILOVER, RECOVERY = "inv start", "inv failover", "inv recovery"
+BACKUP, FULL_BACKUP = "inv backup", "inv backup --full"
+RESTORE = "inv restore --to latest --in-place"
+# A failure says nothing about the cluster after this long.
+EXPIRES_S = 3600.0
+_NO_ADVICE = ("", "inv status", "inv status --watch")
+
+
+@dataclass(frozen=True)
+class Attempt:
+    """A remedy that has failed.
+
+    command: as advice spells it. node: where it failed; "" if that is not known.
+    advice: what its error advised; "" if it had no specific advice.
+    situation: the result of `situation_of` afterwards. at: seconds since 1970.
+    repeated: it had failed before.
+    """
+
+    command: str
+    node: str
+    error: str
+    advice: str
+    situation: str
+    at: float
+    repeated: bool = False
+
+
+def situation_of(state: ClusterState, settings: str) -> str:
+    """Return a value that changes if a remedy deserves another try. settings: their fingerprint."""
+    nodes = (f"{node.name}:{node.container}" for node in state.nodes)
+    return " ".join((state.primary.name if state.primary else "-", *nodes, settings))
+
+
+def attempt_of(command: str, error: PghaError, situation: str, now: float) -> Attempt | None:
+    """Return None if the same command may well succeed next time."""
+    if isinstance(error, Unreachable) or error.next == AGAIN or error.again is not None:
+        return None
+    redirected = isinstance(error, Refused) and error.next in (START, FAILOVER)
+    if not error.failed_on and not (redirected and command in (START, FAILOVER)):
+        return None
+    advice = "" if error.next in (*_NO_ADVICE, command) else error.next
+    return Attempt(command, error.failed_on, error.message, advice, situation, now)
+
+
+def current(attempts: Iterable[Attempt], situation: str, now: float) -> tuple[Attempt, ...]:
+    return tuple(a for a in attempts if a.situation == situation and 0 <= now - a.at < EXPIRES_S)
+
+
+def next_remedy(failed: Attempt, attempts: Sequence[Attempt], state: ClusterState) -> str:
+    """Return the weakest remedy that is stronger than `failed`, and has not failed too."""
+    ladder = _stronger(failed, state)
+    if failed.advice and failed.advice not in (START, FAILOVER, RECOVERY, *ladder):
+        return (
+            failed.advice if "inv " in failed.advice else f"{failed.advice}, then {failed.command}"
+        )
+    candidates = (failed.advice, *ladder) if failed.advice else ladder
+    untried = (each for each in candidates if _attempt_at(each, attempts) is None)
+    last = next((each for each in reversed(attempts) if each.node), failed)
+    return next(untried, "") or _manual_step(last, state)
+
+
+def _stronger(failed: Attempt, state: ClusterState) -> tuple[str, ...]:
+    """Return the commands that do more than the one that failed, the mildest first."""
+    name, verb = failed.node, failed.command.split()[1]
+    if verb == "backup":
+        return (FULL_BACKUP,)
+    if failed.command == REHEARSE:
+        return () if failed.repeated else (NEW_REHEARSAL,)
+    if state.primary is None:
+        others = any(node.name != name for node in state.topology.data_nodes)
+        return (START, FAILOVER) if others else (START,)
+    if not name or verb == "failover":
+        return ()
+    if name == state.primary.name:
+        return (f"inv restart --node {name}",)
+    rejoin = f"{RECOVERY} --node {name}"
+    return (f"{rejoin} --force",) if verb == "recovery" else (rejoin, f"{rejoin} --force")
+
+
+def _manual_step(failed: Attempt, state: ClusterState) -> str:
+    name = failed.node
+    logs = f"inv logs --node {name}" if name else "inv logs"
+    step = f"correct the cause of this error by hand (details: {logs}), then {failed.command}"
+    if failed.command == REHEARSE:
+        return step
+    if failed.command.startswith(BACKUP):
+        return f"{step}. To leave this repository as it is, set BACKUP_REPO to a new location"
+    if state.primary is None and _has_backups(state):
+        return f"{step}. Only if no node's data can be repaired: {RESTORE}"
+    if name and state.topology.swarm and state.primary and state.primary.name != name:
+        return f"{step}. If the host is faulty: inv replace {name} NEW_HOST"
+    return step
+
+
+def _has_backups(state: ClusterState) -> bool:
+    return any(node.report and node.report.backups for node in state.nodes)
+
+
+def _attempt_at(
+    remedy: str, attempts: Iterable[Attempt], node: str | None = None
+) -> Attempt | None:
+    """Return the last attempt that was this remedy. node: the one that it is meant to help."""
+
+    def matches(attempt: Attempt) -> bool:
+        if attempt.command == RECOVERY and remedy == f"{RECOVERY} --node {attempt.node}":
+            return True
+        if remedy == RECOVERY:
+            return attempt.command.startswith(RECOVERY) and node in (None, attempt.node)
+        # What has failed with a flag that does more would fail without it.
+        return attempt.command in (remedy, f"{remedy} --force", f"{remedy} --full")
+
+    return next(filter(matches, reversed(tuple(attempts))), None)
+
+
+def escalated(problem: Problem, attempts: Sequence[Attempt], state: ClusterState) -> Problem:
+    """Return the problem with another remedy, and the reason, if its own has failed."""
+    commands = problem.remedy.split(", then ")
+    tried = (_attempt_at(command, attempts, problem.node) for command in commands)
+    failed = next(filter(None, tried), None)
+    if failed is None:
+        return problem
+    remedy = next_remedy(failed, attempts, state)
+    if remedy == failed.advice and remedy not in (START, FAILOVER, *_stronger(failed, state)):
+        # Nothing tells us when the operator has followed it.
+        remedy += "" if failed.command in remedy else f", then {failed.command}"
+    reason = failed.error.rstrip(".")
+    cause = "" if reason.rpartition(": ")[2] in problem.message else f": {reason}"
+    message = f"{problem.message} `{failed.command}` has failed{cause}."
+    return replace(problem, message=message, remedy=remedy)
