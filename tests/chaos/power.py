@@ -2,22 +2,39 @@
 
 import fcntl
 import os
+import signal
 import stat
 import struct
 import subprocess
-from contextlib import contextmanager
+import time
+from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 
+from pgha.commands.docker import HELPER_LABEL
+from pgha.provision.container import CLUSTER_LABEL, NODE_LABEL
 from tests.chaos.disks import HangingDisk
+from tests.chaos.faults import Fault
+from tests.chaos.schedule import Kind
 from tests.chaos.watch import until
 from tests.chaos.world import ChaosCluster
 from tests.client.engine import docker
+from tests.integration.real_cluster import INVOKE, ROOT, environment
 
 # Linux, fs/ext4/ext4.h
 EXT4_IOC_SHUTDOWN, EXT4_GOING_FLAGS_NOLOGFLUSH = 0x8004587D, 2
-DISK_MB = 3000
+DISK_MB = 20_000  # Sparse.
+# For the engine to finish what a killed command had asked of it.
+ENGINE_S = 0.5
 # Being written, or records and caches that a node does not need after a start.
-NOT_DURABLE = ("*.new", "journal.jsonl*", "gate_hba.conf", "messages.json", "pooler/incidents-*")
+NOT_DURABLE = (
+    "config-copy.json",
+    "*.new",
+    "journal.jsonl*",
+    "gate_hba.conf",
+    "messages.json",
+    "pooler/incidents-*",
+)
 
 
 class PowerDisk(HangingDisk):
@@ -47,7 +64,9 @@ class PoweredCluster(ChaosCluster):
     def __init__(self, name, directory, **settings):
         repository = directory / "storage" / "repository"
         super().__init__(name, directory, BACKUP_REPO=str(repository), **settings)
-        places = {node.name: Path(node.volumes.etc_pgpool).parent for node in self.topology.nodes}
+        places = {
+            node.name: Path(node.volumes.etc_pgpool).parents[1] for node in self.topology.nodes
+        }
         places["repository"] = repository.parent
         self.disks = {
             name: PowerDisk(place, DISK_MB, directory / f"{name}.img")
@@ -56,7 +75,7 @@ class PoweredCluster(ChaosCluster):
 
     def own_files(self):
         """Return the mode, owner and content of the nodes' configuration and state."""
-        volumes = (Path(node.volumes.etc_pgpool) for node in self.topology.nodes)
+        volumes = (Path(node.volumes.etc_pgpool).parent for node in self.topology.nodes)
         files = (file for volume in volumes for file in volume.rglob("*"))
         return {
             file: (found.st_mode, found.st_uid, stat.S_ISREG(found.st_mode) and file.read_bytes())
@@ -64,24 +83,51 @@ class PoweredCluster(ChaosCluster):
             if not any(map(file.match, NOT_DURABLE)) and (found := file.lstat())
         }
 
+    def lose_power(self, *nodes):
+        """Cut the power of these nodes, or else of all and of the repository. Return the containers
+        that were running, and the result of `own_files` at that moment."""
+        labels = [f"{CLUSTER_LABEL}={self.name}", *(f"{NODE_LABEL}={node}" for node in nodes)]
+        running = _running(*labels)
+        helpers = [] if nodes else _running(f"{HELPER_LABEL}={self.name}")
+        # First, so that no process sees an I/O error and reacts to it. Nothing is flushed by that.
+        if running or helpers:
+            docker("kill", *running, *helpers, check=False)
+        before, disks = self.own_files(), [self.disks[name] for name in nodes or self.disks]
+        for disk in disks:
+            disk.lose_power()
+        for disk in disks:
+            disk.mount_again()
+        return running, before
+
     @contextmanager
     def without_power(self):
         """Cut the power of every node and the repository, and restore it after the block.
 
         Yields the result of `own_files` at the moment of the cut.
         """
-        running = docker("ps", "-q", "--filter", f"label=io.pgha.cluster={self.name}").split()
-        docker("pause", *running)  # No process may see an I/O error and react to it.
-        before = self.own_files()
-        for disk in self.disks.values():
-            disk.lose_power()
-        docker("kill", *running)
-        for disk in self.disks.values():
-            disk.mount_again()
+        running, before = self.lose_power()
         try:
             yield before
         finally:
-            docker("start", *running)
+            _start(running)
+
+    def cut_power_during(self, words, after_s, stdin=""):
+        """Run a command, and cut the power that long after its start. The command dies too."""
+        with subprocess.Popen(
+            (*INVOKE, *words, "-e", str(self.env)),
+            cwd=ROOT,
+            env=environment(),
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            start_new_session=True,
+        ) as command:
+            with suppress(subprocess.TimeoutExpired):
+                command.communicate(stdin.encode(), timeout=after_s)
+            with suppress(ProcessLookupError):
+                os.killpg(command.pid, signal.SIGKILL)
+        time.sleep(ENGINE_S)
+        _start(self.lose_power()[0])
 
     def cut_power(self):
         """Cut and restore the power. The nodes' own files must be as they were."""
@@ -94,3 +140,30 @@ class PoweredCluster(ChaosCluster):
         for name, disk in self.disks.items():
             disk.unmount()
             (self.directory / f"{name}.img").unlink()
+
+
+def _running(*labels):
+    filters = (word for label in labels for word in ("--filter", f"label={label}"))
+    return docker("ps", "-q", *filters).split()
+
+
+def _start(containers):
+    if containers:
+        docker("start", *containers)
+
+
+def power_cut(cluster, node, *, everywhere=False):
+    """A fault of `bin/chaos`: a host's power fails, or that of all hosts. It returns at the end."""
+    stopped = []
+
+    def do():
+        stopped.extend(cluster.lose_power(*(() if everywhere else (node,)))[0])
+
+    kind = "power cut of all nodes" if everywhere else "power cut"
+    return Fault(kind, (node,), do, lambda: _start(stopped))
+
+
+POWER_KINDS = (
+    Kind("power cut", power_cut, weight=20),
+    Kind("power cut of all nodes", partial(power_cut, everywhere=True), weight=10),
+)

@@ -26,6 +26,7 @@ from rich.table import Table
 from tests.chaos.checker import LOST, Past, Violation, check, summary
 from tests.chaos.faults import Fault
 from tests.chaos.history import History, Outage, outages
+from tests.chaos.power import POWER_KINDS, PoweredCluster
 from tests.chaos.schedule import KINDS, Kind, Round, rounds
 from tests.chaos.watch import Watch
 from tests.chaos.world import GOES_ON_S, WAKES_S, ChaosCluster, Roles
@@ -227,11 +228,12 @@ def chaos(words: argparse.Namespace, console: Console) -> Result:
         with on_four_hosts("run", directory) as on_hosts:
             result = judged(on_hosts, HOST_KINDS, words, directory, console)
     else:
-        cluster, result = ChaosCluster("run", directory), Result()
+        cluster = (PoweredCluster if words.power else ChaosCluster)("run", directory)
+        kinds, result = (*KINDS, *(POWER_KINDS if words.power else ())), Result()
         try:
             cluster.inv("init")
             cluster.client.start()
-            result = judged(cluster, KINDS, words, directory, console)
+            result = judged(cluster, kinds, words, directory, console)
         finally:
             if result.good or not words.keep:
                 cluster.tear_down()
@@ -271,7 +273,9 @@ def main() -> int:
     parser.add_argument("--minutes", type=float, default=10.0, help="how long (10)")
     parser.add_argument("--seed", type=int, help="the schedule's; without it a new one is printed")
     parser.add_argument("--directory", default="build/chaos", help="where records go (build/chaos)")
-    parser.add_argument("--hosts", action="store_true", help="on a lab's hosts, which break whole")
+    place = parser.add_mutually_exclusive_group()
+    place.add_argument("--power", action="store_true", help="add power cuts, on loop devices")
+    place.add_argument("--hosts", action="store_true", help="on a lab's hosts, which break whole")
     parser.add_argument("--keep", action="store_true", help="leave a cluster that failed running")
     words = parser.parse_args()
     if words.seed is None:

@@ -1,5 +1,7 @@
-"""Power cuts of all nodes and the repository: under writes, and right after each command."""
+"""Power cuts of all nodes and the repository: under writes, and during and after commands."""
 
+import os
+import random
 import time
 
 import pytest
@@ -10,8 +12,10 @@ from tests.chaos.world import GOES_ON_S
 from tests.extent import first_line
 from tests.integration.test_contents import ONE_NODE
 
+SEED = int(os.environ.get("PGHA_SEED", "1"))
+START_S, INIT_S = 0.5, 8.0
 COMMANDS = {
-    "db.create": ("db.create shop",),
+    "db.create": ("db.create shop_RUN",),
     "user.password": (
         "user.create reports --password-file -",
         "user.password reports --password-file -",
@@ -58,17 +62,52 @@ def lost_in_cuts(cluster, cuts=1):
     return cluster.client.lost(writing.written, door=False)
 
 
+def timed(cluster, words):
+    begun = time.monotonic()
+    cluster.inv(*words, stdin=f"a long password for {words[0]}")
+    return time.monotonic() - begun
+
+
+def moment(name, took_s):
+    """Return when to cut the power. Python's own start comes on top of a command's time."""
+    after_s = START_S + random.Random(f"{SEED} {name}").uniform(0, took_s)
+    print(f"seed {SEED}: the power fails {after_s:.1f} s after the start of {name}")
+    return after_s
+
+
+def cut_after_and_during(cluster, lines):
+    """The second run of the last command is cut off; the third must finish its work."""
+
+    def words(line, run):
+        nodes = cluster.becomes("healthy")["nodes"]
+        standby = next((node["name"] for node in nodes if node["role"] == "standby"), "")
+        return line.replace("STANDBY", standby).replace("RUN", str(run)).split()
+
+    cluster.client.psql("CREATE TABLE IF NOT EXISTS kept (); INSERT INTO kept SELECT")
+    rows = cluster.client.psql("SELECT count(*) FROM kept")
+    for line in lines:
+        took_s = timed(cluster, words(line, 1))
+        cluster.cut_power()
+    cluster.cut_power_during(words(line, 2), moment(line, took_s), stdin="another long password")
+    cluster.follow_advice()
+    timed(cluster, words(line, 2))
+    cluster.becomes("healthy")
+    assert cluster.client.psql("SELECT count(*) FROM kept", door=False) == rows
+
+
 class TestOneNode:
     @first_line
     def test_no_acknowledged_row_is_lost(self, one):
         assert lost_in_cuts(one) == []
 
-    def test_the_method_loses_commits_that_were_not_synced(self, one):
+    def test_the_method_loses_commits_that_were_written_but_not_synced(self, one):
         one.client.psql("CREATE TABLE control (); CHECKPOINT", door=False)
-        # The WAL writer would flush an asynchronous commit within 600 ms.
-        one.engine("node-0")("exec", one.container("node-0"), "pkill", "-STOP", "-f", "[w]alwriter")
-        one.client.psql("SET synchronous_commit = off; INSERT INTO control SELECT", door=False)
-        one.cut_power()
+        one.client.psql("ALTER SYSTEM SET fsync = off; SELECT pg_reload_conf()", door=False)
+        until(lambda: one.client.psql("SHOW fsync") == "off", timeout_s=GOES_ON_S, what="it is off")
+        one.client.psql("INSERT INTO control SELECT", door=False)
+        with one.without_power():
+            for file in (one.directory / "volumes").rglob("postgresql.auto.conf"):
+                file.write_text("")
         one.becomes("healthy")
         assert one.client.psql("SELECT count(*) FROM control", door=False) == "0"
 
@@ -83,22 +122,41 @@ class TestOneNode:
                 file.write_bytes(bytes(40))
         one.becomes("healthy")
 
+    @pytest.mark.parametrize("name", ["db.create", "restart", "backup", "restore"])
+    def test_a_cut_right_after_a_command_and_one_during_it(self, one, name):
+        cut_after_and_during(one, COMMANDS[name])
+
 
 class TestThreeNodes:
     def test_no_acknowledged_row_is_lost_even_in_a_cut_during_recovery(self, three):
         assert lost_in_cuts(three, cuts=2) == []
 
     @pytest.mark.parametrize("lines", COMMANDS.values(), ids=COMMANDS)
-    def test_what_a_command_reports_as_done_survives(self, three, lines):
-        for line in lines:
-            words = line.replace("STANDBY", three.heals().standby).split()
-            three.inv(*words, stdin=f"a long password for {words[0]}")
-            three.cut_power()
-            three.heals()
+    def test_a_cut_right_after_a_command_and_one_during_it(self, three, lines):
+        cut_after_and_during(three, lines)
 
     def test_new_settings_and_passwords_survive(self, three):
         three.change(PCP_PASSWORD="another-password", ELECTION_TIMEOUT="2")
-        three.inv("apply", "--yes")
+        three.set_server(max_locks_per_transaction="100")
+        took_s = timed(three, ["apply", "--yes"])
         three.cut_power()
         three.heals()
         assert three.inv("apply", "--dry-run", "--json").json["changes"] == []
+
+        three.change(PCP_PASSWORD="a-third-password", ELECTION_TIMEOUT="1.5")
+        three.set_server(max_locks_per_transaction="110")
+        three.cut_power_during(["apply", "--yes"], moment("apply", took_s))
+        three.follow_advice()
+        three.inv("apply", "--yes")
+        assert three.client.psql("SHOW max_locks_per_transaction") == "110"
+
+
+@pytest.mark.parametrize("settings", [ONE_NODE, {}], ids=["one", "three"])
+def test_init_can_be_repeated_after_a_cut(tmp_path, settings):
+    cluster = PoweredCluster("power-init", tmp_path, **settings)
+    try:
+        cluster.cut_power_during(["init"], moment(f"init {settings}", INIT_S))
+        cluster.follow_advice(cluster.inv("init", check=None))
+        cluster.becomes("healthy")
+    finally:
+        cluster.tear_down()

@@ -1,0 +1,65 @@
+"""One file at a time is deleted, emptied or filled with zeros. PGHA_SEED draws other cases."""
+
+import os
+
+import pytest
+
+from tests.chaos.damage import Case, DamagedCluster
+from tests.extent import extent, first_line
+from tests.integration.test_contents import ONE_NODE
+
+SEED = int(os.environ.get("PGHA_SEED", "1"))
+DATA = "postgresql/data/pgdata"
+
+
+def furnished(name, factory, **settings):
+    cluster = DamagedCluster(name, factory.mktemp(name), **settings)
+    try:
+        cluster.furnish()
+        yield cluster
+    finally:
+        cluster.tear_down()
+
+
+@pytest.fixture(scope="class")
+def three(tmp_path_factory):
+    yield from furnished("damage", tmp_path_factory)
+
+
+@pytest.fixture(scope="class")
+def one(tmp_path_factory):
+    yield from furnished("damage-one", tmp_path_factory, **ONE_NODE)
+
+
+def results(cluster, cases):
+    for case in cases:
+        print(f"seed {SEED}: {case}")
+        if result := cluster.suffer(case):
+            yield case, result
+
+
+class TestThreeNodes:
+    @first_line
+    def test_a_primary_whose_newest_wal_is_lost_rejoins_without_a_command(self, three):
+        assert three.suffer(Case("primary", f"{DATA}/pg_wal/N", "zeros"), waits=True).typed == ()
+
+    @first_line
+    def test_advice_leads_to_a_healthy_cluster(self, three):
+        cases = three.cases(SEED)[: extent(6, None, None)]
+        assert [case for case, result in results(three, cases) if result.manual_step] == []
+
+    def test_a_standby_that_lost_its_commit_log_is_copied_again(self, three):
+        result = three.suffer(Case("standby", f"{DATA}/pg_xact/N", "zeros"))
+        assert "--force" in result.typed[-1]
+
+
+class TestOneNode:
+    def test_only_postgresqls_own_files_need_a_person(self, one):
+        stuck = [case for case, result in results(one, one.cases(SEED)) if result.manual_step]
+        own = ("table", "index", "catalog", DATA)
+        assert [case for case in stuck if not case.kind.startswith(own)] == []
+
+    def test_the_manual_step_names_the_file(self, one):
+        result = one.suffer(Case("primary", f"{DATA}/global/pg_control", "zeros"))
+        assert "global/pg_control is missing or damaged" in result.manual_step
+        assert not any("init" in line.split() for line in result.typed)
