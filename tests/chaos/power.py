@@ -46,7 +46,14 @@ class PowerDisk(HangingDisk):
             os.close(handle)
 
     def mount_again(self):
+        """A container that is being created has a copy of every mount. Until that is gone, `mount`
+        would attach the same dead file system, on which every read fails."""
         self.unmount()
+
+        def released():
+            return not subprocess.check_output(("losetup", "--associated", self._file))
+
+        until(released, timeout_s=60.0, what=f"{self._file} is released")
         subprocess.run(("mount", "-o", "loop", self._file, self.directory), check=True)
 
     def unmount(self):
@@ -62,7 +69,7 @@ class PoweredCluster(ChaosCluster):
     """Each node's volumes are on a disk of their own, and so is the repository."""
 
     def __init__(self, name, directory, **settings):
-        repository = directory / "storage" / "repository"
+        self.repository = repository = directory / "storage" / "repository"
         super().__init__(name, directory, BACKUP_REPO=str(repository), **settings)
         places = {
             node.name: Path(node.volumes.etc_pgpool).parents[1] for node in self.topology.nodes
@@ -83,15 +90,20 @@ class PoweredCluster(ChaosCluster):
             if not any(map(file.match, NOT_DURABLE)) and (found := file.lstat())
         }
 
-    def lose_power(self, *nodes):
-        """Cut the power of these nodes, or else of all and of the repository. Return the containers
-        that were running, and the result of `own_files` at that moment."""
+    def kill_all(self, *nodes):
+        """Kill the containers of these nodes, or else all. Return those that were running."""
         labels = [f"{CLUSTER_LABEL}={self.name}", *(f"{NODE_LABEL}={node}" for node in nodes)]
         running = _running(*labels)
         helpers = [] if nodes else _running(f"{HELPER_LABEL}={self.name}")
-        # First, so that no process sees an I/O error and reacts to it. Nothing is flushed by that.
         if running or helpers:
             docker("kill", *running, *helpers, check=False)
+        return running
+
+    def lose_power(self, *nodes):
+        """Cut the power of these nodes, or else of all and of the repository. Return the containers
+        that were running, and the result of `own_files` at that moment."""
+        # First, so that no process sees an I/O error and reacts to it. Nothing is flushed by that.
+        running = self.kill_all(*nodes)
         before, disks = self.own_files(), [self.disks[name] for name in nodes or self.disks]
         for disk in disks:
             disk.lose_power()

@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from tests.chaos.damage import Case, DamagedCluster
+from tests.chaos.damage import DAMAGES, Case, DamagedCluster
 from tests.extent import extent, first_line
 from tests.integration.test_contents import ONE_NODE
 
@@ -47,6 +47,12 @@ class TestThreeNodes:
     def test_advice_leads_to_a_healthy_cluster(self, three):
         cases = three.cases(SEED)[: extent(6, None, None)]
         assert [case for case, result in results(three, cases) if result.manual_step] == []
+
+    @pytest.mark.parametrize("damage", DAMAGES)
+    @pytest.mark.parametrize("kind", [f"{DATA}/pg_wal/N", "postgresql/archive/N.partial"])
+    def test_so_does_a_follower(self, three, kind, damage):
+        place = "standby" if kind.startswith(DATA) else "witness"
+        assert three.suffer(Case(place, kind, damage), waits=True).typed == ()
 
     def test_a_standby_that_lost_its_commit_log_is_copied_again(self, three):
         result = three.suffer(Case("standby", f"{DATA}/pg_xact/N", "zeros"))

@@ -3,12 +3,14 @@
 import os
 import random
 import time
+from pathlib import Path
 
 import pytest
 
 from tests.chaos.power import PoweredCluster
 from tests.chaos.watch import until
 from tests.chaos.world import GOES_ON_S
+from tests.client.engine import docker
 from tests.extent import first_line
 from tests.integration.test_contents import ONE_NODE
 
@@ -100,16 +102,17 @@ class TestOneNode:
     def test_no_acknowledged_row_is_lost(self, one):
         assert lost_in_cuts(one) == []
 
-    def test_the_method_loses_commits_that_were_written_but_not_synced(self, one):
-        one.client.psql("CREATE TABLE control (); CHECKPOINT", door=False)
-        one.client.psql("ALTER SYSTEM SET fsync = off; SELECT pg_reload_conf()", door=False)
-        until(lambda: one.client.psql("SHOW fsync") == "off", timeout_s=GOES_ON_S, what="it is off")
-        one.client.psql("INSERT INTO control SELECT", door=False)
-        with one.without_power():
-            for file in (one.directory / "volumes").rglob("postgresql.auto.conf"):
-                file.write_text("")
+    @first_line
+    def test_the_method_loses_unsynced_writes_in_every_volume_and_the_repository(self, one):
+        places = (*one.topology.nodes[0].volumes.all(), one.repository)
+        files = [Path(place, "control") for place in places]
+        running = one.kill_all()  # A running node's syncs would commit the file system's journal.
+        for file in files:
+            file.write_text("never synced")
+        one.lose_power()
+        assert [file for file in files if file.exists() and file.read_text()] == []
+        docker("start", *running)
         one.becomes("healthy")
-        assert one.client.psql("SELECT count(*) FROM control", door=False) == "0"
 
     @pytest.mark.parametrize("name", ["kept.conf", "postgresql.auto.conf"])
     def test_it_starts_with_zeros_in_an_optional_settings_file(self, one, name):

@@ -303,6 +303,15 @@ def lost_checkpoint(control: commands.ControlData) -> Path | None:
     return paths.DATA / "pg_wal" / name
 
 
+def extend_short_segments(directory: Path) -> None:
+    """Give truncated segments their size again. A WAL receiver would write into them as they are,
+    and replay would wait for ever for the rest of the last page."""
+    for file in directory.glob("?" * 24):
+        if commands.is_segment(file.name) and file.stat().st_size < SEGMENT_BYTES:
+            with file.open("r+b") as segment:
+                os.posix_fallocate(segment.fileno(), 0, SEGMENT_BYTES)
+
+
 def end_of_witness(node: Node) -> End | None:
     """Where the witness's WAL ends; None where it has none."""
     directory = Path(node.archive)

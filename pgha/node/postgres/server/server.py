@@ -25,7 +25,7 @@ from pgha.node.postgres.disk.data import (
     require_commit_log,
     require_whole,
 )
-from pgha.node.postgres.disk.wal import drop_unused_numbers
+from pgha.node.postgres.disk.wal import drop_unused_numbers, extend_short_segments
 from pgha.node.postgres.server import slots, stillness
 from pgha.node.postgres.sql import connection_to
 from pgha.node.process import Done
@@ -79,6 +79,7 @@ def launch(settings: Mapping[str, str] | None = None) -> None:
         own["recovery_init_sync_method"] = "syncfs"
     if in_recovery_by_file():
         drop_unused_numbers(found.timeline)
+        extend_short_segments(paths.DATA / "pg_wal")
         # Its primary may have got new settings before this node has.
         own |= too_low(found.limits, *texts)
     # Numbers of processes come again in a container: one that is alive but no postmaster of ours
