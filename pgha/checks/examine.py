@@ -40,6 +40,7 @@ from pgha.provision.container import Provision, unit_name
 from pgha.provision.contents import read_inventory
 from pgha.provision.sorting import ask_sorted, differing, parse_sorted
 from pgha.settings.topology import LOCAL_HOST, Node
+from pgha.status.document import Status
 from pgha.status.drains import without_drained
 from pgha.status.news import news
 from pgha.status.problems import of_images
@@ -57,8 +58,10 @@ def examine(
     state: ClusterState,
     sudo: Secret = NO_PASSWORD,
     warnings: tuple[str, ...] = (),
+    escalate: Callable[[Status], Status] = lambda status: status,
 ) -> Facts:
-    """state: what `status` saw a moment ago. warnings: about the image's Debian suite."""
+    """state: what `status` saw a moment ago. warnings: about the image's Debian suite.
+    escalate: replaces the remedies that have failed."""
     topology = provision.topology
     on = {host: tuple(n for n in topology.nodes if n.host == host) for host in topology.hosts}
     seen = at_once(
@@ -75,7 +78,7 @@ def examine(
             nodes += answer[1]
     memory = {h.name: h.engine.memory_bytes for h in hosts if isinstance(h.engine, EngineInfo)}
     nodes = [_with_wanted(provision, n, memory) for n in nodes]
-    status = status_with_hosts(reach, state)
+    status = escalate(status_with_hosts(reach, state))
     site = _tried(lambda: survey(reach, provision)) if len(memory) == len(hosts) else None
     ids = common_ids({host.name: host.image for host in hosts if host.image})
     at_work = (node for node in without_drained(state).nodes if node.running)

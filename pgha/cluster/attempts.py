@@ -58,7 +58,7 @@ def with_escalation(access: Access, status: Status) -> Status:
     if not (stored := _load(access)):
         return status
     attempts = escalation.current(stored, _situation(access, status.state), time.time())
-    problems = tuple(escalation.escalated(p, attempts, status.state) for p in status.problems)
+    problems = escalation.all_escalated(status.problems, attempts, status.state)
     if problems == status.problems and all(each.is_news for each in problems):
         _store(access, ())
     return replace(status, problems=problems)

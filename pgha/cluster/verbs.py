@@ -359,7 +359,10 @@ NEXT = {
 }
 # The same verb may succeed once an election, another verb or a network fault is over.
 TRANSIENT = (UNREACHED, "behind", "busy", "old-term", "voted", "waiting")
-SETTING = "If PostgreSQL reports an invalid setting, correct it and run inv apply."
+SETTING = (
+    "If that is caused by one of your settings, correct it and run inv apply. A line that somebody "
+    "added to the node's postgresql.auto.conf must be removed there."
+)
 OLDER = "If {node} uses an older image, update it with inv build, then inv apply."
 
 

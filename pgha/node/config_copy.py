@@ -12,10 +12,10 @@ import json
 import os
 import stat
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
-from pgha.node.state import file_stamp, write_durably
+from pgha.node.state import write_durably
 from pgha.protocol import paths
 from pgha.protocol.report import read_json, to_json
 
@@ -29,6 +29,8 @@ _NAMES = {
     Path("/var/lib/postgresql/.ssh"): "id_ed25519 authorized_keys known_hosts",
 }
 FILES = tuple(directory / name for directory, names in _NAMES.items() for name in names.split())
+# Of certificates and keys, settings, Pgpool-II's passwords, and access rules.
+_MARKERS = ("-----END ", "ssh-ed25519 ", " = ", ":AES", "scram-sha-256")
 
 
 @dataclass(frozen=True)
@@ -48,8 +50,31 @@ class Saved:
 
 
 def is_damaged(found: SavedFile | None, saved: SavedFile) -> bool:
-    """All these files are text. A file system leaves zeros where it has lost a block."""
-    return found is None or "\0" in found.content or (not found.content and bool(saved.content))
+    """All these files are text. A file system leaves zeros where it has lost a block. An edit is no
+    damage, unless the file has lost its format."""
+    if found is None or "\0" in found.content or (not found.content and bool(saved.content)):
+        return True
+    if saved.path.endswith(".json") and not _is_json(found.content):
+        return True
+    is_users = saved.path == str(paths.SETTINGS_CONF)
+    return not is_users and any(m in saved.content and m not in found.content for m in _MARKERS)
+
+
+def _is_json(text: str) -> bool:
+    try:
+        json.loads(text)
+    except ValueError:
+        return False
+    return True
+
+
+def _repair(found: SavedFile | None, saved: SavedFile) -> SavedFile | None:
+    """Return what the file has to become. `chown -R` or `chmod -R` leave its content intact."""
+    if found is None or is_damaged(found, saved):
+        return saved
+    if found.uid != saved.uid or found.mode & ~saved.mode:
+        return replace(saved, content=found.content)
+    return None
 
 
 def reconcile(
@@ -58,7 +83,8 @@ def reconcile(
     """Return the new copy, and the files to restore. written: files that pgha has just written,
     which may be empty on purpose."""
     known = (each for each in saved.files if each.path not in written)
-    damaged = tuple(each for each in known if is_damaged(found.get(each.path), each))
+    repairs = (_repair(found.get(each.path), each) for each in known)
+    damaged = tuple(filter(None, repairs))
     intact = {path: each for path, each in found.items() if "\0" not in each.content}
     files = intact | {each.path: each for each in damaged}
     return Saved(tuple(files[path] for path in sorted(files))), damaged
@@ -66,7 +92,15 @@ def reconcile(
 
 def stamps() -> tuple[int, ...]:
     """Return a value that changes with any of the files, and with their copy."""
-    return tuple(map(file_stamp, (*FILES, paths.CONFIG_COPY)))
+    return tuple(map(_changed_at, (*FILES, paths.CONFIG_COPY)))
+
+
+def _changed_at(file: Path) -> int:
+    """Another owner or mode counts too."""
+    try:
+        return file.stat().st_ctime_ns
+    except OSError:
+        return 0
 
 
 @contextlib.contextmanager

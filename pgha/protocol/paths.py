@@ -62,6 +62,8 @@ RESTORED = CONFIG / "restored"
 RESTORE_NOTES = CONFIG / "restored.notes"
 # PostgreSQL's log of a restore or a rehearsal that is under way, or has failed.
 RESTORE_LOG, REHEARSAL_LOG = CONFIG / "restore.log", CONFIG / "rehearsal.log"
+# A copy of the current timeline's history file.
+HISTORY_COPY = CONFIG / "history-copy"
 # What came of the last try to restore a backup.
 REHEARSED = CONFIG / "rehearsed.json"
 # When a page of the current data last failed its checksum, and when all pages last passed.

@@ -148,6 +148,7 @@ class Activity:
     rollbacks, deadlocks: since its statistics began. sessions: of clients, by state. oldest: the
     longest open transaction. blocked: sessions that wait for a lock; `longest_blocked` among them.
     read_only: the databases whose transactions are read-only by default; "" stands for all.
+    read_only_in_file: postgresql.auto.conf makes all of them read-only.
     """
 
     xid_age: int
@@ -164,6 +165,7 @@ class Activity:
     read_only: tuple[str, ...] = ()
     checksum_failures: int | None = None
     checksum_failed_at: float | None = None
+    read_only_in_file: bool = False
 
     @property
     def clients(self) -> int:

@@ -55,6 +55,10 @@ def _of_sessions(node: NodeState, activity: Activity) -> Iterator[Problem]:
 
 
 def _of_read_only(activity: Activity) -> Iterator[Problem]:
+    if activity.read_only_in_file:
+        message = "The primary's postgresql.auto.conf turns default_transaction_read_only on."
+        remedy = "remove that line, then inv psql -c 'SELECT pg_reload_conf()'"
+        yield Problem("database-read-only", None, message, remedy, subject="postgresql.auto.conf")
     for name in activity.read_only:
         from pgha.commands.postgres import quote_identifier  # `status` rarely needs that module.
 

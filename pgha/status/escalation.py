@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from pgha.advice import AGAIN
 from pgha.errors import PghaError, Refused, Unreachable
 from pgha.problem import Problem
+from pgha.protocol.report import Role
 from pgha.status.backups import NEW_REHEARSAL, REHEARSE
 from pgha.status.state import ClusterState
 
@@ -64,14 +65,14 @@ def current(attempts: Iterable[Attempt], situation: str, now: float) -> tuple[At
 
 def next_remedy(failed: Attempt, attempts: Sequence[Attempt], state: ClusterState) -> str:
     """Return the weakest remedy that is stronger than `failed`, and has not failed too."""
-    ladder = _stronger(failed, state)
+    last = next((each for each in reversed(attempts) if each.node), failed)
+    ladder = _stronger(replace(failed, node=failed.node or last.node), state)
     if failed.advice and failed.advice not in (START, FAILOVER, RECOVERY, *ladder):
         return (
             failed.advice if "inv " in failed.advice else f"{failed.advice}, then {failed.command}"
         )
     candidates = (failed.advice, *ladder) if failed.advice else ladder
     untried = (each for each in candidates if _attempt_at(each, attempts) is None)
-    last = next((each for each in reversed(attempts) if each.node), failed)
     return next(untried, "") or _manual_step(last, state)
 
 
@@ -83,8 +84,7 @@ def _stronger(failed: Attempt, state: ClusterState) -> tuple[str, ...]:
     if failed.command == REHEARSE:
         return () if failed.repeated else (NEW_REHEARSAL,)
     if state.primary is None:
-        others = any(node.name != name for node in state.topology.data_nodes)
-        return (START, FAILOVER) if others else (START,)
+        return (START, *_promotions(state, name))
     if not name or verb == "failover":
         return ()
     if name == state.primary.name:
@@ -93,10 +93,20 @@ def _stronger(failed: Attempt, state: ClusterState) -> tuple[str, ...]:
     return (f"{rejoin} --force",) if verb == "recovery" else (rejoin, f"{rejoin} --force")
 
 
+def _promotions(state: ClusterState, failed_on: str) -> tuple[str, ...]:
+    """Without a running standby, `failover` needs to be told which node to promote."""
+    others = [node.name for node in state.topology.data_nodes if node.name != failed_on]
+    able = (n for n in others if state.node(n).has_data and n not in state.topology.never_primary)
+    named = tuple(f"{FAILOVER} --to {name}" for name in able)
+    return (FAILOVER, *named) if state.having(Role.STANDBY) else named
+
+
 def _manual_step(failed: Attempt, state: ClusterState) -> str:
     name = failed.node
     logs = f"inv logs --node {name}" if name else "inv logs"
-    step = f"correct the cause of this error by hand (details: {logs}), then {failed.command}"
+    data = state.topology.node(name).volumes.postgres_data if name else None
+    where = f"; its data is in {data}/pgdata" if data and "backup" not in failed.command else ""
+    step = f"correct the cause by hand (details: {logs}{where}), then {failed.command}"
     if failed.command == REHEARSE:
         return step
     if failed.command.startswith(BACKUP):
@@ -126,6 +136,19 @@ def _attempt_at(
         return attempt.command in (remedy, f"{remedy} --force", f"{remedy} --full")
 
     return next(filter(matches, reversed(tuple(attempts))), None)
+
+
+def all_escalated(
+    problems: Iterable[Problem], attempts: Sequence[Attempt], state: ClusterState
+) -> tuple[Problem, ...]:
+    """Escalate each problem, but give each failure's reason only once."""
+    found, given = list[Problem](), set[str]()
+    for problem in problems:
+        new = escalated(problem, attempts, state)
+        reason = new.message.removeprefix(problem.message).partition(" has failed")[0]
+        found.append(replace(new, message=problem.message) if reason in given else new)
+        given.add(reason)
+    return tuple(found)
 
 
 def escalated(problem: Problem, attempts: Sequence[Attempt], state: ClusterState) -> Problem:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections import Counter
 from collections.abc import Iterator
 
@@ -106,7 +107,19 @@ def repair_advice(state: ClusterState, node: NodeState) -> str:
         if not is_corrupt(other) and other.name not in state.topology.never_primary:
             verify = f"inv verify --node {other.name}"
             return f"{verify}, then inv failover --to {other.name}, then {rebuild}"
-    return f"inv verify --node {node.name}"
+    return _reindex(primary) or f"inv verify --node {node.name}"
+
+
+def _reindex(primary: NodeState) -> str:
+    """Return the command that rebuilds a lost index, if only users' indexes are lost."""
+    files = missing_files(primary)
+    names = [
+        each.relation.removeprefix("index ") for each in files if each.relation[:6] == "index "
+    ]
+    if not names or len(names) < len(files) or not all(name.count(".") for name in names):
+        return ""
+    sql = shlex.quote(f"REINDEX INDEX {names[0]}")
+    return f"inv psql --database {shlex.quote(files[0].database)} -c {sql}"
 
 
 def of_corrupt_data(state: ClusterState) -> Iterator[Problem]:

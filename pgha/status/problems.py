@@ -71,7 +71,8 @@ def _of_role(state: ClusterState, node: NodeState) -> Iterator[Problem]:
         return
     if node.role is Role.FENCED:
         agent = report.agent
-        reason = report.assignment.reason or "it was the primary before it restarted"
+        told = "" if report.assignment.role is Role.PRIMARY else report.assignment.reason
+        reason = told or "it was the primary until PostgreSQL stopped"
         reason = (agent.why.rstrip(".") if agent is not None else "") or reason
         whole = agent is not None and agent.needs_copy
         remedy = _bring_back(state, name, whole=whole) if state.primary else instead(state)

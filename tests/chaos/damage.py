@@ -150,7 +150,7 @@ class DamagedCluster(ChaosCluster):
             result = Result(tuple(follower.typed), str(error))
         assert len(result.typed) <= MOST_COMMANDS, result
         if _content(file) == damaged != original or result.manual_step:
-            self._undo(node, file, original, before, stuck=bool(result.manual_step))
+            self._undo(node, file, original, before)
         return result
 
     def _containers_of(self, node):
@@ -192,20 +192,20 @@ class DamagedCluster(ChaosCluster):
         until(readable, timeout_s=GOES_ON_S, what="a client connects")
         return seen[-1]
 
-    def _undo(self, node, file, original, before, *, stuck):
+    def _undo(self, node, file, original, before):
         """Leave no damage to the next case. An old file must not go into running data."""
-        of_running_data = "pgdata" in file.parts and node and not stuck
-        if of_running_data and not self.topology.has_one_node:
+        if "pgdata" not in file.parts:
+            if file.parent.is_dir():
+                file.write_bytes(original)
+                os.chown(file, before.st_uid, before.st_gid)
+                file.chmod(before.st_mode)
+        elif self.topology.has_one_node:
+            self.inv("restore", "--to", "latest", "--in-place", "--yes")
+        else:
             if self.places()["primary"] == node:
                 self.inv("failover")
             self.inv("recovery", "--node", node, "--force", "--yes")
-        elif not of_running_data and file.parent.is_dir():
-            file.write_bytes(original)
-            os.chown(file, before.st_uid, before.st_gid)
-            file.chmod(before.st_mode)
-        if stuck:
-            self.inv("start", check=None)
-            self.follow_advice()
+        self.follow_advice()
 
 
 def _content(file):

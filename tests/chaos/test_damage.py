@@ -1,10 +1,12 @@
 """One file at a time is deleted, emptied or filled with zeros. PGHA_SEED draws other cases."""
 
 import os
+import subprocess
 
 import pytest
 
-from tests.chaos.damage import DAMAGES, Case, DamagedCluster
+from tests.chaos.damage import DAMAGES, ROWS, Case, DamagedCluster
+from tests.client.engine import docker
 from tests.extent import extent, first_line
 from tests.integration.test_contents import ONE_NODE
 
@@ -58,6 +60,24 @@ class TestThreeNodes:
         result = three.suffer(Case("standby", f"{DATA}/pg_xact/N", "zeros"))
         assert "--force" in result.typed[-1]
 
+    @pytest.mark.parametrize("words", [("chown", "root:root"), ("chown", "1234"), ("chmod", "777")])
+    def test_a_recursive_chown_or_chmod_is_undone(self, three, words):
+        rows = three.client.psql(ROWS)
+        subprocess.run((*words, "-fR", three.directory / "volumes"), check=False)  # Files vanish.
+        docker("restart", *map(three.container, three.names))
+        three.becomes("healthy")
+        assert three.client.psql(ROWS) == rows
+
+    def test_a_stopped_primary_that_cannot_start_is_replaced_by_its_standby(self, three):
+        node, rows = three.places()["primary"], three.client.psql(ROWS)
+        wal = three.files(node)[f"{DATA}/pg_wal/N"].parent
+        three.inv("stop", "--yes")
+        for file in wal.glob("0000*"):
+            file.unlink()
+        typed = three.follow_advice(three.inv("start", check=1))
+        assert typed[0].startswith("inv failover --to")
+        assert three.client.psql(ROWS) == rows
+
 
 class TestOneNode:
     def test_only_postgresqls_own_files_need_a_person(self, one):
@@ -69,3 +89,18 @@ class TestOneNode:
         result = one.suffer(Case("primary", f"{DATA}/global/pg_control", "zeros"))
         assert "global/pg_control is missing or damaged" in result.manual_step
         assert not any("init" in line.split() for line in result.typed)
+
+    def test_backups_continue_without_the_history_file_in_pg_wal(self, one):
+        one.inv("restore", "--to", "latest", "--in-place", "--yes")  # It begins a timeline.
+        one.inv("backup")
+        for file in (one.directory / "volumes").glob(f"*/{DATA}/pg_wal/*.history"):
+            file.unlink()
+        one.inv("restart", "--yes")
+        one.inv("backup")
+
+    def test_a_read_only_default_in_the_auto_conf_is_reported(self, one):
+        file = one.files("node-0")[f"{DATA}/postgresql.auto.conf"]
+        file.write_text("default_transaction_read_only = 'on'\n")
+        codes = [problem["code"] for problem in one.status()["problems"]]
+        file.write_text("")
+        assert "database-read-only" in codes

@@ -256,7 +256,7 @@ class RealCluster:
         for folder, below, files in os.walk(self.directory / "volumes"):
             below[:] = [b for b in below if b not in ("pgdata", "archive")]
             for name in (*below, *files):
-                if name == paths.DISK_CHECK.name:
+                if name in (paths.DISK_CHECK.name, paths.HISTORY_COPY.name):
                     continue
                 path = Path(folder, name)
                 kept = name in ("state.json", "pool_passwd", "node.json")

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 
 from pgha.checks.doctor import checkup
 from pgha.checks.examine import examine
 from pgha.checks.findings import Checkup
+from pgha.cluster.attempts import with_escalation
 from pgha.cluster.context import Context
 from pgha.cluster.env_source import exposures
 from pgha.images.inputs import about_testing
@@ -18,5 +20,6 @@ def doctor(context: Context) -> Checkup:
     access.admit()
     provision = context.located()
     state, warnings = access.whole(patient=True), about_testing(context.settings)
-    facts = examine(access.reach, provision, state, access.credentials.sudo, warnings)
+    escalate = partial(with_escalation, access)
+    facts = examine(access.reach, provision, state, access.credentials.sudo, warnings, escalate)
     return checkup(replace(facts, exposures=tuple(exposures(context.settings, context.source))))

@@ -55,6 +55,12 @@ def recover(
 
 def verify(context: Context, node: str | None, *, dry_run: bool) -> Outcome:
     """Verify data pages. It may take hours and changes nothing, so it takes no lock."""
+    command = f"inv verify --node {node}" if node else "inv verify"
+    with escalating(context.access, command, dry_run=dry_run):
+        return _verify(context, node, dry_run=dry_run)
+
+
+def _verify(context: Context, node: str | None, *, dry_run: bool) -> Outcome:
     access = context.access
     state = access.whole(patient=True)
     plan = verification(state, node)

@@ -8,7 +8,7 @@ import pwd
 import time
 from collections.abc import Iterator
 
-from pgha.node import config_copy, process, state
+from pgha.node import config_copy, ownership, process, state
 from pgha.node.supervision.fork import Offspring
 from pgha.node.supervision.records import say
 from pgha.protocol import paths
@@ -28,11 +28,11 @@ def repair_at_start() -> None:
     """A node whose disk is not writable must still start, and report that."""
     if not paths.CONFIG.is_dir():
         return
-    try:
-        restored = _restore_configuration()
-        _report(*restored, *_discard_unwritten())
-    except OSError as error:
-        say(f"could not check the node's files: {error}")
+    for repair in (ownership.repair, _restore_configuration, _discard_unwritten):
+        try:
+            _report(*repair())
+        except OSError as error:
+            say(f"could not check the node's files: {error}")
 
 
 def _restore_configuration() -> Iterator[str]:
@@ -67,7 +67,7 @@ class FileRepair:
 
     def __init__(self) -> None:
         self._child: Offspring | None = None
-        self._stamps, self._checked_at = config_copy.stamps(), time.monotonic()
+        self._stamps, self._checked_at = _stamps(), time.monotonic()
 
     def tend(self) -> None:
         if time.monotonic() - self._checked_at < CHECK_EVERY_S:
@@ -77,16 +77,23 @@ class FileRepair:
             if (status := self._child.poll()) is None:
                 return
             self._child, self._stamps = None, () if status else self._stamps
-        if (stamps := config_copy.stamps()) != self._stamps:
+        if (stamps := _stamps()) != self._stamps:
             self._stamps, environment = stamps, process.environment()
             self._child = Offspring(
                 "pgha-files", _synchronize, user="root", keeps=2, environment=environment
             )
 
 
+def _stamps() -> tuple[object, ...]:
+    try:
+        return *config_copy.stamps(), *ownership.misowned()
+    except OSError as error:
+        return (error.errno,)
+
+
 def _synchronize() -> int:
     os.setpriority(os.PRIO_PROCESS, 0, 0)
     with contextlib.suppress(OSError):  # Tried again; `status` reports a disk that fails.
-        _report(*_restore_configuration())
+        _report(*ownership.repair(), *_restore_configuration())
         return 0
     return 1

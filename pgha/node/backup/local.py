@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import secrets
 import time
@@ -11,6 +12,7 @@ from pathlib import Path
 from pgha.commands import postgres as commands
 from pgha.node import upgrade_mark
 from pgha.node.backup.store import Store
+from pgha.node.errors import Failed
 from pgha.node.postgres.disk import data, wal
 from pgha.node.state import Node, write_durably
 from pgha.protocol import lineage, paths
@@ -39,12 +41,13 @@ class Writer:
 
 def writer(node: Node) -> Writer | None:
     """Tell by the newest segment that has begun; None while there is none, or while the nodes
-    follow another server, whose WAL is not theirs to ship. Raises OSError."""
+    follow another server, whose WAL is not theirs to ship. Raises OSError; Failed if the timeline's
+    history is lost."""
     if paths.MIRROR.exists() or (node.kind != "witness" and not data.has_data()):
         return None
     if not upgrade_mark.has_a_life():
         return None
-    directory = wal.directory_of(node)
+    directory, lost = wal.directory_of(node), None
     for name in sorted(filter(commands.is_segment, os.listdir(directory)), reverse=True):
         try:
             with (directory / name).open("rb") as file:
@@ -53,9 +56,30 @@ def writer(node: Node) -> Writer | None:
             return writer(node)  # it was finished or recycled just now, and has another name
         timeline = int(name[:8], 16)
         history = directory / commands.history_name(timeline)
-        if system and (timeline == 1 or history.exists()):
+        if system and (timeline == 1 or _keep_history(history, system)):
             return Writer(str(system), timeline, history.read_text() if timeline > 1 else "")
+        lost = lost or (history if system else None)
+    if lost:
+        raise Failed("wal", f"{lost} on {node.node} is missing or damaged, so no WAL is uploaded")
     return None
+
+
+def _keep_history(file: Path, system: int) -> bool:
+    """Return whether a history file has content, after restoring a lost one from our copy.
+
+    PostgreSQL starts without it, but the repository cannot place the WAL then.
+    """
+    key = f"{system} {file.name}\n".encode()
+    content, copy = (
+        path.read_bytes().strip(b"\0") if path.exists() else b""
+        for path in (file, paths.HISTORY_COPY)
+    )
+    if content and copy != key + content:
+        with contextlib.suppress(OSError):  # WAL has to be uploaded from a full disk too.
+            write_durably(paths.HISTORY_COPY, key + content)
+    elif not content and copy.startswith(key):
+        write_durably(file, content := copy.removeprefix(key))
+    return bool(content)
 
 
 def stanza_of(cluster: str, found: Writer, store: Store) -> str:

@@ -185,4 +185,7 @@ def _backups(session: Session, *, life: str | None, verify: bool) -> Ended:
     if verify and not session.printer.caller.as_json:
         read = "No node has a copy of the damaged WAL." if found.faults else "All WAL is readable."
         session.printer.say(read)
-    return Ended(found, Failed.exit_code if verify and found.faults else 0)
+    unusable = bool(found.incomplete) and not found.backups
+    if unusable and not session.printer.caller.as_json:
+        session.printer.say("Next: inv backup --full")
+    return Ended(found, Failed.exit_code if verify and (found.faults or unusable) else 0)

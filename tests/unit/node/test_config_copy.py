@@ -1,5 +1,7 @@
 """Which of a node's files are restored from their second copy."""
 
+from dataclasses import replace
+
 import pytest
 
 from pgha.node.config_copy import FILES, Saved, SavedFile, reconcile
@@ -18,6 +20,21 @@ def found(content):
 @pytest.mark.parametrize("content", [None, "", "\0\0\0\0", "te\0\0"])
 def test_a_damaged_file_is_restored_and_does_not_replace_its_copy(content):
     assert reconcile(found(content), Saved((GOOD,))) == (Saved((GOOD,)), (GOOD,))
+
+
+@pytest.mark.parametrize(
+    ("path", "content"),
+    [("/node.json", "{}"), ("/node.pem", "-----END KEY-----"), ("/pgpool.conf", "port = 1")],
+)
+def test_so_is_one_that_has_lost_its_format(path, content):
+    saved = SavedFile(path, content, 0o600, 1, 1)
+    assert reconcile({path: replace(saved, content="garbage")}, Saved((saved,)))[1] == (saved,)
+
+
+@pytest.mark.parametrize("change", [{"uid": 0}, {"mode": 0o777}])
+def test_another_owner_or_mode_is_put_back_without_losing_an_edit(change):
+    edited = replace(GOOD, content="new")
+    assert reconcile({"/a": replace(edited, **change)}, Saved((GOOD,)))[1] == (edited,)
 
 
 def test_a_changed_file_replaces_its_copy():

@@ -42,8 +42,14 @@ def test_a_standby_gets_a_new_copy_and_then_a_person():
 @pytest.mark.parametrize("first", ["inv start", "inv failover"])
 def test_start_and_failover_do_not_point_at_each_other_for_ever(first):
     *commands, last = ladder(Problem("no-primary", None, "None.", first), NO_PRIMARY, "node-0")
-    assert sorted(commands) == ["inv failover", "inv start"]
+    assert sorted(commands) == ["inv failover", "inv failover --to node-1", "inv start"]
     assert "restore" not in last, "this cluster has no backups"
+
+
+def test_a_stopped_standby_is_promoted_by_name_before_anybody_thinks_of_a_restore():
+    state = cluster(crashed("node-0"), down("node-1"), witness("node-2"))
+    attempt = failed("inv start", "node-0")
+    assert next_remedy(attempt, [attempt], state) == "inv failover --to node-1"
 
 
 def test_a_backup_is_followed_by_a_full_one():

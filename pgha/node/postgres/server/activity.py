@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import re
+from dataclasses import replace
+
+from pgha.protocol import paths
 from pgha.protocol.report import Activity, parse_json
 
 # jsonb prints on one line. pg_locks is read only if somebody waits: that takes the lock manager's
@@ -35,8 +39,14 @@ SELECT (SELECT jsonb_build_object('xid_age', age(datfrozenxid), 'oldest_database
    FROM pg_replication_slots WHERE NOT pg_is_in_recovery() AND NOT active
    AND inactive_since IS NOT NULL AND restart_lsn IS NOT NULL));
 """
+_READ_ONLY = re.compile(r"(?im)^\s*default_transaction_read_only[\s=]+'?(\w+)")
 
 
 def read(line: str) -> Activity:
     """Read the answer to QUERY. Raises ValueError."""
-    return parse_json(line, Activity)
+    found = parse_json(line, Activity)
+    # Our own session overrides this setting, so it cannot ask for it.
+    file = paths.DATA / "postgresql.auto.conf"
+    lines = _READ_ONLY.findall(file.read_text(errors="replace")) if file.exists() else []
+    is_on = bool(lines) and lines[-1].lower().startswith(("on", "t", "y", "1"))
+    return replace(found, read_only_in_file=is_on)

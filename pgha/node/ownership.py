@@ -1,0 +1,66 @@
+"""Gives the node's volumes back to their owners after `chown -R` or `chmod -R` on the host."""
+
+from __future__ import annotations
+
+import os
+import pwd
+import stat
+from collections.abc import Iterator
+from pathlib import Path
+
+from pgha.node.errors import Failed
+from pgha.node.state import read_node
+from pgha.protocol import paths
+
+# PostgreSQL and sshd refuse directories that others can write to.
+_WRITABLE_BY_OTHERS = stat.S_IWGRP | stat.S_IWOTH
+_OF_ROOT = (paths.CONFIG_COPY.parent, Path("/root/.ssh"))
+_OF_POSTGRES = (
+    *(paths.CONFIG.parent, paths.CONFIG, Path("/var/lib/postgresql/.ssh")),
+    *(paths.VOLUME, paths.DATA),
+)
+
+
+def misowned(*others: Path) -> Iterator[tuple[Path, str]]:
+    """Yield the directories that have another owner or too open a mode, with their rightful owner.
+    Only the tops of the trees are looked at. others: more directories of the user postgres."""
+    owners = {**dict.fromkeys(_OF_ROOT, "root"), **dict.fromkeys(_OF_POSTGRES, "postgres")}
+    for directory, user in (*owners.items(), *((each, "postgres") for each in others)):
+        if directory.is_dir() and directory.resolve() == directory:
+            found = directory.stat()
+            if found.st_uid != pwd.getpwnam(user).pw_uid or found.st_mode & _forbidden(directory):
+                yield directory, user
+
+
+def repair() -> Iterator[str]:
+    """Yield a line for each directory that was repaired. Raises OSError."""
+    for directory, user in misowned(*_archive()):
+        owner = pwd.getpwnam(user)
+        # The top last, so that an interrupted repair is repeated. No link is followed.
+        for _, directories, files, handle in os.fwalk(directory, topdown=False):
+            for name in (*directories, *files):
+                _give(name, handle, owner)
+        os.chmod(directory, stat.S_IMODE(directory.stat().st_mode) & ~_forbidden(directory))
+        os.chown(directory, owner.pw_uid, owner.pw_gid, follow_symlinks=False)
+        yield f"gave {directory} back to the user {user}"
+
+
+def _give(name: str, directory: int, owner: pwd.struct_passwd) -> None:
+    try:
+        os.chown(name, owner.pw_uid, owner.pw_gid, dir_fd=directory, follow_symlinks=False)
+    except FileNotFoundError:
+        return  # PostgreSQL has just removed it.
+
+
+def _forbidden(directory: Path) -> int:
+    """PostgreSQL accepts only 0700 and 0750 for its data directory."""
+    return _WRITABLE_BY_OTHERS | (stat.S_IRWXO if directory == paths.DATA else 0)
+
+
+def _archive() -> tuple[Path, ...]:
+    """The user postgres can write node.json, so only a volume with WAL counts."""
+    try:
+        archive = Path(read_node().archive)
+    except Failed:
+        return ()
+    return (archive,) if archive.is_mount() and any(archive.glob("0000*")) else ()
