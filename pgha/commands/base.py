@@ -82,3 +82,12 @@ class Command:
 
 # Makes changes to units and firewall rules survive a power cut.
 SYNC_ETC = Command(("sync", "-f", "/etc"))
+
+
+def write_file(path: str, text: str) -> Command:
+    """Replace a file that everybody may read, so that nobody sees half of it.
+
+    Not `install /dev/stdin`: that of the Rust coreutils fails if the file exists.
+    """
+    script = 'umask 022; mkdir -p "${0%/*}" && cat > "$0.new" && sync "$0.new" && mv "$0.new" "$0"'
+    return Command(("sh", "-c", script, path), text)

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from pgha.advice import AGAIN
 from pgha.checks.firewall import NFT, Firewall, Names, knows_members, rules_text, unit_text
 from pgha.checks.site import Site
-from pgha.commands.base import SYNC_ETC, Command
+from pgha.commands.base import SYNC_ETC, Command, write_file
 from pgha.errors import Refused
 from pgha.limits import DOCKER_S
 from pgha.operations.plan import Plan, Run, Step, stages, unchecked
@@ -51,12 +51,12 @@ def _installation(host: str, has: Firewall, rules: str, names: Names) -> Step:
     load = (
         "sh",
         "-c",
-        'install -m 0644 /dev/stdin "$0.new" && "$@" -f "$0.new" && mv "$0.new" "$0"',
+        'umask 022; cat > "$0.new" && "$@" -f "$0.new" && mv "$0.new" "$0"',
     )
     commands = [Command((*load, names.rules, *NFT), rules)]
     if has.booted:
         commands += (
-            Command(("install", "-m", "0644", "/dev/stdin", names.unit_file), unit_text(names)),
+            write_file(names.unit_file, unit_text(names)),
             _RELOAD,
             Command(("systemctl", "enable", "--now", names.unit)),
         )

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from pgha.commands import docker
-from pgha.commands.base import SYNC_ETC, Command, Secret
+from pgha.commands.base import SYNC_ETC, Command, Secret, write_file
 from pgha.commands.docker_answers import parse_ps
 from pgha.errors import Failed, Refused
 from pgha.hosts.host import Host
@@ -153,11 +153,9 @@ def _installation(provision: Provision, node: Node, facts: HostUnits) -> Step | 
     if not unit.exempt:
         # needrestart would stop the node after each update of the C library, on all hosts at once.
         rule = f"$nrconf{{override_rc}}->{{qr(^\\Q{name}\\E$)}} = 0;\n1;\n"
-        commands.append(Command(("install", "-Dm", "0644", "/dev/stdin", _exemption(name)), rule))
+        commands.append(write_file(_exemption(name), rule))
     if unit.text != text:
-        # A new file beside and renamed by install(1): systemd never reads half of one.
-        place = f"{DIRECTORY}/{name}"
-        commands.append(Command(("install", "-m", "0644", "/dev/stdin", place), stdin=text))
+        commands.append(write_file(f"{DIRECTORY}/{name}", text))
     if unit.text != text or unit.stale:
         commands.append(_RELOAD)
     if not unit.enabled:

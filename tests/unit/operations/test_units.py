@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 import shutil
 import subprocess
 from dataclasses import replace
@@ -13,7 +14,7 @@ from typing import cast
 import pytest
 
 from pgha.cluster.world import RealWorld
-from pgha.commands.base import Command
+from pgha.commands.base import Command, write_file
 from pgha.errors import CommandFailed, Failed, Refused
 from pgha.hosts.host import Result
 from pgha.hosts.local import LocalHost
@@ -31,6 +32,7 @@ SETTINGS = parse("WITNESS_NODE=node-2", source="test.env", environ={})
 TOPOLOGY = topology(SETTINGS)
 PROVISION = Provision(SETTINGS, TOPOLOGY, "image")
 NODE = TOPOLOGY.node("node-1")
+WRITE = shlex.join(write_file("", "").words[:-1])
 SYNC = "sync -f /etc"
 NAME = "pgha-postgres-cluster-node-1.service"
 
@@ -202,8 +204,8 @@ def test_systemd_finds_nothing_wrong_with_it(tmp_path: Path) -> None:
 
 def test_where_no_unit_is_all_of_it_is_done() -> None:
     assert commands(host(node_1=Unit())) == [
-        f"install -Dm 0644 /dev/stdin /etc/needrestart/conf.d/{NAME}.conf < stdin",
-        f"install -m 0644 /dev/stdin /etc/systemd/system/{NAME} < stdin",
+        f"{WRITE} /etc/needrestart/conf.d/{NAME}.conf < stdin",
+        f"{WRITE} /etc/systemd/system/{NAME} < stdin",
         "systemctl daemon-reload",
         f"systemctl reenable {NAME}",
         f"systemctl start {NAME}",
@@ -219,7 +221,7 @@ def test_where_all_is_there_nothing_is_done() -> None:
 
 def test_another_text_is_replaced_and_no_running_unit_is_restarted() -> None:
     assert commands(host(node_1=installed("node-1", text="# mine\n"))) == [
-        f"install -m 0644 /dev/stdin /etc/systemd/system/{NAME} < stdin",
+        f"{WRITE} /etc/systemd/system/{NAME} < stdin",
         "systemctl daemon-reload",
         SYNC,
     ]
