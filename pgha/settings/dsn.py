@@ -45,10 +45,12 @@ _JDBC = {"connectTimeout": "5", "tcpKeepAlive": "true", "hostRecheckSeconds": "1
 _JDBC_FAIL_FAST = {**_JDBC, "connectTimeout": "2", "loginTimeout": "5", "socketTimeout": "30"}
 
 # These forms verify the server's certificate inside Docker too.
-VERIFYING = ("libpq", "node", "prisma", "go", "asyncpg")
+VERIFYING = ("libpq", "node", "prisma", "go", "asyncpg", "sqlalchemy-asyncpg", "rails8")
 FORMS = ("uri", "service", "jdbc", "sqlalchemy", "django", "rails", "env", *VERIFYING)
 # For each form that is not a URL: the form that DATABASE_URL gets.
-URL_OF = {"env": "uri", "service": "libpq", "django": "libpq", "rails": "libpq"}
+URL_OF = {"env": "uri", "service": "libpq", "django": "libpq", "rails": "libpq", "rails8": "libpq"}
+# Besides its own, a Rails 8 application has these databases for Solid Cache, Queue and Cable.
+_RAILS_ROLES = ("cache", "queue", "cable")
 
 
 @dataclass(frozen=True)
@@ -181,6 +183,30 @@ class Door:
         """asyncpg reads no timeout from a URL."""
         return self._url(self._portable)
 
+    def sqlalchemy_asyncpg(self) -> str:
+        """SQLAlchemy passes the query to `asyncpg.connect` as keyword arguments. That has none for
+        the CA file, but reads it from `dsn`. Alembic's configuration would trip over a `%`."""
+        options = [(k, v) for k, v in self._portable.items() if k == "target_session_attrs"]
+        if mode := self._portable.get("sslmode"):
+            options.append(("ssl", mode))
+        if self.authority:
+            options.append(("dsn", f"postgresql:///?sslrootcert={quote(self.authority)}"))
+        hosts = [f"{host}:{port}" for host, port in self.addresses()]
+        if len(hosts) > 1:
+            hosts, options = [""], [*(("host", host) for host in hosts), *options]
+        query = urlencode(options, safe=":/?=", quote_via=quote)
+        url = f"postgresql+asyncpg://{self._login}@{hosts[0]}/{quote(self.database, safe='')}"
+        return f"{url}?{query}" if query else url
+
+    def rails8_urls(self) -> dict[str, str]:
+        """Rails merges each of these variables into the entry of its name in database.yml."""
+        names = {"DATABASE_URL": self.database, **rails8_databases(self.database)}
+        return {key: replace(self, database=name).libpq() for key, name in names.items()}
+
+    def rails8(self) -> str:
+        """For an env file."""
+        return "\n".join(f"{key}={url}" for key, url in self.rails8_urls().items())
+
     def service(self) -> str:
         """A block of pg_service.conf."""
         lines = (f"{key}={value}" for key, value in self._all.items())
@@ -242,6 +268,11 @@ class Door:
         }
 
 
+def rails8_databases(name: str) -> dict[str, str]:
+    """Return the three other databases of an application, by the variables for their URLs."""
+    return {f"{role.upper()}_DATABASE_URL": f"{name}_{role}" for role in _RAILS_ROLES}
+
+
 def _yaml(value: str) -> str:
     return value if re.fullmatch(r"[\w.,-]+", value) else json.dumps(value)
 
@@ -252,4 +283,5 @@ def forms(door: Door, authority: str = "") -> Mapping[str, str]:
     authority: the CA file for the forms of VERIFYING, if `door` has none.
     """
     verifying = door if door.authority else replace(door, authority=authority, inside=True)
-    return {form: getattr(verifying if form in VERIFYING else door, form)() for form in FORMS}
+    doors = {form: verifying if form in VERIFYING else door for form in FORMS}
+    return {form: getattr(each, form.replace("-", "_"))() for form, each in doors.items()}

@@ -14,6 +14,7 @@ _ONE_HOST = {
         _DEFAULT, "node-postgres, knex, Prisma, lib/pq, SQLAlchemy, dj-database-url and Rails"
     ),
     "libpq": "SQLAlchemy, dj-database-url and Rails",
+    "rails8": "Rails",
     "node": "node-postgres and knex",
     "prisma": "Prisma",
     "go": "lib/pq",
@@ -24,6 +25,8 @@ _IN_CODE = {
     "keepAliveInitialDelayMillis: 10000, connectionTimeoutMillis: 10000 }",
     "asyncpg": "asyncpg takes a timeout only in code (timeout=10), and has no keepalives. To "
     "detect a lost host, use a proxy: inv proxy --write proxy",
+    "sqlalchemy-asyncpg": "asyncpg takes a timeout only in code: connect_args={'timeout': 10}. It "
+    "has no keepalives. To detect a lost host, use a proxy: inv proxy --write proxy",
 }
 
 
@@ -57,6 +60,10 @@ def notes(door: Door, form: str, ca_file: str) -> Iterator[str]:
         yield f"Copy {ca_file} to {door.authority} on the application's machine."
     elif form in _DEFAULT and door.settings.tls is Tls.REQUIRED:
         yield "This cluster requires TLS. For a Node.js URL, rerun this command with `--for node`."
+    if form == "rails":
+        yield "This has one database. For the four of a Rails 8 application, use --for rails8."
+    elif form == "asyncpg":
+        yield "With SQLAlchemy, as in FastAPI, use --for sqlalchemy-asyncpg instead."
     if door.fail_fast:
         yield (
             "The short timeouts of --fail-fast can disconnect healthy sessions, for example "
@@ -65,7 +72,7 @@ def notes(door: Door, form: str, ca_file: str) -> Iterator[str]:
     elif door.proxy is None and form in _DEFAULT:
         yield (
             "To add timeouts and TLS verification to the URL, name your driver: --for libpq, "
-            "node, prisma, go or asyncpg."
+            "node, prisma, go, asyncpg, sqlalchemy-asyncpg or rails8."
         )
     elif door.proxy is None and form in _IN_CODE:
         yield _IN_CODE[form]

@@ -41,7 +41,7 @@ class UrlOptions:
         if self.pooler and (self.direct or not settings.pooler_port):
             why = "conflicts with --direct" if self.direct else "disabled by POOLER_PORT=0"
             raise Usage(f"--pooler: {why}.")
-        if self.fail_fast and form in VERIFYING and form != "libpq":
+        if self.fail_fast and form in VERIFYING and form not in ("libpq", "rails8"):
             raise Usage(f"--fail-fast needs libpq or pgjdbc, so it conflicts with --for {form}.")
         if self.ca_path is not None and (not self.ca_path or self.ca_path.startswith("-")):
             raise Usage("--ca-path must be a file path, such as /etc/ssl/db.crt.")

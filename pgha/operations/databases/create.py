@@ -53,28 +53,40 @@ def check(settings: Settings, name: str, owner: str) -> None:
     users.check(settings, owner, None)
 
 
-def db_create(wanted: Wanted, psql: Psql, catalog: Catalog, state: ClusterState) -> Plan:
-    """Plan what is lacking. Raises Refused if the database is another role's."""
+def db_create(
+    wanted: Wanted, psql: Psql, catalog: Catalog, state: ClusterState, others: tuple[str, ...] = ()
+) -> Plan:
+    """Plan what is lacking. others: more databases of the same owner. Raises Refused if a database
+    is another role's."""
     name, owner = wanted.name, wanted.owner
     found = catalog.databases.get(name)
-    if found is not None and found.owner != owner:
+    steps = [step for each in (name, *others) for step in _database(each, owner, psql, catalog)]
+    sets = wanted.sets_password(catalog)
+    planned = stages(
+        *(_password(wanted, psql, catalog, state) if sets else ()),
+        *steps,
+        _poolers(wanted, psql.settings, state) if sets else None,
+    )
+    title = f"Create the database {name}"
+    if others:
+        title = f"Create the databases {', '.join((name, *others))}"
+    if not steps:
+        title = f"Give {owner} a new password" if sets else f"The database {name} already exists"
+    notes = (*_notes(wanted, found, catalog), *(users.left_out(state) if sets else ()))
+    return Plan(title, planned, notes=notes)
+
+
+def _database(name: str, owner: str, psql: Psql, catalog: Catalog) -> tuple[Step, ...]:
+    found = catalog.databases.get(name)
+    if found is None:
+        return _make(name, owner, psql), _open(name, owner, psql)
+    if found.owner != owner:
         raise Refused(
             f"The database {name} already exists and is owned by {found.owner}, not {owner}.",
             next="inv db.list",
             unchanged=True,
         )
-    sets = wanted.sets_password(catalog)
-    planned = stages(
-        *(_password(wanted, psql, catalog, state) if sets else ()),
-        _make(name, owner, psql) if found is None else None,
-        _open(name, owner, psql) if found is None or found.unfinished else None,
-        _poolers(wanted, psql.settings, state) if sets else None,
-    )
-    title = f"Create the database {name}"
-    if found is not None and not found.unfinished:
-        title = f"Give {owner} a new password" if sets else f"The database {name} already exists"
-    notes = (*_notes(wanted, found, catalog), *(users.left_out(state) if sets else ()))
-    return Plan(title, planned, notes=notes)
+    return (_open(name, owner, psql),) if found.unfinished else ()
 
 
 def told(owner: str, psql: Psql) -> Command:

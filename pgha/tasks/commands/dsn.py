@@ -12,9 +12,9 @@ from pgha.tasks.task import Group, cluster_task
 
 # The flags that `db.create` has too.
 URL_HELP = {
-    "for FORMAT": "The output format: uri (default; works with every driver), libpq, node "
-    "(Node.js), prisma, go, asyncpg, jdbc, sqlalchemy, django, rails, service (pg_service.conf) "
-    "or env.",
+    "for FORMAT": "The output format: uri (default; for most drivers), libpq, node (Node.js), "
+    "prisma, go, asyncpg, sqlalchemy-asyncpg, jdbc, sqlalchemy, django, rails, rails8 (four "
+    "databases), service (pg_service.conf) or env.",
     "proxy HOST": "Connect through HAProxy at HOST or HOST:PORT (see the `proxy` command).",
     "ca-path PATH": "The path of the CA file on the application's machine.",
     "fail-fast": "Make the client give up on an unresponsive host after 1 s (libpq and pgjdbc "
@@ -27,7 +27,7 @@ URL_HELP = {
     group=Group.CONNECT,
     trailing="database",
     examples={
-        "dsn shop --user shop -e prod": "Print a generic URL that all drivers accept.",
+        "dsn shop --user shop -e prod": "Print a generic URL that most drivers accept.",
         "dsn shop --user reports --read -e prod": "Print a URL for reads on a standby.",
         "dsn --for django --pooler -e prod": "Print Django's settings for PgBouncer.",
     },

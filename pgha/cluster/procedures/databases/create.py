@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import nullcontext
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -24,7 +24,7 @@ from pgha.operations.databases.create import Wanted, check, db_create, told
 from pgha.operations.databases.psql import Psql
 from pgha.operations.execute import Outcome, with_notes
 from pgha.operations.plan import Plan
-from pgha.settings.dsn import URL_OF
+from pgha.settings.dsn import URL_OF, rails8_databases
 from pgha.settings.dsn_notes import omissions
 from pgha.settings.placing import place_public
 from pgha.status.state import ClusterState
@@ -59,7 +59,9 @@ def create(
 ) -> CreatedDatabase:
     """Make what is lacking. `Cluster.db_create` explains the rest."""
     wanted = _with_password(name, name if owner is None else owner, new_password)
-    check(context.settings, name, wanted.owner)
+    others = rails8_databases(name) if form == "rails8" else {}
+    for each in (name, *others.values()):
+        check(context.settings, each, wanted.owner)
     file = None if write is None else DotenvFile(Path(write))
     has_url = file is None or file.check()
     rewrites = bool(form or options.proxy or options.ca_path or options.fail_fast)
@@ -76,7 +78,7 @@ def create(
         psql = on_primary(context, state)
         catalog = read_catalog(context, psql)
         seen.append((psql, catalog))
-        planned = db_create(wanted, psql, catalog, state)
+        planned = db_create(wanted, psql, catalog, state, tuple(others.values()))
         if file is None or wanted.sets_password(catalog):
             return planned
         if not has_url or name not in catalog.databases or (rewrites and kept is None):
@@ -91,11 +93,13 @@ def create(
         psql, catalog = seen[-1]
         made = CreatedDatabase(name, wanted.owner, None, None, outcome)
         is_new = not dry_run and wanted.sets_password(catalog)
-        if found and (password := wanted.password if is_new else kept):
+        password = wanted.password if is_new else kept
+        if found and password:
             made = _with_url(made, found, form, password)
         if found and file:
             authority = local_authority(context) if found.verifies(form) else None
-            made = replace(made, written=_written(file, made.url, authority))
+            urls = _urls(found, others, password) if password else {}
+            made = replace(made, written=_written(file, made.url, urls, authority))
         if tell is not None:
             tell(made)
         return _marked_as_told(context, psql, made) if is_new else made
@@ -115,6 +119,12 @@ def _with_url(
     )
 
 
+def _urls(found: Endpoint, databases: Mapping[str, str], password: Secret) -> dict[str, Secret]:
+    """Return the libpq URLs of other databases, by the same keys."""
+    doors = {key: replace(found.door, database=name) for key, name in databases.items()}
+    return {k: Secret(replace(found, door=d).forms(password)["libpq"]) for k, d in doors.items()}
+
+
 def _with_password(name: str, owner: str, new_password: bool) -> Wanted:
     password = secrets.token_hex(16)
     verifier = scram.verifier(password, secrets.token_bytes(16))
@@ -125,21 +135,27 @@ def _no_url(wanted: Wanted, file: DotenvFile) -> Refused:
     error = Refused(
         f"Cannot write {KEY} to {file.path}: the role {wanted.owner} already exists and its "
         "password cannot be retrieved.",
-        details=("--new-password sets a new password; the old one stops working.",),
+        details=(
+            f"To keep the password, put the application's current URL into {file.path} as {KEY}, "
+            "and run the same command again.",
+            "--new-password sets a new password; the old one stops working.",
+        ),
         unchanged=True,
     )
     error.again = ("--new-password",)
     return error
 
 
-def _written(file: DotenvFile, url: Secret | None, authority: Path | None) -> Path | None:
+def _written(
+    file: DotenvFile, url: Secret | None, others: Mapping[str, Secret], authority: Path | None
+) -> Path | None:
     """Copy the CA file even if the URL stays: the cluster may have a new one."""
     try:
         if authority is not None:
             place_public(file.path.with_name(authority.name), authority.read_text())
         if url is None:
             return None
-        file.set(url)
+        file.set(url, others)
     except Refused as error:
         raise Failed(f"The database is ready, but {error.message}", next=AGAIN) from None
     return file.path

@@ -7,10 +7,11 @@ import os
 import re
 import stat
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+from types import MappingProxyType
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 from dotenv.parser import parse_stream
@@ -21,28 +22,43 @@ from pgha.protocol.durability import sync_directory_if_supported
 
 KEY = "DATABASE_URL"
 _BOM = "\ufeff"
+_ENDS = "\r\n"
+_TWIN = "# A shell needs the line above, and `docker run --env-file` the line below."
 _BEFORE_KEY = re.compile(r"\s*(?:export\s+)?")
 
 
-def with_url(text: str, url: str) -> str:
+def with_url(text: str, url: str, key: str = KEY) -> str:
     """Return the text with the variable set; every other byte stays.
 
-    python-dotenv's own `set_key` drops `export` and blank lines, and changes line ends. The URL is
-    percent-encoded, so single quotes mean the same to it, to a shell and to Docker Compose.
+    python-dotenv's own `set_key` drops `export` and blank lines, and changes line ends.
     """
     if text.startswith(_BOM):
-        return _BOM + with_url(text.removeprefix(_BOM), url)
+        return _BOM + with_url(text.removeprefix(_BOM), url, key)
+    end = "\r\n" if "\r\n" in text else "\n"
     parts, found = list[str](), False
-    for binding in parse_stream(io.StringIO(text, newline="")):
+    for binding in parse_stream(io.StringIO(_without_twin(text, key), newline="")):
         part = binding.original.string
-        if binding.key == KEY and (before := _BEFORE_KEY.match(part)):
-            end = part[len(part.rstrip("\r\n")) :]
-            part, found = f"{before[0]}{KEY}='{url}'{end}", True
+        if binding.key == key and (before := _BEFORE_KEY.match(part)):
+            lines = _assignments(key, url, exported="export" in before[0])
+            part, found = f"{before[0]}{end.join(lines)}{part[len(part.rstrip(_ENDS)) :]}", True
         parts.append(part)
     if found:
         return "".join(parts)
-    end = "\r\n" if "\r\n" in text else "\n"
-    return f"{text}{end if text and not text.endswith(end[-1]) else ''}{KEY}='{url}'{end}"
+    lines = _assignments(key, url, exported=False)
+    return f"{text}{end if text and not text.endswith(end[-1]) else ''}{end.join(lines)}{end}"
+
+
+def _assignments(key: str, url: str, *, exported: bool) -> tuple[str, ...]:
+    """`docker run --env-file` keeps quotes, and a shell needs them for `&`. So such a URL is
+    written twice: a shell runs the second line in the background, where it sets nothing, and every
+    other reader takes the last line. Docker cannot read `export` at all."""
+    if exported:
+        return (f"{key}='{url}'",)
+    return (f"{key}='{url}'", _TWIN, f"{key}={url}") if "&" in url else (f"{key}={url}",)
+
+
+def _without_twin(text: str, key: str) -> str:
+    return re.sub(rf"\r?\n{re.escape(_TWIN)}\r?\n{key}=[^\r\n]*", "", text)
 
 
 def password_in(url: Secret, user: str, database: str) -> Secret | None:
@@ -73,10 +89,16 @@ class DotenvFile:
         bindings = parse_stream(io.StringIO(self._text().removeprefix(_BOM), newline=""))
         return Secret({each.key: each.value for each in bindings}.get(KEY) or "")
 
-    def set(self, url: Secret) -> None:
-        """Replace the file as a whole. It keeps owner and mode; a new one has 0600."""
+    def set(self, url: Secret, others: Mapping[str, Secret] = MappingProxyType({})) -> None:
+        """Replace the file as a whole. It keeps owner and mode; a new one has 0600.
+
+        others: more URLs, by their variables.
+        """
         with self._replacement() as beside, beside.open("wb") as file:
-            file.write(with_url(self._text(), url.reveal()).encode(errors="surrogateescape"))
+            text = self._text()
+            for key, value in {KEY: url, **others}.items():
+                text = with_url(text, value.reveal(), key)
+            file.write(text.encode(errors="surrogateescape"))
             file.flush()
             os.fsync(file.fileno())
             beside.replace(os.path.realpath(self.path))

@@ -16,10 +16,10 @@ from pgha.settings import parse
 @pytest.mark.parametrize(
     ("before", "after"),
     [
-        ("", "DATABASE_URL='u'\n"),
-        ("A=1", "A=1\nDATABASE_URL='u'\n"),
+        ("", "DATABASE_URL=u\n"),
+        ("A=1", "A=1\nDATABASE_URL=u\n"),
         ("# c\r\n\r\nexport DATABASE_URL=x\r\nB=2", "# c\r\n\r\nexport DATABASE_URL='u'\r\nB=2"),
-        ('A="x\nDATABASE_URL=y"\n?!\n\n', "A=\"x\nDATABASE_URL=y\"\n?!\n\nDATABASE_URL='u'\n"),
+        ('A="x\nDATABASE_URL=y"\n?!\n\n', 'A="x\nDATABASE_URL=y"\n?!\n\nDATABASE_URL=u\n'),
     ],
 )
 def test_every_other_byte_stays(before, after):
@@ -33,6 +33,17 @@ def test_dotenv_and_a_shell_read_the_same_url_back(tmp_path):
     words = ("sh", "-c", '. "$1"; printf %s "$DATABASE_URL"', "sh", file)
     assert dotenv_values(file)["DATABASE_URL"] == subprocess.check_output(words, text=True) == url
     assert stat.S_IMODE(file.stat().st_mode) == 0o600
+
+
+@pytest.mark.parametrize("shell", ["sh", "bash"])
+@pytest.mark.parametrize("end", ["\n", ""])
+def test_a_url_with_several_parameters_replaces_both_of_its_lines(tmp_path, shell, end):
+    file, url = tmp_path / ".env", "postgresql://a@b/c?sslmode=verify-full&sslrootcert=%2Fca"
+    file.write_text(with_url(with_url(f"DATABASE_URL=x\nB=2{end}", "old?a=1&b=2"), url))
+    words = (shell, "-ec", '. "$1"; printf %s "$DATABASE_URL"', "sh", file)
+    assert dotenv_values(file) == {"DATABASE_URL": url, "B": "2"}
+    assert subprocess.check_output(words, text=True) == url
+    assert with_url(file.read_text(), "u") == f"DATABASE_URL=u\nB=2{end}"
 
 
 def test_a_link_and_a_mode_stay(tmp_path):
@@ -73,4 +84,4 @@ def test_a_byte_order_mark_hides_no_variable(tmp_path):
     file.path.write_text("\ufeffDATABASE_URL=old\n")
     assert file.url().reveal() == "old"
     file.set(Secret("new"))
-    assert file.path.read_text() == "\ufeffDATABASE_URL='new'\n"
+    assert file.path.read_text() == "\ufeffDATABASE_URL=new\n"
