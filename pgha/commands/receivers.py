@@ -12,7 +12,7 @@ import json
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from urllib.parse import parse_qsl, unquote, urlsplit
+from urllib.parse import parse_qsl, unquote, urlencode, urlsplit
 
 PLAIN = "webhook"
 # Each service, and the hosts that identify it. Others need a prefix: `ntfy+https://…`.
@@ -97,7 +97,9 @@ def requests(to: Receiver, alert: Mapping[str, str], resolves: Sequence[str] = (
             return [_json(to.url, {**alert, "text": html.escape(text, quote=False)})]
         case "discord":
             body = {"content": _shortened(text, 2000), "allowed_mentions": {"parse": []}}
-            return [_json(to.url, body)]
+            # Otherwise Discord answers before it has tried to save the message.
+            query = urlencode({**to.parameters, "wait": "true"})
+            return [_json(urlsplit(to.url)._replace(query=query).geturl(), body)]
         case "teams":
             block = {"type": "TextBlock", "text": text, "wrap": True}
             card = {"type": "AdaptiveCard", "version": "1.2", "body": [block]}

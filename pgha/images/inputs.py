@@ -186,7 +186,8 @@ def node_files() -> dict[str, bytes]:
     parts = ("node", "protocol", "commands")
     folders = (path for part in parts for path in (package / part).rglob("*.py"))
     rules = (p for p in package.glob("status/*.py") if p.stem not in _NOT_ON_NODES)
-    programs = (f"programs/{name}" for name in ("__init__", "contents", "ports", "requirements"))
+    names = ("__init__", "contents", "inspection", "ports", "requirements")
+    programs = (f"programs/{name}" for name in names)
     shared = ("advice", "errors", "layout", "problem", "shown", *programs)
     below = (*(package / f"{name}.py" for name in shared), package / "node/undo/undo.sql")
     found = {p.relative_to(package).as_posix(): p.read_bytes() for p in (*folders, *rules, *below)}

@@ -7,6 +7,7 @@ it also runs in an image of an earlier version. One line of JSON comes in, and o
 from __future__ import annotations
 
 import hashlib
+import html
 import json
 import os
 import re
@@ -92,6 +93,12 @@ def _run(*words: str) -> subprocess.CompletedProcess[bytes]:
         raise UnreadableError("the image has no pgBackRest (inv build)") from error
 
 
+def storage_refusal(output: str) -> str:
+    """Return S3's own error, which pgBackRest prints last, after all headers; "" without one."""
+    found = (re.search(f"<{tag}>([^<]*)</{tag}>", output) for tag in ("Code", "Message"))
+    return ": ".join(html.unescape(" ".join(each[1].split())) for each in found if each)
+
+
 def _read(*words: str, fine: tuple[int, ...] = (0,)) -> bytes:
     """fine: exit codes; `repo-get --ignore-missing` ends with 1 for a file that is missing."""
     done = _run(*words)
@@ -99,6 +106,7 @@ def _read(*words: str, fine: tuple[int, ...] = (0,)) -> bytes:
         said = (done.stderr + done.stdout).decode(errors="replace")
         first, _, rest = (said.partition("ERROR: ")[2] or said).strip().partition("\n")
         more = rest.strip().partition("\n")[0] if first.endswith(":") else ""
+        more = storage_refusal(said) or more
         raise UnreadableError(f"{first} {more}".strip() or f"exit code {done.returncode}")
     return done.stdout
 

@@ -62,7 +62,7 @@ def repository(settings: Settings) -> config.Repository:
         more = config.s3(
             place.host,
             settings.backup_s3_endpoint,
-            settings.backup_s3_region,
+            backups.region(settings.backup_s3_region, settings.backup_s3_endpoint),
             settings.backup_s3_key,
             settings.backup_s3_secret,
             verify=settings.backup_s3_verify,

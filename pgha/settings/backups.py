@@ -64,3 +64,14 @@ REGION = pattern(r"[a-z0-9-]{1,63}", "a region such as us-east-1")
 MAYBE_FINGERPRINT = pattern(
     r"(SHA256:[A-Za-z0-9+/]{43})?", "a fingerprint that begins with SHA256:, or an empty value"
 )
+
+
+DEFAULT_REGION = "us-east-1"
+
+
+def region(named: str, endpoint: str) -> str:
+    """An AWS endpoint accepts only its own region: `s3.eu-west-1.amazonaws.com` has `eu-west-1`."""
+    found = re.search(
+        r"[.-]([a-z]{2}(?:-[a-z]+)+-\d+)\.(?:vpce\.)?amazonaws\.com\b", endpoint.lower()
+    )
+    return found[1] if found and named == DEFAULT_REGION else named

@@ -408,7 +408,9 @@ class Settings:
         backups.MAYBE_ENDPOINT, "", "S3 backups: the storage's host, and its port if it is not 443."
     )
     backup_s3_region: str = variable(
-        backups.REGION, "us-east-1", "S3 backups: the storage's region."
+        backups.REGION,
+        backups.DEFAULT_REGION,
+        "S3 backups: the storage's region. With the default, that of an AWS endpoint is used.",
     )
     backup_s3_key: Secret = variable(kinds.MAYBE_PASSWORD, "", "S3 backups: the access key ID.")
     backup_s3_secret: Secret = variable(

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from pgha.commands.lsn import parse_lsn
+from pgha.programs.inspection import storage_refusal
 from pgha.protocol.recovery import Backup
 
 DAY_S = 86_400
@@ -80,7 +81,8 @@ def _raise(message: str) -> None:
     """The name of pgBackRest's error stands first, in brackets."""
     if message.startswith(("[CryptoError]", "[FormatError]")):
         raise WrongKey
-    raise ValueError(" ".join(message.split("\n")[:2]))
+    first, *rest = message.split("\n")
+    raise ValueError(" ".join((first, storage_refusal(message) or "".join(rest[:1]))).strip())
 
 
 def tablespaces(text: str) -> dict[str, str]:

@@ -14,6 +14,7 @@ from pgha.node.backup.catalog import Catalog
 from pgha.node.backup.commands import Server
 from pgha.node.errors import Failed
 from pgha.node.state import Node
+from pgha.programs.inspection import storage_refusal
 
 ASK_S, PUSH_S = 120.0, 300.0
 PUT_ATTEMPTS = 3
@@ -152,8 +153,10 @@ def _bytes(words: tuple[str, ...], stdin: bytes = b"") -> subprocess.CompletedPr
 def reason(done: process.Done) -> str:
     """pgBackRest's first error, without its process's number. If it ends with a colon, the next
     line has the reason."""
-    first = done.reason
-    if first.endswith(":"):
-        after = f"{done.stderr}{done.stdout}".partition(first)[2]
+    first, said = done.reason, f"{done.stderr}{done.stdout}"
+    if refusal := storage_refusal(said):
+        first = f"{first.rstrip(':')}: {refusal}"
+    elif first.endswith(":"):
+        after = said.partition(first)[2]
         first += " " + after.strip().partition("\n")[0]
     return first.partition("ERROR: ")[2] or first
