@@ -123,6 +123,8 @@ def _events_of(
         elif entry.verb == "revive":
             revived = entry
             was_full, full = full, False
+        elif entry.verb == "halt" and entry.result == "Pgpool-II is stopped":
+            continue  # PostgreSQL goes on, and so do the other nodes' proxies.
         elif entry.verb == "halt":
             stopped = True
             if entry.by.command != "drain":  # it leaves a note of its own

@@ -38,7 +38,9 @@ def print_history(history: History, console: Console) -> None:
     if not history.events:
         console.print(f"{history.cluster}: no events have been recorded.", soft_wrap=True)
     else:
-        console.print(_table(history.events, console.width), soft_wrap=not console.is_terminal)
+        with console.capture() as table:
+            console.print(_table(history.events, console.width), soft_wrap=not console.is_terminal)
+        console.file.writelines(f"{line.rstrip(' ')}\n" for line in table.get().splitlines())
     for note in history.notes:
         console.print(Text(note), soft_wrap=True)
 

@@ -72,13 +72,14 @@ def seconds(low: float, high: float) -> Kind[float]:
 
 
 def choice(members: type[E]) -> Kind[E]:
-    """One of an enum's values, as it is written there."""
+    """One of an enum's values, in any letter case."""
     words = [str(member.value) for member in members]
 
     def read(text: str) -> E:
-        if text not in words:
-            raise Unfit
-        return members(text)
+        for word in words:
+            if word.lower() == text.lower():
+                return members(word)
+        raise Unfit
 
     return Kind(" or ".join((", ".join(words[:-1]), words[-1])), read)
 

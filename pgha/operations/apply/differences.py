@@ -40,6 +40,7 @@ EARLIER, PRESENT = "older version", "current version"
 _LINE = re.compile(r"^\s*([A-Za-z_][\w.]*)\s*=\s*('(?:[^']|'')*'|[^#\s]+)", re.MULTILINE)
 # Not within a role's name.
 _SUBNET = re.compile(r'\d+\.\d+\.\d+\.\d+/\d+(?=[^"]*$)')
+_OF_A_BACKEND = re.compile(r"backend_[a-z_]+\d+")
 _SHOWN = 40
 
 # node.json: by which variable each value came there. The agents read them when they start.
@@ -201,7 +202,14 @@ def _of_pgpool(actual: Actual, wanted: Wanted) -> Iterator[Change]:
     if PGPOOL in wanted.files:
         now = values_of(actual.files.get(PGPOOL, ""))
         after = values_of(wanted.files[PGPOOL])
-        for name in dict.fromkeys((*now, *after)):
+        if (known := _backends(now)) != (coming := _backends(after)):
+            names = (
+                ", ".join(v for k, v in each if "application_name" in k) for each in (known, coming)
+            )
+            was, will_be = names
+            shown = (EARLIER, PRESENT) if was == will_be else (was or None, will_be)
+            yield _change(actual, "the nodes that Pgpool-II knows", shown[0], shown[1], Cost.PGPOOL)
+        for name in (n for n in dict.fromkeys((*now, *after)) if not _OF_A_BACKEND.fullmatch(n)):
             if now.get(name) != after.get(name) and not _goes_without_saying(actual, wanted, name):
                 title = _OF_PGPOOL.get(name, f"Pgpool-II's {name}")
                 yield _change(actual, title, now.get(name), after.get(name), Cost.PGPOOL)
@@ -210,6 +218,10 @@ def _of_pgpool(actual: Actual, wanted: Wanted) -> Iterator[Change]:
         yield of_allow(actual, wanted, POOL_RULES) or _change(
             actual, "pool_hba.conf", EARLIER, PRESENT, Cost.PGPOOL
         )
+
+
+def _backends(values: Mapping[str, str]) -> list[tuple[str, str]]:
+    return sorted(each for each in values.items() if _OF_A_BACKEND.fullmatch(each[0]))
 
 
 def of_allow(actual: Actual, wanted: Wanted, path: str) -> Change | None:

@@ -628,3 +628,10 @@ def test_torn_bytes_do_not_keep_the_rest_from_being_read(tmp_path: Path) -> None
     file = tmp_path / "journal.jsonl"
     file.write_bytes(b'\xff\x00\x85{"n":\n{"n": 2}\n')
     assert read_back(records.journal(file))[1][-1] == '{"n": 2}'
+
+
+def test_a_restart_of_pgpool_alone_is_no_stop_of_the_cluster():
+    journals = made()
+    with journals.command("grow"):
+        journals.verb("node-0", "halt", "Pgpool-II is stopped")
+    assert kinds(journals.told()) == kinds(made().told())

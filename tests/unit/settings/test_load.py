@@ -313,7 +313,7 @@ BAD = [
     wrong("POSTGRES_VERSION=17.5", "a major version from 17 to 99"),
     # Choices.
     wrong("MODE=cluster", "single or ha"),
-    wrong("MODE=HA", "single or ha"),
+    wrong("MODE=many", "single or ha"),
     wrong("SYNCHRONOUS_MODE=yes", "auto, on or off"),
     wrong("AUTO_FAILOVER=maybe", "on or off"),
     wrong("AUTO_RECOVERY=", "on or off"),
@@ -808,3 +808,7 @@ def test_values_have_their_types() -> None:
     assert found.master_ip == IPv4Address("10.0.0.11")
     assert found.postgres_backend_subnet == IPv4Network("10.0.0.0/24")
     assert isinstance(found.pcp_password, Secret)
+
+
+def test_a_choice_ignores_letter_case():
+    assert parse("TLS=Required", source="t", environ={}).tls.value == "required"
