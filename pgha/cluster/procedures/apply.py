@@ -17,13 +17,14 @@ from pgha.errors import Failed, Refused
 from pgha.layout import Node
 from pgha.operations.apply import risks
 from pgha.operations.apply.changes import Work
-from pgha.operations.apply.differences import changes_subnets
+from pgha.operations.apply.differences import changes_subnets, node_values
 from pgha.operations.apply.refusals import require_usable_subnets
 from pgha.operations.apply.repair import resumed_restart
 from pgha.operations.apply.rounds import MOST_ROUNDS, next_round, pairs_of
 from pgha.operations.apply.wanted import READ
 from pgha.operations.execute import Outcome, after, joined, with_notes
 from pgha.provision.actual import read_actual
+from pgha.provision.backup_support import check_backup_support
 from pgha.provision.certified import new_certificates
 from pgha.provision.server_check import check_server_settings
 from pgha.provision.sorting import require_sorting
@@ -129,6 +130,9 @@ class Applying:
             raise Refused(
                 "PostgreSQL cannot use its new settings.", details=mistakes, unchanged=True
             )
+        starts_backups = not all(node_values(each.files).get("backups") for each in now.values())
+        if starts_backups and (mistakes := check_backup_support(reach, provision)):
+            raise Refused("Backups would not work.", details=mistakes, unchanged=True)
         if any(changes_subnets(pair.now, pair.wanted) for pair in pairs.values()):
             site = survey(reach, provision, ports=False)
             require_usable_subnets(pairs, new_subnet_obstacles(site, provision))

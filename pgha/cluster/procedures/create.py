@@ -20,6 +20,7 @@ from pgha.operations.create.init import init
 from pgha.operations.execute import Outcome
 from pgha.operations.plan import Plan
 from pgha.operations.restore.staging import Origin
+from pgha.provision.backup_support import check_backup_support
 from pgha.provision.container import Provision
 from pgha.provision.keys import Birth, make_birth
 from pgha.provision.server_check import check_server_settings
@@ -50,7 +51,8 @@ def make(context: Context, making: Making, dry_run: bool, confirm: Confirm | Non
         site, doubts = survey(reach, provision, repository=True), tuple[str, ...]()
         if all(host.image for host in site.hosts):
             doubts = before_init(access, state, site)
-            site = replace(site, mistakes=check_server_settings(reach, provision))
+            checks = (check_server_settings, check_backup_support)
+            site = replace(site, mistakes=tuple(m for c in checks for m in c(reach, provision)))
         if any(cut_off(site, node) for node in access.topology.nodes):
             # What it left may have been in use: nodes that do not run tell at rest.
             state = access.whole(rest=True, patient=True)

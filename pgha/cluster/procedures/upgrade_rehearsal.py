@@ -20,6 +20,7 @@ from pgha.operations.upgrade.steps import end_helper
 from pgha.protocol import paths, verbs
 from pgha.protocol.report import parse_json
 from pgha.protocol.upgrade import Rehearsed
+from pgha.provision.backup_support import check_backup_support
 from pgha.provision.server_check import check_server_settings
 from pgha.provision.sorting import sorted_otherwise
 from pgha.status.state import ClusterState
@@ -40,6 +41,7 @@ def rehearse(context: Context, state: ClusterState, old: int, *, by_dump: bool) 
     _require_none(
         *planning.obstacles(facts),
         *check_server_settings(reach, provision),
+        *check_backup_support(reach, provision),
         *(against_dump if by_dump else planning.lacks_room(state, facts, by_dump=False)),
     )
     tried = partial(_tried, context, primary, old)
