@@ -46,12 +46,14 @@ checksum-failure | The node has a corrupt page. | [Rebuild it](../guides/failure
 files-missing | A database has lost a file. | [Rebuild it](../guides/failures.md#corrupt-data)
 disk-low | Under 10 % and under 1 GiB are free, or under 64 MB. | Free disk space
 disk-hangs | Writes to the data disk neither finish nor fail. | Check `dmesg` on the host
+signals-blocked | A node's processes cannot signal each other. | Update Docker
 disk-read-only | A file system is read-only, or returns I/O errors. | Repair it; `pgha recovery`
 agent-down | The node's agent is not running. | `docker restart`
 agent-says | The agent cannot bring its node back. | `pgha recovery`
 unheard | The node gets no heartbeats from another one. | Check the network
 """
 WARNING = """
+limit-low | A container may have too few open files or processes. | Raise Docker's limit
 promoted-by-hand | A standby was promoted outside pgha, and was fenced. | `pgha history`
 process-hung | A process was restarted or resumed in the last 10 minutes. | `pgha logs`
 crash-loop | A process has crashed three times in 10 minutes. | `pgha logs`; check the memory

@@ -2,20 +2,13 @@
 
 from __future__ import annotations
 
-from ipaddress import IPv4Address, IPv4Interface, IPv4Network
+from ipaddress import IPv4Interface, IPv4Network
 
 from pgha.checks.site import HostFacts, Site
 from pgha.commands.swarm import ETHERNET_MTU
-
-# RFC 6598. Tailscale uses it, and keeps its routes in a table of its own.
-_SHARED = IPv4Network("100.64.0.0/10")
-PRIVATE = (*map(IPv4Network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16")), _SHARED)
-
-
-def is_public(address: str | IPv4Address) -> bool:
-    """Tell whether the internet may reach an address. 0.0.0.0 counts as public."""
-    ip = IPv4Address(address)
-    return not (ip.is_loopback or ip.is_link_local or any(ip in each for each in PRIVATE))
+from pgha.settings.allow import PRIVATE as PRIVATE
+from pgha.settings.allow import SHARED
+from pgha.settings.allow import is_public as is_public
 
 
 def own_addresses(host: HostFacts) -> tuple[tuple[str, IPv4Interface], ...]:
@@ -50,7 +43,7 @@ def chosen(site: Site, host: HostFacts, wanted: str) -> tuple[str, ...]:
     others = [each for each in site.hosts if each.name != host.name and each.addresses]
     shared = [a.ip for n, a in _private(host) if all(_meets(host, n, a, o) for o in others)]
     public = [a.ip for _, a in own if is_public(a.ip)]
-    best = [ip for ip in shared if ip not in _SHARED] or shared or public
+    best = [ip for ip in shared if ip not in SHARED] or shared or public
     return tuple(map(str, best or (a.ip for _, a in own)))
 
 
@@ -66,7 +59,7 @@ def _meets(host: HostFacts, interface: str, address: IPv4Interface, other: HostF
     routes = (
         IPv4Network(to, strict=False) for to, by in map(str.split, host.routes) if by == interface
     )
-    reached = (address.network, *routes, *[_SHARED] * (address.ip in _SHARED))
+    reached = (address.network, *routes, *[SHARED] * (address.ip in SHARED))
     theirs = (a.ip for _, a in _private(other) if _advertised(other) in ("", str(a.ip)))
     return any(ip != address.ip and ip in network for ip in theirs for network in reached)
 

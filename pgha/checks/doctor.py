@@ -15,6 +15,7 @@ from pgha.commands.docker_answers import EngineInfo
 from pgha.commands.pgpool import is_ours
 from pgha.errors import PghaError
 from pgha.problem import Level, Problem
+from pgha.protocol.container_limits import shortcomings
 from pgha.status.disks import DISK_WARNING_BYTES, DISK_WARNING_SHARE
 from pgha.status.problems import short_id
 
@@ -78,6 +79,7 @@ def _host(facts: Facts, host: HostFacts) -> Iterator[Problem]:
         yield from _memory(host.name, host.vitals)
         yield from _disks(host.name, host.vitals)
     yield from _docker(host)
+    yield from _limits(host)
     if isinstance(host.engine, EngineInfo) and not host.image_id:
         yield wrong("image", host.name, f"Image {facts.image} is missing.", "inv build")
 
@@ -99,6 +101,17 @@ def _docker(host: HostFacts) -> Iterator[Problem]:
         yield warning("docker", host.name, message, "Switch Docker to the overlay2 storage driver.")
     else:
         yield fine("docker", host.name, f"{told}.")
+
+
+def _limits(host: HostFacts) -> Iterator[Problem]:
+    if host.limits is None:
+        return
+    found = list(shortcomings(host.limits))
+    for number, (message, remedy) in enumerate(found):
+        level = wrong if number == 0 and not host.limits.signals else warning
+        yield level("limits", host.name, message, remedy)
+    if not found:
+        yield fine("limits", host.name, "Containers have enough files and processes, and signals.")
 
 
 def _memory(name: str, vitals: Vitals) -> Iterator[Problem]:

@@ -8,6 +8,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TypeVar
 
+from pgha.checks.container_limits import look_at_limits
 from pgha.checks.contents import check_contents
 from pgha.checks.drift import Held, ask_held, fitted, parse_held
 from pgha.checks.facts import Facts, HostFacts, NodeFacts
@@ -17,6 +18,7 @@ from pgha.checks.image_age import image_age, with_common_image_ids
 from pgha.checks.letters import ask_letters
 from pgha.checks.networks import network_obstacles, of_mtu
 from pgha.checks.outside import knock
+from pgha.checks.proxies import of_proxies
 from pgha.checks.public_name import check_public_name
 from pgha.checks.publishing import open_to_the_internet
 from pgha.checks.repository import of_key, of_sharing
@@ -94,7 +96,10 @@ def examine(
         drifted=tuple(of_images(with_common_image_ids(reach, state))),
         news=(*news(state), *image_age(reach, state)),
         networks=network_obstacles(site, provision) if isinstance(site, Site) else site,
-        exposure=tuple(_exposure(reach, provision, site, sudo)),
+        exposure=(
+            *_exposure(reach, provision, site, sudo),
+            *(of_proxies(state, site) if isinstance(site, Site) else ()),
+        ),
         testing=warnings,
         ascii_only=_of_primary(reach, state, ask_letters(provision.settings), _lines),
         mis_sorted=_of_primary(
@@ -200,7 +205,8 @@ def _host(
     if isinstance(engine, PghaError):
         return facts, [NodeFacts(n.name, host.name) for n in nodes]
     image = image_of(host, provision.image)
-    facts = replace(facts, image_id=image.id if image else "", image=image)
+    limits = look_at_limits(host, provision.topology.cluster, provision.image if image else "")
+    facts = replace(facts, image_id=image.id if image else "", image=image, limits=limits)
     return facts, [_node(reach, n, state.node(n.name)) for n in nodes]
 
 

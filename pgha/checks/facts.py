@@ -10,6 +10,7 @@ from pgha.checks.vitals import Vitals
 from pgha.commands.docker_answers import EngineInfo, ImageInfo
 from pgha.errors import PghaError
 from pgha.problem import Problem
+from pgha.protocol.container_limits import ContainerLimits
 
 Failure = PghaError  # as version 0.1 called it
 
@@ -21,7 +22,7 @@ class HostFacts:
 
     image_id: of the tag that nodes are made of; "" where the engine has none.
     units: the nodes here whose container a systemd unit starts. units_off: those of them whose
-    unit is not active.
+    unit is not active. limits: those of a new container; None: not known.
     """
 
     name: str
@@ -33,6 +34,7 @@ class HostFacts:
     units: frozenset[str] = frozenset()
     units_off: frozenset[str] = frozenset()
     image: ImageInfo | None = None
+    limits: ContainerLimits | None = None
 
 
 @dataclass(frozen=True)

@@ -1,4 +1,6 @@
-# Prints the digest and the modification time of each file.
+# Prints the digest and the modification time of each file, without the address that the node has
+# filled in (pgha/protocol/gateway.py).
+as_written='s/[0-9.]+( 255\.255\.255\.255 [^ ]+ # gateway)$/0.0.0.0\1/'
 for path do
-    echo "$(sha256sum < "$path" | cut -d' ' -f1) $(stat -c %Y "$path") $path"
+    echo "$(sed -E "$as_written" "$path" | sha256sum | cut -d' ' -f1) $(stat -c %Y "$path") $path"
 done 2> /dev/null

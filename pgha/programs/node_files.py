@@ -8,6 +8,7 @@ import contextlib
 import json
 import os
 import pwd
+import re
 import signal
 import subprocess
 import sys
@@ -28,12 +29,17 @@ def require_silent(done: subprocess.CompletedProcess[str]) -> None:
         sys.exit(done.stdout or done.stderr)
 
 
+def as_written(text: str) -> str:
+    """Take out the address that the node has filled in (pgha/protocol/gateway.py)."""
+    return re.sub(r"(?m)[0-9.]+(?= 255\.255\.255\.255 \S+ # gateway$)", "0.0.0.0", text)
+
+
 def read(asks: str, *paths: str) -> None:
     def rows(sql: str) -> list[list[str]]:
         lines = psql(sql).stdout.splitlines() if asks and sys.argv[2] in files else ()
         return [line.split("\t") for line in lines]
 
-    files = {p: Path(p).read_text() for p in (sys.argv[2], *paths) if Path(p).exists()}
+    files = {p: as_written(Path(p).read_text()) for p in (sys.argv[2], *paths) if Path(p).exists()}
     settings = rows("SELECT name, context, pending_restart FROM pg_settings")
     roles = rows("SELECT rolname, rolpassword FROM pg_authid WHERE rolpassword IS NOT NULL")
     old = rows("SELECT name, setting FROM pg_settings WHERE pending_restart AND vartype='integer'")

@@ -107,6 +107,8 @@ INCIDENTS = {
     },
     **{name: POOLER / f"incidents-{name}.json" for name in ("pooler", "stand-in")},
 }
+# What the engine has given this container.
+LIMITS = RUN / "limits.json"
 MAIN_PID = RUN / "main.pid"
 STATE_LOCK = RUN / "state.lock"
 HOLD = RUN / "hold.lock"

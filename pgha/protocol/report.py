@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any, ClassVar, TypeVar, get_args, get_origin, get_type_hints
 
 from pgha.commands.pgpool import Backend
+from pgha.protocol.container_limits import ContainerLimits
 from pgha.protocol.contents import Findings
 
 T = TypeVar("T")
@@ -413,12 +414,16 @@ class Mirror:
 @dataclass(frozen=True)
 class Monitor:
     """What the node's monitor says. error: why alerts are not delivered; "": they are.
-    growth: the disks' paths, each with its bytes a second. age_s: of its last check."""
+    growth: the disks' paths, each with its bytes a second. age_s: of its last check.
+    balancers: the addresses that keep asking for /primary; None: not known yet. gateway: the
+    address from which clients on its own host come."""
 
     error: str = ""
     growth: tuple[tuple[str, float], ...] = ()
     heartbeat_error: str = ""
     age_s: float = field(default=0.0, compare=False)
+    balancers: tuple[str, ...] | None = None
+    gateway: str = ""
 
 
 # A check that has had no result for this long counts as failed.
@@ -580,7 +585,7 @@ class Report:
     packages were downloaded, in seconds since 1970; None with an older image, as is health.
     checksum_failed_at: when a corrupt page was last found in the current data.
     checks_contents: its image has the verbs `replay` and `check_files`.
-    findings: None in a light report, and from an older image.
+    findings: None in a light report, and from an older image. limits: the same.
     """
 
     node: str
@@ -627,6 +632,7 @@ class Report:
     checksum_failed_at: float | None = None
     checks_contents: bool = False
     findings: Findings | None = None
+    limits: ContainerLimits | None = None
 
 
 def to_json(value: Any) -> Any:

@@ -11,10 +11,11 @@ import zlib
 from collections.abc import Iterable, Iterator, Sequence
 from ipaddress import IPv4Address, IPv4Network
 
-from pgha.protocol import sources
+from pgha.protocol import gateway, sources
 from pgha.provision.container import Provision
 from pgha.provision.trusted import without_gateway
-from pgha.settings.allow import EVERYWHERE, LOOPBACK, Allowed, quoted, read_allow
+from pgha.settings.allow import EVERYWHERE, LOOPBACK, Allowed, is_public, quoted, read_allow
+from pgha.settings.topology import Node
 from pgha.settings.variables import Settings
 
 _SCRAM = "scram-sha-256"
@@ -32,7 +33,19 @@ def allowed_by(rules: str) -> tuple[Allowed, ...]:
     return read_allow(",".join(_ENTRY.findall(rules)))
 
 
-def postgres_rules(provision: Provision, host: str) -> list[str]:
+def of_own_host(provision: Provision, node: Node) -> tuple[Allowed, ...]:
+    """Return the entries that have the address of the node's host. They admit its containers too.
+
+    Not at a public address: if Docker's NAT rules are flushed, or turned off, its userland proxy
+    brings every client from the gateway.
+    """
+    at = node.outside
+    if not provision.topology.swarm or at is None or at.is_interface or is_public(at.address):
+        return ()
+    return tuple(e for e in in_effect(provision.settings) if IPv4Address(at.address) in e.network)
+
+
+def postgres_rules(provision: Provision, node: Node, host: str) -> list[str]:
     """Return the lines of clients_hba.conf; none without ALLOW. host: as in `_inside`."""
     settings, topology = provision.settings, provision.topology
     if not (entries := in_effect(settings)):
@@ -46,7 +59,7 @@ def postgres_rules(provision: Provision, host: str) -> list[str]:
         *(f"hostnossl all all {subnet} reject" for _, subnet in topology.networks),
         "# Another cluster's `init --from --follow`, from where this role may read every file.",
         *(_line("hostssl", superuser, each, _SCRAM, "replication") for each in copiers),
-        *_outside(settings),
+        *_outside(settings, of_own_host(provision, node)),
     ]
 
 
@@ -63,7 +76,7 @@ def pgpool_rules(provision: Provision, host: str) -> list[str]:
     ]
 
 
-def pooler_rules(provision: Provision) -> list[str]:
+def pooler_rules(provision: Provision, node: Node) -> list[str]:
     """Return the lines of PgBouncer's hba.conf; none without ALLOW."""
     if not in_effect(provision.settings):
         return []
@@ -72,7 +85,7 @@ def pooler_rules(provision: Provision) -> list[str]:
     return [
         "# The applications' network, without its gateway.",
         *(_line("host", None, network, _SCRAM) for network in inside),
-        *_outside(provision.settings),
+        *_outside(provision.settings, of_own_host(provision, node)),
     ]
 
 
@@ -99,18 +112,26 @@ def _inside(provision: Provision, host: str) -> Iterator[str]:
         yield _line("hostssl", None, network, _SCRAM)
 
 
-def _outside(settings: Settings) -> Iterator[str]:
+def _outside(settings: Settings, local: Sequence[Allowed] = ()) -> Iterator[str]:
     yield "# Clients outside Docker, never without encryption."
     yield from (f"# ALLOW: {entry}" for entry in settings.allow)
-    yield from _only(settings.allow, EVERYWHERE, settings)
+    yield from _only(settings.allow, EVERYWHERE, settings, local)
 
 
-def _only(entries: Sequence[Allowed], within: IPv4Network, settings: Settings) -> Iterator[str]:
-    """Let these in, and nobody else from `within`."""
+def _only(
+    entries: Sequence[Allowed],
+    within: IPv4Network,
+    settings: Settings,
+    local: Sequence[Allowed] = (),
+) -> Iterator[str]:
+    """Let these in, and nobody else from `within`. local: entries that hold for the gateway too."""
     yield _line("host", settings.replication_user, within, "reject")
     yield from (_line("hostssl", e.role, e.network, _SCRAM) for e in entries if e.role)
+    yield from (gateway.rule("hostssl", quoted(e.role), _SCRAM) for e in local if e.role)
     yield _line("host", settings.postgres_user, within, "reject")
     yield from (_line("hostssl", None, e.network, _SCRAM) for e in entries if not e.role)
+    if any(not each.role for each in local):
+        yield gateway.rule("hostssl", "all", _SCRAM)
     yield _line("host", None, within, "reject")
 
 

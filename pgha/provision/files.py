@@ -155,7 +155,7 @@ def files(provision: Provision, birth: Birth, node: Node, size: Sizing) -> tuple
     tls = provision.settings.tls if birth.authority else Tls.OFF
     return (
         *_of_node(provision, birth, node, tls),
-        *_of_postgres(provision, size, tls),
+        *_of_postgres(provision, node, size, tls),
         *_of_pgpool(provision, birth, size, tls),
         *(File(p, Secret(text)) for p, text in pooler_files(provision, node, size, tls).items()),
         *pooler_ca_file(node, birth.authority.certificate if birth.authority else ""),
@@ -241,7 +241,7 @@ def _of_node(provision: Provision, birth: Birth, node: Node, tls: Tls) -> Iterat
         yield File(str(paths.BACKUP_LOGIN), key.private)
 
 
-def _of_postgres(provision: Provision, size: Sizing, tls: Tls) -> Iterator[File]:
+def _of_postgres(provision: Provision, node: Node, size: Sizing, tls: Tls) -> Iterator[File]:
     settings, topology = provision.settings, provision.topology
     kept_mb = settings.wal_keep_max_mb or room.BASE_MB
     config = render(
@@ -281,7 +281,7 @@ def _of_postgres(provision: Provision, size: Sizing, tls: Tls) -> Iterator[File]
         host=host,
         nodes=nodes,
         gateway=gateway(topology.frontend_subnet),
-        allow=postgres_rules(provision, host),
+        allow=postgres_rules(provision, node, host),
     )
     ident = render("pg_ident.conf.j2")
     config = for_backups(config) if settings.backup_repo else config

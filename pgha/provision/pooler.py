@@ -37,7 +37,7 @@ def pooler_files(provision: Provision, node: Node, size: Sizing, tls: Tls) -> di
         required=tls is Tls.REQUIRED,
     )
     plain = plain_sources(provision.topology) if node.outside else ("all",)
-    rules = render("pgbouncer_hba.conf.j2", plain=plain, allow=pooler_rules(provision))
+    rules = render("pgbouncer_hba.conf.j2", plain=plain, allow=pooler_rules(provision, node))
     # The rules first: whoever reads the other file finds them.
     return {RULES: rules, CONFIG: config}
 

@@ -35,6 +35,7 @@ def proxy_files(settings: Settings, topology: Topology, address: ProxyAddress) -
         nodes=nodes,
         ports={"primary": address.port, "reads": address.read_port, **poolers},
         has_poolers=bool(settings.pooler_port),
+        has_dns_names=all(_is_dns_name(node.public_host) for node in topology.data_nodes),
         primary_checks=PRIMARY_CHECKS,
     )
     compose = render(
@@ -50,3 +51,8 @@ def proxy_files(settings: Settings, topology: Topology, address: ProxyAddress) -
 
 def _is_local(host: str) -> bool:
     return host == LOCAL_HOST or host.startswith("127.")
+
+
+def _is_dns_name(host: str) -> bool:
+    """HAProxy's resolver knows neither search domains nor /etc/hosts."""
+    return "." in host and not host.replace(".", "").isdecimal()

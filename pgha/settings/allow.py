@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass
-from ipaddress import IPv4Interface, IPv4Network, collapse_addresses
+from ipaddress import IPv4Address, IPv4Interface, IPv4Network, collapse_addresses
 
 from pgha.commands.pgpool import MAX_USER_BYTES
 from pgha.settings.kinds import Kind, Unfit
@@ -105,3 +105,14 @@ def widening(now: Iterable[Allowed], after: Iterable[Allowed], superuser: str) -
 
 
 ALLOW = Kind("a list such as 10.1.0.0/24,shop@10.1.0.7, or an empty value", read_allow)
+
+
+# RFC 6598. Tailscale uses it, and keeps its routes in a table of its own.
+SHARED = IPv4Network("100.64.0.0/10")
+PRIVATE = (*map(IPv4Network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16")), SHARED)
+
+
+def is_public(address: str | IPv4Address) -> bool:
+    """Tell whether the internet may reach an address. 0.0.0.0 counts as public."""
+    ip = IPv4Address(address)
+    return not (ip.is_loopback or ip.is_link_local or any(ip in each for each in PRIVATE))

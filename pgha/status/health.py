@@ -5,9 +5,11 @@ from __future__ import annotations
 import shlex
 from collections import Counter
 from collections.abc import Iterator
+from dataclasses import replace
 
 from pgha.layout import Kind
 from pgha.problem import Problem
+from pgha.protocol.container_limits import ContainerLimits, shortcomings
 from pgha.protocol.contents import MissingFile, described
 from pgha.protocol.report import STALE_S, Endpoint, Incident, Role
 from pgha.status.backups import shown
@@ -86,6 +88,18 @@ def of_unwritable_disks(state: ClusterState) -> Iterator[Problem]:
         if found:
             remedy = f"repair the file system on {node.host} (see dmesg), then inv recovery"
             yield Problem("disk-read-only", node.name, f"{node.name}: {found[0]}.", remedy)
+
+
+def of_limits(state: ClusterState, *, grave: bool) -> Iterator[Problem]:
+    """grave: yield blocked signals, which count for the verdict; else the low limits."""
+    for node in state.answering:
+        if limits := node.report.limits if node.report else None:
+            part = (
+                ContainerLimits(signals=limits.signals) if grave else replace(limits, signals=True)
+            )
+            for message, remedy in shortcomings(part):
+                code = "signals-blocked" if grave else "limit-low"
+                yield Problem(code, node.name, f"{node.name}: {message}", remedy, subject=remedy)
 
 
 def missing_files(node: NodeState) -> tuple[MissingFile, ...]:

@@ -17,7 +17,7 @@ from pgha.status.contents import of_contents
 from pgha.status.database import of_database
 from pgha.status.disks import of_filling_disks
 from pgha.status.drains import not_of_drained, of_drains
-from pgha.status.health import health_warnings
+from pgha.status.health import health_warnings, of_limits
 from pgha.status.poolers import of_poolers
 from pgha.status.problems import of_disks
 from pgha.status.state import ClusterState
@@ -41,6 +41,7 @@ def news(state: ClusterState) -> Iterator[Problem]:
     yield from of_database(state)
     yield from of_contents(state)
     yield from not_of_drained(state, health_warnings(state))
+    yield from of_limits(state, grave=False)
     yield from _of_monitors(state)
     yield from of_kept_wal(state)
     yield from of_backups(state)

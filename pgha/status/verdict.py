@@ -15,6 +15,7 @@ from pgha.status.drains import not_of_drained, of_needed
 from pgha.status.health import (
     of_corrupt_data,
     of_failing_endpoints,
+    of_limits,
     of_unwritable_disks,
     rejects_clients,
 )
@@ -94,6 +95,7 @@ def _of_nodes(state: ClusterState) -> tuple[Verdict, tuple[Problem, ...]]:
         *of_expired(state),
         *not_of_drained(state, of_unwritable_disks(state)),
         *of_full_disks(state),
+        *of_limits(state, grave=True),
         *(of_needed(state) if down else ()),
         *_unseen_primary(state),
         *_members(state),

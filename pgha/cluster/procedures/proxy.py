@@ -51,7 +51,7 @@ def write_proxy(
         _require_ours(file)
     source = context.source
     authority = authority_file(source) if dry_run and source else local_authority(context)
-    ca_file, notes = directory / authority.name, list(_notes(context, address.host))
+    ca_file, notes = directory / authority.name, list(_notes(context, address.host, user))
     for file, text in () if dry_run else (*texts.items(), (ca_file, authority.read_text())):
         if aside := place_public(file, text):
             notes.append(f"The previous {file.name} was kept as {aside}.")
@@ -81,12 +81,18 @@ def _require_ours(file: Path) -> None:
         )
 
 
-def _notes(context: Context, host: str) -> Iterator[str]:
+def _notes(context: Context, host: str, user: str | None) -> Iterator[str]:
     if any(problem.code == "unapplied" for problem in status(context, patient=False).problems):
         yield "Warning: the env file has changes that are not applied yet. Run inv apply first."
     networks = [entry.network for entry in context.settings.allow if entry.role is None]
     if networks and all(network.prefixlen for network in networks):
         yield f"Check that ALLOW ({', '.join(map(str, networks))}) includes HAProxy's address."
+    roles = {entry.role for entry in context.settings.allow}
+    if user is None and roles and context.settings.postgres_user not in roles:
+        yield (
+            "These URLs name the superuser, whom ALLOW rejects. For an application's URL, run "
+            f"inv db.create NAME --proxy {host}"
+        )
     if context.settings.tls_files:
         yield (
             f"Clients will connect to {host}, so the certificates in TLS_FILES must be valid for "

@@ -14,6 +14,7 @@ from functools import partial
 from pgha.advice import AGAIN
 from pgha.checks.addresses import is_public
 from pgha.checks.bare_hosts import early_obstacles, foresee
+from pgha.checks.container_limits import look_at_limits
 from pgha.checks.preflight import cut_off, is_ours
 from pgha.checks.site import Site
 from pgha.checks.survey import survey
@@ -42,11 +43,12 @@ from pgha.operations.packages import (
 )
 from pgha.operations.plan import Plan, Run, stages, unchecked
 from pgha.operations.units import look_at_units
+from pgha.protocol.container_limits import shortcomings
 from pgha.provision.container import unit_name
 from pgha.settings.topology import LOCAL_HOST
 from pgha.status.document import status_of
 from pgha.status.state import ClusterState
-from pgha.waiting import Deadline, at_once
+from pgha.waiting import Deadline, at_once, results_of
 
 Part = Callable[[], Outcome]
 _NEXT = "Next, create a database for your application: inv db.create NAME"
@@ -132,9 +134,23 @@ def host_parts(context: Context, found: Preparation) -> Iterator[Part]:
     if found.plan.stages:
         yield partial(_install, context, found.plan, found.systems)
     if not _all_have_the_image(context.access):
+        yield partial(_check_engines, context)
         cluster = context.access.topology.cluster
         keep = any(cluster in dict(host.containers).values() for host in found.site.hosts)
         yield partial(build_image, context, fresh=False, dry_run=False, keep=keep)
+
+
+def _check_engines(context: Context) -> Outcome:
+    """Raise Refused if containers cannot work on a host. A low limit is only a warning."""
+    topology = context.access.topology
+    hosts = {node.host: context.access.reach.host(node.name) for node in topology.nodes}
+    jobs = {name: partial(look_at_limits, host, topology.cluster) for name, host in hosts.items()}
+    for name, limits in results_of(jobs, timeout_s=DOCKER_S + 5.0).items():
+        for message, remedy in shortcomings(limits) if limits else ():
+            if limits and not limits.signals:
+                raise Refused(f"{name}: {message}", next=remedy)
+            context.listener.said(f"Warning: {name}: {message} To fix that, {remedy}.")
+    return Outcome(Plan(""), (), unseen(topology), 0.0)
 
 
 def _parts(context: Context, found: Preparation, confirm: Confirm | None) -> Iterator[Part]:

@@ -8,7 +8,8 @@ import pwd
 import time
 from collections.abc import Iterator
 
-from pgha.node import config_copy, ownership, process, state
+from pgha.node import config_copy, gateway, ownership, process, state
+from pgha.node.postgres.server import server as postgres
 from pgha.node.supervision.fork import Offspring
 from pgha.node.supervision.records import say
 from pgha.protocol import paths
@@ -38,6 +39,8 @@ def repair_at_start() -> None:
 def _restore_configuration() -> Iterator[str]:
     with config_copy.locked(wait=False):
         restored = config_copy.synchronize()
+        if gateway.fill_in():
+            postgres.reload()
     return (f"restored {path}, which was missing or damaged" for path in restored)
 
 
@@ -86,7 +89,7 @@ class FileRepair:
 
 def _stamps() -> tuple[object, ...]:
     try:
-        return *config_copy.stamps(), *ownership.misowned()
+        return *config_copy.stamps(), *ownership.misowned(), gateway.address()
     except OSError as error:
         return (error.errno,)
 

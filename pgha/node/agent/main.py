@@ -8,6 +8,7 @@ everything in the safe order.
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import pwd
 import shutil
@@ -19,7 +20,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from pgha.node import log, process
+from pgha.node import log, process, resource_limits
 from pgha.node.agent import agent, keeper
 from pgha.node.agent.file_repair import FileRepair, repair_at_start
 from pgha.node.agent.waking import boot_time_s
@@ -37,8 +38,9 @@ from pgha.node.supervision.child import Kept, Watched
 from pgha.node.supervision.fork import Offspring
 from pgha.node.supervision.records import Incidents, record_probes, say
 from pgha.protocol import paths
+from pgha.protocol.container_limits import shortcomings
 from pgha.protocol.monitoring import read_monitoring
-from pgha.protocol.report import Assignment, Role
+from pgha.protocol.report import Assignment, Role, to_json
 
 SSHD = ("/usr/sbin/sshd", "-D", "-e", "-f", "/etc/ssh/pgha/sshd_config")
 VERB = "/usr/bin/pgha-node"
@@ -309,6 +311,15 @@ def make_places() -> None:
         link.symlink_to(paths.DATA)
 
 
+def _check_limits() -> None:
+    resource_limits.raise_soft_limits()
+    found = resource_limits.observe()
+    for message, remedy in shortcomings(found):
+        say(f"{message} Remedy: {remedy}")
+    with contextlib.suppress(OSError):  # The disk is full, which `probe` tells itself.
+        paths.LIMITS.write_text(json.dumps(to_json(found)))
+
+
 def main() -> int:
     """Run until SIGTERM or SIGINT."""
     # With its agent before all others on a busy machine: who ends a primary that its agent has left
@@ -320,6 +331,7 @@ def main() -> int:
         return 1
     repair_at_start()
     make_places()
+    _check_limits()
     this = Main()
     rebuild.free_half_a_copy()
 

@@ -15,7 +15,9 @@ from pathlib import Path
 
 from pgha.commands.pgpool import PID_FILE
 from pgha.layout import PEER_PORT
+from pgha.node import gateway
 from pgha.node.monitor import failovers
+from pgha.node.monitor.balancers import Balancers
 from pgha.node.monitor.checks import Pulse, checks
 from pgha.node.monitor.curves import Curves
 from pgha.node.monitor.messages import Notifier
@@ -59,13 +61,14 @@ class Watcher:
         self._view: View | None = None
         self._rendering, self._rendered = threading.Lock(), dict[str, Answer]()
         self._told: Monitor | None = None
+        self._balancers = Balancers(time.monotonic())
 
     def run(self) -> None:
         """Go on until the settings name another port or address: main starts the next one."""
         port, address = self._monitoring.port, self._node.me.address
         Server((address, PEER_PORT), self._word, self._is_member).start()
         if port:
-            Server(("0.0.0.0", port), self._answer, self._admits).start()
+            Server(("0.0.0.0", port), self._answer, self._admits, self._served).start()
         threading.Thread(target=self._feel, daemon=True).start()
         while (self._monitoring.port, self._node.me.address) == (port, address):
             progress.beat(LOOK_WITHIN_S)
@@ -104,7 +107,8 @@ class Watcher:
             self._curves.add(view)
             self._view, self._rendered = view, {}
         self._outbox.looked(view, monitoring)
-        self._tell(Monitor(self._outbox.error, self._curves.growth(), self._outbox.heartbeat_error))
+        told = Monitor(self._outbox.error, self._curves.growth(), self._outbox.heartbeat_error)
+        self._tell(replace(told, balancers=self._balancers.recent(now), gateway=gateway.address()))
 
     def _seen(self, age_s: float) -> View:
         node, me = self._node, self._node.node
@@ -152,7 +156,13 @@ class Watcher:
 
     def _admits(self, address: str) -> bool:
         networks = (*self._monitoring.inside, *self._monitoring.outside)
-        return any(IPv4Address(address) in IPv4Network(each) for each in networks)
+        if any(IPv4Address(address) in IPv4Network(each) for each in networks):
+            return True
+        return bool(self._monitoring.outside) and gateway.is_admitted(address)
+
+    def _served(self, target: str, address: str) -> None:
+        if target.partition("?")[0] == "/primary":
+            self._balancers.asked(address, time.monotonic())
 
     def _answer(self, target: str) -> Answer:
         path, view = target.partition("?")[0], self._view

@@ -36,7 +36,8 @@ class Answer:
 
 
 class Server(socketserver.ThreadingTCPServer):
-    """answer: gets a request's path with its query. admits: gets a client's address."""
+    """answer: gets a request's path with its query. admits: gets a client's address.
+    served: gets both, after each request."""
 
     daemon_threads = allow_reuse_address = True
     request_queue_size = MOST_CLIENTS
@@ -46,9 +47,10 @@ class Server(socketserver.ThreadingTCPServer):
         address: tuple[str, int],
         answer: Callable[[str], Answer],
         admits: Callable[[str], bool],
+        served: Callable[[str, str], None] = lambda path, address: None,
     ) -> None:
         super().__init__(address, socketserver.BaseRequestHandler)
-        self._answer, self._admits = answer, admits
+        self._answer, self._admits, self._served = answer, admits, served
         self._clients, self._counting = Counter[str](), threading.Lock()
 
     def start(self) -> None:
@@ -67,12 +69,12 @@ class Server(socketserver.ThreadingTCPServer):
     def finish_request(self, request: Any, client_address: Any) -> None:
         try:
             with contextlib.suppress(OSError):  # The client has left, or is too slow.
-                self._serve(request)
+                self._serve(request, client_address[0])
         finally:
             with self._counting:
                 self._clients -= Counter((client_address[0],))
 
-    def _serve(self, client: socket.socket) -> None:
+    def _serve(self, client: socket.socket, address: str) -> None:
         words = _head(client).partition(b"\n")[0].decode("latin-1").split()
         if len(words) < 2:
             answer = Answer(400, b"This is no request.\n")
@@ -80,6 +82,7 @@ class Server(socketserver.ThreadingTCPServer):
             answer = Answer(405, b"Nothing can be changed here.\n")
         else:
             answer = self._answer(words[1])
+            self._served(words[1], address)
         head = (
             f"HTTP/1.1 {answer.status} {HTTPStatus(answer.status).phrase}",
             f"Content-Type: {answer.kind}",

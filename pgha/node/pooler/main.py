@@ -9,9 +9,10 @@ import subprocess
 import sys
 import threading
 import time
+from pathlib import Path
 from typing import NoReturn
 
-from pgha.node import talk
+from pgha.node import resource_limits, talk
 from pgha.node.errors import Failed
 from pgha.node.pooler import logins, names, pooler, program, stand_in
 from pgha.node.supervision import procfs
@@ -20,9 +21,11 @@ from pgha.node.supervision.fork import exit_with_thread
 from pgha.node.supervision.hangs import Backoff, HangDetector
 from pgha.node.supervision.records import Incidents, say
 from pgha.protocol import paths
+from pgha.protocol.container_limits import OPEN_FILES
 from pgha.protocol.report import Incident
 
 LOOK_S, CONSOLE_S, HUNG_S, SCAN_S = 0.5, 0.2, 10.0, 5.0
+_LIMITED = Path("/dev/shm/pgbouncer.ini")
 _FORWARDED = ("SIGHUP", "SIGINT", "SIGQUIT", "SIGTERM", "SIGUSR1", "SIGUSR2")
 
 
@@ -68,7 +71,18 @@ def _start_pgbouncer() -> subprocess.Popen[bytes]:
     binary = program.PATCHED if program.PATCHED.exists() else program.PACKAGED
     if binary == program.PACKAGED:
         say("PgBouncer is missing pgha's patch, so clients are disconnected if the primary fails")
-    return subprocess.Popen((binary, pooler.CONFIG))
+    return subprocess.Popen((binary, _configuration(resource_limits.raise_soft_limits())))
+
+
+def _configuration(open_files: int | None) -> Path:
+    """Without a free descriptor not even the console answers, and no agent could name a new
+    primary. So clients get only half of a limit that is too low."""
+    if open_files is None or open_files >= OPEN_FILES:
+        return pooler.CONFIG
+    say(f"only {open_files} files can be open, so PgBouncer accepts {open_files // 2} clients")
+    # That file ends in its main section. A second header would reset the section to its defaults.
+    _LIMITED.write_text(f"%include {pooler.CONFIG}\nmax_client_conn = {open_files // 2}\n")
+    return _LIMITED
 
 
 def _console_answers(port: int) -> bool:

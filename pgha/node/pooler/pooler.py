@@ -17,7 +17,7 @@ from pgha.node.state import Node, write_atomically, write_durably
 from pgha.node.talk import Rows, Server, Session, ask
 from pgha.protocol import paths
 
-ASK_S, LOOK_S = 2.0, 0.5
+ASK_S, LOOK_S, CONSOLE_S = 2.0, 0.5, 5.0
 DATABASES, USERS = paths.POOLER / "databases.ini", paths.POOLER_USERS
 CONFIG, RULES = paths.POOLER / "pgbouncer.ini", paths.POOLER / "hba.conf"
 # The primary's databases, and the port and key with which the stand-in asks the primary's agent.
@@ -161,6 +161,13 @@ def hold(node: Node, wait_s: float, leaves: str = "") -> str:
     leaves: the primary that is to be one no more; "": it only restarts."""
     if not node.pooler_port:
         return "there is no pooler"
+    try:
+        # PAUSE itself does not answer while transactions are open, so its silence proves nothing.
+        ask(console(node.pooler_port), "SHOW VERSION", CONSOLE_S)
+    except Failed as error:
+        if error.code == "absent":
+            return "the pooler is not running"
+        raise Failed("pooler", f"Could not pause PgBouncer: {error.message}") from error
     _mark(leaves)
     try:
         ask(console(node.pooler_port), "PAUSE", wait_s)

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from pgha.node import config_copy
+from pgha.node import config_copy, gateway
 from pgha.node.errors import Failed
 from pgha.node.postgres.disk import aside
 from pgha.node.state import write_durably
@@ -41,6 +41,7 @@ def prepare(document: Mapping[str, Any]) -> str:
         with config_copy.locked(wait=True):
             for entry in _list(document, "files"):
                 _write(entry)
+            gateway.fill_in()
             config_copy.synchronize([str(entry["path"]) for entry in _list(document, "files")])
     except OSError as error:
         raise Failed("prepare", f"{error.filename}: {error.strerror}") from error

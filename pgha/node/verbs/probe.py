@@ -27,6 +27,7 @@ from pgha.node.postgres.sql import SqlFailed
 from pgha.node.state import Node, read_assignment, read_node
 from pgha.node.supervision import records
 from pgha.protocol import paths
+from pgha.protocol.container_limits import ContainerLimits
 from pgha.protocol.report import (
     LATE,
     Agent,
@@ -154,6 +155,7 @@ def probe(*, offline: bool = False, light: bool = False, limit_s: float = PART_S
         checkpoints=True,
         checks_contents=True,
         findings=None if light else findings(),
+        limits=None if light else read_json(paths.LIMITS, ContainerLimits),
         cluster=node.cluster,
         monitor=monitor,
         backup_schedule=node.backup_schedule,

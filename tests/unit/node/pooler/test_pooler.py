@@ -116,10 +116,10 @@ def test_who_waits_for_a_planned_move_goes_on_with_the_next_primary(speaking):
     pooler.hold(NODE, 1.0)
     pooling._turn("node-0")  # it still leads
     pooling._turn(None)
-    assert speaking.asked == ["RELOAD", "PAUSE"]
+    assert speaking.asked == ["RELOAD", "SHOW VERSION", "PAUSE"]
     pooling._turn("node-1")
     assert "host=node-1 " in pooler.DATABASES.read_text()
-    assert speaking.asked[2:] == ["RELOAD", "RESUME"]
+    assert speaking.asked[3:] == ["RELOAD", "RESUME"]
     assert pooler.pause() is None
 
 
@@ -139,7 +139,7 @@ def test_who_waits_for_a_restart_goes_on_with_the_same_primary(speaking):
     pooler.hold(NODE, 1.0)
     pooling._turn(None)
     pooling._turn("node-0")
-    assert speaking.asked == ["RELOAD", "PAUSE", "RELOAD", "RESUME"]
+    assert speaking.asked == ["RELOAD", "SHOW VERSION", "PAUSE", "RELOAD", "RESUME"]
 
 
 def server(state):
@@ -232,9 +232,9 @@ def test_clients_whose_agent_dies_during_a_planned_move_do_not_wait_for_it(speak
     pooler.hold(NODE, 1.0, leaves="node-0")
     stand_in.turn(0.0)
     stand_in.turn(GONE_S - 1)
-    assert speaking.asked == ["RELOAD", "PAUSE"]
+    assert speaking.asked == ["RELOAD", "SHOW VERSION", "PAUSE"]
     stand_in.turn(GONE_S)
-    assert speaking.asked[2:] == ["RELOAD", "RESUME"]
+    assert speaking.asked[3:] == ["RELOAD", "RESUME"]
     assert "host=node-0,node-1 " in pooler.DATABASES.read_text()
 
 
@@ -249,7 +249,7 @@ def test_clients_that_were_let_go_before_they_waited_do_not_wait_for_ever(speaki
     monkeypatch.setattr(pooler, "ask", overtaken)
     pooler.hold(NODE, 1.0)
     pooling._turn("node-1")
-    assert asked == ["RELOAD", "RESUME", "PAUSE", "RELOAD", "RESUME"]
+    assert asked == ["SHOW VERSION", "RELOAD", "RESUME", "PAUSE", "RELOAD", "RESUME"]
 
 
 def test_a_move_that_never_began_lets_them_go_on(speaking, monkeypatch):
@@ -259,7 +259,7 @@ def test_a_move_that_never_began_lets_them_go_on(speaking, monkeypatch):
     later = time.time() + MOST_S + 1
     monkeypatch.setattr(pooler.time, "time", lambda: later)
     pooling._turn("node-0")
-    assert speaking.asked == ["RELOAD", "PAUSE", "RESUME"]
+    assert speaking.asked == ["RELOAD", "SHOW VERSION", "PAUSE", "RESUME"]
 
 
 def test_one_that_is_late_is_not_taken_for_one_that_does_not_run(speaking, monkeypatch):

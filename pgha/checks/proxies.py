@@ -1,0 +1,46 @@
+"""Finds proxies that would be left without a database after a failover. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from pgha.checks.findings import fine, wrong
+from pgha.checks.site import Site
+from pgha.layout import Kind
+from pgha.problem import Problem
+from pgha.status.state import ClusterState, NodeState
+
+_REMEDY = (
+    "Run inv proxy --write proxy again, and restart that proxy with the new files. If they are "
+    "current, let ALLOW and your firewalls admit it (docs/guides/stacks.md)."
+)
+
+
+def of_proxies(state: ClusterState, site: Site) -> Iterator[Problem]:
+    """A proxy is known by its health checks. Every node that can be the primary must get them."""
+    hosts = {
+        line.split()[1].partition("/")[0]: host.name
+        for host in site.hosts
+        for line in host.addresses
+    }
+    nodes = (n for n in state.answering if n.kind is Kind.DATA)
+    seen = {n.name: found for n in nodes if (found := _proxies_of(n, hosts)) is not None}
+    candidates = [name for name in seen if name not in state.topology.never_primary]
+    for proxy in sorted({each for found in seen.values() for each in found}):
+        if unreached := [name for name in candidates if proxy not in seen[name]]:
+            message = (
+                f"The proxy on {proxy} does not reach {' or '.join(unreached)}. Its applications "
+                "have no database while the primary is there."
+            )
+            yield wrong("proxy", None, message, _REMEDY)
+        else:
+            yield fine("proxy", None, f"The proxy on {proxy} reaches {' and '.join(candidates)}.")
+
+
+def _proxies_of(node: NodeState, hosts: Mapping[str, str]) -> set[str] | None:
+    """One on a cluster's host has another address on each node, so it goes by the host's name."""
+    monitor = node.report.monitor if node.report else None
+    if monitor is None or monitor.balancers is None:
+        return None
+    names = {**hosts, monitor.gateway: node.host}
+    return {names.get(address, address) for address in monitor.balancers}

@@ -1,0 +1,27 @@
+"""Remembers which load balancers ask this node whether it is the primary."""
+
+from __future__ import annotations
+
+# One that has been silent for this long is gone. HAProxy asks twice a second.
+RECENT_S = 10.0
+MOST = 64
+
+
+class Balancers:
+    def __init__(self, now: float) -> None:
+        self._since, self._asked = now, dict[str, tuple[float, float]]()
+
+    def asked(self, address: str, now: float) -> None:
+        first, last = self._asked.get(address, (now, now))
+        self._asked[address] = (first if now - last < RECENT_S else now), now
+
+    def recent(self, now: float) -> tuple[str, ...] | None:
+        """Return those that keep asking; None until each has had time to. A person's single
+        request does not count."""
+        for address, (_, last) in tuple(self._asked.items()):
+            if now - last >= RECENT_S:
+                self._asked.pop(address, None)
+        if now - self._since < RECENT_S:
+            return None
+        found = (a for a, (first, last) in tuple(self._asked.items()) if last - first >= 2.0)
+        return tuple(sorted(found)[:MOST])

@@ -1,0 +1,25 @@
+"""Access rules for clients on the node's own host, which arrive from Docker's gateway. Pure.
+
+Only the running container knows that address. So a rule is written with one that no client has,
+and the node fills in the real one.
+"""
+
+from __future__ import annotations
+
+import re
+
+NOBODY, MASK, TAG = "0.0.0.0", "255.255.255.255", "# gateway"
+# `programs/digests.sh` and `programs/node_files.py` undo `filled_in` with the same pattern.
+_ADDRESS = re.compile(rf"[0-9.]+(?= {re.escape(MASK)} \S+ {TAG}$)", re.MULTILINE)
+
+
+def rule(kind: str, role: str, method: str) -> str:
+    return f"{kind} all {role} {NOBODY} {MASK} {method} {TAG}"
+
+
+def filled_in(rules: str, gateway: str) -> str:
+    return _ADDRESS.sub(gateway, rules)
+
+
+def admits_every_role(rules: str, address: str) -> bool:
+    return filled_in(rule("hostssl", "all", "scram-sha-256"), address) in rules.splitlines()

@@ -1,0 +1,45 @@
+"""A proxy is reported if a node that could be the primary gets no health checks from it."""
+
+from dataclasses import replace
+
+import pytest
+
+from pgha.checks.proxies import of_proxies
+from pgha.checks.site import HostFacts, Site
+from pgha.node.monitor.balancers import Balancers
+from pgha.problem import Level
+from pgha.protocol.report import Monitor
+from tests.unit.builders import cluster, primary, standby, three_hosts, witness
+
+SITE = Site(tuple(HostFacts(f"node-{i}", addresses=(f"eth1 10.1.0.{i + 1}/24",)) for i in range(3)))
+GATEWAY = "172.18.0.1"
+
+
+def findings(*balancers):
+    state = cluster(primary("node-0"), standby("node-1"), witness("node-2"), of=three_hosts())
+    for node, seen in zip(state.nodes, balancers, strict=False):
+        report = replace(node.report, monitor=Monitor(balancers=seen, gateway=GATEWAY))
+        state = state.with_nodes(replace(node, report=report))
+    return [each.message for each in of_proxies(state, SITE) if each.level is Level.WRONG]
+
+
+@pytest.mark.parametrize(
+    "balancers",
+    [((GATEWAY,), ("10.1.0.1",)), (("10.9.0.9",), ("10.9.0.9",)), (("10.9.0.9",), None), ((), ())],
+)
+def test_nothing_is_wrong_if_every_data_node_is_checked_or_does_not_know_yet(balancers):
+    assert findings(*balancers) == []
+
+
+def test_a_proxy_that_its_own_host_rejects_is_named_by_that_host():
+    (message,) = findings((), ("10.1.0.1",))
+    assert message.startswith("The proxy on node-0 does not reach node-0.")
+
+
+def test_only_who_keeps_asking_is_a_proxy():
+    seen = Balancers(0.0)
+    assert seen.recent(5.0) is None
+    for address, at in (("gone", 1.0), ("gone", 4.0), ("proxy", 12.0), ("proxy", 15.0)):
+        seen.asked(address, at)
+    seen.asked("person", 15.0)
+    assert seen.recent(16.0) == ("proxy",)
