@@ -171,7 +171,9 @@ def create_host(layout: Layout, place: Place, image: str = IMAGE) -> Command:
             *("--hostname", place.name, *_labels(layout, place.name)),
             *("--network", layout.name, "--ip", str(place.address)),
             *docker.Mount(str(layout.files.shared), SHARED, must_exist=False).words,
-            *(*POWERS, "--stop-timeout", str(STOP_S), "--restart", "no", image),
+            *(*POWERS, "--stop-timeout", str(STOP_S)),
+            # A reboot ends a container with a signal. After `docker kill`, Docker starts none.
+            *("--restart", "on-failure", image),
         )
     )
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ipaddress
 import json
+import resource
 from collections.abc import Mapping, Sequence
 
 from lab.archive import Packed
@@ -90,6 +91,10 @@ def daemon_json(layout: Layout, place: Place, nameservers: Sequence[str]) -> str
         # The lab's registry speaks HTTP.
         "insecure-registries": [layout.registry],
     }
+    if layout.rented:
+        # As with containerd 2. A container cannot have more than this machine's hard limit.
+        hard = min(524288, resource.getrlimit(resource.RLIMIT_NOFILE)[1])
+        document["default-ulimits"] = {"nofile": {"Name": "nofile", "Soft": 1024, "Hard": hard}}
     if layout.rented and place.number % 3 == 1:
         # As a new installation of Docker 29 has it, beside engines that were upgraded.
         document["features"] = {"containerd-snapshotter": True}

@@ -44,10 +44,15 @@ RUN set -eu; \\
 """
 # What a provider's image has besides. mmdebstrap finds only keys here that cannot verify Debian 13,
 # as on Ubuntu 22.04; apt has its own in /etc/apt.
+# node-2 uses the Rust coreutils, as Ubuntu 26.04 does.
 _AS_RENTED = """
 RUN set -eu; \\
     apt-get update; \\
-    apt-get install -y --no-install-recommends needrestart python3; \\
+    apt-get install -y --no-install-recommends needrestart python3 rust-coreutils; \\
+    printf '%s\\n' '[Unit]' ConditionHost=node-2 Before=ssh.service '[Service]' Type=oneshot \\
+        'ExecStart=/usr/bin/sh -c "cp -sf /usr/lib/cargo/bin/coreutils/* /usr/local/bin"' \\
+        '[Install]' WantedBy=multi-user.target > /etc/systemd/system/rust-coreutils.service; \\
+    systemctl enable rust-coreutils; \\
     cd /usr/share/keyrings; \\
     cp debian-archive-keyring.gpg /etc/apt/keyrings/lab.gpg; \\
     sed -i -E 's|^deb (\\[.*\\] )?|deb [signed-by=/etc/apt/keyrings/lab.gpg] |' \\

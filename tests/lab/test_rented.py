@@ -9,6 +9,7 @@ import re
 import subprocess
 import sys
 import time
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -236,6 +237,7 @@ def test_the_primarys_host_is_destroyed_and_replaced_as_status_says(operator):
         writing.acknowledged_after(time.time(), timeout_s=BACK_S)
     assert client.lost(writing.written) == []
     assert "Update every URL that lists node-0" in said
+    assert "backend_flag" not in asked + said
     assert operator.managers() == [f"node-{n} Reachable" for n in (1, 2, 3)]
     assert operator.problems() == ["no-repository"]
     assert "nothing to do" in operator.types(advice)
@@ -270,6 +272,87 @@ def test_a_live_host_is_replaced_while_the_dead_one_comes_back(operator):
     assert operator.on("node-0", "docker ps -q") == ""
     assert operator.on("node-3", f"docker ps -q; find /etc -name '*{operator.name}*'") == ""
     operator.types("pgha doctor -e prod")
+
+
+# The two images that the recipe names, from Debian's packages.
+STAND_INS = """set -eu
+apt-get update -qq; apt-get install -yqq --no-install-recommends docker-compose
+printf '%s\\n' 'FROM pgha/postgres-cluster:built-17' 'ENTRYPOINT []' 'CMD ["sleep", "infinity"]' \\
+    'RUN apt-get update -qq && apt-get install -yqq --no-install-recommends haproxy' |
+    docker build -q -t haproxy:3.2 -t your/application -
+"""
+# Prints the first byte of PostgreSQL's answer to a login: R asks for a password, E refuses.
+LOG_IN = """
+import socket, ssl, struct, sys
+with socket.create_connection((sys.argv[1], 5433), timeout=5) as plain:
+    plain.sendall(struct.pack("!II", 8, 80877103)); plain.recv(1)
+    session = ssl._create_unverified_context().wrap_socket(plain)
+    body = b"\\0\\3\\0\\0user\\0web\\0\\0"
+    session.sendall(struct.pack("!I", len(body) + 4) + body)
+    print(session.recv(1).decode())
+"""
+
+
+def test_the_compose_recipe_works_on_every_host_whichever_node_is_the_primary(operator):
+    cluster_hosts, outside = ("node-1", "node-2", "node-4"), "node-3"
+    guide = (ROOT / "docs/guides/stacks.md").read_text()
+    settings, commands, compose = re.findall(r"```\w+\n(.*?)```", guide, re.DOTALL)[:3]
+    operator.types("sed -i '/^ALLOW=/d; /^PUBLISH=/d' env/prod.env")
+    with operator.env.open("a") as file:
+        file.write(settings.replace("10.1.0.0/24", "10.198.0.0/16"))
+    operator.types("pgha apply --yes -e prod; rm -f .env")
+    for line in commands.replace("shop", "web").splitlines():
+        operator.types(line)
+    (operator.folder / "compose.yaml").write_text(compose)
+    hosts = (*cluster_hosts, outside)
+    for host in hosts:
+        docker("exec", name := f"{operator.lab.name}-{host}", "sh", "-c", STAND_INS, timeout_s=600)
+        docker("cp", f"{operator.folder}/.", f"{name}:/data/app")
+        docker("exec", "-w", "/data/app", name, "docker", "compose", "up", "-d", timeout_s=BACK_S)
+
+    def writes(host):
+        psql = 'psql "$DATABASE_URL" -c "CREATE TABLE IF NOT EXISTS visits ()"'
+        words = ("docker", "compose", "--project-directory", "/data/app", "exec", "-T", "app")
+        return operator.lab.on(host, *words, "sh", "-c", psql, check=False).status == 0
+
+    for primary in ("node-1", "node-4"):
+        operator.types(f"pgha failover --to {primary} -e prod")
+        for host in hosts:
+            wait_until(partial(writes, host), timeout_s=60.0, what=f"{host} writes on {primary}")
+    assert "The cluster matches" in operator.types("pgha apply --dry-run -e prod")
+
+    def doctor_finds_all():
+        said = " ".join(operator.types("pgha doctor -e prod", code=None).split())
+        return said.count(" reaches node-") == len(hosts) and "do not match" not in said
+
+    wait_until(doctor_finds_all, timeout_s=BACK_S, what="doctor knows every proxy")
+
+    # The stranger sends its packets for the private address to the host's public one.
+    public = next(each.address for each in operator.lab.status() if each.host == "node-4")
+    private = operator.on("node-4", "ip -br -4 address show eth1").split()[2].partition("/")[0]
+    stranger = f"{operator.lab.name}-stranger"
+    docker("exec", "--privileged", stranger, "ip", "route", "add", private, "via", str(public))
+    assert operator.lab.on(outside, "python3", "-c", LOG_IN, private).stdout.strip() == "R"
+    assert docker("exec", stranger, "python3", "-c", LOG_IN, private, check=False).strip() != "R"
+    assert operator.scanned("node-4") == ["22"]
+    for host in hosts:
+        operator.on(host, "cd /data/app && docker compose down --timeout 1")
+
+
+def test_the_hosts_have_the_limits_of_docker_29_and_one_has_the_rust_coreutils(operator):
+    shell = "docker run --rm --entrypoint sh pgha/postgres-cluster:built-17 -c 'ulimit -n'"
+    assert operator.on("node-1", shell) == "1024"
+    assert "cargo" in operator.on("node-2", "readlink $(command -v install)")
+    operator.on("node-2", f"echo >> /etc/systemd/system/pgha-{operator.name}-node-2.service")
+    assert "Install" in operator.types("pgha units -e prod")
+
+
+def test_a_host_comes_back_from_a_reboot(operator):
+    started = ("inspect", "-f", "{{.State.StartedAt}}", f"{operator.lab.name}-node-2")
+    before = docker(*started)
+    operator.lab.on("node-2", "systemctl", "reboot", check=False)
+    wait_until(lambda: docker(*started) != before, timeout_s=BACK_S, what="it has rebooted")
+    operator.sees(": healthy")
 
 
 def test_destroy_removes_the_firewall(operator):
