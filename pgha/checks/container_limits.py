@@ -4,16 +4,21 @@ from __future__ import annotations
 
 from pgha.commands.base import Command
 from pgha.commands.docker import HELPER_LABEL
+from pgha.errors import Failed
 from pgha.hosts.host import Host
 from pgha.limits import DOCKER_S
 from pgha.programs.sending import program
 from pgha.protocol.container_limits import ContainerLimits
 
 
-def look_at_limits(host: Host, cluster: str, image: str = "") -> ContainerLimits | None:
-    """Return None if no container would run. Raises Unreachable."""
+def look_at_limits(host: Host, cluster: str, image: str = "") -> ContainerLimits:
+    """Raises Failed if no container would run, Unreachable."""
     words = (*program("container_limits.sh"), image, f"{HELPER_LABEL}={cluster}")
-    return parse_limits(host.run(Command(words), timeout_s=DOCKER_S, check=False).stdout)
+    answer = host.run(Command(words), timeout_s=DOCKER_S, check=False)
+    if (found := parse_limits(answer.stdout)) is None:
+        why = " ".join(answer.stderr.split()).rstrip(".") or "the test container printed nothing"
+        raise Failed(f"Could not check the limits of containers: {why}.")
+    return found
 
 
 def parse_limits(text: str) -> ContainerLimits | None:

@@ -106,6 +106,9 @@ def _docker(host: HostFacts) -> Iterator[Problem]:
 def _limits(host: HostFacts) -> Iterator[Problem]:
     if host.limits is None:
         return
+    if isinstance(host.limits, PghaError):
+        yield warning("limits", host.name, host.limits.message, "inv build, then inv doctor")
+        return
     found = list(shortcomings(host.limits))
     for number, (message, remedy) in enumerate(found):
         level = wrong if number == 0 and not host.limits.signals else warning

@@ -205,7 +205,8 @@ def _host(
     if isinstance(engine, PghaError):
         return facts, [NodeFacts(n.name, host.name) for n in nodes]
     image = image_of(host, provision.image)
-    limits = look_at_limits(host, provision.topology.cluster, provision.image if image else "")
+    name = provision.image if image else ""
+    limits = _tried(lambda: look_at_limits(host, provision.topology.cluster, name))
     facts = replace(facts, image_id=image.id if image else "", image=image, limits=limits)
     return facts, [_node(reach, n, state.node(n.name)) for n in nodes]
 

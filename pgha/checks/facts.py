@@ -22,7 +22,7 @@ class HostFacts:
 
     image_id: of the tag that nodes are made of; "" where the engine has none.
     units: the nodes here whose container a systemd unit starts. units_off: those of them whose
-    unit is not active. limits: those of a new container; None: not known.
+    unit is not active. limits: those of a new container, or why they are not known.
     """
 
     name: str
@@ -34,7 +34,7 @@ class HostFacts:
     units: frozenset[str] = frozenset()
     units_off: frozenset[str] = frozenset()
     image: ImageInfo | None = None
-    limits: ContainerLimits | None = None
+    limits: ContainerLimits | PghaError | None = None
 
 
 @dataclass(frozen=True)

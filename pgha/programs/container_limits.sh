@@ -1,8 +1,8 @@
-# Prints what a container gets from this engine; nothing if that cannot be found out.
+# Prints what a container gets from this engine, or Docker's error.
 # $1: an image. $2: a label. Without an image, the host's own shell runs in an empty one.
 image=$1 label=$2 empty='' container=''
-trap 'docker rm -f $container; [ -z "$empty" ] || docker image rm "$empty"' EXIT
-exec 3>&1 > /dev/null 2>&1 < /dev/null
+trap '{ docker rm -f $container; [ -z "$empty" ] || docker image rm "$empty"; } 2> /dev/null' EXIT
+exec 3>&1 > /dev/null < /dev/null
 set --
 if [ -z "$image" ]; then
     empty=$(head -c 1024 /dev/zero | docker import -) || exit 0

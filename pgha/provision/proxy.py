@@ -41,15 +41,15 @@ def proxy_files(settings: Settings, topology: Topology, address: ProxyAddress) -
     compose = render(
         "proxy/compose.yaml.j2",
         cluster=topology.cluster,
-        service=topology.alias if _is_local(address.host) else address.host,
+        service=topology.alias if is_local(address.host) else address.host,
         checksum=hashlib.sha256(config.encode()).hexdigest()[:16],
-        is_local=any(_is_local(node.public_host) for node in topology.data_nodes),
+        is_local=any(is_local(node.public_host) for node in topology.data_nodes),
         ports=(address.port, address.read_port, address.pooler_port),
     )
     return {"haproxy.cfg": config, "compose.yaml": compose}
 
 
-def _is_local(host: str) -> bool:
+def is_local(host: str) -> bool:
     return host == LOCAL_HOST or host.startswith("127.")
 
 

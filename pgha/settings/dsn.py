@@ -193,7 +193,8 @@ class Door:
             options.append(("dsn", f"postgresql:///?sslrootcert={quote(self.authority)}"))
         hosts = [f"{host}:{port}" for host, port in self.addresses()]
         if len(hosts) > 1:
-            hosts, options = [""], [*(("host", host) for host in hosts), *options]
+            # SQLAlchemy then ignores the URL's own host, without which pydantic rejects it.
+            options = [*(("host", host) for host in hosts), *options]
         query = urlencode(options, safe=":/?=", quote_via=quote)
         url = f"postgresql+asyncpg://{self._login}@{hosts[0]}/{quote(self.database, safe='')}"
         return f"{url}?{query}" if query else url

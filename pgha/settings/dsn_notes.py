@@ -52,7 +52,7 @@ def notes(door: Door, form: str, ca_file: str) -> Iterator[str]:
         name = ", or set PUBLIC_NAME" if door.is_outside and not door.direct else ""
         yield (
             f"This URL lists several hosts, which {_ONE_HOST[form]} cannot read. "
-            f"For a single address, run inv proxy --write proxy{name}."
+            f"For a single address, run inv proxy --write proxy and add --proxy here{name}."
         )
     if ca_file and door.authority in ("", ca_file):
         yield f"The application needs the CA file {ca_file}. For another path, add --ca-path."

@@ -67,8 +67,8 @@ def test_fastapi_connects_and_verifies_the_certificate(cluster, place):
 
 def test_rails_finds_all_four_databases(cluster):
     network = cluster.client.topology.frontend_network
-    for _ in range(2):
-        file = written(cluster, "shop", "--for", "rails8", "--inside")
+    for flags in (*[("--for", "rails8", "--inside")] * 2, ("--new-password",)):
+        file = written(cluster, "shop", *flags)
         found = run(cluster, file, *RAILS, network=network).split()
         assert found == ["shop", "shop_cache", "shop_queue", "shop_cable"]
 

@@ -331,7 +331,13 @@ def test_the_compose_recipe_works_on_every_host_whichever_node_is_the_primary(op
     public = next(each.address for each in operator.lab.status() if each.host == "node-4")
     private = operator.on("node-4", "ip -br -4 address show eth1").split()[2].partition("/")[0]
     stranger = f"{operator.lab.name}-stranger"
-    docker("exec", "--privileged", stranger, "ip", "route", "add", private, "via", str(public))
+    in_its_network = (
+        "nsenter",
+        "-n",
+        "-t",
+        docker("inspect", "-f", "{{.State.Pid}}", stranger).strip(),
+    )
+    subprocess.run((*in_its_network, "ip", "route", "add", private, "via", str(public)), check=True)
     assert operator.lab.on(outside, "python3", "-c", LOG_IN, private).stdout.strip() == "R"
     assert docker("exec", stranger, "python3", "-c", LOG_IN, private, check=False).strip() != "R"
     assert operator.scanned("node-4") == ["22"]
@@ -340,6 +346,7 @@ def test_the_compose_recipe_works_on_every_host_whichever_node_is_the_primary(op
 
 
 def test_the_hosts_have_the_limits_of_docker_29_and_one_has_the_rust_coreutils(operator):
+    assert operator.types("pgha doctor -e prod").count("enough files and processes") == 3
     shell = "docker run --rm --entrypoint sh pgha/postgres-cluster:built-17 -c 'ulimit -n'"
     assert operator.on("node-1", shell) == "1024"
     assert "cargo" in operator.on("node-2", "readlink $(command -v install)")

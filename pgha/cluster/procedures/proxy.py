@@ -11,7 +11,7 @@ from pgha.cluster.context import Context
 from pgha.cluster.procedures.certificates import authority_file, local_authority
 from pgha.cluster.procedures.status import status
 from pgha.errors import Refused
-from pgha.provision.proxy import proxy_files
+from pgha.provision.proxy import is_local, proxy_files
 from pgha.settings.dsn import Door
 from pgha.settings.placing import place_public
 from pgha.settings.proxy import parse_address, require_settings
@@ -87,6 +87,12 @@ def _notes(context: Context, host: str, user: str | None) -> Iterator[str]:
     networks = [entry.network for entry in context.settings.allow if entry.role is None]
     if networks and all(network.prefixlen for network in networks):
         yield f"Check that ALLOW ({', '.join(map(str, networks))}) includes HAProxy's address."
+    nodes = context.access.topology.data_nodes
+    if not is_local(host) and any(is_local(node.public_host) for node in nodes):
+        yield (
+            "The cluster is published at a loopback address, so the proxy uses the host's network. "
+            f"No container finds it as {host}; let a container join the cluster's network instead."
+        )
     roles = {entry.role for entry in context.settings.allow}
     if user is None and roles and context.settings.postgres_user not in roles:
         yield (

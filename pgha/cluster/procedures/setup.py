@@ -48,7 +48,7 @@ from pgha.provision.container import unit_name
 from pgha.settings.topology import LOCAL_HOST
 from pgha.status.document import status_of
 from pgha.status.state import ClusterState
-from pgha.waiting import Deadline, at_once, results_of
+from pgha.waiting import Deadline, at_once
 
 Part = Callable[[], Outcome]
 _NEXT = "Next, create a database for your application: inv db.create NAME"
@@ -145,9 +145,12 @@ def _check_engines(context: Context) -> Outcome:
     topology = context.access.topology
     hosts = {node.host: context.access.reach.host(node.name) for node in topology.nodes}
     jobs = {name: partial(look_at_limits, host, topology.cluster) for name, host in hosts.items()}
-    for name, limits in results_of(jobs, timeout_s=DOCKER_S + 5.0).items():
-        for message, remedy in shortcomings(limits) if limits else ():
-            if limits and not limits.signals:
+    for name, limits in at_once(jobs, timeout_s=DOCKER_S + 5.0).items():
+        if isinstance(limits, PghaError):  # Each node checks again when it starts.
+            context.listener.said(f"Warning: {name}: {limits.message}")
+            continue
+        for message, remedy in shortcomings(limits):
+            if not limits.signals:
                 raise Refused(f"{name}: {message}", next=remedy)
             context.listener.said(f"Warning: {name}: {message} To fix that, {remedy}.")
     return Outcome(Plan(""), (), unseen(topology), 0.0)

@@ -4,10 +4,12 @@ import asyncio
 import os
 
 from fastapi import FastAPI
+from pydantic import PostgresDsn, TypeAdapter
 from sqlalchemy import text
 from sqlalchemy.ext.asyncio import create_async_engine
 
-app, engine = FastAPI(), create_async_engine(os.environ["DATABASE_URL"])
+url = TypeAdapter(PostgresDsn).validate_python(os.environ["DATABASE_URL"])
+app, engine = FastAPI(), create_async_engine(str(url))
 
 
 @app.get("/")

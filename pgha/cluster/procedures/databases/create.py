@@ -98,7 +98,11 @@ def create(
             made = _with_url(made, found, form, password)
         if found and file:
             authority = local_authority(context) if found.verifies(form) else None
-            urls = _urls(found, others, password) if password else {}
+            known = {KEY: name, **rails8_databases(name)}
+            urls = file.with_password(wanted.owner, known, wanted.password) if is_new else {}
+            if (own := urls.pop(KEY, None)) and not rewrites and options == UrlOptions():
+                made = replace(made, url=own, snippet=None, hints=())
+            urls |= _urls(found, others, password) if password else {}
             made = replace(made, written=_written(file, made.url, urls, authority))
         if tell is not None:
             tell(made)

@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from types import MappingProxyType
-from urllib.parse import parse_qsl, unquote, urlsplit
+from urllib.parse import parse_qsl, quote, unquote, urlsplit
 
 from dotenv.parser import parse_stream
 
@@ -23,7 +23,7 @@ from pgha.protocol.durability import sync_directory_if_supported
 KEY = "DATABASE_URL"
 _BOM = "\ufeff"
 _ENDS = "\r\n"
-_TWIN = "# A shell needs the line above, and `docker run --env-file` the line below."
+_TWIN = "# Edit both: a shell reads the line above, Docker and other programs the line below."
 _BEFORE_KEY = re.compile(r"\s*(?:export\s+)?")
 
 
@@ -84,10 +84,25 @@ class DotenvFile:
         with self._replacement():
             return bool(self.url().reveal())
 
-    def url(self) -> Secret:
+    def url(self, key: str = KEY) -> Secret:
         """Return the variable's value; an empty one if it is not set."""
         bindings = parse_stream(io.StringIO(self._text().removeprefix(_BOM), newline=""))
-        return Secret({each.key: each.value for each in bindings}.get(KEY) or "")
+        return Secret({each.key: each.value for each in bindings}.get(key) or "")
+
+    def with_password(
+        self, user: str, databases: Mapping[str, str], new: Secret
+    ) -> dict[str, Secret]:
+        """Return those of its URLs that log in as this role, with a new password and otherwise as
+        they are. databases: by the variables to look at."""
+        found = dict[str, Secret]()
+        for key, database in databases.items():
+            url = self.url(key)
+            if old := password_in(url, user, database):
+                spellings = "|".join(map(re.escape, (quote(old.reveal(), safe=""), old.reveal())))
+                place = rf"(?<=:)(?:{spellings})(?=@)|(?<=password=)(?:{spellings})(?=&|$)"
+                text, count = re.subn(place, new.reveal(), url.reveal(), count=1)
+                found |= {key: Secret(text)} if count else {}
+        return found
 
     def set(self, url: Secret, others: Mapping[str, Secret] = MappingProxyType({})) -> None:
         """Replace the file as a whole. It keeps owner and mode; a new one has 0600.
