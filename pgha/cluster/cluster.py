@@ -853,14 +853,16 @@ class Cluster:
         until: str | datetime | None = None,
         table: str | None = None,
         limit: int = 10,
+        action: str | None = None,
     ) -> Changes:
         """List a database's `limit` largest deletes and updates, and DDL that drops or alters.
 
-        Check the result's `gaps`. Raises Refused without a backup.
+        action: only `deleted`, or `updated`. Check the result's `gaps`, and what it has omitted.
+        Raises Refused without a backup.
         """
         from pgha.cluster.procedures.undo.changes import changes
 
-        return changes(self._context, name, since, until, table or "", limit)
+        return changes(self._context, name, since, until, table or "", limit, action or "")
 
     def undo(
         self,

@@ -90,8 +90,11 @@ class Transaction:
 @dataclass(frozen=True)
 class Changes:
     """transactions: oldest first. gaps: WAL segments that are missing or corrupt, so that the list
-    is incomplete."""
+    is incomplete. omitted_deletes, omitted_updates: how many smaller transactions are not listed
+    that deleted rows, or that only updated them."""
 
     transactions: tuple[Transaction, ...]
     gaps: tuple[str, ...] = ()
     notes: tuple[str, ...] = ()
+    omitted_deletes: int = 0
+    omitted_updates: int = 0

@@ -442,6 +442,7 @@ class ListChanges(Call[Changes]):
     until: float
     table: str
     limit: int
+    action: str = ""
 
     def result(self, document: Any) -> Changes:
         return cast(Changes, from_json(document, Changes))

@@ -112,6 +112,50 @@ def the_file_reports_conflicts_and_insists_on_a_choice_about_triggers():
         assert "restored 998 of 1000 updated rows" in world.said
 
 
+def a_later_write_of_the_same_value_is_kept_or_named():
+    with single() as world:
+        world.sql(
+            f"{TABLE}; ALTER TABLE t ADD at timestamptz DEFAULT now(), ADD b bytea DEFAULT 'b'"
+        )
+        world.sql(
+            "ALTER ROLE shop SET TimeZone = 'Asia/Tokyo'; ALTER ROLE shop SET bytea_output = escape"
+        )
+        world.backup()
+        file, _ = world.undo(accident(world, "UPDATE t SET v = 'b' WHERE id > 0"), "")
+        world.sql(
+            "UPDATE t SET v = 'b' WHERE id = 3; UPDATE t SET v = 'b', at = now() WHERE id = 4"
+        )
+        assert not world.apply(file)
+        assert "later value. Keys: (3)" in world.said
+        assert "will be restored. Keys: (4)" in world.said
+        assert world.sql("SELECT id FROM t WHERE v = 'b'") == "3"
+        assert not world.apply(file.replace(b"keeps_same on", b"keeps_same off"))
+        assert world.sql("SELECT count(*) FROM t WHERE v = 'b'") == "0"
+
+
+def updates_are_undone_although_every_deleted_row_is_back():
+    with single() as world:
+        world.sql(f"""{TABLE}; CREATE TRIGGER quiet BEFORE UPDATE ON t FOR EACH ROW
+            EXECUTE FUNCTION suppress_redundant_updates_trigger()""")
+        world.backup()
+        again = "DELETE FROM t WHERE id = 1; INSERT INTO t VALUES (1, 'a')"
+        xid = accident(world, f"UPDATE t SET v = 'b' WHERE id > 1; {again}")
+        assert not world.apply(world.undo(xid, "on")[0])
+        assert world.sql("SELECT count(*) FROM t WHERE v = 'b'") == "0"
+
+
+def a_list_that_is_cut_counts_the_rest_and_hides_no_delete_among_updates():
+    with single() as world:
+        world.sql(TABLE)
+        world.backup()
+        xid = int(world.sql("DELETE FROM t WHERE id = 1 RETURNING pg_current_xact_id()"))
+        world.sql("UPDATE t SET v = 'b' WHERE id IN (2, 3);" * 30 + "SELECT")
+        scan = world.scan(limit=5)
+        assert (len(scan.transactions()), scan.omitted()) == (5, (1, 25))
+        assert [each.xid for each in scan.transactions("t", "deleted")] == [xid]
+        assert scan.omitted("t", "deleted") == scan.omitted("other") == (0, 0)
+
+
 def an_owners_code_never_runs_as_the_superuser():
     with single() as world:
         world.sql(f"""{TABLE}; CREATE FUNCTION trap(name, name) RETURNS bool LANGUAGE plpgsql
@@ -156,6 +200,9 @@ CASES = (
     mass_changes_are_counted_exactly_around_other_transactions,
     a_long_transaction_is_read_from_its_start_and_a_gap_is_reported,
     the_file_reports_conflicts_and_insists_on_a_choice_about_triggers,
+    a_later_write_of_the_same_value_is_kept_or_named,
+    updates_are_undone_although_every_deleted_row_is_back,
+    a_list_that_is_cut_counts_the_rest_and_hides_no_delete_among_updates,
     an_owners_code_never_runs_as_the_superuser,
     other_encodings_keep_their_bytes,
     a_confined_server_cannot_connect_anywhere,

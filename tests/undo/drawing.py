@@ -184,6 +184,7 @@ ALTER TABLE orders ADD added int DEFAULT 7; INSERT INTO totals VALUES (1, 200);
         writes = [
             *map(self.update, ("customers", "orders", "items", "notes", ODD)),
             *(f"UPDATE {t} SET v = 77 WHERE {self.some()};" for t in ("orders", "items", "notes")),
+            f"UPDATE orders SET v = v WHERE {self.some()};",
             f"DELETE FROM items WHERE {self.some()};",
             f"DELETE FROM notes WHERE {self.some()};",
             self.insert("items", 500, 510, part="n % 2"),

@@ -6,12 +6,13 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 OWNER = "shop"
-# Rows go by their column n, which nothing changes; `twice` is generated.
+# Rows go by their column n, which nothing changes; `twice` is generated. xmin shows each write.
 SNAPSHOT = r"""SELECT 'SELECT jsonb_build_object(' || string_agg(format(
   '%L, (SELECT coalesce(jsonb_object_agg(n, jsonb_build_object(%s)), ''{}'') FROM ONLY %I)',
   relname,
   (SELECT string_agg(format('%L, ROW(%1$I)::text', attname), ',') FROM pg_attribute
-   WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped AND attname <> 'twice'),
+   WHERE attrelid = c.oid AND (attnum > 0 OR attname = 'xmin') AND NOT attisdropped
+   AND attname <> 'twice'),
   relname), ',') || ')'
 FROM pg_class c WHERE relkind = 'r' AND relnamespace = 'public'::regnamespace \gexec"""
 SETTINGS = """SELECT oid, tgenabled FROM pg_trigger ORDER BY 1;
@@ -48,9 +49,17 @@ def merged(before, after, live):
             new, now = after[table].get(n), result[table].get(n)
             if new is None:
                 result[table][n] = old
-            elif now is not None:
+            elif now is not None and not _is_written_again(new, now):
                 now |= {column: old[column] for column in old if now[column] == new[column]}
     return result
+
+
+def _values(row):
+    return row and {column: value for column, value in row.items() if column != "xmin"}
+
+
+def _is_written_again(new, now):
+    return now["xmin"] != new["xmin"] and _values(now) == _values(new)
 
 
 def play(story, world):
@@ -125,4 +134,5 @@ def _compare(story, result, expected, live):
         expected["outbox"], expected["totals"]["1"]["items"] = result["outbox"], f"({now})"
     for table, rows in expected.items():
         for n in {*rows, *result[table]}:
-            assert result[table].get(n) == rows.get(n), (table, result[table].get(n), rows.get(n))
+            found, wanted = _values(result[table].get(n)), _values(rows.get(n))
+            assert found == wanted, (table, found, wanted)

@@ -89,8 +89,10 @@ class Scan:
         self._lock = re.compile(rf"desc: LOCK xid (\d+) db {database} rel (\d+) \n")
         self._counts: defaultdict[str, Counts] = defaultdict(dict)
         self._locks: defaultdict[str, set[int]] = defaultdict(set)
-        # By file, since a file's name may turn up only later.
-        self._largest: defaultdict[str, list[_Commit]] = defaultdict(list)
+        # By action and file, since a file's name may turn up only later.
+        self._largest: defaultdict[tuple[str, str], list[_Commit]] = defaultdict(list)
+        # How many transactions without DDL there were, by the keys of their counts.
+        self._totals = Counter[tuple[tuple[str, str], ...]]()
         self._with_ddl: list[_Commit] = []
         self._dropped: dict[str, tuple[str, str]] = {}
         self._invalidated, self._is_over = "", False
@@ -100,7 +102,7 @@ class Scan:
     def read(self, wal: Wal, first: int, progress: Callable[[int, int], None]) -> None:
         """Read the segments from `first` on. After the span, only names are looked for."""
         for start in range(first, wal.end, SEGMENT_BYTES):
-            if self._is_over and all(map(self._relation, self._largest)):
+            if self._is_over and all(self._relation(file) for _, file in self._largest):
                 break
             try:
                 self._segment(wal, start)
@@ -171,10 +173,10 @@ class Scan:
         for (_, file), rows in counts.items():
             if file not in self._hidden:
                 total += rows
-        for _, file in counts:
-            largest = self._largest[file]
-            # Twice the limit: a transaction may be here for its deletes and for its updates.
-            if len(largest) < 2 * self._limit:
+        self._totals[tuple(counts)] += 1
+        for key in counts:
+            largest = self._largest[key]
+            if len(largest) < self._limit:
                 heapq.heappush(largest, _Commit(total, at, xid, counts))
             elif (total, at) > largest[0]:
                 heapq.heapreplace(largest, _Commit(total, at, xid, counts))
@@ -209,17 +211,31 @@ class Scan:
         schema = self._schemas.get(str(relation.schema), "")
         return TableChange(action, schema, relation.name, rows, _KINDS[relation.kind])
 
-    def transactions(self, table: str = "") -> tuple[Transaction, ...]:
-        """Return the largest ones and all with DDL, oldest first. table: that they changed."""
+    def transactions(self, table: str = "", action: str = "") -> tuple[Transaction, ...]:
+        """Return the largest ones and all with DDL, oldest first. Of equal ones, deletes go first.
+
+        table: that they changed. action: `deleted` or `updated`, which they did to it.
+        """
         unique = {each.xid: each for largest in self._largest.values() for each in largest}
-        with_rows = filter(None, (self._listed(each, table) for each in unique.values()))
-        largest = heapq.nlargest(
-            self._limit, with_rows, lambda t: (sum(c.rows or 0 for c in t.changes), t.committed)
-        )
-        with_ddl = filter(None, (self._listed(each, table) for each in self._with_ddl))
+        with_rows = filter(None, (self._listed(each, table, action) for each in unique.values()))
+        largest = heapq.nlargest(self._limit, with_rows, _rank)
+        with_ddl = filter(None, (self._listed(each, table, action) for each in self._with_ddl))
         return tuple(sorted((*largest, *with_ddl), key=lambda each: each.committed))
 
-    def _listed(self, commit: _Commit, table: str) -> Transaction | None:
+    def omitted(self, table: str = "", action: str = "") -> tuple[int, int]:
+        """Return how many `transactions` leaves out: those that deleted rows, and the others."""
+        found = Counter[bool]()
+        for keys, count in self._totals.items():
+            if like := self._listed(
+                _Commit(0, self._since, "0", dict.fromkeys(keys, 1)), table, action
+            ):
+                found[_deletes(like)] += count
+        found.subtract(
+            _deletes(each) for each in self.transactions(table, action) if each.only_rows
+        )
+        return max(0, found[True]), max(0, found[False])
+
+    def _listed(self, commit: _Commit, table: str, action: str) -> Transaction | None:
         """Partitions count for their table, and `table` may name either."""
         changes, partitions, rows = [*commit.ddl], list[TableChange](), Counter[tuple[str, int]]()
         relations = dict[int, Relation]()
@@ -229,18 +245,27 @@ class Scan:
             elif _has_rows(found):
                 found = self._live.get(found.oid, found)
                 root = self._live.get(found.root, found)
-                partitions.append(self._change("", found))
+                partitions.append(self._change(_ACTIONS[kind], found))
                 relations[root.oid] = root
                 rows[_ACTIONS[kind], root.oid] += count
-        changes += (self._change(action, relations[oid], n) for (action, oid), n in rows.items())
+        changes += (self._change(did, relations[oid], n) for (did, oid), n in rows.items())
         # The table may be the unnamed file, or in the dropped database.
-        fits = (c.matches(table) or c.kind in ("file", "database") for c in (*changes, *partitions))
-        if not changes or (table and not any(fits)):
+        wanted = (c for c in (*changes, *partitions) if action in ("", c.action))
+        if not any(not table or c.matches(table) or c.kind in ("file", "database") for c in wanted):
             return None
         at = datetime.fromisoformat(f"{commit.at}Z").timestamp()
         return Transaction(
             int(commit.xid), at, commit.before or f"before:{commit.xid}", (*changes,)
         )
+
+
+def _deletes(transaction: Transaction) -> bool:
+    return any(change.action == "deleted" for change in transaction.changes)
+
+
+def _rank(transaction: Transaction) -> tuple[int, bool, float]:
+    rows = sum(change.rows or 0 for change in transaction.changes)
+    return rows, _deletes(transaction), transaction.committed
 
 
 def _uniform_counts(text: str, xid: str, block: str) -> dict[str, int]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -61,19 +61,21 @@ class Rows:
     columns: list[str] = field(default_factory=list)
 
     def file(self, kind: str) -> Path:
-        """kind: `deleted`; or `old` and `new`, whose lines correspond."""
+        """kind: `deleted`; or `old`, `new` and `stamps`, whose lines correspond."""
         return self.place / f"{self.table.oid}.{kind}"
 
     def count(self, kind: str) -> int:
         with self.file(kind).open("rb") as lines:
             return sum(1 for _ in lines)
 
-    def pairs(self) -> Iterator[tuple[list[bytes], list[bytes]]]:
-        """Yield the old and new values of each row that an update really changed."""
-        with self.file("old").open("rb") as olds, self.file("new").open("rb") as news:
-            for old, new in zip(olds, news, strict=True):
+    def pairs(self) -> Iterator[tuple[list[bytes], list[bytes], bytes]]:
+        """Yield the old and new values of each row that an update really changed, and the new
+        version's xmin and digest."""
+        with ExitStack() as stack:
+            files = (stack.enter_context(self.file(k).open("rb")) for k in ("old", "new", "stamps"))
+            for old, new, stamp in zip(*files, strict=True):
                 if old != new:
-                    yield old[:-1].split(b"\t"), new[:-1].split(b"\t")
+                    yield old[:-1].split(b"\t"), new[:-1].split(b"\t"), stamp[:-1]
 
 
 @dataclass(frozen=True)
@@ -148,7 +150,9 @@ def _new_rows(rows: Rows) -> str:
     source = f"FROM ctids c JOIN ONLY {rows.table.name} t ON t.ctid = c.last ORDER BY c.last"
     return (
         f"CREATE TEMP TABLE ctids (last tid);\n\\copy ctids FROM '{rows.file('ctids').name}'\n"
-        f"ANALYZE ctids;\n{_export(rows, 'new', source)}DROP TABLE ctids;\n"
+        f"ANALYZE ctids;\n{_export(rows, 'new', source)}"
+        f"COPY (SELECT t.xmin, {rows.table.digest} {source}) TO STDOUT"
+        f" \\g {rows.file('stamps').name}\nDROP TABLE ctids;\n"
     )
 
 
@@ -162,7 +166,7 @@ def _compare(rows: Rows) -> None:
     table, changed = rows.table, set[str]()
     if rows.count("old") != rows.count("new"):
         raise Inexact(f"some rows of {table.name} are missing from the restored backup")
-    for old, new in rows.pairs():
+    for old, new, _ in rows.pairs():
         rows.updated += 1
         changed.update(name for name, a, b in zip(table.columns, old, new, strict=True) if a != b)
     if not changed.isdisjoint(table.key):

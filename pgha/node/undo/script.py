@@ -26,7 +26,9 @@ def script(accident: Accident, triggers: str) -> Iterator[bytes]:
         "tables": ",\n".join(map(_expected, rows)),
         "changed": TABLE_CHANGED,
         "definition": DEFINITION,
-        "compare": "\n".join((*map(_compare_deleted, deleted), *map(_compare_updated, updated))),
+        "lock": "".join(map(_lock, updated)),
+        "compare_deleted": "\n".join(map(_compare_deleted, deleted)),
+        "compare_updated": "\n".join(map(_compare_updated, updated)),
         "all_back": " AND ".join(back) or "false",
         "restore": "".join((_insert([each.table for each in deleted]), *map(_update, updated))),
         "verify": "".join((*map(_verify_deleted, deleted), *map(_verify_updated, updated))),
@@ -90,10 +92,12 @@ def _updated_data(rows: Rows) -> Iterator[bytes]:
     columns = (
         *(f"{name} AS key_{n}" for n, name in enumerate(table.key, 1)),
         *(f"{name} AS {old}, {name} AS {new}" for name, old, new in _changed(rows)),
+        "xmin AS version, ''::text AS digest",
     )
     lines = (
-        b"\t".join((*(old[i] for i in keys), *(v[i] for i in changed for v in (old, new)))) + b"\n"
-        for old, new in rows.pairs()
+        b"\t".join((*(old[i] for i in keys), *(v[i] for i in changed for v in (old, new)), stamp))
+        + b"\n"
+        for old, new, stamp in rows.pairs()
     )
     return _data("updated", table, columns, lines)
 
@@ -149,16 +153,33 @@ def _compare_deleted(rows: Rows) -> str:
     ) + _conflicts("deleted", table, "taken", "t.ctid IS NOT NULL")
 
 
+def _lock(rows: Rows) -> str:
+    table = rows.table
+    return (
+        f"SELECT count(*) AS locked FROM (SELECT FROM updated_{table.oid} u\n"
+        f"JOIN ONLY {table.name} t ON {_same_key('updated', table)}\n"
+        "FOR NO KEY UPDATE OF t) s \\gset\n"
+    )
+
+
 def _compare_updated(rows: Rows) -> str:
-    """Values to keep are settled here, before a trigger can make one look like the accident's."""
-    table, later, kept = rows.table, [], []
+    """Values to keep are settled here, before a trigger can make one look like the accident's.
+
+    A write that left the whole row as it was can only have meant the values that it has. If it
+    changed other columns, nothing tells whether it meant these too.
+    """
+    table, later, due, kept = rows.table, [], [], []
+    written = "t.xmin <> u.version"
+    meant = f"{written} AND (:'is_repeated' OR :'keeps_same' AND {table.digest} = u.digest)"
     for name, old, new in _changed(rows):
-        moved = _differ(f"t.{name}", f"u.{new}")
+        moved = f"({_differ(f't.{name}', f'u.{new}')} OR {meant})"
         later.append(f"{_is_unrestored(name, old, new)} AND {moved}")
+        due.append(f"{_is_unrestored(name, old, new)} AND NOT {moved}")
         kept.append(f"\n  {old} = CASE WHEN {moved} THEN u.{new} ELSE u.{old} END")
     return (
         _conflicts("updated", table, "gone", "t.ctid IS NULL")
         + _conflicts("updated", table, "changed", f"t.ctid IS NOT NULL AND {_any(later)}")
+        + _conflicts("updated", table, "written", f"{written} AND {_any(due)}")
         + f"UPDATE updated_{table.oid} u SET{','.join(kept)}\n"
         + f"FROM ONLY {table.name} t WHERE {_same_key('updated', table)};\n"
     )

@@ -38,6 +38,11 @@ class Table:
     generated: list[str]
     key: dict[str, str]
 
+    @property
+    def digest(self) -> str:
+        """The SQL for a digest of the row `t`. It depends on the session's output formats."""
+        return f"md5(ROW({', '.join(f't.{name}' for name in self.columns)})::text)"
+
 
 def query(files: Iterable[str]) -> str:
     """Return the query for `changed`: an object for each file that the catalog knows."""

@@ -9,6 +9,8 @@
 \set triggers @triggers
 -- A superuser's session logs in again as this role, since the tables' own code runs as it.
 \set role @role
+-- on: keep a row that was written again with the very values that the transaction had left.
+\set keeps_same on
 -- on: only report conflicts and triggers.
 \if :{?check_only}
 \else
@@ -110,7 +112,8 @@ BEGIN
   END CASE;
 END $$;
 
--- 2. The rows. For an update: the key, then each column before and after the transaction.
+-- 2. The rows. For an update: the key, then each column before and after the transaction,
+-- then the xmin and a digest of the version that it left.
 
 SELECT set_config('search_path', :'usual_path', true) \gset
 @rows
@@ -118,7 +121,21 @@ SET LOCAL search_path = pg_catalog, pg_temp;
 
 -- 3. Compare them with the tables. As text, since not every type has an exact equality.
 
-@compare
+SELECT current_setting('TimeZone') AS zone, current_setting('DateStyle') AS dates,
+  current_setting('bytea_output') AS bytes \gset
+SET LOCAL TimeZone = UTC;
+SET LOCAL DateStyle = 'ISO, MDY';
+SET LOCAL bytea_output = hex;
+\if :check_only
+\else
+@lock\endif
+@compare_deleted
+-- If triggers have fired for these rows before, their counters must not be set back as well.
+SELECT :'triggers' = 'on' AND EXISTS (TABLE undo_triggers) AND @all_back AS is_repeated \gset
+@compare_updated
+SELECT set_config('TimeZone', :'zone', true) AS zone, set_config('DateStyle', :'dates', true) AS dates,
+  set_config('bytea_output', :'bytes', true) AS bytes \gset
+
 DO $$ DECLARE c record; message text; BEGIN
 FOR c IN SELECT name, problem, count(*), string_agg(key, ' ') FILTER (WHERE n <= 20) AS keys
   FROM undo_tables JOIN (SELECT *, row_number() OVER (PARTITION BY oid, problem) AS n
@@ -128,6 +145,7 @@ LOOP
     CASE c.count WHEN 1 THEN 'row' ELSE 'rows' END, CASE c.problem
       WHEN 'taken' THEN 'cannot be restored, because a different row has the same key'
       WHEN 'gone' THEN 'deleted since will stay deleted'
+      WHEN 'written' THEN 'written since, perhaps with the same value on purpose, will be restored'
       ELSE 'changed again since will keep the later value' END,
     c.keys, CASE WHEN c.count > 20 THEN ' ...' END);
   IF c.problem = 'taken' AND NOT current_setting('pgha.check_only')::bool THEN
@@ -137,10 +155,7 @@ LOOP
 END LOOP;
 END $$;
 
--- If triggers have fired for these rows before, their counters must not be set back as well.
-SELECT :'check_only'::bool OR :'triggers' = 'on' AND EXISTS (TABLE undo_triggers)
-  AND @all_back AS stop \gset
-\if :stop
+\if :check_only
 ROLLBACK;
 \echo 'Nothing was changed.'
 \quit

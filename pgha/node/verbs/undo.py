@@ -32,7 +32,8 @@ def _list_changes(c: verbs.ListChanges) -> verbs.Document:
     if scan.pg_class_moved:
         notes.append("This list may omit DDL that ran before a VACUUM FULL of pg_class.")
     gaps = tuple(lineage.segment_at(life.legs, start).name for start in sorted(scan.gaps))
-    return {"ok": True, **to_json(Changes(scan.transactions(c.table), gaps, tuple(notes)))}
+    listed, omitted = scan.transactions(c.table, c.action), scan.omitted(c.table, c.action)
+    return {"ok": True, **to_json(Changes(listed, gaps, tuple(notes), *omitted))}
 
 
 def _undo(c: verbs.Undo) -> verbs.Document:

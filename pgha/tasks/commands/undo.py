@@ -29,6 +29,7 @@ if TYPE_CHECKING:
         "1h.",
         "until TIME": "The end of the time span. Default: now.",
         "table": "Only transactions that changed this table.",
+        "action KIND": "Only transactions that deleted rows (deleted), or updated them (updated).",
         "limit N": "How many of the largest deletes and updates to list. Default: 10.",
     },
 )
@@ -41,6 +42,7 @@ def changes(
     limit: str = "10",
     env: str | None = None,
     json: bool = False,
+    action: str | None = None,
 ) -> Work:
     """Find large deletes and updates, and DDL, in the WAL.
 
@@ -51,7 +53,9 @@ def changes(
 
     def work(session: Session) -> Ended:
         with session.cluster() as cluster:
-            found = cluster.changes(name, since=since, until=until, table=table, limit=most)
+            found = cluster.changes(
+                name, since=since, until=until, table=table, limit=most, action=action
+            )
         session.printer.quieten()
         (_document if json else _show)(session, name, found)
         return Ended(found, Failed.exit_code if found.gaps else 0)
@@ -84,6 +88,12 @@ def _show(session: Session, database: str, found: Changes) -> None:
             printer.text("", f"  → {remedy}")
     if not found.transactions:
         printer.say("No deletes, updates or DDL were found. Use --since to look further back.")
+    if omitted := found.omitted_deletes + found.omitted_updates:
+        printer.say(
+            f"{omitted:,} more not listed: {found.omitted_deletes:,} that deleted rows, and "
+            f"{found.omitted_updates:,} that only updated rows. To see them, raise --limit, or add "
+            "--action deleted, --table, --since or --until."
+        )
     for note in found.notes:
         printer.say(note)
     if found.gaps:

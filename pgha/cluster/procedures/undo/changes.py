@@ -24,6 +24,7 @@ def changes(
     until: str | datetime | None,
     table: str,
     limit: int,
+    action: str = "",
 ) -> Changes:
     """Raises Usage, Refused, Failed."""
     check_name(database, but=("template0",))
@@ -34,6 +35,8 @@ def changes(
         raise Usage("--since must be in the past, and earlier than --until.")
     if not 1 <= limit <= 1000:
         raise Usage("--limit must be a number from 1 to 1000.")
+    if action not in ("", "deleted", "updated"):
+        raise Usage("--action takes deleted or updated.")
     helper.require_repository(context)
     psql, catalog, missing = on_primary(context), {}, None
     try:
@@ -44,7 +47,8 @@ def changes(
         catalog = json.loads(ask(context, psql, CATALOG, database))
     # The scan reports gaps itself. WAL that cannot be uploaded would be one that it cannot see.
     origin = helper.locate(context, LATEST, tolerates_gaps=True)
-    call = verbs.ListChanges(helper.backups_of(context, origin), catalog, first, last, table, limit)
+    backups = helper.backups_of(context, origin)
+    call = verbs.ListChanges(backups, catalog, first, last, table, limit, action)
     found = helper.run(context, f"Find changes in {database}", origin, call)
     if missing and not (found.transactions or found.gaps):
         raise missing
