@@ -74,16 +74,18 @@ def _quoted(name: str) -> str:
 
 @dataclass(frozen=True)
 class Transaction:
-    """committed: seconds since 1970. before: the recovery target just before it."""
+    """committed: seconds since 1970. before: the recovery target just before it. undoable: the WAL
+    shows no reason against `undo`; None from an older image."""
 
     xid: int
     committed: float
     before: str
     changes: tuple[TableChange, ...]
+    undoable: bool | None = None
 
     @property
     def only_rows(self) -> bool:
-        """Whether it did nothing but delete and update rows, so that `undo` may work."""
+        """Whether it did nothing but delete and update rows."""
         return all(change.rows is not None for change in self.changes)
 
 

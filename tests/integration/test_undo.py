@@ -158,9 +158,9 @@ class OnCluster:
         return done.stderr if done.code else ""
 
 
-@pytest.mark.parametrize("seed", [1000, 1002, 1003, 1012, 1017])
+@pytest.mark.parametrize("seed", [990, 992, 993, 1002, 1007, 1015])
 def test_a_story_holds_across_a_failover(cluster, sql, seed):
-    assert play(Story(seed), OnCluster(cluster)) == ("refused" if seed == 1017 else "exact")
+    assert play(Story(seed), OnCluster(cluster)) == ("refused" if seed == 1007 else "exact")
 
 
 def test_a_gap_in_the_wal_is_reported(cluster):

@@ -9,7 +9,7 @@ from tests.integration.real_cluster import LIMIT_S, ROOT
 from tests.undo.cases import CASES
 
 pytestmark = first_line
-BATCH = 25  # one of each accident
+BATCH = 30  # one of each accident
 
 
 def in_the_image(module, *arguments):
@@ -19,10 +19,10 @@ def in_the_image(module, *arguments):
     return docker("run", *options, *mounts, *python, timeout_s=LIMIT_S)
 
 
-@pytest.mark.parametrize("first", range(0, extent(25, 200, 1000), BATCH))
+@pytest.mark.parametrize("first", range(0, extent(30, 210, 990), BATCH))
 def test_an_undo_is_exact_or_refused(first):
     said = in_the_image("tests.undo.single", first, first + BATCH - 1)
-    assert [said.count(f" {end}\n") for end in ("exact", "conflict", "refused")] == [14, 4, 7]
+    assert [said.count(f" {end}\n") for end in ("exact", "conflict", "refused")] == [20, 4, 6]
 
 
 @pytest.mark.parametrize("case", CASES)

@@ -156,6 +156,104 @@ def a_list_that_is_cut_counts_the_rest_and_hides_no_delete_among_updates():
         assert scan.omitted("t", "deleted") == scan.omitted("other") == (0, 0)
 
 
+def identical_rows_come_back_in_their_earlier_number():
+    rows = "SELECT string_agg(n::text, '' ORDER BY n) FROM k"
+    with single() as world:
+        world.sql(f"{TABLE}; CREATE TABLE k AS SELECT n % 4 AS n FROM generate_series(0, 11) n")
+        world.backup()
+        all_but_one = "ctid NOT IN (SELECT min(ctid) FROM k GROUP BY n)"
+        file, _ = world.undo(accident(world, f"DELETE FROM k WHERE n = 0 OR {all_but_one}"), "")
+        world.sql("INSERT INTO k VALUES (1); DELETE FROM k WHERE n = 2")
+        for _ in range(2):
+            assert not world.apply(file), world.said
+            assert "stay deleted. Keys: (2)" in world.said
+            assert world.sql(rows) == "000111333"
+        shift = "DELETE FROM k WHERE n = 1; UPDATE k SET n = n + 1"
+        file, _ = world.undo(accident(world, shift), "")
+        for _ in range(2):
+            assert not world.apply(file), world.said
+            assert (world.sql(rows), "WARNING" in world.said) == ("000111333", False)
+        one = "UPDATE k SET n = 7 WHERE ctid = (SELECT min(ctid) FROM k WHERE n = 3)"
+        file, _ = world.undo(accident(world, one), "")
+        world.sql("UPDATE k SET n = 8 WHERE n = 7")
+        assert not world.apply(file)
+        assert "without a key. Keys: (3)" in world.said
+
+
+def unique_values_move_back_unseen_by_triggers():
+    rows = "SELECT string_agg(m::text, ' ' ORDER BY id) FROM m"
+    with single() as world:
+        world.sql(f"""{TABLE}; CREATE TABLE m (id int PRIMARY KEY, place int NOT NULL UNIQUE
+              CHECK (place > 0), email text NOT NULL CHECK (email LIKE '%@%'), main bool NOT NULL);
+            CREATE UNIQUE INDEX ON m (lower(email)); CREATE UNIQUE INDEX ON m ((1)) WHERE main;
+            INSERT INTO m VALUES (1, 1, 'a@x', true), (2, 2, 'b@x', false), (3, 3, 'c@x', false);
+            CREATE FUNCTION log() RETURNS trigger LANGUAGE plpgsql AS
+              'BEGIN RAISE WARNING ''saw %'', new.email; RETURN new; END';
+            CREATE TRIGGER log BEFORE UPDATE ON m FOR EACH ROW EXECUTE FUNCTION log()""")
+        world.backup()
+        before = world.sql(rows)
+        moves = """DELETE FROM m WHERE id = 3; UPDATE m SET place = place + 9, main = false;
+            UPDATE m SET place = 3 - id, main = id = 2, email = id || '@x';
+            UPDATE m SET email = CASE id WHEN 1 THEN 'C@x' ELSE 'a@x' END"""
+        file, _ = world.undo(accident(world, moves), "on")
+        skips = """CREATE OR REPLACE FUNCTION log() RETURNS trigger LANGUAGE plpgsql
+            AS 'BEGIN RETURN NULL; END';"""
+        said = world.apply(f"BEGIN; {skips}\n".encode() + _as_owner(file))
+        assert "from being restored" in said, said
+        assert not world.apply(file), world.said
+        assert (world.sql(rows), world.said.count("saw ")) == (before, 2)
+        assert world.sql("SELECT tgenabled FROM pg_trigger WHERE tgname = 'log'") == "O"
+
+
+def _as_owner(file):
+    """Stay in the session, and so in its transaction."""
+    return file.replace(b"\\if :must_log_in", b"\\if off")
+
+
+def every_conflict_is_listed_with_its_column_and_values():
+    with single() as world:
+        world.sql(f"{TABLE}; ALTER TABLE t ADD touched int DEFAULT 0")
+        world.backup()
+        file, _ = world.undo(accident(world, "UPDATE t SET v = 'b', touched = 1 WHERE id > 0"), "")
+        world.sql("UPDATE t SET touched = 2 WHERE id < 61; UPDATE t SET v = NULL WHERE id > 970")
+        assert not world.apply(b"\\set check_only on\n\\set list_conflicts on\n" + file)
+        assert "By column: touched 60, v 30." in world.said
+        assert all(f"public.t,({n}),v,changed,a,b,\n" in world.said for n in range(971, 1001))
+
+
+def undo_is_offered_unless_the_wal_speaks_against_it():
+    offers = {
+        "UPDATE t SET v = 'b'; CREATE INDEX ON t (v); ALTER TABLE t ADD w int": True,
+        "UPDATE p SET id = id + 1": True,
+        "SAVEPOINT s; UPDATE p SET id = 0": False,
+        "UPDATE t SET w = 1; ALTER TABLE t RENAME v TO x": False,
+        "DELETE FROM t WHERE id = 1; SELECT FROM lo_unlink(7777)": False,
+        "DELETE FROM p; TRUNCATE p": False,
+    }
+    with single(wal_level="logical") as world:
+        world.sql(f"""{TABLE}; CREATE TABLE p (id int) PARTITION BY LIST (id);
+            CREATE TABLE p0 PARTITION OF p FOR VALUES IN (0);
+            CREATE TABLE p1 PARTITION OF p DEFAULT; INSERT INTO p VALUES (1);
+            SELECT lo_create(7777)""")
+        world.backup()
+        for text, is_offered in offers.items():
+            xid = accident(world, text)
+            (found,) = (each for each in world.scan().transactions() if each.xid == xid)
+            assert found.undoable == (not world.undo(xid, "")[1]) == is_offered, text
+
+
+def a_prepared_transaction_does_not_block_the_past():
+    with single() as world:
+        world.sql(TABLE)
+        world.backup()
+        xid = world.sql("""BEGIN; DELETE FROM t; ALTER TABLE t ADD w int;
+            SELECT pg_current_xact_id(); PREPARE TRANSACTION 'a'""")
+        world.sql("CREATE TABLE later (); COMMIT PREPARED 'a'")
+        assert not world.apply(world.undo(int(xid), "")[0])
+        assert "defaults of the columns added since: w." in world.said
+        assert world.sql("SELECT count(*) FROM t") == "1000"
+
+
 def an_owners_code_never_runs_as_the_superuser():
     with single() as world:
         world.sql(f"""{TABLE}; CREATE FUNCTION trap(name, name) RETURNS bool LANGUAGE plpgsql
@@ -203,6 +301,11 @@ CASES = (
     a_later_write_of_the_same_value_is_kept_or_named,
     updates_are_undone_although_every_deleted_row_is_back,
     a_list_that_is_cut_counts_the_rest_and_hides_no_delete_among_updates,
+    identical_rows_come_back_in_their_earlier_number,
+    unique_values_move_back_unseen_by_triggers,
+    every_conflict_is_listed_with_its_column_and_values,
+    undo_is_offered_unless_the_wal_speaks_against_it,
+    a_prepared_transaction_does_not_block_the_past,
     an_owners_code_never_runs_as_the_superuser,
     other_encodings_keep_their_bytes,
     a_confined_server_cannot_connect_anywhere,

@@ -56,6 +56,7 @@ class Story:
         accidents = self._accidents()
         self.name = [*accidents][self.seed % len(accidents)]
         self.accident = accidents[self.name]
+        self.is_prepared &= self.name != "temporary table"
 
     def _columns(self, table):
         kinds = self.random.sample([*TYPES], self.random.randint(1, 4))
@@ -102,7 +103,7 @@ CREATE TABLE notes ({self._columns("notes")}, id int NOT NULL UNIQUE,
   customer int REFERENCES customers ON DELETE SET NULL);
 CREATE TABLE {ODD} ({self._columns(ODD)}, {ODD} int PRIMARY KEY);
 CREATE TABLE heir (PRIMARY KEY ({ODD})) INHERITS ({ODD});
-CREATE TABLE keyless AS SELECT n FROM generate_series(1, 9) n;
+CREATE TABLE keyless ({self._columns("keyless")}); {self.insert("keyless", 1, 20)}
 CREATE TABLE totals (n int PRIMARY KEY, items int); CREATE TABLE outbox (n serial, who text);
 {self.insert("customers", 1, 30, email="n || '@example.org'")}
 {self.insert("orders", 1, 90, id=key, customer="n % 30 + 1")}
@@ -123,6 +124,7 @@ ALTER TABLE orders ADD added int DEFAULT 7; INSERT INTO totals VALUES (1, 200);
         upsert = (
             self.insert("notes", 55, 70, id="n")[:-1] + " ON CONFLICT (id) DO UPDATE SET v = 3;"
         )
+        other_table = self.random.choice(["DELETE FROM log;", "CLUSTER heir USING heir_pkey;"])
         mixed = [cascade, notes, orders, update("items"), update("customers"), update(ODD)]
         return {
             "cascade": Accident(cascade, "deleted items"),
@@ -131,7 +133,9 @@ ALTER TABLE orders ADD added int DEFAULT 7; INSERT INTO totals VALUES (1, 200);
                 f"{savepoints} SAVEPOINT t; DELETE FROM notes; ROLLBACK TO t;", "deleted items"
             ),
             "mixed": Accident("".join(self.random.sample(mixed, 6)), "deleted notes"),
-            "truncate": Accident("TRUNCATE notes RESTART IDENTITY;", "truncated notes", "DDL"),
+            "truncate": Accident(
+                "TRUNCATE notes RESTART IDENTITY;", "truncated notes", "truncated"
+            ),
             "no WHERE": Accident("DELETE FROM customers;", "deleted customers"),
             "partitions": Accident(f"UPDATE items SET v = 1; {update('items')}", "updated items"),
             "multixact": Accident(
@@ -173,10 +177,38 @@ ALTER TABLE orders ADD added int DEFAULT 7; INSERT INTO totals VALUES (1, 200);
                 "UPDATE notes SET id = id - 1;", "updated notes", "primary key"
             ),
             "moved": Accident("UPDATE items SET part = 0;", "deleted items", "between partitions"),
-            "no key": Accident("DELETE FROM keyless;", "deleted keyless", "no primary key"),
+            "no key": Accident(
+                f"DELETE FROM keyless WHERE {some}; {update('keyless')} UPDATE keyless SET v = 3;",
+                "deleted keyless",
+                later=update("keyless"),
+            ),
             "rewrite": Accident(rewrite + notes, "altered notes", " it "),
-            "drop": Accident("DROP TABLE heir;", "dropped heir", "DDL"),
+            "drop": Accident("DROP TABLE heir;", "dropped heir", "dropped"),
             "drop column": Accident("ALTER TABLE notes DROP w;", "altered notes", "DDL"),
+            "migration": Accident(
+                f"ALTER TABLE notes ADD extra int; {update('notes')} {notes}"
+                "CREATE INDEX ON notes (v); CREATE TABLE log (n int PRIMARY KEY);"
+                f"INSERT INTO log VALUES (1); {other_table} {orders}",
+                "deleted notes",
+            ),
+            "temporary table": Accident(
+                f"CREATE TEMP TABLE x ON COMMIT DROP AS SELECT n FROM notes WHERE {some};"
+                "DELETE FROM notes USING x WHERE notes.n = x.n;",
+                "deleted notes",
+            ),
+            "added since": Accident(
+                notes + update("notes"), "deleted notes", later="ALTER TABLE notes ADD extra int;"
+            ),
+            "merged": Accident(
+                "DELETE FROM customers WHERE n < 5;"
+                "UPDATE customers SET email = n - 4 || '@example.org' WHERE n < 9;",
+                "deleted customers",
+            ),
+            "swapped": Accident(
+                "UPDATE customers SET email = n;"
+                "UPDATE customers SET email = 31 - n || '@example.org', v = 4;",
+                "updated customers",
+            ),
         }
 
     def later_writes(self):

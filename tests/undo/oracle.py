@@ -48,8 +48,8 @@ def merged(before, after, live):
         for n, old in rows.items():
             new, now = after[table].get(n), result[table].get(n)
             if new is None:
-                result[table][n] = old
-            elif now is not None and not _is_written_again(new, now):
+                result[table][n] = dict.fromkeys(next(iter(live[table].values()), ()), "()") | old
+            elif now is not None and not _is_kept(table, old, new, now):
                 now |= {column: old[column] for column in old if now[column] == new[column]}
     return result
 
@@ -58,8 +58,10 @@ def _values(row):
     return row and {column: value for column, value in row.items() if column != "xmin"}
 
 
-def _is_written_again(new, now):
-    return now["xmin"] != new["xmin"] and _values(now) == _values(new)
+def _is_kept(table, old, new, now):
+    """A later write keeps the whole row if it has no key, or if the write changed nothing."""
+    is_same = now.keys() == old.keys() and _values(now) == _values(new)
+    return now["xmin"] != new["xmin"] and (is_same or table == "keyless")
 
 
 def play(story, world):

@@ -37,6 +37,8 @@ _END = re.compile(rf"{_HEAD}(COMMIT|ABORT)(?:_PREPARED (\d+):)? (.{{26}}) UTC(.*
 _DROP_DATABASE = re.compile(
     r"tx: +(\d+), lsn: (\S+), prev \S+ desc: (?:DROP dir \d+/(\d+)|INPLACE .* rel 1664/0/)"
 )
+# XLH_DELETE_IS_PARTITION_MOVE
+_MOVE = re.compile(r"tx: +(\d+), lsn: [^:]+: DELETE [^#]*flags: 0x1")
 _KINDS = {"v": "view", "m": "view", "i": "index", "I": "index", "S": "sequence"}
 _KINDS |= dict.fromkeys("rpf", "table")
 _ACTIONS = {"D": "deleted", "U": "updated"}
@@ -51,6 +53,7 @@ class _Commit(NamedTuple):
     counts: Counts
     ddl: tuple[TableChange, ...] = ()
     before: str = ""
+    needs_dump: bool = False
 
 
 def first_needed(wal: Wal, start: int) -> int:
@@ -94,6 +97,8 @@ class Scan:
         # How many transactions without DDL there were, by the keys of their counts.
         self._totals = Counter[tuple[tuple[str, str], ...]]()
         self._with_ddl: list[_Commit] = []
+        # Open transactions that moved rows between partitions, or changed existing columns.
+        self._inexact: set[str] = set()
         self._dropped: dict[str, tuple[str, str]] = {}
         self._invalidated, self._is_over = "", False
         self.gaps: set[int] = set()
@@ -127,6 +132,8 @@ class Scan:
 
     def _count(self, text: str) -> str:
         """Count the deletes and updates, and return the text without them."""
+        if "flags: 0x1" in text:
+            self._inexact.update(_MOVE.findall(text))
         first = self._run.search(text, 0, _SAMPLE_CHARS)
         if first and (uniform := _uniform_counts(text, xid=first[1], block=first[3])):
             counts = self._counts[first[1].lstrip()]
@@ -151,11 +158,14 @@ class Scan:
 
     def _end(self, xid: str, kind: str, at: str, details: str) -> None:
         counts, changed = self._counts.pop(xid, {}), tuple[TableChange, ...]()
+        others = subtransactions(details) if details else ()
         if details or xid in self._locks:
-            others = subtransactions(details)
             for key, rows in (i for each in others for i in self._counts.pop(each, {}).items()):
                 counts[key] = counts.get(key, 0) + rows
             changed = tuple(self._ddl((xid, *others), counts, details))
+        needs_dump = bool(self._inexact) and not self._inexact.isdisjoint((xid, *others))
+        if needs_dump:
+            self._inexact.difference_update((xid, *others))
         if kind != "COMMIT" or not self._since <= at <= self._until:
             self._is_over = self._is_over or at > self._until
             return
@@ -164,11 +174,11 @@ class Scan:
             gone = TableChange("dropped", "", database, kind="database")
             self._with_ddl.append(_Commit(0, at, xid, {}, (gone,), before))
         elif changed:
-            self._with_ddl.append(_Commit(0, at, xid, counts, changed))
+            self._with_ddl.append(_Commit(0, at, xid, counts, changed, "", needs_dump))
         elif counts:
-            self._rank(xid, at, counts)
+            self._rank(xid, at, counts, needs_dump)
 
-    def _rank(self, xid: str, at: str, counts: Counts) -> None:
+    def _rank(self, xid: str, at: str, counts: Counts, needs_dump: bool) -> None:
         total = 0
         for (_, file), rows in counts.items():
             if file not in self._hidden:
@@ -177,9 +187,9 @@ class Scan:
         for key in counts:
             largest = self._largest[key]
             if len(largest) < self._limit:
-                heapq.heappush(largest, _Commit(total, at, xid, counts))
+                heapq.heappush(largest, _Commit(total, at, xid, counts, (), "", needs_dump))
             elif (total, at) > largest[0]:
-                heapq.heapreplace(largest, _Commit(total, at, xid, counts))
+                heapq.heapreplace(largest, _Commit(total, at, xid, counts, (), "", needs_dump))
 
     def _ddl(self, xids: tuple[str, ...], counts: Counts, details: str) -> Iterator[TableChange]:
         edits = [edit for xid in xids for edit in self._classes.edits.pop(xid, ())]
@@ -191,7 +201,10 @@ class Scan:
         # ANALYZE and REINDEX invalidate a table too, and VACUUM may also lock it.
         is_ddl = any(name not in ("pg_class", "pg_index") for _, name in catalogs)
         touched = invalidated if is_ddl else invalidated & locks - _vacuumed(details, locks)
-        found = ddl.actions(edits, touched, changes_columns=("U", "pg_attribute") in catalogs)
+        changes_columns = ("U", "pg_attribute") in catalogs
+        if changes_columns or any(name.startswith("pg_largeobject") for _, name in catalogs):
+            self._inexact.add(xids[0])
+        found = ddl.actions(edits, touched, changes_columns=changes_columns)
         named = ((a, self._classes.by_oid.get(oid) or self._live.get(oid)) for a, oid in found)
         changes = [self._change(action, r) for action, r in named if r and _is_listed(r)]
         # Indexes and sequences go with their table.
@@ -254,9 +267,11 @@ class Scan:
         if not any(not table or c.matches(table) or c.kind in ("file", "database") for c in wanted):
             return None
         at = datetime.fromisoformat(f"{commit.at}Z").timestamp()
-        return Transaction(
-            int(commit.xid), at, commit.before or f"before:{commit.xid}", (*changes,)
-        )
+        loses_table = any(c.kind == "table" and c.action != "altered" for c in commit.ddl)
+        has_rows = any(c.rows is not None for c in changes)
+        before = commit.before or f"before:{commit.xid}"
+        undoable = has_rows and not (commit.needs_dump or loses_table)
+        return Transaction(int(commit.xid), at, before, (*changes,), undoable)
 
 
 def _deletes(transaction: Transaction) -> bool:

@@ -11,17 +11,18 @@ from pgha.commands.dump import dump_options
 from pgha.commands.postgres import quote_literal
 from pgha.node.errors import Failed, Refused
 from pgha.node.postgres.private_server import PrivateServer
-from pgha.node.undo.reader import login
+from pgha.node.undo.reader import LOCK_TIMEOUT, login, release_locks
 from pgha.node.undo.workspace import FRAME_BYTES
 from pgha.programs import contents
 
 
-def notes(server: PrivateServer, database: str) -> list[str]:
-    """Say what a dump will be missing. Raises Refused if the database is not there."""
+def prepare(server: PrivateServer, database: str) -> list[str]:
+    """Free its tables, and say what a dump will be missing. Raises Refused if it is not there."""
     valid = f"datname = {quote_literal(database)} AND datconnlimit <> -2"
     if server.sql(f"SELECT count(*) FROM pg_database WHERE {valid};", "postgres") == ["0"]:
         why = f"The database {database} did not exist at that time, or was being dropped."
         raise Refused("nothing", why)
+    release_locks(server, database)
     found = contents.read_database(server.sql, {"name": database, "locales": ()})["unlogged"]
     unlogged = ", ".join(f"{t['schema']}.{t['name']}" for t in found if not t["is_sequence"])
     return [f"Unlogged tables have no rows in a backup: {unlogged}."] * bool(unlogged)
@@ -31,7 +32,7 @@ def dump(
     server: PrivateServer, database: str, tables: Sequence[str], plain: bool
 ) -> Iterator[bytes]:
     """Yield the dump. Raises Failed at its end."""
-    words = ("pg_dump", *dump_options(tables, plain=plain))
+    words = ("pg_dump", f"--lock-wait-timeout={LOCK_TIMEOUT}", *dump_options(tables, plain=plain))
     env = login(server, server.user, database, session.options(dumps=True))
     with (
         tempfile.TemporaryFile("w+", errors="replace") as said,

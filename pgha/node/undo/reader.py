@@ -14,12 +14,15 @@ from pgha.commands import session
 from pgha.node.errors import Failed
 from pgha.node.postgres.private_server import PORT, PrivateServer
 
+LOCK_TIMEOUT = "30s"
 _GRANT = """CREATE ROLE {role} LOGIN BYPASSRLS IN ROLE pg_read_all_data;
 SELECT format('GRANT CONNECT, TEMPORARY ON DATABASE %I TO {role}', datname),
   format('ALTER DATABASE %I CONNECTION LIMIT -1', datname),
   format('ALTER DATABASE %I RESET ALL', datname)
 FROM pg_database WHERE oid = {database} \\gexec
 SELECT datname FROM pg_database WHERE oid = {database};"""
+_ROLL_BACK = """SELECT format('ROLLBACK PREPARED %L', gid) FROM pg_prepared_xacts
+WHERE database = current_database() \\gexec"""
 
 
 def login(server: PrivateServer, user: str, database: str, options: str) -> dict[str, str]:
@@ -28,26 +31,38 @@ def login(server: PrivateServer, user: str, database: str, options: str) -> dict
     return session.environment({**where, "PGUSER": user, "PGOPTIONS": options})
 
 
+def release_locks(server: PrivateServer, database: str) -> None:
+    """Roll back the database's prepared transactions, which would keep their locks for ever."""
+    _psql(_ROLL_BACK, login(server, server.user, database, session.options()), server.place)
+
+
 class Reader:
     """database: its OID. place: the directory for the files that scripts name. Raises Failed."""
 
     def __init__(self, server: PrivateServer, database: int, place: Path) -> None:
         role, self._place = f"pgha_reader_{secrets.token_hex(4)}", place
         self._env = login(server, server.user, "postgres", session.options())
-        name = self.run(_GRANT.format(role=role, database=database))
-        options = session.options(superuser=False, work_mem="16MB", lc_monetary="C")
-        self._env = login(server, role, name.removesuffix("\n"), options)
+        name = self.run(_GRANT.format(role=role, database=database)).removesuffix("\n")
+        release_locks(server, name)
+        options = session.options(
+            superuser=False, work_mem="16MB", lc_monetary="C", lock_timeout=LOCK_TIMEOUT
+        )
+        self._env = login(server, role, name, options)
 
     def run(self, script: str) -> str:
         """Run a psql script. Bytes that are not UTF-8 pass through as surrogates. Raises Failed."""
-        done = subprocess.run(
-            ("psql", "-XAtq", "--set=ON_ERROR_STOP=1"),
-            input=script.encode(errors="surrogateescape"),
-            capture_output=True,
-            cwd=self._place,
-            env=self._env,
-        )
-        if done.returncode:
-            why = done.stderr.decode(errors="replace").strip().partition("\n")[0]
-            raise Failed("sql", f"Could not read the restored database: {why}")
-        return done.stdout.decode(errors="surrogateescape")
+        return _psql(script, self._env, self._place)
+
+
+def _psql(script: str, env: dict[str, str], place: Path) -> str:
+    done = subprocess.run(
+        ("psql", "-XAtq", "--set=ON_ERROR_STOP=1"),
+        input=script.encode(errors="surrogateescape"),
+        capture_output=True,
+        cwd=place,
+        env=env,
+    )
+    if done.returncode:
+        why = done.stderr.decode(errors="replace").strip().partition("\n")[0]
+        raise Failed("sql", f"Could not read the restored database: {why}")
+    return done.stdout.decode(errors="surrogateescape")

@@ -61,7 +61,7 @@ class Rows:
     columns: list[str] = field(default_factory=list)
 
     def file(self, kind: str) -> Path:
-        """kind: `deleted`; or `old`, `new` and `stamps`, whose lines correspond."""
+        """kind: `deleted`; `copies`; or `old`, `new` and `stamps`, whose lines correspond."""
         return self.place / f"{self.table.oid}.{kind}"
 
     def count(self, kind: str) -> int:
@@ -99,14 +99,15 @@ def read_accident(wal: Wal, restore: Restore, database: int, xid: int, commit: i
         )
     with restore(commit - 1) as server:
         reader = Reader(server, database, wal.place)
-        found = json.loads(reader.run(tables.query({*versions.changed, *versions.inserted})))
+        files = {*versions.changed, *versions.inserted, *versions.removed}
+        found = json.loads(reader.run(tables.query(files)))
         rows = [Rows(table, wal.place) for table in tables.changed(versions, found)]
         _read_old(reader, rows, versions)
         owners = sorted({each.table.owner for each in rows})
         encoding, role, unlogged = json.loads(reader.run(_FACTS.format(owners)))
     if updated := [each for each in rows if each.count("old")]:
         with restore(commit) as server:
-            Reader(server, database, wal.place).run("".join(map(_new_rows, updated)))
+            _read_new(Reader(server, database, wal.place), updated)
     for each in updated:
         _compare(each)
     if not (rows := [each for each in rows if each.deleted or each.updated]):
@@ -114,8 +115,12 @@ def read_accident(wal: Wal, restore: Restore, database: int, xid: int, commit: i
     notes = [
         f"The undo script does not delete inserted rows ({count:,} in {found[file]['name']})."
         for file, count in versions.inserted.items()
-        if count and tables.is_of_users(found[file])
+        if count and tables.is_of_users(found, file)
     ]
+    if lost := ", ".join(tables.lost_tables(versions, found)):
+        notes.append(f"The undo script does not restore what was dropped or truncated: {lost}.")
+    elif tables.ran_ddl(versions, found):
+        notes.append("The undo script does not undo the transaction's DDL.")
     if unlogged:
         notes.append(
             f"Changes to unlogged tables are not in the WAL and cannot be undone: {unlogged}."
@@ -132,6 +137,14 @@ def _read_old(reader: Reader, rows: Sequence[Rows], versions: Versions) -> None:
             raise Inexact(f"some rows of {each.table.name} are missing from the restored backup")
 
 
+def _read_new(reader: Reader, rows: Sequence[Rows]) -> None:
+    answers = reader.run("".join(tables.is_unchanged(each.table) for each in rows)).split()
+    for each, answer in zip(rows, answers, strict=True):
+        if answer != "t":
+            raise Inexact(f"it changed the name, columns, key or owner of {each.table.name}")
+    reader.run("".join(map(_new_rows, rows)))
+
+
 def _old_rows(rows: Rows) -> str:
     table = rows.table
     source = (
@@ -140,10 +153,21 @@ def _old_rows(rows: Rows) -> str:
     updated = f"{source} WHERE c.last IS NOT NULL ORDER BY c.last"
     return (
         _export(rows, "deleted", f"{source} WHERE c.last IS NULL ORDER BY c.first")
+        + ("" if table.key else _copies(rows))
         + _export(rows, "old", updated)
         + f"COPY (SELECT c.last {updated}) TO STDOUT \\g {rows.file('ctids').name}\n"
         + f"SELECT count(*) FROM chains WHERE file = '{table.file}';\n"
     )
+
+
+def _copies(rows: Rows) -> str:
+    """Without a key, a deleted row may have had identical copies that were not deleted."""
+    table = rows.table
+    return f"""COPY (SELECT {table.digest()}, count(*) - count(c.first) FROM ONLY {table.name} t
+  LEFT JOIN chains c ON t.ctid = c.first AND c.file = '{table.file}'
+  GROUP BY 1 HAVING bool_or(c.first IS NOT NULL AND c.last IS NULL) AND count(*) > count(c.first)
+) TO STDOUT \\g {rows.file("copies").name}
+"""
 
 
 def _new_rows(rows: Rows) -> str:
@@ -151,7 +175,7 @@ def _new_rows(rows: Rows) -> str:
     return (
         f"CREATE TEMP TABLE ctids (last tid);\n\\copy ctids FROM '{rows.file('ctids').name}'\n"
         f"ANALYZE ctids;\n{_export(rows, 'new', source)}"
-        f"COPY (SELECT t.xmin, {rows.table.digest} {source}) TO STDOUT"
+        f"COPY (SELECT t.xmin, {rows.table.digest()} {source}) TO STDOUT"
         f" \\g {rows.file('stamps').name}\nDROP TABLE ctids;\n"
     )
 

@@ -16,6 +16,11 @@
 \else
 \set check_only off
 \endif
+-- on: print every conflict as CSV.
+\if :{?list_conflicts}
+\else
+\set list_conflicts off
+\endif
 
 \set ON_ERROR_STOP on
 \set ON_ERROR_ROLLBACK off
@@ -58,11 +63,14 @@ SELECT concat_ws(', ', 'pg_catalog', nullif(:'search_path', '')) AS usual_path \
 
 -- 1. The tables must be what they were.
 
-CREATE TEMP TABLE undo_tables
-  (name text, oid oid, file oid, inserts bool, updates bool, definition text) ON COMMIT DROP;
+CREATE TEMP TABLE undo_tables (name text, oid oid, file oid, width int, inserts bool, updates bool,
+  definition text, added text) ON COMMIT DROP;
 INSERT INTO undo_tables VALUES
 @tables;
-CREATE TEMP TABLE undo_conflicts (oid oid, problem text, key text) ON COMMIT DROP;
+CREATE TEMP TABLE undo_conflicts
+  (oid oid, key text, problem text, field text, before text, after text, now text) ON COMMIT DROP;
+CREATE TEMP TABLE undo_movable
+  (oid oid, field text, after text, due text, wanted text, is_moved bool) ON COMMIT DROP;
 CREATE TEMP TABLE undo_afterwards (statement text) ON COMMIT DROP;
 
 DO $$ DECLARE t record; present text; BEGIN
@@ -77,6 +85,12 @@ FOR t IN TABLE undo_tables LOOP
   IF present IS DISTINCT FROM t.definition THEN
     RAISE '% has been altered since', t.name
       USING ERRCODE = '@changed', DETAIL = format(E'Then: %s\nNow: %s', t.definition, present);
+  END IF;
+  SELECT string_agg(quote_ident(attname), ', ') INTO present FROM pg_attribute
+  WHERE attrelid = t.oid AND attnum > t.width AND NOT attisdropped;
+  UPDATE undo_tables SET added = present WHERE oid = t.oid;
+  IF t.inserts AND present IS NOT NULL THEN
+    RAISE WARNING '%: restored rows get the defaults of the columns added since: %.', t.name, present;
   END IF;
   IF pg_relation_filenode(t.oid) <> t.file THEN
     RAISE WARNING '% has been rewritten or truncated since. %', t.name,
@@ -113,7 +127,7 @@ BEGIN
 END $$;
 
 -- 2. The rows. For an update: the key, then each column before and after the transaction,
--- then the xmin and a digest of the version that it left.
+-- then the xmin and a digest of the version that it left. Without a key, all columns stand for it.
 
 SELECT set_config('search_path', :'usual_path', true) \gset
 @rows
@@ -129,25 +143,34 @@ SET LOCAL bytea_output = hex;
 \if :check_only
 \else
 @lock\endif
-@compare_deleted
+@locate@compare_deleted
 -- If triggers have fired for these rows before, their counters must not be set back as well.
 SELECT :'triggers' = 'on' AND EXISTS (TABLE undo_triggers) AND @all_back AS is_repeated \gset
 @compare_updated
 SELECT set_config('TimeZone', :'zone', true) AS zone, set_config('DateStyle', :'dates', true) AS dates,
   set_config('bytea_output', :'bytes', true) AS bytes \gset
 
+\if :list_conflicts
+COPY (SELECT name AS "table", key, field AS "column", problem, before, after, now
+  FROM undo_tables JOIN undo_conflicts USING (oid) ORDER BY 1, 3, 2) TO STDOUT (FORMAT csv, HEADER);
+\endif
 DO $$ DECLARE c record; message text; BEGIN
-FOR c IN SELECT name, problem, count(*), string_agg(key, ' ') FILTER (WHERE n <= 20) AS keys
-  FROM undo_tables JOIN (SELECT *, row_number() OVER (PARTITION BY oid, problem) AS n
-    FROM undo_conflicts) numbered USING (oid) GROUP BY 1, 2 ORDER BY 1, 2
+FOR c IN SELECT * FROM undo_tables
+  JOIN (SELECT oid, problem, count(*), string_agg(key, ' ') FILTER (WHERE n <= 20) AS keys
+    FROM (SELECT oid, problem, key, row_number() OVER (PARTITION BY oid, problem) AS n
+      FROM undo_conflicts GROUP BY 1, 2, 3) numbered GROUP BY 1, 2) by_row USING (oid)
+  LEFT JOIN (SELECT oid, problem, string_agg(field || ' ' || n, ', ' ORDER BY field) AS fields
+    FROM (SELECT oid, problem, field, count(*) AS n FROM undo_conflicts GROUP BY 1, 2, 3) counted
+    GROUP BY 1, 2) by_column USING (oid, problem) ORDER BY name, problem
 LOOP
-  message := format('%s: %s %s %s. Keys: %s%s', c.name, c.count,
+  message := format('%s: %s %s %s. Keys: %s%s%s', c.name, c.count,
     CASE c.count WHEN 1 THEN 'row' ELSE 'rows' END, CASE c.problem
       WHEN 'taken' THEN 'cannot be restored, because a different row has the same key'
       WHEN 'gone' THEN 'deleted since will stay deleted'
+      WHEN 'lost' THEN 'written or deleted since cannot be found without a key'
       WHEN 'written' THEN 'written since, perhaps with the same value on purpose, will be restored'
       ELSE 'changed again since will keep the later value' END,
-    c.keys, CASE WHEN c.count > 20 THEN ' ...' END);
+    c.keys, CASE WHEN c.count > 20 THEN ' ...' END, ' By column: ' || c.fields || '.');
   IF c.problem = 'taken' AND NOT current_setting('pgha.check_only')::bool THEN
     RAISE '%', message USING HINT = 'Remove those rows from the table, or from this file.';
   END IF;
@@ -157,7 +180,10 @@ END $$;
 
 \if :check_only
 ROLLBACK;
+\if :list_conflicts
+\else
 \echo 'Nothing was changed.'
+\endif
 \quit
 \endif
 
@@ -171,7 +197,53 @@ FOR t IN SELECT * FROM undo_triggers WHERE current_setting('pgha.triggers') = 'o
 END LOOP;
 END $$;
 
+-- A unique index is checked row by row. So a row whose value another one needs gives it up first,
+-- for the first temporary value that its constraints accept. No trigger sees that. If there is
+-- none, the restore is tried without, and fails on a duplicate.
+@movable
+DELETE FROM undo_movable m WHERE NOT EXISTS (SELECT FROM pg_attribute a
+  WHERE attrelid = m.oid AND quote_ident(attname) = m.field
+    AND EXISTS (SELECT FROM pg_index i
+      WHERE indrelid = m.oid AND (indisunique OR indisexclusion) AND indimmediate
+        AND (attnum = ANY (indkey) OR EXISTS (SELECT FROM pg_depend WHERE objid = indexrelid
+          AND classid = 'pg_class'::regclass AND refobjid = m.oid AND refobjsubid = attnum)))
+    AND NOT EXISTS (SELECT FROM pg_constraint WHERE confrelid = m.oid AND attnum = ANY (confkey)));
+
 SELECT set_config('search_path', :'usual_path', true) \gset
+SET CONSTRAINTS ALL IMMEDIATE;
+DO $$ DECLARE m record; t record; in_the_way text; is_needed bool; value text; BEGIN
+FOR m IN SELECT v.*, v.ctid AS line, name FROM undo_movable v JOIN undo_tables USING (oid) LOOP
+  in_the_way := format('%s AND lower(ROW(u.%s)::text) IN
+    (SELECT lower(ROW(value)::text) FROM (%s) w)', m.due, m.after, m.wanted);
+  EXECUTE format('SELECT EXISTS (SELECT FROM ONLY %s t, pg_temp.updated_%s u WHERE %s)',
+    m.name, m.oid, in_the_way) INTO is_needed;
+  CONTINUE WHEN NOT is_needed;
+  FOREACH value IN ARRAY ARRAY['NULL', 'false', 'true',
+    '(SELECT max(value) FROM (%3$s UNION ALL SELECT %1$s FROM %2$s) w) + f.n',
+    'f.n || ''~'' || t.%1$s', 'gen_random_uuid()', 'to_hex(f.n)', '-f.n']
+  LOOP BEGIN
+    FOR t IN SELECT * FROM undo_triggers WHERE name = m.name LOOP
+      EXECUTE format('ALTER TABLE ONLY %s DISABLE TRIGGER %I', t.name, t.tgname);
+    END LOOP;
+    EXECUTE format('WITH moved AS (UPDATE ONLY %1$s t SET %2$s = %3$s FROM pg_temp.updated_%4$s u,
+        (SELECT ctid AS line, row_number() OVER ()::int AS n FROM pg_temp.updated_%4$s) f
+        WHERE u.ctid = f.line AND %5$s RETURNING f.line, t.%2$s AS value)
+      UPDATE pg_temp.updated_%4$s u SET %6$s = value, is_moved = true FROM moved WHERE u.ctid = line',
+      m.name, m.field, format(value, m.field, m.name, m.wanted), m.oid, in_the_way, m.after);
+    FOR t IN SELECT * FROM undo_triggers
+      WHERE name = m.name AND current_setting('pgha.triggers') = 'on'
+    LOOP
+      EXECUTE format('ALTER TABLE ONLY %s ENABLE %s TRIGGER %I',
+        t.name, CASE t.tgenabled WHEN 'A' THEN 'ALWAYS' END, t.tgname);
+    END LOOP;
+    UPDATE undo_movable SET is_moved = true WHERE ctid = m.line;
+    EXIT;
+  EXCEPTION WHEN integrity_constraint_violation OR data_exception OR datatype_mismatch
+    OR undefined_function THEN CONTINUE;
+  END; END LOOP;
+END LOOP;
+END $$;
+
 SET CONSTRAINTS ALL DEFERRED;
 @restore
 SET CONSTRAINTS ALL IMMEDIATE;
@@ -181,8 +253,17 @@ SET LOCAL search_path = pg_catalog, pg_temp;
 
 TRUNCATE undo_conflicts;
 @verify
-DO $$ DECLARE c record; BEGIN
-FOR c IN SELECT name, count(*), min(key) FROM undo_tables JOIN undo_conflicts USING (oid) GROUP BY 1
+DO $$ DECLARE c record; is_left bool; BEGIN
+FOR c IN SELECT * FROM undo_movable JOIN undo_tables USING (oid) WHERE is_moved LOOP
+  EXECUTE format('SELECT EXISTS (SELECT FROM ONLY %s t, updated_%s u WHERE %s)', c.name, c.oid, c.due)
+  INTO is_left;
+  IF is_left THEN
+    RAISE '%: a trigger kept % from being restored', c.name, c.field
+      USING HINT = 'At the top of the file, set "triggers" to off.';
+  END IF;
+END LOOP;
+FOR c IN SELECT name, count(DISTINCT key), min(key) FROM undo_tables JOIN undo_conflicts USING (oid)
+  GROUP BY 1
 LOOP
   RAISE WARNING '%: a trigger or another session changed % of the restored rows, such as %.',
     c.name, c.count, c.min;

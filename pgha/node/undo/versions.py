@@ -24,6 +24,7 @@ _LINE = re.compile(
 )
 _BLOCK = re.compile(r"rel (\S+) blk (\d+)")
 _FIELD = re.compile(r"(off|new_off|flags|ntuples): (\w+)")
+_PATH = re.compile(r"(?:base|pg_tblspc/(\d+)/\S+?)/(\d+)/(\d+)")
 # src/include/access/heapam_xlog.h: XLH_DELETE_IS_SUPER, XLH_DELETE_IS_PARTITION_MOVE
 _SPECULATIVE, _MOVED = 0x08, 0x10
 
@@ -38,10 +39,12 @@ class Inexact(Refused):
 @dataclass
 class Versions:
     """How many it deleted or updated, and how many it inserted, by `TABLESPACE/DATABASE/FILE`. The
-    files are in the order of their first change."""
+    files are in the order of their first change. removed: by the commit; tablespace 0 is the
+    database's default."""
 
     changed: Counter[str] = field(default_factory=Counter)
     inserted: Counter[str] = field(default_factory=Counter)
+    removed: list[str] = field(default_factory=list)
 
 
 def read_versions(wal: Wal, xid: int, commit: int, out: TextIO) -> Versions:
@@ -52,7 +55,7 @@ def read_versions(wal: Wal, xid: int, commit: int, out: TextIO) -> Versions:
     line = "".join(wal.text(commit, "--limit=1"))
     if not line.partition("desc: ")[2].startswith("COMMIT"):
         raise Refused("nothing", f"Transaction {xid} did not commit: there is nothing to undo.")
-    xids, found = {str(xid), *subtransactions(line)}, Versions()
+    xids, found = {str(xid), *subtransactions(line)}, Versions(removed=_removed(line))
     for start in range(floor(commit), wal.begin - 1, -SEGMENT_BYTES):
         part, is_whole = Versions(inserted=found.inserted), False
         for text in wal.text(start, *_MANAGERS):
@@ -62,6 +65,11 @@ def read_versions(wal: Wal, xid: int, commit: int, out: TextIO) -> Versions:
         if is_whole:
             return found
     raise Inexact("it began before the oldest backup")
+
+
+def _removed(commit: str) -> list[str]:
+    found = _PATH.findall("".join(re.findall(r"; rels: ([^;]*)", commit)))
+    return [f"{tablespace or 0}/{database}/{file}" for tablespace, database, file in found]
 
 
 def _ctids(text: str, xids: set[str], found: Versions) -> Iterator[str]:

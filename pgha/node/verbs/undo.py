@@ -15,7 +15,7 @@ def _dump_at(c: verbs.DumpAt) -> verbs.Document:
     with workspace(c.backups) as past:
         past.require_room(c.stop)
         with past.restore(c.stop) as server:
-            notes = dump.notes(server, c.database)
+            notes = dump.prepare(server, c.database)
             send(dump.dump(server, c.database, c.tables, c.plain))
     return {"ok": True, "notes": notes}
 

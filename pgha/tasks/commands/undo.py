@@ -120,13 +120,13 @@ def _described(transaction: Transaction) -> str:
 def _remedy(session: Session, database: str, transaction: Transaction) -> str:
     """Return the command that gets the data back; "" if none was lost."""
     xid, lost = transaction.xid, [c for c in transaction.changes if c.action != "rewrote"]
-    if transaction.only_rows:
+    if transaction.only_rows if transaction.undoable is None else transaction.undoable:
         return _typed(session, "undo", database, str(xid), "--write", f"undo-{xid}.sql")
     # DROP also alters the tables at the other end of its foreign keys.
     tables = [each for each in lost if each.kind not in ("index", "sequence")] or lost
     tables = [each for each in tables if each.action != "altered"] or tables
-    # Only a dropped table's dump can run in the live database.
-    fit = (each.action == "dropped" and each.kind in ("table", "view") for each in tables)
+    # Only a dropped table's dump can run in the live database, and only if its schema is there.
+    fit = (c.action == "dropped" and c.kind in ("table", "view") and c.schema for c in tables)
     named = len(tables) <= 20 and all(fit)
     patterns = dict.fromkeys(each.pattern for each in tables if named)
     flags = (word for pattern in patterns for word in ("--table", pattern))
@@ -184,10 +184,13 @@ def undo(
         printer.quieten()
         run = f"{_typed(session, 'psql', name)} < {shlex.quote(str(made.file))}"
         if json:
-            printer.document({"ok": True, **vars(made), "file": str(made.file), "next": run})
+            files = {"file": str(made.file), "conflicts": made.conflicts and str(made.conflicts)}
+            printer.document({"ok": True, **vars(made), **files, "next": run})
             return made
         for line in (*made.notes, *(f"! {each}" for each in made.warnings)):
             printer.say(line)
+        if made.conflicts:
+            printer.say(f"{made.conflicts} lists every conflict, with its values.")
         if made.file:
             printer.say(f"Wrote {made.file}. Nothing changes until you run it:")
             printer.say(f"→ {run}")
