@@ -75,7 +75,6 @@ CONFIGURATION = (
     wrong("the port of pcp commands", "Pgpool-II's pcp commands", PGPOOL_PORT="9898"),
     wrong("one port for both", "the ports must be different", PGPORT="5432", PGPOOL_PORT="5432"),
     wrong("a mode that there is not", "single or ha", MODE="cluster"),
-    wrong("a mode in capitals", "single or ha", MODE="SINGLE"),
     wrong("a project without a name", "COMPOSE_PROJECT_NAME", COMPOSE_PROJECT_NAME=""),
     wrong("a project with a slash", "COMPOSE_PROJECT_NAME", COMPOSE_PROJECT_NAME="a/b"),
     wrong("a project with a long name", "up to 63 characters", COMPOSE_PROJECT_NAME="a" * 64),

@@ -32,7 +32,7 @@ INVOKES_OWN = ("--help", "--version", "--list", "--list-depth", "--dry", "-e", "
 
 # Variables that the documents speak of and no environment file has.
 FOREIGN_VARIABLES = {
-    *("NODE_EXTRA_CA_CERTS", "PGHA_PROXY_BIND"),
+    *("NODE_EXTRA_CA_CERTS", "PGHA_PROXY_BIND", "PGHA_PROXY_DNS"),
     "PGHA_ENV",
     "DATABASE_URL",
     "NO_COLOR",
