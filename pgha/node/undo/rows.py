@@ -118,7 +118,7 @@ def read_accident(wal: Wal, restore: Restore, database: int, xid: int, commit: i
         if count and tables.is_of_users(found, file)
     ]
     if lost := ", ".join(tables.lost_tables(versions, found)):
-        notes.append(f"The undo script does not restore what was dropped or truncated: {lost}.")
+        notes.append(f"The undo script does not undo the DROP, TRUNCATE or rewrite of {lost}.")
     elif tables.ran_ddl(versions, found):
         notes.append("The undo script does not undo the transaction's DDL.")
     if unlogged:
