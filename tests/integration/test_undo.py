@@ -1,7 +1,9 @@
 """`db.dump --at`, `changes` and `undo` on a cluster."""
 
+import csv
 import signal
 from functools import partial
+from pathlib import Path
 
 import pytest
 
@@ -79,8 +81,31 @@ def test_a_dropped_partitioned_table_comes_back_with_its_rows(cluster, sql, tmp_
     entry, advice = last_advice(cluster, tmp_path, "--table", "orders")
     assert "dropped orders" in entry
     assert (done := cluster.typed(advice)).code == 0, done
-    sql(next(tmp_path.glob("before-*.sql")).read_text())
+    sql(f"BEGIN;\n{next(tmp_path.glob('before-*.sql')).read_text()}COMMIT")
     assert sql("SELECT count(*) FROM orders") == "1203"
+
+
+def test_all_conflicts_go_into_a_file_that_is_never_overwritten_unasked(cluster, sql, tmp_path):
+    sql("CREATE TABLE t (id int PRIMARY KEY, v text)")
+    sql("INSERT INTO t SELECT generate_series(1, 20000), 'a'")
+    xid = sql("BEGIN; UPDATE t SET v = 'b'; SELECT pg_current_xact_id(); COMMIT")
+    sql("UPDATE t SET v = E'c,\\n'")
+    (tmp_path / "undo.conflicts.csv").write_text("notes")
+    made = cluster.inv("undo", "shop", xid, "--write", str(tmp_path / "undo.sql"), "--json").json
+    with Path(made["conflicts"]).open(newline="") as file:
+        header, first, *others = csv.reader(file)
+    assert header == ["table", "key", "column", "problem", "before", "after", "now"]
+    assert (first, len(others)) == (["public.t", "(1)", "v", "changed", "a", "b", "c,\n"], 19999)
+    assert (tmp_path / "undo.conflicts.csv").read_text() == "notes"
+
+
+def test_a_dropped_schema_gets_a_whole_dump_despite_a_prepared_lock(cluster, sql, tmp_path):
+    sql("CREATE SCHEMA north; CREATE TABLE north.t AS SELECT 1; CREATE TABLE other ()")
+    sql("BEGIN; LOCK other; PREPARE TRANSACTION 'a'; DROP SCHEMA north CASCADE")
+    sql("ROLLBACK PREPARED 'a'")
+    _, advice = last_advice(cluster, tmp_path)
+    assert "--table" not in advice
+    assert (done := cluster.typed(advice)).code == 0, done
 
 
 def test_a_dropped_database_comes_back(cluster, sql, tmp_path):

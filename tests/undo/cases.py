@@ -178,6 +178,11 @@ def identical_rows_come_back_in_their_earlier_number():
         world.sql("UPDATE k SET n = 8 WHERE n = 7")
         assert not world.apply(file)
         assert "without a key. Keys: (3)" in world.said
+        world.sql("""CREATE FUNCTION stamp() RETURNS trigger LANGUAGE plpgsql
+              AS 'BEGIN new.n = 9; RETURN new; END';
+            CREATE TRIGGER stamp BEFORE INSERT ON k FOR EACH ROW EXECUTE FUNCTION stamp()""")
+        file, _ = world.undo(accident(world, "DELETE FROM k WHERE n = 8"), "on")
+        assert "a second run would add it again" in world.apply(file)
 
 
 def unique_values_move_back_unseen_by_triggers():

@@ -151,13 +151,25 @@ def update(rows: Rows) -> str:
 def verify(rows: Rows) -> str:
     table, checks = rows.table, []
     if not table.key:
-        return ""
+        deleted = _absent("deleted", table, "unknown", "true") if rows.deleted else ""
+        is_due = "u.place IS NOT NULL"
+        return deleted + (_absent("updated", table, "changed", is_due) if rows.updated else "")
     for name, old, new in changed(rows):
         wrong = f"{_differ(f'u.{old}', f'u.{new}')} AND {_differ(f't.{name}', f'u.{old}')}"
         problem = f"CASE WHEN t.ctid IS NOT NULL AND {wrong} THEN 'changed' END"
         checks.append((name, f"u.{old}", f"u.{new}", problem))
     deleted = _differences(table, "changed", "true") if rows.deleted else ""
     return deleted + (_conflicts("updated", table, checks) if checks else "")
+
+
+def _absent(kind: str, table: Table, problem: str, condition: str) -> str:
+    """Without a key, report the restored rows whose values no row has."""
+    row = _text(*_keys(kind, table))
+    return (
+        f"INSERT INTO undo_conflicts (oid, problem, key) SELECT {table.oid}, '{problem}', {row}\n"
+        f"FROM {kind}_{table.oid} u WHERE {condition} AND NOT EXISTS\n"
+        f"  (SELECT FROM ONLY {table.name} t WHERE {table.digest()} = md5({row}));\n"
+    )
 
 
 def _differences(table: Table, problem: str, condition: str = "t.ctid IS NOT NULL") -> str:

@@ -262,6 +262,10 @@ FOR c IN SELECT * FROM undo_movable JOIN undo_tables USING (oid) WHERE is_moved 
       USING HINT = 'At the top of the file, set "triggers" to off.';
   END IF;
 END LOOP;
+FOR c IN SELECT * FROM undo_tables JOIN undo_conflicts USING (oid) WHERE problem = 'unknown' LOOP
+  RAISE '%: a trigger changed the restored row %. Without a key, a second run would add it again',
+    c.name, c.key USING HINT = 'At the top of the file, set "triggers" to off.';
+END LOOP;
 FOR c IN SELECT name, count(DISTINCT key), min(key) FROM undo_tables JOIN undo_conflicts USING (oid)
   GROUP BY 1
 LOOP
