@@ -225,6 +225,7 @@ class SshStream:
         self._name, self._command = name, command
         self._channel, self._head, self._kill = channel, head, kill
         self._said = self._complaints = b""
+        self._listening = threading.Lock()  # One thread may read while another writes.
         self._begun = time.monotonic()
         channel.settimeout(None)
 
@@ -284,6 +285,7 @@ class SshStream:
 
     def _listen(self) -> None:
         """Take what it says on stderr: unread it would fill the channel, and stop the program."""
-        while self._channel.recv_stderr_ready():
-            said = self._channel.recv_stderr(CHUNK_BYTES)
-            self._complaints = (self._complaints + said)[-KEPT_BYTES:]
+        with self._listening:
+            while self._channel.recv_stderr_ready():
+                said = self._channel.recv_stderr(CHUNK_BYTES)
+                self._complaints = (self._complaints + said)[-KEPT_BYTES:]
