@@ -121,18 +121,20 @@ def repair_advice(state: ClusterState, node: NodeState) -> str:
         if not is_corrupt(other) and other.name not in state.topology.never_primary:
             verify = f"inv verify --node {other.name}"
             return f"{verify}, then inv failover --to {other.name}, then {rebuild}"
-    return _reindex(primary) or f"inv verify --node {node.name}"
+    # `verify` also ends the report of a rebuilt index, which would last until the next scan.
+    return ", then ".join(filter(None, (_reindex(primary), f"inv verify --node {node.name}")))
 
 
 def _reindex(primary: NodeState) -> str:
-    """Return the command that rebuilds a lost index, if only users' indexes are lost."""
+    """Return the command that rebuilds one database's indexes, if only users' ones are lost."""
     files = missing_files(primary)
     names = [
         each.relation.removeprefix("index ") for each in files if each.relation[:6] == "index "
     ]
     if not names or len(names) < len(files) or not all(name.count(".") for name in names):
         return ""
-    sql = shlex.quote(f"REINDEX INDEX {names[0]}")
+    here = (n for n, each in zip(names, files, strict=True) if each.database == files[0].database)
+    sql = shlex.quote("; ".join(f"REINDEX INDEX {name}" for name in dict.fromkeys(here)))
     return f"inv psql --database {shlex.quote(files[0].database)} -c {sql}"
 
 

@@ -85,6 +85,11 @@ class TestOneNode:
         own = ("table", "index", "catalog", DATA)
         assert [case for case in stuck if not case.kind.startswith(own)] == []
 
+    def test_a_lost_index_is_rebuilt(self, one):
+        result = one.suffer(Case("primary", "index", "deleted"))
+        assert not result.manual_step
+        assert "REINDEX INDEX public.settled_pkey" in result.typed[0]
+
     def test_the_manual_step_names_the_file(self, one):
         result = one.suffer(Case("primary", f"{DATA}/global/pg_control", "zeros"))
         assert "global/pg_control is missing or damaged" in result.manual_step
