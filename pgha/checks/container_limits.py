@@ -2,23 +2,52 @@
 
 from __future__ import annotations
 
+from contextlib import ExitStack
+from functools import partial
+
+from pgha.commands import docker
 from pgha.commands.base import Command
-from pgha.commands.docker import HELPER_LABEL
 from pgha.errors import Failed
-from pgha.hosts.host import Host
+from pgha.hosts.host import Host, Result
 from pgha.limits import DOCKER_S
-from pgha.programs.sending import program
 from pgha.protocol.container_limits import ContainerLimits
+
+_UNCHECKED = "Could not check the limits of containers"
+_SYSTEM = ("/bin", "/lib", "/lib64", "/usr")
+_MAIN = "sleep 60 & kill -CONT $! || : > /denied; : > /done; wait"
+_REPORT = r"""until [ -e /done ]; do sleep 0.05; done
+sed -n 's/^Max \(open files\|processes\)  *[0-9a-z]*  *\([0-9a-z]*\).*/\1=\2/p' /proc/1/limits
+for each in /sys/fs/cgroup/pids.max /sys/fs/cgroup/pids/pids.max; do
+    [ ! -r $each ] || echo "processes=$(cat $each)"
+done
+sleep 1 > /dev/null &
+if [ ! -e /denied ] && kill $! && kill -CONT 1; then echo signals=1; else echo signals=0; fi"""
 
 
 def look_at_limits(host: Host, cluster: str, image: str = "") -> ContainerLimits:
-    """Raises Failed if no container would run, Unreachable."""
-    words = (*program("container_limits.sh"), image, f"{HELPER_LABEL}={cluster}")
-    answer = host.run(Command(words), timeout_s=DOCKER_S, check=False)
-    if (found := parse_limits(answer.stdout)) is None:
-        why = " ".join(answer.stderr.split()).rstrip(".") or "the test container printed nothing"
-        raise Failed(f"Could not check the limits of containers: {why}.")
+    """Without an image, the host's own shell runs in an empty one. Each Docker command is sent by
+    itself, since the user may need sudo for it. Raises Failed, Unreachable."""
+    run = partial(host.run, timeout_s=DOCKER_S, check=False)
+    options = ["--detach", "--rm", "--pull=never", "--network=none", "--entrypoint=/bin/sh"]
+    options.append(f"--label={docker.HELPER_LABEL}={cluster}")
+    with ExitStack() as cleanup:
+        if not image:
+            image = _output(run(Command(("docker", "image", "import", "-"), stdin=bytes(1024))))
+            cleanup.callback(run, docker.image_remove(image))
+            for each in run(Command(("ls", "-d", *_SYSTEM))).stdout.split():
+                options.append(f"--mount=type=bind,source={each},target={each},readonly")
+        container = _output(run(Command(("docker", "run", *options, image, "-c", _MAIN))))
+        cleanup.callback(run, docker.remove(container, force=True))
+        text = _output(run(Command(("docker", "exec", container, "/bin/sh", "-c", _REPORT))))
+    if (found := parse_limits(text)) is None:
+        raise Failed(f"{_UNCHECKED}: the test container printed nothing.")
     return found
+
+
+def _output(answer: Result) -> str:
+    if answer.status:
+        raise Failed(f"{_UNCHECKED}: {' '.join(answer.stderr.split()).rstrip('.')}.")
+    return answer.stdout.strip()
 
 
 def parse_limits(text: str) -> ContainerLimits | None:

@@ -99,6 +99,8 @@ def test_who_may_run_docker_alone_by_sudo_needs_no_password(strict: Hosts) -> No
         rule = "ops ALL=(root) NOPASSWD: /usr/bin/docker\n"
         on(STRICT, "sh", "-c", "cat > /etc/sudoers.d/ops", stdin=rule)
         assert "cannot use Docker" not in status(strict)
+        said = strict.cluster.inv("doctor", check=None).stdout
+        assert said.count("enough files and processes") == 3, said
     finally:
         on(STRICT, "cp", "/root/ops", "/etc/sudoers.d/ops")
 
