@@ -10,18 +10,12 @@ from pgha.commands.base import Command
 from pgha.errors import Failed
 from pgha.hosts.host import Host, Result
 from pgha.limits import DOCKER_S
+from pgha.programs.sending import program
 from pgha.protocol.container_limits import ContainerLimits
 
 _UNCHECKED = "Could not check the limits of containers"
 _SYSTEM = ("/bin", "/lib", "/lib64", "/usr")
 _MAIN = "sleep 60 & kill -CONT $! || : > /denied; : > /done; wait"
-_REPORT = r"""until [ -e /done ]; do sleep 0.05; done
-sed -n 's/^Max \(open files\|processes\)  *[0-9a-z]*  *\([0-9a-z]*\).*/\1=\2/p' /proc/1/limits
-for each in /sys/fs/cgroup/pids.max /sys/fs/cgroup/pids/pids.max; do
-    [ ! -r $each ] || echo "processes=$(cat $each)"
-done
-sleep 1 > /dev/null &
-if [ ! -e /denied ] && kill $! && kill -CONT 1; then echo signals=1; else echo signals=0; fi"""
 
 
 def look_at_limits(host: Host, cluster: str, image: str = "") -> ContainerLimits:
@@ -38,7 +32,8 @@ def look_at_limits(host: Host, cluster: str, image: str = "") -> ContainerLimits
                 options.append(f"--mount=type=bind,source={each},target={each},readonly")
         container = _output(run(Command(("docker", "run", *options, image, "-c", _MAIN))))
         cleanup.callback(run, docker.remove(container, force=True))
-        text = _output(run(Command(("docker", "exec", container, "/bin/sh", "-c", _REPORT))))
+        report = Command(("docker", "exec", container, *program("container_limits.sh")))
+        text = _output(run(report))
     if (found := parse_limits(text)) is None:
         raise Failed(f"{_UNCHECKED}: the test container printed nothing.")
     return found
