@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 from itertools import takewhile
 
 from pgha.node import socket_client
-from pgha.node.contents import lost_pages, queries
+from pgha.node.contents import lost_pages, multixacts, queries
 from pgha.node.contents.findings import missing_files
 from pgha.node.errors import Failed, Refused
 from pgha.node.lock import locked
@@ -34,6 +34,7 @@ LOCK_S = 10.0
 # Before a switchover, databases that are locked or slow are skipped after this time.
 BEFORE_SWITCHOVER_S = 10.0
 LOST_PAGES = "has lost its pages"
+NEEDED_AT_START = "is needed to start as a primary"
 # undefined_file, data_corrupted, index_corrupted
 _DAMAGE = ("58P01", "XX001", "XX002")
 
@@ -156,7 +157,13 @@ def scan(run: queries.QueryRunner, database: DatabaseDirectory) -> Scan:
         absent = [file for file in expected_files(listed, size_of) if size_of(file) is None]
         blank = describe_missing(run, database.name, lost_pages.files_with_lost_pages(run, listed))
         lost = (replace(each, error=LOST_PAGES) for each in blank)
-        return Scan((*describe_missing(run, database.name, absent), *lost), listed)
+        shared = multixacts.lost_files(run) if database.name == HOME_DATABASE else ()
+        missing = (
+            *describe_missing(run, database.name, absent),
+            *lost,
+            *(MissingFile(HOME_DATABASE, path, error=NEEDED_AT_START) for path in shared),
+        )
+        return Scan(missing, listed)
     except socket_client.ServerError as error:
         if error.sqlstate not in _DAMAGE:
             raise

@@ -1,5 +1,7 @@
 """The decision logic of the checks on a node's databases."""
 
+import pytest
+
 from pgha.node.contents.checker import BUDGET_SHARE, BURST_S, CpuBudget
 from pgha.node.contents.files import (
     SEGMENT_BYTES,
@@ -8,6 +10,7 @@ from pgha.node.contents.files import (
     expected_files,
     still_missing,
 )
+from pgha.node.contents.multixacts import find_lost_segment
 from pgha.node.contents.subscription_watch import SubscriptionWatch
 from pgha.node.contents.temp_files import MEGABYTE, process_to_terminate, reserve_bytes
 from pgha.protocol.contents import FailingSubscription, MissingFile
@@ -61,3 +64,20 @@ def test_session_is_terminated_only_if_temporary_files_are_filling_the_disk():
     assert process_to_terminate({}, free_bytes=0) is None
     sizes_mb = (1024, 20 * 1024, 1024 * 1024)
     assert [reserve_bytes(mb * MEGABYTE) // MEGABYTE for mb in sizes_mb] == [256, 1024, 2048]
+
+
+@pytest.mark.parametrize(
+    ("next_entry", "sizes", "lost"),
+    [
+        (1, {"0000": 8192}, None),
+        (1, {"0000": 0}, "0000"),
+        (1, {}, "0000"),
+        (2048, {"0000": 8192}, None),
+        (2049, {"0000": 8192}, "0000"),
+        (10 * 65536 + 1, {"0009": 262144}, "000A"),
+        (10 * 65536 + 1, {"000B": 8192}, None),
+    ],
+    ids=["whole", "emptied", "deleted", "unused page", "short", "newest deleted", "vacuumed"],
+)
+def test_multixact_segment_is_lost_if_it_lacks_the_current_page(next_entry, sizes, lost):
+    assert find_lost_segment(next_entry, 2048, sizes) == lost
