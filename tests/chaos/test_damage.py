@@ -8,7 +8,9 @@ import subprocess
 
 import pytest
 
+from tests.chaos.chaos_cluster import WRITES_RESUME_S
 from tests.chaos.damage import DAMAGES, ROWS, Case, DamagedCluster
+from tests.chaos.watch import until
 from tests.client.engine import docker
 from tests.extent import extent, first_line
 from tests.integration.test_contents import ONE_NODE
@@ -65,6 +67,10 @@ class TestThreeNodes:
         result = three.run_case(Case("standby", f"{DATA}/pg_xact/N", "zeros"))
         assert "--force" in result.typed[-1]
 
+    def test_a_standby_that_could_not_be_promoted_is_copied_again_before_a_switchover(self, three):
+        result = three.run_case(Case("standby", f"{DATA}/pg_multixact/offsets/N", "emptied"))
+        assert ["--force" in line for line in result.typed] == [True]
+
     @pytest.mark.parametrize("words", [("chown", "root:root"), ("chown", "1234"), ("chmod", "777")])
     def test_a_recursive_chown_or_chmod_is_undone(self, three, words):
         rows = three.client.psql(ROWS)
@@ -102,6 +108,25 @@ class TestOneNode:
         result = one.run_case(Case("primary", f"{DATA}/global/pg_control", "zeros"))
         assert "global/pg_control is missing or damaged" in result.manual_step
         assert not any("init" in line.split() for line in result.typed)
+
+    def test_restore_keeps_the_last_commits_of_a_primary_that_crashes_at_every_login(self, one):
+        one.client.psql("CHECKPOINT; INSERT INTO recent SELECT")
+        rows, catalog = one.client.psql(ROWS), one.files("node-0")["catalog"]
+        container = one.container("node-0")
+        docker("kill", container)
+        DAMAGES["emptied"](catalog)
+        docker("start", container)
+        until(
+            lambda: "crash-loop" in [problem["code"] for problem in one.look()["problems"]],
+            timeout_s=WRITES_RESUME_S,
+            what="status reports the crashes",
+        )
+        # PostgreSQL is down between two crashes, so a single upload could succeed by chance.
+        for _ in range(5):
+            docker("exec", "-u", "postgres", container, "pgha-node", "ship_last")
+        one.inv("restore", "--to", "latest", "--in-place", "--yes")
+        one.wait_for_verdict("healthy")
+        assert one.client.psql(ROWS) == rows
 
     def test_backups_continue_without_the_history_file_in_pg_wal(self, one):
         # A restore starts a new timeline.

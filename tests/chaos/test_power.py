@@ -48,7 +48,7 @@ class Case(NamedTuple):
 CASES = (
     Case("db.create shop_RUN", shows=("db.list", "shop_RUN")),
     Case("db.load load_RUN --yes", ("db.create load_RUN",), stdin=DUMP),
-    Case("db.delete old_RUN --yes", ("db.create old_RUN",)),
+    Case("db.delete old_RUN --yes", ("db.create old_RUN",), once="There is no database"),
     Case("user.create new_RUN --password-file -", shows=("user.list", "new_RUN"), once="exists"),
     Case("user.password one_RUN --password-file -", ("user.create one_RUN first-password",)),
     Case(

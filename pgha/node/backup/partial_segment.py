@@ -27,7 +27,7 @@ def upload_all_wal(node: Node) -> str:
 
     Raises Refused("primary"), Refused("no-wal"), Failed("repository").
     """
-    if node.kind != "witness" and sql.runs_as_primary(node):
+    if node.kind != "witness" and _answers_as_primary(node):
         raise Refused("primary", "Cannot upload the final WAL: the primary is still running.")
     end, now = wal.end_on_disk(node), time.time()
     if end is None:
@@ -48,6 +48,17 @@ def upload_all_wal(node: Node) -> str:
             segment.stanza, store.UploadProgress(name, float(math.floor(now)), now)
         )
     return f"the repository has its WAL up to {format_lsn(end.lsn)}"
+
+
+def _answers_as_primary(node: Node) -> bool:
+    """Tell whether PostgreSQL answers queries as a primary.
+
+    One that crashes at every login runs most of the time, but can never complete its segment.
+    """
+    try:
+        return not sql.in_recovery(node)
+    except sql.SqlFailed:
+        return False
 
 
 def _push_partial(node: Node, segment: Segment) -> None:

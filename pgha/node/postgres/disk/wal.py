@@ -391,7 +391,7 @@ def segment_chain(directory: Path, end: WalEnd, start: int) -> list[tuple[str, P
 def end_on_disk(node: Node) -> WalEnd | None:
     """Return the end of this node's WAL according to its files, or None if it has no WAL.
 
-    PostgreSQL may be stopped or running as a standby. Raises Failed("wal").
+    PostgreSQL may be running, if it accepts no writes. Raises Failed("wal").
     """
     if node.kind == "witness":
         return end_of_witness(node)
