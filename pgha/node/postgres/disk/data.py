@@ -151,7 +151,8 @@ def clear_configuration(data: Path) -> None:
     postgresql.auto.conf (ALTER SYSTEM) is kept but emptied, because it would override pgha's
     settings.
     """
-    for name in ("postgresql.conf", "pg_hba.conf", "pg_ident.conf"):
+    # postgresql.auto.conf is replaced because it may be read-only.
+    for name in ("postgresql.conf", "pg_hba.conf", "pg_ident.conf", "postgresql.auto.conf"):
         (data / name).unlink(missing_ok=True)
     (data / "postgresql.auto.conf").write_bytes(b"")
     sync_directory(data)

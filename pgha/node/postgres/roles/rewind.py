@@ -11,7 +11,7 @@ from pgha.commands import postgres as commands
 from pgha.commands.lsn import format_lsn, is_prefix_of_history, segment_start
 from pgha.node import process
 from pgha.node.errors import Failed, Refused
-from pgha.node.postgres.disk import aside, data, tablespaces, wal
+from pgha.node.postgres.disk import aside, auto_conf, data, tablespaces, wal
 from pgha.node.postgres.disk.wal import SEGMENT_BYTES, WalEnd
 from pgha.node.postgres.roles import lead, rebuild
 from pgha.node.postgres.server import server as postgres
@@ -124,6 +124,8 @@ def _run_pg_rewind(node: Node, source: upstream.Upstream) -> None:
     The rewind marker must already exist.
     """
     _move_pg_wal_away()
+    # pg_rewind would fail halfway if this file is read-only, a common way to forbid ALTER SYSTEM.
+    auto_conf.FILE.unlink(missing_ok=True)
     words = _rewind_command(node, source.name, dry_run=False)
     try:
         done = process.run(
