@@ -5,6 +5,7 @@ Set PGHA_SEED to draw other cases.
 
 import os
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -13,6 +14,7 @@ from tests.chaos.damage import DAMAGES, ROWS, Case, DamagedCluster
 from tests.chaos.watch import until
 from tests.client.engine import docker
 from tests.extent import extent, first_line
+from tests.integration.follower import advice_of
 from tests.integration.test_contents import ONE_NODE
 
 SEED = int(os.environ.get("PGHA_SEED", "1"))
@@ -79,6 +81,25 @@ class TestThreeNodes:
         docker("restart", *map(three.container, three.names))
         three.wait_for_verdict("healthy")
         assert three.client.psql(ROWS) == rows
+
+    def test_backup_that_a_switchover_interrupts_says_so_and_can_be_repeated(self, three):
+        def signal(name, pattern, *nodes):
+            for container in map(three.container, nodes):
+                docker("exec", container, "pkill", f"-{name}", "-f", pattern, check=False)
+
+        primary = three.places()["primary"]
+        starting = "SELECT pid FROM pg_stat_activity WHERE wait_event = 'CheckpointStart'"
+        # The backup waits for its checkpoint, and can then be paused at a known point.
+        signal("STOP", "^postgres: .*checkpointer", primary)
+        with ThreadPoolExecutor() as pool:
+            backup = pool.submit(three.typed, f"inv backup --full -e {three.env}")
+            until(lambda: three.client.psql(starting), timeout_s=WRITES_RESUME_S, what="it starts")
+            signal("STOP", "^[a-z/]*pgbackrest .*backup", *three.names)
+            signal("CONT", "^postgres: .*checkpointer", primary)
+            three.inv("failover")
+            signal("CONT", "^[a-z/]*pgbackrest .*backup", *three.names)
+        assert f"{primary} stopped being the primary" in backup.result().stderr
+        assert three.typed(advice_of(backup.result())).code == 0
 
     def test_a_stopped_primary_that_cannot_start_is_replaced_by_its_standby(self, three):
         node, rows = three.places()["primary"], three.client.psql(ROWS)

@@ -10,7 +10,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
-from pgha.advice import for_repository
+from pgha.advice import AGAIN, for_repository
 from pgha.cluster.attempts import escalate_on_failure
 from pgha.cluster.connections import ClusterAccess
 from pgha.cluster.repository import (
@@ -272,6 +272,8 @@ def _await_backup_run(
     step = unchecked_step(title.format(name), name, verb(verbs.Probe()))
     listener.started(step)
     run = _poll_until_finished(access, listener, name, request)
+    if run.error and not run.cancelled:
+        _require_same_primary(started.state, access.whole(), run.error)
     if run.error:
         advice = LOST_METADATA_REMEDY if has_lost_metadata(run.error) else "inv status"
         error = Failed(f'Step "{step.title}" failed: {run.error}.', next=advice)
@@ -281,6 +283,16 @@ def _await_backup_run(
     listener.finished(done)
     seconds = started.seconds + done.seconds
     return replace(started, done=(*started.done, done), seconds=seconds), run
+
+
+def _require_same_primary(before: ClusterState, now: ClusterState, error: str) -> None:
+    """Raise Failed if a change of the primary explains the error of a backup run."""
+    if before.primary is not None and (now.primary is None or now.term != before.term):
+        raise Failed(
+            f"The run was interrupted, because {before.primary.name} stopped being the primary.",
+            next=AGAIN if now.primary else "inv status",
+            details=(error,),
+        )
 
 
 def _poll_until_finished(
