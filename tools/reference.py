@@ -74,9 +74,10 @@ def _variables_page() -> Iterator[str]:
     for each in VARIABLES:
         title = each.opens or title
         default = f"`{each.default}`" if each.default else "empty"
-        # The variables of additional standbys have no description of their own.
-        like = re.sub(r"^STANDBY_\d", "STANDBY", each.name)
-        text = each.text or f"As `{like}`, for this standby."
+        # The variables of additional standbys and repositories have no description of their own.
+        like = re.sub(r"^(STANDBY|BACKUP)_\d", r"\1", each.name)
+        owner = "the second repository" if like.startswith("BACKUP") else "this standby"
+        text = each.text or f"As `{like}`, for {owner}."
         sections.setdefault(title, []).append((f"`{each.name}`", default, each.kind.expected, text))
     for title, rows in sections.items():
         yield from (f"## {title}", _table(("variable", "default", "takes", "meaning"), rows))
