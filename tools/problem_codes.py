@@ -36,6 +36,7 @@ catching-up lagging | The node is behind the primary. | Wait
 slot-lost | The primary no longer has WAL that the node needs. | `pgha recovery --node NODE --force`
 wal-unreadable | The witness cannot read its WAL, so a failover cannot use it. | `pgha recovery`
 not-counted | The node has had no vote since a forced failover. | `pgha recovery`
+false-follower | A client counts for the quorum under a node's name. | Rename or stop the client
 cluster-role | The replication role or its database was changed. | `pgha recovery`
 door-down door-silent | Pgpool-II is not running, or does not report its state. | `pgha recovery`
 door-astray door-view | Pgpool-II routes to the wrong primary or standbys. | `pgha recovery`
@@ -82,6 +83,7 @@ wal-room | The primary can keep little WAL for a node that is down. | Free disk 
 archive-stuck | WAL cannot be archived. | Free disk space for `CLUSTER_ARCHIVE`, or make it writable
 tablespace-outside | A tablespace is lost when its container is removed. | Move it to the volume
 slots-full | A standby has too few free replication slots to take over. | Drop slots there
+senders-full | Few WAL senders are free, and pgha and the nodes need some. | Raise `max_wal_senders`
 slot-abandoned | A replication slot has been inactive for 30 minutes. | Use it or drop it
 slot-behind | A logical slot is near the limit of retained WAL. | Raise `WAL_KEEP_MAX_MB`
 slot-lost | PostgreSQL has invalidated a logical slot. | Drop it, and subscribe again

@@ -215,6 +215,7 @@ class Activity:
     checksum_failed_at: the time of the last checksum failure, in seconds since 1970.
     read_only_in_file: postgresql.auto.conf makes every database read-only.
     free_slots: how many more replication slots can be created; None if not reported.
+    free_senders: how many more replication connections are accepted; None if not reported.
     """
 
     xid_age: int
@@ -233,6 +234,7 @@ class Activity:
     checksum_failed_at: float | None = None
     read_only_in_file: bool = False
     free_slots: int | None = None
+    free_senders: int | None = None
 
     @property
     def clients(self) -> int:
@@ -274,6 +276,8 @@ class Postgres:
     activity: the server's statistics; None in a light report, and from an older image.
     replay_paused: WAL replay on this standby is paused.
     unreadable: pgha's own session fails on a damaged file; `error` has the details.
+    impostors: a description of each replication client that uses a node's name but is not a node.
+        `followers` omits these.
     """
 
     running: bool
@@ -303,6 +307,7 @@ class Postgres:
     activity: Activity | None = field(default=None, compare=False)
     replay_paused: bool = False
     unreadable: bool = False
+    impostors: tuple[str, ...] = ()
 
 
 # The error that a part of the probe reports if it timed out.
@@ -517,6 +522,8 @@ class Backups:
     bad_pages: the last backup found pages with a wrong checksum.
     lost_at: the end time of the newest backup that has missing files.
     repository: 1 for BACKUP_REPO, 2 for BACKUP_2_REPO.
+    starts_at_restore: `restores_from` is the time of a restore, because a node reads only its own
+        backup history and its ancestors. Earlier times may be restorable from another one.
     """
 
     checked_at: float | None = None
@@ -534,6 +541,7 @@ class Backups:
     bad_pages: bool = False
     lost_at: float | None = None
     repository: int = 1
+    starts_at_restore: bool = False
 
 
 @dataclass(frozen=True)

@@ -101,6 +101,7 @@ def repository_status(state: ClusterState) -> Backups | None:
         uploader,
         newest=best_informed.newest,
         restores_from=best_informed.restores_from,
+        starts_at_restore=best_informed.starts_at_restore,
         bad_pages=best_informed.bad_pages,
     )
     return replace(
@@ -260,6 +261,8 @@ def format_backup_summary(backups: Backups) -> str:
     if backups.restores_from is None or backups.shipped_to is None:
         return f"{text}."
     span = f"{format_utc_time(backups.restores_from)} to {format_utc_time(backups.shipped_to)}"
+    if backups.starts_at_restore:
+        span += "; the list of backups shows times before the last restore"
     return f"{text}. Point-in-time recovery is possible from {span}."
 
 

@@ -20,6 +20,8 @@ OLD_TRANSACTION_S = 15 * 60.0
 BLOCKED_S = 5 * 60.0
 ABANDONED_SLOT_S = 30 * 60.0
 SESSIONS_WARNING_SHARE = 0.80
+# Enough for a status check and for a base backup, which takes two.
+SPARE_SENDERS = 3
 
 
 def postgres_activity(node: NodeState | None) -> Activity | None:
@@ -31,6 +33,10 @@ def database_problems(state: ClusterState) -> Iterator[Problem]:
 
     Sessions on standbys are checked too, because they hold back vacuum on the primary.
     """
+    for node in filter(_lacks_wal_senders, state.nodes):
+        message = f"Replication clients use all or nearly all of max_wal_senders on {node.name}."
+        remedy = "stop some of them, or raise max_wal_senders, then inv apply"
+        yield Problem("senders-full", node.name, message, remedy)
     for node in state.having(Role.PRIMARY, Role.STANDBY):
         if (activity := postgres_activity(node)) is not None:
             yield from _session_problems(node, activity)
@@ -40,6 +46,14 @@ def database_problems(state: ClusterState) -> Iterator[Problem]:
                 yield from _wraparound_problems(activity)
                 yield from _read_only_problems(activity)
                 yield from _abandoned_slot_problems(state, node, activity)
+
+
+def _lacks_wal_senders(node: NodeState) -> bool:
+    """Tell whether a node has too few free WAL senders, or has refused the probe for that."""
+    activity = postgres_activity(node)
+    if activity is not None and activity.free_senders is not None:
+        return activity.free_senders < SPARE_SENDERS
+    return node.postgres is not None and "max_wal_senders" in node.postgres.error
 
 
 def free_slots_problem(state: ClusterState, node: NodeState) -> Problem | None:

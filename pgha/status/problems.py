@@ -218,6 +218,13 @@ def _primary_problems(state: ClusterState, node: NodeState) -> Iterator[Problem]
     for fault in report.postgres.faults:
         message = f"{fault} Unless this is repaired, replication will break after a failover."
         yield Problem("cluster-role", node.name, message, "inv recovery")
+    if report.postgres.impostors and report.postgres.quorum:
+        message = (
+            f"A replication client on {node.name} calls itself {report.postgres.impostors[0]}. "
+            "PostgreSQL counts it for the quorum, so a failover can lose acknowledged writes."
+        )
+        remedy = "stop that client, or give it an application_name that is not a node's name"
+        yield Problem("false-follower", node.name, message, remedy)
     if report.postgres.accepting and not report.postgres.opened:
         message = f"New primary {node.name} rejects clients until enough nodes replicate from it."
         yield Problem("not-open", node.name, message, "inv status --watch")

@@ -275,7 +275,8 @@ class Shipping:
                 map(lineage.segment_start_lsn, (*found.gaps, *found.waiting)), default=end
             ),
             shipped_to=self._progress.complete,
-            restores_from=lives.node_restorable_from(state.legs, state.backups, faults),
+            restores_from=(first := lives.node_restorable_from(state.legs, state.backups, faults)),
+            starts_at_restore=first != lives.restorable_from(state.legs, state.backups, faults),
             newest=max((float(backup.ended) for backup in state.backups), default=None),
             life=state.stanza,
             lost_at=max((float(backup.ended) for backup in lost), default=None),

@@ -70,7 +70,7 @@ _QUERY = """SELECT json_build_object(
  'followers', (SELECT coalesce(json_agg(json_build_array(application_name, state, sync_state,
    (coalesce(flush_lsn, '0/0') - '0/0')::bigint, extract(epoch FROM flush_lag),
    CASE WHEN replay_lsn < flush_lsn THEN extract(epoch FROM replay_lag)
-   WHEN replay_lsn IS NOT NULL THEN 0 END)
+   WHEN replay_lsn IS NOT NULL THEN 0 END, usename, host(client_addr))
    ORDER BY application_name), '[]')
    FROM pg_stat_replication WHERE state <> 'backup' AND application_name <> 'pgha'),
  'slots', (SELECT coalesce(json_agg(json_build_array(slot_name, active, coalesce(wal_status, ''),
@@ -337,6 +337,15 @@ def _with_wal_end(data: Data | None, log_end: tuple[int, int] | None) -> Data | 
     return replace(data, log_end=log_end) if data is not None else None
 
 
+def _is_impostor(node: Node, name: str, role: str, address: str | None) -> bool:
+    """Tell whether a WAL sender's client uses a node's name without being a node.
+
+    synchronous_standby_names matches any client's application_name, regardless of case.
+    """
+    is_node = role == node.replication_user or node.name_of(address) is not None
+    return not is_node and name.lower() in (member.name.lower() for member in node.nodes)
+
+
 def _postgres_status(node: Node, limit_s: float, light: bool) -> Postgres:
     if data.postmaster_pid() is None:
         return Postgres(running=False, error=data.describe_damage() or log.exit_reason(0.0))
@@ -371,6 +380,8 @@ def _postgres_status(node: Node, limit_s: float, light: bool) -> Postgres:
     lsn = max(identified, found["replay"] or 0) if recovery else found["flush"]
     receiver = found["receiver"]
     streams = receiver is not None and receiver[0] == "streaming"
+    impostors = [row for row in found["followers"] if _is_impostor(node, row[0], *row[-2:])]
+    followers = (row[:-2] for row in found["followers"] if row not in impostors)
     return Postgres(
         running=True,
         accepting=True,
@@ -386,7 +397,11 @@ def _postgres_status(node: Node, limit_s: float, light: bool) -> Postgres:
                 lag_s=None if lag_s is None else float(lag_s),
                 replay_lag_s=None if replay_s is None else float(replay_s),
             )
-            for name, state, sync, flush, lag_s, replay_s in found["followers"]
+            for name, state, sync, flush, lag_s, replay_s in followers
+        ),
+        impostors=tuple(
+            f"{name} (role {role}, from {address or 'a local socket'})"
+            for name, *_, role, address in impostors
         ),
         slots=tuple(
             Slot(name, active, status, max(0, lsn - restart) if restart is not None else 0)

@@ -62,6 +62,11 @@ def test_status_merges_the_uploaders_wal_range_with_another_nodes_newer_backup()
     )
 
 
+def test_status_says_if_its_restorable_range_starts_at_a_restore():
+    found = repository_status(cluster_with_backups(node_2=replace(FINE, starts_at_restore=True)))
+    assert "times before the last restore" in format_backup_summary(found)
+
+
 @pytest.mark.parametrize(
     ("told", "expected"),
     [

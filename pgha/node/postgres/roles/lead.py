@@ -241,6 +241,7 @@ def promote(node: Node, term: int, lsn: int | None, voters: tuple[str, ...] = ()
         replay.wait_for_end_of_recovery()
     by_signal = _is_standby_not_accepting()
     if not by_signal:
+        _free_wal_senders(node)
         timeline, replayed, in_recovery = wal.running_state(node)
         if not in_recovery:
             if timeline == term and assignment.role is Role.PRIMARY:
@@ -287,6 +288,21 @@ def promote(node: Node, term: int, lsn: int | None, voters: tuple[str, ...] = ()
     if taken != term:
         raise Failed("timeline", f"Promoted to the wrong timeline: {taken}, expected {term}.")
     return f"promoted to primary on timeline {taken}"
+
+
+def _free_wal_senders(node: Node) -> None:
+    """Disconnect a standby's newest replication clients if too few WAL senders are free.
+
+    The promotion itself needs one, and so do each follower and the status checks.
+    """
+    needed = len(node.nodes) + 2
+    sql.read(
+        node,
+        "SELECT pg_terminate_backend(pid, 1000) FROM (SELECT pid FROM pg_stat_replication"
+        " WHERE pg_is_in_recovery() AND application_name <> 'pgha' ORDER BY backend_start DESC"
+        f" LIMIT greatest(0, {needed} - current_setting('max_wal_senders')::int"
+        " + (SELECT count(*) FROM pg_stat_replication))) newest;",
+    )
 
 
 def _start_standby(assignment: Assignment) -> None:

@@ -36,6 +36,8 @@ SELECT (SELECT jsonb_build_object('xid_age', age(datfrozenxid), 'oldest_database
      WHERE waitstart IS NOT NULL ORDER BY waitstart LIMIT 1) w) END,
  'free_slots', current_setting('max_replication_slots')::int
    - (SELECT count(*) FROM pg_replication_slots),
+ 'free_senders', current_setting('max_wal_senders')::int
+   - (SELECT count(*) FROM pg_stat_replication WHERE application_name <> 'pgha'),
  'idle_slots', (SELECT coalesce(jsonb_agg(jsonb_build_object('name', slot_name,
    'idle_s', extract(epoch FROM now() - inactive_since),
    'held_bytes', (pg_current_wal_flush_lsn() - restart_lsn)::bigint)), '[]')
