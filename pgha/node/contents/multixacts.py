@@ -9,10 +9,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from contextlib import suppress
 
+from pgha.commands.postgres import PAGE_BYTES
 from pgha.node.contents.queries import QueryRunner, select_shared
 from pgha.protocol import paths
 
-PAGE_BYTES, SEGMENT_PAGES = 8192, 32
+SEGMENT_PAGES = 32
 ENTRIES_PER_PAGE = {"pg_multixact/offsets": 2048, "pg_multixact/members": 1636}
 # The next entry of each directory at the last checkpoint, which has written all earlier ones.
 _NEXT_ENTRIES = """(SELECT json_build_array(next_multixact_id::text::bigint,

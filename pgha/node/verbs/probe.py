@@ -346,6 +346,25 @@ def _is_impostor(node: Node, name: str, role: str, address: str | None) -> bool:
     return not is_node and name.lower() in (member.name.lower() for member in node.nodes)
 
 
+def _parse_wal_senders(
+    node: Node, rows: list[list[Any]], lsn: int
+) -> tuple[tuple[Follower, ...], tuple[str, ...]]:
+    """Split the rows of pg_stat_replication into `Postgres.followers` and `Postgres.impostors`."""
+    followers, impostors = [], []
+    for name, state, sync, flush, lag_s, replay_s, role, address in rows:
+        if _is_impostor(node, name, role, address):
+            impostors.append(f"{name} (role {role}, from {address or 'a local socket'})")
+        else:
+            followers.append(
+                Follower(
+                    *(name, state, sync, flush, max(0, lsn - flush)),
+                    lag_s=None if lag_s is None else float(lag_s),
+                    replay_lag_s=None if replay_s is None else float(replay_s),
+                )
+            )
+    return tuple(followers), tuple(impostors)
+
+
 def _postgres_status(node: Node, limit_s: float, light: bool) -> Postgres:
     if data.postmaster_pid() is None:
         return Postgres(running=False, error=data.describe_damage() or log.exit_reason(0.0))
@@ -380,8 +399,7 @@ def _postgres_status(node: Node, limit_s: float, light: bool) -> Postgres:
     lsn = max(identified, found["replay"] or 0) if recovery else found["flush"]
     receiver = found["receiver"]
     streams = receiver is not None and receiver[0] == "streaming"
-    impostors = [row for row in found["followers"] if _is_impostor(node, row[0], *row[-2:])]
-    followers = (row[:-2] for row in found["followers"] if row not in impostors)
+    followers, impostors = _parse_wal_senders(node, found["followers"], lsn)
     return Postgres(
         running=True,
         accepting=True,
@@ -391,18 +409,8 @@ def _postgres_status(node: Node, limit_s: float, light: bool) -> Postgres:
         replay_lsn=found["replay"] if recovery else None,
         history=wal.read_history(paths.DATA / "pg_wal", timeline),
         quorum=found["quorum"],
-        followers=tuple(
-            Follower(
-                *(name, state, sync, flush, max(0, lsn - flush)),
-                lag_s=None if lag_s is None else float(lag_s),
-                replay_lag_s=None if replay_s is None else float(replay_s),
-            )
-            for name, state, sync, flush, lag_s, replay_s in followers
-        ),
-        impostors=tuple(
-            f"{name} (role {role}, from {address or 'a local socket'})"
-            for name, *_, role, address in impostors
-        ),
+        followers=followers,
+        impostors=impostors,
         slots=tuple(
             Slot(name, active, status, max(0, lsn - restart) if restart is not None else 0)
             for name, active, status, restart in found["slots"]
