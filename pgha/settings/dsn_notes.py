@@ -95,4 +95,9 @@ def _describe_local_proxy(endpoint: ClientEndpoint, host: str) -> str:
         return f"This address is for programs on {hosts}."
     networks = " or ".join(filter(None, (topology.apps_network, settings.local_proxy_network)))
     where = f", on {hosts}" * topology.swarm
-    return f"This address is for containers on the network {networks}{where}."
+    # Docker's DNS prefers a container's own links to the aliases of other containers.
+    return (
+        f"This address is for containers on the network {networks}{where}. Give them the link "
+        f"{topology.cluster}-proxy:{host} (external_links in Compose), so that no other container "
+        f"named {host} gets their writes."
+    )

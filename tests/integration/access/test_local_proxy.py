@@ -40,10 +40,11 @@ class ProxiedCluster(RealCluster):
         done = self.inv("db.create", "shop")
         self.password = re.search(r"shop:(\w+)@db:5432/", done.stdout)[1]
         network = re.search(r"the network ([\w-]+)", done.stdout + done.stderr)[1]
+        link = re.search(r"the link (\S+)", done.stdout + done.stderr)[1]
         self.app, self.proxy = self.client.name, f"{self.name}-proxy"
         more = ("-v", f"{self.directory}:{self.directory}", "-e", f"PGPASSWORD={self.password}")
         image = client_image(self.settings)
-        docker("run", "-d", "--name", self.app, "--network", network, *more, image)
+        docker("run", "-d", "--name", self.app, "--network", network, "--link", link, *more, image)
 
     def url(self, *flags):
         return self.inv("dsn", "--user", "shop", "--database", "shop", *flags).stdout.strip()
@@ -120,10 +121,12 @@ def test_new_connections_wait_during_a_switchover(cluster):
         cluster.inv("failover")
 
 
-def test_status_reports_a_container_that_takes_the_proxys_name_later(cluster):
+def test_a_container_that_takes_the_proxys_name_later_gets_no_client_and_is_reported(cluster):
     other, network = f"{cluster.name}-old-db", f"--net={cluster.name}-apps"
     docker("run", "-d", "--name", other, network, "--net-alias=db", client_image(cluster.settings))
     try:
+        found = docker("exec", cluster.app, "getent", "hosts", "db", cluster.proxy)
+        assert len({line.split()[0] for line in found.splitlines()}) == 1, found
         (problem,) = cluster.proxy_problems()
         assert (problem["code"], other in problem["remedy"]) == ("proxy-name-taken", True)
     finally:
