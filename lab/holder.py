@@ -10,6 +10,7 @@ kernel then still responds, with the delay.
 
 from __future__ import annotations
 
+import errno
 import os
 import select
 import socket
@@ -19,7 +20,7 @@ import time
 from collections import deque
 
 # linux/netfilter/nfnetlink.h, linux/netfilter/nfnetlink_queue.h
-_NETFILTER, _REQUEST = 12, 1
+_NETFILTER, _REQUEST, _ERROR = 12, 1, 2
 _PACKET, _CONFIGURE, _DECIDE_UP_TO = 0x300, 0x302, 0x303
 _COMMAND, _COPY, _LENGTH, _MASK, _FLAGS = 1, 2, 3, 4, 5
 _BIND, _NO_CONTENT, _WHOLE = 1, 1, 4
@@ -43,8 +44,8 @@ def delay_packets(first_process: int, round_trip_ms: int) -> None:
         if end in ready:
             return
         now = time.monotonic()
-        if queue.fileno() in ready:
-            held.append((now + round_trip_ms / 2000, _packet_id(queue.recv(4096))))
+        if queue.fileno() in ready and (packet := _packet_id(queue.recv(4096))) is not None:
+            held.append((now + round_trip_ms / 2000, packet))
         due = None
         while held and held[0][0] <= now:
             _, due = held.popleft()
@@ -79,9 +80,15 @@ def _message(kind: int, queue: int, *attributes: tuple[int, bytes]) -> bytes:
     return struct.pack("=IHHII", 16 + len(body), kind, _REQUEST, 0, 0) + body
 
 
-def _packet_id(message: bytes) -> int:
-    """Return the packet ID in a netlink message, after its header and its first attribute's."""
-    _, kind = struct.unpack_from("=IH", message)
+def _packet_id(message: bytes) -> int | None:
+    """Return the packet ID in a netlink message, after its header and its first attribute's.
+
+    Return None if it says that a verdict found no packet. The kernel drops queued packets when a
+    firewall hook or an interface is removed.
+    """
+    kind, error = struct.unpack_from("=4xH10xi", message)
+    if (kind, error) == (_ERROR, -errno.ENOENT):
+        return None
     if kind != _PACKET:
         raise OSError(f"netfilter answers {message.hex(' ')}")
     number: int = struct.unpack_from("!I", message, 24)[0]

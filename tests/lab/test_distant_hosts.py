@@ -58,7 +58,7 @@ class Shop(Client):
         return status["primary"], max(node["agent"]["term"] for node in status["nodes"])
 
     @contextlib.contextmanager
-    def losing_nothing(self):
+    def losing_nothing(self, round_trip_ms):
         with self.writing() as writing:
             yield
             writing.acknowledged_after(time.time() + 1, timeout_s=RECOVERY_S)
@@ -67,14 +67,16 @@ class Shop(Client):
         print(f"rows: {len(written.acknowledged)}, failed: {len(written.unknown)}", end=", ")
         print(f"median commit: {commit_ms:.0f} ms, longest gap: {written.gap_s:.1f} s")
         assert self.lost(written) == []
+        # One round trip to the primary, and one to its quorum.
+        assert commit_ms >= 2 * round_trip_ms
 
-    def write_then_lose_the_primary(self, seconds):
+    def write_then_lose_the_primary(self, seconds, round_trip_ms):
         before = self.healthy()
-        with self.losing_nothing():
+        with self.losing_nothing(round_trip_ms):
             time.sleep(seconds)
         assert self.healthy() == before
         try:
-            with self.losing_nothing():
+            with self.losing_nothing(round_trip_ms):
                 self.lab.kill(before[0])
         finally:
             docker("start", f"{self.lab.name}-{before[0]}")
@@ -106,16 +108,17 @@ def test_doctor_shows_the_round_trip_and_its_cost(shop):
 
 def test_ten_minutes_of_writes_cause_no_election_but_a_lost_host_does(shop):
     with apart(shop.lab, ROUND_TRIP_MS):
-        shop.write_then_lose_the_primary(600)
+        shop.write_then_lose_the_primary(600, ROUND_TRIP_MS)
 
 
 @pytest.mark.parametrize("command", ["reboot", f"replace node-0 {SPARE}"])
 def test_maintenance_loses_no_row(shop, command):
-    with apart(shop.lab, ROUND_TRIP_MS), shop.losing_nothing():
+    with apart(shop.lab, ROUND_TRIP_MS), shop.losing_nothing(ROUND_TRIP_MS):
         shop.run(f"pgha {command} --yes -e prod")
         shop.healthy()
 
 
 def test_failover_works_at_the_longest_round_trip_that_doctor_accepts(shop):
-    with apart(shop.lab, round(1000 * MAX_ROUND_TRIP_S)):
-        shop.write_then_lose_the_primary(120)
+    longest_ms = round(1000 * MAX_ROUND_TRIP_S)
+    with apart(shop.lab, longest_ms):
+        shop.write_then_lose_the_primary(120, longest_ms)
