@@ -53,12 +53,14 @@ def _upload_and_verify(c: verbs.Backups) -> results.WalUploadResult:
     With `verify`, also read back all WAL that a restore could need.
     """
     shipping = Shipping(node := read_node())
-    shipping.ship_all()
-    if c.verify and (found := shipping.shipped_range(inherited=True)):
-        audit.verify_segments(node, found[0][-1].stanza, lineage.segments_between(*found))
-        audit.verify_points(node, found[0])
-        audit.Audit().check_backup_files(found[0][-1].stanza)
-    selected.files().changed.touch()
+    try:
+        shipping.ship_all()
+        if c.verify and (found := shipping.shipped_range(inherited=True)):
+            audit.verify_segments(node, found[0][-1].stanza, lineage.segments_between(*found))
+            audit.verify_points(node, found[0])
+            audit.Audit().check_backup_files(found[0][-1].stanza)
+    finally:  # The worker checks the repository too, so that `status` agrees with this result.
+        selected.files().changed.touch()
     return {"ok": True, "row": to_json(replace(shipping.status, repository=c.repository))}
 
 
