@@ -15,7 +15,8 @@ from tests.integration.real_cluster import RealCluster
 
 # This script works on PostgreSQL 9.5 and later.
 CONTENT = """CREATE ROLE readers; CREATE ROLE "Mc; Coy" LOGIN PASSWORD 'w' CONNECTION LIMIT 9;
-CREATE ROLE postgres; GRANT readers TO "Mc; Coy" WITH ADMIN OPTION; GRANT readers TO postgres;
+CREATE ROLE postgres SUPERUSER;
+GRANT readers TO "Mc; Coy" WITH ADMIN OPTION; GRANT readers TO postgres;
 COMMENT ON ROLE readers IS E'two lines\\nCREATE ROLE postgres;';
 ALTER ROLE readers SET search_path = "a b", public;
 ALTER ROLE ALL SET work_mem = '7MB';
@@ -117,7 +118,7 @@ def test_init_from_copies_all_roles_databases_and_settings(cluster, version):
 def test_cluster_works_normally_after_its_postgres_database_was_replaced(cluster):
     with plain_server() as server:
         server.sql("""REVOKE CONNECT ON DATABASE postgres FROM PUBLIC; CREATE TABLE t ();
-CREATE ROLE postgres NOLOGIN; ALTER ROLE ALL SET default_transaction_read_only = on;""")
+CREATE ROLE postgres SUPERUSER NOLOGIN; ALTER ROLE ALL SET default_transaction_read_only = on;""")
         run_init_from(cluster, server)
         sorting = "SELECT datlocprovider FROM pg_database WHERE datname = '{}';"
         assert (
