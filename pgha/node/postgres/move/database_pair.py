@@ -93,7 +93,11 @@ class DatabasePair(contextlib.ExitStack):
                 least, since = state["lag"], time.monotonic()
             elif time.monotonic() - since > STALLED_S:
                 behind = format_size(state["lag"])
-                raise Failed("move", f"{self.name} is {behind} behind, and is not catching up.")
+                raise Failed(
+                    "move",
+                    f"{self.name} is {behind} behind, and is not catching up. If replication has "
+                    "no error, run the command again when the source has fewer writes.",
+                )
 
     def replicated_tables(self) -> dict[str, str]:
         """Return the tables whose changes arrive, each with the query that hashes its rows.
