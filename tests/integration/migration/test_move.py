@@ -333,6 +333,11 @@ pidfile = /tmp/{port}.pid
     script = "cat > /tmp/pooler.ini && /usr/sbin/pgbouncer -d /tmp/pooler.ini"
     docker("exec", "-i", NAME, "sh", "-c", script, stdin=config)
     pooled = Move(nodes, replace(server, port=port), direct.name)
+    # PgBouncer becomes a daemon before it listens.
+    is_ready = ("exec", NAME, "pg_isready", f"-h{server.address}", f"-p{port}", f"-d{direct.name}")
+    wait_until(
+        lambda: "accepting" in docker(*is_ready, check=False), timeout_s=30, what="it listens"
+    )
     with pooled.connect() as application:
         for command in ("init", "setup"):
             done = nodes.inv(command, *pooled.words[1:], "--dry-run", check=3)
