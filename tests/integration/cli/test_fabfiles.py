@@ -106,7 +106,7 @@ def test_the_command_line_wins_over_pgha_env(team):
     ("line", "said"),
     [
         ("fab deploy -e prdo", "There is no file env/prdo.env"),
-        ("fab deploy -e prod nested -e default", "names prod and default"),
+        ("fab deploy -e prod nested -e default", "needs its own -e"),
         ("fab pgha.stop deploy -e prod", "→ fab pgha.stop -e prod"),
     ],
 )
