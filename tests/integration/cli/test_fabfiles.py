@@ -106,7 +106,7 @@ def test_the_command_line_wins_over_pgha_env(team):
     ("line", "said"),
     [
         ("fab deploy -e prdo", "There is no file env/prdo.env"),
-        ("fab deploy -e prod nested -e default", "needs its own -e"),
+        ("fab deploy -e prod nested -e default", "needs its own -e: -e prod and default"),
         ("fab pgha.stop deploy -e prod", "→ fab pgha.stop -e prod"),
     ],
 )
