@@ -54,10 +54,12 @@ class PghaError(Exception):
         """Add finished steps to `details`, and clear `unchanged` if there are any.
 
         titles: the titles of the finished steps.
-        first: put them before the existing details instead of after them.
+        first: they were finished before the steps that `details` already lists.
         """
         lines = tuple(f"{ALREADY_DONE}: {title}." for title in titles)
-        self.details = (*lines, *self.details) if first else (*self.details, *lines)
+        listed = (i for i, line in enumerate(self.details) if line.startswith(ALREADY_DONE))
+        at = next(listed, len(self.details)) if first else len(self.details)
+        self.details = (*self.details[:at], *lines, *self.details[at:])
         self.unchanged = self.unchanged and not lines
 
     @property

@@ -20,6 +20,8 @@ BACKUP, FULL_BACKUP = "inv backup", "inv backup --full"
 RESTORE = "inv restore --to latest --in-place"
 # A failed attempt is ignored after this long, because it no longer says anything about the cluster.
 ATTEMPT_EXPIRY_S = 3600.0
+# How a node reports a failed start. Copying its data again leaves its settings as they are.
+_FAILED_START = "exited during startup"
 _NO_ADVICE = ("", "inv status", "inv status --watch")
 
 
@@ -128,6 +130,8 @@ def _manual_repair_advice(failed: Attempt, state: ClusterState) -> str:
         return step
     if failed.command.startswith(BACKUP):
         return f"{step}. To leave this repository as it is, set BACKUP_REPO to a new location"
+    if _FAILED_START in failed.error:
+        step += ". If the cause is a setting, correct it and run inv apply"
     if state.primary is None and _has_backups(state):
         return f"{step}. Only if no node's data can be repaired: {RESTORE}"
     if name and state.topology.swarm and state.primary and state.primary.name != name:

@@ -101,7 +101,7 @@ def test_primary_that_fails_to_start_with_new_settings_restarts_with_the_old_one
     with writing_without_loss(cluster):
         said = cluster.inv("apply", check=1)
         assert "were rolled back" in said.stderr
-        assert "invalid setting, correct it" in said.stderr
+        assert "your settings, correct it and run inv apply" in said.stderr
         cluster.follow_advice()
     assert cluster.status()["primary"] == primary
     assert show_setting(cluster, primary, "max_connections") == cluster.values["max_connections"]

@@ -47,6 +47,13 @@ def test_standby_recovery_escalates_to_a_full_copy_and_then_to_manual_repair():
     assert "inv logs --node node-1" in last
 
 
+def test_manual_repair_of_a_failed_start_mentions_apply():
+    other = failed_attempt("inv recovery --node node-1 --force")
+    start = replace(other, error="PostgreSQL exited during startup: FATAL: no such library")
+    assert "correct it and run inv apply" in next_remedy(start, [start], STANDBY_DOWN)
+    assert "inv apply" not in next_remedy(other, [other], STANDBY_DOWN)
+
+
 @pytest.mark.parametrize("first", ["inv start", "inv failover"])
 def test_start_and_failover_do_not_suggest_each_other_endlessly(first):
     *commands, last = remedy_sequence(
