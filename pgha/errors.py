@@ -58,7 +58,7 @@ class PghaError(Exception):
         """
         lines = tuple(f"{ALREADY_DONE}: {title}." for title in titles)
         listed = (i for i, line in enumerate(self.details) if line.startswith(ALREADY_DONE))
-        at = next(listed, len(self.details)) if first else len(self.details)
+        at = next(listed, 0) if first else len(self.details)
         self.details = (*self.details[:at], *lines, *self.details[at:])
         self.unchanged = self.unchanged and not lines
 
