@@ -30,7 +30,7 @@ recovery_init_sync_method = fsync
 """
 IN_FORCE = {
     "work_mem": "7MB",
-    "shared_preload_libraries": "pg_stat_statements",
+    "shared_preload_libraries": "/usr/lib/pgha_commit/pgha_commit.so, pg_stat_statements",
     "pg_stat_statements.max": "1234",
     "max_connections": "80",
     "wal_level": "logical",
