@@ -15,6 +15,7 @@ from pgha.provision.container import Provision
 from pgha.provision.server_check import check_server_settings
 from pgha.settings.server_settings import parse
 from pgha.settings.topology import topology
+from pgha.waiting import wait_until
 from tests.client.client import docker
 from tests.integration.image import IMAGE
 from tests.integration.interruptions import Interrupter
@@ -172,16 +173,22 @@ def test_standby_starts_although_its_primary_has_a_higher_max_connections(cluste
     } == {"222"}
 
 
-def test_apply_finishes_an_interrupted_restart_of_the_primary(cluster) -> None:
+@pytest.mark.parametrize("paused", [True, False], ids=["no election", "after an election"])
+def test_apply_finishes_an_interrupted_restart_of_the_primary(cluster, paused) -> None:
     write(cluster, "max_connections = 80\n")
     cluster.inv("init")
+    if paused:
+        cluster.inv("pause")
     write(cluster, "max_connections = 60\n")  # Only a lower limit restarts the primary in place.
     listener = Interrupter("Stop PostgreSQL on node-0")
     loaded = Cluster.load(str(cluster.env), environ={}, cwd=cluster.env.parent, listener=listener)
     with pytest.raises(KeyboardInterrupt), loaded:
         loaded.apply()
-    assert "interrupted restart" in cluster.inv("apply", "--dry-run").stdout
+    if not paused:
+        wait_until(lambda: cluster.status()["primary"], timeout_s=60, what="a primary is elected")
+    assert ("interrupted restart" in cluster.inv("apply", "--dry-run").stdout) == paused
     cluster.inv("apply")
+    cluster.inv("resume")
     cluster.wait_for_verdict("healthy")
     assert {
         effective_settings(cluster, node)["max_connections"] for node in ("node-0", "node-1")
