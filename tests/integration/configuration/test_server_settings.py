@@ -173,7 +173,7 @@ def test_standby_starts_although_its_primary_has_a_higher_max_connections(cluste
     } == {"222"}
 
 
-@pytest.mark.parametrize("paused", [True, False], ids=["no election", "after an election"])
+@pytest.mark.parametrize("paused", [True, False], ids=["failover paused", "failover on"])
 def test_apply_finishes_an_interrupted_restart_of_the_primary(cluster, paused) -> None:
     write(cluster, "max_connections = 80\n")
     cluster.inv("init")
@@ -184,9 +184,9 @@ def test_apply_finishes_an_interrupted_restart_of_the_primary(cluster, paused) -
     loaded = Cluster.load(str(cluster.env), environ={}, cwd=cluster.env.parent, listener=listener)
     with pytest.raises(KeyboardInterrupt), loaded:
         loaded.apply()
-    if not paused:
-        wait_until(lambda: cluster.status()["primary"], timeout_s=60, what="a primary is elected")
-    assert ("interrupted restart" in cluster.inv("apply", "--dry-run").stdout) == paused
+    # The agent undoes the stop without a further command.
+    wait_until(lambda: cluster.status()["primary"], timeout_s=60, what="there is a primary")
+    assert "max_connections" in cluster.inv("apply", "--dry-run").stdout
     cluster.inv("apply")
     cluster.inv("resume")
     cluster.wait_for_verdict("healthy")
