@@ -54,7 +54,7 @@ def test_switchover_works_despite_user_changes_to_roles_and_databases(
 
 
 # A login trigger that records each login, like the example in PostgreSQL's manual.
-LOGINS = """CREATE TABLE logins (who name);
+LOGINS = """CREATE TABLE logins (who name, server timestamptz DEFAULT pg_postmaster_start_time());
 CREATE FUNCTION note() RETURNS event_trigger SECURITY DEFINER LANGUAGE plpgsql AS $$ BEGIN
   IF NOT pg_is_in_recovery() THEN INSERT INTO public.logins VALUES (session_user); END IF;
 END $$;
@@ -72,8 +72,10 @@ def test_login_trigger_that_writes_does_not_block_a_switchover(cluster: Nodes) -
         "turned off for that role."
     ]
     assert faults(cluster, "b") == []
-    # The trigger still fires for other roles: here, for the test's own session.
-    assert cluster.sql("b", "SELECT string_agg(who, ' ') FROM logins;") == "postgres"
+    # The trigger still fires for other roles: here, for the test's own session. The old primary
+    # may have recorded the replication role, which only the promotion repairs.
+    here = "SELECT string_agg(who, ' ') FROM logins WHERE server = pg_postmaster_start_time();"
+    assert cluster.sql("b", here) == "postgres"
 
 
 def test_role_and_database_faults_are_reported_and_repaired_without_a_quorum(
