@@ -77,7 +77,8 @@ def archive_wal(access: ClusterAccess, name: str, *, verify: bool = False) -> Ma
 
     Raises Failed.
     """
-    nodes, call, reached = access.world.nodes, verbs.Backups(verify, access.provision.repository), 0
+    nodes, call = access.world.nodes, verbs.Backups(verify, access.provision.repository)
+    reached = (0, 0)
     with _translate_verb_errors(name, access.provision.repository):
         while True:
             try:
@@ -85,9 +86,11 @@ def archive_wal(access: ClusterAccess, name: str, *, verify: bool = False) -> Ma
             except Unreachable:
                 # The backlog may have any size, so continue for as long as the upload advances.
                 row = nodes.call(name, verbs.Probe(), SQL_S).report.backups
-                if verify or row is None or (row.keeps_from or 0) <= reached:
+                # A gap that only another node can fill holds `keeps_from` back.
+                position = (row.keeps_from or 0, -row.waiting) if row else reached
+                if verify or position <= reached:
                     raise
-                reached = row.keeps_from or 0
+                reached = position
 
 
 def archive_state_of(document: Mapping[str, Any]) -> Backups:

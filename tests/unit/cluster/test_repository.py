@@ -1,7 +1,6 @@
 """Tests for waiting until the newest WAL is in the repository."""
 
 from types import SimpleNamespace
-from types import SimpleNamespace as Fields
 
 import pytest
 
@@ -48,17 +47,25 @@ def test_only_the_witness_uploads_if_it_has_all_the_wal():
     assert nodes_asked("node-2") == ["node-2"]
 
 
-def test_an_upload_that_times_out_is_continued_only_while_it_advances():
-    positions, calls = iter((16, 32, 48, 48)), []
+@pytest.mark.parametrize(
+    "rows",
+    [
+        [Backups(keeps_from=lsn, waiting=90) for lsn in (16, 32, 48, 48)],
+        [Backups(keeps_from=16, waiting=segments) for segments in (90, 60, 30, 31)],
+    ],
+    ids=["under writes", "behind a gap"],
+)
+def test_an_upload_that_times_out_is_continued_only_while_it_advances(rows):
+    reported, calls = iter(rows), []
 
     def query(*arguments):
         calls.append(arguments)
         raise Unreachable("timed out")
 
     def probe(*_):
-        return Fields(report=Fields(backups=Fields(keeps_from=next(positions))))
+        return SimpleNamespace(report=SimpleNamespace(backups=next(reported)))
 
-    world = Fields(nodes=Fields(query=query, call=probe))
+    world = SimpleNamespace(nodes=SimpleNamespace(query=query, call=probe))
     with pytest.raises(PghaError, match="timed out"):
-        archive_wal(Fields(world=world, provision=Fields(repository=1)), "node-2")
+        archive_wal(SimpleNamespace(world=world, provision=SimpleNamespace(repository=1)), "node-2")
     assert len(calls) == 4
