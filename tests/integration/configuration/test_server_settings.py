@@ -186,6 +186,7 @@ def test_apply_finishes_an_interrupted_restart_of_the_primary(cluster, paused) -
         loaded.apply()
     # The agent undoes the stop without a further command.
     wait_until(lambda: cluster.status()["primary"], timeout_s=60, what="there is a primary")
+    assert not paused or cluster.status()["primary"] == "node-0"
     assert "max_connections" in cluster.inv("apply", "--dry-run").stdout
     cluster.inv("apply")
     cluster.inv("resume")
