@@ -353,6 +353,23 @@ def test_the_compose_recipe_works_on_every_host_whichever_node_is_the_primary(op
         operator.on(host, "cd /data/app && docker compose down --timeout 1")
 
 
+def test_the_readmes_compose_file_reaches_the_proxy_despite_a_leftover_db_service(operator):
+    compose = re.search(r"```yaml\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)[1]
+    (operator.folder / "compose.yaml").write_text(compose.replace("shop-prod-110c", operator.name))
+    (operator.folder / "old.yaml").write_text("services: {db: {image: your/application}}")
+    operator.types("rm .env; pgha db.create blog --write .env -e prod")
+    docker("cp", f"{operator.folder}/.", f"{operator.lab.name}-node-2:/data/blog")
+    command = "cd /data/blog && docker compose -f compose.yaml -f old.yaml"
+    operator.on("node-2", f"{command} up -d")
+    try:
+        addresses = operator.on("node-2", f"{command} exec -T app getent hosts db")
+        assert len(addresses.splitlines()) == 1
+        psql = 'psql "$DATABASE_URL" -c "CREATE TABLE posts ()"'
+        assert operator.on("node-2", f"{command} exec -T app sh -c '{psql}'") == "CREATE TABLE"
+    finally:
+        operator.on("node-2", f"{command} down --timeout 1")
+
+
 def test_the_hosts_have_the_limits_of_docker_29_and_one_has_the_rust_coreutils(operator):
     assert operator.types("pgha doctor -e prod").count("enough files and processes") == 3
     shell = "docker run --rm --entrypoint sh pgha/postgres-cluster:built-17 -c 'ulimit -n'"
