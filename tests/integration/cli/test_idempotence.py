@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 from tests.extent import first_line
 from tests.integration.real_cluster import RealCluster
 
@@ -27,7 +29,8 @@ def test_second_init_is_refused_and_changes_nothing(cluster: RealCluster) -> Non
     before = cluster.fingerprint()
     done = cluster.inv("init", check=3)
     assert "Nothing was changed." in done.stderr
-    assert "node-0 on localhost already has data" in done.stderr
+    # In the lab, the host has the name of its node, which is not repeated.
+    assert re.search(r"node-0 (on localhost )?already has data", done.stderr)
     assert cluster.fingerprint() == before
 
 
