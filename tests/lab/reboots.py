@@ -1,8 +1,7 @@
-"""Starts a lab host again after it has shut down for a reboot."""
+"""Records the reboots of the lab's hosts."""
 
 from __future__ import annotations
 
-import threading
 from contextlib import contextmanager
 
 from tests.client.client import docker
@@ -11,21 +10,13 @@ NODES = ("node-0", "node-1", "node-2")
 
 
 @contextmanager
-def restarting_exited_hosts(lab):
-    """Restart each lab host that exits on `systemctl reboot`, and record the order."""
-    booted, over = [], threading.Event()
+def recording_reboots(lab):
+    """Yield a list that, after the block, names a host for each reboot, ordered by its last."""
 
-    def watch():
-        while not over.wait(0.5):
-            exited = docker("ps", "--filter", "status=exited", "--format", "{{.Names}}").split()
-            for host in (each for each in NODES if f"{lab.name}-{each}" in exited):
-                booted.append(host)
-                lab.heal(host, wait=False)
+    def inspect(host, field):
+        return docker("inspect", "-f", f"{{{{{field}}}}}", f"{lab.name}-{host}").strip()
 
-    thread = threading.Thread(target=watch)
-    thread.start()
-    try:
-        yield booted
-    finally:
-        over.set()
-        thread.join()
+    booted, before = [], {host: int(inspect(host, ".RestartCount")) for host in NODES}
+    yield booted
+    for host in sorted(NODES, key=lambda host: inspect(host, ".State.StartedAt")):
+        booted += [host] * (int(inspect(host, ".RestartCount")) - before[host])

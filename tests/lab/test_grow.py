@@ -11,7 +11,7 @@ from tests.integration.image import SOURCE
 from tests.integration.interruptions import grow_with_interruptions
 from tests.lab.outside import SAVE_FILE
 from tests.lab.reader import run_as_reader
-from tests.lab.reboots import restarting_exited_hosts
+from tests.lab.reboots import recording_reboots
 
 NAME, WRITES_S = "db.example.test", 300
 HEALTHY = "timeout 400 sh -c 'until pgha status -e prod; do sleep 3; done'\n"
@@ -52,7 +52,7 @@ def test_one_server_reboots_grows_and_dies_without_losing_a_row(bare, tmp_path):
         docker("exec", "-i", app.name, "sh", "-c", SAVE_FILE, "sh", str(ca), stdin=ca.read_text())
         app.add_dns_records(first)
         with app.writing() as writing:
-            with restarting_exited_hosts(bare) as booted:
+            with recording_reboots(bare) as booted:
                 run("pgha reboot --yes -e prod; pgha status -e prod")
             assert booted == ["node-0"]
             writing.acknowledged_after(time.time(), timeout_s=WRITES_S)

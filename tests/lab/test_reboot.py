@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 from tests.client.sessions import CLIENTS, LIMIT_S, PROGRAM, pooler_conninfo
 from tests.lab.cluster import LabChaosCluster, running
-from tests.lab.reboots import NODES, restarting_exited_hosts
+from tests.lab.reboots import NODES, recording_reboots
 
 SERVER = "SELECT pg_postmaster_start_time()::text"
 
@@ -36,7 +36,7 @@ def test_each_host_reboots_once_and_only_the_sessions_of_its_pooler_end(four, tm
         cluster.inv("reboot", check=3)
         old = cluster.client.psql(SERVER, door=False)
         with (
-            restarting_exited_hosts(four) as booted,
+            recording_reboots(four) as booted,
             moving_clients(cluster) as seen,
             cluster.client.writing(door=False) as writer,
         ):
