@@ -26,6 +26,7 @@ class System:
     programs: which of the programs that `setup` uses are installed.
     booted: whether the host runs systemd.
     unfinished: the packages whose installation was interrupted.
+    damaged: those of them that dpkg requires to be reinstalled.
     apt_holder: the program that holds apt's lock; "" if none does.
     root: the method of becoming root; None if the login user cannot.
     engine: the host's `docker info`; None if Docker does not respond to the login user.
@@ -52,6 +53,7 @@ class System:
     machine: str = ""
     listens: tuple[str, ...] = ()
     free_mb: int | None = None
+    damaged: tuple[str, ...] = ()
 
 
 def inspect_system(host: Host, name: str, password: Secret) -> System:
@@ -75,6 +77,7 @@ def inspect_system(host: Host, name: str, password: Secret) -> System:
         booted="booted" in one,
         apparmor=one.get("apparmor") == "Y",
         unfinished=frozenset(value for key, value in pairs if key == "unfinished"),
+        damaged=tuple(value for key, value in pairs if key == "damaged"),
         apt_holder=one.get("apt", ""),
         root=find_root_access(host, password),
         engine=parse_info(answer.stdout) if answer.status == 0 else None,

@@ -193,12 +193,15 @@ def _no_root_error(system: System, purpose: str) -> Refused:
 
 def _install_step(system: System, node: Node, wanted: tuple[str, ...]) -> Step:
     finish = (*_NONINTERACTIVE, "dpkg", "--configure", "--pending", "--force-confold")
+    reinstall = (*_APT, *_INSTALL, "--fix-broken", "--reinstall", *system.damaged)
     commands = (
         # apt does not sync its downloads, and reuses a cached one if only its size is right.
         (*_APT, "clean"),
         (*_APT, "update"),
         # dpkg cannot finish a package whose dependencies are not unpacked yet; apt then can.
         *[("sh", "-c", '"$@" || true', "finish", *finish)] * bool(system.unfinished),
+        # If a damaged package is already unpacked, apt would only configure it, which dpkg refuses.
+        *[reinstall] * bool(system.damaged),
         (*_APT, *_INSTALL, *["--fix-broken"] * bool(system.unfinished), *wanted),
     )
     title = f"Install {', '.join(wanted)} on {system.host}"

@@ -13,6 +13,7 @@ for at in /var/lib/docker /var/lib; do df -Pk $at && break; done |
 echo "apparmor $(cat /sys/module/apparmor/parameters/enabled)"
 dpkg-query -W -f '${db:Status-Status} ${Package}\n' |
     sed -n 's/^\(unpacked\|half-[a-z]*\|triggers-[a-z]*\) /unfinished /p'
+dpkg-query -W -f '${db:Status-Eflag} ${binary:Package}\n' | sed -n 's/^reinstreq /damaged /p'
 for inode in $(stat -c %i /var/lib/dpkg/lock-frontend /var/lib/dpkg/lock /var/lib/apt/lists/lock)
 do
     while read -r _ kind _ _ pid file _; do

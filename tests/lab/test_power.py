@@ -121,10 +121,14 @@ def test_setup_can_be_completed_after_power_failures(site):
     site.cut_during("setup --yes", at=r"Build the image", within_s=1.0)
     # Copy the image, because building it would take minutes.
     copy_image(IMAGE, engine_of(site.lab, "node-0"))
+    # A power failure leaves this state if it comes just as dpkg finishes unpacking a package.
+    damage = "/^Package: runc$/,/^$/s/^Status: .*/Status: install reinstreq unpacked/"
+    site.lab.on("node-0", "sed", "-i", damage, "/var/lib/dpkg/status")
     site.lab.on("node-0", "sync")
     site.cut_during("setup --yes", at=r"docker network create", within_s=3.0)
     site.finish_and_cut("setup --yes")
     site.cluster.wait_for_verdict("healthy", within_s=RECOVERY_S)
+    assert site.lab.on("node-0", "dpkg", "--audit").stdout == ""
     site.cluster.inv("psql", "-c", "CREATE TABLE kept AS SELECT 1")
     site.assert_recovers("node-0")
 
