@@ -178,7 +178,9 @@ def test_a_subscription_that_cannot_reach_its_publisher_is_reported(shop):
 
 def remove_data_files(cluster, node, what):
     """Remove a table's file, or the database's directory, from a node's disk."""
-    psql(primary(cluster), "CREATE TABLE orders AS SELECT generate_series(1, 1000); CHECKPOINT")
+    # Autovacuum would log the table's pages, and replaying them would write the file again.
+    create = "CREATE TABLE orders WITH (autovacuum_enabled = off)"
+    psql(primary(cluster), f"{create} AS SELECT generate_series(1, 1000); CHECKPOINT")
     standby = cluster.container("node-1")
     arrived = "SELECT count(*) FROM orders; CHECKPOINT"
     wait_until(lambda: psql(standby, arrived, check=False), timeout_s=WAITS_S, what="replay")
