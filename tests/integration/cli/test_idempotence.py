@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import re
-
+from pgha.settings.topology import topology
 from tests.extent import first_line
 from tests.integration.real_cluster import RealCluster
 
@@ -30,7 +29,9 @@ def test_second_init_is_refused_and_changes_nothing(cluster: RealCluster) -> Non
     done = cluster.inv("init", check=3)
     assert "Nothing was changed." in done.stderr
     # In the lab, the host has the name of its node, which is not repeated.
-    assert re.search(r"node-0 (on localhost )?already has data", done.stderr)
+    host = topology(cluster.settings).node("node-0").host
+    subject = {"localhost": "node-0 on localhost", "node-0": "node-0"}[host]
+    assert f"{subject} already has data" in done.stderr
     assert cluster.fingerprint() == before
 
 
