@@ -109,10 +109,10 @@ def test_only_the_documented_ports_are_open(cluster, elsewhere):
     """The ports are listed in docs/reference/security.md."""
     names = cluster.client.topology.names
     ports = json.dumps({name: listening_ports(cluster.container(name)) for name in names})
-    data, witness = [22, 5432, 5433], [22, 5432]
+    data, witness = [22, 5432, 5433, 5439], [22, 5432]
     here = {name: witness if name == names[-1] else data for name in names}
     assert run_script(elsewhere["applications"], OPEN_PORTS, stdin=ports) == here
-    both = {name: [*opened, 5439] for name, opened in here.items()}
+    both = {name: sorted({*opened, 5439}) for name, opened in here.items()}
     assert run_script(elsewhere["nodes"], OPEN_PORTS, stdin=ports) == both
 
 
