@@ -20,6 +20,8 @@ from tests.integration.real_cluster import RealCluster
 SOON_S = 120.0
 CLIENTS = extent(20, 100, 200)
 KEY_ASIDE = f"{paths.AUTHORITY_KEY}.aside"
+# A node restores a key that is missing or empty, but accepts an edit that keeps the format.
+UNUSABLE_KEY = "-----BEGIN PRIVATE KEY-----\n-----END PRIVATE KEY-----\n"
 
 
 @pytest.fixture
@@ -40,15 +42,17 @@ def exec_on(cluster: RealCluster, node: str, *words: str, stdin: str = "") -> st
 
 
 def install_expiring_certificate(cluster: RealCluster, node: str) -> None:
-    """Give a node a certificate that expires tomorrow, and hide the CA key to delay renewal."""
+    """Give a node a certificate that expires tomorrow, and spoil the CA key to delay renewal."""
     key = Secret(exec_on(cluster, node, "cat", str(paths.AUTHORITY_KEY)))
     authority = issuing.IssuedCertificate(exec_on(cluster, node, "cat", str(paths.AUTHORITY)), key)
     names = issuing.parse_certificate(exec_on(cluster, node, "cat", str(paths.CERTIFICATE))).names
     long_ago = datetime.now(UTC) - issuing.CERTIFICATE_LIFETIME + timedelta(days=1)
     old = issuing.issue(authority, node, names, long_ago)
-    exec_on(cluster, node, "mv", str(paths.AUTHORITY_KEY), KEY_ASIDE)
+    exec_on(cluster, node, "cp", "-p", str(paths.AUTHORITY_KEY), KEY_ASIDE)
+    replace = ("sh", "-c", 'umask 077; cat > "$0.new" && mv "$0.new" "$0"')
+    exec_on(cluster, node, *replace, str(paths.AUTHORITY_KEY), stdin=UNUSABLE_KEY)
     text = old.certificate + old.key.reveal()
-    exec_on(cluster, node, "sh", "-c", f"cat > {paths.CERTIFICATE}", stdin=text)
+    exec_on(cluster, node, *replace, str(paths.CERTIFICATE), stdin=text)
 
 
 def ports(cluster: RealCluster) -> list[tuple[str, str]]:
