@@ -54,6 +54,8 @@ def usage_notes(endpoint: ClientEndpoint, form: str, ca_file: str) -> Iterator[s
         yield _describe_local_proxy(endpoint, endpoint.proxy[0])
     elif not endpoint.is_outside:
         yield f"This address is for containers on the network {endpoint.topology.frontend_network}."
+    elif endpoint.settings.local_proxy and not (endpoint.proxy or endpoint.direct):
+        yield "This is the published address. For containers on a host with a proxy, add --inside."
     if endpoint.lists_nodes(form) and endpoint.topology.has_one_node:
         name = " With PUBLIC_NAME, it would not." * (endpoint.is_outside and not endpoint.direct)
         yield f"This URL names the only node, so it changes when the cluster grows.{name}"

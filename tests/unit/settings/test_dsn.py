@@ -161,6 +161,12 @@ def test_multi_host_url_has_a_note_naming_the_drivers_that_cannot_parse_it():
         assert words in said
 
 
+@pytest.mark.parametrize(("proxy", "mentioned"), [("on", True), ("off", False)])
+def test_published_url_points_containers_to_the_local_proxy(proxy, mentioned):
+    endpoint = published_endpoint("0.0.0.0", MODE="ha", LOCAL_PROXY=proxy)
+    assert ("add --inside" in " ".join(usage_notes(endpoint, "uri", ""))) is mentioned
+
+
 def test_unreachable_host_is_omitted_from_the_url_with_a_warning():
     whole = published_endpoint("eth0", MODE="ha", direct=True)
     told = (Unreachable("timed out."), "2: eth0 inet 10.1.0.2/24", Unreachable("timed out."))
