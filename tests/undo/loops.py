@@ -46,6 +46,8 @@ class Loop(Story):
         if self.target:
             table = self.target[0]
             return f"DELETE FROM {table} WHERE n = (SELECT {pick(['min', 'max'])}(n) FROM {table});"
+        if self.length == 1:  # The statements below may match no row, which is nothing to undo.
+            return f"UPDATE {pick(['orders', 'notes', 'items', 'keyless'])} SET v = 100;"
         table = pick(["orders", "notes", "items", "keyless"])
         return pick(
             [
