@@ -163,6 +163,22 @@ def a_limited_list_counts_omitted_transactions_and_can_be_filtered_for_deletes()
         assert world.listed("other").omitted_updates == 0
 
 
+def a_row_without_a_key_that_was_rewritten_during_the_accident_is_restored():
+    with single_server() as world, psql_session(world.psql()) as other:
+        world.sql(f"{TABLE}; CREATE TABLE k AS SELECT unnest(ARRAY[1, 2, 3, 3]) AS n")
+        world.backup()
+        other("BEGIN; SELECT pg_current_xact_id();")  # Its ID is outside the accident's range.
+        first = commit_accident(world, "DELETE FROM k WHERE n = 1")
+        other("UPDATE k SET n = n; COMMIT;")
+        world.sql("UPDATE k SET n = n")
+        all_but_one = "ctid <> (SELECT min(ctid) FROM k WHERE n = 3)"
+        second = commit_accident(world, f"DELETE FROM k WHERE {all_but_one}")
+        file, _ = world.undo(world.selection(first, second), "")
+        for _ in range(2):
+            assert not world.apply(file), world.said
+            assert world.sql("SELECT string_agg(n::text, '' ORDER BY n) FROM k") == "1233"
+
+
 def duplicate_rows_without_a_key_are_restored_to_their_earlier_count():
     rows = "SELECT string_agg(n::text, '' ORDER BY n) FROM k"
     with single_server() as world:
@@ -442,6 +458,7 @@ CASES = (
     a_table_owners_functions_never_run_as_the_superuser,
     undo_preserves_bytes_in_latin1_and_sql_ascii_databases,
     a_sandboxed_server_cannot_open_a_tcp_connection,
+    a_row_without_a_key_that_was_rewritten_during_the_accident_is_restored,
 )
 
 if __name__ == "__main__":

@@ -73,15 +73,15 @@ def changed_rows(restored: RestoredDatabase, table: Table) -> Rows:
     script += _export_sql(rows, "new", f"s.xid, {table.digest()}, {values} FROM {new} {order}")
     if not table.key:
         # Without a key, a deleted row may have had identical copies that the selected transactions
-        # did not touch. Count those copies.
+        # did not touch. Count those copies. An earlier version of a touched row is not a copy.
         script += _export_sql(
             rows,
             "copies",
             f"""{table.digest()}, count(*) FROM {table.from_item("t")}
 WHERE t.ctid < {restored.ends[table.oid]}
   AND {table.digest()} IN (SELECT {table.digest()} FROM {old})
-  AND NOT EXISTS (SELECT FROM steps s
-    WHERE {of_table} AND s.origin = t.ctid AND s.creator = t.xmin::text::int8) GROUP BY 1""",
+  AND NOT EXISTS (SELECT FROM steps s JOIN replaced r USING (file, row)
+    WHERE {of_table} AND r.origin = t.ctid AND r.creator = t.xmin::text::int8) GROUP BY 1""",
         )
     restored.reader.run(script)
     _merge_writes(rows)

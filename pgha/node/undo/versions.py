@@ -29,12 +29,13 @@ _FILES = """SELECT coalesce(json_object_agg(c.oid, json_build_array(
 FROM pg_class c, pg_database d, (SELECT ARRAY{}::oid[]) o (oids)
 WHERE datname = current_database() AND (c.oid = ANY (oids)
   OR c.oid IN (SELECT reltoastrelid FROM pg_class WHERE oid = ANY (oids)))"""
-# Columns of `steps`: `kind` is I, U or D. `previous` is the LSN that wrote the old row version, and
-# `origin` and `creator` are that version's ctid and xmin. `width` is the versions' column count.
+# Columns of `steps`: `kind` is I, U or D. `previous` is the LSN that wrote the old row version.
+# `width` is the versions' column count. For tables without a key, `replaced` has the ctid
+# (`origin`) and the xmin (`creator`) of each version that any transaction updated or deleted.
 _STEPS = """CREATE UNLOGGED TABLE commits (xid int8, top int8, at timestamp, commit pg_lsn);
 \\copy commits FROM 'commits'
 CREATE UNLOGGED TABLE writes (file int8, xid int8, kind "char", row int8, lsn int8, previous int8,
-  origin tid, creator int8, width int, old tid, new tid);
+  width int, old tid, new tid);
 \\copy writes FROM 'writes'
 ANALYZE commits, writes;
 CREATE UNLOGGED TABLE steps AS SELECT * FROM writes JOIN commits USING (xid);
@@ -42,7 +43,9 @@ DROP TABLE writes;
 ANALYZE steps;
 CREATE UNLOGGED TABLE pointers (toast oid, id oid);
 \\copy pointers FROM 'pointers'
-ANALYZE pointers;
+CREATE UNLOGGED TABLE replaced (file int8, row int8, origin tid, creator int8);
+\\copy replaced FROM 'replaced'
+ANALYZE pointers, replaced;
 """
 
 
@@ -131,9 +134,17 @@ def load_versions(
         page = relations[oids[record.file]].read_page(record.old_block)
         return page if page and (record.xid in first or heap.page_lsn(page) <= record.lsn) else None
 
-    with (wal.place / "writes").open("w") as out, (wal.place / "pointers").open("w") as pointers:
+    keyless = {each.oid: each.file for each in tables if not each.key}
+    with (
+        (wal.place / "writes").open("w") as out,
+        (wal.place / "pointers").open("w") as pointers,
+        (wal.place / "replaced").open("w") as replaced,
+    ):
         for write in history.read_writes(wal, selected.segments, oids, restored_page):
             oid, old, new = oids.get(write.file, 0), write.old, write.new
+            if old and oid in keyless:
+                block, offset = write.ctid
+                replaced.write(f"{keyless[oid]}\t{old.row}\t({block},{offset})\t{old.xmin}\n")
             if oid in toasts:
                 if new and new.stored:
                     chunks.append((oid, new.stored))
@@ -154,13 +165,13 @@ def load_versions(
 def _format_write_for_copy(write: Write, relation: _Relation | None) -> str:
     old, new, head = write.old, write.new, f"{write.file.rpartition('/')[2]}\t{write.xid}"
     if old is None or relation is None:
-        return f"{head}\tI\t{new.row if new else 0}\t{write.lsn}" + "\t\\N" * 6 + "\n"
+        return f"{head}\tI\t{new.row if new else 0}\t{write.lsn}" + "\t\\N" * 4 + "\n"
     before = relation.append(old.stored) if old.stored else r"\N"
     after = relation.append(new.stored) if new and new.stored else r"\N"
     width = heap.column_count((new or old).stored or b"")
     return (
         f"{head}\t{'U' if new else 'D'}\t{old.row}\t{write.lsn}\t{old.lsn}"
-        f"\t({write.ctid[0]},{write.ctid[1]})\t{old.xmin}\t{width}\t{before}\t{after}\n"
+        f"\t{width}\t{before}\t{after}\n"
     )
 
 
