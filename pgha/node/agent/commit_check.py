@@ -75,5 +75,12 @@ class CommitCheck:
         lags, writes = zip(*tuple(self._waits), strict=True)
         return sorted(lags)[SAMPLES // 2], sum(writes) > SAMPLES / 2
 
+    def expire_session(self) -> None:
+        """Close the session at the end of its lifetime; call this from another thread.
+
+        The sampling thread also logs in, which blocks while DROP DATABASE waits for this session.
+        """
+        self._session.expire()
+
     def close(self) -> None:
         self._session.close()

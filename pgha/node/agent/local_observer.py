@@ -192,6 +192,7 @@ class LocalObserver:
         if not self._login_check.is_checking(pid):
             self._login_check.begin(pid)
             self._exit_is_unexpected = True
+        self._login_check.commits.expire_session()
         # If the disk hangs, no commit completes, so the primary is not serving even if it replies.
         serves = self._login_check.alive() and not self._disk.is_hung()
         return ServerState.PRIMARY if serves else ServerState.STARTING

@@ -15,11 +15,12 @@ from typing import Any
 import pytest
 
 from pgha.commands.probing import HEALTH_CHECK
+from pgha.node.agent.login_check import LOGIN_EVERY_S
 from pgha.node.pooler.pooler import DATABASES
 from pgha.operations.apply.differences import values_of
 from pgha.operations.poolers import CLIENTS_S
 from pgha.provision.pooler import CONFIG
-from pgha.waiting import wait_until
+from pgha.waiting import Deadline, wait_until
 from tests.client.client import docker
 from tests.client.login import login
 from tests.integration.configuration.changes import from_own_image, newer_image
@@ -352,5 +353,7 @@ def test_the_agents_open_connection_does_not_block_its_database(cluster: RealClu
     pooled = """SELECT pg_terminate_backend(pid) FROM pg_stat_activity
         WHERE datname = 'postgres' AND client_addr IS NOT NULL AND pid <> pg_backend_pid()"""
     sql(cluster, pooled)
-    sql(cluster, "CREATE DATABASE copied TEMPLATE postgres")
-    sql(cluster, "DROP DATABASE copied")
+    # Repeat it, so that some of the agent's periodic logins fall into a copy.
+    limit = Deadline(3 * LOGIN_EVERY_S)
+    while not limit.passed:
+        sql(cluster, "CREATE DATABASE copied TEMPLATE postgres; DROP DATABASE copied")
