@@ -68,6 +68,7 @@ class LocalObserver:
         Raises VerbError if the assignment cannot be read: a guess could forget a vote.
         """
         stream, login_check = self._stream[0], self._login_check
+        login_check.commits.expire_session()
         own = (login_check.commits.stuck, login_check.error, login_check.flooded)
         outcomes = (*own, self._disk.stalls(), self.peers.frontend, *self.peers.results)
         inputs = (
@@ -192,7 +193,6 @@ class LocalObserver:
         if not self._login_check.is_checking(pid):
             self._login_check.begin(pid)
             self._exit_is_unexpected = True
-        self._login_check.commits.expire_session()
         # If the disk hangs, no commit completes, so the primary is not serving even if it replies.
         serves = self._login_check.alive() and not self._disk.is_hung()
         return ServerState.PRIMARY if serves else ServerState.STARTING
