@@ -380,6 +380,11 @@ def is_client_process_title(title: str) -> bool:
     return _CLIENT.match(title) is not None
 
 
+def is_blocked_login_title(title: str, database: str) -> bool:
+    """Tell whether a title is that of a local login that waits for a lock."""
+    return title.rstrip().endswith(f" {database} [local] startup waiting")
+
+
 _STARTUP = re.compile(r"^postgres: (?:\S+: )?startup (?:recovering|waiting for) ([0-9A-F]{24})\b")
 
 

@@ -79,6 +79,10 @@ class Session:
         self._expires_at = math.inf
         self._prepared = dict[str, str]()
 
+    @property
+    def is_open(self) -> bool:
+        return self._socket is not None
+
     def ask(self, text: str, timeout_s: float) -> Rows:
         """Run a query and return its rows, reconnecting once if the connection was closed.
 

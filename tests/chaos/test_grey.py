@@ -14,6 +14,7 @@ from tests.chaos.grey import GreyCluster, grey_fault
 from tests.chaos.watch import until
 from tests.extent import first_line
 from tests.integration.problems import problems, wait_for_problems, wait_until_cleared
+from tests.integration.queries import psql
 
 PORT = "PostgreSQL's port"
 
@@ -107,6 +108,16 @@ def test_a_primary_that_a_killed_apply_has_stopped_starts_again(cluster):
 def test_the_open_session_does_not_keep_its_database_from_being_copied(cluster):
     cluster.client.psql("CREATE DATABASE copied TEMPLATE postgres", door=False)
     assert cluster.client.psql("SELECT 1 FROM pg_database WHERE datname = 'copied'") == "1"
+
+
+def test_a_long_lock_on_the_database_postgres_causes_no_failover(cluster):
+    # A copy with it as the template blocks logins in the same way, for as long as it takes.
+    lock = """BEGIN; ALTER DATABASE postgres RENAME TO locked; SELECT pg_sleep(90);
+        SELECT count(*) FROM pg_locks WHERE NOT granted; ROLLBACK"""
+    before = cluster.put_right()
+    waiting_logins = psql(cluster.container(before.primary), lock, "template1")
+    print(waiting_logins)
+    assert cluster.wait_until_healthy() == before
 
 
 def test_background_work_that_keeps_failing_is_reported_with_its_error(cluster):

@@ -64,7 +64,7 @@ class CommitCheck:
 
     def _ask(self, text: str) -> Rows:
         try:
-            return self._session.ask(text, self._timeout_s)
+            return logins.ask(self._node, self._session, text, self._timeout_s)
         except ServerError as error:
             if error.sqlstate not in connection_probe.DATABASE_UNAVAILABLE:
                 raise

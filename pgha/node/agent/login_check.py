@@ -102,7 +102,7 @@ class LoginCheck:
             reply: Reply | None = Reply(True, self.error)
             # An open session still answers if the postmaster is stopped.
             if time.monotonic() >= login_at or procfs.state(pid) not in "RS":
-                reply = log_in(path, self._node.postgres_user)
+                reply = log_in(path, self._node.postgres_user, sql.unlocked_database())
                 login_at = time.monotonic() + LOGIN_EVERY_S * (reply == Reply(True))
                 before, overflows = overflows, _listen_overflows()
                 self.flooded = overflows > before
@@ -129,20 +129,18 @@ def _listen_overflows() -> int:
 
 
 @cache
-def _startup_packet(user: str) -> bytes:
-    return socket_client.startup_message(
-        user, sql.HOME_DATABASE, application_name="pgha", options=options()
-    )
+def _startup_packet(user: str, database: str) -> bytes:
+    return socket_client.startup_message(user, database, application_name="pgha", options=options())
 
 
-def log_in(path: str, user: str) -> Reply | None:
+def log_in(path: str, user: str, database: str = sql.HOME_DATABASE) -> Reply | None:
     """Log in at a socket (PostgreSQL 17, "Message Flow"); return None if there is no reply."""
     reply = None
     with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX) as session:
         session.settimeout(REPLY_TIMEOUT_S)
         session.connect(path)
         with contextlib.suppress(ConnectionError):  # The postmaster may have refused already.
-            session.sendall(_startup_packet(user))
+            session.sendall(_startup_packet(user, database))
         # A postmaster that cannot fork replies in protocol 2.0, without a length or an SQLSTATE.
         if (first := session.recv(512, socket.MSG_PEEK))[:1] == b"E" and first[1:2] != b"\0":
             return Reply(True, first[1:].decode(errors="replace").strip("\0\n"))

@@ -114,10 +114,17 @@ def poll(node: Node, text: str) -> Rows:
     The process must call `expire_session` regularly.
     """
     try:
-        return _open_session(node.pgport, node.postgres_user).ask(text, pooler.ASK_S)
+        return ask(node, _open_session(node.pgport, node.postgres_user), text, pooler.ASK_S)
     except Failed:
         # Use a new connection: one that stayed open in template1 would delay every CREATE DATABASE.
         return query_in(node, sql.FALLBACK_DATABASE, text)
+
+
+def ask(node: Node, connection: Session, text: str, timeout_s: float) -> Rows:
+    """Run a query in a session from `new_session`, or in `template1` if its login would block."""
+    if connection.is_open or sql.unlocked_database() == sql.HOME_DATABASE:
+        return connection.ask(text, timeout_s)
+    return query_in(node, sql.FALLBACK_DATABASE, text)
 
 
 def expire_session(node: Node) -> None:
@@ -152,7 +159,7 @@ def query(node: Node, text: str) -> Rows:
     Users may drop, close or lock either database.
     """
     try:
-        return query_in(node, sql.HOME_DATABASE, text)
+        return query_in(node, sql.unlocked_database(), text)
     except Failed:
         return query_in(node, sql.FALLBACK_DATABASE, text)
 

@@ -71,6 +71,17 @@ def connection_to(
     )
 
 
+def unlocked_database() -> str:
+    """Return `postgres`, or `template1` while a login to `postgres` waits for a lock.
+
+    A database is locked for as long as it is being copied. A blocked login keeps its connection
+    slot even after its client has left, so repeated attempts would use up all slots.
+    """
+    titles = map(process.title, process.pids_of("postgres"))
+    is_locked = any(commands.is_blocked_login_title(title, HOME_DATABASE) for title in titles)
+    return FALLBACK_DATABASE if is_locked else HOME_DATABASE
+
+
 def sql(
     node: Node,
     text: str,
@@ -92,7 +103,7 @@ def sql(
         "host": str(paths.SOCKETS),
         "port": str(node.pgport),
         "user": node.postgres_user,
-        "dbname": database or HOME_DATABASE,
+        "dbname": database or unlocked_database(),
         "application_name": "pgha",
         # On a busy machine, connecting takes seconds. Half the timeout leaves time to report a
         # connection that hangs.
@@ -107,7 +118,7 @@ def sql(
     except SqlFailed as error:
         if database or not error.apart:
             raise
-        refusal = connection_probe.refusal_sqlstate(node, HOME_DATABASE)
+        refusal = connection_probe.refusal_sqlstate(node, values["dbname"])
         if refusal == connection_probe.TOO_MANY_CONNECTIONS:
             # A replication connection does not count against max_connections.
             values["replication"] = "database"
@@ -129,7 +140,9 @@ def read(
     end, limit_ms = time.monotonic() + timeout_s, max(1, int(timeout_s * 1000))
     options = session.options(application_name="pgha", statement_timeout=str(limit_ms))
     path = paths.SOCKETS / f".s.PGSQL.{node.pgport}"
-    server = socket_client.Server(path, node.postgres_user, HOME_DATABASE, options, replication)
+    server = socket_client.Server(
+        path, node.postgres_user, unlocked_database(), options, replication
+    )
     with (
         contextlib.suppress(Failed),
         contextlib.closing(socket_client.Session(server)) as connection,
