@@ -112,12 +112,12 @@ def test_the_open_session_does_not_keep_its_database_from_being_copied(cluster):
 
 def test_a_long_lock_on_the_database_postgres_causes_no_failover(cluster):
     # A copy with it as the template blocks logins in the same way, for as long as it takes.
-    lock = """BEGIN; ALTER DATABASE postgres RENAME TO locked; SELECT pg_sleep(90);
-        SELECT count(*) FROM pg_locks WHERE NOT granted; ROLLBACK"""
+    count = "SELECT pg_sleep(45); SELECT count(*) FROM pg_locks WHERE NOT granted;"
+    lock = f"BEGIN; ALTER DATABASE postgres RENAME TO locked; {count} {count} ROLLBACK"
     before = cluster.put_right()
-    waiting_logins = psql(cluster.container(before.primary), lock, "template1")
-    print(waiting_logins)
+    first, later = psql(cluster.container(before.primary), lock, "template1").split()
     assert cluster.wait_until_healthy() == before
+    assert later == first != "0", "Blocked logins must not pile up: each holds a connection slot."
 
 
 def test_background_work_that_keeps_failing_is_reported_with_its_error(cluster):

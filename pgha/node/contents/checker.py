@@ -24,6 +24,7 @@ from pgha.node.contents.subscription_watch import (
     observe_subscriptions,
 )
 from pgha.node.errors import Failed, VerbError
+from pgha.node.postgres import sql
 from pgha.node.postgres.disk import data
 from pgha.node.state import Node
 from pgha.node.supervision import progress, records
@@ -163,6 +164,8 @@ class ContentsChecker:
             # If the database is locked or was dropped, its earlier findings stay until its next
             # inspection.
             self._inspections[name] = replace(last, at=begun)
+            if sql.is_locked(name):
+                continue
             run, own_cpu_s = queries.QueryRunner(node, low_priority=True), time.thread_time()
             with contextlib.suppress(Failed):
                 yield name, (scan := files.scan(run, database))

@@ -81,6 +81,6 @@ def _cpu_s(pid: int) -> float | None:
 def select_shared(run: contents.Sql, *expressions: str) -> list[Any]:
     """Return the values of JSON expressions about the whole server. Raises Failed."""
     try:
-        return contents.select(run, sql.HOME_DATABASE, *expressions, shared=True)
+        return contents.select(run, sql.unlocked_database(), *expressions, shared=True)
     except Failed:  # Users may drop, close or lock either of the two databases.
         return contents.select(run, sql.FALLBACK_DATABASE, *expressions, shared=True)

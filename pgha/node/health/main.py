@@ -47,7 +47,7 @@ class Checker:
         while True:
             progress.beat(PROBE_EVERY_S + WORK_S)
             time.sleep(RETRY_S if found and found.is_failing else PROBE_EVERY_S)
-            found = _probe_endpoint(name, run)
+            found = _probe_endpoint(name, run, found)
             if found is None or found.result != Endpoint.UNTESTED:
                 tested_at = time.monotonic()
             elif time.monotonic() - tested_at < UNTESTED_FOR_S:
@@ -87,7 +87,9 @@ class Checker:
                 _remember_checksum_failures()
 
 
-def _probe_endpoint(name: str, run: Callable[[Node, str], Endpoint | None]) -> Endpoint | None:
+def _probe_endpoint(
+    name: str, run: Callable[[Node, str], Endpoint | None], last: Endpoint | None = None
+) -> Endpoint | None:
     """Probe an endpoint.
 
     Return None if it need not serve now, or changed during the probe.
@@ -97,7 +99,10 @@ def _probe_endpoint(name: str, run: Callable[[Node, str], Endpoint | None]) -> E
         return None
     generation = records.generation(name, agent, node.pooler_port)
     try:
-        found = run(node, agent.leader)
+        # Each blocked login would keep a connection slot until the lock is released.
+        was_slow = last is not None and last.result == Endpoint.PRIMARY_SLOW
+        is_locked = was_slow and probes.is_database_locked(node, agent.leader)
+        found = last if is_locked else run(node, agent.leader)
     except (VerbError, OSError) as error:
         found = Endpoint(name, Endpoint.UNTESTED, str(error))
     same = generation == records.generation(name, probe.agent_status(), node.pooler_port)

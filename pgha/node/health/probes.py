@@ -22,6 +22,8 @@ FIRST_TRY_S, SECOND_TRY_S, RESOLVE_S = 5.0, 10.0, 2.0
 _HAS_LOGIN_TRIGGER = (
     f"SELECT 1 FROM pg_database WHERE datname = '{sql.HOME_DATABASE}' AND dathasloginevt"
 )
+_BLOCKED_LOGINS = f"""SELECT pid FROM pg_locks JOIN pg_database d ON objid = d.oid
+WHERE classid = d.tableoid AND datname = '{sql.HOME_DATABASE}' AND NOT granted"""
 
 
 def probe_pgpool(node: Node, primary: str) -> Endpoint | None:
@@ -103,15 +105,28 @@ def _probe(
     return Endpoint(name, Endpoint.OK)
 
 
-def _query(node: Node, host: str, port: int, database: str, timeout_s: float) -> Attempt:
+def is_database_locked(node: Node, primary: str) -> bool:
+    """Tell whether sessions on the primary wait for a lock on the database that probes use."""
+    host = node.member(primary).address
+    done = _psql(node, host, node.pgport, sql.FALLBACK_DATABASE, FIRST_TRY_S, _BLOCKED_LOGINS)
+    return bool(done.stdout.strip())
+
+
+def _psql(
+    node: Node, host: str, port: int, database: str, timeout_s: float, text: str
+) -> process.ProcessResult:
     target = {"host": host, "port": str(port), "dbname": database, "user": node.postgres_user}
     target |= {"application_name": probing.HEALTH_CHECK, "gssencmode": "disable"}
-    done = process.run(
-        ("psql", "-XqAt", "--password", "-d", conninfo(target), "-c", "SELECT 1"),
+    return process.run(
+        ("psql", "-XqAt", "--password", "-d", conninfo(target), "-c", text),
         timeout_s=timeout_s,
         stdin=passwords.decrypted_password(node.postgres_user) + "\n",
         env={} if database == databases.HEALTH_CHECK else {"PGOPTIONS": session.options()},
     )
+
+
+def _query(node: Node, host: str, port: int, database: str, timeout_s: float) -> Attempt:
+    done = _psql(node, host, port, database, timeout_s, "SELECT 1")
     if done.status == 0:
         return Attempt()
     reason = " ".join(done.reason.rpartition(" failed: ")[2].split())

@@ -71,15 +71,19 @@ def connection_to(
     )
 
 
-def unlocked_database() -> str:
-    """Return `postgres`, or `template1` while a login to `postgres` waits for a lock.
+def is_locked(database: str) -> bool:
+    """Tell whether a local login to a database waits for a lock.
 
     A database is locked for as long as it is being copied. A blocked login keeps its connection
     slot even after its client has left, so repeated attempts would use up all slots.
     """
     titles = map(process.title, process.pids_of("postgres"))
-    is_locked = any(commands.is_blocked_login_title(title, HOME_DATABASE) for title in titles)
-    return FALLBACK_DATABASE if is_locked else HOME_DATABASE
+    return any(commands.is_blocked_login_title(title, database) for title in titles)
+
+
+def unlocked_database() -> str:
+    """Return `postgres`, or `template1` while `postgres` is locked."""
+    return FALLBACK_DATABASE if is_locked(HOME_DATABASE) else HOME_DATABASE
 
 
 def sql(
