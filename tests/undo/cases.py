@@ -179,6 +179,18 @@ def a_row_without_a_key_that_was_rewritten_during_the_accident_is_restored():
             assert world.sql("SELECT string_agg(n::text, '' ORDER BY n) FROM k") == "1233"
 
 
+def a_copy_that_the_accident_rewrote_unchanged_does_not_count_as_restored():
+    with single_server() as world:
+        world.sql(f"{TABLE}; CREATE TABLE k AS SELECT unnest(ARRAY[1, 3, 3]) AS n")
+        world.backup()
+        first = commit_accident(world, "DELETE FROM k WHERE ctid = (SELECT max(ctid) FROM k)")
+        second = commit_accident(world, "UPDATE k SET n = n")
+        file, _ = world.undo(world.selection(first, second), "")
+        for _ in range(2):
+            assert not world.apply(file), world.said
+            assert world.sql("SELECT string_agg(n::text, '' ORDER BY n) FROM k") == "133"
+
+
 def duplicate_rows_without_a_key_are_restored_to_their_earlier_count():
     rows = "SELECT string_agg(n::text, '' ORDER BY n) FROM k"
     with single_server() as world:
@@ -459,6 +471,7 @@ CASES = (
     undo_preserves_bytes_in_latin1_and_sql_ascii_databases,
     a_sandboxed_server_cannot_open_a_tcp_connection,
     a_row_without_a_key_that_was_rewritten_during_the_accident_is_restored,
+    a_copy_that_the_accident_rewrote_unchanged_does_not_count_as_restored,
 )
 
 if __name__ == "__main__":

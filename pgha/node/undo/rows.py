@@ -47,7 +47,8 @@ class Rows:
     def file(self, kind: str) -> Path:
         """Return the path of the file with one kind of rows.
 
-        kind: `deleted`, `copies`, `conflicts`, or `updated`, which has three lines for each row.
+        kind: `deleted`, `copies`, `conflicts`, `unchanged` (only digests), or `updated`, which has
+            three lines for each row.
         """
         return self.place / f"{self.table.oid}.{kind}"
 
@@ -71,21 +72,30 @@ def changed_rows(restored: RestoredDatabase, table: Table) -> Rows:
         rows, "old", f"s.row, s.kind, s.lsn, s.previous, {values} FROM {old} {order}"
     )
     script += _export_sql(rows, "new", f"s.xid, {table.digest()}, {values} FROM {new} {order}")
-    if not table.key:
-        # Without a key, a deleted row may have had identical copies that the selected transactions
-        # did not touch. Count those copies. An earlier version of a touched row is not a copy.
-        script += _export_sql(
-            rows,
-            "copies",
-            f"""{table.digest()}, count(*) FROM {table.from_item("t")}
-WHERE t.ctid < {restored.ends[table.oid]}
-  AND {table.digest()} IN (SELECT {table.digest()} FROM {old})
-  AND NOT EXISTS (SELECT FROM steps s JOIN replaced r USING (file, row)
-    WHERE {of_table} AND r.origin = t.ctid AND r.creator = t.xmin::text::int8) GROUP BY 1""",
-        )
     restored.reader.run(script)
     _merge_writes(rows)
+    if not table.key:
+        restored.reader.run(_copies_sql(rows, old, restored.ends[table.oid]))
     return _require_restorable(rows)
+
+
+def _copies_sql(rows: Rows, old: str, end: str) -> str:
+    """Return the SQL that counts the surviving copies of the deleted rows of a table without a key.
+
+    A copy is an identical row that the selected transactions did not touch, or left unchanged.
+    An earlier version of a touched row is not a copy.
+    """
+    table = rows.table
+    counts = f"""digest, count(*) FROM (TABLE unchanged UNION ALL
+  SELECT {table.digest()} FROM {table.from_item("t")} WHERE t.ctid < {end}
+    AND NOT EXISTS (SELECT FROM steps s JOIN replaced r USING (file, row)
+      WHERE s.file = {table.file} AND r.origin = t.ctid AND r.creator = t.xmin::text::int8)) c
+WHERE digest IN (SELECT {table.digest()} FROM {old}
+  AND s.row IN (SELECT row FROM steps WHERE file = {table.file} AND kind = 'D')) GROUP BY 1"""
+    return f"""CREATE UNLOGGED TABLE unchanged (digest text);
+\\copy unchanged FROM '{rows.file("unchanged").name}'
+{_export_sql(rows, "copies", counts)}DROP TABLE unchanged;
+"""
 
 
 def truncated_rows(restored: RestoredDatabase, table: Table) -> Rows:
@@ -130,8 +140,9 @@ def _merge_writes(rows: Rows) -> None:
     keys = [*map(table.columns.index, table.identity)]
     names = [n.translate(_ESCAPES).encode(errors="surrogateescape") for n in table.columns]
     with ExitStack() as stack:
-        kinds = "deleted", "updated", "conflicts"
-        deleted, updated, between = (stack.enter_context(rows.file(k).open("wb")) for k in kinds)
+        kinds = "deleted", "updated", "conflicts", "unchanged"
+        files = (stack.enter_context(rows.file(kind).open("wb")) for kind in kinds)
+        deleted, updated, between, unchanged = files
         for _, steps in groupby(_read_steps(rows), itemgetter(0)):
             wanted, last, conflicts = merge_steps(step for _, step in steps)
             for problem, column, *values in conflicts:
@@ -151,6 +162,8 @@ def _merge_writes(rows: Rows) -> None:
                 rows.updated += 1
                 pairs = zip(table.columns, wanted, last.new, strict=True)
                 rows.changes.update([name for name, old, new in pairs if old != new])
+            elif not table.key:
+                unchanged.write(_join_copy_line(last.stamp.partition(b"\t")[2]))
 
 
 def _require_restorable(rows: Rows) -> Rows:
