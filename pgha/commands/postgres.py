@@ -380,6 +380,11 @@ def is_client_process_title(title: str) -> bool:
     return _CLIENT.match(title) is not None
 
 
+def is_blocked_remote_login_title(title: str) -> bool:
+    """Tell whether a title is that of a login over TCP that waits for a lock."""
+    return title.rstrip().endswith(") startup waiting")
+
+
 def is_blocked_login_title(title: str, database: str) -> bool:
     """Tell whether a title is that of a local login that waits for a lock."""
     return title.rstrip().endswith(f" {database} [local] startup waiting")

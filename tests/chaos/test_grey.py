@@ -2,6 +2,7 @@
 
 import signal
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -12,6 +13,7 @@ from pgha.node.lease import LEASE_S
 from tests.chaos import faults
 from tests.chaos.grey import GreyCluster, grey_fault
 from tests.chaos.watch import until
+from tests.client.engine import docker
 from tests.extent import first_line
 from tests.integration.problems import problems, wait_for_problems, wait_until_cleared
 from tests.integration.queries import psql
@@ -115,9 +117,18 @@ def test_a_long_lock_on_the_database_postgres_causes_no_failover(cluster):
     count = "SELECT pg_sleep(45); SELECT count(*) FROM pg_locks WHERE NOT granted;"
     lock = f"BEGIN; ALTER DATABASE postgres RENAME TO locked; {count} {count} ROLLBACK"
     before = cluster.put_right()
-    first, later = psql(cluster.container(before.primary), lock, "template1").split()
+    with ThreadPoolExecutor() as threads:
+        counts = threads.submit(psql, cluster.container(before.primary), lock, "template1")
+        time.sleep(50)
+        login = ("exec", cluster.client.name, "psql", "-Atc", "SELECT 1")
+        impatient = cluster.client.conninfo(door=False)
+        patient = threads.submit(docker, *login, f"{impatient} connect_timeout=0")
+        for _ in range(3):
+            assert not docker(*login, impatient, check=False).startswith("1")
+        first, later = map(int, counts.result().split())
+        assert patient.result() == "1\n"
     assert cluster.wait_until_healthy() == before
-    assert later == first != "0", "Blocked logins must not pile up: each holds a connection slot."
+    assert 0 < later <= first + 1, "Abandoned logins must not pile up in the connection slots."
 
 
 def test_background_work_that_keeps_failing_is_reported_with_its_error(cluster):

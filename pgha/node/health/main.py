@@ -99,7 +99,7 @@ def _probe_endpoint(
         return None
     generation = records.generation(name, agent, node.pooler_port)
     try:
-        # Each blocked login would keep a connection slot until the lock is released.
+        # Each blocked probe would keep a Pgpool-II process and its connection busy.
         was_slow = last is not None and last.result == Endpoint.PRIMARY_SLOW
         is_locked = was_slow and probes.is_database_locked(node, agent.leader)
         found = last if is_locked else run(node, agent.leader)

@@ -22,8 +22,10 @@ FIRST_TRY_S, SECOND_TRY_S, RESOLVE_S = 5.0, 10.0, 2.0
 _HAS_LOGIN_TRIGGER = (
     f"SELECT 1 FROM pg_database WHERE datname = '{sql.HOME_DATABASE}' AND dathasloginevt"
 )
-_BLOCKED_LOGINS = f"""SELECT pid FROM pg_locks JOIN pg_database d ON objid = d.oid
-WHERE classid = d.tableoid AND datname = '{sql.HOME_DATABASE}' AND NOT granted"""
+# The lock is on the database, or on one of its system catalogs.
+_BLOCKED_LOGINS = f"""SELECT pid FROM pg_locks JOIN pg_database d
+ ON classid = d.tableoid AND objid = d.oid OR database = d.oid AND relation < 16384
+WHERE datname = '{sql.HOME_DATABASE}' AND NOT granted"""
 
 
 def probe_pgpool(node: Node, primary: str) -> Endpoint | None:

@@ -17,6 +17,7 @@ from typing import NoReturn
 from pgha.node import process
 from pgha.node.errors import Failed
 from pgha.node.pooler import logins
+from pgha.node.postgres import sql
 from pgha.node.state import Node
 
 # The pause between two rounds. With many databases or tables it grows to ten times the duration of
@@ -40,6 +41,7 @@ class SchemaWatcher:
     def __init__(self, node: Node) -> None:
         self._node = node
         self._wanted, self._asked = set[str](), threading.Condition()
+        self._failed = set[str]()
         self._checksums, self._snapshots = dict[str, str](), dict[str, object]()
 
     def checksums(self, databases: Set[str]) -> dict[str, str]:
@@ -66,8 +68,12 @@ class SchemaWatcher:
         # While the snapshot stays the same, nothing has been committed in any database.
         snapshot = logins.poll(self._node, "SELECT pg_current_snapshot()")
         for name in databases:
-            if self._snapshots.get(name) != snapshot:
+            if self._snapshots.get(name) != snapshot and not (
+                name in self._failed and sql.is_locked(name)
+            ):
                 # The database was dropped or is locked; retry in the next round.
+                self._failed.add(name)
                 with contextlib.suppress(Failed):
                     ((checksum,),) = logins.query_in(self._node, name, _CHECKSUM)
                     self._checksums[name], self._snapshots[name] = checksum or "", snapshot
+                    self._failed.remove(name)

@@ -7,6 +7,7 @@ import re
 import signal
 import time
 from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
 
 from pgha.node.supervision.hangs import Sample
 
@@ -33,12 +34,20 @@ def state(pid: int) -> str:
 
 
 def sockets(pid: int) -> frozenset[str]:
-    """Return the sockets that a stopped process has open, as `socket:[INODE]`."""
+    """Return the sockets that a stopped or waiting process has open, as `socket:[INODE]`."""
     try:
         files = [os.readlink(entry.path) for entry in os.scandir(f"/proc/{pid}/fd")]
     except (FileNotFoundError, ProcessLookupError, PermissionError):  # it has exited
         return frozenset()
     return frozenset(name for name in files if name.startswith("socket:"))
+
+
+def established_sockets() -> frozenset[str]:
+    """Return the container's TCP sockets that neither end has closed, named as by `sockets`."""
+    lines = (
+        line for file in Path("/proc/net").glob("tcp*") for line in file.read_text().splitlines()
+    )
+    return frozenset(f"socket:[{row[9]}]" for row in map(str.split, lines) if row[3] == "01")
 
 
 def sample(pid: int, *, waits_for_children: bool = False) -> Sample:
