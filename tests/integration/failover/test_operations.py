@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from functools import partial
 
-from pgha.images.inputs import POSTGRES_UID
+from pgha.images.inputs import POSTGRES_UID, debian_testing_warning
 from pgha.waiting import wait_until
 from tests.client.client import docker
 from tests.extent import completes, first_line
@@ -89,7 +89,8 @@ def test_doctor_finds_no_problem_in_a_new_cluster(cluster: RealCluster) -> None:
     # Ignore disks and clocks, which depend on the test machine.
     ours = [f for f in found if f["check"] in ("image", "configuration", "keys", "cluster")]
     assert ours
-    assert [f for f in ours if f["level"] != "fine"] == []
+    expected = debian_testing_warning(cluster.settings)  # Only for PostgreSQL 18.
+    assert tuple(f["message"] for f in ours if f["level"] != "fine") == expected
 
 
 @first_line
