@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from pgha.node.pooler.program import PATCHED
+from pgha.node.pooler.program import PACKAGED, PATCHED
 from tests.client import reload_in_handshake
 from tests.client.engine import docker
 from tests.extent import first_line
-from tests.integration.image import IMAGE, PREFIX
+from tests.integration.image import IMAGE, PREFIX, VERSION
 
 
 @pytest.mark.parametrize(
@@ -24,6 +24,11 @@ from tests.integration.image import IMAGE, PREFIX
 )
 def test_reload_during_a_tls_handshake_drops_no_session(side, change):
     container = ("run", "--rm", "-i", f"--name={PREFIX}-reload", "--network=none", "-upostgres")
-    program = ("--entrypoint=timeout", IMAGE, "100", "python3", "-", str(PATCHED), side, change)
-    said = docker(*container, *program, stdin=Path(reload_in_handshake.__file__).read_text())
+    # The newer `timeout` of Debian testing fails as a container's first process.
+    container += ("--entrypoint=tini", IMAGE, "--", "timeout", "100")
+    binary = docker(*container, "sh", "-c", f"ls {PATCHED} || echo {PACKAGED}", stdin="").strip()
+    script = Path(reload_in_handshake.__file__).read_text()
+    said = docker(*container, "python3", "-", binary, side, change, stdin=script)
+    if VERSION != "17" and (side, change, said.split()) == ("server", "", ["RELOAD"]):
+        pytest.xfail("Debian testing's PgBouncer lacks the patch; status reports pooler-unpatched.")
     assert said.split() == ["RELOAD", "answered"]
