@@ -125,11 +125,13 @@ def test_sshd_accepts_pghas_configuration(host: LocalHost, built: str) -> None:
         labels={},
         stdin=(TEMPLATES / "sshd_config.j2").read_text(),
     )
-    effective = set(host.run(helper, timeout_s=LIMIT_S).stdout.lower().splitlines())
+    printed = host.run(helper, timeout_s=LIMIT_S).stdout.lower()
+    # Debian 13's OpenSSH prints the deprecated name of this value.
+    effective = set(printed.replace("without-password", "prohibit-password").splitlines())
     assert {
         "passwordauthentication no",
         "kbdinteractiveauthentication no",
-        "permitrootlogin without-password",
+        "permitrootlogin prohibit-password",
         "usepam no",
         "disableforwarding yes",
         "persourcepenalties no",
