@@ -24,10 +24,12 @@ FIRST_SEGMENT = "000000010000100000000080"
 QUIET_S = 2.0
 LOGGED = f'command="/usr/lib/openssh/sftp-server -e -l DEBUG3 2>> {LOG}"'
 
-# The node's image, with an initdb wrapper that makes the WAL begin at FIRST_SEGMENT.
+# The node's image, with an initdb wrapper that makes the WAL begin at FIRST_SEGMENT. The check of
+# the settings also runs initdb, with other options; the wrapper leaves that run alone.
 DOCKERFILE = f"""\
 FROM {IMAGE}
 RUN cd /usr/lib/postgresql/{VERSION}/bin && mv initdb initdb.real && printf '%s\\n' '#!/bin/sh' \\
+    'case $1 in --pgdata=*) ;; *) exec "$0.real" "$@" ;; esac' \\
     '"$0.real" "$@" && "${{0%/*}}/pg_resetwal" -l {FIRST_SEGMENT} "${{1#--pgdata=}}"' > initdb \\
     && chmod 755 initdb
 """
