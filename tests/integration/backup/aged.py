@@ -24,8 +24,8 @@ FIRST_SEGMENT = "000000010000100000000080"
 QUIET_S = 2.0
 LOGGED = f'command="/usr/lib/openssh/sftp-server -e -l DEBUG3 2>> {LOG}"'
 
-# The node's image, with an initdb wrapper that makes the WAL begin at FIRST_SEGMENT. The check of
-# the settings also runs initdb, with other options; the wrapper leaves that run alone.
+# The node's image, with an initdb wrapper that makes the WAL begin at FIRST_SEGMENT. The checks
+# before `init` run initdb with other options, and the wrapper leaves those runs alone.
 DOCKERFILE = f"""\
 FROM {IMAGE}
 RUN cd /usr/lib/postgresql/{VERSION}/bin && mv initdb initdb.real && printf '%s\\n' '#!/bin/sh' \\
