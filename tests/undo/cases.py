@@ -191,6 +191,25 @@ def a_copy_that_the_accident_rewrote_unchanged_does_not_count_as_restored():
             assert world.sql("SELECT string_agg(n::text, '' ORDER BY n) FROM k") == "133"
 
 
+def a_second_run_leaves_rows_alone_that_only_look_like_the_updated_ones():
+    rows = "SELECT string_agg(n::text, '' ORDER BY n) FROM k"
+    with single_server() as world:
+        world.sql(f"{TABLE}; CREATE TABLE k AS SELECT unnest(ARRAY[9, 1, 1, 2, 3]) AS n")
+        world.backup()
+        xid = commit_accident(world, "INSERT INTO k VALUES (9); UPDATE k SET n = 9")
+        file, _ = world.undo(xid, "")
+        lines = file.splitlines(keepends=True)
+        for left_out, expected in ((b"2\t", "113999"), ((), "112399")):
+            file = b"".join(line for line in lines if not line.startswith(left_out))
+            for _ in range(2):
+                assert not world.apply(file), world.said
+                assert (world.sql(rows), "WARNING" in world.said) == (expected, False), world.said
+        file, _ = world.undo(commit_accident(world, "UPDATE k SET n = 0"), "")
+        world.sql("VACUUM FULL k")
+        assert not world.apply(file), world.said
+        assert world.sql(rows) == "112399"
+
+
 def duplicate_rows_without_a_key_are_restored_to_their_earlier_count():
     rows = "SELECT string_agg(n::text, '' ORDER BY n) FROM k"
     with single_server() as world:
@@ -472,6 +491,7 @@ CASES = (
     a_sandboxed_server_cannot_open_a_tcp_connection,
     a_row_without_a_key_that_was_rewritten_during_the_accident_is_restored,
     a_copy_that_the_accident_rewrote_unchanged_does_not_count_as_restored,
+    a_second_run_leaves_rows_alone_that_only_look_like_the_updated_ones,
 )
 
 if __name__ == "__main__":

@@ -57,6 +57,7 @@ class Write(NamedTuple):
     old: the version before the write; None for an insert.
     new: the version after the write; None for a delete, and if the file is not tracked.
     ctid: the location of the old version.
+    new_ctid: the location of an update's new version.
     """
 
     file: str
@@ -65,6 +66,7 @@ class Write(NamedTuple):
     old: Version | None
     new: Version | None
     ctid: tuple[int, int] = (0, 0)
+    new_ctid: tuple[int, int] = (0, 0)
 
 
 class Record(NamedTuple):
@@ -155,7 +157,7 @@ class _Pages:
             else:
                 stored = heap.rebuild_updated_tuple(old.stored, data, flags)
             new = self._store_version(record, offset, old.row, stored)
-            yield Write(*head, old, new, (record.old_block, old_offset))
+            yield Write(*head, old, new, (record.old_block, old_offset), (record.block, offset))
         else:
             offsets = (
                 struct.unpack_from("<H", main) if kind == "INSERT" else _multi_insert_offsets(main)

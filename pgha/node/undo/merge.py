@@ -19,7 +19,7 @@ class Step(NamedTuple):
     previous: the LSN of the row's previous write, by any transaction.
     old: the values before the write.
     new: the values after the write; None for a delete.
-    stamp: the new row version's xmin and digest.
+    stamp: the new row version's xmin, ctid and digest.
     """
 
     lsn: bytes

@@ -53,7 +53,7 @@ class Rows:
         return self.place / f"{self.table.oid}.{kind}"
 
     def pairs(self) -> Iterator[tuple[Values, Values, bytes]]:
-        """Yield each updated row's old and new values, and the new version's xmin and digest."""
+        """Yield each updated row's old and new values, and its `Step.stamp`."""
         with self.file("updated").open("rb") as lines:
             for old, new, stamp in zip(lines, lines, lines, strict=True):
                 yield _split_copy_line(old), _split_copy_line(new), stamp[:-1]
@@ -71,7 +71,8 @@ def changed_rows(restored: RestoredDatabase, table: Table) -> Rows:
     script = _export_sql(
         rows, "old", f"s.row, s.kind, s.lsn, s.previous, {values} FROM {old} {order}"
     )
-    script += _export_sql(rows, "new", f"s.xid, {table.digest()}, {values} FROM {new} {order}")
+    stamp = f"s.xid, s.live_ctid, {table.digest()}"
+    script += _export_sql(rows, "new", f"{stamp}, {values} FROM {new} {order}")
     restored.reader.run(script)
     _merge_writes(rows)
     if not table.key:
@@ -130,8 +131,8 @@ def _read_steps(rows: Rows) -> Iterator[tuple[bytes, Step]]:
             if kind == b"D":
                 yield row, Step(lsn, previous, old)
             else:
-                xid, digest, *new = _split_copy_line(next(news))
-                yield row, Step(lsn, previous, old, new, xid + b"\t" + digest)
+                xid, ctid, digest, *new = _split_copy_line(next(news))
+                yield row, Step(lsn, previous, old, new, b"\t".join((xid, ctid, digest)))
 
 
 def _merge_writes(rows: Rows) -> None:
@@ -163,7 +164,7 @@ def _merge_writes(rows: Rows) -> None:
                 pairs = zip(table.columns, wanted, last.new, strict=True)
                 rows.changes.update([name for name, old, new in pairs if old != new])
             elif not table.key:
-                unchanged.write(_join_copy_line(last.stamp.partition(b"\t")[2]))
+                unchanged.write(_join_copy_line(last.stamp.rpartition(b"\t")[2]))
 
 
 def _require_restorable(rows: Rows) -> Rows:

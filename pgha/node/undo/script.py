@@ -178,7 +178,7 @@ def _copy_updated_rows(rows: Rows) -> Iterator[bytes]:
             f"{name} AS {old}, {name} AS {new}"
             for name, old, new in statements.updated_columns(rows)
         ),
-        "xmin AS version, ''::text AS digest",
+        "xmin AS version, ctid AS origin, ''::text AS digest",
     )
     lines = (
         b"\t".join((*(old[i] for i in keys), *(v[i] for i in changed for v in (old, new)), stamp))
@@ -195,9 +195,12 @@ def _report_rows_sql(rows: Rows) -> str:
         *[f":inserted_{oid} of {rows.deleted} deleted"] * bool(rows.deleted),
         *[f":reverted_{oid} of {rows.updated} updated"] * bool(rows.updated),
     )
+    note = "The other deleted rows are there already, unless a warning names them."
+    if not rows.table.key:
+        note += " Without a key, an identical row that was inserted since counts as one of them."
     others = (
         f"\nSELECT :inserted_{oid} < {rows.deleted} AS has_others \\gset\n\\if :has_others\n"
-        "\\echo '  The other deleted rows are there already, unless a warning names them.'\n\\endif"
+        f"\\echo '  {note}'\n\\endif"
     )
     return f"\\echo {name} restored {' and '.join(counts)} rows{others * bool(rows.deleted)}"
 

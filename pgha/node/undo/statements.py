@@ -55,21 +55,27 @@ def report_intervening_conflicts(rows: Rows) -> str:
 
 
 def locate_updated(rows: Rows) -> str:
-    """Return the SQL that finds the updated rows of a table without a key, by xmin and digest.
+    """Return the SQL that finds the updated rows of a table without a key.
 
-    Identical rows are paired in any order. Rows whose old values have been written again since are
-    dropped from `u`.
+    They are found by xmin, digest and ctid. The ctid excludes identical rows that the transaction
+    wrote but the script does not restore. A rewritten table has new ctids, so its identical rows
+    are paired in any order. Rows whose old values have been written again since are dropped from
+    `u`.
     """
     table, name = rows.table, f"updated_{rows.table.oid}"
     if table.key:
         return ""
-    return f"""UPDATE {name} u SET place = t.place
+    is_rewritten = f"(SELECT pg_relation_filenode({table.oid}) <> {table.file})"
+    return f"""UPDATE {name} u SET place = t.ctid FROM ONLY {table.name} t
+WHERE NOT {is_rewritten}
+  AND t.ctid = u.origin AND t.xmin = u.version AND {table.digest()} = u.digest;
+UPDATE {name} u SET place = t.place
 FROM (SELECT ctid AS line, version, digest,
     row_number() OVER (PARTITION BY version::text, digest) AS n FROM {name}) f
   JOIN (SELECT ctid AS place, xmin AS version, {table.digest()} AS digest,
     row_number() OVER (PARTITION BY xmin::text, {table.digest()}) AS n
     FROM ONLY {table.name} t WHERE {_unchanged_row_condition(table)}) t USING (version, digest, n)
-WHERE u.ctid = f.line;
+WHERE {is_rewritten} AND u.ctid = f.line;
 DELETE FROM {name} u USING ONLY {table.name} t
 WHERE u.place IS NULL AND age(t.xmin) < age(u.version) AND {_unlocated_row_condition(table)}
   AND {table.digest()} = md5({_as_row_text(*_key_columns("updated", table))});

@@ -126,7 +126,8 @@ BEGIN
 END $$;
 
 -- 2. The rows. For an update: the key, then each column before and after the transaction,
--- then the xmin and a digest of the version that it left. Without a key, all columns stand for it.
+-- then the xmin, the ctid and a digest of the version that it left. Without a key, all columns
+-- stand for it.
 
 SELECT set_config('search_path', :'usual_path', true) \gset
 @rows

@@ -30,12 +30,13 @@ FROM pg_class c, pg_database d, (SELECT ARRAY{}::oid[]) o (oids)
 WHERE datname = current_database() AND (c.oid = ANY (oids)
   OR c.oid IN (SELECT reltoastrelid FROM pg_class WHERE oid = ANY (oids)))"""
 # Columns of `steps`: `kind` is I, U or D. `previous` is the LSN that wrote the old row version.
-# `width` is the versions' column count. For tables without a key, `replaced` has the ctid
-# (`origin`) and the xmin (`creator`) of each version that any transaction updated or deleted.
+# `width` is the versions' column count. `live_ctid` locates the new version in the live table.
+# For tables without a key, `replaced` has the ctid (`origin`) and the xmin (`creator`) of each
+# version that any transaction updated or deleted.
 _STEPS = """CREATE UNLOGGED TABLE commits (xid int8, top int8, at timestamp, commit pg_lsn);
 \\copy commits FROM 'commits'
 CREATE UNLOGGED TABLE writes (file int8, xid int8, kind "char", row int8, lsn int8, previous int8,
-  width int, old tid, new tid);
+  width int, old tid, new tid, live_ctid tid);
 \\copy writes FROM 'writes'
 ANALYZE commits, writes;
 CREATE UNLOGGED TABLE steps AS SELECT * FROM writes JOIN commits USING (xid);
@@ -165,13 +166,14 @@ def load_versions(
 def _format_write_for_copy(write: Write, relation: _Relation | None) -> str:
     old, new, head = write.old, write.new, f"{write.file.rpartition('/')[2]}\t{write.xid}"
     if old is None or relation is None:
-        return f"{head}\tI\t{new.row if new else 0}\t{write.lsn}" + "\t\\N" * 4 + "\n"
+        return f"{head}\tI\t{new.row if new else 0}\t{write.lsn}" + "\t\\N" * 5 + "\n"
     before = relation.append(old.stored) if old.stored else r"\N"
     after = relation.append(new.stored) if new and new.stored else r"\N"
     width = heap.column_count((new or old).stored or b"")
+    block, offset = write.new_ctid
     return (
         f"{head}\t{'U' if new else 'D'}\t{old.row}\t{write.lsn}\t{old.lsn}"
-        f"\t{width}\t{before}\t{after}\n"
+        f"\t{width}\t{before}\t{after}\t({block},{offset})\n"
     )
 
 
