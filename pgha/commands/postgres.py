@@ -390,6 +390,12 @@ def is_blocked_login_title(title: str, database: str) -> bool:
     return title.rstrip().endswith(f" {database} [local] startup waiting")
 
 
+def find_blocked_login(database: str) -> tuple[str, ...]:
+    """Return the command that succeeds if a process matches `is_blocked_login_title`."""
+    pattern = rf" {re.escape(database)} \[local] startup waiting"
+    return ("sh", "-c", 'grep -qs "$0" /proc/[0-9]*/cmdline', pattern)
+
+
 _STARTUP = re.compile(r"^postgres: (?:\S+: )?startup (?:recovering|waiting for) ([0-9A-F]{24})\b")
 
 

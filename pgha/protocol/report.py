@@ -700,7 +700,7 @@ class Endpoint:
     name: the proxy, PGPOOL or POOLER.
     result: OK, FULL, TIMEOUT or ERROR; PRIMARY_SLOW if a direct connection timed out too; UNTESTED
         if PostgreSQL refuses the probe's login.
-    error: the error message, if any.
+    error: the error message, if any; DATABASE_LOCKED if a lock is the cause of PRIMARY_SLOW.
     generation: identifies the primary and the proxy process that were tested.
     """
 
@@ -712,6 +712,7 @@ class Endpoint:
     TIMEOUT: ClassVar = "timeout"
     ERROR: ClassVar = "error"
     PRIMARY_SLOW: ClassVar = "primary-slow"
+    DATABASE_LOCKED: ClassVar = "a lock blocks logins to the database postgres"
 
     name: str
     result: str

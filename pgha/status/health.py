@@ -34,6 +34,11 @@ def probed_endpoints(node: NodeState) -> tuple[Endpoint, ...]:
     return node.report.health.endpoints if node.report and node.report.health else ()
 
 
+def is_probe_database_locked(state: ClusterState) -> bool:
+    probes = (each for node in state.answering for each in probed_endpoints(node))
+    return any(each.error == Endpoint.DATABASE_LOCKED for each in probes)
+
+
 def has_working_proxies(state: ClusterState) -> bool:
     """Tell whether some Pgpool-II, and some pooler if there are any, pass their probes."""
 
@@ -75,7 +80,9 @@ def failing_endpoint_problems(state: ClusterState) -> Iterator[Problem]:
             how = f"failed: {each.error}" if each.result == Endpoint.ERROR else "timed out"
             pooler = f"{state.topology.node(node.name).container}-pooler"
             remedy = node.typed(f"docker restart {pooler}")
-            if each.result == Endpoint.PRIMARY_SLOW:
+            if each.error == Endpoint.DATABASE_LOCKED:
+                how, remedy = f"{how}, because {each.error}", "inv top"
+            elif each.result == Endpoint.PRIMARY_SLOW:
                 how, remedy = f"{how}, as did direct queries to {state.primary.name}", "inv top"
             elif each.name == Endpoint.PGPOOL:
                 remedy = f"inv restart --node {node.name}"

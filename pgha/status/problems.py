@@ -23,6 +23,7 @@ from pgha.status.disks import (
     full_disk,
     full_disk_advice,
 )
+from pgha.status.health import is_probe_database_locked
 from pgha.status.lag import receive_lag, replay_lag
 from pgha.status.state import (
     LOCKED_OUT_REMEDY,
@@ -240,9 +241,11 @@ def _pgpool_problems(state: ClusterState, node: NodeState) -> Iterator[Problem]:
     pgpool, primary = node.report.door if node.report else None, state.primary
     if pgpool is None or primary is None:
         return
+    # A starting Pgpool-II logs in to the same database as the probes.
+    repair = "inv top" if is_probe_database_locked(state) else "inv recovery"
     # A node that cannot reach the primary stops its Pgpool-II.
     cut = connectivity.is_partitioned_from_primary(state, node.name)
-    remedy = connectivity.partition_remedy(state, node.name) if cut else "inv recovery"
+    remedy = connectivity.partition_remedy(state, node.name) if cut else repair
     if not pgpool.running:
         message = f"Pgpool-II on {node.name} is not running{error_suffix(pgpool.error)}."
         yield Problem("door-down", node.name, message, remedy)

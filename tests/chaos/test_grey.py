@@ -131,6 +131,26 @@ def test_a_long_lock_on_the_database_postgres_causes_no_failover(cluster):
     assert 0 < later <= first + 1, "Abandoned logins must not pile up in the connection slots."
 
 
+def test_status_names_a_lock_on_the_database_postgres_and_its_advice_leads_out(cluster):
+    lock = "BEGIN; ALTER DATABASE postgres RENAME TO locked; SELECT pg_sleep(240); ROLLBACK"
+    before = cluster.put_right()
+    with ThreadPoolExecutor() as threads:
+        holder = threads.submit(psql, cluster.container(before.primary), lock, "template1")
+        until(
+            lambda: any("a lock" in p["message"] for p in problems(cluster, "pgpool-failing")),
+            timeout_s=90,
+            what="status names the lock",
+        )
+        docker("restart", cluster.container(before.standby))
+        (silent,) = wait_for_problems(cluster, "door-silent")
+        assert silent["remedy"].startswith("inv top")
+        sessions = cluster.inv("top", "--json").json["sessions"]
+        (pid,) = (each["pid"] for each in sessions if "pg_sleep(240)" in each["query"])
+        cluster.inv("cancel", str(pid))
+        assert "canceling statement" in str(holder.exception())
+    assert cluster.wait_until_healthy() == before
+
+
 def test_background_work_that_keeps_failing_is_reported_with_its_error(cluster):
     cluster.set_postgres_settings(autovacuum_naptime="2")
     cluster.inv("apply", "--yes")

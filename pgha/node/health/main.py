@@ -102,7 +102,8 @@ def _probe_endpoint(
         # Each blocked probe would keep a Pgpool-II process and its connection busy.
         was_slow = last is not None and last.result == Endpoint.PRIMARY_SLOW
         is_locked = was_slow and probes.is_database_locked(node, agent.leader)
-        found = last if is_locked else run(node, agent.leader)
+        locked = Endpoint(name, Endpoint.PRIMARY_SLOW, Endpoint.DATABASE_LOCKED)
+        found = locked if is_locked else run(node, agent.leader)
     except (VerbError, OSError) as error:
         found = Endpoint(name, Endpoint.UNTESTED, str(error))
     same = generation == records.generation(name, probe.agent_status(), node.pooler_port)

@@ -14,13 +14,14 @@ from pgha.cluster.context import Context
 from pgha.cluster.node_selection import select_data_node
 from pgha.commands import docker
 from pgha.commands.base import Command, Secret
-from pgha.commands.postgres import valid_name
+from pgha.commands.postgres import find_blocked_login, valid_name
 from pgha.commands.session import options
 from pgha.errors import Refused, SqlError, Unreachable, Usage
 from pgha.hosts.splice import shutdown_socket, splice
 from pgha.limits import DOCKER_S
 from pgha.operations.restore.recovery_target import parse_target
 from pgha.protocol import paths
+from pgha.waiting import Deadline
 
 Parameters = Sequence[object] | Mapping[str, object]
 _TOO_MANY_CONNECTIONS = "53300"
@@ -47,16 +48,24 @@ def run_sql(
 
 
 def run_privileged(
-    context: Context, text: str, params: Parameters = (), node: str | None = None
+    context: Context,
+    text: str,
+    params: Parameters = (),
+    node: str | None = None,
+    *,
+    any_database: bool = False,
 ) -> list[tuple[Any, ...]]:
     """Run pgha's own SQL as the superuser, and return its rows.
 
+    any_database: the SQL may run in `template1` while the database `postgres` is locked.
+
     Raises SqlError or Unreachable.
     """
+    database = None if any_database else "postgres"
     user, startup = context.settings.postgres_user, {"options": options(client_encoding="UTF8")}
     try:
         return _execute_and_fetch(
-            _open_session(context, node, user, "postgres", startup), text, params
+            _open_session(context, node, user, database, startup), text, params
         )
     except SqlError as error:
         if error.sqlstate != _TOO_MANY_CONNECTIONS or params:
@@ -64,7 +73,7 @@ def run_privileged(
     # Retry on a replication connection, which does not count against max_connections but can only
     # run SQL without parameters.
     startup["replication"] = "database"
-    return _execute_and_fetch(_open_session(context, node, user, "postgres", startup), text, ())
+    return _execute_and_fetch(_open_session(context, node, user, database, startup), text, ())
 
 
 def login_name(context: Context, role: str | None, node: str | None) -> str:
@@ -128,16 +137,21 @@ def _number_placeholders(text: str, params: Parameters) -> tuple[str, list[objec
 
 @contextlib.contextmanager
 def _open_session(
-    context: Context, name: str | None, user: str, database: str, startup: Mapping[str, str]
+    context: Context, name: str | None, user: str, database: str | None, startup: Mapping[str, str]
 ) -> Iterator[Any]:
     """Connect through the Unix socket in a node's container, on which no role needs a password.
 
     name: the node; None: the primary.
+    database: None: `postgres`, or `template1` while that is locked.
     """
     settings, node = context.settings, select_data_node(context.access, name)
+    host = context.access.reach.host(node.name)
+    if database is None:
+        search = docker.exec_in(node.container, Command(find_blocked_login("postgres")))
+        database = "postgres" if host.answer(search, Deadline(DOCKER_S)).status else "template1"
     target = f"UNIX-CONNECT:{paths.SOCKETS}/.s.PGSQL.{settings.pgport}"
     command = docker.exec_in(node.container, Command(("socat", "-", target), b"", "postgres"))
-    stream = context.access.reach.host(node.name).open(command, timeout_s=DOCKER_S)
+    stream = host.open(command, timeout_s=DOCKER_S)
     near, far = socket.socketpair()
     with ThreadPoolExecutor(1) as threads, near:
         ended = threads.submit(splice, far, stream)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 
 from pgha.cluster.context import Context
 from pgha.cluster.procedures.access.sql import run_privileged
@@ -13,11 +14,13 @@ from pgha.status.sessions import SESSIONS_QUERY, STATEMENTS_QUERY, Session, Stat
 # PostgreSQL 17, "PostgreSQL Error Codes": object_not_in_prerequisite_state.
 _NOT_LOADED = "55000"
 _CANCEL, _TERMINATE = "pg_cancel_backend(pid)", "pg_terminate_backend(pid, 10000)"
+# These commands find and release locks, so they must not wait for one.
+_query = partial(run_privileged, any_database=True)
 
 
 def list_sessions(context: Context, node: str | None) -> tuple[Session, ...]:
     """Return the client sessions, oldest transaction first."""
-    rows = run_privileged(context, SESSIONS_QUERY, (), node)
+    rows = _query(context, SESSIONS_QUERY, (), node)
     found = (Session(*row) for row in rows)
     return tuple(
         replace(s, blocked_by=tuple(s.blocked_by), query=mask_password(s.query)) for s in found
@@ -30,7 +33,7 @@ def list_slowest_statements(context: Context, limit: int) -> tuple[Statement, ..
     Raises Refused if pg_stat_statements is not loaded.
     """
     try:
-        rows = run_privileged(context, STATEMENTS_QUERY.format(limit=int(limit)))
+        rows = _query(context, STATEMENTS_QUERY.format(limit=int(limit)))
     except SqlError as error:
         if error.sqlstate != _NOT_LOADED:
             raise
@@ -60,7 +63,7 @@ def cancel(
         raise Refused(f"Session {pid} is {found.state} and has no query to cancel.", next=harder)
     session = f"pg_stat_activity WHERE pid = {found.pid} AND {NOT_WAITING_FOR_QUORUM}"
     text = f"SELECT {_TERMINATE if terminate else _CANCEL} FROM {session}"
-    if not dry_run and (rows := run_privileged(context, text, (), node)) != [(True,)]:
+    if not dry_run and (rows := _query(context, text, (), node)) != [(True,)]:
         if terminate and rows:
             raise Refused(f"Session {pid} did not terminate within 10 s.", next="inv top" + at)
         raise Refused(
