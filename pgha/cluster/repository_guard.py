@@ -21,17 +21,16 @@ from pgha.cluster.procedures.configuration.image_check import image_release
 from pgha.cluster.repository import list_repository
 from pgha.errors import PghaError, Refused
 from pgha.limits import DOCKER_S
-from pgha.operations.apply.backups import lowered_retention
+from pgha.operations.apply.backups import describe_lower_retention, lowered_retention
 from pgha.operations.apply.differences import repository_config
 from pgha.operations.apply.image_release import GUARDED_RETENTION
 from pgha.operations.apply.pair import NodeDiff
+from pgha.operations.effects import Effect
 from pgha.protocol import paths
-from pgha.protocol.expiry import Retention, StoredLife, newly_deleted
 from pgha.provision.actual import read_node
 from pgha.provision.backups import backup_directories, backup_directory
 from pgha.settings.repositories import repositories
 from pgha.status.backups import EXPIRE
-from pgha.status.listing import describe_backups
 from pgha.status.state import ContainerStatus
 from pgha.waiting import at_once
 
@@ -87,35 +86,27 @@ def _for_each_repository(
 
 def retention_warnings(
     access: ClusterAccess, pairs: Collection[NodeDiff]
-) -> tuple[list[str], list[str]]:
-    """Return what a lower retention deletes: the warnings that need confirmation, and the others.
+) -> Iterator[tuple[Effect, bool]]:
+    """Yield what a lower retention deletes, and whether that needs --yes without a terminal.
 
-    Confirming them does not shorten the week of notice, because runbooks pass --yes habitually.
+    Confirming it does not shorten the week of notice, because runbooks pass --yes habitually.
     """
-    questions, notes = list[str](), list[str]()
     for number in repositories(access.settings):
         configs = ((repository_config(x.files, number) for x in (p.now, p.wanted)) for p in pairs)
         if change := next(filter(None, (lowered_retention(*each) for each in configs)), None):
-            with access.using_repository(number):
-                deleted = _newly_deleted_backups(access, *change)
+            try:
+                with access.using_repository(number):
+                    found, cluster = list_repository(access), access.topology.cluster
+                deleted, times = describe_lower_retention(found, cluster, *change, time.time())
+            except PghaError as error:
+                deleted, times = f" It may delete backups. {error.message}", ""
             images = {p.now.image: p.now.name for p in pairs if p.now.image}.items()
             guarded = all(image_release(access, n, i) >= GUARDED_RETENTION for i, n in images)
             when = f"in a week, or with {EXPIRE}" if guarded else "with the next backup"
-            text = f"The lower retention of BACKUP_REPO takes effect {when}. {deleted}".strip()
-            asks = deleted and (not guarded or any(each.has_rules for each in change))
-            (questions if asks else notes).append(for_repository(text, number))
-    return questions, notes
-
-
-def _newly_deleted_backups(access: ClusterAccess, before: Retention, after: Retention) -> str:
-    try:
-        found = list_repository(access)
-    except PghaError as error:
-        return f"It may delete backups. {error.message}"
-    present = found.present_stanza(access.topology.cluster)
-    stored = found.stored or (StoredLife(present, 0.0, found.backups),)  # An image before 0.4.0.
-    deleted = newly_deleted(stored, present, before, after, time.time())
-    return f"It deletes these full backups: {describe_backups(deleted)}." if deleted else ""
+            text = f"The lower retention of BACKUP_REPO takes effect {when}.{deleted}{times}"
+            text, name = (for_repository(each, number) for each in (text, "BACKUP_REPO"))
+            asks = bool(deleted) and (not guarded or any(each.has_rules for each in change))
+            yield Effect("given-up", text, (name,), loses_data=bool(deleted or times)), asks
 
 
 def check_repository_before_init(

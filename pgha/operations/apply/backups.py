@@ -7,7 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pgha.protocol.expiry import Retention
+from pgha.protocol.expiry import Retention, StoredLife, newly_deleted, plan_expiry
+from pgha.status.backups import format_utc_time
+from pgha.status.listing import Listing, describe_backups
 
 _PLAIN_OPTIONS = {
     "retention-full": "BACKUP_KEEP",
@@ -54,6 +56,21 @@ def lowered_retention(current_conf: str, new_conf: str) -> tuple[Retention, Rete
     """Return the old and the new retention, if the new one keeps less."""
     before, after = map(Retention.in_config, (current_conf, new_conf))
     return (before, after) if before and after and after.at_least(before) != after else None
+
+
+def describe_lower_retention(
+    found: Listing, cluster: str, before: Retention, after: Retention, now: float
+) -> tuple[str, str]:
+    """Return sentences on the backups and the times that `after` gives up; "" for none."""
+    present, begin, times = found.present_stanza(cluster), found.row.restores_from, ""
+    stored = found.stored or (StoredLife(present, 0.0, found.backups),)  # An image before 0.4.0.
+    deleted = describe_backups(newly_deleted(stored, present, before, after, now))
+    fulls = [b for life in stored if life.stanza == present for b in life.fulls]
+    for plan in plan_expiry(stored, present, after, now) if after.days < before.days else ():
+        if plan.stanza == present and plan.thin and begin:
+            was, will_be = map(format_utc_time, (begin, fulls[-plan.continuous].ended + 1))
+            times = f" Point-in-time recovery then begins at {will_be} instead of {was}."
+    return deleted and f" It deletes these full backups: {deleted}.", times
 
 
 def _parse_repo_options(text: str) -> dict[str, str]:

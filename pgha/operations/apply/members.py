@@ -114,17 +114,6 @@ def membership_changes(now: MemberList, wanted: MemberList) -> Iterator[Change]:
         yield Change("a commit waits for", was, will_be, Cost.NOTHING, wanted.names)
 
 
-def shrink_warning(now: MemberList, wanted: MemberList) -> str:
-    """Return a warning to confirm if the cluster shrinks to one node, or else ""."""
-    leaving = [name for name in now.names if name not in wanted.names]
-    if len(wanted.nodes) > 1 or not leaving:
-        return ""
-    return (
-        f"{' and '.join(leaving)} will leave the cluster. {wanted.names[0]} will have the only "
-        "current copy of the data, and there will be no failover."
-    )
-
-
 def _describe_kind(node: Node) -> str:
     return "a data node" if node.carries_data else "the witness"
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from pgha.errors import Refused
 from pgha.operations.apply.changes import ChangeSet, password_changes
-from pgha.operations.apply.differences import PCP_LOGIN, node_values
+from pgha.operations.apply.differences import PCP_LOGIN
 from pgha.operations.apply.pair import NodeDiff
 from pgha.operations.effects import Impact
 from pgha.operations.failover.switchover import lost_slots_warning
@@ -59,15 +59,7 @@ def risk_warnings(
             next="inv passwords",
             unchanged=True,
         )
-    backed_up = any(node_values(pair.now.files).get("backups") for pair in pairs.values())
-    had_two = any(node_values(pair.now.files).get("backups_2") for pair in pairs.values())
-    ends = "Backups will stop. Data written from now on cannot be restored."
-    found = (
-        origins.shell_override_warning(passwords),
-        ends if backed_up and not provision.settings.backup_repo else "",
-        "Backups to BACKUP_2_REPO will stop." * (had_two and not provision.settings.backup_2_repo),
-        switchover_slot_warning(state, work),
-    )
+    found = (origins.shell_override_warning(passwords), switchover_slot_warning(state, work))
     return " ".join(filter(None, found))
 
 

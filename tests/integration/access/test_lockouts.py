@@ -64,6 +64,7 @@ def locked_out(cluster, *words, **settings):
     finally:
         cluster.change(**before)
     print(*(each["message"] for each in effects), sep="\n")
+    effects = [each for each in effects if each["code"] != "given-up"]
     assert {each["code"] for each in effects} <= {"locked-out"}, effects
     names = ([name.removeprefix("the ").split()[1] for name in e["objects"]] for e in effects)
     return [{name.removeprefix(f"{cluster.name}-") for name in each} for each in names]

@@ -101,6 +101,10 @@ def test_a_lower_retention_deletes_nothing_until_it_is_confirmed(cluster):
     old, base = (write_and_back_up(cluster, number, "--full") for number in (1, 2))
     backdate(cluster, {old: 300, base: 20})
     cluster.change(BACKUP_KEEP="14")
+    days, deleted = cluster.inv("apply", "--dry-run", "--json").json["effects"]
+    assert "To go back, set BACKUP_KEEP=365" in days["message"]
+    assert deleted["loses_data"]
+    assert "Point-in-time recovery then begins at" in deleted["message"]
     assert old in cluster.inv("apply", "--yes").stderr
     (record,) = Path(cluster.settings.backup_repo).glob("archive/*/*/retention.json")
     record.write_text("{")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
@@ -33,6 +33,7 @@ from pgha.operations.apply.pair import NodeDiff
 from pgha.operations.apply.refusals import require_usable_subnets
 from pgha.operations.apply.repair import plan_interrupted_restart
 from pgha.operations.apply.rounds import MAX_ROUNDS, next_round, node_diffs
+from pgha.operations.apply.tradeoffs import tradeoffs
 from pgha.operations.apply.wanted import FILES_TO_READ
 from pgha.operations.effects import Effect
 from pgha.operations.execute import Outcome, after_steps, combine_outcomes, with_notes
@@ -178,18 +179,25 @@ class ApplyRun:
         now = read_actual(self._access.reach, provision, FILES_TO_READ)
         title, work = others.prepare(state, now)
         pairs = node_diffs(provision, now, new_certificates(provision, now))
-        barriers = list(self._barriers(pairs.values(), work))
+        work, barriers = self._look_once(state, pairs.values(), work)
         for node in others.now.nodes:
             if node.name not in (*provision.topology.names, self._announced):
                 barriers += lockouts.absence_barriers(provision, node, leaves=True)
-        return title, replace(work, effects=read_lockouts(others.access, state, barriers))
+        effects = read_lockouts(others.access, state, barriers)
+        return title, replace(work, effects=(*work.effects, *effects))
 
-    def _barriers(self, pairs: Iterable[NodeDiff], work: ChangeSet) -> Iterator[lockouts.Barrier]:
-        """Yield the barriers of all rounds, but only once, so that nobody is asked halfway."""
-        if not self._has_looked:
-            self._has_looked, provision = True, self._access.provision
-            yield from (each for pair in pairs for each in lockouts.node_barriers(provision, pair))
-            yield from lockouts.network_barriers(provision, work.changes)
+    def _look_once(
+        self, state: ClusterState, pairs: Collection[NodeDiff], work: ChangeSet
+    ) -> tuple[ChangeSet, list[lockouts.Barrier]]:
+        """Find the losses and barriers of all rounds only once, so that nobody is asked halfway."""
+        if self._has_looked:
+            return work, []
+        self._has_looked, provision = True, self._access.provision
+        found = (*tradeoffs(state, pairs, work.changes), *retention_warnings(self._access, pairs))
+        loses = " ".join((work.loses, *(each.message for each, asks in found if asks))).strip()
+        work = replace(work, loses=loses, effects=tuple(each for each, _ in found))
+        barriers = [each for pair in pairs for each in lockouts.node_barriers(provision, pair)]
+        return work, [*barriers, *lockouts.network_barriers(provision, work.changes)]
 
     def _apply_settings(self, dry_run: bool, confirm: Confirm | None) -> Outcome:
         prepare = with_repository_checks(self._access, self._prepare_round)
@@ -246,9 +254,7 @@ class ApplyRun:
             require_same_collations(reach, provision, state.primary.name)
         work = replace(work, notes=(*work.notes, *check_image(self._access, state, now)))
         risky = risks.risk_warnings(state, provision, pairs, work, self._doubts)
-        deleted, notices = retention_warnings(self._access, pairs.values())
-        loses = " ".join(filter(None, (risky, *deleted)))
-        effects = read_lockouts(self._access, state, self._barriers(pairs.values(), work))
-        work = replace(work, loses=loses, notes=(*work.notes, *notices), effects=effects)
+        work, barriers = self._look_once(state, pairs.values(), replace(work, loses=risky))
+        work = replace(work, effects=(*work.effects, *read_lockouts(self._access, state, barriers)))
         title = "Apply the configuration"
         return (title if work.turns else "The cluster matches its configuration"), work

@@ -24,7 +24,6 @@ from pgha.operations.apply.members import (
     membership_changes,
     membership_phases,
     require_ready,
-    shrink_warning,
 )
 from pgha.operations.apply.pair import NodeDiff
 from pgha.operations.apply.wanted import FILES_TO_READ, desired_nodes
@@ -91,9 +90,7 @@ class MembershipChange:
         merged = merge_changes((*membership_changes(self.now, will_be), *found))
         restarts = any(change.cost is Cost.RESTART for change in found)
         impact = Impact.POSSIBLE_SWITCHOVER if restarts and len(will_be.nodes) > 1 else None
-        work = ChangeSet(
-            merged, tuple(made), loses=shrink_warning(self.now, will_be), impact=impact
-        )
+        work = ChangeSet(merged, tuple(made), impact=impact)
         return "Update cluster membership to match the env file", work
 
     def _remaining_setting_changes(self, now: Mapping[str, ActualNode]) -> tuple[Change, ...]:

@@ -99,10 +99,6 @@ def test_a_password_from_the_shell_needs_confirmation_and_an_unset_one_is_refuse
     assert warnings_for("", RESTART, unset=[name]) == ""
 
 
-def test_turning_backups_off_needs_confirmation() -> None:
-    assert "Backups will stop" in warnings_for("BACKUP_REPO=/backups", "")
-
-
 def with_primary(**fields):
     node = HEALTHY.primary
     return HEALTHY.with_nodes(replace(node, report=replace(node.report, **fields)))
