@@ -9,6 +9,7 @@ from contextlib import AbstractContextManager
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from pgha.advice import AGAIN
 from pgha.cluster.connections import ClusterAccess
 from pgha.cluster.held_locks import HeldLock, find_held_lock, in_a_task, register_held_lock
 from pgha.commands import docker
@@ -136,46 +137,62 @@ class ChangeRunner:
 
         prepare: computes the work from the initial state.
         If a node does not come back up after its change, it is rolled back and the remaining nodes
-        are left alone.
+        are left alone. If the nodes elect a primary despite a hold, the work is planned once more.
         """
-        from pgha.cluster.plan_effects import announce_effects, with_effects
-        from pgha.operations import membership
         from pgha.operations.execute import Outcome, StepDone, after_steps
-        from pgha.operations.plan import Plan
+        from pgha.operations.holding import Overtaken
 
         with self.locked(command, dry_run=dry_run) as hosts:
             self._access.ensure_docker_access(hosts)
-            begun = time.monotonic()
-            state = self.settled()
-            membership.require_reachable_host(state)
-            membership.require_own_directories(state)
-            membership.require_not_following_source(state)
-            membership.require_no_upgrade(state)
-            if not self._moves_members:
-                membership.require_matching_members(state)
-            if command in COMMANDS_NEEDING_ALL_NODES:
-                membership.require_undrained(state)
-            title, work = prepare(state)
-            plans = [turn.operation(state) for turn in work.turns if not turn.later]
-            found = tuple(stage for plan in plans for stage in plan.stages)
-            whole = Plan(title, found, work.loses, work.notes, work.changes, effects=work.effects)
-            impact = next((plan.impact for plan in plans if plan.impact), work.impact)
-            whole = with_effects(self._access, state, replace(whole, impact=impact))
-            whole = self._with_authors(whole)
-            done = list[StepDone]()
-            if self._listener is not None and work.changes and not dry_run:
-                self._listener.planned(whole)
-            if not dry_run:
-                announce_effects(self._listener, whole)
-            if work.loses and not dry_run and not (confirm and confirm(whole)):
-                raise declined(work.loses)
-            for turn in () if dry_run else work.turns:
+            begun, done = time.monotonic(), list[StepDone]()
+            for is_last in (False, True):
                 with after_steps(done):
-                    outcome = self._execute_turn(command, turn)
-                done, state = [*done, *outcome.done], outcome.state
+                    state, work, whole = self._plan_turns(command, prepare, dry_run, confirm)
+                try:
+                    for turn in () if dry_run else work.turns:
+                        with after_steps(done):
+                            outcome = self._execute_turn(command, turn)
+                        done, state = [*done, *outcome.done], outcome.state
+                    break
+                except Overtaken as error:
+                    if is_last:
+                        raise
+                    self.guarded().said(f"{error.message} Planning again.")
             if done and state.primary is not None:
                 self.remember(command, state.primary.name, whole)
             return Outcome(whole, tuple(done), state, time.monotonic() - begun)
+
+    def _plan_turns(
+        self, command: str, prepare: Prepare, dry_run: bool, confirm: Confirm | None
+    ) -> tuple[ClusterState, ChangeSet, Plan]:
+        """Observe, plan, show and confirm a series of plans; return them also as a single plan."""
+        from pgha.cluster.plan_effects import announce_effects, with_effects
+        from pgha.operations import membership
+        from pgha.operations.plan import Plan
+
+        state = self.settled()
+        membership.require_reachable_host(state)
+        membership.require_own_directories(state)
+        membership.require_not_following_source(state)
+        membership.require_no_upgrade(state)
+        if not self._moves_members:
+            membership.require_matching_members(state)
+        if command in COMMANDS_NEEDING_ALL_NODES:
+            membership.require_undrained(state)
+        title, work = prepare(state)
+        plans = [turn.operation(state) for turn in work.turns if not turn.later]
+        found = tuple(stage for plan in plans for stage in plan.stages)
+        whole = Plan(title, found, work.loses, work.notes, work.changes, effects=work.effects)
+        impact = next((plan.impact for plan in plans if plan.impact), work.impact)
+        whole = with_effects(self._access, state, replace(whole, impact=impact))
+        whole = self._with_authors(whole)
+        if self._listener is not None and work.changes and not dry_run:
+            self._listener.planned(whole)
+        if not dry_run:
+            announce_effects(self._listener, whole)
+        if work.loses and not dry_run and not (confirm and confirm(whole)):
+            raise declined(work.loses)
+        return state, work, whole
 
     def settled(self) -> ClusterState:
         """Wait until the running nodes follow a primary, and return the state of all nodes.
@@ -238,18 +255,31 @@ class ChangeRunner:
                 if turn.back is not None:
                     self._roll_back_node(command, turn.back, error)
                 if turn.undo is not None:
-                    self._undo(command, turn.undo, error)
+                    self._undo(command, turn, state.term, error)
                 raise
 
-    def _undo(self, command: str, undo: Operation, error: PghaError) -> None:
-        """Undo a failed part of a rolling change, and add the result to `error`."""
+    def _undo(self, command: str, turn: Phase, term: int, error: PghaError) -> None:
+        """Undo a failed part of a rolling change, and add the result to `error`.
+
+        term: the cluster's term when the part began.
+        Raises Overtaken if the nodes have elected a primary since, although they were held.
+        """
+        from pgha.operations.holding import HoldFailed, Overtaken
+
+        assert turn.undo is not None
+        if isinstance(error, HoldFailed):
+            return  # The step that would have changed something did not begin.
+        now = None
         try:
-            state, plan = self._observe_and_plan(command, undo, False)
-            self._execute_plan(command, plan, state)
+            now, plan = self._observe_and_plan(command, turn.undo, False)
+            self._execute_plan(command, plan, now)
         except PghaError as other:
             error.details += (f"Restoring the previous settings also failed: {other.message}",)
         else:
             error.message = f"The new settings failed and were rolled back: {error.message}"
+        if turn.hold and now is not None and now.term > term:
+            message = "The nodes elected another primary during the restart."
+            raise Overtaken(message, next=AGAIN) from error
 
     def _roll_back_node(self, command: str, back: Rollback, error: PghaError) -> None:
         """Restore a node's previous files and container, and add the result to `error`."""

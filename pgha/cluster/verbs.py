@@ -217,12 +217,43 @@ class VerbClient:
         if self._expiry is not None:
             raise VerbError(*self._expiry, None)
 
-    def hold_firmly(self, firm: bool, nodes: Collection[str]) -> None:
-        """Choose whether the hold outlasts the primary. If so, wait until `nodes` know that."""
-        if self._lease is not None and self._lease.firm != firm:
-            self._lease = Lease(self._lease.token, firm)
-            jobs = {node: partial(self._renew_lease, node) for node in nodes if firm}
-            at_once(jobs, timeout_s=HOLD_S)
+    def hold_firmly(self, firm: bool, nodes: Collection[str]) -> dict[str, str] | None:
+        """Choose whether the hold outlasts the primary.
+
+        If it becomes firm, wait for `nodes` to confirm that, and return the reason for each one
+        that did not. Otherwise return None.
+        """
+        if self._lease is None or self._lease.firm == firm:
+            return None
+        self._lease = Lease(self._lease.token, firm)
+        if not firm:
+            return None
+        jobs = {node: partial(self._confirm_lease, node) for node in nodes}
+        answers = at_once(jobs, timeout_s=KEEP_SLOW_SESSION_S)
+        return {node: error.message for node, error in answers.items() if error}
+
+    def _confirm_lease(self, node: str) -> None:
+        """Send the lease on both channels, and so after any earlier one that is still in flight.
+
+        A node keeps the lease that arrives last, and a session that is starting delivers its first
+        one seconds late. Raises Unreachable or VerbError.
+        """
+        post, lines = self._channels_for(node), list[str]()
+
+        def send(channel: _Channel, limit_s: float) -> None:
+            with channel.lock:
+                if (lease := self._lease) and channel.is_open:
+                    lines.append(channel.ask(_as_request(lease), self._hold_reason, limit_s))
+
+        with contextlib.suppress(Unreachable):  # The agent may have restarted; one answer suffices.
+            send(post.agent, HOLD_S)
+        send(post.verbs, KEEP_SLOW_SESSION_S)
+        if not lines:
+            raise Unreachable("No session with it is open.")
+        for answer in map(json.loads, lines):
+            # An image without leases ("usage") takes every hold as firm.
+            if not answer.get("ok") and answer.get("code") != "usage":
+                raise VerbError(node, answer, None)
 
     def _renew_lease(self, node: str) -> None:
         """Renew a node's lease through whichever channel is free. An older image ignores it."""

@@ -96,11 +96,15 @@ class RealWorld:
         # Imported late: `status` must start quickly, and runs nothing on hosts.
         from pgha.cluster import host_commands
         from pgha.logs.archive import save_logs
+        from pgha.operations.holding import unconfirmed_hold
         from pgha.operations.plan import Relay, Run
 
         with self._changing_hold:
             firm = step.title in self.firmly_held
-            self.nodes.hold_firmly(firm, [node.name for node in state.answering])
+            unconfirmed = self.nodes.hold_firmly(firm, [node.name for node in state.answering])
+            if unconfirmed is not None and (refusal := unconfirmed_hold(state, unconfirmed)):
+                self.nodes.hold_firmly(False, ())
+                raise refusal
         self.nodes.require_lease()
         action = step.action
         if isinstance(action, Run):

@@ -2,13 +2,49 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
+from pgha.advice import AGAIN
+from pgha.errors import Failed
 from pgha.operations.plan import Plan, Step, Verb
 from pgha.protocol import verbs
 from pgha.protocol.calls import Operation
-from pgha.status.state import ClusterState
+from pgha.status.state import NOT_RUNNING, ClusterState
 
 # The nodes can neither finish nor undo these commands, so their holds have no lease.
 COMMANDS_WITHOUT_LEASE = ("init", "stop", "upgrade", "restore")
+
+
+class HoldFailed(Failed):
+    """The agents were not held, so the failure says nothing about what the plan was to change."""
+
+
+class Overtaken(HoldFailed):
+    """The nodes elected a primary during a plan that was to keep the old one."""
+
+
+def unconfirmed_hold(state: ClusterState, reasons: Mapping[str, str]) -> HoldFailed | None:
+    """Return the error that keeps a serving primary from being stopped; None if it may be.
+
+    Each other node that responds must confirm the firm hold. Those that do not respond cannot, so
+    they must be too few to elect a primary.
+
+    reasons: by node, why it did not confirm.
+    """
+    if state.primary is None:
+        return None
+    failed = {name: why for name, why in reasons.items() if name != state.primary.name}
+    silent = [n for n in state.nodes if n not in state.answering and n.container not in NOT_RUNNING]
+    if len(silent) > len(state.nodes) // 2:
+        failed |= {node.name: node.silence for node in silent}
+    if not failed:
+        return None
+    return HoldFailed(
+        f"{' and '.join(failed)} did not confirm that automatic failover is suspended, so "
+        f"{state.primary.name} keeps running as the primary.",
+        next=AGAIN,
+        details=tuple(f"{name}: {why}" for name, why in failed.items()),
+    )
 
 
 def firmly_held_steps(plan: Plan, state: ClusterState) -> frozenset[str]:

@@ -305,3 +305,32 @@ def test_the_lease_is_renewed_through_the_other_channel_while_one_hangs(monkeypa
         verbs._channels_for("node-0").agent._session = StuckSession()
         install_session(verbs, SimpleNamespace(ask=lambda line, **_: asked.append(line) or "{}"))
         wait_until(lambda: str(asked).count('"lease"') > 3, timeout_s=30, what="it is renewed")
+
+
+def test_the_firm_lease_is_the_last_to_arrive_although_a_session_starts_late():
+    """A node keeps the last lease. If that yields, a planned restart causes an election."""
+    arrived, starting, started = [], threading.Event(), threading.Event()
+
+    def answer(line, **_):
+        if (request := json.loads(line))["verb"] == "lease":
+            arrived.append(str(request["args"].get("firm")).lower() == "true")
+        return '{"ok": true}'
+
+    def answer_once_started(line, **_):
+        starting.set()
+        started.wait(0.3)
+        return answer(line)
+
+    sessions = {"agent": answer, "session": answer_once_started}
+    node = SimpleNamespace(
+        **{name: lambda *_, ask=ask: SimpleNamespace(ask=ask) for name, ask in sessions.items()}
+    )
+    verbs = VerbClient(cast(Reach, SimpleNamespace(container=lambda _: node)))
+    with verbs.held("apply", ["node-1"]):
+        with pytest.raises(VerbError):  # These answers have no report.
+            verbs.ask("node-1", "probe", {}, timeout_s=30.0)
+        assert starting.wait(30.0)
+        verbs.hold_firmly(True, ["node-1"])
+        started.set()
+        wait_until(lambda: arrived.count(False) >= 2, timeout_s=30, what="the late lease arrives")
+        assert arrived[-1] is True
