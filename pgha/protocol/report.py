@@ -301,6 +301,7 @@ class Postgres:
         node. `followers` omits these.
     commits_unprotected: the commit module is wanted, but not loaded; None from an older image.
     recovery_mb: while the server accepts no connections yet, the disk I/O of its recovery.
+    replay_blocked: WAL replay on this standby waits for a query to end.
     """
 
     running: bool
@@ -333,6 +334,7 @@ class Postgres:
     impostors: tuple[str, ...] = ()
     commits_unprotected: bool | None = None
     recovery_mb: int = 0
+    replay_blocked: bool = False
 
 
 # The error that a part of the probe reports if it timed out.

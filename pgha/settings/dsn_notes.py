@@ -5,6 +5,7 @@ No I/O.
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 
 from pgha.settings.dsn import ClientEndpoint
@@ -81,6 +82,11 @@ def usage_notes(endpoint: ClientEndpoint, form: str, ca_file: str) -> Iterator[s
         yield f"Copy {ca_file} to {endpoint.authority} on the application's machine."
     elif form in _DEFAULT and endpoint.settings.tls is Tls.REQUIRED:
         yield "This cluster requires TLS. For a Node.js URL, rerun this command with `--for node`."
+    if endpoint.read:
+        yield (
+            "Reads on a standby can be stale, and a vacuum on the primary can cancel a long one, "
+            f"such as pg_dump. For a dump, use inv db.dump {shlex.quote(endpoint.database)} FILE."
+        )
     if form == "rails":
         yield "This has one database. For the four of a Rails 8 application, use --for rails8."
     elif form == "asyncpg":

@@ -250,6 +250,9 @@ def _replay_lag_problems(state: ClusterState, node: NodeState) -> Iterator[Probl
     if node.postgres.replay_paused:
         resume = f"inv psql --node {name} -c 'SELECT pg_wal_replay_resume()'"
         yield Problem("replay-lag", name, f"{message}, and is paused.", resume)
+    elif node.postgres.replay_blocked:
+        message += ", and so are its reads: it waits for a query there."
+        yield Problem("replay-lag", name, message, f"inv top --node {name}")
     elif node.postgres.replay_bytes_s:
         yield Problem("replay-lag", name, f"{message}.", "inv status --watch")
     else:

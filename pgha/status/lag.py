@@ -8,6 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from pgha.protocol.report import Follower, Postgres
+from pgha.shown import format_size
 
 MEGABYTE = 1024 * 1024
 # Up to one WAL segment can be in transit at any time, so that much never counts as lag, whatever
@@ -15,6 +16,8 @@ MEGABYTE = 1024 * 1024
 NEGLIGIBLE_LAG_BYTES = 16 * MEGABYTE
 # The lag threshold if no rate is known, as for nodes that run an older image.
 LARGE_LAG_BYTES = 64 * MEGABYTE
+# A standby reports its replay once a second, so a shorter delay is within the measurement's error.
+STALE_READS_S = 2.0
 
 
 @dataclass(frozen=True)
@@ -66,3 +69,14 @@ def replay_lag(postgres: Postgres | None) -> Lag:
         return Lag(0)
     left, rate = max(0, postgres.lsn - postgres.replay_lsn), postgres.replay_bytes_s
     return Lag(left, None if rate is None else left / rate if rate else float("inf"))
+
+
+def format_lag(follower: Follower) -> str:
+    """Return how far a follower is behind: "0 B", or the age of its reads, as in "23 s".
+
+    A standby whose replay is blocked goes on receiving WAL, so the bytes alone would hide that.
+    """
+    size, stale_s = format_size(follower.lag_bytes), follower.replay_lag_s or 0.0
+    if stale_s < STALE_READS_S:
+        return size
+    return f"{size}, {stale_s:.0f} s" if follower.lag_bytes >= MEGABYTE else f"{stale_s:.0f} s"

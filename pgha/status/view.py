@@ -10,11 +10,11 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pgha.commands.lsn import format_lsn
 from pgha.plain_text import wrap_message
 from pgha.protocol.report import Door, Role
-from pgha.shown import format_size
 from pgha.status import backups
 from pgha.status.document import ProxyStatus, Status
 from pgha.status.drains import drained_nodes
 from pgha.status.fault_tolerance import describe_fault_tolerance
+from pgha.status.lag import format_lag
 from pgha.status.state import NOT_RUNNING, ClusterState, ContainerStatus, NodeState
 from pgha.status.verdict import Verdict, is_cluster_unreachable
 
@@ -150,7 +150,7 @@ def node_cells(state: ClusterState, node: NodeState) -> dict[str, str]:
     follower = state.follower(node.name)
     primary = node.role is Role.PRIMARY
     unseen = "" if node.container is ContainerStatus.MISSING else UNKNOWN
-    lag = "" if primary or follower is None else format_size(follower.lag_bytes)
+    lag = "" if primary or follower is None else format_lag(follower)
     if follower is None:
         replication = "" if primary or state.primary is None else "none"
     else:

@@ -15,6 +15,7 @@ from pgha.node.monitor.view import View
 from pgha.shown import format_size
 from pgha.status import backups
 from pgha.status.fault_tolerance import describe_fault_tolerance
+from pgha.status.lag import format_lag
 from pgha.status.state import ClusterState, NodeState
 
 REFRESH_S = 10
@@ -137,7 +138,7 @@ def _node_card(state: ClusterState, node: NodeState) -> str:
     elif node is state.primary:
         detail = f"on timeline {node.timeline}"
     elif follower is not None and state.streams(node.name):
-        detail = f"streaming, {format_size(follower.lag_bytes)} behind"
+        detail = f"streaming, {format_lag(follower)} behind"
     else:
         detail = "not streaming"
     head = f'<b>{escape(node.name)}</b><b class="{role}">{role}</b>'

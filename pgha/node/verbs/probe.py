@@ -82,6 +82,9 @@ _QUERY = f"""SELECT json_build_object(
  'flush', CASE WHEN NOT pg_is_in_recovery() THEN (pg_current_wal_flush_lsn() - '0/0')::bigint END,
  'replay', (pg_last_wal_replay_lsn() - '0/0')::bigint,
  'paused', CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() END,
+ 'blocked', CASE WHEN pg_is_in_recovery() THEN EXISTS (SELECT FROM pg_stat_get_activity(NULL)
+   WHERE backend_type = 'startup' AND (wait_event_type IN ('Lock', 'BufferPin')
+   OR wait_event LIKE 'RecoveryConflict%')) END,
  'quorum', current_setting('synchronous_standby_names'),
  'module', strpos(current_setting('shared_preload_libraries'), '{paths.COMMIT_MODULE}') > 0,
  'followers', (SELECT coalesce(json_agg(json_build_array(application_name, state, sync_state,
@@ -459,6 +462,7 @@ def _postgres_status(node: Node, limit_s: float, light: bool) -> Postgres:
         password_hints=seen.hints,
         activity=doing,
         replay_paused=bool(found["paused"]),
+        replay_blocked=bool(found["blocked"]),
         copies=tuple(
             Copy(node.name_of(address), done or 0, total)
             for address, done, total in found["copies"]
