@@ -38,9 +38,23 @@ class PghaError(Exception):
     ) -> None:
         super().__init__(message)
         self.message = message
-        self.next = next
+        self._next = next
         self.details = details
         self.unchanged = unchanged
+
+    @property
+    def next(self) -> str:
+        """The command to run next; "" if there is none.
+
+        If the error quotes a program's error with a known remedy, that replaces general advice.
+        """
+        from pgha.causes import remedy_for
+
+        return remedy_for("\n".join((self.message, *self.details)), self._next)
+
+    @next.setter
+    def next(self, advice: str) -> None:
+        self._next = advice
 
     def __str__(self) -> str:
         return self.summary
@@ -61,6 +75,13 @@ class PghaError(Exception):
         at = next(listed, 0) if first else len(self.details)
         self.details = (*self.details[:at], *lines, *self.details[at:])
         self.unchanged = self.unchanged and not lines
+
+    @property
+    def cause(self) -> str:
+        """The program's error in `details` as a single line, or else their last line."""
+        from pgha.program_output import error_text
+
+        return error_text("\n".join(self.details))
 
     @property
     def in_full(self) -> str:
@@ -149,7 +170,7 @@ class SqlError(Failed):
     Exit code 1.
     message: PostgreSQL's error message.
     sqlstate: PostgreSQL's error code, such as 42P01.
-    details: PostgreSQL's DETAIL and HINT lines, if any.
+    details: PostgreSQL's DETAIL, HINT and CONTEXT lines, if any.
     """
 
     def __init__(self, message: str, *, sqlstate: str, details: tuple[str, ...] = ()) -> None:

@@ -13,9 +13,10 @@ from pgha.checks.repository import DirectoryView, KeyTrial, SharingTest
 from pgha.commands import docker
 from pgha.commands.base import Command, Secret
 from pgha.errors import PghaError
-from pgha.hosts.host import Host, Result, Stream, last_lines
+from pgha.hosts.host import Host, Result, Stream
 from pgha.hosts.reach import Reach
 from pgha.limits import HELPER_S, REPOSITORY_S
+from pgha.program_output import error_text
 from pgha.programs.sending import program
 from pgha.protocol import paths
 from pgha.provision.backups import backup_config, backup_directory, sftp_login_key
@@ -160,8 +161,9 @@ def _run_helper(host: Host, command: Command) -> dict[str, Any]:
 
 
 def _error_if_failed(done: Result) -> dict[str, Any]:
-    """Return {"error": last line of stderr} for a helper that failed, otherwise {}."""
+    """Return {"error": its error} for a helper that failed, otherwise {}."""
     if not done.status:
         return {}
-    said = last_lines(done.stderr)
-    return {"error": said[-1] if said else f"the helper container exited with code {done.status}"}
+    return {
+        "error": error_text(done.stderr) or f"the helper container exited with code {done.status}"
+    }

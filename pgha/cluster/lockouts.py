@@ -16,6 +16,7 @@ from pgha.commands.docker_output import ContainerInfo
 from pgha.errors import Failed, PghaError
 from pgha.operations.effects import Effect
 from pgha.operations.lockouts import Barrier, Client, lockouts, unchecked_warning
+from pgha.program_output import error_text
 from pgha.programs.sending import program
 from pgha.protocol import paths
 from pgha.provision.container import CLUSTER_LABEL, Provision
@@ -64,7 +65,7 @@ def _read_sessions(access: ClusterAccess, name: str) -> Any:
     try:
         return json.loads(answer.stdout)
     except ValueError:
-        raise Failed(answer.stderr.strip().rpartition("\n")[2]) from None
+        raise Failed(error_text(answer.stderr)) from None
 
 
 def find_clients(

@@ -179,7 +179,7 @@ def read_stopped_node(reach: Reach, provision: Provision, seen: NodeState) -> No
         report = from_json(json.loads(answer.stdout)["report"])
     except CommandFailed as error:
         # The last line of Docker's output explains why its client exited with status 125.
-        return replace(seen, error=" ".join((error.message, *error.details[-1:])))
+        return replace(seen, error=f"{error.message} {error.cause}".strip())
     except PghaError as error:
         return replace(seen, error=error.in_full)
     except (ValueError, KeyError):

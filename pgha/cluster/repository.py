@@ -288,7 +288,7 @@ def _translate_verb_errors(node: str, repository: int) -> Iterator[None]:
         yield
     except CommandFailed as error:
         why = f"{node} did not report its backups." if node else "The repository cannot be read."
-        raise Failed(why, next=remedy, details=error.details[-1:]) from error
+        raise Failed(why, next=remedy, details=error.details) from error
     except VerbError as error:
         if error.code == "usage":
             why = "The Docker image on the hosts is too old for this backup operation."

@@ -10,11 +10,13 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
 
+from pgha.causes import find_cause
 from pgha.commands.base import Command, Secret
 from pgha.errors import CommandFailed, Failed, Refused, Unreachable
 from pgha.hosts.host import Observer, Result, Session, null_observer
 from pgha.hosts.reach import Reach
 from pgha.limits import HOLD_S, KEEP_SLOW_SESSION_S, RENEW_LEASE_S
+from pgha.program_output import error_lines
 from pgha.protocol.calls import Call, Operation, R
 from pgha.protocol.report import Report, from_json
 from pgha.protocol.verbs import GROW_WITH_DATA, Hold, Lease, Release
@@ -475,9 +477,10 @@ def parse_verb_result(call: Call[R], node: str, done: Result) -> R:
 
 
 def _no_output_error(node: str, verb: str, done: Result) -> CommandFailed:
-    said = [line for line in done.stderr.splitlines() if line and "--help" not in line]
     message = f"{node}: the helper `pgha-node {verb}` exited with code {done.status} and no output."
-    return CommandFailed(message, status=done.status, stderr=done.stderr, details=tuple(said[-3:]))
+    return CommandFailed(
+        message, status=done.status, stderr=done.stderr, details=error_lines(done.stderr)
+    )
 
 
 def _secrets_as_stdin(secrets: Mapping[str, Secret] | None) -> Secret | None:
@@ -573,7 +576,7 @@ class VerbError(Failed):
             next=REMEDY_BY_CODE.get(self.code, "").format(node=node),
             details=(OLD_IMAGE_HINT.format(node=node),)
             if older
-            else (BAD_SETTING_HINT,) * (self.code == "start"),
+            else (BAD_SETTING_HINT,) * (self.code == "start" and not find_cause(sentence)),
         )
         self.node = node
         self.report = report

@@ -505,11 +505,11 @@ def single_user(bindir: str, data: str, config: str) -> tuple[str, ...]:
 def psql(bindir: str, connection: str) -> tuple[str, ...]:
     """Return a psql command line that reads SQL from standard input.
 
-    It stops at the first error, and reports that error by its SQLSTATE.
+    It stops at the first error, and reports that error with its SQLSTATE.
     """
     return (
         f"{bindir}/psql",
-        *("-X", "-q", "-A", "-t", "-w", "-v", "ON_ERROR_STOP=1", "-v", "VERBOSITY=sqlstate"),
+        *("-X", "-q", "-A", "-t", "-w", "-v", "ON_ERROR_STOP=1", "-v", "VERBOSITY=verbose"),
         *("-d", connection, "-f", "-"),
     )
 

@@ -59,7 +59,7 @@ def _fetch_journal(reach: Reach, provision: Provision, node: Node) -> Record:
         try:
             result = reach.host(node.name).run(command, timeout_s=STOPPED_NODE_S)
         except PghaError as error:
-            detail = f": {error.details[-1].rstrip('.')}" if error.details else ""
+            detail = f": {error.cause.rstrip('.')}" if error.details else ""
             raise Unreachable(
                 f"{away.message} Cannot read the journal from disk{detail}."
             ) from error

@@ -21,12 +21,12 @@ from pgha.hosts.host import (
     Result,
     Session,
     SshConnection,
-    last_lines,
     raise_for_status,
     timeout_error,
 )
 from pgha.hosts.local import LocalHost
 from pgha.hosts.local_agent import can_connect_directly, connect_local_agent
+from pgha.program_output import error_lines
 from pgha.protocol import paths
 from pgha.waiting import Deadline
 
@@ -234,7 +234,7 @@ class Container:
             if engine.status != 0:
                 raise Unreachable(
                     f"Docker is not responding on {self._host.name}.",
-                    details=last_lines(engine.stderr),
+                    details=error_lines(engine.stderr),
                 )
             raise NotRunning(f"There is no container {self.name} on {self._host.name}.")
         if not info.running:

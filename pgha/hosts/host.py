@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable
@@ -14,19 +13,16 @@ from pgha.commands.base import Command
 from pgha.errors import CommandFailed, TimedOut, Unreachable
 from pgha.hosts.locking import Note, note_reader_command
 from pgha.hosts.processes import OnLine
+from pgha.program_output import error_lines
 from pgha.waiting import Deadline, IdleDeadline
 
-# How much of a command line and of its output an error shows. Some command lines contain a long
-# format string.
+# How much of a command line an error shows. Some command lines contain a long format string.
 _SHOWN_CHARACTERS = 160
-_SHOWN_LINES = 8
 
 # The shell's exit code for "command not found" (POSIX, "Exit Status for Commands").
 NOT_FOUND = 127
 
 
-# How much of a program's output is kept for error messages.
-KEPT_BYTES = 4096
 # How long to wait for the exit code of a program that stopped reading its input. Such a program has
 # exited or is about to.
 EXIT_WAIT_S = 2.0
@@ -313,7 +309,7 @@ def raise_for_status(target: str, command: Command, result: Result) -> None:
         f"On {target}, `{abbreviate_command(command)}` {how}.",
         status=result.status,
         stderr=result.stderr,
-        details=last_lines(result.stderr or result.stdout),
+        details=error_lines(result.stderr or result.stdout),
     )
 
 
@@ -321,7 +317,7 @@ def timeout_error(target: str, command: Command, deadline: Deadline, output: str
     """Return the error for a command that was terminated at its deadline."""
     return TimedOut(
         f"On {target}, `{abbreviate_command(command)}` {deadline.timeout_message}.",
-        details=last_lines(output),
+        details=error_lines(output),
     )
 
 
@@ -329,16 +325,6 @@ def abbreviate_command(command: Command) -> str:
     """Return the command line, truncated for use in an error message."""
     shown = command.shown
     return shown if len(shown) <= _SHOWN_CHARACTERS else shown[: _SHOWN_CHARACTERS - 1] + "…"
-
-
-# Matches the "See 'docker --help'" hint that the Docker client appends to its errors.
-_HINT = re.compile(r"(Run|See) '?docker .*--help'?")
-
-
-def last_lines(text: str) -> tuple[str, ...]:
-    """Return the last non-empty lines of a program's output, for an error's details."""
-    said = (line for line in text.splitlines() if line.strip() and not _HINT.match(line))
-    return tuple(said)[-_SHOWN_LINES:]
 
 
 def decode_output(data: bytes) -> str:

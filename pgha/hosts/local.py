@@ -14,7 +14,6 @@ from pgha.commands.base import Command
 from pgha.errors import Unreachable
 from pgha.hosts.host import (
     EXIT_WAIT_S,
-    KEPT_BYTES,
     NOT_FOUND,
     Host,
     Observer,
@@ -34,6 +33,7 @@ from pgha.hosts.processes import (
     run_locally,
     terminate_process_group,
 )
+from pgha.program_output import condensed
 from pgha.settings.topology import LOCAL_HOST
 from pgha.waiting import Deadline
 
@@ -121,7 +121,7 @@ class LocalStream:
         self.eof()
         said = b""
         while piece := self.read():
-            said = (said + piece)[-KEPT_BYTES:]
+            said = condensed(said + piece)
         self._process.wait()
         self._process.stdout.close()
         return self._build_result(said)
@@ -133,7 +133,7 @@ class LocalStream:
 
     def _build_result(self, stdout: bytes) -> Result:
         self._stderr_file.seek(0)
-        complaints = decode_output(self._stderr_file.read()[-KEPT_BYTES:])
+        complaints = decode_output(condensed(self._stderr_file.read()))
         status = self._process.poll()
         seconds = time.monotonic() - self._begun
         return Result(-1 if status is None else status, decode_output(stdout), complaints, seconds)

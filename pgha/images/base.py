@@ -19,6 +19,7 @@ from pgha.hosts.host import Host
 from pgha.hosts.relay import OnProgress, StallTimeouts, relay
 from pgha.hosts.root import RootAccess, find_root_access
 from pgha.limits import DOCKER_S
+from pgha.program_output import error_lines
 from pgha.programs.sending import program
 from pgha.provision.templating import read_template
 from pgha.settings.topology import LOCAL_HOST
@@ -259,12 +260,7 @@ def run_with_progress(
             message = f"{failed} on {host.name}. {error.message}"
             raise Failed(message, next=error.next, details=error.details) from failure
         lines = tuple(line for line in last if line)
-        details = lines + tuple(line for line in tail(failure.stderr) if line not in lines)
+        details = lines + tuple(line for line in error_lines(failure.stderr) if line not in lines)
         raise Failed(f"{failed} on {host.name}.", details=details) from failure
     finally:
         ended.set()
-
-
-def tail(text: str, lines: int = 5) -> tuple[str, ...]:
-    """Return the last lines of a program's error output, for an error's details."""
-    return tuple(line.strip() for line in text.strip().splitlines()[-lines:])

@@ -110,7 +110,7 @@ class NodeLog:
         try:
             output = self._host.run(command, timeout_s=LOG_S).stdout
         except CommandFailed as error:
-            errors.append(f"Its volume cannot be read. {' '.join(error.details[-1:])}".strip())
+            errors.append(f"Its volume cannot be read. {error.cause}".strip())
             return {}
         errors += (f"{name}.gz is damaged." for name in re.findall(r"^!(.*)", output, re.M))
         _, *files = re.split(r"^=(.*)", output, flags=re.M)
@@ -137,7 +137,7 @@ class NodeLog:
 
 
 def _describe_error(error: PghaError) -> str:
-    return " ".join((error.message, *error.details[-1:]))
+    return f"{error.message} {error.cause}".strip()
 
 
 def read_all(logs: Sequence[NodeLog], pattern: re.Pattern[str] | None = None) -> Logs:

@@ -21,16 +21,16 @@ from pgha.node.supervision.records import Incidents
 from pgha.protocol import paths
 from pgha.protocol.report import Incident
 
-KEPT_LINES, LINE_BYTES, QUOTED_LINES = 200, 600, 3
+KEPT_LINES, LINE_BYTES, QUOTED_LINES = 200, 600, 6
 # How long the forwarding process may take to receive the last lines of a server that has exited.
 FORWARD_DELAY_S = 0.5
 
-# Matches no session's line, since pgha's log_line_prefix puts `user@database` after its PID.
-_FATAL = re.compile(rb"\[\d+\] (?:FATAL:|PANIC:|LOG:  startup process \(PID \d+\))[^\n]*")
-# File errors, kept from any session. They contain a path in the data directory, but no user data.
-_FILE_ERROR = (
-    r"could not (?:open|read) (?:blocks? [\d.]+ in )?file \"(?:base|global|pg_\w+)/[\w/.]+\""
-    r"|invalid page in block \d+ of relation \"?[\w/.]+\"?"
+# Matches no session's line, since pgha's log_line_prefix puts `user@database` after its PID. What
+# is wrong in a configuration file is logged before the FATAL line that says that something is.
+_FATAL = re.compile(
+    rb"\[\d+\] (?:FATAL:|PANIC:|LOG:  (?:startup process \(PID|syntax error|could not bind"
+    rb"|(?:invalid value for|unrecognized configuration) parameter|.* outside the valid range)).*"
+    rb"(?:\n.*?\[\d+\] (?:DETAIL|HINT|CONTEXT):.*)*"
 )
 # The error of a process without a client, and the postmaster's line if that was an apply worker.
 _WORKER_ERROR = re.compile(
@@ -59,9 +59,8 @@ def forward_log() -> int:
         logins.add(whole, time.monotonic())
         for _ in _CRASH.finditer(whole):
             incidents.add("postgres", Incident.CRASHED)
-        errors = re.findall(_FILE_ERROR.encode(), whole)[-1:] + _WORKER_ERROR.findall(whole)[-4:]
-        if found := errors + _FATAL.findall(whole):
-            kept.extend(line[:LINE_BYTES] for line in found)
+        if found := _WORKER_ERROR.findall(whole)[-4:] + _FATAL.findall(whole):
+            kept.extend(line[:LINE_BYTES] for each in found for line in each.split(b"\n"))
             with contextlib.suppress(OSError):  # Parallel queries may have filled the file system.
                 _save_fatal_lines(kept)
     return 0
@@ -77,13 +76,15 @@ def _save_fatal_lines(lines: Iterable[bytes]) -> None:
 def fatal_lines(text: str, postmaster: int) -> list[str]:
     """Return the fatal errors of a postmaster and its startup process, with passwords masked.
 
+    Their details and hints follow them.
     `[7] FATAL:  could not load pg_hba.conf` gives `FATAL: could not load pg_hba.conf` for PID 7.
     """
     startups = re.findall(rf"^\[{postmaster}\] LOG:  startup process \(PID (\d+)\)", text, re.M)
     processes = "|".join((str(postmaster), *startups))
-    fatal = re.findall(rf"^\[(?:{processes})\] ((?:FATAL|PANIC):.*)", text, re.M)
-    # A killed startup process logs nothing, so use the postmaster's message about it.
-    lines = fatal or re.findall(rf"^\[{postmaster}\] LOG:(.*)", text, re.M)
+    own = re.findall(rf"^(?:\S+ ){{0,3}}\[(?:{processes})\] (.*)", text, re.M)
+    # A killed startup process logs nothing, so only then use the postmaster's message about it.
+    fatal = any(line.startswith(("FATAL:", "PANIC:")) for line in own)
+    lines = [each.removeprefix("LOG:") for each in own if not (fatal and "(PID " in each)]
     masked = (_PASSWORD.sub(r"\1\2***", " ".join(line.split())) for line in lines)
     return list(masked)[:QUOTED_LINES]
 
@@ -101,20 +102,6 @@ def exit_reason(wait_s: float = FORWARD_DELAY_S) -> str:
             return ""
 
     process.holds_within(lambda: bool(quoted()), wait_s)
-    return quoted()
-
-
-def last_file_error() -> str:
-    """Return PostgreSQL's last error about an unreadable data file; "" if none is known."""
-
-    def quoted() -> str:
-        try:
-            lines = paths.FATAL_LINES.read_text(errors="replace")
-        except OSError:
-            return ""
-        return next(reversed(re.findall(_FILE_ERROR, lines)), "")
-
-    process.holds_within(lambda: bool(quoted()), FORWARD_DELAY_S)
     return quoted()
 
 

@@ -10,7 +10,6 @@ import fcntl
 import math
 import os
 import pwd
-import re
 import select
 import signal
 import subprocess
@@ -26,13 +25,12 @@ from pgha.commands.session import environment as environment
 from pgha.node.activity import SAMPLE_S, Pids, ProgressTimeout
 from pgha.node.errors import Failed
 from pgha.node.supervision import procfs
+from pgha.program_output import ERROR, error_text
 from pgha.protocol import paths
 
 T = TypeVar("T")
 
 
-# The prefixes of error messages from PostgreSQL's server and client programs.
-_ERROR = re.compile(r"\b(?:error|ERROR|FATAL|PANIC): ")
 # The exit status of a program that timed out, as in timeout(1).
 TIMED_OUT = 124
 # Must stay below the image's MALLOC_MMAP_THRESHOLD_, or each read would map and unmap its buffer.
@@ -52,16 +50,15 @@ class ProcessResult:
 
     @property
     def reason(self) -> str:
-        """The program's first error line, since later ones follow from it; else its last line.
+        """The program's first error with its detail, hint and context; else its last line.
 
         A program that a signal has killed had no chance to print the cause.
         """
-        lines = self.stderr.strip().splitlines() or self.stdout.strip().splitlines()
-        errors = (line for line in lines if _ERROR.search(line))
-        if self.status < 0:
+        text = error_text(self.stderr.strip() or self.stdout)
+        if self.status < 0 and not ERROR.search(text):
             hint = ", for example for lack of memory" if self.status == -signal.SIGKILL else ""
-            return next(errors, f"the process was killed by signal {-self.status}{hint}")
-        return next(errors, lines[-1] if lines else f"status {self.status}")
+            return f"the process was killed by signal {-self.status}{hint}"
+        return text or f"status {self.status}"
 
     def require(self, code: str, what: str) -> None:
         """Raise Failed(code) with `what` and the cause, unless the program succeeded."""

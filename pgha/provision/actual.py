@@ -25,6 +25,7 @@ from pgha.hosts.engine import fetch_engine_info, find_image
 from pgha.hosts.host import Host
 from pgha.hosts.reach import Reach
 from pgha.limits import DOCKER_S
+from pgha.program_output import error_text
 from pgha.programs.sending import program
 from pgha.protocol import paths
 from pgha.provision.backups import backup_directories
@@ -186,7 +187,7 @@ def _read_files_and_settings(
     try:
         return as_object(json.loads(answer.stdout))
     except ValueError as error:
-        why = answer.stderr.strip().rpartition("\n")[2]
+        why = error_text(answer.stderr)
         raise Failed(f"Cannot read {node.name}'s config files: {why}", next="inv doctor") from error
 
 

@@ -12,6 +12,7 @@ from pgha.commands.base import Command
 from pgha.errors import Failed
 from pgha.hosts.reach import Reach
 from pgha.limits import DOCKER_S, INVENTORY_S
+from pgha.program_output import error_text
 from pgha.programs.sending import program
 from pgha.protocol import paths
 from pgha.protocol.contents import Inventory
@@ -41,7 +42,7 @@ def read_inventory(
     command = docker.exec_in(topology.node(name).container, Command(inner, user="postgres"))
     result = host.answer(command, Deadline(INVENTORY_S + DOCKER_S))
     if result.status:
-        reason = result.stderr.strip().rpartition("\n")[2] or f"exit code {result.status}"
+        reason = error_text(result.stderr) or f"exit code {result.status}"
         raise Failed(f"Could not inspect the databases on {name}: {reason}", next="inv status")
     found, own = parse_json(result.stdout, Inventory), {node.slot for node in topology.nodes}
     return replace(found, slots=tuple(each for each in found.slots if each.name not in own))

@@ -22,6 +22,7 @@ from pgha.hosts.engine import find_image, require_engine
 from pgha.hosts.host import Host
 from pgha.hosts.reach import Reach
 from pgha.limits import DOCKER_S, INITDB_S
+from pgha.program_output import error_lines
 from pgha.programs.sending import program
 from pgha.protocol import paths
 from pgha.protocol.certificates.issuing import create_authority
@@ -149,7 +150,7 @@ def _run_check(host: Host, provision: Provision, trial: Trial) -> tuple[Finding,
         raise CommandFailed(
             f"Could not validate the PostgreSQL settings on {trial.node.host}.",
             status=answer.status,
-            details=tuple(answer.stderr.splitlines()[-10:]),
+            details=error_lines(answer.stderr),
         )
     return parse_findings(answer.stdout, answer.stderr, provision.server)
 

@@ -12,6 +12,7 @@ from pgha.commands.base import Command, Secret
 from pgha.errors import Failed
 from pgha.hosts.reach import Reach
 from pgha.limits import DOCKER_S
+from pgha.program_output import error_text
 from pgha.programs.sending import program
 from pgha.protocol import paths
 from pgha.protocol.certificates.issuing import IssuedCertificate
@@ -73,7 +74,7 @@ def read_shared_config(reach: Reach, topology: Topology, name: str) -> SharedCon
     try:
         return parse_shared_config(json.loads(answer.stdout)["files"], topology)
     except ValueError as error:
-        why = str(error) if answer.status == 0 else answer.stderr.strip().rpartition("\n")[2]
+        why = str(error) if answer.status == 0 else error_text(answer.stderr)
         raise Failed(
             f"Could not copy the cluster's configuration from {name} for the new node: {why}.",
             next="inv doctor",

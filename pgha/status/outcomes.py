@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
+from pgha.causes import lasting_remedy
 from pgha.problem import Problem
 from pgha.protocol.report import Agent, Role, Symptom, Timings
 from pgha.status.state import ClusterState, NodeState
@@ -119,7 +120,8 @@ def outcome_warnings(state: ClusterState) -> Iterator[Problem]:
     for node in state.answering:
         for error in node.report.server_errors if node.report else ():
             message = f"PostgreSQL on {node.name} keeps reporting: {error.rstrip('.')}."
-            remedy, subject = f"inv logs --node {node.name}", re.sub(r"\d+", "", error)
+            remedy = lasting_remedy(f"ERROR: {error}") or f"inv logs --node {node.name}"
+            subject = re.sub(r"\d+", "", error)
             yield Problem("server-errors", node.name, message, remedy, subject=subject)
 
 

@@ -5,10 +5,12 @@ Pure.
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+from pgha.causes import lasting_remedy
 from pgha.layout import Kind
 from pgha.problem import Problem, on_host
 from pgha.protocol.report import TIMED_OUT_ERROR, Disk, Role, WalFault
@@ -93,7 +95,7 @@ def _role_problems(state: ClusterState, node: NodeState) -> Iterator[Problem]:
         message = f"{name} is fenced ({reason}) and rejects clients until it rejoins as a standby."
         if (error := report.postgres.error if report.postgres else "") and error not in reason:
             message += f" PostgreSQL is not running{error_suffix(error)}."
-        yield Problem("fenced", name, message, remedy)
+        yield Problem("fenced", name, message, _start_remedy(node) or remedy)
     elif node.role is Role.DOWN:
         what = "is not receiving WAL" if node.kind is Kind.WITNESS else "is not running PostgreSQL"
         error = report.wal.error if report.wal else report.postgres.error if report.postgres else ""
@@ -101,7 +103,9 @@ def _role_problems(state: ClusterState, node: NodeState) -> Iterator[Problem]:
         remedy = (
             _rejoin_remedy(state, name, whole=whole) if state.primary else no_primary_remedy(state)
         )
-        yield Problem("down", name, f"{name} {what}{error_suffix(error)}.", remedy)
+        yield Problem(
+            "down", name, f"{name} {what}{error_suffix(error)}.", _start_remedy(node) or remedy
+        )
     elif node.role is Role.UNKNOWN:
         error = report.postgres.error if report.postgres else ""
         why = " yet" if error == "it is not accepting connections yet" else error_suffix(error)
@@ -111,6 +115,32 @@ def _role_problems(state: ClusterState, node: NodeState) -> Iterator[Problem]:
             return  # Already reported as a problem of the whole cluster.
         remedy = LOCKED_OUT_REMEDY.format(role=role) if role else "inv status --watch"
         yield Problem("not-accepting", name, message, remedy)
+
+
+def _start_error(node: NodeState) -> str:
+    """Return the error with which a node's PostgreSQL has exited; "" if there is none."""
+    postgres = node.report.postgres if node.report else None
+    return postgres.error if postgres and not postgres.running else ""
+
+
+def _start_remedy(node: NodeState) -> str:
+    """Return what removes the cause of `_start_error`, if neither a rewind nor a copy would."""
+    remedy = lasting_remedy(_start_error(node))
+    return "" if remedy.startswith("inv ") else remedy
+
+
+def common_start_error(state: ClusterState) -> str:
+    """Return the fatal error that keeps PostgreSQL from starting on every responding data node."""
+    errors = [_start_error(node) for node in state.answering if node.kind is Kind.DATA]
+    # Sizes and positions in the same message differ between nodes.
+    is_common = len({re.sub(r"\d+", "", error) for error in errors}) == 1
+    return errors[0] if is_common and re.search("FATAL|PANIC", errors[0]) else ""
+
+
+def common_start_remedy(state: ClusterState) -> str:
+    """Return the remedy for `common_start_error`, if it has one. No failover could help then."""
+    nodes = (node for node in state.answering if node.kind is Kind.DATA)
+    return _start_remedy(next(nodes)) if common_start_error(state) else ""
 
 
 def _unreadable_wal_problems(state: ClusterState, node: NodeState) -> Iterator[Problem]:
@@ -162,6 +192,8 @@ def no_primary_remedy(state: ClusterState) -> str:
     """
     if connectivity.primary_reported_by_agents(state) is not None:
         return "inv status --watch"
+    if remedy := common_start_remedy(state):
+        return remedy
     if len(state.answering) < state.topology.majority:
         return "inv start"
     if not connectivity.has_connected_majority(state):
@@ -332,7 +364,7 @@ def _agent_problems(state: ClusterState, node: NodeState) -> Iterator[Problem]:
         yield Problem("agent-down", name, message, remedy)
     elif agent.why and node.role is not Role.FENCED:
         back = _rejoin_remedy(state, name, whole=agent.needs_copy)
-        remedy = back if state.primary else "inv status --watch"
+        remedy = _start_remedy(node) or (back if state.primary else "inv status --watch")
         yield Problem("agent-says", name, f"{name}: {agent.why.rstrip('.')}.", remedy)
 
 

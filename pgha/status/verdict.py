@@ -27,6 +27,9 @@ from pgha.status.outcomes import failing_primary, failing_primary_problems, slow
 from pgha.status.problems import (
     _rejoin_remedy,
     all_node_problems,
+    common_start_error,
+    common_start_remedy,
+    error_suffix,
     full_disk_problems,
     image_problems,
     no_primary_remedy,
@@ -174,8 +177,11 @@ def _no_primary_problems(state: ClusterState) -> Iterator[Problem]:
         message = "There is no primary, so the cluster cannot accept writes."
         yield Problem("no-primary", None, message, no_primary_remedy(state))
     else:
-        remedy = full_candidate_disks_advice(state) or "inv start"
-        yield Problem("no-primary", None, "No node is running as the primary.", remedy)
+        message = "No node is running as the primary."
+        if error := common_start_error(state):
+            message += f" PostgreSQL fails to start on every data node{error_suffix(error)}."
+        remedy = full_candidate_disks_advice(state) or common_start_remedy(state) or "inv start"
+        yield Problem("no-primary", None, message, remedy)
 
 
 def _member_list_problems(state: ClusterState) -> Iterator[Problem]:

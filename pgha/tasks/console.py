@@ -17,6 +17,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Protocol, TextIO
 
 from pgha.advice import AGAIN
+from pgha.causes import CORRECT_AND_REPEAT
 from pgha.errors import NOTHING_CHANGED, PghaError, Refused
 from pgha.plain_text import visible, visible_json
 from pgha.shown import format_seconds
@@ -219,6 +220,8 @@ class Printer:
         next, details = self.caller.typed(error.next), tuple(map(self.caller.typed, error.details))
         if error.again is not None or error.next == AGAIN:
             next = self.caller.again(*error.again or ())
+        elif error.next == CORRECT_AND_REPEAT:
+            next = next.replace(AGAIN, self.caller.again())
         if self.caller.as_json:
             failure = {"ok": False, "error": self.caller.typed(error.summary), "next": next}
             self.document({**failure, "exit_code": error.exit_code, "details": list(details)})

@@ -15,14 +15,12 @@ from pgha.commands.base import Command
 from pgha.errors import Unreachable
 from pgha.hosts.host import (
     EXIT_WAIT_S,
-    KEPT_BYTES,
     Result,
     Session,
     Stream,
     abbreviate_command,
     decode_output,
     early_exit_error,
-    last_lines,
     timeout_error,
 )
 from pgha.hosts.processes import CHUNK_BYTES, LINGER_S, POLL_INTERVAL_S, OnLine, OutputCollector
@@ -33,6 +31,7 @@ from pgha.hosts.ssh.raw_channel import (
     StartCommand,
     close_with_timeout,
 )
+from pgha.program_output import condensed, error_lines
 from pgha.waiting import Deadline
 
 _PIECE_BYTES = 256 * 1024
@@ -158,7 +157,7 @@ class SshChannel:
         return Unreachable(
             f"Logged in to {self._name}, but the login shell did not run "
             f"`{abbreviate_command(command)}`.",
-            details=last_lines(f"{self._head.noise}\n{stderr}"),
+            details=error_lines(f"{self._head.noise}\n{stderr}"),
         )
 
     def _kill_and_close(self) -> None:
@@ -227,14 +226,14 @@ class LineSession:
 
     def _drain_stderr(self) -> str:
         while self._channel.recv_stderr_ready():
-            self._stderr = (self._stderr + self._channel.recv_stderr(CHUNK_BYTES))[-4096:]
+            self._stderr = condensed(self._stderr + self._channel.recv_stderr(CHUNK_BYTES))
         return self._stderr.decode("utf-8", "replace")
 
     def _closed_error(self) -> Unreachable:
         return Unreachable(
             f"On {self._name}, `{abbreviate_command(self._command)}` exited or the "
             "connection was lost.",
-            details=last_lines(self._drain_stderr()),
+            details=error_lines(self._drain_stderr()),
         )
 
 
@@ -283,7 +282,7 @@ class SshStream:
     def end(self) -> Result:
         self.eof()
         while piece := self.read():
-            self._stdout = (self._stdout + piece)[-KEPT_BYTES:]
+            self._stdout = condensed(self._stdout + piece)
         self._channel.status_event.wait()
         result = self._build_result()
         self._channel.close()
@@ -319,4 +318,4 @@ class SshStream:
         with self._stderr_lock:
             while self._channel.recv_stderr_ready():
                 said = self._channel.recv_stderr(CHUNK_BYTES)
-                self._stderr = (self._stderr + said)[-KEPT_BYTES:]
+                self._stderr = condensed(self._stderr + said)

@@ -16,6 +16,7 @@ from pgha.hosts.account import expand_home, home, user_name
 from pgha.hosts.processes import ProcessTimeout, run_locally
 from pgha.hosts.ssh import docker_machine, openssh
 from pgha.hosts.ssh.openssh import Hop, Jump, LocalEnvironment, ResolvedConfig
+from pgha.program_output import error_lines
 from pgha.settings.destination import Destination
 from pgha.settings.load import Mode, Settings
 from pgha.settings.topology import LOCAL_HOST
@@ -215,11 +216,11 @@ def _query_ssh_config(machine: Machine, command: Command, deadline: Deadline) ->
     except OSError as error:
         raise Unreachable(f"ssh cannot be started: {error.strerror}.") from None
     if status != 0:
-        said = stderr.strip().splitlines() or [f"exit code {status}"]
+        said = error_lines(stderr) or (f"exit code {status}",)
         raise Unreachable(
             f"ssh could not read the configuration for {machine.name}: {said[0].rstrip('.')}.",
             next=command.quoted,
-            details=tuple(said[1:]),
+            details=said[1:],
         )
     return openssh.parse_ssh_config_output(stdout)
 

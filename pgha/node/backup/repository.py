@@ -14,6 +14,7 @@ from pgha.node.backup.catalog import Catalog
 from pgha.node.backup.commands import Server
 from pgha.node.errors import Failed
 from pgha.node.state import Node
+from pgha.program_output import ERROR
 from pgha.programs.inspection import extract_s3_error
 
 ASK_S, PUSH_S, DELETE_S = 120.0, 300.0, 6 * 3600.0
@@ -209,7 +210,9 @@ def error_message(done: process.ProcessResult) -> str:
 
     If the message ends with a colon, the next line has the cause and is appended.
     """
-    first, said = done.reason, f"{done.stderr}{done.stdout}"
+    said = f"{done.stderr}{done.stdout}"
+    # Its hints are left out: they advise commands that pgha runs, or options that skip checks.
+    first = next(filter(ERROR.search, said.splitlines()), done.reason)
     if refusal := extract_s3_error(said):
         first = f"{first.rstrip(':')}: {refusal}"
     elif first.endswith(":"):

@@ -7,7 +7,7 @@ import time
 
 from pgha.commands import postgres as commands
 from pgha.commands import session
-from pgha.node import log, process, socket_client
+from pgha.node import process, socket_client
 from pgha.node.activity import Pids
 from pgha.node.errors import Failed
 from pgha.node.postgres import connection_probe
@@ -24,7 +24,6 @@ TOLERATED_PAUSE_S = 60
 HOME_DATABASE, FALLBACK_DATABASE = "postgres", "template1"
 # undefined_file, io_error, data_corrupted, index_corrupted
 FILE_ERRORS = ("58P01", "58030", "XX001", "XX002")
-LIMIT_EXCEEDED = "53400"
 
 
 class SqlFailed(Failed):
@@ -40,12 +39,8 @@ class SqlFailed(Failed):
         # PostgreSQL 17, "psql", "Exit Status".
         self.apart = done.status == 2
         self.sqlstate = refusal or commands.sqlstate(done.stderr)
-        what = f"SQLSTATE {self.sqlstate}" if self.sqlstate else done.reason
-        if self.sqlstate in FILE_ERRORS and (file := log.last_file_error()):
-            what += f" (last in PostgreSQL's log: {file})"
-        elif self.sqlstate == LIMIT_EXCEEDED:
-            what += " (a configured limit, such as max_replication_slots, is reached)"
-        super().__init__("sql", f"The query failed: {what}.")
+        state = f" (SQLSTATE {refusal})" if refusal else ""
+        super().__init__("sql", f"The query failed: {done.reason.rstrip('.')}{state}.")
 
 
 def connection_to(

@@ -13,6 +13,7 @@ from pgha.node.errors import Failed, Refused
 from pgha.node.postgres.private_server import PrivateServer
 from pgha.node.undo.reader import LOCK_TIMEOUT, client_environment, release_locks
 from pgha.node.undo.workspace import FRAME_BYTES
+from pgha.program_output import error_text
 from pgha.programs import contents
 
 
@@ -49,4 +50,4 @@ def stream_dump(
             yield piece
         if child.wait():
             stderr_file.seek(0)
-            raise Failed("dump", f"No dump was created. {' '.join(stderr_file.read(1000).split())}")
+            raise Failed("dump", f"No dump was created. {error_text(stderr_file.read())}")

@@ -23,6 +23,7 @@ from pgha.node.undo.commits import Inexact
 from pgha.node.undo.reader import LOCK_TIMEOUT, client_environment
 from pgha.node.undo.restored import RestoredDatabase
 from pgha.node.undo.tables import Table
+from pgha.program_output import error_text
 
 _PG_TYPE, _PG_CLASS, _PG_ATTRDEF, _PG_CONSTRAINT, _PG_NAMESPACE = 1247, 1259, 2604, 2606, 2615
 _TABLES_PER_DUMP, _MOST_NAMED = 500, 10
@@ -275,5 +276,5 @@ class _Archive:
             env=self._env,
         )
         if done.returncode:
-            why = " ".join(done.stderr.decode(errors="replace")[:1000].split())
+            why = error_text(done.stderr.decode(errors="replace"))
             raise Failed("dump", f"Could not read the restored database: {why}")

@@ -15,6 +15,7 @@ from typing import Any
 from pgha.commands import session
 from pgha.node.errors import Failed
 from pgha.node.postgres.private_server import PORT, PrivateServer
+from pgha.program_output import error_text
 
 LOCK_TIMEOUT = "30s"
 # Parallel workers exchange rows through /dev/shm, which Docker limits to 64 MB in this container.
@@ -104,6 +105,6 @@ def _run_psql(script: str, env: dict[str, str], work_dir: Path) -> str:
         env=env,
     )
     if done.returncode:
-        why = done.stderr.decode(errors="replace").strip().partition("\n")[0]
+        why = error_text(done.stderr.decode(errors="replace"))
         raise Failed("sql", f"Could not read the restored database: {why}")
     return done.stdout.decode(errors="surrogateescape")

@@ -20,6 +20,7 @@ from pgha.commands.session import environment
 from pgha.node.backup.waldump import is_full
 from pgha.node.errors import Failed
 from pgha.node.postgres.disk import data
+from pgha.program_output import error_text
 from pgha.protocol.lineage import segment_floor
 from pgha.protocol.undo import XID_MODULUS
 
@@ -167,7 +168,7 @@ def _stream_output(arguments: tuple[str, ...]) -> Iterator[str]:
             yield (chunk + child.stdout.readline()).decode("latin-1")
         said = child.stderr.read().decode(errors="replace").strip()
     if child.returncode:
-        raise Failed("wal", f"pg_waldump failed: {said.splitlines()[-1] if said else 'killed'}")
+        raise Failed("wal", f"pg_waldump failed: {error_text(said) or 'killed'}")
 
 
 def parse_subtransactions(commit: str) -> list[str]:

@@ -20,6 +20,7 @@ from pgha.commands import session
 from pgha.node import process
 from pgha.node.errors import Failed
 from pgha.node.postgres.disk import data
+from pgha.program_output import ERROR, error_text
 from pgha.protocol import paths
 
 # Very long, because a restore builds a large table's index in one statement without output.
@@ -27,7 +28,6 @@ PROGRAM_TIMEOUT_S = 14 * 86_400.0
 JOBS = min(4, os.cpu_count() or 1)
 SESSION = {"PGOPTIONS": session.options(dumps=True, lc_monetary="C")}
 _LINKED = re.compile(r"^\s*(\S+) => (/\S+)", re.MULTILINE)
-_ERROR = re.compile(r"(?:error|ERROR|FATAL|PANIC): +(?:could not execute query: ERROR: +)?(.*)")
 
 
 @dataclass(frozen=True)
@@ -53,8 +53,7 @@ class Programs:
             command, timeout_s=PROGRAM_TIMEOUT_S, stdin=stdin, env=env, dies_with_us=True
         )
         if done.status != 0:
-            why = first_error(done.stderr) or done.reason
-            raise Failed("upgrade", f"{Path(command[0]).name} failed: {why.rstrip('.')}.")
+            raise Failed("upgrade", f"{Path(command[0]).name} failed: {done.reason.rstrip('.')}.")
         return done.stdout
 
     def control(self, directory: Path) -> commands.ControlData:
@@ -63,8 +62,7 @@ class Programs:
 
 def first_error(log: str) -> str:
     """Return the first error message in a program's or server's log; empty if there is none."""
-    found = _ERROR.search(log)
-    return found[1] if found else ""
+    return error_text(log) if ERROR.search(log) else ""
 
 
 def from_image(major: int) -> Programs:

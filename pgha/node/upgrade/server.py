@@ -51,7 +51,7 @@ class Server:
 
     def sql(self, text: str, database: str = "template1") -> list[str]:
         """Run statements up to the first error. Raises Failed("upgrade")."""
-        psql = (*commands.psql(self.programs.bindir, self.at(database)), "-v", "VERBOSITY=terse")
+        psql = commands.psql(self.programs.bindir, self.at(database))
         return [line for line in self.programs.run_command(psql, text).split("\n") if line]
 
 

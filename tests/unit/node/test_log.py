@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pgha.node.log import fatal_lines
+from pgha.node.log import _FATAL, fatal_lines
 
 KEPT = """\
 [5] FATAL:  an earlier server's
@@ -33,3 +33,18 @@ def test_password_in_a_fatal_line_is_masked(value):
     (line,) = fatal_lines(f'[7] FATAL:  invalid value "{value}"', 7)
     assert "hunter2" not in line
     assert "***" in line
+
+
+def test_a_fatal_line_comes_with_the_line_that_explains_it_and_with_its_hint():
+    log = b"""\
+2027-01-02 10:00:00.001 UTC [7] LOG:  starting PostgreSQL 17
+2027-01-02 10:00:00.002 UTC [7] LOG:  invalid value for parameter "work_mem": "7MBB"
+2027-01-02 10:00:00.002 UTC [7] HINT:  Valid units are "kB".
+2027-01-02 10:00:00.003 UTC [8] a@b FATAL:  a session's
+2027-01-02 10:00:00.003 UTC [7] FATAL:  configuration file "a.conf" contains errors
+"""
+    assert fatal_lines(b"\n".join(_FATAL.findall(log)).decode(), 7) == [
+        'invalid value for parameter "work_mem": "7MBB"',
+        'HINT: Valid units are "kB".',
+        'FATAL: configuration file "a.conf" contains errors',
+    ]

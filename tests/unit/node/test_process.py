@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from pgha.hosts.host import last_lines
 from pgha.node.errors import Failed
 from pgha.node.postgres.roles import rebuild
 from pgha.node.postgres.transfer import upstream
 from pgha.node.process import TIMED_OUT, ProcessResult, run
+from pgha.program_output import error_lines
 from pgha.protocol import paths
 
 BACKUP = """pg_basebackup: initiating base backup, waiting for checkpoint to complete
@@ -41,7 +41,7 @@ def test_dockers_help_hint_is_omitted_from_the_failure_reason() -> None:
     why = "docker: Error response from daemon: bind source path does not exist: /x"
     hints = ("Run 'docker run --help' for more information", "See 'docker run --help'.")
     for hint in hints:
-        assert last_lines(f"{why}\n\n{hint}\n") == (why,)
+        assert error_lines(f"{why}\n\n{hint}\n") == (why,)
 
 
 def test_data_moving_program_times_out_only_while_it_does_no_io() -> None:

@@ -185,7 +185,5 @@ def _to_sql_error(fields: Mapping[str, str]) -> SqlError:
 
     See PostgreSQL 17, "Error and Notice Message Fields".
     """
-    details = tuple(fields[key] for key in "DH" if key in fields)
-    error = SqlError(f"PostgreSQL error: {fields['M']}", sqlstate=fields["C"], details=details)
-    error.next = "inv top" if error.sqlstate == _TOO_MANY_CONNECTIONS else error.next
-    return error
+    details = tuple(fields[key] for key in "DHW" if key in fields)
+    return SqlError(f"PostgreSQL error: {fields['M']}", sqlstate=fields["C"], details=details)

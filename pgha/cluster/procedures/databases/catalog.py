@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from pgha.cluster.context import Context
 from pgha.errors import Failed
-from pgha.hosts.host import last_lines
 from pgha.limits import SQL_S
 from pgha.operations.databases.catalog import Catalog, Database, User, parse, query
 from pgha.operations.databases.psql import Psql
 from pgha.operations.primary import require_primary
+from pgha.program_output import error_lines
 from pgha.status.state import ClusterState
 from pgha.waiting import Deadline
 
@@ -54,6 +54,6 @@ def query_value(context: Context, psql: Psql, text: str, database: str = "postgr
         raise Failed(
             f"A query failed in database {database} on {psql.node.name}.",
             next="inv status",
-            details=last_lines(result.stderr),
+            details=error_lines(result.stderr),
         )
     return result.stdout.strip()

@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from urllib.parse import unquote
 
-from pgha.advice import AGAIN
+from pgha.causes import CORRECT_AND_REPEAT
 from pgha.cluster.context import Context
 from pgha.cluster.procedures.access.dsn import ConnectionStrings, build_connection_strings
 from pgha.cluster.procedures.access.dsn import UrlOptions as UrlOptions
@@ -269,7 +269,9 @@ def _write_dotenv_file(
             return None
         file.set(url, others)
     except Refused as error:
-        raise Failed(f"The database is ready, but {error.message}", next=AGAIN) from None
+        raise Failed(
+            f"The database is ready, but {error.message}", next=CORRECT_AND_REPEAT
+        ) from None
     return file.path
 
 

@@ -25,12 +25,12 @@ from pgha.cluster.procedures.databases.transfer import (
 from pgha.cluster.procedures.undo import helper
 from pgha.commands.dump import dump_options
 from pgha.errors import Failed, Refused, Usage
-from pgha.hosts.host import last_lines
 from pgha.operations.databases.catalog import check_name
 from pgha.operations.effects import Effect, Impact
 from pgha.operations.execute import Listener, StepDone
 from pgha.operations.plan import Plan, stages
 from pgha.operations.restore.recovery_target import target_as_text
+from pgha.program_output import error_lines
 from pgha.protocol import verbs
 from pgha.protocol.durability import sync_directory_if_supported
 from pgha.protocol.recovery import missing_wal_message
@@ -157,9 +157,10 @@ def _dump_from_primary(
             _write_chunk(file, piece)
             meter.add(piece)
         if (result := stream.end()).status:
-            details = last_lines(result.stderr)
             raise Failed(
-                f"pg_dump failed on {node}: no dump was created.", next=AGAIN, details=details
+                f"pg_dump of {name} failed on {node}: no dump was created.",
+                next=AGAIN,
+                details=error_lines(result.stderr),
             )
     meter.end()
     listener.finished(StepDone(step, meter.seconds))

@@ -21,13 +21,14 @@ from pgha.cluster.procedures.databases.transfer import (
 )
 from pgha.commands.postgres import quote_identifier
 from pgha.errors import CommandFailed, Failed
-from pgha.hosts.host import last_lines, raise_for_status
+from pgha.hosts.host import raise_for_status
 from pgha.limits import DATABASE_S
 from pgha.operations.databases import load as plans
 from pgha.operations.databases.catalog import DatabaseEntry, check_name, locale_options, unused_name
 from pgha.operations.databases.psql import Psql
 from pgha.operations.execute import Outcome, StepDone, after_steps
 from pgha.operations.plan import Plan, Step, stages
+from pgha.program_output import error_lines
 from pgha.programs.load.job import ACCEPT_FLAG, NEXT
 from pgha.settings.locales import database_locale
 from pgha.status.state import ClusterState
@@ -141,7 +142,7 @@ def _stream_dump(
     except CommandFailed as error:
         why, _, remedy = error.stderr.partition(f"\n{NEXT}")
         message = f"The dump could not be loaded, and {name} is unchanged."
-        failure = Failed(message, details=last_lines(why), next=remedy.strip())
+        failure = Failed(message, details=error_lines(why), next=remedy.strip())
         failure.again = (ACCEPT_FLAG,) if ACCEPT_FLAG in why else None
         raise failure from None
     done = StepDone(step, meter.seconds)

@@ -19,12 +19,13 @@ from pgha.cluster.verbs import VerbError
 from pgha.commands import docker
 from pgha.commands.base import Secret
 from pgha.errors import Failed, Refused
-from pgha.hosts.host import Stream, last_lines
+from pgha.hosts.host import Stream
 from pgha.images.earlier import ensure_earlier_image
 from pgha.operations.backup import temporary_server_nodes
 from pgha.operations.execute import StepDone
 from pgha.operations.plan import Plan, Run, stages, unchecked_step
 from pgha.operations.restore.staging import Origin
+from pgha.program_output import error_lines
 from pgha.protocol import paths
 from pgha.protocol.calls import Call
 from pgha.protocol.recovery import RecoveryTarget
@@ -170,7 +171,7 @@ def _run_on_node(
     meter.end()
     if answer is None:
         why = f"The helper container on {name} exited with code {result.status}."
-        raise Failed(why, next=AGAIN, details=last_lines(result.stderr))
+        raise Failed(why, next=AGAIN, details=error_lines(result.stderr))
     if answer["ok"]:
         listener.finished(StepDone(step, meter.seconds))
     else:

@@ -23,11 +23,12 @@ from pgha.cluster.procedures.undo import helper, selection
 from pgha.cluster.verbs import VerbError
 from pgha.commands import session
 from pgha.errors import CommandFailed, Failed, Refused, Unreachable, Usage
-from pgha.hosts.host import Stream, last_lines
+from pgha.hosts.host import Stream
 from pgha.operations.databases.catalog import check_name
 from pgha.operations.databases.psql import PSQL
 from pgha.operations.execute import StepDone
 from pgha.operations.restore.recovery_target import parse_target
+from pgha.program_output import error_lines
 from pgha.protocol import verbs
 from pgha.protocol.recovery import LATEST
 from pgha.protocol.report import to_json
@@ -245,7 +246,7 @@ def _check_script(
             raise _inexact_refusal(request, text)
     context.listener.finished(StepDone(step, result.seconds))
     warnings = tuple(text for level, _, text in messages if level == "WARNING")
-    why = [text for level, _, text in messages if level != "WARNING"] or last_lines(result.stderr)
+    why = [text for level, _, text in messages if level != "WARNING"] or error_lines(result.stderr)
     failure = f"The file could not be checked against the live database: {' '.join(why)}"
     return (*warnings, failure) if result.status else warnings
 

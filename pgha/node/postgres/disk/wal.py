@@ -19,6 +19,7 @@ from pgha.node.errors import Failed
 from pgha.node.postgres import sql
 from pgha.node.postgres.disk import data
 from pgha.node.state import Node, read_assignment, read_node, sync_directory
+from pgha.program_output import error_text
 from pgha.protocol import paths
 
 SEGMENT_BYTES = data.SEGMENT_BYTES
@@ -219,7 +220,7 @@ def _last_record(
                     kept = line
             stderr = dump.stderr.read()
     if dump.returncode != 0 and not _END_OF_WAL_ERRORS.search(stderr):
-        message = stderr.decode("utf-8", "replace").strip() or f"status {dump.returncode}"
+        message = error_text(stderr.decode("utf-8", "replace")) or f"status {dump.returncode}"
         raise Failed("wal", f"pg_waldump cannot read this node's WAL: {message}")
     return commands.parse_waldump_line(kept.decode("utf-8", "replace"))
 

@@ -29,6 +29,7 @@ from pgha.node.postgres.server import replay
 from pgha.node.postgres.server import server as postgres
 from pgha.node.postgres.server.receiving import disconnect
 from pgha.node.state import Node, change, sync_directory, write_durably
+from pgha.program_output import error_text
 from pgha.protocol import paths
 
 CHUNK_BYTES = 1024 * 1024
@@ -303,8 +304,8 @@ def request_part(node: Node, local_end: WalEnd, source: str, incoming: Path) -> 
             return _receive_part(local_end, source, incoming, ssh.stdout, lambda: None)
         except Failed as error:
             ssh.kill()
-            said = ssh.stderr.read().decode("utf-8", "replace").strip().splitlines()
-            raise Failed(error.code, " ".join([error.message, *said[-1:]])) from error
+            said = error_text(ssh.stderr.read().decode("utf-8", "replace"))
+            raise Failed(error.code, f"{error.message} {said}".strip()) from error
         except Refused:
             ssh.kill()
             raise
