@@ -113,7 +113,7 @@ TRADEOFFS: dict[str, dict[str, str]] = {
 # Names → the way back, unless it is to set the old value and run apply.
 _WAYS_BACK = {
     "BACKUP_REPO": "set {line} with its other BACKUP_* values, run inv apply, then inv backup"
-    " --full. The time in between cannot be restored from there",
+    " --full. The time in between may not be restorable from there",
     "BACKUP_KEEP BACKUP_KEEP_MONTHLY BACKUP_KEEP_YEARLY BACKUP_EXPIRE_LIVES": "set {line} and run"
     " inv apply before the lower retention takes effect. Deleted backups do not come back",
     "EXTENSIONS EXTRA_PACKAGES LOCALES PGPOOL_SUITE": "set {line}, run inv build, then inv apply",
