@@ -14,6 +14,7 @@ EFFECTS = {
 # The page that says more, for the codes that begin like this. The first match counts.
 _GUIDES = {
     "disk-low|disk-filling|wal-room|archive|slot-abandoned": "guides/failures.md#a-disk-is-filling",
+    "locks-low": "guides/sizing.md#the-lock-table",
     "wraparound": "guides/failures.md#wraparound-is-near",
     "crash-loop": "guides/failures.md#postgresql-runs-out-of-memory",
     "checksum|files-missing": "guides/failures.md#corrupt-data",
@@ -87,7 +88,7 @@ proxy-cut-off | A host's proxy does not reach a data node. | Check the network a
 proxy-name-taken | Another container has the proxy's name, and may get writes. | Stop or rename it
 checksum-failure | The node has a corrupt page. | Rebuild the node from a sound one
 files-missing | A database has lost a file. | Rebuild the node from a sound one
-disk-low | Under 10 % and under 1 GiB are free, or under 64 MB. | Free disk space
+disk-low | Under 10 % and 1 GiB (10,000 inodes) are free, or under 64 MB (100). | Free disk space
 disk-hangs | Writes to the data disk neither finish nor fail. | Check `dmesg` on the host
 signals-blocked | A node's processes cannot signal each other. | Update Docker
 disk-read-only | A file system is read-only, or returns I/O errors. | Repair it; `pgha recovery`
@@ -116,9 +117,10 @@ door-full | A Pgpool-II has no free client slot. | Raise `PGPOOL_CLIENTS`, or us
 pooler-full | A pooler has reached its client limit. | Find the connection leak
 pooler-down | A pooler is not running. | `pgha start`
 connections-low | 80 % of `max_connections` are in use. | `pgha top`
+locks-low | A dump would fill 80 % of the lock table. | Raise `max_locks_per_transaction`
 old-transaction | A transaction has been open for 15 minutes. | `pgha top`
 blocked | A session has waited for a lock for 5 minutes. | `pgha top`
-wraparound | The oldest transaction ID is 500 million old. | Release it if it is held; `VACUUM`
+wraparound | A transaction or multixact ID is 500 million old. | Release it if it is held; `VACUUM`
 wraparound-near | The XID age is 1,500 million; writes stop at 2,100. | Release the XID; `VACUUM`
 sequence-low | A sequence or its column has used 80 % of its range. | The printed `ALTER`
 subscription-failing | A subscription has failed or been disconnected for 30 s. | `pgha logs`
@@ -128,8 +130,8 @@ move-retaining | The source of a move retains over 1 GiB of WAL. | Wait, or `pgh
 move-interrupted | A take-over was interrupted. | `pgha move.finish`
 library-missing | The image cannot load a library that a database uses. | Add it to `EXTENSIONS`
 temp-files | Temporary files nearly filled the disk in the last 10 minutes. | `pgha logs`
-disk-filling | A disk is 80 % full. | Free disk space
-disk-low | Either under 10 % or under 1 GiB is free. | Free disk space
+disk-filling | 80 % of a disk's bytes or inodes are used. | Free disk space
+disk-low | Either under 10 % of the bytes or inodes, or under 1 GiB, is free. | Free disk space
 wal-room | The primary can keep little WAL for a node that is down. | Free disk space
 archive-stuck | WAL cannot be archived. | Free disk space for `CLUSTER_ARCHIVE`, or make it writable
 tablespace-outside | A tablespace is lost when its container is removed. | Move it to the volume

@@ -18,6 +18,7 @@ from pgha.provision.own_certificates import require_valid_user_certificates
 
 # Disk space for Docker's packages, the image and an empty database; BUILD_MB adds the build stages.
 NODE_MB, BUILD_MB = 1500, 3000
+IMAGE_FILES = 20_000  # The image has about 13,000.
 _TO_BE_INSTALLED = EngineInfo("", "", "", "", 0, 0, "", "")
 
 
@@ -61,6 +62,8 @@ def system_obstacles(site: Site, provision: Provision, systems: Sequence[System]
                 f"{system.host} has {system.free_mb} MB of free disk space for /var/lib/docker, and"
                 f" needs {needed_mb} MB."
             )
+        elif usual_place and needed_mb and (lack := system.inodes.shortage(IMAGE_FILES)):
+            yield f"{system.host}: /var/lib/docker: {lack}"
         nodes = (node for node in provision.topology.nodes if node.host == system.host)
         for node in (each for each in nodes if each.container not in dict(facts.containers)):
             yield from unresolved_interface_obstacles((node,) if "ip" in system.programs else ())

@@ -19,7 +19,8 @@ from pgha.commands.pgpool import is_pgha_build
 from pgha.errors import PghaError
 from pgha.problem import Level, Problem
 from pgha.protocol.container_limits import insufficient_limits
-from pgha.status.disks import DISK_WARNING_BYTES, DISK_WARNING_SHARE
+from pgha.protocol.disk_space import FILLING_SHARE
+from pgha.status.disks import DISK_WARNING_BYTES, DISK_WARNING_SHARE, inode_advice
 from pgha.status.problems import short_image_id
 
 # pgha's safety does not depend on clocks (docs/safety.md). Clock skew matters only for comparing
@@ -167,6 +168,9 @@ def _check_disk(name: str, disk: Disk) -> Problem:
     low = disk.free_bytes < DISK_WARNING_SHARE * disk.total_bytes
     if low or disk.free_bytes < DISK_WARNING_BYTES:
         return warning("disk", name, f"{summary}. Disk space is low.", "Free up or add disk space.")
+    if disk.inodes.used_share >= FILLING_SHARE:
+        message = f"{summary}, but only {disk.inodes.free:,} inodes."
+        return warning("disk", name, message, inode_advice(name, disk.path))
     if disk.kind in _DOUBTFUL:
         message = f"{summary}. Check that fsync is durable on this file system."
         return warning("disk", name, message, "Prefer ext4 or xfs on a local disk.")

@@ -229,3 +229,5 @@ def _volume_obstacles(facts: HostFacts, node: Node, force: bool) -> Iterator[str
                 f"{node.name}: {volume.path} on {facts.name} has {megabytes} MB of free space, "
                 f"but needs {wanted // (1024 * 1024)} MB."
             )
+        elif lack := volume.inodes.shortage():
+            yield f"{node.name}: {volume.path} on {facts.name}: {lack}"

@@ -13,6 +13,7 @@ from pgha.protocol import paths
 from pgha.settings.variables import Settings, Tls
 from pgha.shown import format_size
 from pgha.status.backups import REHEARSE, repository_status
+from pgha.status.disks import copy_inode_shortage
 from pgha.status.state import ClusterState
 
 CHECK = "production"
@@ -70,6 +71,8 @@ def check_space_for_copy(state: ClusterState, data_bytes: int) -> Iterator[Probl
                     f"{format_size(disk.free_bytes)} are free."
                 )
                 yield warning(CHECK, node.name, message, "inv prune, or enlarge the disk")
+            elif disk.path == str(paths.VOLUME) and (lack := copy_inode_shortage(state, disk)):
+                yield warning(CHECK, node.name, f"For a copy of the node, {lack}", "inv prune")
 
 
 def check_shared_memory(settings: Settings, site: Site) -> Iterator[Problem]:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from pgha.commands.docker_output import EngineInfo, NetworkInfo
 from pgha.commands.swarm_output import SwarmNode
+from pgha.protocol.disk_space import Inodes
 from pgha.settings.topology import Node
 
 
@@ -28,6 +29,7 @@ class VolumeFacts:
     free_bytes: int
     forced: bool = False
     cluster: str = ""
+    inodes: Inodes = field(default_factory=Inodes)
 
 
 @dataclass(frozen=True)

@@ -28,6 +28,7 @@ from pgha.limits import DOCKER_S, SURVEY_S
 from pgha.programs.sending import program
 from pgha.protocol import verbs
 from pgha.protocol.paths import CONFIG, NODE
+from pgha.protocol.report import from_json
 from pgha.provision.backups import backup_directories
 from pgha.provision.container import CLUSTER_LABEL, HELPER_LABEL, Provision
 from pgha.settings.topology import Node
@@ -175,9 +176,7 @@ def _with_directories(
     answer = host.run(command, timeout_s=SURVEY_S)
     try:
         document = call.result(json.loads(answer.stdout))
-        volumes = tuple(
-            VolumeFacts(**{**v, "entries": tuple(v["entries"])}) for v in document["volumes"]
-        )
+        volumes = tuple(from_json(each, VolumeFacts) for each in document["volumes"])
         routes, addresses = tuple(document["routes"]), tuple(document["addresses"])
         esp, locale = document["esp"], bool(document.get("locale", True))
         not_offered = tuple(document.get("not_offered", {}).items())

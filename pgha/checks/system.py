@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from pgha.commands.base import Command, Secret
 from pgha.commands.docker import info
@@ -11,6 +11,7 @@ from pgha.hosts.host import Host
 from pgha.hosts.root import RootAccess, find_root_access
 from pgha.limits import DOCKER_S
 from pgha.programs.sending import program
+from pgha.protocol.disk_space import Inodes
 
 _PROGRAMS = (
     *("apt-get", "sudo", "docker", "dockerd", "ip", "apparmor_parser"),
@@ -33,6 +34,7 @@ class System:
     silence: the error output of `docker info`.
     machine: the CPU architecture.
     free_mb: the free disk space for Docker's images; None if unknown.
+    inodes: the inodes of that disk.
     compose: whether `docker compose` works.
     docker_ce: whether the client is from Docker's own packages, not from the distribution's.
     """
@@ -56,6 +58,7 @@ class System:
     damaged: tuple[str, ...] = ()
     compose: bool = False
     docker_ce: bool = False
+    inodes: Inodes = field(default_factory=Inodes)
 
 
 def inspect_system(host: Host, name: str, password: Secret) -> System:
@@ -68,6 +71,8 @@ def inspect_system(host: Host, name: str, password: Secret) -> System:
     pairs = [line.partition(" ")[::2] for line in output.splitlines()]
     one = dict(pairs)
     answer = host.run(info(), timeout_s=DOCKER_S, check=False)
+    free_mb = int(one["free"]) // 1024 if one.get("free", "").isdecimal() else None
+    files, free_files = map(int, one.get("inodes", "0 0").split())
     return System(
         name,
         id=one.get("id", ""),
@@ -86,6 +91,7 @@ def inspect_system(host: Host, name: str, password: Secret) -> System:
         root=find_root_access(host, password),
         engine=parse_info(answer.stdout) if answer.status == 0 else None,
         machine=one.get("machine", ""),
-        free_mb=int(one["free"]) // 1024 if one.get("free", "").isdecimal() else None,
+        free_mb=free_mb,
+        inodes=Inodes.reported(files, free_files, (free_mb or 0) * 1024**2),
         silence=" ".join(answer.stderr.split()),
     )

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from pgha.commands.base import Command
 from pgha.programs.sending import program
+from pgha.protocol.disk_space import Inodes
 
 
 @dataclass(frozen=True)
@@ -20,6 +21,7 @@ class Disk:
     kind: str
     free_bytes: int
     total_bytes: int
+    inodes: Inodes = field(default_factory=Inodes)
 
 
 @dataclass(frozen=True)
@@ -80,5 +82,6 @@ def parse_vitals(text: str) -> Vitals:
 
 def _parse_disks(values: Iterator[str]) -> Iterator[Disk]:
     for value in values:
-        size, free, blocks, kind, path = value.split("|", 4)
-        yield Disk(path, kind, int(free) * int(size), int(blocks) * int(size))
+        size, free, blocks, files, free_files, kind, path = value.split("|", 6)
+        inodes = Inodes.reported(int(files), int(free_files), int(free) * int(size))
+        yield Disk(path, kind, int(free) * int(size), int(blocks) * int(size), inodes)

@@ -81,7 +81,7 @@ class ContainerSpec:
     labels: the container's labels.
     attachment: the container's first network.
     mounts: the host directories to mount.
-    shm_size_mb: the size of /dev/shm, which parallel queries use.
+    shm_size_mb: the size of /dev/shm, which parallel queries use; 0 for half of the host's memory.
     stop_timeout_s: how long `docker stop` and a stopping engine wait before SIGKILL.
     log_max_mb: the most log output that the engine keeps for the container.
     sysctls: kernel parameters for the container's own network namespace.
@@ -201,6 +201,12 @@ def _publish_options(ports: Sequence[tuple[str, int, int]]) -> tuple[str, ...]:
     return _repeat_option("--publish", [f"{ip}:{outer}:{inner}" for ip, outer, inner in ports])
 
 
+def shm_options(size_mb: int) -> tuple[str, str]:
+    """Return the options that limit /dev/shm; 0 gives Linux's default, half of the memory."""
+    half = "--tmpfs", "/dev/shm:rw,nosuid,nodev,noexec,mode=1777,size=50%"
+    return ("--shm-size", f"{size_mb}m") if size_mb else half
+
+
 def container_create(spec: ContainerSpec) -> Command:
     """Create a node's container without starting it, and without pulling its image."""
     attachment = spec.attachment
@@ -213,7 +219,7 @@ def container_create(spec: ContainerSpec) -> Command:
         *("--security-opt", "no-new-privileges", "--cap-drop", "ALL"),
         *_repeat_option("--cap-add", CAPABILITIES),
         *_mount_options(spec.mounts),
-        *("--shm-size", f"{spec.shm_size_mb}m", "--stop-timeout", str(spec.stop_timeout_s)),
+        *(*shm_options(spec.shm_size_mb), "--stop-timeout", str(spec.stop_timeout_s)),
         # The image has its own init. pgha, not the engine, decides when a node starts.
         *("--init=false", "--restart", "no"),
         *_log_rotation_options(spec.log_max_mb),

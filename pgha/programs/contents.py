@@ -89,6 +89,8 @@ _DATABASE = f"""json_build_object(
        ELSE coalesce(pg_relation_size(c.oid) > 0, false) END)
    FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
    WHERE relpersistence = 'u' AND relkind IN ('r', 'S') ORDER BY nspname, relname),
+ 'tables', (SELECT count(*) FROM pg_class
+   WHERE relkind IN ('r', 'p', 'S') AND relpersistence <> 't' AND oid >= 16384),
  'materialized_views', ARRAY(SELECT oid::regclass::text FROM pg_class
    WHERE relkind = 'm' AND relispopulated ORDER BY 1),
  'event_triggers', ARRAY(SELECT evtname FROM pg_event_trigger t

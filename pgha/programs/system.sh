@@ -11,6 +11,7 @@ for each; do ! command -v "$each" > /dev/null || echo "program $each"; done
 echo "machine $(uname -m)"
 for at in /var/lib/docker /var/lib; do df -Pk $at && break; done |
     awk 'NR == 2 { print "free", $4 }'
+stat -f -c 'inodes %c %d' /var/lib/docker /var/lib | head -n 1
 echo "apparmor $(cat /sys/module/apparmor/parameters/enabled)"
 dpkg-query -W -f '${db:Status-Status} ${Package}\n' |
     sed -n 's/^\(unpacked\|half-[a-z]*\|triggers-[a-z]*\) /unfinished /p'

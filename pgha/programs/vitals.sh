@@ -11,5 +11,5 @@ sed -n 's/^\(MemTotal\|MemAvailable\|SwapTotal\): *\([0-9]*\) kB$/\1 \2/p' /proc
 for path do
     above=$path
     while [ ! -e "$above" ]; do above=$(dirname "$above"); done
-    echo "disk $(stat -f -c '%S|%a|%b|%T' "$above")|$path"
+    echo "disk $(stat -f -c '%S|%a|%b|%c|%d|%T' "$above")|$path"
 done

@@ -105,6 +105,7 @@ class DatabaseContents:
     roles: the roles that have objects or privileges in the database, except its owner.
     tablespaces: the tablespaces that the database uses.
     sequences: the nearly exhausted sequences, which are read only on request.
+    tables: the number of tables and sequences, all of which a dump locks.
     """
 
     name: str
@@ -120,6 +121,7 @@ class DatabaseContents:
     roles: tuple[str, ...] = ()
     tablespaces: tuple[str, ...] = ()
     sequences: tuple[ExhaustedSequence, ...] = ()
+    tables: int = 0
 
     @property
     def is_inspected(self) -> bool:
@@ -296,6 +298,8 @@ class Findings:
         keep the disk from filling.
     move: the unfinished migration by logical replication. Only a primary reports it.
     extensions: the names of the extensions that any database has.
+    relations: the number of relations that have files, in all databases.
+    most_tables: the highest `DatabaseContents.tables`, and the database that has it.
     """
 
     missing_files: tuple[MissingFile, ...] = ()
@@ -305,6 +309,8 @@ class Findings:
     temp_files_bytes: int = 0
     move: MoveStatus | None = None
     extensions: tuple[str, ...] = ()
+    relations: int = 0
+    most_tables: tuple[int, str] = (0, "")
 
 
 def describe_missing_files(files: Sequence[MissingFile]) -> str:

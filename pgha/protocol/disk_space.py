@@ -1,4 +1,4 @@
-"""Computes from its disk space how much WAL a primary retains for nodes that are down.
+"""Judges free bytes and inodes, and computes how much WAL a primary retains for other nodes.
 
 Pure.
 """
@@ -29,6 +29,39 @@ BASE_MB = 4096
 FOLLOWERS_MB = 512
 # A disk that is this full is reported, with what occupies it.
 FILLING_SHARE = 0.80
+# With fewer free inodes than the first, a disk counts as full. An empty node needs the second.
+FULL_INODES, SPARE_INODES = 100, 1500
+
+
+@dataclass(frozen=True)
+class Inodes:
+    """A file system's inodes, of which each file needs one."""
+
+    total: int | None = None  # None if the file system or an older image does not report it.
+    free: int = 0
+    limiting: bool = False  # They can run out before the bytes do.
+
+    @classmethod
+    def reported(cls, total: int, free: int, free_bytes: int) -> Inodes:
+        """Interpret the figures of statvfs(3).
+
+        btrfs reports a total of 0, and network and FUSE file systems invent figures. ZFS and XFS
+        create inodes on demand, and count one as free for every 512 free bytes.
+        """
+        return cls(total, free, free * 1024 < free_bytes) if 0 <= free < total else cls()
+
+    @property
+    def used_share(self) -> float:
+        return 1 - self.free / self.total if self.total and self.limiting else 0.0
+
+    def fewer_than(self, count: int) -> bool:
+        return self.limiting and self.free < count
+
+    def shortage(self, files: int = 0) -> str:
+        """Return a sentence if a node with this many relation files does not fit, else ""."""
+        needed = files + SPARE_INODES
+        text = f"{needed:,} inodes are needed, and {self.free:,} are free (see du --inodes -x)."
+        return text if self.fewer_than(needed) else ""
 
 
 class Usage(StrEnum):

@@ -17,6 +17,7 @@ from typing import Any, ClassVar, TypeVar, get_args, get_origin, get_type_hints
 from pgha.commands.pgpool import Backend
 from pgha.protocol.container_limits import ContainerLimits
 from pgha.protocol.contents import Findings
+from pgha.protocol.disk_space import FULL_BYTES, FULL_INODES, Inodes
 from pgha.protocol.versions import Program
 
 T = TypeVar("T")
@@ -235,6 +236,8 @@ class Activity:
     free_senders: how many more replication connections are accepted; None if not reported.
     xid_holder: what holds the oldest transaction ID that is still in use.
     databases: each database's OID and name.
+    oldest_multixact: the highest multixact ID age, and the database that has it.
+    locks: max_locks_per_transaction, and the number of locks that the lock table is sized for.
     """
 
     xid_age: int
@@ -256,6 +259,8 @@ class Activity:
     free_senders: int | None = None
     xid_holder: XidHolder | None = None
     databases: tuple[tuple[str, str], ...] = ()
+    oldest_multixact: tuple[int, str] | None = None
+    locks: tuple[int, int] | None = None
 
     @property
     def clients(self) -> int:
@@ -429,6 +434,7 @@ class Disk:
         been running that long.
     read_only: the file system is mounted read-only.
     usage: if the disk is filling up, the bytes of each `disk_space.Usage` or database OID.
+    inodes: the file system's inodes.
     """
 
     path: str
@@ -438,6 +444,11 @@ class Disk:
     grows_bytes_s: float | None = None
     read_only: bool = False
     usage: tuple[tuple[str, int], ...] = ()
+    inodes: Inodes = field(default_factory=Inodes)
+
+    @property
+    def is_full(self) -> bool:
+        return self.free_bytes < FULL_BYTES or self.inodes.fewer_than(FULL_INODES)
 
 
 class Symptom(StrEnum):

@@ -205,8 +205,9 @@ def actual_container_options(document: JsonMapping, frontend: str) -> dict[str, 
     # Docker adds these aliases automatically.
     known = {text(document, "Id")[:12], text(config, "Hostname"), text(document, "Name")[1:]}
     mounts = {text(m, "Destination"): text(m, "Source") for m in get_objects(document, "Mounts")}
+    shm_bytes = 0 if "/dev/shm" in get_text_map(host, "Tmpfs") else get_int(host, "ShmSize")
     return {
-        "SHM_SIZE_MB": str(get_int(host, "ShmSize") // MEGABYTE),
+        "SHM_SIZE_MB": str(shm_bytes // MEGABYTE),
         "STOP_TIMEOUT": str(get_int(config, "StopTimeout")),
         "LOG_MAX_MB": _log_mb(text(log, "max-size")),
         "PGPOOL_ALIAS": " ".join(sorted({*map(str, aliases)} - known)),

@@ -143,7 +143,7 @@ def sizing_on_host(
         memory,
         max(1, len(beside)),
         clients=settings.pgpool_clients,
-        shm_mb=settings.shm_size_mb,
+        shm_mb=settings.shm_size_mb or memory // 2 // MEGABYTE,
         reserved=reserved_connections(provision.server),
     )
     poolers = sum(bool(n.pooler) for n in topology.nodes)

@@ -189,7 +189,7 @@ def check_command(provision: Provision, trial: Trial) -> Command:
         ),
     )
     limits = (
-        *("--shm-size", f"{settings.shm_size_mb}m"),
+        *docker.shm_options(settings.shm_size_mb),
         *("--security-opt", "no-new-privileges", "--cap-drop", "ALL"),
         *(word for name in docker.CAPABILITIES for word in ("--cap-add", name)),
     )

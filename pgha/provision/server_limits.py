@@ -1,11 +1,13 @@
-"""The minimum values that the cluster needs for PostgreSQL settings that users may raise."""
+"""The limits that the cluster imposes on the PostgreSQL settings that users may change."""
 
 from __future__ import annotations
 
+import math
+import re
 from collections.abc import Iterator
 
 from pgha.protocol.server_guards import TLS_GUARDS, is_off, rejection_reason
-from pgha.provision.sizing import RESERVED, min_connections
+from pgha.provision.sizing import MEGABYTE, RESERVED, min_connections
 from pgha.settings.mistakes import Mistake
 from pgha.settings.server_settings import ServerSettings
 from pgha.settings.topology import Topology
@@ -13,6 +15,7 @@ from pgha.settings.variables import ALL_NODE_PREFIXES, Settings, Tls
 
 # Enough for the maximum number of nodes, so that adding or removing one needs no restart.
 MAX_WAL_SENDERS = 4 + 3 * len(ALL_NODE_PREFIXES)
+_UNITS = {"B": -1, "MB": 1, "GB": 2, "TB": 3}  # As powers of 1024 kB.
 
 
 def min_wal_senders(topology: Topology) -> int:
@@ -61,3 +64,33 @@ def limit_violations(
         for name, value in server.values.items():
             if why := rejection_reason(name, value, TLS_GUARDS):
                 yield Mistake(server.lines.get(name), f"{name}: {why}")
+
+
+def shared_memory_warning(server: ServerSettings, shm_mb: int, memory_bytes: int) -> str:
+    """Return a warning if the settings can use more of /dev/shm than SHM_SIZE_MB allows, or "".
+
+    A parallel HNSW build allocates all of maintenance_work_mem there, beside about 32 MB of
+    statistics. Parallel hash joins use up to work_mem * hash_mem_multiplier for each process.
+    """
+    workers = server.number("max_parallel_workers", 8)
+    each = min(workers, server.number("max_parallel_workers_per_gather", 2))
+    processes = workers + math.ceil(workers / each) if each > 0 else 0
+    builds = min(1, workers, server.number("max_parallel_maintenance_workers", 2))
+    hashes = processes * (_quantity(server, "hash_mem_multiplier") or 2)
+    uses = {
+        "maintenance_work_mem": builds * _quantity(server, "maintenance_work_mem") / 1024 + 32,
+        "work_mem": hashes * _quantity(server, "work_mem") / 1024,
+    }
+    size_mb = shm_mb or memory_bytes // 2 // MEGABYTE
+    over = " and ".join(name for name, mb in uses.items() if mb > size_mb)
+    return over and (
+        f"Parallel queries or index builds can fail, because {over} can use more than the "
+        f"{size_mb} MB of /dev/shm. Lower {over}, or set "
+        f"SHM_SIZE_MB={math.ceil(sum(uses.values()) / 256) * 256} if the hosts have that memory."
+    )
+
+
+def _quantity(server: ServerSettings, name: str) -> float:
+    """Return a setting's number, in kB if it has a unit; 0 if it is unset or malformed."""
+    found = re.fullmatch(r"\+?(\d{1,15}\.?\d*)\s*([kMGT]?B)?", server.values.get(name, "").strip())
+    return float(found[1]) * 1024.0 ** _UNITS.get(found[2], 0) if found else 0

@@ -27,6 +27,7 @@ _RESERVED_NAMES = (_ALIAS, f"{_ALIAS}-pooler", "proxy", "gateway")
 _COMMENTS = {
     "POSTGRES_PASSWORD": "Keep these passwords out of git, or supply them with SECRETS_COMMAND.",
     "VOLUME_ROOT": "No other cluster on these hosts may use this directory or these subnets.",
+    "SHM_SIZE_MB": "With 0, parallel queries may use up to half of the host's memory.",
     "ALLOW": "Networks allowed to connect when PUBLISH is set (any role except the superuser).",
 }
 
@@ -154,6 +155,7 @@ def new_variables(
         "MONITOR_PORT": "9630",
         # A parallel query uses three processes by default, and the limit applies to each.
         "TEMP_FILE_LIMIT_PERCENT": "20",
+        "SHM_SIZE_MB": "0",
         "DOCKER_HUB_IMAGE": "false",
         **({"IMAGE_DISTRIBUTION": "ssh", "SWARM_FIREWALL": "on"} if hosts else {}),
         **({"BASE_IMAGE": "debian:trixie"} if host_defaults.pulls_base else {}),

@@ -28,12 +28,14 @@ _GROUPS = {
     },
 }
 RECOMMENDED = {name: value for group in _GROUPS.values() for name, value in group.items()}
+# This needs a restart, so `doctor` does not suggest it; `status` tells who needs it.
+_LOCKS = {"A dump locks every table of its database.": {"max_locks_per_transaction": "512"}}
 
 
 def render_file() -> str:
     """Return the text of a new cluster's env/NAME.postgresql.conf."""
     lines = ["# This cluster's PostgreSQL settings. After a change, run `pgha apply`."]
-    for reason, group in _GROUPS.items():
+    for reason, group in (_GROUPS | _LOCKS).items():
         lines += ("", f"# {reason}", *(f"{name} = {value}" for name, value in group.items()))
     return "\n".join(lines) + "\n"
 

@@ -396,9 +396,10 @@ class Settings:
         "number of clusters on the host. Other clusters are not retuned.",
     )
     shm_size_mb: int = variable(
-        kinds.integer(64, 99_999_999, "a number of megabytes"),
+        kinds.integer(64, 99_999_999, "a number of megabytes", or_zero=True),
         "2048",
-        "The size of each container's shared memory (/dev/shm), in MB; parallel queries use it.",
+        "The size of each container's shared memory (/dev/shm), in MB; parallel queries and "
+        "index builds use it. 0: up to half of the host's memory.",
     )
     temp_file_limit_percent: int = variable(
         kinds.integer(1, 100, "a percentage", or_zero=True),

@@ -22,7 +22,7 @@ XID_HELD = 200_000_000
 OLD_TRANSACTION_S = 15 * 60.0
 BLOCKED_S = 5 * 60.0
 ABANDONED_SLOT_S = 30 * 60.0
-SESSIONS_WARNING_SHARE = 0.80
+SESSIONS_WARNING_SHARE = LOCKS_WARNING_SHARE = 0.80
 _NO_SENDER = re.compile('standby connections exceeds "?max_wal_senders')
 
 
@@ -46,6 +46,7 @@ def database_problems(state: ClusterState) -> Iterator[Problem]:
                 yield problem
             if node is state.primary:
                 yield from _wraparound_problems(state, activity)
+                yield from _lock_table_problems(node, activity)
                 yield from _read_only_problems(activity)
                 yield from _abandoned_slot_problems(state, node, activity)
 
@@ -114,13 +115,16 @@ def _read_only_problems(activity: Activity) -> Iterator[Problem]:
 
 
 def _wraparound_problems(state: ClusterState, activity: Activity) -> Iterator[Problem]:
-    if activity.xid_age >= XID_WARNING:
-        database = activity.oldest_database
+    """Yield a problem for the older of the oldest transaction ID and the oldest multixact ID."""
+    oldest = activity.xid_age, activity.oldest_database
+    age, database = max(oldest, activity.oldest_multixact or oldest)
+    if age >= XID_WARNING:
+        kind = "transaction" if age == activity.xid_age else "multixact"
         message = (
-            f"Database {database} has a transaction ID age of {activity.xid_age // 1_000_000:,} "
+            f"Database {database} has a {kind} ID age of {age // 1_000_000:,} "
             "million. At 2,100 million, PostgreSQL stops accepting writes to prevent wraparound."
         )
-        code = "wraparound-near" if activity.xid_age >= XID_URGENT else "wraparound"
+        code = "wraparound-near" if age >= XID_URGENT else "wraparound"
         remedy = f"inv psql --database {shlex.quote(database)} -c VACUUM"
         if (holder := activity.xid_holder) and holder.age >= XID_HELD:
             name, remedy = _describe_xid_holder(state, holder)
@@ -129,6 +133,20 @@ def _wraparound_problems(state: ClusterState, activity: Activity) -> Iterator[Pr
                 "holds the oldest transaction ID."
             )
         yield Problem(code, None, message, remedy)
+
+
+def _lock_table_problems(node: NodeState, activity: Activity) -> Iterator[Problem]:
+    """Yield a problem if a dump, which locks every table, would nearly fill the lock table."""
+    if node.report and (found := node.report.findings) and activity.locks:
+        (tables, database), (each, capacity) = found.most_tables, activity.locks
+        if tables >= capacity * LOCKS_WARNING_SHARE:
+            message = (
+                f"Database {database} has {tables:,} tables and sequences, and the lock table is "
+                f"sized for {capacity:,} locks. A dump needs a lock on each."
+            )
+            enough = 1 << (2 * tables * each // capacity).bit_length()
+            remedy = f"set max_locks_per_transaction = {enough}, then inv apply"
+            yield Problem("locks-low", None, message, remedy)
 
 
 def _describe_xid_holder(state: ClusterState, holder: XidHolder) -> tuple[str, str]:

@@ -5,13 +5,14 @@ Pure.
 
 from __future__ import annotations
 
+import shlex
 from collections import Counter
 from collections.abc import Iterator
 
 from pgha.layout import Kind
 from pgha.problem import Problem
 from pgha.protocol import paths
-from pgha.protocol.disk_space import FILLING_SHARE, FULL_BYTES, Usage
+from pgha.protocol.disk_space import FILLING_SHARE, Usage
 from pgha.protocol.report import Disk, Role
 from pgha.shown import format_size
 from pgha.status.database import postgres_activity
@@ -20,19 +21,38 @@ from pgha.status.state import ClusterState, NodeState
 # A disk is low on space if its free space is below this share, or below this many bytes.
 DISK_WARNING_SHARE = 0.10
 DISK_WARNING_BYTES = 1024 * 1024 * 1024
+DISK_WARNING_INODES = 10_000
 DAY_S = 86_400.0
 
 
 def count_low_space_thresholds(disk: Disk) -> int:
     """Return how many of the two low-space thresholds the disk is below: 0, 1 or 2."""
     limits = (disk.total_bytes * DISK_WARNING_SHARE, DISK_WARNING_BYTES)
-    return sum(disk.free_bytes < limit for limit in limits)
+    is_low = disk.inodes.used_share > 1 - DISK_WARNING_SHARE
+    by_inodes = 1 + disk.inodes.fewer_than(DISK_WARNING_INODES) if is_low else 0
+    return max(by_inodes, sum(disk.free_bytes < limit for limit in limits))
 
 
 def used_share(disk: Disk) -> float:
-    """Return the used share of the disk as df(1) does, ignoring the space reserved for root."""
+    """Return the used share of the bytes or inodes, whichever is higher, as df(1) does."""
     used = disk.total_bytes - disk.free_bytes if disk.used_bytes is None else disk.used_bytes
-    return used / ((used + disk.free_bytes) or 1)
+    return max(used / ((used + disk.free_bytes) or 1), disk.inodes.used_share)
+
+
+def _lacks_inodes(disk: Disk) -> bool:
+    """Tell whether inodes, rather than bytes, are what the disk is running out of."""
+    return disk.inodes.used_share >= max(FILLING_SHARE, used_share(disk))
+
+
+def inode_advice(host: str, place: str) -> str:
+    find = f'sudo du --inodes -xS "$(sudo stat -c %m {shlex.quote(place)})" | sort -n | tail'
+    return f"on {host}, delete unneeded files from the directories that this lists: {find}"
+
+
+def copy_inode_shortage(state: ClusterState, disk: Disk) -> str:
+    """Return a sentence if the disk has too few inodes for another copy of the data, else ""."""
+    found = (n.report.findings for n in state.nodes if n.report and n.report.findings)
+    return disk.inodes.shortage(max((each.relations for each in found), default=0))
 
 
 def format_time_until_full(disk: Disk) -> str:
@@ -41,7 +61,7 @@ def format_time_until_full(disk: Disk) -> str:
     Returns "" if the disk will not fill up within a year.
     """
     growth = disk.grows_bytes_s or 0.0
-    if growth <= 0 or (days := disk.free_bytes / growth / DAY_S) > 365:
+    if growth <= 0 or _lacks_inodes(disk) or (days := disk.free_bytes / growth / DAY_S) > 365:
         return ""
     if days * 24 < 2:
         return " At this rate the disk will be full within two hours."
@@ -66,6 +86,8 @@ def _retaining_slot(node: NodeState) -> str:
 
 def format_usage(state: ClusterState, node: NodeState, disk: Disk) -> str:
     """Return a sentence on what occupies a disk, with a leading space; "" if that is unknown."""
+    if _lacks_inodes(disk):
+        return f" Only {disk.inodes.free:,} inodes are free, and each new file needs one."
     activities = filter(None, map(postgres_activity, state.nodes))
     names = {oid: f"database {name}" for each in activities for oid, name in each.databases}
     if slot := _retaining_slot(node):
@@ -103,7 +125,7 @@ def full_disk(node: NodeState) -> Disk | None:
             vital = disk.path != str(paths.CONFIG)
         else:
             vital = disk.path == str(paths.VOLUME)
-        if vital and disk.free_bytes < FULL_BYTES:
+        if vital and disk.is_full:
             return disk
     return None
 
@@ -113,6 +135,8 @@ def free_space_advice(state: ClusterState, node: NodeState, disk: Disk) -> str:
     volumes = state.topology.node(node.name).volumes
     mounted = {str(paths.VOLUME): volumes.postgres_data, str(paths.CONFIG): volumes.etc_pgpool}
     place = mounted.get(disk.path) or volumes.postgres_archive
+    if _lacks_inodes(disk):
+        return inode_advice(node.host, place)
     largest, slot = next(iter(_largest_uses(disk)), ""), _retaining_slot(node)
     if largest == Usage.WAL and slot:
         if slot in (each.slot for each in state.topology.nodes):

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import os
 import re
 import time
 from collections.abc import Callable
 
-from pgha.node import hold, lease, pause, process, upgrade_mark
+from pgha.node import free_space, hold, lease, pause, process, upgrade_mark
 from pgha.node.agent.disk import DiskCheck
 from pgha.node.agent.login_check import LoginCheck
 from pgha.node.agent.peer_check import PeerCheck
@@ -20,7 +19,7 @@ from pgha.node.postgres.server import gate
 from pgha.node.postgres.server import server as postgres
 from pgha.node.state import Node, file_stamp, read_assignment
 from pgha.node.supervision.changes import Changes, Exits
-from pgha.protocol import disk_space, paths
+from pgha.protocol import paths
 from pgha.protocol.report import Assignment, Role
 
 DISK_CHECK_S = 1.0
@@ -300,10 +299,9 @@ class LocalObserver:
 def disk_is_full() -> bool:
     """Tell whether the data disk is known to have too little space for a primary."""
     try:
-        disk = os.statvfs(paths.DATA)
+        return free_space.measure(paths.DATA).is_full
     except OSError:
         return False
-    return disk.f_bavail * disk.f_frsize < disk_space.FULL_BYTES
 
 
 def try_observe(observe: Callable[[], LocalState]) -> tuple[LocalState | None, str]:

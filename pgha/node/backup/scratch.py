@@ -13,6 +13,8 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
+from pgha.node import free_space
+from pgha.node.contents.findings import findings
 from pgha.node.errors import Refused
 from pgha.protocol import paths
 
@@ -56,8 +58,10 @@ def remove_unused(archive: Path) -> None:
 
 def require_disk_space(archive: Path, size_bytes: int) -> None:
     """Raise Refused("no-room") unless `size_bytes` leaves half of the free space for WAL."""
-    free = shutil.disk_usage(archive).free
-    if size_bytes > free // 2:
+    disk = free_space.measure(archive)
+    if lack := disk.inodes.shortage(findings().relations):
+        raise Refused("no-room", f"For a temporary restore in CLUSTER_ARCHIVE, {lack}")
+    if size_bytes > (free := disk.free_bytes) // 2:
         raise Refused(
             "no-room",
             "Not enough disk space in CLUSTER_ARCHIVE: a temporary restore needs "

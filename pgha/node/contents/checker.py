@@ -85,6 +85,8 @@ class _Inspection:
     libraries: tuple[UnloadableLibrary, ...] = ()
     sequences: tuple[ExhaustedSequence, ...] = ()
     extensions: tuple[str, ...] = ()
+    tables: int = 0
+    relations: int = 0
 
 
 class ContentsChecker:
@@ -139,6 +141,8 @@ class ContentsChecker:
             ],
             temp_files_bytes=self._temp_files_bytes(),
             extensions=tuple(sorted({each for name in done for each in done[name].extensions})),
+            relations=sum(each.relations for each in done.values()),
+            most_tables=max(((done[name].tables, name) for name in done), default=(0, "")),
         )
 
     def _watch_move(self, node: Node, moving: bool) -> None:
@@ -172,6 +176,7 @@ class ContentsChecker:
             with contextlib.suppress(Failed):
                 yield name, (scan := files.scan(run, database))
                 found = _Inspection() if scan.relations is None else _inspect_database(run, name)
+                found = replace(found, relations=len(scan.relations or ()))
                 self._inspections[name] = replace(found, stamp=stamps[database], at=begun)
             self._budget.spend(time.monotonic(), run.cpu_s + time.thread_time() - own_cpu_s)
 
@@ -192,4 +197,4 @@ def _inspect_database(run: contents.Sql, name: str) -> _Inspection:
     database: DatabaseContents = from_json(document, DatabaseContents)
     libraries = unloadable_libraries(Inventory(data.newest_major(), databases=(database,)))
     extensions = tuple(each.name for each in database.extensions)
-    return _Inspection(libraries=libraries, sequences=database.sequences, extensions=extensions)
+    return _Inspection(None, -math.inf, libraries, database.sequences, extensions, database.tables)

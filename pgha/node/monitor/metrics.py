@@ -47,6 +47,8 @@ HELP = {
     "disk_free_bytes": "Free space on a disk of this node.",
     "disk_used_bytes": "Used space on a disk of this node.",
     "disk_size_bytes": "Total size of a disk of this node.",
+    "disk_inodes": "Inodes on a disk of this node, if its file system reports them.",
+    "disk_free_inodes": "Free inodes on a disk of this node.",
     "certificate_end_timestamp_seconds": "The earliest expiry in this node's certificate chain.",
     "transactions_total": "Transactions on this node, by outcome.",
     "deadlocks_total": "Deadlocks detected on this node.",
@@ -146,6 +148,9 @@ def _node_metrics(view: View, report: Report) -> Iterator[_Value]:
     for disk in report.disks:
         sizes = {"free": disk.free_bytes, "used": disk.used_bytes, "size": disk.total_bytes}
         yield from (_Value(f"disk_{k}_bytes", v, {"path": disk.path}) for k, v in sizes.items())
+        if disk.inodes.total:
+            yield _Value("disk_inodes", disk.inodes.total, {"path": disk.path})
+            yield _Value("disk_free_inodes", disk.inodes.free, {"path": disk.path})
     if report.certificate is not None:
         yield _Value("certificate_end_timestamp_seconds", report.certificate.ends)
     yield _Value("pgpool_full", report.door.full if report.door else None)

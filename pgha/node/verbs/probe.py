@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import json
-import os
 import threading
 import time
 from collections.abc import Callable
@@ -20,6 +19,7 @@ from pgha.commands.lsn import parse_lsn
 from pgha.commands.postgres import parse_copy_progress
 from pgha.node import (
     drains,
+    free_space,
     lock,
     log,
     pause,
@@ -322,13 +322,11 @@ def _disk_usage(node: Node, monitor: Monitor | None, light: bool) -> tuple[Disk,
     found: list[Disk] = []
     for place in places:
         try:
-            disk = os.statvfs(place)
+            disk = free_space.measure(place)
         except OSError:
             continue
-        blocks = (disk.f_blocks, disk.f_bavail, disk.f_blocks - disk.f_bfree)
-        total, free, used = (count * disk.f_frsize for count in blocks)
-        read_only = bool(disk.f_flag & os.ST_RDONLY)
-        found.append(Disk(place, total, free, used, growth.get(place), read_only))
+        found.append(replace(disk, grows_bytes_s=growth.get(place)))
+        used, free = disk.used_bytes or 0, disk.free_bytes
         if not light and (used >= FILLING_SHARE * (used + free) or free < GIB):
             with contextlib.suppress(OSError):  # A failing disk has a problem of its own.
                 found[-1] = replace(found[-1], usage=usage(place, node.archive))

@@ -17,6 +17,7 @@ import struct
 from collections.abc import Sequence
 from typing import Any
 
+from pgha.node import free_space
 from pgha.protocol.paths import FORCED
 from pgha.protocol.results import HostSurvey
 
@@ -37,7 +38,7 @@ def survey(
     doors: the address:port pairs at which nodes will listen.
 
     For each directory, the result has its entries (none if it does not exist), whether an `init`
-    was interrupted there and whether that had -f, and its file system's free and total bytes. For
+    was interrupted there and whether that had -f, and its file system's bytes and inodes. For
     the host, it has the IPv4 routes except the default route, the addresses, whether the kernel
     supports ESP (null if unknown), and the error for each address:port that cannot be bound.
     """
@@ -87,15 +88,16 @@ def _inspect_volume(path: str) -> dict[str, Any]:
     above = path
     while not os.path.isdir(above):
         above = os.path.dirname(above)
-    disk = os.statvfs(above)
+    disk = free_space.measure(above)
     return {
         "path": path,
         "entries": entries,
         "problem": problem,
         "initialising": os.path.exists(os.path.join(path, MARKER)),
         "forced": _file_equals(os.path.join(path, MARKER), FORCED),
-        "total_bytes": disk.f_blocks * disk.f_frsize,
-        "free_bytes": disk.f_bavail * disk.f_frsize,
+        "total_bytes": disk.total_bytes,
+        "free_bytes": disk.free_bytes,
+        "inodes": vars(disk.inodes),
     }
 
 

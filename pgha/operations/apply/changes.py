@@ -63,6 +63,7 @@ from pgha.protocol import paths
 from pgha.provision.actual import ActualNode
 from pgha.provision.container import Provision
 from pgha.provision.files import File
+from pgha.provision.server_limits import shared_memory_warning
 from pgha.settings.topology import Kind
 from pgha.status.state import NOT_RUNNING, ClusterState
 
@@ -131,9 +132,17 @@ def apply(state: ClusterState, provision: Provision, pairs: Mapping[str, NodeDif
     )
     if len(pooled) < len(poolers) or Cost.RESTART in costs.values():
         turns = (*turns, Phase(partial(_plan_login_test, provision)))
-    return ChangeSet(
-        changes, turns, _failback_note(state, turns), impact=_client_impact(state, turns)
-    )
+    notes = (*_failback_note(state, turns), *_shared_memory_note(provision, pairs))
+    return ChangeSet(changes, turns, notes, impact=_client_impact(state, turns))
+
+
+def _shared_memory_note(provision: Provision, pairs: Mapping[str, NodeDiff]) -> tuple[str, ...]:
+    for pair in (pairs[n.name] for n in provision.topology.data_nodes if n.name in pairs):
+        server = replace(provision.server, values=server_values(pair.wanted.files))
+        shm_mb, memory = provision.settings.shm_size_mb, pair.now.memory_bytes
+        if warning := shared_memory_warning(server, shm_mb, memory):
+            return (warning,)
+    return ()
 
 
 def all_changes(

@@ -28,6 +28,7 @@ from pgha.protocol.disk_space import SPARE_BYTES
 from pgha.protocol.report import Role
 from pgha.provision.container import Provision
 from pgha.shown import format_size
+from pgha.status.disks import copy_inode_shortage
 from pgha.status.state import ClusterState
 
 OLD_DATA_NOTE = (
@@ -67,7 +68,9 @@ def choose_layout(state: ClusterState, source: Origin, *, deletes: bool) -> Layo
             # Assume that nodes on one host share a disk, unless their disks' sizes differ.
             shared = node.host, disk.total_bytes
             free = max(0, disk.free_bytes - taken.get(shared, 0))
-            if source.size_bytes + SPARE_BYTES <= free:
+            if lack := copy_inode_shortage(state, disk):
+                lacks[node.name] = f"{node.name}: {lack}"
+            elif source.size_bytes + SPARE_BYTES <= free:
                 taken[shared] = taken.get(shared, 0) + source.size_bytes
             else:
                 lacks[node.name] = f"{node.name} has {format_size(free)} available."

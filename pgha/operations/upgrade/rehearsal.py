@@ -31,6 +31,7 @@ from pgha.provision.container import Provision
 from pgha.provision.fingerprint import fingerprint
 from pgha.settings.topology import Kind
 from pgha.shown import format_list, format_size
+from pgha.status.disks import copy_inode_shortage
 from pgha.status.move import FINISH, unfinished_move
 from pgha.status.notices import unapplied_settings_problems
 from pgha.status.state import ClusterState
@@ -177,6 +178,8 @@ def disk_space_obstacles(state: ClusterState, facts: Facts, *, by_dump: bool) ->
             taken[shared] = taken.get(shared, 0) + need
             if need > free:
                 yield f"{node.name} needs {format_size(need)} on disk but has {format_size(free)}."
+            elif lack := copy_inode_shortage(state, disk):
+                yield f"{node.name}: {lack}"
 
 
 def rehearsal(state: ClusterState, provision: Provision, old: int, *, by_dump: bool) -> Plan:

@@ -268,7 +268,7 @@ def test_host_vitals_output_is_parsed_and_a_missing_field_is_an_error() -> None:
     text = (
         "now 1800000000.25\nuser ops\nsynchronised \nsystemd yes\novercommit 0\nswappiness 60\n"
         "MemTotal 1024\nMemAvailable 512\nSwapTotal 0\n"
-        "disk 4096|10|20|UNKNOWN (0xabc)|/a path/with | signs\n"
+        "disk 4096|10|20|0|0|UNKNOWN (0xabc)|/a path/with | signs\n"
     )
     vitals = parse_vitals(text)
     assert (vitals.synchronised, vitals.systemd, vitals.memory_bytes) == (None, True, 1024**2)

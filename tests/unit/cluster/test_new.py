@@ -104,7 +104,9 @@ def test_cluster_name_or_directory_already_in_use_is_not_chosen():
 def test_only_a_new_cluster_gets_the_recommended_postgresql_settings(tmp_path):
     Cluster.new("prod", HOSTS, cwd=tmp_path)
     file = tmp_path / "env/prod.postgresql.conf"
-    assert server_settings.parse(file.read_text(), file.name).values == RECOMMENDED
+    written = server_settings.parse(file.read_text(), file.name).values
+    assert written == {**RECOMMENDED, "max_locks_per_transaction": "512"}
+    assert "\nSHM_SIZE_MB=0\n" in (tmp_path / "env/prod.env").read_text()
     file.unlink()
     assert Cluster.new("prod", HOSTS, cwd=tmp_path).written == ()
 

@@ -8,6 +8,7 @@ import pytest
 
 from pgha.operations.failover.switchover import switchover_rank
 from pgha.protocol import paths
+from pgha.protocol.contents import Findings
 from pgha.protocol.disk_space import GIB, Usage
 from pgha.protocol.report import Backups, Disk, IdleSlot, Waiting, XidHolder
 from pgha.status.document import status_of
@@ -37,6 +38,9 @@ def problem_codes(state):
         ({"xid_age": 250_000_000}, None),
         ({"xid_age": 600_000_000}, "wraparound"),
         ({"xid_age": 1_600_000_000}, "wraparound-near"),
+        ({"oldest_multixact": (410_000_000, "shop")}, None),
+        ({"oldest_multixact": (600_000_000, "shop")}, "wraparound"),
+        ({"oldest_multixact": (1_600_000_000, "shop")}, "wraparound-near"),
         ({"oldest": Waiting(7, 800)}, None),
         ({"oldest": Waiting(7, 1000)}, "old-transaction"),
         ({"longest_blocked": Waiting(7, 400, 8)}, "blocked"),
@@ -179,3 +183,12 @@ def test_switchover_prefers_a_standby_with_free_slots():
         return switchover_rank(state, state.node("node-1"))
 
     assert rank(2) > rank(1)
+
+
+def test_a_database_that_outgrows_the_lock_table_is_reported_with_a_value_that_is_enough():
+    state = with_report(HEALTHY, "node-0", findings=Findings(most_tables=(9_000, "shop")))
+    assert problem_codes(state) == [], "an older image reports no lock table"
+    (problem,) = status_of(with_activity(state, locks=(64, 64 * 160))).problems
+    assert problem.code == "locks-low"
+    assert "max_locks_per_transaction = 128" in problem.remedy
+    assert problem_codes(with_activity(state, locks=(128, 128 * 160))) == []

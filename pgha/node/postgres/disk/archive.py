@@ -12,6 +12,7 @@ from pathlib import Path
 
 from pgha.commands import postgres as commands
 from pgha.commands.lsn import SEGMENT_BYTES
+from pgha.node import free_space
 from pgha.protocol import disk_space
 
 MIB = 1024 * 1024
@@ -45,9 +46,8 @@ def disk_usage(directory: Path, burst_bytes: int = 0) -> disk_space.Disk:
 
     Raises OSError.
     """
-    found = os.statvfs(directory)
+    total, free = free_space.measure(directory).total_bytes, _free_bytes(directory)
     segments = sum(commands.is_segment(name) for name in os.listdir(directory))
-    free, total = found.f_bavail * found.f_frsize, found.f_blocks * found.f_frsize
     return disk_space.Disk(total, free, segments * SEGMENT_BYTES, burst_bytes)
 
 
@@ -80,5 +80,6 @@ def prune(archive: Path, max_bytes: int) -> int:
 
 
 def _free_bytes(directory: Path) -> int:
-    disk = os.statvfs(directory)
-    return disk.f_bavail * disk.f_frsize
+    disk = free_space.measure(directory)  # Each segment also needs an inode.
+    by_inodes = disk.inodes.free * SEGMENT_BYTES if disk.inodes.limiting else disk.free_bytes
+    return min(disk.free_bytes, by_inodes)

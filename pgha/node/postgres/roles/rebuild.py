@@ -9,7 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from pgha.commands import postgres as commands
-from pgha.node import process
+from pgha.node import free_space, process
 from pgha.node.errors import Failed, Refused
 from pgha.node.postgres import sql
 from pgha.node.postgres.disk import aside, data, tablespaces, transaction_ids, wal
@@ -163,10 +163,10 @@ def _require_disk_space(node: Node, source: str) -> None:
     The old data frees no space: it stays during the copy, and is kept afterwards.
     """
     coming = upstream.data_size(node, source)
-    disk = os.statvfs(paths.VOLUME)
+    disk = free_space.measure(paths.VOLUME)
     aside_is_used = (paths.VOLUME / aside.NAME).is_dir()
-    lack = disk_space.copy_space_error(coming, disk.f_bavail * disk.f_frsize)
-    if lack:
+    lack = disk_space.copy_space_error(coming, disk.free_bytes)
+    if lack := lack or disk.inodes.shortage(len(list(paths.DATA.glob("base/*/*")))):
         where = f" Check for old data in {paths.VOLUME / aside.NAME}."
         raise Refused(
             "no-room",

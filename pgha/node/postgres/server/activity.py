@@ -46,6 +46,12 @@ SELECT (SELECT jsonb_build_object('xid_age', age(datfrozenxid), 'oldest_database
    UNION ALL SELECT 'slot', slot_name::text, '', greatest(age(xmin), age(catalog_xmin)) - 2
      FROM pg_replication_slots WHERE invalidation_reason IS NULL
    ) h WHERE age > 0 ORDER BY age DESC LIMIT 1),
+ 'oldest_multixact', (SELECT jsonb_build_array(mxid_age(datminmxid), datname)
+   FROM pg_database ORDER BY mxid_age(datminmxid) DESC LIMIT 1),
+ 'locks', (SELECT jsonb_build_array(n, n * (current_setting('max_connections')::int
+   + current_setting('max_prepared_transactions')::int + current_setting('max_wal_senders')::int
+   + current_setting('max_worker_processes')::int))
+   FROM CAST(current_setting('max_locks_per_transaction') AS int) n),
  'free_slots', {standby_slots.FREE_SQL},
  'free_senders', current_setting('max_wal_senders')::int
    - (SELECT count(*) FROM pg_stat_replication WHERE application_name <> 'pgha'),

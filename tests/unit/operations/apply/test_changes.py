@@ -532,3 +532,54 @@ def test_a_new_limit_is_compared_with_the_default_of_the_clusters_version(versio
 def test_a_new_name_in_the_certificates_warns_that_a_busy_pgpool_needs_a_restart() -> None:
     (change,) = plan_apply("TLS_NAMES=new.example.com").changes
     assert "inv restart" in change.warning
+
+
+def notes_for(env, conf):
+    made = replace(provision_of(env), server=server_settings.parse(conf, "x.conf"))
+    now = actual_nodes(env)
+    will = desired_nodes(made, now)
+    work = apply(HEALTHY, made, {name: NodeDiff(now[name], will[name]) for name in now})
+    return [note for note in work.notes if "SHM_SIZE_MB" in note]
+
+
+@pytest.mark.parametrize(
+    ("env", "conf", "setting"),
+    [
+        ("", "maintenance_work_mem = 4GB", "maintenance_work_mem"),
+        ("", "maintenance_work_mem = 2097152", "maintenance_work_mem"),
+        ("", "work_mem = '0.25 GB'", "work_mem"),
+        ("", "work_mem = 64MB\nhash_mem_multiplier = 8", "work_mem"),
+        ("", "work_mem = 64MB\nmax_parallel_workers = 32", "work_mem"),
+        ("SHM_SIZE_MB=128", "", "maintenance_work_mem"),
+        ("SHM_SIZE_MB=0", "maintenance_work_mem = 5GB", "maintenance_work_mem"),
+    ],
+)
+def test_settings_that_exceed_shared_memory_get_a_warning_with_a_size_that_is_enough(
+    env, conf, setting
+):
+    (note,) = notes_for(env, conf)
+    assert f"because {setting} can" in note
+    (advised,) = (word for word in note.split() if word.startswith("SHM_SIZE_MB="))
+    assert notes_for(advised, conf) == []
+
+
+@pytest.mark.parametrize(
+    ("env", "conf"),
+    [
+        ("SHM_SIZE_MB=0", "maintenance_work_mem = 3GB"),
+        ("", "maintenance_work_mem = 4GB\nmax_parallel_maintenance_workers = 0"),
+        ("", "work_mem = 1GB\nmax_parallel_workers_per_gather = 0"),
+        ("", "work_mem = plenty"),
+    ],
+)
+def test_settings_that_fit_shared_memory_get_no_warning(env, conf):
+    assert notes_for(env, conf) == []
+
+
+def test_shared_memory_that_follows_the_host_is_recognised_in_docker_inspect() -> None:
+    made = provision_of("SHM_SIZE_MB=0")
+    words = made.container(made.topology.node("node-0"))[0].words
+    place, _, options = words[words.index("--tmpfs") + 1].partition(":")
+    assert "size=50%" in options
+    inspected = {"HostConfig": {"ShmSize": 64 * 1024**2, "Tmpfs": {place: options}}}
+    assert actual_container_options(inspected, "front")["SHM_SIZE_MB"] == "0"
