@@ -47,13 +47,13 @@ CAUSES = (
         ("out of shared memory",),
         "",
         f"double max_locks_per_transaction {_APPLY}",
-        "changes.md#change-a-postgresql-setting",
+        "sizing.md#the-lock-table",
     ),
     Cause(
         ("could not resize shared memory segment",),
         "",
         "raise SHM_SIZE_MB, then inv apply",
-        "sizing.md#memory-and-connections",
+        "sizing.md#shared-memory",
     ),
     Cause(
         ("could not map anonymous shared memory", "could not create shared memory segment"),

@@ -50,7 +50,7 @@ TRADEOFFS: dict[str, dict[str, str]] = {
         "SYNCHRONOUS_SUBSCRIPTIONS": "A failover can lose rows that new subscriptions received.",
         "AUTO_FAILOVER": "If the primary fails, writes stop until you run inv failover.",
         "AUTO_RECOVERY": "A former primary stays fenced until you run inv recovery.",
-        "TLS": "Weaker security: no connection will be encrypted.",
+        "TLS": "Clients that require TLS can no longer connect.",
         "BACKEND_ENCRYPTION": "The backend network loses IPsec when it is next created.",
         "LOCAL_PROXY": "Applications can no longer connect through their host's proxy.",
         "NOTIFY": "The nodes send no alerts and no heartbeats.",
@@ -85,7 +85,7 @@ TRADEOFFS: dict[str, dict[str, str]] = {
     },
     "not auto": {"PGPOOL_SUITE": "A new image lacks pgha's fixes for Pgpool-II."},
     "required": {"TLS": "Clients without TLS can no longer connect."},
-    "optional": {"TLS": "Weaker security: unencrypted connections will be accepted."},
+    "optional": {"TLS": "Clients are no longer made to use TLS."},
     "narrower": {"ALLOW": "Clients that the new value does not admit can no longer connect."},
     "lower": {
         "BACKUP_KEEP": "Restores, undo and changes will reach back {new} days instead of {old}.",

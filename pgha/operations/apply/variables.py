@@ -35,6 +35,7 @@ _DERIVED_FROM = {
     **dict.fromkeys(("max_slot_wal_keep_size", "wal_keep_size"), ("WAL_KEEP_MAX_MB",)),
     "archive_timeout": ("BACKUP_REPO",),
 }
+_STRICTNESS = ("off", "on", "required")
 
 
 def fold_derived_changes(changes: Iterable[Change]) -> tuple[Change, ...]:
@@ -42,7 +43,7 @@ def fold_derived_changes(changes: Iterable[Change]) -> tuple[Change, ...]:
 
     For example, "TLS: on → required" stays, and the change of pg_hba.conf is dropped.
     """
-    found = {change.name: change for change in changes}
+    found = {change.name: replace(change, warning=_change_warning(change)) for change in changes}
     for name, causes in _DERIVED_FROM.items():
         cause = next((found[each] for each in causes if each in found), None)
         if name in found and cause is not None:
@@ -60,3 +61,12 @@ def _combined_price(cause: Change, effect: Change) -> str:
     words = cause.price or cause.cost.words
     more = effect.cost > cause.cost and effect.cost.words not in words
     return f"{words}; {effect.cost.words}" if more else cause.price
+
+
+def _change_warning(change: Change) -> str:
+    """Return the change's warning, which for weaker TLS says what is no longer encrypted."""
+    if change.name == "TLS" and _STRICTNESS.index(change.will_be) < _STRICTNESS.index(change.now):
+        if change.will_be == "off":
+            return "Weaker security: no connection will be encrypted."
+        return "Weaker security: unencrypted connections will be accepted."
+    return change.warning

@@ -221,8 +221,11 @@ def warnings(*kinds: str) -> dict[str, str]:
     }
 
 
-def test_opened_ports_and_a_new_ca_cause_warnings() -> None:
+def test_opened_ports_and_weaker_tls_cause_warnings() -> None:
     assert warnings("tls-required") == {}
+    assert warnings("tls-required-to-off") == {
+        "TLS": "Weaker security: no connection will be encrypted."
+    }
     assert "without TLS" in warnings("tls-authority")["certificate"]
     opened = warnings("publish", "pooler-stays")["PUBLISH"]
     assert all(f"127.0.0.1:{port}" in opened for port in (5433, 6432, 25432))
