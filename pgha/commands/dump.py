@@ -9,6 +9,7 @@ from itertools import accumulate
 
 from pgha.commands.postgres import quote_identifier, quote_literal
 from pgha.commands.providers import Provider
+from pgha.program_output import error_text
 from pgha.programs.load.splitter import Splitter, parse_statement
 
 # The most transaction IDs that a running cluster will consume to catch up with a source server.
@@ -224,9 +225,15 @@ def _unquoted(name: str) -> str:
 
 # --- errors --------------------------------------------------------------------------------------
 
-_OF_PSQL = re.compile(r"^psql:.*?:(\d+): ERROR: +(.*?)(?: at character \d+)?$", re.MULTILINE)
+_OF_PSQL = re.compile(r"^psql:[^\n]*?:(\d+): ERROR: +(.*?)(?=^psql:|\Z)", re.MULTILINE | re.DOTALL)
 _OF_RESTORE = re.compile(r"^pg_restore: error: ", re.MULTILINE)
 _WARNING = re.compile(r"^pg_dump(?:all)?: warning: (.*)$", re.MULTILINE)
+
+
+def _why(error: str) -> str:
+    """Return an error with its detail, hint and context, but without prefixes or its statement."""
+    text = error_text(f"error: {error.partition('Command was: ')[0]}")
+    return re.sub(r"^error: |could not execute query: |ERROR: +", "", text)
 
 
 def parse_psql_errors(sent: Sequence[str], stderr: str) -> list[str]:
@@ -239,14 +246,15 @@ def parse_psql_errors(sent: Sequence[str], stderr: str) -> list[str]:
     def at(line: int) -> str:
         return next((s for s, last in zip(sent, last_lines, strict=True) if line <= last), "")
 
-    return [f"{_statement_head(at(int(line)))}: {why}" for line, why in _OF_PSQL.findall(stderr)]
+    found = _OF_PSQL.findall(stderr)
+    return [f"{_statement_head(at(int(line)))}: {_why(why)}" for line, why in found]
 
 
 def parse_restore_errors(stderr: str) -> list[str]:
     """Return a line for each error after which pg_restore continued."""
     found = []
     for error in _OF_RESTORE.split(stderr)[1:]:
-        why = re.sub(r"could not execute query: |ERROR: +", "", error.partition("\n")[0])
+        why = _why(error)
         command = error.partition("\nCommand was: ")[2]
         found.append(
             f"{_statement_head(next(split_statements(command), ''))}: {why}" if command else why
@@ -259,7 +267,7 @@ def is_harmless(error: str) -> bool:
 
     An extension's functions change between versions. A user's missing function has its own error.
     """
-    grant = r"(?:GRANT|REVOKE) .* ON FUNCTION .*: function .* does not exist"
+    grant = r"(?:GRANT|REVOKE) .* ON FUNCTION .*: function .* does not exist( .*)?"
     return error.endswith(MISSING_LIBRARY) or re.fullmatch(grant, error) is not None
 
 

@@ -45,6 +45,7 @@ class DatabaseFacts(TypedDict, total=False):
     unique_keys: list[tuple[str, str]]
     # Functions that are called for replicated rows, and need a search path.
     unqualified: list[str]
+    unreplicable: list[tuple[str, str, str]]  # Each with its kind, object and remedy.
     # Each session's role, its address if visible, and whether it is known to be unencrypted.
     clients: list[tuple[str, str | None, bool]]
     may_publish: bool

@@ -141,14 +141,16 @@ _WHY_UNPUBLISHED = f"""CASE WHEN relpersistence = 'u' THEN 'unlogged'
   WHEN EXISTS ({_GENERATED}) OR NOT ({_COMPARABLE} OR EXISTS ({_KEY} AND indisprimary))
     THEN 'incomparable'
   WHEN relreplident = 'f' THEN '' ELSE 'no-key' END"""
+# The functions of users, with their text in lower case, and without comments or quotes.
+_CODE = r"""SELECT p.oid, lower(proname) AS proname, regexp_replace(
+    lower(coalesce(nullif(prosrc, ''), pg_get_functiondef(p.oid))), '--[^\n]*|"', '', 'g') AS body
+  FROM pg_proc p JOIN pg_language l ON l.oid = prolang JOIN pg_namespace n ON n.oid = pronamespace
+  WHERE p.oid >= 16384 AND lanname IN ('sql', 'plpgsql') AND NOT EXISTS (SELECT FROM pg_depend
+    WHERE classid = p.tableoid AND objid = p.oid AND deptype = 'e')"""
 # Rows are restored and replicated with an empty search path. This finds the functions that
 # constraints, indexes and generated columns reach, and that name a user's object without a schema.
-_UNQUALIFIED = r"""ARRAY(WITH RECURSIVE code AS (SELECT p.oid, proname,
-    regexp_replace(lower(prosrc), '--[^\n]*|"', '', 'g') AS body
-  FROM pg_proc p JOIN pg_language l ON l.oid = prolang JOIN pg_namespace n ON n.oid = pronamespace
-  WHERE p.oid >= 16384 AND lanname IN ('sql', 'plpgsql') {in_scope}
-  AND coalesce(proconfig::text, '') !~ 'search_path=' AND NOT EXISTS (SELECT FROM pg_depend
-    WHERE classid = p.tableoid AND objid = p.oid AND deptype = 'e')),
+_UNQUALIFIED = rf"""ARRAY(WITH RECURSIVE code AS ({_CODE} {{in_scope}}
+  AND coalesce(proconfig::text, '') !~ 'search_path=' AND prosrc <> ''),
  called AS (SELECT code.* FROM code JOIN pg_depend ON refobjid = code.oid
   WHERE refclassid = 'pg_proc'::regclass AND (classid::regclass::text IN ('pg_constraint',
     'pg_class') OR classid = 'pg_attrdef'::regclass AND objid IN (SELECT d.oid FROM pg_attrdef d
@@ -160,6 +162,36 @@ FROM called, regexp_matches(body, '(?<![.\w])(\w+)\s*\(|(?:from\s|join\s|::)\s*(
   'g') m
 WHERE to_regtype(quote_ident(m[2])) IS NULL AND m[2] IN (SELECT lower(typname) FROM pg_type)
  OR m[1] IN (SELECT lower(proname) FROM pg_proc GROUP BY 1 HAVING every(pronamespace <> 11)))"""
+# The objects that call a function which reads a table, directly or through other functions.
+_READERS = rf"""WITH RECURSIVE code (oid, name, body) AS ({_CODE}),
+ calls AS (SELECT oid, name, m[1] AS callee FROM code, regexp_matches(body, '(\w+)\s*\(', 'g') m),
+ readers AS (SELECT oid, name
+  FROM code, regexp_matches(body, '\m(?:from|join)[\s(]+(?:\w+[.])?(\w+)\M(?![.(])', 'g') m
+  WHERE m[1] IN (SELECT lower(relname) {USER_RELATIONS} AND relkind IN ('r', 'p', 'v', 'm', 'f'))
+  UNION SELECT calls.oid, calls.name FROM calls JOIN readers ON callee = readers.name)
+SELECT classid, objid FROM pg_depend JOIN readers ON refobjid = readers.oid
+WHERE refclassid = 'pg_proc'::regclass"""
+# What a restore copies, but could reject or change a row that arrives later: each object with the
+# kind of its obstacle, and the statement that removes it. A domain checks even unchanged columns.
+_UNREPLICABLE = f"""ARRAY(WITH reading AS ({_READERS}),
+ own AS (SELECT c.oid, relkind, {_WHY_UNPUBLISHED} AS why {USER_RELATIONS} {{in_scope}}),
+ checks AS (SELECT k.*, k.oid AS id, (k.tableoid, k.oid) IN (TABLE reading) AS reads,
+   CASE contypid WHEN 0 THEN 'TABLE ' || conrelid::regclass ELSE 'DOMAIN ' || contypid::regtype END
+     AS owner FROM pg_constraint k JOIN pg_namespace n ON n.oid = connamespace {{in_scope}}
+   WHERE contype IN ('c', 'n'))
+SELECT ARRAY['reads', 'The constraint ' || conname, format('ALTER %s DROP CONSTRAINT %I', owner,
+  conname)] FROM checks WHERE reads AND coninhcount = 0
+UNION ALL SELECT ARRAY['not-valid', 'The constraint ' || conname,
+  format('ALTER %s VALIDATE CONSTRAINT %I', owner, conname)] FROM checks WHERE NOT convalidated
+  AND (contypid <> 0 OR contype = 'n' AND conrelid IN (SELECT oid FROM own WHERE why <> ''))
+UNION ALL SELECT ARRAY['reads', 'The index ' || oid::regclass, 'DROP INDEX ' || oid::regclass]
+  FROM own JOIN pg_index ON indexrelid = oid
+  WHERE ('pg_class'::regclass::oid, oid) IN (TABLE reading) AND indisvalid
+  AND oid NOT IN (SELECT inhrelid FROM pg_inherits)
+  AND indrelid NOT IN (SELECT oid FROM own WHERE relkind = 'm')
+UNION ALL SELECT ARRAY['enum-hash', 'The table ' || partrelid::regclass, '']
+  FROM pg_partitioned_table WHERE partrelid IN (SELECT oid FROM own) AND partstrat = 'h'
+  AND partclass::oid[] && ARRAY(SELECT oid FROM pg_opclass WHERE opcname = 'enum_ops'))"""
 _PUBLISHER = f"""SELECT json_build_object(
  'tables', ARRAY(SELECT json_build_array(c.oid::regclass::text, {_WHY_UNPUBLISHED},
    pg_table_size(c.oid)) {USER_RELATIONS} AND relkind = 'r' {{in_scope}} ORDER BY c.oid),
@@ -176,7 +208,7 @@ _PUBLISHER = f"""SELECT json_build_object(
      AND {_WHY_UNPUBLISHED} IN ('no-key', 'incomparable'))
    AND NOT EXISTS (SELECT FROM pg_attribute a WHERE attrelid = indrelid AND attnum = ANY (indkey)
      AND (NOT attnotnull OR to_json(a) ->> 'attgenerated' <> '')) ORDER BY indrelid, indnatts),
- 'unqualified', {_UNQUALIFIED},
+ 'unqualified', {_UNQUALIFIED}, 'unreplicable', {_UNREPLICABLE},
  'clients', ARRAY(SELECT DISTINCT jsonb_build_array(usename, host(client_addr), ssl IS FALSE)
    FROM pg_stat_activity LEFT JOIN pg_stat_ssl USING (pid)
    WHERE datname = current_database() AND usename IS NOT NULL AND pid <> pg_backend_pid()

@@ -21,6 +21,14 @@ from pgha.settings.extensions import KNOWN, extensions_line
 # PostgreSQL's default for max_logical_replication_workers. Each database needs one.
 _WORKERS = 4
 _DUMP_INSTEAD = "Copy it with setup --from instead; --trial measures the downtime."
+_UNREPLICABLE = {
+    "reads": "calls a function that reads a table, whose rows may arrive later. Create it again "
+    "after the move, and run on the source now: {}",
+    "not-valid": "is NOT VALID, and would reject old rows. Drop it until the move is finished, or "
+    "correct those rows and run on the source: {}",
+    "enum-hash": "is partitioned by the hash of an enum, which differs between servers. "
+    + _DUMP_INSTEAD,
+}
 
 
 def needs_logical_replication(document: SourceServer, version: int, selection: Selection) -> bool:
@@ -184,8 +192,10 @@ def _database_obstacles(database: DatabaseFacts, user: str) -> Iterator[str]:
             f"{function} names an object without its schema, which fails for replicated rows. In "
             f"{name} on the source: ALTER FUNCTION {function} SET search_path FROM CURRENT"
         )
-    if triggers := database["replica_triggers"]:
+    for kind, what, statement in database.get("unreplicable", ()):
+        yield f"{what} in {name} {_UNREPLICABLE[kind].format(statement)}"
+    for trigger, _, table in (each.partition(" on ") for each in database["replica_triggers"]):
         yield (
-            f"These triggers in {name} would fire again for replicated rows: "
-            f"{format_names(triggers)}. Make them ordinary with ALTER TABLE … ENABLE TRIGGER."
+            f"{trigger} on {table} in {name} would fire again for replicated rows. Disable it, or "
+            f"run on the source: ALTER TABLE {table} ENABLE TRIGGER {trigger}"
         )

@@ -1,6 +1,8 @@
 """`init --from` by logical replication: each trap is handled, or refused before it does harm."""
 
 import contextlib
+import difflib
+import re
 import signal
 import threading
 from dataclasses import replace
@@ -107,6 +109,97 @@ def test_a_take_over_under_writes_brings_everything_that_is_not_replicated(move)
     move.server.sql(f"ALTER DATABASE {move.name} ALLOW_CONNECTIONS true")
     assert move.there(LEFT_ON_SOURCE) == ""
     assert move.cluster.status()["problems"] == []
+
+
+# Each of these depends on pg_restore's order: tables, then rows, then everything else.
+AFTER_THE_ROWS = """CREATE TABLE log (n int); CREATE TABLE old_log () INHERITS (log);
+CREATE TABLE keyed (id int PRIMARY KEY, n int, place int UNIQUE DEFERRABLE, during int4range,
+  EXCLUDE USING gist (during WITH &&) DEFERRABLE);
+CREATE TABLE events (n int) PARTITION BY RANGE (n); CREATE TABLE early PARTITION OF events DEFAULT;
+CREATE UNLOGGED TABLE cache (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, n int,
+  twice int GENERATED ALWAYS AS (2 * n) STORED);
+INSERT INTO log VALUES (-1), (-1); INSERT INTO old_log VALUES (-2); INSERT INTO events VALUES (-3);
+INSERT INTO cache (n) VALUES (-4); CREATE TABLE bare (); INSERT INTO bare DEFAULT VALUES;
+INSERT INTO keyed VALUES (1, -5, 1, '[1,2)'), (2, 2, 2, '[2,3)'), (3, 3, 3, '[3,4)');
+SELECT format('ALTER TABLE %s ADD CONSTRAINT positive CHECK (n > 0) NOT VALID', t),
+  format('ALTER TABLE %s ADD FOREIGN KEY (n) REFERENCES orders NOT VALID', replace(t, 'events',
+    'early')) FROM unnest('{log,keyed,events,cache}'::text[]) t \\gexec
+COMMENT ON CONSTRAINT positive ON log IS 'since May';
+CREATE RULE keep AS ON DELETE TO log DO INSTEAD NOTHING; ALTER TABLE log ENABLE ALWAYS RULE keep;
+CREATE RULE wipe AS ON DELETE TO cache DO ALSO DELETE FROM keyed;
+ALTER TABLE cache ENABLE REPLICA RULE wipe;
+ALTER TABLE log ENABLE ROW LEVEL SECURITY; CREATE POLICY nobody ON log USING (false);
+CREATE INDEX ON log (abs(n)); CREATE PUBLICATION everything FOR TABLE log, bare;
+CREATE MATERIALIZED VIEW base AS TABLE log; CREATE VIEW middle AS TABLE base;
+CREATE MATERIALIZED VIEW top AS TABLE middle; REFRESH MATERIALIZED VIEW base WITH NO DATA;
+CREATE MATERIALIZED VIEW ratios AS SELECT 1 / (n - 7) AS ratio FROM events;
+SELECT lo_create(201), lo_put(201, 17000000, 'end'); COMMENT ON LARGE OBJECT 201 IS 'a scan';
+\\set ON_ERROR_STOP 0
+CREATE UNIQUE INDEX CONCURRENTLY invalid ON log (n);
+\\set ON_ERROR_STOP 1
+RESET ROLE; CREATE FUNCTION frozen() RETURNS event_trigger LANGUAGE plpgsql
+  AS $$BEGIN RAISE 'frozen'; END$$;
+CREATE EVENT TRIGGER frozen ON ddl_command_start WHEN TAG IN ('ALTER TABLE')
+  EXECUTE FUNCTION frozen(); ALTER EVENT TRIGGER frozen ENABLE ALWAYS;
+"""
+LATE_ROWS = """INSERT INTO log VALUES (1); INSERT INTO old_log VALUES (2);
+UPDATE keyed SET place = 5 - place, during = int4range(5 - place, 6 - place) WHERE id > 1;
+INSERT INTO cache (n) VALUES (4); INSERT INTO bare DEFAULT VALUES; SELECT lo_put(201, 17000000, 'E')
+"""
+
+
+def test_a_move_gives_what_pg_dump_and_pg_restore_give(move):
+    move.there(AFTER_THE_ROWS)
+    assert '"public"."top" in' in move.run("--follow")
+    move.there(f"{LATE_ROWS}; INSERT INTO events VALUES (7)")
+    said = move.run("--take-over", check=1)
+    for text in ('"public"."ratios"', f"database {move.name} on", "division by zero"):
+        assert text in said
+    assert "status" not in said
+    move.there(re.search("REFRESH MATERIALIZED VIEW .* WITH NO DATA", said)[0])
+    tools = f"export PGHOST=/tmp PGPORT={move.server.port} PGUSER=boss; createdb stock"
+    restore = f"pg_dump -Fc {move.name} | pg_restore -e -d stock && pg_dump stock && dropdb stock"
+    expected = docker("exec", NAME, "sh", "-c", f"{tools} && {restore}")
+    move.run("--take-over")
+    primary = move.cluster.container(move.cluster.status()["primary"])
+    port = f"-p{move.cluster.settings.pgport}"
+    found = docker("exec", "-upostgres", primary, "pg_dump", port, move.name)
+    own = re.compile(r"--|\\(un)?restrict|.*PUBLICATION pgha_move")
+    ours, stock = (
+        sorted(line for line in each.splitlines() if line and not own.match(line))
+        for each in (found, expected)
+    )
+    assert [*difflib.unified_diff(ours, stock, n=0)] == []
+
+
+NOT_REPLICABLE = """CREATE DOMAIN amount AS int; CREATE TABLE bills (id int PRIMARY KEY, n amount);
+INSERT INTO bills VALUES (1, 1); ALTER DOMAIN amount ADD CHECK (VALUE > 0) NOT VALID;
+CREATE TABLE allowed (n int); INSERT INTO allowed VALUES (1);
+CREATE FUNCTION listed(int) RETURNS bool IMMUTABLE RETURN $1 IN (SELECT n FROM allowed);
+CREATE FUNCTION fits(int) RETURNS bool IMMUTABLE LANGUAGE plpgsql SET search_path = public
+  AS 'BEGIN RETURN listed($1); END';
+CREATE FUNCTION small(int) RETURNS bool IMMUTABLE RETURN $1 < 9;
+ALTER TABLE bills ADD CHECK (fits(n)), ADD CHECK (small(id)); CREATE INDEX ON bills (listed(id));
+CREATE TRIGGER again BEFORE UPDATE ON bills EXECUTE FUNCTION suppress_redundant_updates_trigger();
+ALTER TABLE bills ENABLE REPLICA TRIGGER again;
+CREATE TYPE mood AS ENUM ('good'); CREATE TABLE moods (m mood) PARTITION BY HASH (m);
+"""
+
+
+def test_what_could_stop_replication_is_refused_with_the_statements_that_help(move):
+    move.there(NOT_REPLICABLE)
+    said = move.run("--follow", "--trust-owners", check=3)
+    assert "public.moods" in said
+    statements = re.findall("the source(?: now)?: (.*)", said)
+    assert len(statements) == 4
+    move.there(";".join((*statements, "DROP TABLE moods")))
+    move.run("--follow", "--trust-owners", "--dry-run")
+
+
+def test_the_rehearsal_compares_the_rows(move):
+    move.run("--follow")
+    move.here("DELETE FROM orders WHERE id = 3")
+    assert "differ from the source's" in move.run("--follow", check=1)
 
 
 def test_no_row_is_lost_if_the_primary_is_killed_and_the_source_restarts(move):

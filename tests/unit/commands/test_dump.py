@@ -117,8 +117,21 @@ pg_restore: warning: errors ignored on restore: 2
 """
     assert dump.parse_restore_errors(stderr) == [
         "CREATE USER MAPPING FOR web SERVER s OPTIONS: no such server",
-        'COPY failed for table "t": violates a constraint',
+        'COPY failed for table "t": violates a constraint DETAIL: Failing row contains (1).',
     ]
+
+
+def test_an_error_keeps_its_detail_hint_and_context_but_not_its_statement():
+    stderr = """psql:<stdin>:1: WARNING:  harmless
+psql:<stdin>:2: ERROR:  bad:  value
+LINE 1: ALTER ROLE web PASSWORD 'hidden' x
+                                         ^
+DETAIL:  It is bad.
+HINT:  Correct it.
+CONTEXT:  COPY log, line 1
+"""
+    text = "bad:  value DETAIL: It is bad. HINT: Correct it. CONTEXT: COPY log, line 1"
+    assert dump.parse_psql_errors(["SELECT;", "COPY log;"], stderr) == [f"COPY log: {text}"]
 
 
 def test_the_order_within_a_function_body_counts_and_keeps_its_released_fingerprint():

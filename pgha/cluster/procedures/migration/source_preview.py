@@ -164,7 +164,7 @@ def _connect(access: ClusterAccess, source: Source, name: str, optional: bool) -
             yield opened
             opened.close()
         except dbapi.DatabaseError as error:
-            why = error.args[0]["M"]
+            why = "; ".join(error.args[0][f].rstrip(".") for f in "MDHW" if f in error.args[0])
             if optional and opened is None:
                 raise DatabaseClosed(why) from None
             message = f"A request to the source server failed: {why}."

@@ -90,7 +90,8 @@ class LocalServer:
         Raises Failed.
         """
         env, script = {"PGOPTIONS": OPTIONS}, session.statements() + text
-        return "\n".join(run_once("the primary", self.at(database), env, script, SILENT_S))
+        where = f"the database {database} on the primary"
+        return "\n".join(run_once(where, self.at(database), env, script, SILENT_S))
 
     def query_json(self, text: str, database: str = "") -> Any:
         """Run SQL that yields one JSON value, by default in any database.
@@ -114,7 +115,7 @@ class LocalServer:
         with tempfile.TemporaryDirectory() as place:
             file = Path(place, "script")
             file.write_bytes("\n".join(sent).encode(errors="surrogateescape"))
-            goes_on = ("-X", "-q", "-w", "-v", "VERBOSITY=terse", "-f", str(file))
+            goes_on = ("-X", "-q", "-w", "-v", "VERBOSITY=default", "-f", str(file))
             words = (f"{bindir()}/psql", *goes_on, "-d", self.at(database))
             done = _run("The query failed", words, {"PGOPTIONS": _bulk_options()})
         notes = (f"{each[:-1]} {dump.MISSING_LIBRARY}" for each in skipped)
@@ -216,12 +217,15 @@ class SourceDatabase:
             progress.report(f"{self._name}: restore", database=self._name, total_bytes=size)
             if read and read.status == 0:
                 restore = (*self._restore_command(local), f"--jobs={jobs}", str(place))
-                wrote = self._run(restore, {"PGOPTIONS": _bulk_options(jobs)})
+                # In one run, a parent's NOT VALID check could be added before its child's rows.
+                for part in (("--section=pre-data", "--section=data"), ("--section=post-data",)):
+                    wrote = self._run((*restore, *part), {"PGOPTIONS": _bulk_options(jobs)})
+                    errors += [e for e in self._errors(read, wrote) if e not in errors]
             else:
-                read, wrote = self._pipe(local, sections)
+                errors += self._errors(*self._pipe(local, sections))
         for name in self.facts["excluded_triggers"]:
             local.sql(f"DROP EVENT TRIGGER IF EXISTS {quote_identifier(name)};\n", self._name)
-        return [each for each in (*errors, *self._errors(read, wrote)) if not self._expected(each)]
+        return [each for each in errors if not self._expected(each)]
 
     def _script(self, words: Sequence[str]) -> list[str]:
         return _run_dump_and_split_script(f"Could not read {self._name}", words, self._env)[0]

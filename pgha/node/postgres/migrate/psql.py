@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import contextlib
+import re
 import subprocess
 import tempfile
 import threading
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import IO, Self, cast
 
 from pgha.commands import postgres as commands
@@ -28,8 +29,18 @@ class PsqlFailed(Failed):
         # PostgreSQL 17, "psql", "Exit Status".
         self.reason, self.apart = "timed out" if done.status < 0 else done.reason, done.status == 2
         self.output = done.stderr
-        why = self.reason if self.apart else self.reason.rpartition(":  ")[2]
+        why = re.sub(r"^psql:<stdin>:\d+: ", "", self.reason)
         super().__init__("source", with_hint(f"A request to {server} failed: {why.rstrip('.')}."))
+
+
+@contextlib.contextmanager
+def explained(what: str, remedy: str = "") -> Iterator[None]:
+    """Put sentences before and after the error of a request that fails within the block."""
+    try:
+        yield
+    except PsqlFailed as error:
+        remedy *= not (error.apart or error.reason == "timed out")
+        raise Failed(error.code, f"{what} {error.message} {remedy}".rstrip()) from error
 
 
 class Psql:
@@ -41,7 +52,7 @@ class Psql:
     def __init__(self, server: str, target: str, env: Mapping[str, str]) -> None:
         self._server, self._errors = server, tempfile.TemporaryFile()  # noqa: SIM115
         self._psql = subprocess.Popen(
-            (*commands.psql(bindir(), target), "-v", "VERBOSITY=terse"),
+            (*commands.psql(bindir(), target), "-v", "VERBOSITY=verbose"),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=self._errors,
@@ -57,6 +68,7 @@ class Psql:
         Raises PsqlFailed, after which the session is over.
         """
         timer, lines = threading.Timer(timeout_s, self._psql.kill), list[str]()
+        earlier_bytes = self._errors.seek(0, 2)  # An earlier script may have expected an error.
         timer.start()
         try:
             with contextlib.suppress(BrokenPipeError):  # Its error is reported below.
@@ -69,7 +81,7 @@ class Psql:
         finally:
             timer.cancel()
         status = self._psql.wait()
-        self._errors.seek(0)
+        self._errors.seek(earlier_bytes)
         said = self._errors.read().decode(errors="replace")
         raise PsqlFailed(self._server, process.ProcessResult(status, "", said))
 

@@ -41,12 +41,15 @@ class Connection(Psql):
 
     @classmethod
     def to_source(cls, source: Source) -> Self:
-        return cls("the source server", source.uri, source_server.client_environment(source))
+        where = f"the database {source.first_database} on the source server"
+        return cls(where, source.uri, source_server.client_environment(source))
 
     @classmethod
     def to_local(cls, node: Node, database: str) -> Self:
         target = programs.LocalServer(node).at(database)
-        opened = cls("the primary", target, {"PGOPTIONS": programs.OPTIONS})
+        opened = cls(
+            f"the database {database} on the primary", target, {"PGOPTIONS": programs.OPTIONS}
+        )
         opened.run(session.NO_LOGGING_SQL)
         return opened
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
 from pgha.commands.source import Source
@@ -11,6 +12,7 @@ from pgha.commands.source_inspection import USER_RELATIONS, slot_name
 from pgha.node.errors import Failed, Refused
 from pgha.node.postgres.migrate.compare import TABLE_HASH_QUERY, UNIFORM_OUTPUT
 from pgha.node.postgres.migrate.programs import SILENT_S
+from pgha.node.postgres.migrate.psql import explained
 from pgha.node.postgres.move import publisher
 from pgha.node.postgres.move.connection import Connection
 from pgha.node.postgres.move.schemas import schema_drift
@@ -113,8 +115,8 @@ class DatabasePair(contextlib.ExitStack):
         published = set(names)
         return {name: query for name, query in subscribed if name in published}
 
-    def differing_tables(self) -> list[str]:
-        """Compare the rows of the replicated tables, while the source stays in use."""
+    def differing_tables(self, too_busy: Callable[[str], None]) -> list[str]:
+        """Compare the rows of the replicated tables, and tell `too_busy` of any that cannot be."""
         with (
             Connection.to_source(self._source) as there,
             Connection.to_local(self._node, self.name) as here,
@@ -129,16 +131,20 @@ class DatabasePair(contextlib.ExitStack):
                 each.run(UNIFORM_OUTPUT)
             differing = []
             for table, query in self.replicated_tables().items():
-                if not is_same(query):
-                    self._take_common_snapshots(table, there, here)
-                    differing += [] if is_same(query) else [table]
+                with explained(f"Could not compare {table}."):
+                    if is_same(query):
+                        continue
+                    if self._take_common_snapshots(table, there, here):
+                        differing += [] if is_same(query) else [table]
+                    else:
+                        too_busy(f"Cannot compare {table}: long transactions keep writing to it.")
             return differing
 
-    def _take_common_snapshots(self, table: str, there: Connection, here: Connection) -> None:
+    def _take_common_snapshots(self, table: str, there: Connection, here: Connection) -> bool:
         """Begin a transaction on each server in which a table has had the same changes.
 
         A subscription cannot be stopped at a chosen position. So the table's writers wait while the
-        subscriber catches up, and continue before its rows are read.
+        subscriber catches up, and continue before its rows are read. Returns False if it fails.
         """
         begin = f"BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT FROM ONLY {table} LIMIT 0;"
         for _ in range(LOCK_ATTEMPTS):
@@ -156,5 +162,5 @@ class DatabasePair(contextlib.ExitStack):
                     there.run(begin)
                     here.run(begin)
                     lock.run("\\set ON_ERROR_STOP 1\nCOMMIT;")
-                    return
-        raise Failed("move", f"Cannot compare {table}: long transactions keep writing to it.")
+                    return True
+        return False

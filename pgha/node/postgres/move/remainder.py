@@ -13,6 +13,7 @@ from typing import NamedTuple
 from pgha.commands.postgres import quote_literal
 from pgha.commands.source_inspection import USER_RELATIONS
 from pgha.node.postgres.migrate.programs import SILENT_S
+from pgha.node.postgres.migrate.psql import explained
 from pgha.node.postgres.move.database_pair import QUALIFIED_NAME, DatabasePair
 
 BATCH = 200
@@ -31,7 +32,14 @@ _RELATIONS = f"""ARRAY(SELECT json_build_array({QUALIFIED_NAME}, (SELECT
   ) dumped (id, condition)
  JOIN pg_class c ON c.oid = id JOIN pg_namespace n ON n.oid = relnamespace
  WHERE relkind IN ('r', 'S'))"""
-_LARGE_OBJECTS = """SELECT json_build_array(oid::int8, md5(lo_get(oid)), lomowner::regrole::text,
+# A large object is hashed in pieces, because a value is limited to 1 GB.
+_PIECE_BYTES = 16 * 1024 * 1024
+_LARGE_OBJECTS = f"""SELECT json_build_array(oid::int8, (WITH RECURSIVE pieces (at, hash, more) AS (
+   SELECT 0::int8, '', true UNION ALL
+   SELECT at + {_PIECE_BYTES}, md5(hash || md5(piece)), length(piece) = {_PIECE_BYTES}
+   FROM pieces, lo_get(m.oid, at, {_PIECE_BYTES}) piece WHERE more)
+  SELECT hash FROM pieces WHERE NOT more),
+ lomowner::regrole::text, quote_nullable(obj_description(oid, 'pg_largeobject')),
  ARRAY(SELECT format('GRANT %s ON LARGE OBJECT %s TO %s %s;', privilege_type, m.oid,
    CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END,
    CASE WHEN is_grantable THEN 'WITH GRANT OPTION' END) FROM aclexplode(lomacl)
@@ -39,6 +47,10 @@ _LARGE_OBJECTS = """SELECT json_build_array(oid::int8, md5(lo_get(oid)), lomowne
 FROM pg_largeobject_metadata m;"""
 # A restore creates the views in the order of their dependencies.
 _VIEWS = f"ARRAY(SELECT {QUALIFIED_NAME} {USER_RELATIONS} AND relkind = 'm' {{}} ORDER BY c.oid)"
+# The views that are not populated, and all that read them.
+_UNREADABLE = """(WITH RECURSIVE found (id) AS (SELECT oid FROM pg_class WHERE NOT relispopulated
+ UNION SELECT ev_class FROM found JOIN pg_depend ON refobjid = id JOIN pg_rewrite r ON r.oid = objid
+ WHERE classid = r.tableoid AND refclassid = 'pg_class'::regclass) TABLE found)"""
 
 
 class Remainder:
@@ -65,7 +77,7 @@ class Remainder:
             pair.here.run(f"PREPARE files_{number} AS SELECT unnest(ARRAY[{files}]);")
 
     def copy(self, *, final: bool) -> None:
-        """Copy the changes. The jobs of pg_cron wait for the `final` copy."""
+        """Copy the changes. The jobs of pg_cron are committed only by the `final` copy."""
         pair = self._pair
         for number, batch in enumerate(self._batches):
             # A replicated TRUNCATE may empty a table after it was copied. That changes its file.
@@ -77,19 +89,21 @@ class Remainder:
                     self._copy(each, version)
                     self._copied[each.name] = version, file
             pair.there.run("COMMIT;")
-        for each in (r for r in self._of_extensions if final or r.name != CRON_JOBS):
-            self._copy(each, "")
-        _copy_large_objects(pair, self._scratch / "object")
+        for each in self._of_extensions:
+            self._copy(each, "", "COMMIT" if final or each.name != CRON_JOBS else "ROLLBACK")
+        with explained("Could not copy the large objects."):
+            _copy_large_objects(pair, self._scratch / "object")
 
-    def _copy(self, relation: _Relation, version: str) -> None:
-        if relation.is_sequence:
-            self._pair.here.run(f"SELECT setval({quote_literal(relation.name)}, {version});")
-        else:
-            _copy_table(self._pair, *relation[:3], self._scratch / "rows")
+    def _copy(self, relation: _Relation, version: str, end: str = "COMMIT") -> None:
+        with explained(f"Could not copy {relation.name}."):
+            if relation.is_sequence:
+                self._pair.here.run(f"SELECT setval({quote_literal(relation.name)}, {version});")
+            else:
+                _copy_table(self._pair, relation, self._scratch / "rows", end)
 
 
 class _Relation(NamedTuple):
-    """A row of _RELATIONS."""
+    """A row of _RELATIONS. `condition` is None unless it belongs to an extension."""
 
     name: str
     columns: str
@@ -109,23 +123,25 @@ class _Relation(NamedTuple):
         return f"SELECT concat({self.file_sql}, ' ', {rows}) FROM ONLY {self.name}"
 
 
-def _copy_table(
-    pair: DatabasePair, name: str, columns: str, condition: str | None, file: Path
-) -> None:
-    """Replace a table's rows. `condition` is None unless the table belongs to an extension."""
+def _copy_table(pair: DatabasePair, table: _Relation, file: Path, end: str) -> None:
+    """Replace a table's rows in a transaction, which ends with the statement `end`."""
+    name, columns, condition, _ = table
     rows = f"FROM ONLY {name} {condition or ''}"
     # An extension may use row security to show each role only its own rows.
     security = f"SET row_security = {'off' if condition is None else 'on'};"
     pair.there.run(f"{security} COPY (SELECT {columns} {rows}) TO STDOUT \\g {file}", SILENT_S)
     listed = f"({columns})" if columns else ""
+    # pg_restore loads rows before NOT VALID checks, rules and triggers exist. No DDL can suspend an
+    # inherited check, so this transaction hides them in the catalog. No other one sees that.
+    flags = "relchecks, relhasrules, relhastriggers, relreplident"
+    row = f"WHERE oid = {quote_literal(name)}::regclass"
     # A table in one of the user's publications needs a replica identity for a DELETE.
-    identity = f"ALTER TABLE ONLY {name} REPLICA IDENTITY"
-    delete = f"""DECLARE pgha_was "char"; BEGIN DELETE {rows};
-EXCEPTION WHEN object_not_in_prerequisite_state THEN
-  SELECT relreplident INTO pgha_was FROM pg_class WHERE oid = {quote_literal(name)}::regclass;
-  {identity} FULL; DELETE {rows};
-  IF pgha_was = 'd' THEN {identity} DEFAULT; ELSE {identity} NOTHING; END IF; END"""
-    pair.here.run(f"DO {quote_literal(delete)}; COPY {name} {listed} FROM '{file}';", SILENT_S)
+    identity = "CASE WHEN pg_get_replica_identity_index(oid) IS NULL THEN 'f' ELSE relreplident END"
+    script = f"""BEGIN; SELECT {flags} FROM pg_class {row} \\gset
+UPDATE pg_class SET ({flags}) = (0, false, false, {identity}) {row};
+DELETE {rows}; COPY {name} {listed} FROM '{file}'; UPDATE pg_class
+SET ({flags}) = (:relchecks, :'relhasrules', :'relhastriggers', :'relreplident') {row}; {end};"""
+    pair.here.run(script, SILENT_S)
 
 
 def _copy_large_objects(pair: DatabasePair, file: Path) -> None:
@@ -133,18 +149,24 @@ def _copy_large_objects(pair: DatabasePair, file: Path) -> None:
     theirs, ours = (set(side.run(_LARGE_OBJECTS, SILENT_S)) for side in (pair.there, pair.here))
     for line in ours - theirs:
         pair.here.run(f"SELECT lo_unlink({json.loads(line)[0]});")
-    for oid, _, owner, grants in map(json.loads, theirs - ours):
+    for oid, _, owner, comment, grants in map(json.loads, theirs - ours):
         pair.there.run(f"\\lo_export {oid} {file}", SILENT_S)
         properties = f"ALTER LARGE OBJECT {oid} OWNER TO {owner}; {' '.join(grants)}"
+        properties += f" COMMENT ON LARGE OBJECT {oid} IS {comment};"
         pair.here.run(f"SELECT lo_import('{file}', {oid}); {properties}", SILENT_S)
 
 
-def refresh_views(pair: DatabasePair) -> None:
-    """Refresh the materialized views that are populated on the source. Raises Failed."""
+def refresh_views(pair: DatabasePair) -> list[str]:
+    """Refresh the materialized views as a restore does, and return notes. Raises Failed."""
     populated = pair.there.value(_VIEWS.format("AND relispopulated"))
+    unreadable = pair.there.value(_VIEWS.format(f"AND c.oid IN {_UNREADABLE}"))
     for name in pair.here.value(_VIEWS.format("")):
         zone = quote_literal(pair.there.value("current_setting('TimeZone')"))
-        data = "" if name in populated else "WITH NO DATA"
+        data = "" if name in populated and name not in unreadable else "WITH NO DATA"
         # The query runs as the view's owner, to whom row security may apply.
         refresh = f"SET LOCAL TimeZone = {zone}; REFRESH MATERIALIZED VIEW {name} {data};"
-        pair.here.run(f"BEGIN; SET LOCAL row_security = on; {refresh} COMMIT;", SILENT_S)
+        remedy = f"To move it without rows, run on the source: REFRESH MATERIALIZED VIEW {name}"
+        with explained(f"Could not refresh {name}.", f"{remedy} WITH NO DATA;"):
+            pair.here.run(f"BEGIN; SET LOCAL row_security = on; {refresh} COMMIT;", SILENT_S)
+    note = "{} in {} is not populated here, because it reads a view that is not."
+    return [note.format(name, pair.name) for name in unreadable if name in populated]

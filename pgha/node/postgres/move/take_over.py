@@ -29,6 +29,7 @@ from pgha.node.postgres.migrate.programs import (
     advance_transaction_ids_sql,
     scratch_directory,
 )
+from pgha.node.postgres.migrate.psql import explained
 from pgha.node.postgres.move import checks, publisher, record, remainder, roles
 from pgha.node.postgres.move.connection import Connection
 from pgha.node.postgres.move.database_pair import CATALOG_STAMP, DatabasePair
@@ -59,96 +60,49 @@ def _following(node: Node, source: Source) -> Move:
 
 
 @contextlib.contextmanager
-def _begin(node: Node, source: Source) -> Iterator[TakeOver]:
+def _begin(node: Node, source: Source, *, final: bool) -> Iterator[TakeOver]:
     with locked("take", 1.0, paths.COPY_LOCK), contextlib.ExitStack() as stack:
         move = _following(node, source)
         pairs = [stack.enter_context(DatabasePair(node, source, move, d)) for d in move.databases]
         server = stack.enter_context(publisher.anywhere(source))
-        yield TakeOver(node, source, move, pairs, server, stack.enter_context(scratch_directory()))
+        scratch = stack.enter_context(scratch_directory())
+        yield TakeOver(node, source, move, pairs, server, scratch, final=final)
 
 
 def rehearse(node: Node, source: Source) -> str:
-    """Do all but close the source, and record the downtime. Raises Refused, Failed."""
-    with _begin(node, source) as work:
-        notes = [f"Before the take-over: {each}" for each in work.obstacles(stopped=False)]
-        work.copy_ahead()
-        began = time.monotonic()
-        publisher.allow_connections(work.server, _closable(work.move), False, "ROLLBACK")
-        for pair in work.pairs:
-            pair.catch_up()
-        work.copy_last(final=False)
-        record.write(node, work.result(Phase.FOLLOWING, began, *notes))
+    """Run `prepare` and `switch` without their effects on clients. Raises Refused, Failed."""
+    with _begin(node, source, final=False) as work:
+        work.compare_rows()
+        work.switch()
     return "rehearsed the take-over"
 
 
 def prepare(node: Node, source: Source) -> str:
     """Compare the rows while the source is in use. Raises Refused, Failed."""
-    with _begin(node, source) as work:
-        work.require_no_obstacles(stopped=False)
-        for pair in work.pairs:
-            pair.catch_up()
-            if tables := pair.differing_tables():
-                raise Refused(
-                    "move",
-                    f"Rows of {pair.name} differ from the source's, in {format_list(tables)}. To "
-                    "copy such a table again during the take-over, run on the source: ALTER "
-                    f"PUBLICATION {pair.slot} DROP TABLE ONLY {tables[0]};",
-                )
+    with _begin(node, source, final=True) as work:
+        work.compare_rows()
     return "the rows match"
 
 
 def switch(node: Node, source: Source) -> str:
     """Close the source, copy the rest, and admit the clients here. Raises Refused, Failed."""
-    with _begin(node, source) as work:
-        work.require_no_obstacles(stopped=True)
-        writes, quiet_at = work.count_writes(), time.monotonic() + QUIET_S
-        work.copy_ahead()
-        for pair in work.pairs:
-            LocalServer(node).analyze(pair.name, JOBS)
-            pair.catch_up()
-        time.sleep(max(0.0, quiet_at - time.monotonic()) * bool(writes))
-        work.require_no_writes(writes)
-        move, pairs = work.move, work.pairs
-        record.write(node, replace(move, phase=Phase.CLOSING))
-        names = tuple(FollowedDatabase(each.name) for each in move.databases)
-        record.publish(MoveStatus(move.uri, Phase.CLOSING, names, busy=True))
-        began = time.monotonic()
-        deadline = began + CLOSED_S + REHEARSALS * move.rehearsal_s
-        _set_deadline(pairs, deadline)
-        try:
-            publisher.allow_connections(work.server, _closable(move), False)
-            _wait_for_last_changes(pairs, work.provider, deadline)
-            work.copy_last(final=True)
-            work.require_no_obstacles(stopped=True)
-            work.require_no_writes(writes)
-            opened = work.result(Phase.OPENED, began)
-        except (VerbError, OSError) as error:
-            for pair in pairs:
-                pair.close()
-            _roll_back(node, source, move)
-            raise Failed("move", f"{error} The source serves its clients as before.") from error
-        try:
-            record.write(node, opened, work.opening)
-        except Failed as error:
-            raise Failed(
-                "move",
-                f"The last commit of the take-over was not confirmed. {error} If it is lost, "
-                "the primary reopens the source automatically.",
-            ) from error
-        _set_deadline(pairs, math.inf)
+    with _begin(node, source, final=True) as work:
+        work.switch()
+        _set_deadline(work.pairs, math.inf)
         # These are the last sessions that the source's databases have.
-        for pair in pairs:
+        for pair in work.pairs:
             with contextlib.suppress(Failed):  # An unused publication does no harm.
                 publisher.drop_publication(pair.there, pair.slot)
     return "took over from the source server"
 
 
 class TakeOver:
-    """The steps that a take-over shares with its rehearsal. They raise Refused or Failed.
+    """A take-over or its rehearsal. Methods raise Refused or Failed.
 
     The constructor updates the roles, and compares the schemas.
 
     server: a session on the source, outside the databases that are closed.
+    final: false for a rehearsal, which does not close the source, and only notes obstacles.
     opening: the statements that admit the clients.
     """
 
@@ -160,7 +114,10 @@ class TakeOver:
         pairs: Sequence[DatabasePair],
         server: Connection,
         scratch: Path,
+        *,
+        final: bool,
     ) -> None:
+        self._node, self._source, self._final = node, source, final
         self.pairs, self.server, self._scratch = pairs, server, scratch
         self.provider = source_inspection.provider_of(source_server.runner(source))
         self._superuser = server.value("current_setting('is_superuser')::bool")
@@ -183,15 +140,75 @@ class TakeOver:
         of_roles = roles.STAMP.format("pg_authid" if self._superuser else "pg_roles")
         return [pair.there.value(f"{CATALOG_STAMP} || {of_roles}") for pair in self.pairs]
 
-    def obstacles(self, *, stopped: bool) -> Iterator[str]:
+    def compare_rows(self) -> None:
+        self.require_no_obstacles(stopped=False)
+        for pair in self.pairs:
+            pair.catch_up()
+            if tables := pair.differing_tables(self._refuse):
+                raise Refused(
+                    "move",
+                    f"Rows of {pair.name} differ from the source's, in {format_list(tables)}. To "
+                    "copy such a table again during the take-over, run on the source: ALTER "
+                    f"PUBLICATION {pair.slot} DROP TABLE ONLY {tables[0]};",
+                )
+
+    def switch(self) -> None:
+        self.require_no_obstacles(stopped=self._final)
+        writes, quiet_at = self.count_writes(), time.monotonic() + QUIET_S
+        self.copy_ahead()
+        for pair in self.pairs:
+            LocalServer(self._node).analyze(pair.name, JOBS)
+            pair.catch_up()
+        if self._final:
+            time.sleep(max(0.0, quiet_at - time.monotonic()) * bool(writes))
+            self.require_no_writes(writes)
+            record.write(self._node, replace(self.move, phase=Phase.CLOSING))
+            names = tuple(FollowedDatabase(each.name) for each in self.move.databases)
+            record.publish(MoveStatus(self.move.uri, Phase.CLOSING, names, busy=True))
+        try:
+            result = self._close_source_and_copy(writes)
+        except (VerbError, OSError) as error:
+            for pair in self.pairs:
+                pair.close()
+            with explained(f"{error} The take-over could not be undone either."):
+                _roll_back(self._node, self._source, self.move)
+            raise Failed("move", f"{error} The source serves its clients as before.") from error
+        if not self._final:
+            return record.write(self._node, result, f"SAVEPOINT s; {self.opening} ROLLBACK TO s;")
+        try:
+            return record.write(self._node, result, self.opening)
+        except Failed as error:
+            raise Failed(
+                "unconfirmed",
+                f"The last commit of the take-over was not confirmed. {error} If it is lost, "
+                "the primary reopens the source automatically.",
+            ) from error
+
+    def _close_source_and_copy(self, writes: Mapping[str, object]) -> Move:
+        """Do the work for which clients wait, and return the record to commit."""
+        began, final = time.monotonic(), self._final
+        deadline = began + CLOSED_S + REHEARSALS * self.move.rehearsal_s
+        _set_deadline(self.pairs, deadline)
+        end = "COMMIT" if final else "ROLLBACK"
+        publisher.allow_connections(self.server, _closable(self.move), False, end)
+        _wait_for_last_changes(self.pairs, self.provider, deadline, closed=final)
+        self.copy_last()
+        self.require_no_obstacles(stopped=final)
+        self.require_no_writes(writes)
+        notes = tuple(dict.fromkeys((*self.move.notes, *self._notes)))
+        phase, took_s = Phase.OPENED if final else Phase.FOLLOWING, time.monotonic() - began
+        return replace(self.move, phase=phase, closed_s=round(took_s, 3), notes=notes)
+
+    def _refuse(self, message: str) -> None:
+        if self._final:
+            raise Refused("move", message)
+        self._notes.append(f"Before the take-over: {message}")
+
+    def require_no_obstacles(self, *, stopped: bool) -> None:
         for pair in self.pairs:
             errors = self._login_errors.get(pair.name, {})
             if why := checks.client_obstacle(pair, self.provider, errors, stopped=stopped):
-                yield f"Cannot take over the source's database {pair.name}: {why}."
-
-    def require_no_obstacles(self, *, stopped: bool) -> None:
-        for message in self.obstacles(stopped=stopped):
-            raise Refused("move", message)
+                self._refuse(f"Cannot take over the source's database {pair.name}: {why}.")
 
     def count_writes(self) -> dict[str, object]:
         """Count the writes to the copied schemas of the databases that stay open."""
@@ -200,7 +217,8 @@ class TakeOver:
         return {p.name: publisher.count_writes(p.there, p.here.value(schemas)) for p in found}
 
     def require_no_writes(self, before: Mapping[str, object]) -> None:
-        if names := [name for name, now in self.count_writes().items() if now != before[name]]:
+        names = [name for name, now in self.count_writes().items() if now != before[name]]
+        if names and self._final:
             raise Refused(
                 "move",
                 f"Rows of {format_list(names)} are still changing on the source, where pgha cannot "
@@ -215,16 +233,16 @@ class TakeOver:
             each.copy(final=False)
         copied = time.monotonic()
         for pair in self.pairs:
-            remainder.refresh_views(pair)
+            self._notes += remainder.refresh_views(pair)
         self._refreshes = time.monotonic() - copied < QUICK_REFRESH_S
         self.move = replace(self.move, rehearsal_s=round(copied - began, 3))
         self._advance_transaction_ids(XID_MARGIN)
 
-    def copy_last(self, *, final: bool) -> None:
-        if self._read_stamps() != self._stamps and final:
+    def copy_last(self) -> None:
+        if self._read_stamps() != self._stamps and self._final:
             raise Failed("move", "A schema or a role changed during the take-over.")
         for pair, each in zip(self.pairs, self._remainders, strict=True):
-            each.copy(final=final)
+            each.copy(final=self._final)
             if self._refreshes:
                 remainder.refresh_views(pair)
         theirs, ours = self._advance_transaction_ids(0), self.pairs[0].here.value(NEXT_XID)
@@ -239,11 +257,6 @@ class TakeOver:
         self.pairs[0].here.run(advance_transaction_ids_sql(theirs + margin), SILENT_S)
         return theirs
 
-    def result(self, phase: Phase, began: float, *notes: str) -> Move:
-        every = tuple(dict.fromkeys((*self.move.notes, *self._notes, *notes)))
-        took_s = round(time.monotonic() - began, 3)
-        return replace(self.move, phase=phase, closed_s=took_s, notes=every)
-
 
 def _set_deadline(pairs: Sequence[DatabasePair], deadline: float) -> None:
     for pair in pairs:
@@ -255,9 +268,9 @@ def _closable(move: Move) -> list[str]:
 
 
 def _wait_for_last_changes(
-    pairs: Sequence[DatabasePair], provider: Provider, deadline: float
+    pairs: Sequence[DatabasePair], provider: Provider, deadline: float, *, closed: bool
 ) -> None:
-    for pair in (each for each in pairs if each.database.closable):
+    for pair in (each for each in pairs if closed and each.database.closable):
         disconnect = partial(publisher.terminate_clients, pair.there, provider)
         if not process.holds_within(disconnect, DISCONNECT_S, 0.02):
             raise Failed("move", f"Clients of {pair.name} are still connected to the source.")
