@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
 
-from pgha.causes import find_cause
+from pgha.causes import CORRECT_AND_REPEAT, find_cause
 from pgha.commands.base import Command, Secret
 from pgha.errors import CommandFailed, Failed, Refused, Unreachable
 from pgha.hosts.host import Observer, Result, Session, null_observer
@@ -531,6 +531,7 @@ REMEDY_BY_CODE = {
     "waiting": "inv status",
     "busy": "inv status",
     "usage": "inv build",
+    "move": f"{CORRECT_AND_REPEAT}; or give up with inv move.cancel",
 }
 # After these errors the same verb may succeed once an election, another verb or a network fault is
 # over.

@@ -164,6 +164,11 @@ def _postgres_restart_stages(
         services_stopped(name),
     )
     begin = serve(name, term, f"Start PostgreSQL on {name}")
+    # Only the other nodes can tell that they have elected a primary meanwhile.
+    names = tuple(node.name for node in state.answering)
+    begin = replace(
+        begin, ensures=replace(begin.ensures, nodes=names, hopeless=lambda s: s.term > term)
+    )
     # If no primary runs, no node is streaming, so attach the standbys by their role.
     up = state.attached or state.to_attach(name, (n.name for n in state.having(Role.STANDBY)))
     steering = tuple(

@@ -42,7 +42,8 @@ class Pipeline:
     def require_success(self, *, wait: bool = True) -> None:
         """Raise LoadError with the programs' error output if any of them failed."""
         failed = wait and any(each.wait() for each in reversed(self._programs))
-        said = os.pread(self._errors.fileno(), 2000, 0).decode(errors="replace").strip()
+        errors = self._errors.fileno()
+        said = os.pread(errors, os.fstat(errors).st_size, 0).decode(errors="replace").strip()
         if "unsupported version" in said:
             said += "\nThe dump is from a newer pg_dump. Dump it again with --format=plain."
         if failed or (said and not wait):

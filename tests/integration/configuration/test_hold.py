@@ -130,7 +130,10 @@ def test_apply_plans_again_if_another_node_is_elected_anyway(cluster, monkeypatc
         said = staticmethod(lines.append)
 
         def finished(self, done):
-            if done.step.title == f"Stop PostgreSQL on {old}" and not lines:
+            if (
+                done.step.title == f"Stop PostgreSQL on {old}"
+                and VerbClient.hold_firmly is not hold_firmly
+            ):
                 wait_until(
                     lambda: cluster.look()["primary"] not in (None, old),
                     timeout_s=60,

@@ -45,7 +45,7 @@ def psql(cluster, text, *more):
         pytest.param("node-0", "pg_dump", "", "db.dump postgres {}/new.dump", marks=first_line),
         ("node-0", "pg_restore", "", "db.load errors {}/old.dump --yes"),
         ("node-0", "psql", "ON_ERROR_STOP", "db.list"),
-        ("node-1", "pg_checksums", "", "verify --node node-1"),
+        ("node-1", "pg_basebackup", "", "verify --node node-1"),
         ("node-1", "pg_basebackup", "", "recovery --node node-1 --force --yes"),
     ],
 )

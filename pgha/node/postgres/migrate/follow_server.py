@@ -19,7 +19,7 @@ from pgha.commands import postgres as commands
 from pgha.commands.lsn import parse_lsn
 from pgha.commands.session import NO_LOGGING_SQL
 from pgha.commands.source import Source, WalPosition
-from pgha.node import process
+from pgha.node import free_space, process
 from pgha.node.activity import ProgressTimeout
 from pgha.node.errors import Failed, Refused
 from pgha.node.postgres import sql
@@ -181,8 +181,8 @@ def _copy_source(node: Node, source: Source) -> None:
     """
     shutil.rmtree(paths.INCOMING_DATA, ignore_errors=True)
     (size,) = ask(source, "SELECT sum(pg_tablespace_size(oid)) FROM pg_tablespace;\n")
-    disk = os.statvfs(paths.VOLUME)
-    if lack := disk_space.copy_space_error(int(size), disk.f_bavail * disk.f_frsize):
+    disk = free_space.measure(paths.VOLUME)
+    if lack := disk_space.copy_space_error(int(size), disk.free_bytes) or disk.inodes.shortage():
         raise Refused(
             "no-room",
             f"Not enough disk space on {node.node} for a copy of {source.address}: {lack}",

@@ -23,7 +23,7 @@ from pgha.commands.selection import MOVE, Selection
 from pgha.commands.session import NO_LOGGING_SQL
 from pgha.commands.source import Source
 from pgha.commands.source_inspection import NEXT_XID
-from pgha.node import process
+from pgha.node import free_space, process
 from pgha.node.errors import Failed
 from pgha.node.postgres import sql
 from pgha.node.postgres.disk.data import bindir
@@ -210,7 +210,8 @@ class SourceDatabase:
         size = source_server.ask_json(self._source, _SIZE, self._name)
         with scratch_directory() as place:
             # A directory needs disk space, and a connection for each job. A pipe needs neither.
-            fits = jobs > 1 and shutil.disk_usage(place).free > 2 * size
+            disk = free_space.measure(place)
+            fits = jobs > 1 and disk.free_bytes > 2 * size and not disk.inodes.shortage()
             progress.report(f"{self._name}: dump", directory=place)
             how = ("--format=directory", "--compress=lz4", "--no-sync", f"--jobs={jobs}")
             read = fits and self._run((*self._dump, *how, *sections, f"--file={place}"), self._env)
