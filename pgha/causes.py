@@ -16,7 +16,7 @@ CORRECT_AND_REPEAT = f"correct that, then {AGAIN}"
 _APPLY = "in the cluster's .postgresql.conf, then inv apply"
 _FROM_A_PROGRAM = re.compile(r"\b(?:[Ee]rror|ERROR|FATAL|PANIC): |SQLSTATE |response from daemon: ")
 # A statement failed, on a server that works.
-_FROM_A_STATEMENT = re.compile(r"\bERROR: +(?!\[)|SQLSTATE (?!08|57)")
+_FROM_A_STATEMENT = re.compile(r"\bERROR: +(?![ \[]|canceling)|SQLSTATE (?!08|57)")
 
 
 @dataclass(frozen=True)
@@ -123,7 +123,7 @@ CAUSES = (
     ),
     Cause(("to avoid wraparound data loss",), "", STATUS, "failures.md#wraparound-is-near"),
     Cause(
-        ("due to lock timeout", "could not obtain lock", "due to statement timeout"),
+        ("due to lock timeout", "could not obtain lock"),
         "55P03",
         "inv top",
         "monitoring.md#slow-and-blocked-queries",

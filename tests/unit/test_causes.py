@@ -35,6 +35,7 @@ def test_no_cause_is_hidden_by_an_earlier_one(cause):
         ("psql: error: server closed the connection unexpectedly", "inv status", "inv status"),
         ("pg_dump: error: no matching tables were found", AGAIN, CORRECT_AND_REPEAT),
         ('ERROR:  check constraint "c" is violated', "inv status", CORRECT_AND_REPEAT),
+        ("ERROR:  canceling statement (SQLSTATE 57014)", "inv status", "inv status"),
         ("Error response from daemon: no such container", "inv status", "inv status"),
         ("ERROR:  out of shared memory", "inv recovery", "inv recovery"),
         ("The dump cannot be written: No space left on device.", AGAIN, AGAIN),

@@ -34,7 +34,7 @@ from pgha.operations.plan import (
 from pgha.operations.poolers import pause_pooler_steps
 from pgha.operations.primary import require_primary
 from pgha.operations.startstop import halt
-from pgha.operations.steps import confirm, route_pgpool, serve
+from pgha.operations.steps import confirm, follow, route_pgpool, serve
 from pgha.programs.sending import program
 from pgha.protocol import paths, verbs
 from pgha.protocol.report import Role
@@ -43,6 +43,7 @@ from pgha.provision.actual import ActualNode, previous_container_name
 from pgha.provision.container import Provision
 from pgha.provision.files import File, prepare_call
 from pgha.provision.local_proxy import GATEWAY, PROXY, container_name
+from pgha.settings.topology import Kind
 from pgha.status.state import ClusterState
 
 
@@ -166,16 +167,21 @@ def _postgres_restart_stages(
     begin = serve(name, term, f"Start PostgreSQL on {name}")
     # Only the other nodes can tell that they have elected a primary meanwhile.
     names = tuple(node.name for node in state.answering)
-    begin = replace(
-        begin, ensures=replace(begin.ensures, nodes=names, hopeless=lambda s: s.term > term)
-    )
+    same_term = Condition("no other primary was elected", names, lambda s: s.term <= state.term)
+    serves = replace(begin.ensures, nodes=names, hopeless=lambda s: not same_term.holds(s))
+    opens = confirm(name, term)
+    begin, opens = replace(begin, ensures=serves), replace(opens, needs=opens.needs & same_term)
+    # A witness's pg_receivewal exits with the primary, and its held agent does not start it again.
+    # The standbys alone may be no majority: one that has paused its replay does not reconnect.
+    witnesses = (node.name for node in state.answering if node.kind is Kind.WITNESS)
+    follows = (follow(n, name, term) for n in witnesses if state.streams(n) or not state.primary)
     # If no primary runs, no node is streaming, so attach the standbys by their role.
     up = state.attached or state.to_attach(name, (n.name for n in state.having(Role.STANDBY)))
     steering = tuple(
         replace(route_pgpool(n.name, name, up), if_needed=True) for n in state.answering
     )
     settle = replace(_reload_step(provision, name, renewal), needs=services_stopped(name))
-    return stages(end, settle, begin, confirm(name, term), steering)
+    return stages(end, settle, begin, (*follows, opens), steering)
 
 
 def update_stopped_node_step(

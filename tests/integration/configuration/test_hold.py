@@ -15,7 +15,6 @@ from pgha.cluster.verbs import VerbClient
 from pgha.errors import Failed, Unreachable
 from pgha.hosts.container import Container
 from pgha.operations.execute import Listener
-from pgha.waiting import wait_until
 from tests.integration.configuration.applying import writing_without_loss
 from tests.integration.real_cluster import RealCluster
 
@@ -24,7 +23,8 @@ LIMITS = itertools.count(90, -1)
 
 @pytest.fixture(scope="module")
 def made(tmp_path_factory):
-    own = RealCluster("hold", tmp_path_factory.mktemp("hold"))
+    # A fixed number of clients spares Pgpool-II its restart, which would open the sessions early.
+    own = RealCluster("hold", tmp_path_factory.mktemp("hold"), PGPOOL_CLIENTS="8")
     own.set_postgres_settings(max_connections=str(next(LIMITS)))
     try:
         own.inv("init")
@@ -92,24 +92,25 @@ def test_a_session_that_starts_late_does_not_take_back_the_firm_hold(cluster, mo
             and not container.endswith(before[0])
         ):
             stopping.wait(4)
-        elif request["verb"] == "halt":
+        elif request["args"].get("services") == "all":
             stopping.set()
         elif is_lease(request, firm=True) and stopping.is_set() and "serve" not in sent:
             time.sleep(1.5)  # The next renewal is late too, but within the lease.
-        sent.append("yielding lease" if is_lease(request, firm=False) else request["verb"])
+        if stopping.is_set():
+            sent.append("yielding lease" if is_lease(request, firm=False) else request["verb"])
 
     disturb(monkeypatch, delay)
     with writing_without_loss(cluster), load(cluster) as own:
         own.apply(confirm=lambda _: True)
     assert leadership(cluster) == before
-    assert "yielding lease" not in sent[sent.index("halt") : sent.index("confirm")]
+    assert "yielding lease" not in sent[: sent.index("confirm")]
 
 
 def test_the_primary_keeps_running_if_the_others_do_not_confirm_the_hold(cluster, monkeypatch):
     before, verbs = leadership(cluster), []
 
     def drop(container, channel, request):
-        verbs.append(request["verb"])
+        verbs.append(request["args"].get("services"))
         if is_lease(request, firm=True) and not container.endswith(before[0]):
             raise Unreachable("The message was lost.")
 
@@ -118,7 +119,7 @@ def test_the_primary_keeps_running_if_the_others_do_not_confirm_the_hold(cluster
         own.apply(confirm=lambda _: True)
     assert "did not confirm" in failure.value.message
     assert "settings failed" not in failure.value.message
-    assert (failure.value.next, "halt" in verbs) == (AGAIN, False)
+    assert (failure.value.next, "all" in verbs) == (AGAIN, False)
     assert leadership(cluster) == before
 
 
@@ -126,27 +127,26 @@ def test_apply_plans_again_if_another_node_is_elected_anyway(cluster, monkeypatc
     old, _ = leadership(cluster)
     hold_firmly, lines = VerbClient.hold_firmly, []
 
-    class AwaitsTheElection(Listener):
-        said = staticmethod(lines.append)
-
-        def finished(self, done):
-            if (
-                done.step.title == f"Stop PostgreSQL on {old}"
-                and VerbClient.hold_firmly is not hold_firmly
-            ):
-                wait_until(
-                    lambda: cluster.look()["primary"] not in (None, old),
-                    timeout_s=60,
-                    what="another node is elected",
-                )
+    class RestoresTheHold(Listener):
+        def said(self, line):
+            if "Planning again" in line:
+                lines.append(line)
                 monkeypatch.setattr(VerbClient, "hold_firmly", hold_firmly)
 
     monkeypatch.setattr(VerbClient, "hold_firmly", lambda *_: {})
     with (
         writing_without_loss(cluster),
-        load(cluster, AwaitsTheElection()) as own,
+        load(cluster, RestoresTheHold()) as own,
     ):
         own.apply(confirm=lambda _: True)
-    assert any("Planning again" in line for line in lines)
-    cluster.wait_for_verdict("healthy")
+    assert (len(lines), leadership(cluster)[0] == old) == (1, False)
     assert "matches its configuration" in cluster.inv("apply", "--json").json["title"]
+
+
+def test_the_witness_confirms_the_restart_if_the_standby_has_paused_its_replay(cluster):
+    before = leadership(cluster)
+    standby = "node-0" if before[0] == "node-1" else "node-1"
+    cluster.inv("psql", "--node", standby, "-c", "SELECT pg_wal_replay_pause()")
+    with writing_without_loss(cluster):
+        cluster.inv("apply", "--yes")
+    assert leadership(cluster) == before

@@ -36,6 +36,7 @@ EXEMPT = {
     "cluster/procedures/access/psql.py": "the user's own SQL",
     "cluster/procedures/migration/source_preview.py": "pins the search path; reads only catalogs",
     "commands/postgres.py": "builds command lines, whose callers are checked",
+    "operations/apply/tradeoffs.py": "only names a program",
     "protocol/move.py": "only names a program",
     "node/pooler/main.py": "PgBouncer's console",
     "node/pooler/pooler.py": "PgBouncer's console",
