@@ -86,6 +86,18 @@ CAUSES = (
         "failures.md#connections-run-out",
     ),
     Cause(
+        ('postgresql.auto.conf" contains errors',),
+        "",
+        "delete that line from postgresql.auto.conf in the node's data directory, then inv start",
+        "failures.md#a-file-is-missing-or-damaged",
+    ),
+    Cause(
+        ("FATAL: could not access file", "FATAL: could not load library"),
+        "",
+        f"remove that library from shared_preload_libraries {_APPLY}",
+        "changes.md#change-a-postgresql-setting",
+    ),
+    Cause(
         ("contains errors", "FATAL: invalid value for parameter", "FATAL: unrecognized config"),
         "",
         f"correct that setting {_APPLY}",
@@ -123,6 +135,12 @@ CAUSES = (
     ),
     Cause(("to avoid wraparound data loss",), "", STATUS, "failures.md#wraparound-is-near"),
     Cause(
+        ("is being used by logical replication subscription",),
+        "",
+        "run DROP SUBSCRIPTION in that database for each row of its pg_subscription",
+        "../reference/postgresql.md#logical-replication",
+    ),
+    Cause(
         ("due to lock timeout", "could not obtain lock"),
         "55P03",
         "inv top",
@@ -147,9 +165,12 @@ def find_cause(text: str) -> Cause | None:
 
 
 def lasting_remedy(text: str) -> str:
-    """Return the remedy for an error that `status` shows; "" if there is no specific one."""
+    """Return what a person must change for an error that `status` shows; "" if nothing is known.
+
+    Where a single command helps, `status` knows better which one.
+    """
     cause = find_cause(text)
-    return cause.remedy if cause and cause.remedy not in (STATUS, AGAIN) else ""
+    return "" if not cause or cause.remedy.startswith(("inv ", AGAIN)) else cause.remedy
 
 
 def remedy_for(text: str, advised: str) -> str:

@@ -10,6 +10,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
 
+from pgha.advice import AGAIN
 from pgha.causes import CORRECT_AND_REPEAT, find_cause
 from pgha.commands.base import Command, Secret
 from pgha.errors import CommandFailed, Failed, Refused, Unreachable
@@ -531,6 +532,9 @@ REMEDY_BY_CODE = {
     "waiting": "inv status",
     "busy": "inv status",
     "usage": "inv build",
+    "missing": "inv user.list",
+    "owns": "run REASSIGN OWNED and DROP OWNED for the role in those databases, or delete them "
+    f"with inv db.delete; then {AGAIN}",
     "move": f"{CORRECT_AND_REPEAT}; or give up with inv move.cancel",
 }
 # After these errors the same verb may succeed once an election, another verb or a network fault is

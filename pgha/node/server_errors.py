@@ -26,6 +26,7 @@ _RESOURCE = re.compile(
 _BACKGROUND = re.compile(rb"\[(\d+)\] (?:ERROR|PANIC):  ([^\n]*)")
 # These are routine, or `status` reports their cause.
 _EXPECTED = re.compile(rb"canceling |primary server|replication slot")
+_DAMAGE = re.compile("invalid page|could not (read|open) ")
 _SUBSCRIPTION_WORKER = re.compile(rb'"logical replication [a-z ]+ worker" \(PID (\d+)\)')
 
 
@@ -51,6 +52,8 @@ class ServerErrors:
     def add(self, log: bytes, now: float) -> None:
         """Take note of complete lines of the log."""
         seen = dict(self._seen)
+        if b"LOG:  starting PostgreSQL" in log:  # A restore or a copy may have replaced the files.
+            seen = {key: each for key, each in seen.items() if not _DAMAGE.search(key)}
         for pid, message in _errors(log):
             key = re.sub(r"\d+", "", message)
             times = seen[key][2] if key in seen and now - seen[key][2][-1] < MAX_GAP_S else ()

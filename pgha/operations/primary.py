@@ -13,6 +13,7 @@ from pgha.advice import AGAIN
 from pgha.errors import Refused
 from pgha.settings.topology import Kind
 from pgha.status import connectivity
+from pgha.status.problems import common_start_error, error_suffix
 from pgha.status.state import TIMED_OUT, ClusterState, NodeState
 
 
@@ -29,6 +30,8 @@ def require_primary(state: ClusterState, refused: str = "") -> NodeState:
         why, remedy = f"{connectivity.describe_missing_primary(state)}.", AGAIN
     elif late := possible_primaries(state):
         why, remedy = timeout_message(late), AGAIN
+    elif error := common_start_error(state):
+        why = f"There is no primary, because PostgreSQL fails to start{error_suffix(error)}."
     raise Refused(f"{why} {refused}".rstrip(), next=remedy, unchanged=not refused)
 
 

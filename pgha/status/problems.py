@@ -125,8 +125,7 @@ def _start_error(node: NodeState) -> str:
 
 def _start_remedy(node: NodeState) -> str:
     """Return what removes the cause of `_start_error`, if neither a rewind nor a copy would."""
-    remedy = lasting_remedy(_start_error(node))
-    return "" if remedy.startswith("inv ") else remedy
+    return lasting_remedy(_start_error(node))
 
 
 def common_start_error(state: ClusterState) -> str:

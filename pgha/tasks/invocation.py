@@ -20,8 +20,8 @@ _LOGIN = re.compile(r"(?<=://)([^:/?#@]*):.*@")
 _PARAMETER = re.compile(r"(?<=[?&])password=[^&#]*&?")
 
 # Arguments that are omitted when a command is repeated. They control how the command runs, not what
-# it does, and a password is never printed.
-_NOT_REPEATED = ("env", "dry_run", "show_commands", "yes", "json", "password")
+# it does, and a password is never printed. The advice of a dry run is a dry run too.
+_NOT_REPEATED = ("env", "show_commands", "yes", "json", "password")
 # Short flags are assigned explicitly; Invoke would assign them by the order of the arguments.
 SHORT_FLAGS = {"command": "c", "env": "e", "force": "f", "yes": "y"}
 

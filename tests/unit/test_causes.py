@@ -36,6 +36,13 @@ def test_no_cause_is_hidden_by_an_earlier_one(cause):
         ("pg_dump: error: no matching tables were found", AGAIN, CORRECT_AND_REPEAT),
         ('ERROR:  check constraint "c" is violated', "inv status", CORRECT_AND_REPEAT),
         ("ERROR:  canceling statement (SQLSTATE 57014)", "inv status", "inv status"),
+        (
+            'FATAL: configuration file "postgresql.auto.conf" contains errors',
+            "",
+            "delete that line",
+        ),
+        ('FATAL:  could not access file "auto_explain"', "", "remove that library"),
+        ('ERROR:  could not access file "$libdir/postgis-3"', "", "add its package"),
         ("Error response from daemon: no such container", "inv status", "inv status"),
         ("ERROR:  out of shared memory", "inv recovery", "inv recovery"),
         ("The dump cannot be written: No space left on device.", AGAIN, AGAIN),

@@ -43,7 +43,7 @@ def plan_settings_repair(
 
     Return None if no such node has outdated files. `recovery` and `start` would try the same bad
     settings again, and a regular `apply` needs every node. If there is a primary, the nodes follow
-    it afterwards. Otherwise `start` decides which node may be the primary.
+    it afterwards. Otherwise their agents, or `start`, decide which node may be the primary.
     """
     idle = (n for n in state.having(Role.DOWN, Role.FENCED) if n.answers and n.kind is Kind.DATA)
     due = {n.name: files for n in idle if (files := _outdated_startup_files(pairs[n.name]))}
@@ -58,7 +58,8 @@ def plan_settings_repair(
         c for name in due for c in differences(pairs[name].now, pairs[name].wanted)
     )
     if state.primary is None:
-        return ChangeSet(changes, (given,), ("Next: inv start, then inv apply",))
+        note = "The nodes now try to start again. Follow inv status until it is healthy."
+        return ChangeSet(changes, (given,), (f"{note} Then run inv apply.",))
     return ChangeSet(changes, (given, Phase(recovery, hold=True)))
 
 

@@ -55,6 +55,7 @@ TRADEOFFS: dict[str, dict[str, str]] = {
         "LOCAL_PROXY": "Applications can no longer connect through their host's proxy.",
         "NOTIFY": "The nodes send no alerts and no heartbeats.",
         "MONITOR_PUBLISH": "Other machines lose the dashboard, the metrics and the health checks.",
+        "MONITOR_PORT": "The dashboard, the metrics and the health checks are no longer served.",
         "UPDATE_CHECK": "doctor no longer reports pending security updates.",
         "wal_level": "Logical replication from this cluster is no longer possible.",
         "track_commit_timestamp": "PostgreSQL deletes the recorded commit times for good.",
@@ -91,6 +92,7 @@ TRADEOFFS: dict[str, dict[str, str]] = {
         "BACKUP_KEEP": "Restores, undo and changes will reach back {new} days instead of {old}.",
         "BACKUP_KEEP_MONTHLY BACKUP_KEEP_YEARLY": "Only {new} such backups will stay, not {old}.",
         "ARCHIVE_MAX_MB": "Older local WAL is removed; a rewind that needs it becomes a full copy.",
+        "max_locks_per_transaction": "A dump or a migration can lock fewer tables.",
         "LOG_MAX_MB": "The logs reach less far back.",
     },
     "stricter": {
@@ -126,7 +128,8 @@ _WAYS_BACK = {
 _NEEDS = {"ALLOW": "PUBLISH", "NOTIFY_URL HEARTBEAT_URL": "NOTIFY", "TLS_FILES": "TLS"}
 _SERVER_DEFAULTS = values_of(
     "autovacuum=on\ntrack_counts=on\ntrack_activities=on\ndefault_transaction_read_only=off\n"
-    "compute_query_id=auto\npg_stat_statements.track=top\nmax_logical_replication_workers=4"
+    "compute_query_id=auto\npg_stat_statements.track=top\nmax_logical_replication_workers=4\n"
+    "max_locks_per_transaction=64"
 )
 
 

@@ -42,3 +42,8 @@ def test_only_resources_and_background_work_count(reported, line, shown):
 @pytest.mark.parametrize("ages", [(4, 3, 2, 1), (60, 1), (320, 260, 200)])
 def test_a_burst_or_an_error_that_has_ended_is_not_reported(reported, ages):
     assert reported(f"LOG:  {FORK}", ages) == ""
+
+
+def test_damage_is_forgotten_when_postgresql_starts_on_what_may_be_other_files(reported):
+    assert reported("ERROR:  invalid page in block 2")
+    assert not reported("ERROR:  invalid page in block 2\n[8] LOG:  starting PostgreSQL 17")

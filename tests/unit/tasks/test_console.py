@@ -702,3 +702,8 @@ def test_repeated_command_line_keeps_its_own_flags_but_drops_yes_and_json() -> N
 def test_sample_cluster_has_a_witness_and_failed_is_a_pgha_error() -> None:
     assert HEALTHY.node("node-2").kind is Kind.WITNESS
     assert isinstance(Failed("x"), PghaError)
+
+
+def test_the_advice_of_a_dry_run_is_a_dry_run():
+    again = Invocation("move.start", {"dry_run": True, "yes": True}).again("--trust-owners")
+    assert again == "inv move.start --dry-run --trust-owners"
