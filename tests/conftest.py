@@ -8,8 +8,9 @@ from typing import Any
 
 import pytest
 
-from tests.extent import ALL, COMPLETED_COMMANDS
-from tests.scheduling import ByCluster, start_order
+from tests.extent import ALL, COMPLETED_COMMANDS, SOAK
+from tests.scheduling import ByCluster, long_run_order, start_order
+from tests.suite.results import Results
 
 _PARTS = ("integration", "lab", "chaos", "applications", "stories")
 ON_CONTAINERS = [Path(__file__).parent / part for part in _PARTS]
@@ -18,17 +19,29 @@ ON_CONTAINERS = [Path(__file__).parent / part for part in _PARTS]
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--results", type=Path, help="resume from this file, and add to it")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    if file := config.getoption("results"):
+        config.pluginmanager.register(Results(config, file))
+
+
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    if ALL or config.getoption("keyword"):
-        return
     here = config.invocation_params.dir
     named = {(here / word.partition("::")[0]).resolve() for word in config.args}
-    later = [i for i in items if i.path.resolve() not in named and not _runs_by_default(i)]
-    config.hook.pytest_deselected(items=later)
-    items[:] = sorted(
-        (i for i in items if i not in later), key=lambda item: start_order(item.nodeid)
-    )
+
+    def runs(item: pytest.Item) -> bool:
+        if ALL:
+            return SOAK or not item.get_closest_marker("soak")
+        return item.path.resolve() in named or _runs_by_default(item)
+
+    if not config.getoption("keyword"):
+        config.hook.pytest_deselected(items=[item for item in items if not runs(item)])
+        items[:] = filter(runs, items)
+    items.sort(key=long_run_order(items) if ALL else lambda item: start_order(item.nodeid))
 
 
 @pytest.hookimpl(wrapper=True)

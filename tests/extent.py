@@ -1,24 +1,26 @@
 """Selects how much is tested.
 
-The first tier (`.ci/run`) gates every change, `--all` runs every test, and `--nightly` adds more
-variations.
+The first tier (`.ci/run`) gates every change, and `--all` runs every scenario once. `--soak` adds
+further seeds, large data, and the repetitions on other hosts and versions.
 """
 
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import TypeVar
 
 import pytest
 
-NIGHTLY = bool(os.environ.get("PGHA_NIGHTLY"))
-ALL = NIGHTLY or bool(os.environ.get("PGHA_TEST_ALL"))
+SOAK = bool(os.environ.get("PGHA_NIGHTLY"))
+ALL = SOAK or bool(os.environ.get("PGHA_TEST_ALL"))
 T = TypeVar("T")
 
 # Marks a test on real containers that gates every change.
 # Unmarked tests run with `--all`, with `-k`, or if their file is named.
 first_line = pytest.mark.first_line
+# Marks a repetition of a scenario that another test has. Of the long runs, only `--soak` has it.
+soak = pytest.mark.soak
 # `@completes("db.dump db.load")` fails a test that does not run these commands to success.
 # tests/unit/test_command_coverage.py requires such a test in CI for every command.
 completes = pytest.mark.completes
@@ -30,21 +32,26 @@ def record_command(words: Sequence[str], exit_code: int) -> None:
         COMPLETED_COMMANDS.add(words[0])
 
 
-def extent(first: T, everything: T, night: T) -> T:
-    """Return the value for the current tier: the first tier, `--all`, or `--nightly`."""
-    return night if NIGHTLY else everything if ALL else first
+def extent(first: T, everything: T, soaked: T) -> T:
+    """Return the value for the current tier: the first tier, `--all`, or `--soak`."""
+    return soaked if SOAK else everything if ALL else first
 
 
 def everything(*values: T) -> list[T]:
-    """Return test parameters that are used only with `--all` or `--nightly`."""
+    """Return test parameters that are used only with `--all` or `--soak`."""
     return list(values) if ALL else []
 
 
 def one_scenario(*values: T) -> list[tuple[T, ...]]:
-    """Return test parameters that share one scenario, or with `--nightly` get one each."""
-    return [(value,) for value in values] if NIGHTLY else [values]
+    """Return test parameters that share one scenario, or with `--soak` get one each."""
+    return [(value,) for value in values] if SOAK else [values]
 
 
-def at_night(*values: T) -> list[T]:
-    """Return test parameters that are used only with `--nightly`."""
-    return list(values) if NIGHTLY else []
+def in_soak(*values: T) -> list[T]:
+    """Return test parameters that are used only with `--soak`."""
+    return list(values) if SOAK else []
+
+
+def repetitions(values: Iterable[T], first: int) -> list[object]:
+    """Return test parameters, of which all but the first few are marked `soak`."""
+    return [pytest.param(each, marks=[soak] * (at >= first)) for at, each in enumerate(values)]

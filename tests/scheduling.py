@@ -7,10 +7,15 @@ shares nothing, so any worker can take the next one.
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
+
+import pytest
 from xdist.scheduler import LoadScopeScheduling
 
 from tests.extent import ALL
+from tests.suite import durations
 
+SHARED_FIXTURES = ("shared", "lab", "four")
 # The test files that share no cluster, so that each can run on any worker.
 _STANDALONE_FILES = (
     *("test_one_node", "test_routine_commands", "test_upgrade_one_node"),
@@ -43,3 +48,17 @@ def start_order(nodeid: str) -> int:
     """Return a sort key that puts the slowest tests first: the lab's, then those with clusters."""
     turns = {"lab": 0, "integration": 1, "chaos": 1, "stories": 1}
     return turns.get(scope(nodeid.partition("::")[0]), 2)
+
+
+def long_run_order(items: Sequence[pytest.Item]) -> Callable[[pytest.Item], tuple[int, float, str]]:
+    """Return a sort key: the files of one shared lab or cluster together, and the slowest first.
+
+    Those come last, since what they share would otherwise stand idle beside the others' clusters.
+    """
+    turns, known = dict[str, int](), durations.recorded()
+    for item in items:
+        file = item.nodeid.partition("::")[0]
+        uses = (at for at, name in enumerate(SHARED_FIXTURES, 1) if name in item.fixturenames)
+        turns[file] = max((turns.get(file, 0), *uses))
+    keys = {file: (turn, -durations.expected_s(file, known), file) for file, turn in turns.items()}
+    return lambda item: keys[item.nodeid.partition("::")[0]]

@@ -29,7 +29,7 @@ from tests.applications.writers import (
 from tests.chaos import faults, net
 from tests.chaos.chaos_cluster import ChaosCluster
 from tests.chaos.faults import Fault
-from tests.extent import first_line
+from tests.extent import first_line, soak
 
 # Only a bound against hanging forever; the actual time is printed (`pytest -rP`).
 RESUME_LIMIT_S = 60.0
@@ -118,9 +118,16 @@ FAULTS = {
 }
 
 
+def driver_and_fault(driver: Driver, name: str):
+    """A driver sees a connection that is closed, or one that falls silent. One gets all faults."""
+    repeats = driver != DRIVERS[0] and name in ("moved", "silent")
+    return pytest.param(driver, FAULTS[name], id=f"{driver}-{name}", marks=[soak] * repeats)
+
+
 @root_only
-@pytest.mark.parametrize("fault", FAULTS.values(), ids=FAULTS)
-@pytest.mark.parametrize("driver", DRIVERS, ids=str)
+@pytest.mark.parametrize(
+    ("driver", "fault"), [driver_and_fault(driver, name) for driver in DRIVERS for name in FAULTS]
+)
 def test_driver_resumes_writing_after_a_fault_and_loses_no_acknowledged_row(
     cluster: ChaosCluster,
     passwords: Path,

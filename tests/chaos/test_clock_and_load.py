@@ -10,11 +10,11 @@ import pytest
 from tests.chaos import clock
 from tests.chaos.chaos_cluster import ChaosCluster
 from tests.chaos.faults import all_of, busy, kill
-from tests.extent import NIGHTLY, one_scenario
+from tests.extent import SOAK, one_scenario
 
 HOUR_S = 3600
 DAY_S = 24 * HOUR_S
-BUSY_S = 1800.0 if NIGHTLY else 15.0
+BUSY_S = 1800.0 if SOAK else 15.0
 
 
 @pytest.fixture(scope="module")

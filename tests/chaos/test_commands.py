@@ -11,7 +11,7 @@ import pytest
 from tests.chaos import faults, net
 from tests.chaos.chaos_cluster import ChaosCluster
 from tests.chaos.watch import until
-from tests.extent import at_night
+from tests.extent import in_soak
 from tests.integration.real_cluster import ROOT, environment
 
 PRIMARY_STOPS_S = 30.0  # The time for a primary without a majority to stop.
@@ -31,7 +31,7 @@ def test_switchover_takes_one_term_and_the_old_primary_is_a_standby_at_once(
     "at",
     ["pgha-node fence", "pgha-node promote", "pgha-node follow"],
 )
-@pytest.mark.parametrize("by", [signal.SIGKILL, *at_night(signal.SIGINT)])
+@pytest.mark.parametrize("by", [signal.SIGKILL, *in_soak(signal.SIGINT)])
 def test_agents_finish_or_undo_an_interrupted_switchover(
     cluster: ChaosCluster, at: str, by: signal.Signals
 ) -> None:

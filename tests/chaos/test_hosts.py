@@ -12,10 +12,10 @@ from tests.chaos import faults
 from tests.chaos.chaos_cluster import WRITES_RESUME_S, ChaosCluster, Scenario, docker_in_parallel
 from tests.chaos.faults import Fault, Process
 from tests.chaos.watch import until
-from tests.extent import NIGHTLY, at_night, first_line, one_scenario
+from tests.extent import SOAK, first_line, in_soak, one_scenario
 
 ORDERS = list(itertools.permutations(("primary", "standby", "witness")))
-RESTARTS = 50 if NIGHTLY else 2
+RESTARTS = 50 if SOAK else 2
 
 
 @first_line
@@ -84,7 +84,7 @@ def test_replaced_primary_that_resumes_without_its_agent_serves_no_stale_reads(
 
 
 @pytest.mark.parametrize("roles", one_scenario("standby", "witness"))
-@pytest.mark.parametrize("how", [faults.kill, *at_night(faults.pause)])
+@pytest.mark.parametrize("how", [faults.kill, *in_soak(faults.pause)])
 def test_writes_continue_if_a_follower_is_lost(
     cluster: ChaosCluster, roles: tuple[str, ...], how: faults.OfNode
 ) -> None:
@@ -100,7 +100,7 @@ def test_writes_continue_if_a_follower_is_lost(
 
 
 @first_line
-@pytest.mark.parametrize("order", [("witness", "standby"), *at_night(("standby", "witness"))])
+@pytest.mark.parametrize("order", [("witness", "standby"), *in_soak(("standby", "witness"))])
 def test_two_of_three_die_and_nothing_is_acknowledged_until_one_is_back(
     cluster: ChaosCluster, order: tuple[str, str]
 ) -> None:
@@ -183,7 +183,7 @@ def test_the_standby_takes_over_while_it_still_catches_up(cluster: ChaosCluster)
         docker_in_parallel([("start", cluster.container(s.primary))])
 
 
-@pytest.mark.parametrize("order", [ORDERS[-1], *at_night(*ORDERS[:-1])])
+@pytest.mark.parametrize("order", [ORDERS[-1], *in_soak(*ORDERS[:-1])])
 def test_writes_resume_after_all_hosts_die_and_restart_in_any_order(
     cluster: ChaosCluster, order: tuple[str, ...]
 ) -> None:
@@ -194,7 +194,7 @@ def test_writes_resume_after_all_hosts_die_and_restart_in_any_order(
         s.writes_go_on()
 
 
-@pytest.mark.parametrize("late", ["primary", *at_night("standby", "witness")])
+@pytest.mark.parametrize("late", ["primary", *in_soak("standby", "witness")])
 def test_writes_resume_after_all_hosts_die_and_only_two_restart(
     cluster: ChaosCluster, late: str
 ) -> None:
@@ -225,7 +225,7 @@ def test_flapping_standby_causes_no_failover(
 ) -> None:
     with cluster.scenario() as s:
         s.expect_no_failover()
-        for _ in range(20 if NIGHTLY else 4):
+        for _ in range(20 if SOAK else 4):
             with faults.pause(cluster, s.standby):
                 time.sleep(2.0)
             time.sleep(0.5)

@@ -10,7 +10,7 @@ from tests.chaos import faults, net
 from tests.chaos.chaos_cluster import ChaosCluster
 from tests.chaos.faults import all_of
 from tests.chaos.net import Direction
-from tests.extent import NIGHTLY, at_night, first_line, one_scenario
+from tests.extent import SOAK, first_line, in_soak, one_scenario
 
 ONE_WAY = (Direction.IN, Direction.OUT)
 
@@ -105,7 +105,7 @@ def test_primary_keeps_serving_when_its_standby_link_is_cut_in_one_direction(
             cluster.wait_until_healthy()
 
 
-@pytest.mark.parametrize("role", ["standby", *at_night("witness")])
+@pytest.mark.parametrize("role", ["standby", *in_soak("witness")])
 def test_primary_keeps_serving_when_a_followers_host_is_isolated(
     cluster: ChaosCluster, role: str
 ) -> None:
@@ -130,7 +130,7 @@ def test_flapping_standby_link_causes_no_failover(
 ) -> None:
     with cluster.scenario() as s:
         s.expect_no_failover()
-        for _ in range(20 if NIGHTLY else 4):
+        for _ in range(20 if SOAK else 4):
             with net.isolate(cluster, s.standby):
                 time.sleep(2.0)
             time.sleep(0.5)

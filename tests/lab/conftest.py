@@ -14,6 +14,19 @@ from tests.integration.real_cluster import ROOT
 from tests.lab.cluster import LabCluster, bare_hosts, engine_of, four_hosts
 from tests.lab.hosts import Hosts
 
+# The shared labs that are up, by the name of their fixture.
+_UP = dict[str, Lab]()
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _remove_labs_after_their_last_use(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Keep idle hosts from starving the next lab. tests/scheduling.py groups a lab's users."""
+    yield
+    items = request.session.items
+    last = max(at for at, item in enumerate(items) if item.path == request.path)
+    for name in _UP.keys() - {name for item in items[last + 1 :] for name in item.fixturenames}:
+        _UP.pop(name).down()
+
 
 @pytest.fixture(scope="session")
 def lab() -> Iterator[Lab]:
@@ -21,7 +34,7 @@ def lab() -> Iterator[Lab]:
 
     A test that injects faults must use `healed`.
     """
-    made = Lab(f"{PREFIX}-lab")
+    made = _UP["lab"] = Lab(f"{PREFIX}-lab")
     try:
         subprocess.run(("bin/lab", "up", "--name", made.name), cwd=ROOT, check=True)
         yield made
@@ -32,8 +45,8 @@ def lab() -> Iterator[Lab]:
 @pytest.fixture(scope="session")
 def four() -> Iterator[Lab]:
     """Yield a lab of four hosts that have the image, for clusters with clients."""
-    with four_hosts("four") as made:
-        yield made
+    with four_hosts("four") as _UP["four"]:
+        yield _UP["four"]
 
 
 @pytest.fixture

@@ -8,6 +8,7 @@ import pytest
 
 from lab import Lab
 from tests.client.engine import copy_image
+from tests.extent import soak
 from tests.integration.failover.four_nodes import healthy  # noqa: F401
 from tests.integration.failover.test_four_nodes import (  # noqa: F401
     test_a_commit_waits_for_two_of_the_three_followers,
@@ -21,6 +22,8 @@ from tests.integration.failover.test_four_nodes import (  # noqa: F401
 from tests.integration.image import IMAGE
 from tests.integration.real_cluster import RealCluster
 from tests.lab.cluster import LabCluster, engine_of, running
+
+pytestmark = soak
 
 
 @pytest.fixture(scope="module")

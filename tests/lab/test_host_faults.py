@@ -11,7 +11,7 @@ from lab import Lab
 from tests.chaos.chaos_cluster import HEALS_S
 from tests.chaos.faults import all_of
 from tests.chaos.watch import until
-from tests.extent import at_night
+from tests.extent import in_soak
 from tests.lab import host_faults
 from tests.lab.cluster import LabChaosCluster, running
 from tests.lab.host_faults import HostFault
@@ -23,7 +23,7 @@ def cluster(four: Lab, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab
         yield made
 
 
-HOST_OUTAGES = (host_faults.silence, *at_night(host_faults.kill, host_faults.isolate))
+HOST_OUTAGES = (host_faults.silence, *in_soak(host_faults.kill, host_faults.isolate))
 
 
 @pytest.mark.parametrize("how", HOST_OUTAGES, ids=lambda how: how.__name__)

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 import pytest
 
 from pgha.waiting import wait_until
-from tests.extent import at_night
+from tests.extent import in_soak
 from tests.integration.cli.manual import blocks
 from tests.integration.real_cluster import INVOKE, LIMIT_S, ROOT, environment
 from tests.lab.cluster import DefaultLabCluster
@@ -86,7 +86,7 @@ def status_advice(cluster: DefaultLabCluster) -> str:
     return next(ours, "")
 
 
-@pytest.mark.parametrize("fault", ["kill", *at_night("isolate", "silence")])
+@pytest.mark.parametrize("fault", ["kill", *in_soak("isolate", "silence")])
 def test_the_cluster_recovers_from_losing_the_primarys_host_without_losing_writes(
     cluster: DefaultLabCluster, fault: str
 ) -> None:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.extent import first_line
+from tests.extent import first_line, repetitions
 from tests.stories.drawing import SEEDS, Kind, Step, Story, generate_story
 from tests.stories.steps import play
 
@@ -24,7 +24,7 @@ def test_backups_stay_restorable_after_switchover_restore_and_total_loss(tmp_pat
 
 
 @pytest.mark.parametrize(
-    "story", [generate_story(seed) for seed in SEEDS], ids=lambda story: story.name
+    "story", repetitions(map(generate_story, SEEDS), 2), ids=lambda story: story.name
 )
 def test_backups_stay_restorable_throughout_a_random_scenario(story: Story, tmp_path: Path) -> None:
     play(story, tmp_path)

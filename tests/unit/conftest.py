@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 from hypothesis import settings
 
-from tests.extent import NIGHTLY
+from tests.extent import SOAK
 
 # Hypothesis has no deadline, because an example's duration reflects machine load, not correctness.
 # Regular runs use the same examples each time, so a failure is caused by a change. Nightly runs
 # search for new examples.
-settings.register_profile("pgha", deadline=None, derandomize=not NIGHTLY)
+settings.register_profile("pgha", deadline=None, derandomize=not SOAK)
 settings.load_profile("pgha")
 
 

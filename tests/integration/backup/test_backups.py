@@ -15,7 +15,7 @@ from pgha.node.backup.store import files_by_segment
 from pgha.protocol import paths
 from pgha.waiting import wait_until
 from tests.client.engine import docker
-from tests.extent import at_night
+from tests.extent import in_soak
 from tests.integration.containers import for_each_node
 from tests.integration.copies import copy_of
 from tests.integration.real_cluster import RealCluster
@@ -136,7 +136,7 @@ def test_last_commit_is_restored_even_if_only_the_witness_survives(
 
 
 @pytest.mark.parametrize(
-    ("named", "found"), [("point:before", {1}), *at_night(("xid:{xid}", {1, 2}), ("{lsn}", {1}))]
+    ("named", "found"), [("point:before", {1}), *in_soak(("xid:{xid}", {1, 2}), ("{lsn}", {1}))]
 )
 def test_restore_accepts_a_restore_point_a_transaction_id_or_an_lsn(
     cluster: RealCluster, copy: RealCluster, named: str, found: set[int]

@@ -19,7 +19,7 @@ from pgha.hosts.locking import lock_file_path
 from pgha.waiting import wait_until
 from tests.client.client import Written, docker
 from tests.client.engine import pause_container
-from tests.extent import NIGHTLY, at_night
+from tests.extent import SOAK, in_soak
 from tests.integration.forked import Done
 from tests.integration.real_cluster import RealCluster
 
@@ -60,7 +60,7 @@ def lock_is_free(cluster: RealCluster) -> bool:
 FAILOVER = ("pgha-node fence", "pgha-node promote", "pgha-node follow", "pgha-node steer")
 
 
-@pytest.mark.parametrize("step", FAILOVER if NIGHTLY else FAILOVER[:1])
+@pytest.mark.parametrize("step", FAILOVER if SOAK else FAILOVER[:1])
 def test_interrupted_switchover_finishes_when_rerun(cluster: RealCluster, step: str) -> None:
     with cluster.client.writing() as writing:
         interrupt_command(cluster, "failover", "--to", "node-1", at=step)
@@ -93,7 +93,7 @@ def rerun_switchover(cluster: RealCluster, old: str, *words: str) -> None:
         cluster.inv("recovery", "--node", old)
 
 
-@pytest.mark.parametrize("step", FAILOVER if NIGHTLY else FAILOVER[1:2])
+@pytest.mark.parametrize("step", FAILOVER if SOAK else FAILOVER[1:2])
 def test_interrupted_failback_finishes_when_rerun(cluster: RealCluster, step: str) -> None:
     cluster.inv("failover", "--to", "node-1")
     with cluster.client.writing() as writing:
@@ -105,7 +105,7 @@ def test_interrupted_failback_finishes_when_rerun(cluster: RealCluster, step: st
 
 @pytest.mark.parametrize(
     "step",
-    ["pgha-node promote", *at_night("pgha-node vote", "pgha-node fetch", *FAILOVER[2:])],
+    ["pgha-node promote", *in_soak("pgha-node vote", "pgha-node fetch", *FAILOVER[2:])],
 )
 def test_interrupted_failover_from_a_dead_primary_finishes_when_rerun(
     cluster: RealCluster, step: str
@@ -128,7 +128,7 @@ def test_interrupted_failover_from_a_dead_primary_finishes_when_rerun(
     "step",
     [
         "pgha-node rewind upstream=node-1 'by=",
-        *at_night(
+        *in_soak(
             "container start",
             "pgha-node rewind upstream=node-1 check=true",
             "pgha-node follow",
@@ -150,7 +150,7 @@ def test_interrupted_recovery_by_rewind_finishes_when_rerun(
 
 
 @pytest.mark.parametrize(
-    "step", ["pgha-node copy", *at_night("pgha-node follow", "pgha-node steer")]
+    "step", ["pgha-node copy", *in_soak("pgha-node follow", "pgha-node steer")]
 )
 def test_interrupted_recovery_by_a_new_copy_finishes_when_rerun(
     cluster: RealCluster, step: str
@@ -164,7 +164,7 @@ def test_interrupted_recovery_by_a_new_copy_finishes_when_rerun(
 
 @pytest.mark.parametrize(
     "step",
-    ["pgha-node halt services=all", *at_night("pgha-node halt services=doors", "container stop")],
+    ["pgha-node halt services=all", *in_soak("pgha-node halt services=doors", "container stop")],
 )
 def test_interrupted_stop_finishes_when_rerun(cluster: RealCluster, step: str) -> None:
     with cluster.client.writing() as writing:
@@ -178,7 +178,7 @@ def test_interrupted_stop_finishes_when_rerun(cluster: RealCluster, step: str) -
 
 @pytest.mark.parametrize(
     "step",
-    ["pgha-node serve", *at_night("container start", "pgha-node follow", "pgha-node steer")],
+    ["pgha-node serve", *in_soak("container start", "pgha-node follow", "pgha-node steer")],
 )
 def test_interrupted_start_finishes_when_rerun(cluster: RealCluster, step: str) -> None:
     with cluster.client.writing() as writing:
@@ -189,7 +189,7 @@ def test_interrupted_start_finishes_when_rerun(cluster: RealCluster, step: str) 
     assert_healthy_without_loss(cluster, writing.written)
 
 
-@pytest.mark.parametrize("step", ["container create", *at_night("container rm")])
+@pytest.mark.parametrize("step", ["container create", *in_soak("container rm")])
 def test_start_interrupted_after_recreating_networks_finishes_when_rerun(
     cluster: RealCluster, step: str
 ) -> None:
@@ -223,7 +223,7 @@ INIT = (
 def test_repeatedly_interrupted_init_finishes_when_rerun(tmp_path: Path) -> None:
     cluster = RealCluster("cut-init", tmp_path)
     try:
-        for step in INIT if NIGHTLY else INIT[1::4]:
+        for step in INIT if SOAK else INIT[1::4]:
             interrupt_command(cluster, "init", at=step)
         # `init` may have been finishing when the signal came. It then refuses, because the cluster
         # exists.
@@ -235,7 +235,7 @@ def test_repeatedly_interrupted_init_finishes_when_rerun(tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize(
-    "step", ["pgha-node copy", *at_night("pgha-node prepare", "pgha-node complete")]
+    "step", ["pgha-node copy", *in_soak("pgha-node prepare", "pgha-node complete")]
 )
 def test_interrupted_init_finishes_without_force(tmp_path: Path, step: str) -> None:
     cluster = RealCluster("cut-once", tmp_path)

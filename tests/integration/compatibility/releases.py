@@ -6,6 +6,10 @@ import re
 import subprocess
 from pathlib import Path
 
+from pgha.images.inputs import image_name
+from tests.client.engine import docker
+from tests.extent import SOAK
+from tests.integration.image import IMAGE, VERSION
 from tests.integration.real_cluster import INVOKE, LIMIT_S, ROOT, RealCluster, environment
 
 
@@ -37,3 +41,22 @@ def run_inv_in_checkout(checkout: Path, cluster: RealCluster, *words: str) -> No
         timeout=LIMIT_S,
     )
     assert done.returncode == 0, done
+
+
+def build_release(commit: str, checkout: Path, cluster: RealCluster) -> None:
+    """Give the cluster the image of a release, which is built only once on a machine."""
+    kept, own = f"pgha-test-release:{commit}-{VERSION}", image_name(cluster.settings)
+    if docker("image", "ls", "-q", kept).strip():
+        docker("tag", kept, own)
+    run_inv_in_checkout(checkout, cluster, "build")
+    docker("tag", own, kept)
+
+
+def build_current(cluster: RealCluster) -> None:
+    """Give the cluster today's image in place of a release's.
+
+    That has no compiled proxies to reuse, and compiling them takes minutes. The soak run does so.
+    """
+    if not SOAK:
+        docker("tag", IMAGE, image_name(cluster.settings))
+    cluster.inv("build")

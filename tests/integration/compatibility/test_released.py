@@ -11,9 +11,15 @@ import pytest
 
 from pgha.images.inputs import image_name
 from tests.client.engine import docker
-from tests.extent import ALL, first_line
-from tests.integration.compatibility.releases import check_out, released_env, run_inv_in_checkout
-from tests.integration.image import IMAGE, PREFIX
+from tests.extent import first_line
+from tests.integration.compatibility.releases import (
+    build_current,
+    build_release,
+    check_out,
+    released_env,
+    run_inv_in_checkout,
+)
+from tests.integration.image import PREFIX
 from tests.integration.real_cluster import LIMIT_S, ROOT, RealCluster, environment
 
 FIRST = """
@@ -95,13 +101,15 @@ def checkout(release: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture(scope="module")
-def cluster(checkout: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealCluster]:
+def cluster(
+    release: str, checkout: Path, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[RealCluster]:
     """Create a cluster with the release's own `build` and `init`."""
     image = f"{PREFIX}-released/image"
     made = RealCluster("released", tmp_path_factory.mktemp("old"), DOCKER_HUB_IMAGE_NAME=image)
     try:
-        for command in ("build", "init"):
-            run_inv_in_checkout(checkout, made, command)
+        build_release(release, checkout, made)
+        run_inv_in_checkout(checkout, made, "init")
         made.client.start()
         yield made
     finally:
@@ -137,10 +145,7 @@ def test_current_commands_work_on_an_old_releases_cluster_and_apply_upgrades_it(
         cluster.inv("user.create", "app", "--password-file", "-", stdin="an application's")
         cluster.inv("failover")
         cluster.inv("failback")
-        if not ALL:
-            # A release's image has no compiled proxies to reuse, and compiling them takes minutes.
-            docker("tag", IMAGE, image_name(cluster.settings))
-        cluster.inv("build")
+        build_current(cluster)
         cluster.inv("apply")
     assert writing.written is not None
     assert cluster.client.lost(writing.written) == []

@@ -11,7 +11,12 @@ import pytest
 from pgha.images.inputs import image_name
 from pgha.waiting import wait_until
 from tests.client.engine import docker
-from tests.integration.compatibility.releases import check_out, run_inv_in_checkout
+from tests.integration.compatibility.releases import (
+    build_current,
+    build_release,
+    check_out,
+    run_inv_in_checkout,
+)
 from tests.integration.image import PREFIX
 from tests.stories.recorded_cluster import RecordedCluster, primary_of
 
@@ -35,7 +40,7 @@ def released(checkout: Path, tmp_path: Path) -> Iterator[RecordedCluster]:
     made = RecordedCluster("released-backups", tmp_path, DOCKER_HUB_IMAGE_NAME=image)
     cluster, since = made.cluster, time.time()
     try:
-        run_inv_in_checkout(checkout, cluster, "build")
+        build_release(RELEASED, checkout, cluster)
         run_inv_in_checkout(checkout, cluster, "init")
         made.begin_empty(since)
         made.write()
@@ -49,7 +54,7 @@ def released(checkout: Path, tmp_path: Path) -> Iterator[RecordedCluster]:
         made.write()
         made.write()
         made.ship()
-        made.inv("build")
+        build_current(cluster)
         yield made
     finally:
         cluster.tear_down()

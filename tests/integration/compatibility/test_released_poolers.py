@@ -8,7 +8,12 @@ import pytest
 
 from pgha.images.inputs import image_name
 from tests.client.engine import docker
-from tests.integration.compatibility.releases import check_out, run_inv_in_checkout
+from tests.integration.compatibility.releases import (
+    build_current,
+    build_release,
+    check_out,
+    run_inv_in_checkout,
+)
 from tests.integration.image import PREFIX
 from tests.integration.pgbouncer.pooler_logins import (
     NODES,
@@ -29,8 +34,8 @@ def cluster(tmp_path, tmp_path_factory):
     image = f"{PREFIX}-released-poolers/image"
     made = RealCluster("old-poolers", tmp_path, DOCKER_HUB_IMAGE_NAME=image, POOLER_PORT="6432")
     try:
-        for command in ("build", "init"):
-            run_inv_in_checkout(checkout, made, command)
+        build_release(RELEASED, checkout, made)
+        run_inv_in_checkout(checkout, made, "init")
         made.client.start()
         yield made
     finally:
@@ -54,7 +59,7 @@ def test_build_and_apply_update_an_old_clusters_poolers_without_losing_writes(cl
     new_role(cluster, "earlier")
     uri = f"host={','.join(poolers)} port=6432 user=postgres dbname=postgres connect_timeout=2"
     with cluster.client.writing(uri=uri) as writing:
-        cluster.inv("build")
+        build_current(cluster)
         cluster.interrupt_with_signal("apply", "--yes", at="pause_clients", by=signal.SIGKILL)
         cluster.wait_for_verdict("healthy")
         cluster.inv("failback")  # In case the switchover had begun.

@@ -15,7 +15,7 @@ from pgha.images.inputs import image_name
 from pgha.operations.execute import Listener
 from pgha.waiting import wait_until
 from tests.client.client import docker
-from tests.extent import at_night, first_line
+from tests.extent import first_line, in_soak
 from tests.integration.configuration.applying import problem_codes, writing_without_loss
 from tests.integration.image import PREFIX
 from tests.integration.real_cluster import RealCluster
@@ -126,7 +126,7 @@ def test_apply_changes_the_cluster_passwords_without_printing_them(cluster) -> N
 
 
 # tests/chaos/test_changes.py kills `apply` at a container's start for every kind of change.
-KILL_POINTS = ("rename", "network connect", *at_night("container create", "container start"))
+KILL_POINTS = ("rename", "network connect", *in_soak("container create", "container start"))
 
 
 @pytest.mark.parametrize("at", KILL_POINTS)

@@ -12,7 +12,7 @@ import pytest
 from pgha.errors import Usage
 from pgha.protocol import paths
 from tests.client.client import docker
-from tests.extent import NIGHTLY
+from tests.extent import SOAK
 from tests.integration.configuration.applying import problem_codes, writing_without_loss
 from tests.integration.configuration.changes import use_application_role
 from tests.integration.follower import NeedsAPerson
@@ -133,7 +133,7 @@ def random_edit(seed: int, now: dict[str, str]) -> dict[str, str]:
     return {name: dice.choice([v for v in VALUES[name] if v != now[name]]) for name in names}
 
 
-@pytest.mark.parametrize("seed", range(60 if NIGHTLY else 20))
+@pytest.mark.parametrize("seed", range(60 if SOAK else 4))
 def test_edit_of_several_variables_is_applied_or_refused_as_a_whole(cluster, seed) -> None:
     edit = random_edit(seed, cluster.values)
     values, before = cluster.values | edit, cluster.fingerprint()

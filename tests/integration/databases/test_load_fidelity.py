@@ -60,7 +60,7 @@ def create_database(db, name, text=""):
     db.sql(f"CREATE DATABASE {name} OWNER app; \\c {name}\nSET ROLE app; {text}")
 
 
-@pytest.mark.parametrize("seed", range(extent(1, 24, 200)))
+@pytest.mark.parametrize("seed", range(extent(1, 4, 200)))
 def test_db_load_gives_the_same_result_as_psql_and_pg_restore(db, tmp_path, seed):
     draw, server = random.Random(seed), db.server
     source, stock, ours = (f"{name}{seed}" for name in ("source", "stock", "ours"))
@@ -91,7 +91,7 @@ def test_db_load_gives_the_same_result_as_psql_and_pg_restore(db, tmp_path, seed
     assert fingerprint(server, ours) == expected, (kind, flags, notes)
 
 
-@pytest.mark.parametrize("seed", range(1000, 1000 + extent(1, 3, 30)))
+@pytest.mark.parametrize("seed", range(1000, 1000 + extent(1, 1, 30)))
 def test_a_database_gets_its_own_dump_back_unchanged(db, seed):
     db.server.create(name := f"own{seed}", seed)
     db.api.user_create(f"reader{seed}", "secret", reads=[name])

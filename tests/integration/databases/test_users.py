@@ -18,7 +18,7 @@ import pytest
 
 from pgha.waiting import wait_until
 from tests.client.client import docker
-from tests.extent import at_night, completes, first_line
+from tests.extent import completes, first_line, in_soak
 from tests.integration.logins import client_endpoints, endpoints_admitting
 from tests.integration.real_cluster import INVOKE, LIMIT_S, ROOT, RealCluster, environment
 
@@ -117,7 +117,7 @@ NAMES = (
     "x'; DROP TABLE precious; --",
     '"$(touch /tmp/pwned)\\',
     "n" * 63,
-    *at_night(
+    *in_soak(
         "o'brien",
         'quo"te',
         "back\\slash",
@@ -159,7 +159,7 @@ PASSWORDS = (
     "'; DROP TABLE precious; --",
     '"$(touch /tmp/pwned)`id`\\',
     "md5" + "0" * 32,
-    *at_night(
+    *in_soak(
         "p" * 79,
         "-leading-dash",
         "p",

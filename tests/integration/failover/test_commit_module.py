@@ -124,7 +124,7 @@ def test_a_cancel_during_a_deferred_trigger_still_rolls_back():
 
 def test_seeded_sequences_end_as_without_the_module_and_report_no_success_before_the_quorum():
     script = Path(commit_sequences.__file__).read_text()
-    words = ("python3", "-", str(COMMIT_MODULE), "1", str(extent(20, 200, 2000)))
+    words = ("python3", "-", str(COMMIT_MODULE), "1", str(extent(20, 40, 2000)))
     found = json.loads(docker("exec", "-i", NAME, *words, stdin=script, timeout_s=3600))
     assert found["violations"] == []
     assert found["reached"].keys() >= {"SyncRep", "PgSleep", "object"}

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from pgha.waiting import wait_until
-from tests.extent import at_night
+from tests.extent import in_soak
 from tests.integration.failover.four_nodes import DATA, WITNESS, wait_until_all_follow
 from tests.integration.logins import client_endpoints, endpoints_admitting
 from tests.integration.real_cluster import VERDICT_WAIT_S, RealCluster
@@ -135,7 +135,7 @@ def test_failover_with_two_of_four_nodes_down_starts_one_of_them_to_get_its_vote
 
 
 @pytest.mark.parametrize(
-    "settings", [{"STANDBY_2_NODE": ""}, *at_night({"STANDBY_3_NODE": "node-4"})], ids=" ".join
+    "settings", [{"STANDBY_2_NODE": ""}, *in_soak({"STANDBY_3_NODE": "node-4"})], ids=" ".join
 )
 def test_commands_are_refused_if_the_env_file_lists_other_nodes_than_the_cluster(
     healthy: RealCluster, settings: dict[str, str]

@@ -18,7 +18,7 @@ from pgha.errors import Unreachable
 from pgha.protocol import paths
 from pgha.waiting import wait_until
 from tests.client.client import docker
-from tests.extent import at_night
+from tests.extent import in_soak
 from tests.integration.real_cluster import NO_AUTOMATION, VERDICT_WAIT_S, RealCluster
 
 MAX_ATTEMPTS = 20  # Attempts at getting a standby's WAL to end inside a record.
@@ -93,7 +93,7 @@ def replay_has_stopped(cluster: RealCluster, ends: str) -> bool:
     return True
 
 
-@pytest.mark.parametrize("full", [False, *at_night(True)])
+@pytest.mark.parametrize("full", [False, *in_soak(True)])
 def test_failover_to_a_named_node_bypasses_a_last_primary_that_cannot_start(
     tmp_path: Path, full: bool
 ) -> None:

@@ -14,7 +14,7 @@ import pytest
 from pgha.settings.topology import Node
 from pgha.waiting import wait_until
 from tests.client.client import docker
-from tests.extent import at_night
+from tests.extent import in_soak
 from tests.integration.real_cluster import RealCluster
 
 USER, PASSWORD = "app", "its password"
@@ -61,7 +61,7 @@ def assert_fully_restored(cluster: RealCluster, name: str) -> None:
     assert said.count("The configuration files match the env file.") == 3, said
 
 
-@pytest.mark.parametrize("role", ["primary", *at_night("standby", "witness")])
+@pytest.mark.parametrize("role", ["primary", *in_soak("standby", "witness")])
 def test_node_with_lost_directories_is_reported_and_rebuilt(
     cluster: RealCluster, role: str
 ) -> None:
@@ -112,7 +112,7 @@ def test_node_that_lost_only_its_data_volume_is_rebuilt(cluster: RealCluster) ->
 
 
 @pytest.mark.parametrize(
-    "step", ["pgha-node copy", *at_night("pgha-node prepare", "container start")]
+    "step", ["pgha-node copy", *in_soak("pgha-node prepare", "container start")]
 )
 def test_interrupted_rebuild_is_finished_by_the_same_command(
     cluster: RealCluster, step: str

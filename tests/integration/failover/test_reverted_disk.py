@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.client.client import docker
-from tests.extent import at_night
+from tests.extent import in_soak
 from tests.integration.containers import Nodes
 from tests.integration.queries import healthy_primary, sql
 from tests.integration.real_cluster import RealCluster
@@ -32,7 +32,7 @@ def volumes(real: RealCluster, name: str) -> tuple[str, ...]:
     return tuple(real.client.topology.node(name).volumes.all())
 
 
-@pytest.mark.parametrize("taken", ["while it runs", *at_night("at rest")])
+@pytest.mark.parametrize("taken", ["while it runs", *in_soak("at rest")])
 def test_start_refuses_a_primary_whose_disk_was_reverted_and_failover_keeps_all_rows(
     real: RealCluster, taken: str
 ) -> None:

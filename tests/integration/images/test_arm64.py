@@ -12,12 +12,16 @@ from pathlib import Path
 import pytest
 
 from tests.client.engine import docker
+from tests.extent import soak
 from tests.integration.image import PREFIX
 from tests.integration.images import arm64
 from tests.integration.queries import query_cluster
 from tests.integration.real_cluster import ONE_NODE, ROOT, RealCluster
 
-pytestmark = pytest.mark.skipif(not arm64.IS_EMULATED, reason="needs qemu-aarch64 in binfmt_misc")
+pytestmark = [
+    soak,
+    pytest.mark.skipif(not arm64.IS_EMULATED, reason="needs qemu-aarch64 in binfmt_misc"),
+]
 WORDS = """CREATE EXTENSION pg_trgm;
 CREATE TABLE words AS SELECT translate(md5(n::text), 'abcdef', 'äöüжяé') AS w
  FROM generate_series(1, 3000) n;

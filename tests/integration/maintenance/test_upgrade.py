@@ -8,6 +8,7 @@ import pytest
 
 from pgha.waiting import wait_until
 from tests.client.client import docker
+from tests.extent import soak
 from tests.integration.maintenance.upgrades import (
     FAST,
     FIVE,
@@ -77,8 +78,15 @@ def subscriber(cluster):
     docker("exec", client.name, "pkill", "pg_recvlogical")
 
 
-@pytest.mark.parametrize("way", ["links", "dump"])
-@pytest.mark.parametrize("nodes", [THREE, FIVE], ids=["three", "five"])
+@pytest.mark.parametrize(
+    ("nodes", "way"),
+    [
+        pytest.param(THREE, "links", id="three-links"),
+        pytest.param(FIVE, "dump", id="five-dump"),
+        pytest.param(THREE, "dump", id="three-dump", marks=soak),
+        pytest.param(FIVE, "links", id="five-links", marks=soak),
+    ],
+)
 def test_upgrade_from_17_to_18_loses_no_write_of_a_running_client(tmp_path, nodes, way):
     (tmp_path / "repository").mkdir()
     more = {"BACKUP_REPO": str(tmp_path / "repository"), "TLS": "required" if nodes else "on"}

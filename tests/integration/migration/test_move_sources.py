@@ -166,7 +166,7 @@ def dumped(container, *login):
     return sorted(e for e in lines if e and not own.match(e) and "carts_state_check" not in e)
 
 
-@pytest.mark.parametrize("seed", range(extent(2, 3, 20)))
+@pytest.mark.parametrize("seed", range(extent(2, 2, 20)))
 def test_after_random_changes_pg_dumpall_shows_the_same_server(cluster, server, seed):
     draw, move = random.Random(seed), Move(cluster, server, "shop")
     server.sql("CREATE DATABASE shop")

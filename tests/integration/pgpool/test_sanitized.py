@@ -8,6 +8,7 @@ from contextlib import contextmanager
 import pytest
 
 from tests.client.engine import docker
+from tests.extent import soak
 from tests.integration.c_images import built_image
 from tests.integration.image import PREFIX, VERSION
 from tests.integration.pgpool.standby_replay import wait_for_standby
@@ -15,6 +16,7 @@ from tests.integration.pgpool.test_pgpool_logins import *  # noqa: F403
 from tests.integration.pgpool.test_pgpool_sessions import *  # noqa: F403
 from tests.integration.real_cluster import RealCluster
 
+pytestmark = soak
 NAME = f"{PREFIX}-sanitized"
 
 

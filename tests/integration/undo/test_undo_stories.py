@@ -11,13 +11,13 @@ BATCH, LOOPS = 30, 8
 
 
 @first_line
-@pytest.mark.parametrize("first", range(0, extent(30, 210, 990), BATCH))
+@pytest.mark.parametrize("first", range(0, extent(30, 60, 990), BATCH))
 def test_undo_of_a_random_transaction_is_exact_or_refused(first):
     said = run_module_in_image("tests.undo.single", first, first + BATCH - 1)
     assert [said.count(f" {end}\n") for end in ("exact", "conflict", "refused")] == [23, 2, 5]
 
 
-@pytest.mark.parametrize("first", range(0, extent(8, 64, 400), LOOPS))
+@pytest.mark.parametrize("first", range(0, extent(8, 16, 400), LOOPS))
 def test_many_transactions_between_other_writers_are_undone_exactly(first):
     assert (
         run_module_in_image("tests.undo.loops", first, first + LOOPS - 1).count(" exact") == LOOPS

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.extent import at_night
+from tests.extent import in_soak
 from tests.integration.containers import Nodes, eventually
 from tests.integration.verbs.verb_nodes import supersede_a
 
@@ -42,7 +42,7 @@ def switch_over_to_b(nodes: Nodes) -> None:
 
 
 @pytest.mark.parametrize(
-    "text", [f"{RESTORED} {DROPPED}", HARDENED + READ_ONLY, *at_night(EXPIRED, SERIAL, HURRIED)]
+    "text", [f"{RESTORED} {DROPPED}", HARDENED + READ_ONLY, *in_soak(EXPIRED, SERIAL, HURRIED)]
 )
 def test_switchover_works_despite_user_changes_to_roles_and_databases(
     cluster: Nodes, text: str

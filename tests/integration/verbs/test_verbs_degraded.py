@@ -15,7 +15,7 @@ from collections.abc import Iterator
 import pytest
 
 from pgha.commands.lsn import format_lsn, parse_lsn
-from tests.extent import at_night
+from tests.extent import in_soak
 from tests.integration.containers import Nodes, eventually, run
 from tests.integration.verbs.verb_nodes import (
     disconnect,
@@ -344,7 +344,7 @@ def test_partitioned_primary_stops_even_if_its_state_file_is_unwritable(attended
     attended.sh("a", f"chmod 700 $(dirname {STATE})", user="root")
 
 
-@pytest.mark.parametrize("how", [f"rm {STATE}", *at_night(f"echo nonsense > {STATE}")])
+@pytest.mark.parametrize("how", [f"rm {STATE}", *in_soak(f"echo nonsense > {STATE}")])
 def test_primary_stops_if_its_state_file_is_missing_or_corrupt(attended: Nodes, how: str) -> None:
     attended.sh("a", how)
     eventually(lambda: postgres_is_stopped(attended, "a"))

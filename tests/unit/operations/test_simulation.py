@@ -1,7 +1,7 @@
 """Simulates each operation on a model of the nodes, interrupted at any point and run again.
 
 The model checks the rules throughout: one writer, no acknowledged write lost, and nothing deleted.
-`bin/test --all` tries ten times as many histories, `--nightly` two hundred times.
+`bin/test --all` tries ten times as many histories, `--soak` two hundred times.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 The tests cover random fault schedules, exhaustive small cases, and the expected outcome of single
 faults (DESIGN, "Rules that are never broken").
 
-`bin/test --all` runs five times as many schedules, `--nightly` a hundred thousand. To repeat one
+`bin/test --all` runs five times as many schedules, `--soak` a hundred thousand. To repeat one
 with its trace: `python -m tests.unit.node.election.model --seed N --schedules 1`.
 """
 
@@ -19,7 +19,7 @@ from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
 
-from tests.extent import NIGHTLY, extent
+from tests.extent import SOAK, extent
 from tests.unit.node.election.model import exhaustive, scenes
 from tests.unit.node.election.model.cluster import SHAPES, Cluster, Shape
 from tests.unit.node.election.model.schedules import (
@@ -55,7 +55,7 @@ def test_invariants_hold_after_a_crash_at_any_step_of_any_verb() -> None:
     wide = exhaustive.single_crash_cases(
         FAULT_TOLERANT_SHAPES, (0.1, 0.5, 3.0), (None, "n0", "n1", "n2")
     )
-    cases = wide if NIGHTLY else exhaustive.single_crash_cases((WITNESS,), (0.5,), (None,))
+    cases = wide if SOAK else exhaustive.single_crash_cases((WITNESS,), (0.5,), (None,))
     assert exhaustive.first_failure(islice(cases, 0, None, extent(7, 1, 1)), JOBS) is None
 
 

@@ -1,0 +1,1 @@
+"""What `bin/test` needs for long runs: which tests a change concerns, results and durations."""

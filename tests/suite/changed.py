@@ -1,0 +1,101 @@
+"""Prints the test files for the uncommitted or unmerged change, and how long they will take."""
+
+import ast
+import re
+import subprocess
+import sys
+from collections.abc import Iterable
+from pathlib import Path
+
+from tests.suite import durations
+from tests.suite.sources import FEATURES, FOLDERS, SIMULATIONS, TREES
+
+ROOT = Path(__file__).parents[2]
+
+
+def git(*words: str, root: Path = ROOT) -> str:
+    return subprocess.run(
+        ("git", *words), cwd=root, capture_output=True, text=True, check=True
+    ).stdout
+
+
+def changed_files(base: str = "", root: Path = ROOT) -> set[str]:
+    """Return the files that differ from `base`; by default, from the start of this branch."""
+    refs = git("for-each-ref", "--format=%(refname:short)", root=root).split()
+    base = base or next((each for each in ("origin/main", "main") if each in refs), "HEAD")
+    differing = git("diff", "-z", "--name-only", "--no-renames", "--merge-base", base, root=root)
+    new = git("ls-files", "-z", "--others", "--exclude-standard", root=root)
+    return set(filter(None, (differing + new).split("\0")))
+
+
+def expand(patterns: str) -> set[str]:
+    """Return the test files that the patterns name. Raises LookupError for one that names none."""
+    found = set[str]()
+    for pattern in patterns.split():
+        places = ROOT.glob("tests/" + re.sub("^i/", "integration/", pattern))
+        files = [f for at in places for f in (at.rglob("test_*.py") if at.is_dir() else [at])]
+        if not files:
+            raise LookupError(f"tests/suite/sources.py: no test matches {pattern}")
+        found.update(file.relative_to(ROOT).as_posix() for file in files)
+    return found
+
+
+def patterns_for(source: str) -> str:
+    """Return the patterns for a file outside tests/. Raises KeyError if its folder has no entry."""
+    for folder, patterns in TREES.items():
+        if source.startswith(f"{folder}/"):
+            return patterns
+    if source.endswith(".md"):
+        return TREES["docs"]
+    is_product = source.startswith(("pgha/", "templates/"))
+    named = (tests for words, tests in FEATURES.items() if is_product and re.search(words, source))
+    return " ".join((FOLDERS[Path(source).parent.as_posix()], *named))
+
+
+def users_of(helpers: set[str]) -> set[str]:
+    """Return the test files that are among these files of tests/, or depend on one of them."""
+    files = {f.relative_to(ROOT).as_posix(): f for f in ROOT.glob("tests/**/*.py")}
+    imports = {name: set(_imported_files(file)) for name, file in files.items()}
+    found = set(helpers)
+    while more := {name for name in files.keys() - found if imports[name] & found}:
+        found |= more
+    # A conftest.py applies to its folder, and so does a file that is read rather than imported.
+    unimported = (f for f in helpers if not any(f in each for each in imports.values()))
+    for file in (*(f for f in found if f.endswith("/conftest.py")), *unimported):
+        if not Path(file).name.startswith("test_") and not file.startswith("tests/suite/"):
+            folder = next(at for at in Path(file).parents if any((ROOT / at).glob("**/test_*.py")))
+            found |= {name for name in files if Path(name).is_relative_to(folder)}
+    return {name for name in found & files.keys() if Path(name).name.startswith("test_")}
+
+
+def _imported_files(file: Path) -> Iterable[str]:
+    for node in ast.parse(file.read_text()).body:
+        if isinstance(node, ast.ImportFrom) and (node.module or "").startswith("tests"):
+            module = node.module.replace(".", "/")
+            yield from (f"{module}.py", *(f"{module}/{each.name}.py" for each in node.names))
+
+
+def select(changed: set[str]) -> set[str]:
+    """Return the test files for these changed files: the quick unit tests, and those mapped."""
+    helpers = {file for file in changed if file.startswith("tests/")}
+    # The folder of a deleted file may be gone from the map.
+    sources = (f for f in changed - helpers if (ROOT / f).parent.exists())
+    mapped = expand(" ".join(map(patterns_for, sources))) | (helpers and users_of(helpers))
+    return changed and mapped | (expand("unit") - expand(SIMULATIONS))
+
+
+def main(workers: str, base: str = "") -> None:
+    try:
+        changed = changed_files(base)
+        files = select(changed)
+    except subprocess.CalledProcessError as error:
+        sys.exit(error.stderr.strip())
+    except KeyError as error:
+        sys.exit(f"Add the folder {error} to tests/suite/sources.py.")
+    estimate = durations.estimate(files, int(workers), durations.recorded())
+    print(f"Changed files: {len(changed)}. {estimate}", file=sys.stderr)
+    print(*sorted(files), sep="\n")
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

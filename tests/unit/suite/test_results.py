@@ -1,0 +1,65 @@
+"""A long run repeats only what has not passed on the same code."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+from tests.suite import results
+from tests.suite.changed import ROOT
+
+CONFTEST = """from pathlib import Path
+from tests.suite.results import Results
+def pytest_configure(config):
+    config.pluginmanager.register(Results(config, config.rootpath / "build/results"))
+"""
+TESTS = """import os, pytest
+def ran(name):
+    with open("build/ran", "a") as file: file.write(name + " ")
+def test_good(): ran("good")
+def test_bad():
+    ran("bad")
+    assert os.path.exists("build/mended"), "it broke"
+def test_skipped(): pytest.skip("needs MinIO")
+"""
+
+
+@pytest.fixture
+def project(tmp_path):
+    (tmp_path / "tests/unit").mkdir(parents=True)
+    (tmp_path / "tests/unit/test_a.py").write_text(TESTS)
+    (tmp_path / "conftest.py").write_text(CONFTEST)
+    (tmp_path / ".gitignore").write_text("build\n__pycache__\n.*_cache\n.hypothesis\n")
+    commit = "git init -q; git add -A; git -c user.name=a -c user.email=a@b commit -qm m"
+    subprocess.run(("sh", "-ec", f"mkdir build; {commit}"), cwd=tmp_path, check=True)
+    return tmp_path
+
+
+def run(project, workers):
+    """Return pytest's exit code, and the tests that ran."""
+    (ran := project / "build/ran").write_text("")
+    words = (sys.executable, "-P", "-m", "pytest", "-q", f"--numprocesses={workers}", "tests")
+    env = {**os.environ, "PYTHONPATH": str(ROOT)}
+    done = subprocess.run(words, cwd=project, env=env, capture_output=True, text=True)
+    return done.returncode, sorted(ran.read_text().split())
+
+
+@pytest.mark.parametrize("workers", [0, 1])
+def test_a_second_run_repeats_only_the_failure_until_the_code_changes(project, workers):
+    assert run(project, workers) == (1, ["bad", "good"])
+    found = results.read(project / "build/results", results.code_under_test(project))
+    *_, skipped, failed = results.summary(list(found.values()))
+    assert skipped == "Skipped: tests/unit/test_a.py::test_skipped: needs MinIO"
+    assert failed == "Failed: tests/unit/test_a.py::test_bad: AssertionError: it broke"
+    (project / "build/mended").touch()
+    with (project / "build/results").open("a") as file:
+        file.write('\n{"code": "a run that was kil')
+    assert [run(project, workers), run(project, workers)] == [(0, ["bad"]), (0, [])]
+    (project / "new.py").touch()
+    assert run(project, workers) == (0, ["bad", "good"])
+
+
+def test_tests_that_share_a_cluster_are_repeated_together():
+    tests = [f"tests/{part}/a.py::{n}" for part in ("lab", "unit") for n in "12"]
+    assert results.still_to_run(tests, {tests[0], tests[2]}) == {tests[0], tests[1], tests[3]}
