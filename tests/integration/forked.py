@@ -21,6 +21,12 @@ from typing import Any
 
 from tests.extent import record_command
 
+# A command imports its procedure only when it runs, which costs up to half a second.
+_ROOT = Path(__file__).parents[2]
+_PROCEDURES = [
+    ".".join(file.relative_to(_ROOT).with_suffix("").parts)
+    for file in _ROOT.glob("pgha/cluster/procedures/*/[a-z]*.py")
+]
 _SERVER = multiprocessing.get_context("forkserver")
 _SERVER.set_forkserver_preload(
     [
@@ -29,6 +35,9 @@ _SERVER.set_forkserver_preload(
         "pgha.tasks",
         "pgha.tasks.program",
         "pgha.hosts.ssh.connect",
+        "rich.progress",
+        "rich.table",
+        *_PROCEDURES,
         __name__,
     ]
 )

@@ -32,6 +32,8 @@ ROOT = Path(__file__).parents[2]
 LIMIT_S = 900.0
 VERDICT_WAIT_S = 300.0
 SLOW_NODE_RETRY_S = 30.0
+# Each status costs every node a query, and so slows the recovery that is being waited for.
+STATUS_PAUSE_S = 0.5
 LAST_LINES = "150"
 # Longer than wal_sender_timeout (5 s), which is the slowest detector of a hanging node.
 QUIET_S = 8.0
@@ -196,6 +198,7 @@ class RealCluster:
             document = self.look()
             if patience.passed or not any(map(_may_be_caused_by_load, document["problems"])):
                 return document
+            time.sleep(STATUS_PAUSE_S)
 
     def look(self) -> dict[str, Any]:
         """Return the document of `status --json` once, whatever the verdict.
@@ -307,7 +310,7 @@ class RealCluster:
 
         what = f"{self.name} is {' or '.join(verdicts)}"
         try:
-            return wait_until(judged, timeout_s=within_s, what=what)
+            return wait_until(judged, timeout_s=within_s, what=what, pause_s=STATUS_PAUSE_S)
         except Failed as error:
             raise AssertionError(f"{error.message} {error.details}") from None
 
