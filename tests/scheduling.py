@@ -23,6 +23,7 @@ _STANDALONE_FILES = (
     *("test_packaging", "test_relay", "test_remote", "test_remote_containers"),
     *("test_fabfiles", "test_applications", "test_docker29", "test_ssh_servers"),
     *("test_commit_module", "test_compiled", "test_updates", "test_released"),
+    *("test_local_proxy", "test_monitor", "test_pgbouncer"),
     *("test_undo", "test_undo_stories", "test_long_retention", "test_move_sources"),
 )
 

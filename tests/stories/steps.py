@@ -12,6 +12,7 @@ from pathlib import Path
 from pgha.waiting import wait_until
 from tests.chaos.disks import unreadable
 from tests.client.engine import docker
+from tests.extent import everything
 from tests.integration.forked import Done
 from tests.integration.real_cluster import VERDICT_WAIT_S
 from tests.stories.drawing import Kind, Step, Story
@@ -99,9 +100,9 @@ class Player(RecordedCluster):
         assert found == right, f"The cluster has {found}; right: {right}"
 
     def end(self, share: float) -> None:
-        """Restore to both ends of the restorable range, and to a time within it."""
+        """Restore to a time within the restorable range; in a long run, to both its ends too."""
         begin, end = self._restorable_range()
-        for moment in (end, begin, self.ledger.pick_time(begin, end, share)):
+        for moment in (*everything(end, begin), self.ledger.pick_time(begin, end, share)):
             self.restore_beside(moment)
 
     def _write_some(self, step: Step) -> None:

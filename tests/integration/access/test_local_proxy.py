@@ -121,6 +121,7 @@ def test_a_session_survives_an_update_and_is_still_closed_when_its_primary_is_re
     docker("network", "rm", network)
 
 
+@first_line
 def test_a_dead_proxy_restarts_and_a_stopped_one_is_reported(cluster):
     docker("exec", cluster.proxy, "pkill", "-9", "-n", "haproxy")
     count = ("inspect", "-f", "{{.RestartCount}} {{.State.Status}}", cluster.proxy)

@@ -10,6 +10,7 @@ import pytest
 from pgha import Cluster
 from pgha.waiting import wait_until
 from tests.client.engine import docker
+from tests.extent import first_line
 from tests.integration.real_cluster import VERDICT_WAIT_S, RealCluster
 from tests.integration.receiver import URL, Receiver
 
@@ -47,6 +48,7 @@ def wait_for_health_check(cluster, path, *wanted):
     wait_until(seen, timeout_s=VERDICT_WAIT_S, what=f"{path} passes on {wanted}")
 
 
+@first_line
 def test_lost_primary_sends_one_alert_whose_remedy_restores_health(watched):
     receiver = watched.receiver
     receiver.wait_for_call(path="/beat")
@@ -82,6 +84,7 @@ def test_notify_test_delivers_a_message_or_reports_the_failure(watched):
     assert ("it responded with 503" in said, TOKEN in said) == (True, False)
 
 
+@first_line
 def test_alert_is_delivered_after_a_receiver_outage_even_if_its_sender_died(watched):
     receiver, primary = watched.receiver, watched.wait_for_verdict("healthy")["primary"]
     receiver.set_unavailable(True)

@@ -23,6 +23,7 @@ from pgha.provision.pooler import CONFIG
 from pgha.waiting import Deadline, wait_until
 from tests.client.client import docker
 from tests.client.login import login
+from tests.extent import first_line
 from tests.integration.configuration.changes import from_own_image, newer_image
 from tests.integration.image import IMAGE, PREFIX
 from tests.integration.pgbouncer.pooler_logins import (
@@ -75,7 +76,7 @@ def start_long_statement(
 @pytest.mark.parametrize(
     ("name", "statement"),
     [
-        ("disabled", "ALTER ROLE disabled NOLOGIN"),
+        pytest.param("disabled", "ALTER ROLE disabled NOLOGIN", marks=first_line),
         ("dropped", "DROP ROLE dropped"),
         ("expired", "ALTER ROLE expired VALID UNTIL 'yesterday'"),
         ("emptied", "ALTER ROLE emptied PASSWORD NULL"),
@@ -163,6 +164,7 @@ def test_slow_reading_client_is_not_disconnected(cluster: RealCluster) -> None:
     assert run(cluster, "sh", "-c", script).stdout.strip() == "1000000"
 
 
+@first_line
 def test_pooler_drops_connections_to_a_partitioned_primary_within_seconds(
     cluster: RealCluster,
 ) -> None:
