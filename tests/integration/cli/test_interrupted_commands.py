@@ -19,7 +19,7 @@ from pgha.hosts.locking import lock_file_path
 from pgha.waiting import wait_until
 from tests.client.client import Written, docker
 from tests.client.engine import pause_container
-from tests.extent import SOAK, in_soak
+from tests.extent import SOAK, in_soak, soak
 from tests.integration.forked import Done
 from tests.integration.real_cluster import RealCluster
 
@@ -93,7 +93,8 @@ def rerun_switchover(cluster: RealCluster, old: str, *words: str) -> None:
         cluster.inv("recovery", "--node", old)
 
 
-@pytest.mark.parametrize("step", FAILOVER if SOAK else FAILOVER[1:2])
+@soak
+@pytest.mark.parametrize("step", FAILOVER)
 def test_interrupted_failback_finishes_when_rerun(cluster: RealCluster, step: str) -> None:
     cluster.inv("failover", "--to", "node-1")
     with cluster.client.writing() as writing:
@@ -234,9 +235,8 @@ def test_repeatedly_interrupted_init_finishes_when_rerun(tmp_path: Path) -> None
         cluster.tear_down()
 
 
-@pytest.mark.parametrize(
-    "step", ["pgha-node copy", *in_soak("pgha-node prepare", "pgha-node complete")]
-)
+@soak
+@pytest.mark.parametrize("step", ["pgha-node copy", "pgha-node prepare", "pgha-node complete"])
 def test_interrupted_init_finishes_without_force(tmp_path: Path, step: str) -> None:
     cluster = RealCluster("cut-once", tmp_path)
     try:

@@ -126,7 +126,7 @@ def test_apply_changes_the_cluster_passwords_without_printing_them(cluster) -> N
 
 
 # tests/chaos/test_changes.py kills `apply` at a container's start for every kind of change.
-KILL_POINTS = ("rename", "network connect", *in_soak("container create", "container start"))
+KILL_POINTS = ("rename", *in_soak("network connect", "container create", "container start"))
 
 
 @pytest.mark.parametrize("at", KILL_POINTS)

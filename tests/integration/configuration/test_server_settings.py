@@ -17,6 +17,7 @@ from pgha.settings.server_settings import parse
 from pgha.settings.topology import topology
 from pgha.waiting import wait_until
 from tests.client.client import docker
+from tests.extent import repetitions
 from tests.integration.image import IMAGE
 from tests.integration.interruptions import Interrupter
 from tests.integration.real_cluster import RealCluster
@@ -173,7 +174,9 @@ def test_standby_starts_although_its_primary_has_a_higher_max_connections(cluste
     } == {"222"}
 
 
-@pytest.mark.parametrize("paused", [True, False], ids=["failover paused", "failover on"])
+@pytest.mark.parametrize(
+    "paused", repetitions([True, False], 1), ids=["failover paused", "failover on"]
+)
 def test_apply_finishes_an_interrupted_restart_of_the_primary(cluster, paused) -> None:
     write(cluster, "max_connections = 80\n")
     cluster.inv("init")

@@ -8,6 +8,7 @@ from pgha.waiting import wait_until
 from tests.chaos import faults
 from tests.chaos.chaos_cluster import ChaosCluster
 from tests.client.client import docker
+from tests.extent import in_soak
 
 
 @pytest.fixture(scope="module")
@@ -143,7 +144,9 @@ def test_suggested_end_of_a_drain_restores_writes_after_another_node_is_lost(clu
     assert_all_in_service(cluster)
 
 
-@pytest.mark.parametrize("at", ["pgha-node promote", "pgha-node drains", "pgha-node halt"])
+@pytest.mark.parametrize(
+    "at", ["pgha-node promote", *in_soak("pgha-node drains", "pgha-node halt")]
+)
 def test_killed_drain_finishes_when_rerun(cluster, at):
     cluster.interrupt_with_signal("drain", "node-0", at=at, by=signal.SIGKILL)
     cluster.inv("drain", "node-0")

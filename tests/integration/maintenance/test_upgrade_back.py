@@ -5,6 +5,7 @@ from datetime import UTC, datetime
 
 import pytest
 
+from tests.extent import in_soak
 from tests.integration.maintenance.upgrades import (
     THREE,
     THREE_WITH_DATA,
@@ -63,10 +64,10 @@ def test_failed_pg_upgrade_rolls_back_automatically_and_clients_keep_sessions(cl
 @pytest.mark.parametrize(
     ("at", "becomes"),
     [
-        (" lsn=", 17),  # The primary has stopped, and its followers are about to stop.
-        ("upgrade_convert", 17),
+        # At the first, the primary has stopped, and its followers are about to stop.
+        *in_soak((" lsn=", 17), ("upgrade_convert", 17)),
         ("container rename", 17),
-        ("pgha-node follow", 17),
+        *in_soak(("pgha-node follow", 17)),
         ("pgha-node confirm", 18),
     ],
 )
