@@ -108,6 +108,8 @@ FEATURES = {
     "certificate|allow|password|keys|hba|trusted|owner_code": "i/security",
     "monitor|smtp|webhook|receivers|health|server_errors": "i/diagnostics",
     "contents|effects": "i/databases/test_contents.py i/diagnostics/test_contents_checks.py",
+    "completeness|backup_job": "i/diagnostics/test_contents_checks.py",
+    "node_files": "i/configuration",
     r"dump|users|extensions|/db\.py|scram": "i/databases",
     "image|advisories|updates|Dockerfile|versions|collation": "i/images",
     "commit": "i/failover/test_commit_module.py chaos/test_cancelled_commits.py",

@@ -318,6 +318,24 @@ def test_blocked_users_stay_in_the_auth_file_until_pgbouncer_restarts(speaking):
     assert users.parse(pooler.USERS.read_text()) == {"ann": VERIFIER}
 
 
+def test_a_schema_change_replaces_the_connections_that_have_prepared_statements(speaking):
+    """Otherwise they keep answering "cached plan must not change result type"."""
+    prepared = {"shop": b"2", "unchanged": b"2", "unprepared": b"0"}
+    speaking.answers["SHOW SERVERS"] = b"".join(
+        row(b"S", b"ann", name.encode(), *[None] * 16, count) for name, count in prepared.items()
+    )
+    known = logins.LoginSync(6432)
+
+    def reconnects(**changed):
+        speaking.asked.clear()
+        known.turn(lambda _: replace(ACCESS, schemas=dict.fromkeys(prepared, "1") | changed))
+        return [text for text in speaking.asked if text.startswith("RECONNECT")]
+
+    reconnects()
+    assert reconnects(shop="2", unprepared="2") == ['RECONNECT "shop"']
+    assert reconnects(shop="2", unprepared="2") == []
+
+
 def test_login_service_requires_the_poolers_key():
     listener, asked = socket.create_server(("127.0.0.1", 0)), []
 
