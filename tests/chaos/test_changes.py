@@ -21,7 +21,7 @@ from tests.integration.configuration.changes import (
 from tests.integration.image import PREFIX
 
 
-# In the soak run, tests/lab/test_changes.py kills a host in the middle of each kind of change.
+# tests/lab/test_changes.py kills a host in the middle of each kind of change.
 @pytest.fixture(
     scope="module",
     params=extent((command_dies,), (command_dies,), FAULTS),
