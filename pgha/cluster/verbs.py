@@ -254,6 +254,8 @@ class VerbClient:
         if not lines:
             raise Unreachable("No session with it is open.")
         for answer in map(json.loads, lines):
+            if answer.get("code") == LEASE_EXPIRED:
+                self._expiry = node, answer
             # An image without leases ("usage") takes every hold as firm.
             if not answer.get("ok") and answer.get("code") != "usage":
                 raise VerbError(node, answer, None)

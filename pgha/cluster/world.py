@@ -102,10 +102,10 @@ class RealWorld:
         with self._changing_hold:
             firm = step.title in self.firmly_held
             unconfirmed = self.nodes.hold_firmly(firm, [node.name for node in state.answering])
+            self.nodes.require_lease()
             if unconfirmed is not None and (refusal := unconfirmed_hold(state, unconfirmed)):
                 self.nodes.hold_firmly(False, ())
                 raise refusal
-        self.nodes.require_lease()
         action = step.action
         if isinstance(action, Run):
             # Save the logs of removed containers here, so that no plan can forget to.

@@ -8,7 +8,7 @@ from hypothesis import settings
 from tests.extent import SOAK
 
 # Hypothesis has no deadline, because an example's duration reflects machine load, not correctness.
-# Regular runs use the same examples each time, so a failure is caused by a change. Nightly runs
+# Regular runs use the same examples each time, so a failure is caused by a change. Soak runs
 # search for new examples.
 settings.register_profile("pgha", deadline=None, derandomize=not SOAK)
 settings.load_profile("pgha")

@@ -55,7 +55,7 @@ def lock_is_free(cluster: RealCluster) -> bool:
     return True
 
 
-# The nightly run interrupts each command at every step; other runs only at the step that leaves the
+# The soak run interrupts each command at every step; other runs only at the step that leaves the
 # most half-done. The simulations in tests/unit always cover every step.
 FAILOVER = ("pgha-node fence", "pgha-node promote", "pgha-node follow", "pgha-node steer")
 
