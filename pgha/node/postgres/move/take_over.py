@@ -48,21 +48,20 @@ QUICK_REFRESH_S = 1.0
 _HAS_CRON = "to_regclass('cron.job') IS NOT NULL"
 # Covers the transactions that the source runs until it is closed.
 XID_MARGIN = 20_000
-
-
-def _following(node: Node, source: Source) -> Move:
-    """Return the record of a move that can be taken over. Raises Refused, Failed."""
-    reopen_source(node, source)
-    move = record.require(node)
-    if move.is_taken_over or not all(each.copied for each in move.databases):
-        raise Refused("move", "The cluster is not following every database of the move.")
-    return move
+_ALREADY = "has already taken over from the source server"
 
 
 @contextlib.contextmanager
-def _begin(node: Node, source: Source, *, final: bool) -> Iterator[TakeOver]:
+def _begin(node: Node, source: Source, *, final: bool) -> Iterator[TakeOver | None]:
+    """Yield the work; None if the verb of an interrupted command has taken over meanwhile."""
     with locked("take", 1.0, paths.COPY_LOCK), contextlib.ExitStack() as stack:
-        move = _following(node, source)
+        reopen_source(node, source)
+        move = record.require(node)
+        if move.is_taken_over:
+            yield None
+            return
+        if not all(each.copied for each in move.databases):
+            raise Refused("move", "The cluster is not following every database of the move.")
         pairs = [stack.enter_context(DatabasePair(node, source, move, d)) for d in move.databases]
         server = stack.enter_context(publisher.anywhere(source))
         scratch = stack.enter_context(scratch_directory())
@@ -72,6 +71,8 @@ def _begin(node: Node, source: Source, *, final: bool) -> Iterator[TakeOver]:
 def rehearse(node: Node, source: Source) -> str:
     """Run `prepare` and `switch` without their effects on clients. Raises Refused, Failed."""
     with _begin(node, source, final=False) as work:
+        if work is None:
+            return _ALREADY
         work.compare_rows()
         work.switch()
     return "rehearsed the take-over"
@@ -80,6 +81,8 @@ def rehearse(node: Node, source: Source) -> str:
 def prepare(node: Node, source: Source) -> str:
     """Compare the rows while the source is in use. Raises Refused, Failed."""
     with _begin(node, source, final=True) as work:
+        if work is None:
+            return _ALREADY
         work.compare_rows()
     return "the rows match"
 
@@ -87,6 +90,8 @@ def prepare(node: Node, source: Source) -> str:
 def switch(node: Node, source: Source) -> str:
     """Close the source, copy the rest, and admit the clients here. Raises Refused, Failed."""
     with _begin(node, source, final=True) as work:
+        if work is None:
+            return _ALREADY
         work.switch()
         _set_deadline(work.pairs, math.inf)
         # These are the last sessions that the source's databases have.
