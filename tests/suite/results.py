@@ -1,8 +1,8 @@
 """Keeps the results of long runs in a file, so that a run can be resumed and read.
 
 `pytest --results FILE` appends each result as it arrives, and leaves out what has passed on the
-same code. `python -m tests.suite.results FILE` prints them; with `--record` it also saves the
-durations of the files that passed.
+same code. `python -m tests.suite.results FILE` prints them; if names of parts that have run to
+their end follow, it also records the durations of their files.
 """
 
 import hashlib
@@ -135,12 +135,12 @@ def seconds_by_file(results: list[dict]) -> dict[str, float]:
     return {file: total for file, total in seconds.items() if file not in failed}
 
 
-def main(file: str, *flags: str) -> None:
+def main(file: str, *parts: str) -> None:
     code = code_under_test()
     results = list(read(Path(file), code).values())
     print(f"Results of {code} in {file}:", *summary(results) if results else ["none"], sep="\n")
-    if "--record" in flags:
-        durations.record(seconds_by_file(results))
+    if finished := [each for each in results if durations.part_of(each["test"]) in parts]:
+        durations.record(seconds_by_file(finished))
 
 
 if __name__ == "__main__":
