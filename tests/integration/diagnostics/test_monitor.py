@@ -84,7 +84,6 @@ def test_notify_test_delivers_a_message_or_reports_the_failure(watched):
     assert ("it responded with 503" in said, TOKEN in said) == (True, False)
 
 
-@first_line
 def test_alert_is_delivered_after_a_receiver_outage_even_if_its_sender_died(watched):
     receiver, primary = watched.receiver, watched.wait_for_verdict("healthy")["primary"]
     receiver.set_unavailable(True)
