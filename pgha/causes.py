@@ -25,7 +25,7 @@ class Cause:
 
     messages: parts of the messages, as PostgreSQL prints them.
     sqlstates: the error codes, separated by spaces, if no other cause has them.
-    remedy: what removes the cause; AGAIN if it passes by itself.
+    remedy: what removes the cause; AGAIN if it is transient.
     page: where the manual explains it, relative to docs/guides.
     """
 

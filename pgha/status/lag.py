@@ -74,7 +74,7 @@ def replay_lag(postgres: Postgres | None) -> Lag:
 def format_lag(follower: Follower) -> str:
     """Return how far a follower is behind: "0 B", or the age of its reads, as in "23 s".
 
-    A standby whose replay is blocked goes on receiving WAL, so the bytes alone would hide that.
+    A standby whose replay is blocked still receives WAL, so the bytes alone would hide that.
     """
     size, stale_s = format_size(follower.lag_bytes), follower.replay_lag_s or 0.0
     if stale_s < STALE_READS_S:

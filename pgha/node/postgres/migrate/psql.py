@@ -52,7 +52,7 @@ class Psql:
     def __init__(self, server: str, target: str, env: Mapping[str, str]) -> None:
         self._server, self._errors = server, tempfile.TemporaryFile()  # noqa: SIM115
         self._psql = subprocess.Popen(
-            (*commands.psql(bindir(), target), "-v", "VERBOSITY=verbose"),
+            commands.psql(bindir(), target),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=self._errors,
