@@ -9,7 +9,8 @@ from typing import Any
 import pytest
 
 from tests.extent import ALL, COMPLETED_COMMANDS, SOAK
-from tests.scheduling import ByCluster, long_run_order, start_order
+from tests.integration.shapes import shapes  # noqa: F401
+from tests.scheduling import ByCluster, start_order
 from tests.suite.results import Results
 
 _PARTS = ("integration", "lab", "chaos", "applications", "stories")
@@ -41,7 +42,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if not config.getoption("keyword"):
         config.hook.pytest_deselected(items=[item for item in items if not runs(item)])
         items[:] = filter(runs, items)
-    items.sort(key=long_run_order(items) if ALL else lambda item: start_order(item.nodeid))
+    items.sort(key=start_order(items))
 
 
 @pytest.hookimpl(wrapper=True)

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.chaos.chaos_cluster import ChaosCluster
-from tests.extent import ALL
+from tests.integration.shapes import AUTOMATIC, Shapes
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -26,18 +26,11 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.skip(reason=why))
 
 
-# In the long suite, other files bring their own clusters, and an idle one would starve those.
-@pytest.fixture(scope="module" if ALL else "session")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ChaosCluster]:
-    """The cluster that scenarios share.
+@pytest.fixture(scope="module")
+def cluster(shapes: Shapes) -> Iterator[ChaosCluster]:
+    """The cluster that a file's scenarios share.
 
     Each scenario begins and ends with it healthy.
     """
-    name = f"chaos-{os.environ.get('PYTEST_XDIST_WORKER', 'alone')}"
-    made = ChaosCluster(name, tmp_path_factory.mktemp(name))
-    try:
-        made.inv("init")
-        made.client.start()
+    with shapes.fresh(AUTOMATIC, ChaosCluster) as made:
         yield made
-    finally:
-        made.tear_down()

@@ -1,13 +1,13 @@
-"""A cluster shared by all tests that leave it intact, and a check of `status`'s advice."""
+"""A cluster that the tests of a file share, and a check of `status`'s advice."""
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 
 import pytest
 
 from tests.integration.real_cluster import CLUSTERS_WITH_FAILED_COMMANDS, NO_AUTOMATION, RealCluster
+from tests.integration.shapes import Shapes
 from tests.integration.tunnels import opened  # noqa: F401
 
 
@@ -20,17 +20,11 @@ def pytest_runtest_call() -> Iterator[None]:
         troubled.assert_remedies_lead_to_health()
 
 
-@pytest.fixture(scope="session")
-def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealCluster]:
-    """One cluster per pytest worker, for the tests after which it can become healthy again."""
-    name = f"shared-{os.environ.get('PYTEST_XDIST_WORKER', 'alone')}"
-    made = RealCluster(name, tmp_path_factory.mktemp(name), **NO_AUTOMATION)
-    try:
-        made.inv("init")
-        made.client.start()
+@pytest.fixture(scope="module")
+def shared(shapes: Shapes) -> Iterator[RealCluster]:
+    """Three nodes without automation, for a file's tests after which they can become healthy."""
+    with shapes.fresh(NO_AUTOMATION) as made:
         yield made
-    finally:
-        made.tear_down()
 
 
 @pytest.fixture

@@ -78,7 +78,7 @@ FOLDERS = {
     "pgha/programs/load": "i/databases",
     "pgha/protocol": f"{_COMMANDS} i/verbs i/compatibility/test_released.py",
     "pgha/protocol/certificates": "i/security",
-    "pgha/provision": "i/provision i/configuration i/hosts/test_engine_defaults.py",
+    "pgha/provision": "i/provision i/configuration i/hosts/test_engine_*.py i/test_shapes.py",
     "pgha/provision/monitoring": "lab/test_monitoring.py",
     "pgha/settings": f"{_COMMANDS} i/cli/test_bad_inputs.py i/provision/test_first_day.py",
     "pgha/status": f"{_PLANS} i/diagnostics/test_early_warnings.py chaos/test_grey.py",
