@@ -10,6 +10,7 @@ import atexit
 import json
 import multiprocessing
 import os
+import runpy
 import sys
 import threading
 from collections.abc import Mapping, Sequence
@@ -31,7 +32,7 @@ _SERVER = multiprocessing.get_context("forkserver")
 _SERVER.set_forkserver_preload(
     [
         "invoke.main",
-        "fabric",
+        "fabric.main",
         "pgha.tasks",
         "pgha.tasks.program",
         "pgha.hosts.ssh.connect",
@@ -72,14 +73,18 @@ def inv(
     env: Mapping[str, str],
     stdin: str = "",
     limit_s: float,
+    script: Path | None = None,
 ) -> Done:
-    """Run `inv WORDS` in a directory, with exactly this environment."""
+    """Run `inv WORDS` in a directory, with exactly this environment.
+
+    script: a Python program to run instead of `inv`.
+    """
     with TemporaryDirectory() as folder:
         place = Path(folder)
         for name in STREAMS:
             Path(place, name).write_text(stdin if name == "stdin" else "", newline="")
         process = _SERVER.Process(
-            target=_run_inv_in_child, args=(list(words), cwd, dict(env), place)
+            target=_run_inv_in_child, args=(list(words), cwd, dict(env), place, script)
         )
         with _ONE_AT_A_TIME:
             process.start()
@@ -89,7 +94,8 @@ def inv(
         with _ONE_AT_A_TIME:
             code = process.exitcode
         assert code is not None
-        record_command(words, code)
+        if not script:
+            record_command(words, code)
         return Done(
             code if code >= 0 else 128 - code,
             Path(place, "stdout").read_bytes().decode(),
@@ -97,7 +103,9 @@ def inv(
         )
 
 
-def _run_inv_in_child(words: list[str], cwd: Path, env: dict[str, str], place: Path) -> None:
+def _run_inv_in_child(
+    words: list[str], cwd: Path, env: dict[str, str], place: Path, script: Path | None
+) -> None:
     """Set up this process like a new interpreter, then do what `python -m invoke` does."""
     os.environ.clear()
     os.environ.update(env)
@@ -110,9 +118,12 @@ def _run_inv_in_child(words: list[str], cwd: Path, env: dict[str, str], place: P
     sys.stdin = os.fdopen(0, "r", encoding="utf-8", errors="surrogateescape", closefd=False)
     sys.stdout = os.fdopen(1, "w", encoding="utf-8", closefd=False)
     sys.stderr = os.fdopen(2, "w", encoding="utf-8", errors="backslashreplace", closefd=False)
-    sys.argv = ["inv", *words]
+    sys.argv = [str(script or "inv"), *words]
     try:
-        _program().run()
+        if script:
+            runpy.run_path(str(script), run_name="__main__")
+        else:
+            _program().run()
     finally:
         atexit._run_exitfuncs()
 
