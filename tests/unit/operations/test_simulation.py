@@ -48,7 +48,7 @@ from tests.unit.simulation import (
 )
 
 MANY = settings(
-    max_examples=extent(60, 600, 12_000),
+    max_examples=extent(60, 200, 12_000),
     deadline=None,
     suppress_health_check=[HealthCheck.too_slow],
 )

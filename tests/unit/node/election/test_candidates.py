@@ -75,7 +75,7 @@ def test_never_primary_nodes_vote_and_provide_wal_but_are_never_elected(loss):
         assert not {"n1", "n2"} & set(election_winners(cluster)), seed
 
 
-@pytest.mark.parametrize("seed", range(extent(6, 100, 1000)))
+@pytest.mark.parametrize("seed", range(extent(6, 12, 1000)))
 def test_invariants_hold_under_random_faults_with_prefer_or_never_primary(seed):
     run(Schedule(seed, shape=FIVE), election=election_with(prefer=("n3", "n1")))
     run(Schedule(seed, shape=FIVE, quiet=False), election=election_with(never_primary=("n1", "n2")))

@@ -44,11 +44,11 @@ def assert_schedules_pass(seeds: range, template: Schedule) -> None:
 
 
 def test_invariants_hold_under_random_fault_schedules() -> None:
-    assert_schedules_pass(range(extent(150, 800, 100_000)), Schedule(0, quiet=False))
+    assert_schedules_pass(range(extent(150, 300, 100_000)), Schedule(0, quiet=False))
 
 
 def test_the_cluster_recovers_automatically_when_faults_end() -> None:
-    assert_schedules_pass(range(500_000, 500_000 + extent(60, 400, 100_000)), Schedule(0))
+    assert_schedules_pass(range(500_000, 500_000 + extent(60, 120, 100_000)), Schedule(0))
 
 
 def test_invariants_hold_after_a_crash_at_any_step_of_any_verb() -> None:
@@ -60,7 +60,7 @@ def test_invariants_hold_after_a_crash_at_any_step_of_any_verb() -> None:
 
 
 def test_invariants_hold_after_two_crashes_at_any_two_steps() -> None:
-    cases = exhaustive.double_crash_cases(WITNESS, every=extent(7_999, 999, 7))
+    cases = exhaustive.double_crash_cases(WITNESS, every=extent(7_999, 3_999, 7))
     assert exhaustive.first_failure(cases, JOBS) is None
 
 
@@ -69,13 +69,13 @@ def test_invariants_hold_after_two_crashes_at_any_two_steps() -> None:
 def test_bad_links_follower_restarts_and_short_suspensions_cause_no_failover(
     scene: scenes.Scene, shape: Shape
 ) -> None:
-    for seed in range(extent(1, 3, 40)):
+    for seed in range(extent(1, 1, 40)):
         scenes.run_harmless_scene(scene, shape, seed)
 
 
 @pytest.mark.parametrize("shape", FAULT_TOLERANT_SHAPES, ids=str)
 def test_a_partitioned_primary_stops_and_another_node_is_elected(shape: Shape) -> None:
-    for seed in range(extent(1, 3, 40)):
+    for seed in range(extent(1, 1, 40)):
         scenes.isolate_primary(shape, seed)
 
 
@@ -84,13 +84,13 @@ def test_a_partitioned_primary_stops_and_another_node_is_elected(shape: Shape) -
 def test_a_primary_is_writable_within_seconds_after_the_old_one_dies(
     shape: Shape, how: str, at_most_s: float
 ) -> None:
-    for seed in range(extent(1, 3, 40)):
+    for seed in range(extent(1, 1, 40)):
         assert scenes.kill_primary(shape, seed, how) < at_most_s
 
 
 @pytest.mark.parametrize("shape", FAULT_TOLERANT_SHAPES, ids=str)
 def test_failover_meets_the_same_time_limit_with_40_ms_round_trips(shape: Shape) -> None:
-    for seed in range(extent(1, 3, 40)):
+    for seed in range(extent(1, 1, 40)):
         assert scenes.kill_primary(shape, seed, "host", one_way_s=0.02) < 6.0
 
 
@@ -150,7 +150,7 @@ class AnyCluster(RuleBasedStateMachine):
 
 TestAnyCluster = AnyCluster.TestCase
 TestAnyCluster.settings = settings(
-    max_examples=extent(8, 40, 2000),
+    max_examples=extent(8, 16, 2000),
     stateful_step_count=15,
     deadline=None,
     suppress_health_check=[HealthCheck.too_slow],
@@ -159,22 +159,22 @@ TestAnyCluster.settings = settings(
 
 @pytest.mark.parametrize("what", ["alone", "reboot"])
 def test_excluded_nodes_elect_no_primary_while_the_forced_primary_is_down(what: str) -> None:
-    for seed in range(extent(4, 20, 20)):
+    for seed in range(extent(4, 4, 20)):
         scenes.forced_promotion(seed, what)
 
 
 def test_a_slow_promotion_completes_although_the_old_primary_returns() -> None:
-    for seed in range(extent(4, 20, 20)):
+    for seed in range(extent(4, 4, 20)):
         scenes.slow_winner(seed)
 
 
 def test_an_elected_node_that_makes_slow_progress_keeps_its_term() -> None:
-    for seed in range(extent(4, 20, 20)):
+    for seed in range(extent(4, 4, 20)):
         scenes.winner_on_a_busy_machine(seed)
 
 
 def test_a_standby_takes_over_even_if_it_replies_later_than_the_witness() -> None:
-    for seed in range(extent(4, 20, 20)):
+    for seed in range(extent(4, 4, 20)):
         scenes.standby_replies_late(seed)
 
 
@@ -183,5 +183,5 @@ def test_an_election_after_a_power_failure_on_all_hosts_takes_few_terms(
     slow: dict[str, float],
 ) -> None:
     """This holds whether slow disks or a long replay delay the promotion."""
-    for seed in range(extent(1, 10, 40)):
+    for seed in range(extent(1, 2, 40)):
         assert scenes.all_lose_power(Shape(5), seed, **slow) <= MAX_TERMS

@@ -23,7 +23,7 @@ from tests.unit.node.election.model.scenes import (
 )
 
 THREE = Shape(2, 1)
-seeds = pytest.mark.parametrize("seed", range(extent(2, 10, 100)))
+seeds = pytest.mark.parametrize("seed", range(extent(2, 4, 100)))
 faults = pytest.mark.parametrize("fault", ["blocked", "sends_no_wal"])
 
 

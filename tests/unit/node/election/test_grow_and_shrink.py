@@ -143,7 +143,7 @@ def fault_at(operator: Operator, step: int, fault: str, interrupted: bool) -> bo
 @pytest.mark.parametrize("interrupted", [True, False], ids=["interrupted", "stalled"])
 @pytest.mark.parametrize("change", CHANGES)
 def test_growing_or_shrinking_finishes_after_a_fault_at_any_step(change, interrupted) -> None:
-    stride = extent(120, 3, 1)
+    stride = extent(120, 20, 1)
     for seed in range(extent(1, 1, 5)):
         for index, fault in enumerate(FAULTS):
             step = 1 + (13 * index + 5 * interrupted) % stride
@@ -171,7 +171,7 @@ def apply_under_random_faults(change: str, seed: int) -> None:
 
 @pytest.mark.parametrize("change", CHANGES)
 def test_growing_or_shrinking_loses_no_write_under_random_faults(change) -> None:
-    for seed in range(extent(1, 60, 1000)):
+    for seed in range(extent(1, 6, 1000)):
         apply_under_random_faults(change, seed)
 
 

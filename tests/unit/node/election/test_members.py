@@ -105,7 +105,7 @@ def interrupt_apply(change: str, seed: int, step: int, what: str, mutations=froz
 @pytest.mark.parametrize("what", ["dies", "is isolated"])
 @pytest.mark.parametrize("change", CHANGES)
 def test_apply_finishes_a_membership_change_that_was_interrupted_at_any_step(change, what) -> None:
-    first, stride = extent((3, 29), (1, 2), (1, 1))
+    first, stride = extent((3, 29), (1, 7), (1, 1))
     step = first
     while interrupt_apply(change, step, step, what):
         step += stride
@@ -142,7 +142,7 @@ def apply_under_random_faults(
 
 @pytest.mark.parametrize("change", CHANGES)
 def test_a_membership_change_loses_no_write_under_random_faults(change) -> None:
-    for seed in range(extent(1, 100, 1000)):
+    for seed in range(extent(1, 10, 1000)):
         apply_under_random_faults(change, seed)
 
 

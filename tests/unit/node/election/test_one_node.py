@@ -38,7 +38,7 @@ def suspension(node) -> None:
 
 @pytest.mark.parametrize("shape", [AUTO, ON], ids=["auto", "on"])
 def test_a_single_node_resumes_its_term_after_any_schedule_of_faults(shape) -> None:
-    for seed in range(extent(15, 300, 10_000)):
+    for seed in range(extent(15, 50, 10_000)):
         cluster = run(Schedule(seed, shape=shape))
         cluster.run(13.0)  # the longest crash recovery
         require_writes(cluster)

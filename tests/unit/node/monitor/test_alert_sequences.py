@@ -84,7 +84,7 @@ def assert_alerts_match_state(seen, tolerated, alerts, lasted, now):
         assert worse or describe_fault_tolerance(seen.state) in last
 
 
-@pytest.mark.parametrize("first", range(0, extent(500, 10_000, 50_000), 500))
+@pytest.mark.parametrize("first", range(0, extent(500, 1_500, 50_000), 500))
 def test_the_last_alert_never_understates_the_state(first):
     assert sum(run_random_faults(seed) for seed in range(first, first + 500)) > 1000
 

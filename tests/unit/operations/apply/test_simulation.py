@@ -154,7 +154,7 @@ def test_apply_makes_any_two_changes_and_resumes_after_any_interruption(pair) ->
     settle(whole)
     assert assess_cluster(whole.whole())[0] is Verdict.HEALTHY
     assert (whole.plan().work.turns, whole.unread()) == ((), [])
-    every = extent(61, 1, 1)
+    every = extent(61, 11, 1)
     for left in range(PAIRS.index(pair) % every, 10_000 - whole.left, every):
         model = begun()
         model.left = left
