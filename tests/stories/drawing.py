@@ -78,11 +78,13 @@ class Story:
     """A named sequence of steps, followed by a final restore.
 
     share: a number in [0, 1) that selects the final restore's time within the recoverable range.
+    restores_ends: also restore to both ends of that range.
     """
 
     name: str
     steps: tuple[Step, ...]
     share: float = 0.5
+    restores_ends: bool = True
 
 
 def generate_story(seed: int) -> Story:

@@ -12,7 +12,6 @@ from pathlib import Path
 from pgha.waiting import wait_until
 from tests.chaos.disks import unreadable
 from tests.client.engine import docker
-from tests.extent import everything
 from tests.integration.forked import Done
 from tests.integration.real_cluster import VERDICT_WAIT_S
 from tests.stories.drawing import Kind, Step, Story
@@ -48,7 +47,7 @@ def play(story: Story, directory: Path) -> None:
             player.do(step)
         begun.append("restore both ends of the range, and a moment within it")
         print(f"\n==> {begun[-1]}")
-        player.end(story.share)
+        player.end(story)
     except Exception as error:
         error.add_note(f"Story {story.name} failed in the last of these steps:")
         error.add_note("\n".join(f"{i:4}. {step}" for i, step in enumerate(begun)))
@@ -99,10 +98,11 @@ class Player(RecordedCluster):
         found, right = self.rows(), self.ledger.present.numbers
         assert found == right, f"The cluster has {found}; right: {right}"
 
-    def end(self, share: float) -> None:
-        """Restore to a time within the restorable range; in a long run, to both its ends too."""
+    def end(self, story: Story) -> None:
+        """Restore to a time within the restorable range, and perhaps to both its ends."""
         begin, end = self._restorable_range()
-        for moment in (*everything(end, begin), self.ledger.pick_time(begin, end, share)):
+        ends = (end, begin) if story.restores_ends else ()
+        for moment in (*ends, self.ledger.pick_time(begin, end, story.share)):
             self.restore_beside(moment)
 
     def _write_some(self, step: Step) -> None:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.extent import first_line, repetitions
+from tests.extent import first_line, soak
 from tests.stories.drawing import SEEDS, Kind, Step, Story, generate_story
 from tests.stories.steps import play
 
@@ -20,11 +20,26 @@ def test_backups_stay_restorable_after_switchover_restore_and_total_loss(tmp_pat
         Step(Kind.LOSE_ALL, "latest"),
     )
     # The final recovery target includes that row, which the in-place restore discarded.
-    play(Story("short", steps, share=0.26), tmp_path)
+    play(Story("short", steps, share=0.26, restores_ends=False), tmp_path)
 
 
-@pytest.mark.parametrize(
-    "story", repetitions(map(generate_story, SEEDS), 2), ids=lambda story: story.name
-)
+def test_backups_stay_restorable_through_every_other_kind_of_step(tmp_path: Path) -> None:
+    steps = (
+        Step(Kind.INIT_ANEW),
+        Step(Kind.REPOSITORY_AWAY, "read-only"),
+        Step(Kind.DAMAGE, "beyond repair"),
+        Step(Kind.RAISE_LIMIT, "max_connections"),
+        Step(Kind.KILL, "primary"),
+        Step(Kind.BACK_UP, "--incremental"),
+        Step(Kind.DAMAGE, "repaired", share=0.2),
+        Step(Kind.DAMAGE, "loss accepted"),
+        Step(Kind.DRILL),
+        Step(Kind.LOSE_ALL, "latest"),
+    )
+    play(Story("long", steps), tmp_path)
+
+
+@soak
+@pytest.mark.parametrize("story", [*map(generate_story, SEEDS)], ids=lambda story: story.name)
 def test_backups_stay_restorable_throughout_a_random_scenario(story: Story, tmp_path: Path) -> None:
     play(story, tmp_path)
