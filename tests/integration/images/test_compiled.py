@@ -19,6 +19,7 @@ from tests.integration.image import IMAGE, PREFIX, VERSION
 from tests.integration.real_cluster import RealCluster
 
 TEMPLATES = Path(__file__).parents[3] / "templates"
+BROKEN_MODULE = ("pgha_commit/pgha_commit.c", "PG_MODULE_MAGIC;", "#error another API")
 
 
 def run_in_image(script, image=IMAGE, options=()):
@@ -79,14 +80,17 @@ def test_each_pcp_program_acts_on_its_own_name():
 
 @pytest.fixture
 def altered(tmp_path, monkeypatch):
-    """Yield a cluster, and a function that builds its image with one template changed."""
+    """Yield a cluster, and a function that builds its image with some templates changed."""
     name = f"{PREFIX}-altered"
     cluster = RealCluster("altered", tmp_path, DOCKER_HUB_IMAGE_NAME=name, POOLER_PORT="6432")
     docker("tag", IMAGE, inputs.image_name(cluster.settings))
 
-    def build(file, old, new):
-        assert old in read_template(file)
-        changed = {file: read_template(file).replace(old, new) + f"# Not cached: {uuid.uuid4()}\n"}
+    def build(*changes):
+        assert all(old in read_template(file) for file, old, _ in changes)
+        changed = {
+            file: read_template(file).replace(old, new) + f"# Not cached: {uuid.uuid4()}\n"
+            for file, old, new in changes
+        }
         monkeypatch.setattr(
             inputs, "read_template", lambda name: changed.get(name) or read_template(name)
         )
@@ -101,7 +105,7 @@ def altered(tmp_path, monkeypatch):
 
 def test_poolers_keep_the_security_fix_if_the_other_patch_does_not_apply(altered):
     cluster, build = altered
-    printed = build("pgbouncer/hooks.patch", "load_config", "gone")
+    printed = build(("pgbouncer/hooks.patch", "load_config", "gone"))
     assert "the patch does not apply" in printed
     cluster.inv("init")
     cluster.client.start()
@@ -113,24 +117,24 @@ def test_poolers_keep_the_security_fix_if_the_other_patch_does_not_apply(altered
     assert not cluster.client.lost(writer.written, door=False)
 
 
-def test_pgbouncer_is_not_compiled_if_the_package_source_is_unavailable(altered):
-    cluster, build = altered
-    printed = build("pgbouncer/build.sh", "${source:Version}", "${source:Version}+unpublished")
-    assert "its source is unavailable" in printed
-    assert "Reuse the compiled Pgpool-II" in printed
-    files = run_in_image("ls /usr/lib/pgbouncer", inputs.image_name(cluster.settings))
-    assert files.split() == ["source-version"]
-
-
-def test_a_commit_module_that_does_not_compile_fails_the_build_only_if_it_is_wanted(altered):
-    cluster, build = altered
-    broken = ("pgha_commit/pgha_commit.c", "PG_MODULE_MAGIC;", "#error another API")
+def test_a_commit_module_that_does_not_compile_fails_the_build(altered):
+    _, build = altered
     with pytest.raises(Failed, match="Cannot build the commit module") as failure:
-        build(*broken)
+        build(BROKEN_MODULE)
     assert "COMMIT_MODULE=off" in failure.value.next
     assert "another API" in " ".join(failure.value.details)
+
+
+def test_a_build_goes_on_without_pgbouncers_source_and_without_an_unwanted_module(altered):
+    cluster, build = altered
     cluster.change(COMMIT_MODULE="off")
-    assert "The image will have no commit module" in build(*broken)
+    unpublished = ("pgbouncer/build.sh", "${source:Version}", "${source:Version}+unpublished")
+    printed = build(unpublished, BROKEN_MODULE)
+    assert "its source is unavailable" in printed
+    assert "Reuse the compiled Pgpool-II" in printed
+    assert "The image will have no commit module" in printed
+    files = run_in_image("ls /usr/lib/pgbouncer", inputs.image_name(cluster.settings))
+    assert files.split() == ["source-version"]
 
 
 @first_line
@@ -145,7 +149,7 @@ def test_the_image_lists_its_programs_and_has_every_fix_that_the_mirror_has():
 def test_a_conflict_with_debians_pgpool_fails_the_build(altered):
     _, build = altered
     with pytest.raises(Failed) as failure:
-        build("pgpool/hooks.patch", "static int opt_sort", "static int renamed")
+        build(("pgpool/hooks.patch", "static int opt_sort", "static int renamed"))
     assert "patches conflict with Debian's source 4.6." in " ".join(failure.value.details)
 
 

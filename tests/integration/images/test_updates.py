@@ -9,7 +9,7 @@ from pgha.images.inputs import image_name
 from pgha.provision.templating import read_template
 from tests.client.engine import docker
 from tests.integration.image import IMAGE, PREFIX, VERSION
-from tests.integration.real_cluster import RealCluster
+from tests.integration.real_cluster import ONE_NODE, RealCluster
 
 SUITES = ("stable", "stable-security")
 
@@ -17,7 +17,8 @@ SUITES = ("stable", "stable-security")
 @pytest.fixture
 def cluster(tmp_path):
     name = f"{PREFIX}-updates"
-    made = RealCluster("updates", tmp_path, DOCKER_HUB_IMAGE_NAME=name, UPDATE_CHECK="on")
+    settings = {"DOCKER_HUB_IMAGE_NAME": name, "UPDATE_CHECK": "on", **ONE_NODE}
+    made = RealCluster("updates", tmp_path, **settings)
     yield made
     made.tear_down()
     docker("image", "rm", image_name(made.settings))
@@ -73,12 +74,17 @@ def test_doctor_warns_of_an_unreachable_mirror_instead_of_reporting_no_updates(c
 def test_an_outdated_image_is_reported_until_the_nodes_run_a_new_one(cluster):
     build(cluster, security=("socat=99",), run="date -d -61days +%s > /etc/pgha-packages-date")
     cluster.inv("init")
-    (problem,) = cluster.wait_for_verdict("healthy")["problems"]
+    status = cluster.wait_for_verdict("healthy")
+    (problem,) = status["problems"]
     assert problem["code"] == "image-old"
     assert "is 61 days old" in problem["message"]
+    built = docker("image", "inspect", "--format", "{{.Id}}", image_name(cluster.settings))
+    assert status["nodes"][0]["image_id"] == built.strip()
     build(cluster)
+    (newer,) = (p for p in cluster.wait_for_verdict("healthy")["problems"] if p["code"] == "image")
+    assert (newer["node"], newer["remedy"].split()[1]) == ("node-0", "apply")
     assert [found["level"] for found in updates(cluster)] == ["warning"]
-    cluster.inv("apply")
+    cluster.inv("apply", "--yes")
     assert [found["level"] for found in updates(cluster)] == ["fine"]
     assert cluster.wait_for_verdict("healthy")["problems"] == []
 
