@@ -11,7 +11,7 @@ import pytest
 
 from pgha.images.inputs import image_name
 from tests.client.engine import docker
-from tests.extent import first_line
+from tests.extent import SOAK, first_line, in_soak
 from tests.integration.compatibility.releases import (
     build_current,
     build_release,
@@ -122,7 +122,8 @@ def test_api_script_from_an_old_release_runs_unchanged_on_that_releases_cluster(
 ) -> None:
     (tmp_path / "env").mkdir()
     (tmp_path / "env" / "prod.env").write_text(released_env(cluster))
-    for package in (checkout, ROOT):
+    # The release's own package shows that the script is right, which no later change can alter.
+    for package in (*in_soak(checkout), ROOT):
         cluster.wait_for_verdict("healthy")
         done = subprocess.run(
             (sys.executable, "-c", PROGRAMS[release]),
@@ -134,17 +135,19 @@ def test_api_script_from_an_old_release_runs_unchanged_on_that_releases_cluster(
         )
         assert (done.returncode, done.stdout) == (0, "node-1 True\n3\n"), done
         run_inv_in_checkout(checkout, cluster, "failback")
-        cluster.inv("user.delete", "reports", "--yes", check=None)
+        if package == checkout:
+            cluster.inv("user.delete", "reports", "--yes", check=None)
 
 
 def test_current_commands_work_on_an_old_releases_cluster_and_apply_upgrades_it(
-    cluster: RealCluster,
+    release: str, cluster: RealCluster
 ) -> None:
     cluster.wait_for_verdict("healthy", "degraded")
     with cluster.client.writing() as writing:
         cluster.inv("user.create", "app", "--password-file", "-", stdin="an application's")
-        cluster.inv("failover")
-        cluster.inv("failback")
+        if SOAK or release == LATEST:  # The script and `apply` switch over too.
+            cluster.inv("failover")
+            cluster.inv("failback")
         build_current(cluster)
         cluster.inv("apply")
     assert writing.written is not None

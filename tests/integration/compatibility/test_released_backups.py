@@ -11,6 +11,7 @@ import pytest
 from pgha.images.inputs import image_name
 from pgha.waiting import wait_until
 from tests.client.engine import docker
+from tests.extent import SOAK, in_soak, soak
 from tests.integration.compatibility.releases import (
     build_current,
     build_release,
@@ -76,14 +77,29 @@ def time_after_row(cluster: RecordedCluster, number: int) -> float:
     return cluster.ledger.lives[0].rows[number - 1].after
 
 
-def test_old_releases_backup_restores_to_a_second_cluster_before_apply(
+def test_old_releases_backup_restores_before_and_after_apply_without_a_new_backup(
     released: RecordedCluster,
 ) -> None:
     released.restore_beside(time_after_row(released, AFTER_FAILOVER))
     released.write()
-    released.restore_beside(None)
+    if SOAK:
+        released.restore_beside(None)
+    released.inv("apply", "--yes")
+    released.wait_until_healthy()
+    released.write()
+    begin, _ = released.printed_range()
+    assert begin <= time_after_row(released, BEFORE_FAILOVER)
+    listing = released.listing()
+    assert [backup["kind"] for backup in listing["backups"]] == ["full", "incremental"]
+    assert listing["lives"][0]["life"] == "first"
+    for number in (BEFORE_FAILOVER, *in_soak(AFTER_INCREMENTAL_BACKUP)):
+        released.restore_beside(time_after_row(released, number))
+    released.printed_range()
+    released.lose_hosts()
+    released.restore_in_place(None)
 
 
+@soak
 def test_old_releases_backup_restores_in_place_before_apply_and_backups_continue(
     released: RecordedCluster,
 ) -> None:
@@ -93,25 +109,7 @@ def test_old_releases_backup_restores_in_place_before_apply_and_backups_continue
     released.restore_beside(None)
 
 
-def test_old_releases_backup_restores_after_apply_without_a_new_backup(
-    released: RecordedCluster,
-) -> None:
-    released.inv("apply", "--yes")
-    released.wait_until_healthy()
-    released.write()
-    begin, _ = released.printed_range()
-    assert begin <= time_after_row(released, BEFORE_FAILOVER)
-    listing = released.listing()
-    assert [backup["kind"] for backup in listing["backups"]] == ["full", "incremental"]
-    assert listing["lives"][0]["life"] == "first"
-    for number in (BEFORE_FAILOVER, AFTER_INCREMENTAL_BACKUP):
-        released.restore_beside(time_after_row(released, number))
-    released.restore_beside(None)
-    released.printed_range()
-    released.lose_hosts()
-    released.restore_in_place(None)
-
-
+@soak
 def test_old_releases_backup_restores_after_all_hosts_are_lost(released: RecordedCluster) -> None:
     released.lose_hosts()
     assert [life["life"] for life in released.listing()["lives"]] == ["first"]

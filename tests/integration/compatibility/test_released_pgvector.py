@@ -6,6 +6,7 @@ import pytest
 
 from pgha.images.inputs import image_name
 from tests.client.engine import docker
+from tests.extent import soak
 from tests.integration.compatibility.releases import check_out, run_inv_in_checkout
 from tests.integration.image import PREFIX, VERSION
 from tests.integration.images.pgvector_source import fixed_source
@@ -50,6 +51,7 @@ def vulnerabilities(cluster):
     return [each for each in problems if each["code"] == "image-vulnerable"]
 
 
+@soak
 def test_the_advice_updates_pgvector_and_queries_give_the_same_rows(cluster):
     as_owner(cluster, "".join(ITEMS.format(kind) for kind in KINDS))
     queries = "".join(NEAREST.format(kind, "") for kind in KINDS)

@@ -8,6 +8,7 @@ import pytest
 
 from pgha.images.inputs import image_name
 from tests.client.engine import docker
+from tests.extent import soak
 from tests.integration.compatibility.releases import (
     build_current,
     build_release,
@@ -52,6 +53,7 @@ def image_of(container):
     return docker("inspect", "--format", "{{.Image}}", container)
 
 
+@soak
 def test_build_and_apply_update_an_old_clusters_poolers_without_losing_writes(cluster):
     poolers = [pooler_container(cluster, node) for node in NODES]
     old = image_of(poolers[0])
