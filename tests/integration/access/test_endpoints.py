@@ -1,61 +1,37 @@
-"""What applications rely on at every endpoint: slow sessions, cancel requests, migrations."""
+"""What applications rely on at every published endpoint: TLS, slow sessions, cancels, migrations.
+
+The tests share a cluster and run in order; those that move the primary come last.
+"""
 
 from __future__ import annotations
 
 import json
+import re
+import signal
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from itertools import chain
 
 import pytest
 from dotenv import dotenv_values
 
+from pgha.settings.recommended import RECOMMENDED
 from pgha.waiting import wait_until
 from tests.client.client import client_image, docker
+from tests.client.engine import pause_container
 from tests.client.proxy import start_proxy
+from tests.extent import extent, repetitions, soak
+from tests.integration.access.client_scripts import (
+    RELAY,
+    assert_cancels_work,
+    assert_switchovers_refuse_nobody,
+    run_python,
+)
+from tests.integration.outsiders import try_logins
 from tests.integration.ports import free_base_port
 from tests.integration.real_cluster import PASSWORDS, VERDICT_WAIT_S, RealCluster
 
 SLOTS = 6
-PRELUDE = """
-import os, socket, struct, sys, threading, time
-import psycopg
-def connect(url=sys.argv[1], **more):
-    return psycopg.connect(url, autocommit=True, **more)
-def until(condition):
-    while not condition():
-        time.sleep(0.1)
-"""
-# libpq sends a cancel request to its session's address, so a relay redirects it to the port under
-# test.
-RELAY = """
-desk, target = socket.create_server(("127.0.0.1", 0)), []
-def carry(a, b):
-    try:
-        while data := a.recv(65536):
-            b.sendall(data)
-        b.shutdown(socket.SHUT_WR)
-    except OSError:
-        pass
-def relay():
-    while True:
-        a, b = desk.accept()[0], socket.create_connection(("127.0.0.1", target[-1]))
-        for ends in (a, b), (b, a):
-            threading.Thread(target=carry, args=ends, daemon=True).start()
-threading.Thread(target=relay, daemon=True).start()
-def at(port):
-    target.append(int(port))
-    return connect(port=desk.getsockname()[1])
-watcher = connect()
-def sleep_in(session):
-    session.pgconn.send_query(b"DO $$ BEGIN PERFORM pg_sleep(5); END $$")
-    asleep = "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
-    until(lambda: watcher.execute(asleep).fetchone())
-def outcome(session):
-    until(lambda: session.pgconn.consume_input() or not session.pgconn.is_busy())
-    print((session.pgconn.get_result().error_field(ord("C")) or b"done").decode())
-    session.pgconn.get_result()
-"""
-CANCELLED = "57014"
 
 
 class Site(RealCluster):
@@ -66,7 +42,10 @@ class Site(RealCluster):
         names = ("PGPOOL_PORT", "PGPORT", "POOLER_PORT", "MONITOR_PORT")
         ports = {name: str(base + i) for i, name in enumerate(names)}
         more = {"PUBLISH": "127.0.0.1", "MONITOR_PUBLISH": "on", "PGPOOL_CLIENTS": str(SLOTS)}
+        # With the default of 10 s, the poolers would soon recover from a schema change anyway.
+        more["POOLER_SERVER_LIFETIME"] = "3600"
         super().__init__("endpoints", directory, **ports, **more)
+        self.set_postgres_settings(**RECOMMENDED)
         self.app, self.proxy = f"{self.name}-app", f"127.0.0.1:{base + 10}"
 
     def start_app(self):
@@ -75,10 +54,11 @@ class Site(RealCluster):
         docker("run", "-d", "--name", self.app, *how, client_image(self.settings))
         self.urls = start_proxy(self, self.app, address=self.proxy)["urls"]
 
-    def run(self, script, *words, url=None):
-        program = ("timeout", "120", "python3", "-", url or self.urls["primary"], *map(str, words))
-        said = docker("exec", "-i", self.app, *program, stdin=PRELUDE + script, timeout_s=150.0)
-        return said.splitlines()
+    def run(self, script, *words):
+        return run_python(self.app, self.urls["primary"], script, *words)
+
+    def assert_cancels_work(self, *ports):
+        assert_cancels_work(self.app, self.urls["primary"], *(f"127.0.0.1:{p}" for p in ports))
 
     def says(self, url, sql):
         script = 'psql -XAtq "$1" -c "$2" 2>&1'
@@ -89,6 +69,7 @@ class Site(RealCluster):
             lambda: self.says(self.urls[way], "SELECT pg_is_in_recovery()") == answer,
             timeout_s=VERDICT_WAIT_S,
             what=f"the proxy's port «{way}» answers {answer}",
+            pause_s=0.5,
         )
 
 
@@ -97,6 +78,7 @@ def site(tmp_path_factory):
     made = Site(tmp_path_factory.mktemp("endpoints"))
     try:
         made.inv("init")
+        made.client.start()
         made.start_app()
         made.leads("primary", "f")
         yield made
@@ -131,28 +113,15 @@ print(*patient, impatient)
     assert site.run(script, *urls) == ["done done done done lost"]
 
 
-def cancel_results(site, ports):
-    script = """
-for own in sys.argv[2:]:
-    with at(own) as session:
-        for other in sys.argv[2:]:
-            sleep_in(session)
-            target.append(int(other))
-            session.cancel_safe()
-            outcome(session)
-"""
-    return site.run(RELAY + script, *ports)
-
-
 @pytest.mark.parametrize(("variable", "nodes"), [("pgpool_port", 3), ("pooler_port", 2)])
 def test_a_cancel_request_works_at_every_address(site, variable, nodes):
-    ports = [getattr(site.settings, variable) + 100 * i for i in range(nodes)]
-    assert cancel_results(site, ports) == [CANCELLED] * nodes**2
+    site.assert_cancels_work(*(getattr(site.settings, variable) + 100 * i for i in range(nodes)))
 
 
 def test_a_cancel_request_works_through_the_proxy(site):
     port = int(site.proxy.partition(":")[2])
-    assert cancel_results(site, [port]) + cancel_results(site, [port + 2]) == [CANCELLED] * 2
+    site.assert_cancels_work(port)
+    site.assert_cancels_work(port + 2)
 
 
 def test_cancel_request_delayed_by_a_full_pgpool_spares_the_next_statement(site):
@@ -165,7 +134,8 @@ sleep_in(session)
 others[0].close()
 outcome(session)
 """
-    assert site.run(RELAY + script, site.settings.pgpool_port, SLOTS) == ["done", "done"]
+    address = f"127.0.0.1:{site.settings.pgpool_port}"
+    assert site.run(RELAY + script, address, SLOTS) == ["done", "done"]
 
 
 MIGRATIONS = (
@@ -213,6 +183,62 @@ def test_a_client_without_tls_is_told_why_it_is_refused(site, flags, words):
     assert "authentication" not in said
 
 
+def test_loopback_client_needs_tls_and_cannot_log_in_as_the_replication_user(site):
+    """Such a client arrives through Docker's proxy, with an address on the cluster's network."""
+    settings = site.settings
+
+    def log_in(variable, *ways):
+        logins = [(f"host=127.0.0.1 {way}", PASSWORDS[variable]) for way in ways]
+        return try_logins(site.app, logins)
+
+    ports = (settings.pgpool_port, settings.pooler_port, settings.pgport)
+    ways = [f"port={port} user=postgres" for port in ports]
+    # The superuser may replicate, for another cluster's `init --from --follow`.
+    ways.append(f"{ways[-1]} replication=true")
+    assert log_in("POSTGRES_PASSWORD", *(f"{way} sslmode=require" for way in ways)) == ["in"] * 4
+    pgpool, pooler, direct, copy = log_in(
+        "POSTGRES_PASSWORD", *(f"{way} sslmode=disable" for way in ways)
+    )
+    assert "TLS is required" in pgpool
+    assert "TLS is required" in pooler
+    assert "pg_hba.conf rejects connection" in direct
+    assert "pg_hba.conf" in copy
+
+    copier = f"port={settings.pgport} user={settings.replication_user} sslmode=require"
+    refused = log_in("REPLICATION_PASSWORD", f"{copier} replication=true", copier)
+    assert ["pg_hba.conf rejects" in line for line in refused] == [True, True]
+
+
+def test_a_client_inside_docker_needs_no_tls(site):
+    pooler = f"host=db-pooler port={site.settings.pooler_port} user=postgres"
+    for where in (site.client.conninfo(), site.client.conninfo(door=False), pooler):
+        words = ("psql", "-XAtc", "SELECT 1", f"{where} sslmode=disable")
+        assert docker("exec", site.client.name, *words) == "1\n"
+
+
+def test_dry_runs_of_a_drain_and_of_a_shrink_name_the_clients_concerned(site):
+    way = f"port={site.settings.pgport} user=postgres application_name="
+    for container, where in (
+        (site.app, f"host=127.0.0.1 {way}far"),
+        (site.client.name, f"host=node-0 sslmode=disable {way}plain"),
+    ):
+        docker("exec", "-d", container, "sh", "-c", f"sleep 60 | psql '{where}'")
+    count = "SELECT count(*) FROM pg_stat_activity WHERE application_name IN ('far', 'plain')"
+    wait_until(lambda: site.client.psql(count) == "2", timeout_s=30, what="both are connected")
+
+    def locked_out(*words):
+        effects = site.inv(*words, "--dry-run", "--json").json["effects"]
+        named = (each["objects"] for each in effects if each["code"] == "locked-out")
+        return set(re.findall(r'as "(far|plain)"', " ".join(chain(*named))))
+
+    assert locked_out("drain", "node-0") == {"far"}
+    site.change(WITNESS_NODE="", TLS="required")
+    try:
+        assert locked_out("apply") == {"plain"}
+    finally:
+        site.change(WITNESS_NODE="node-2", TLS="on")
+
+
 def test_db_create_writes_the_ca_file_and_keeps_the_password_when_repeated(site):
     (file := site.directory / "my shop" / ".env").parent.mkdir()
     said = site.inv("db.create", "shop", "--write", str(file)).stderr
@@ -233,14 +259,14 @@ def test_db_create_writes_the_ca_file_and_keeps_the_password_when_repeated(site)
 
 @contextmanager
 def hung_monitors(site):
-    def signal(name):
+    def send(name):
         for node in ("node-0", "node-1"):
             docker("exec", site.container(node), "pkill", name, "-x", "pgha-monitor")
 
     try:
-        yield lambda: signal("-STOP")
+        yield lambda: send("-STOP")
     finally:
-        signal("-CONT")
+        send("-CONT")
 
 
 def test_a_second_proxy_cannot_share_the_ports(site):
@@ -273,27 +299,6 @@ for session in (*sessions, connect()):
         assert running.result() == ["False", "True", "False", "False"]
 
 
-def test_the_proxy_closes_sessions_to_a_frozen_primary_and_follows_the_failover(site):
-    primary = site.container(site.wait_for_verdict("healthy")["primary"])
-    asleep = "SELECT count(*) FROM pg_stat_activity WHERE query = 'SELECT pg_sleep(3600)'"
-    with ThreadPoolExecutor() as pool:
-        waiting = pool.submit(site.says, site.urls["primary"], "SELECT pg_sleep(3600)")
-        wait_until(
-            lambda: site.says(site.urls["primary"], asleep) == "1",
-            timeout_s=VERDICT_WAIT_S,
-            what="the statement runs",
-        )
-        docker("pause", primary)
-        try:
-            assert "connection to server was lost" in waiting.result()
-            for way in site.urls:
-                site.leads(way, "f")
-        finally:
-            docker("unpause", primary)
-    site.wait_for_verdict("healthy")
-    site.leads("read", "t")
-
-
 def test_a_pooler_survives_cancel_requests_for_a_peer_that_is_down(site):
     port, peer = site.settings.pooler_port, f"{site.container('node-1')}-pooler"
     config = docker("exec", peer, "sh", "-c", "grep -rh ^peer_id /etc/pgpool2 --include=*.ini")
@@ -310,13 +315,51 @@ print(session.execute("SELECT 1").fetchone()[0])
         assert site.run(script, port, config.split()[-1]) == ["1"]
     finally:
         site.inv("start")
-    assert cancel_results(site, [port, port + 100]) == [CANCELLED] * 4
+    site.assert_cancels_work(port, port + 100)
 
 
-def test_cancel_requests_work_with_tls_required_and_read_balancing(site):
-    site.change(TLS="required", READ_BALANCE="on")
+def test_no_connection_is_refused_in_a_switchover(site):
+    assert_switchovers_refuse_nobody(site, extent(1, 1, 10))
+
+
+@pytest.mark.parametrize("verb", repetitions(("promote", "pause_clients", "confirm"), first=1))
+def test_pgpool_serves_again_if_the_command_is_killed_while_connections_wait(site, verb):
+    site.wait_for_verdict("healthy")
+    site.interrupt_with_signal("failover", at=f"pgha-node {verb}", by=signal.SIGKILL)
+    site.wait_for_verdict("healthy")
+    for node in site.client.topology.names:
+        url = (
+            f"postgresql://postgres@{node}:{site.settings.pgpool_port}/postgres?connect_timeout=10"
+        )
+        query = ("psql", "-XAtc", "SELECT pg_is_in_recovery()", url)
+        assert docker("exec", site.client.name, *query).strip() == "f"
+
+
+def test_the_proxy_closes_sessions_to_a_frozen_primary_and_follows_the_failover(site):
+    primary = site.container(site.wait_for_verdict("healthy")["primary"])
+    asleep = "SELECT count(*) FROM pg_stat_activity WHERE query = 'SELECT pg_sleep(3600)'"
+    with ThreadPoolExecutor() as pool:
+        waiting = pool.submit(site.says, site.urls["primary"], "SELECT pg_sleep(3600)")
+        wait_until(
+            lambda: site.says(site.urls["primary"], asleep) == "1",
+            timeout_s=VERDICT_WAIT_S,
+            what="the statement runs",
+        )
+        pause_container(primary)
+        try:
+            assert "connection to server was lost" in waiting.result()
+            for way in site.urls:
+                site.leads(way, "f")
+        finally:
+            docker("unpause", primary)
+    site.wait_for_verdict("healthy")
+    site.leads("read", "t")
+
+
+@soak
+def test_node_added_to_a_published_cluster_replicates_and_can_become_the_primary(site):
+    site.change(STANDBY_2_NODE="node-3")
     site.inv("apply", "--yes")
-    site.inv("failback")
-    site.leads("primary", "f")
-    for port in (site.settings.pgpool_port, site.settings.pooler_port):
-        assert cancel_results(site, [port, port + 100]) == [CANCELLED] * 4
+    site.inv("failover", "--to", "node-3")
+    assert site.wait_for_verdict("healthy")["primary"] == "node-3"
+    assert site.inv("apply", "--dry-run", "--json").json["changes"] == []

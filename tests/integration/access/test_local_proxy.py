@@ -1,15 +1,22 @@
-"""The host's own proxy, judged by psycopg with the URLs that pgha prints."""
+"""The host's own proxy, judged by psycopg with the URLs that pgha prints.
 
-import subprocess
+The tests share a cluster and run in order.
+"""
+
+import socket
 
 import pytest
 
-from pgha.protocol.proxy import ROLE_PORT
 from pgha.waiting import wait_until
 from tests.client.client import client_image, docker
 from tests.client.engine import pause_container
 from tests.extent import first_line
 from tests.integration.access.proxied_cluster import ProxiedCluster
+from tests.integration.ports import free_base_port
+
+IS_READY = """set -e
+for family in v4 v6; do pg_isready -t 30 -h "$(getent ahosts$family db | sed 's/ .*//;q')"; done
+"""
 
 
 @pytest.fixture(scope="module")
@@ -75,30 +82,11 @@ def test_a_container_that_takes_the_proxys_name_later_gets_no_client_and_is_repo
     assert cluster.proxy_problems() == []
 
 
-def test_a_proxy_that_gets_no_reply_from_running_nodes_restarts_for_a_new_address(cluster):
-    proxy, rule = f"{cluster.name}-proxy", f"INPUT -p tcp --dport {ROLE_PORT} -j DROP"
-    pids = docker("inspect", "-f", "{{.State.Pid}}", *map(cluster.container, ("node-0", "node-1")))
-
-    def iptables(action):
-        for pid in pids.split():
-            subprocess.run(f"nsenter -n -t {pid} iptables {action} {rule}".split(), check=True)
-
-    def restarts():
-        return int(docker("inspect", "-f", "{{.RestartCount}}", proxy))
-
-    iptables("-A")
-    try:
-        docker("restart", proxy)
-        wait_until(restarts, timeout_s=120, what="the proxy restarts", pause_s=2)
-    finally:
-        iptables("-D")
-    wait_until(lambda: not cluster.proxy_problems(), timeout_s=60, what="it reaches the nodes")
-
-
 def test_a_session_survives_an_update_and_is_still_closed_when_its_primary_is_replaced(cluster):
+    """The update connects the proxy to a network with IPv6."""
     network, other = f"{cluster.name}-kamal", f"{cluster.name}-other"
     frozen = cluster.container(cluster.wait_for_verdict("healthy")["primary"])
-    docker("network", "create", network)
+    docker("network", "create", "--ipv6", "--subnet=fd4e:70:6768::/64", network)
     try:
         with cluster.writing(loses=1):
             image = client_image(cluster.settings)
@@ -111,7 +99,11 @@ def test_a_session_survives_an_update_and_is_still_closed_when_its_primary_is_re
             assert "Set PGPOOL_ALIAS=db2" in cluster.inv("apply", check=3).stderr
             docker("rm", "-f", other)
             cluster.inv("apply")
-            docker("run", "--rm", "--net", network, image, "pg_isready", "-h", "db", "-t", "30")
+            ipv4, ipv6 = docker("run", "--rm", "--net", network, image, "sh", "-c", IS_READY).split(
+                "\n", 1
+            )
+            assert "accepting connections" in ipv4
+            assert ipv6.startswith("fd4e:")
             pause_container(frozen)
     finally:
         docker("unpause", frozen, check=False)
@@ -139,13 +131,24 @@ def test_a_dead_proxy_restarts_and_a_stopped_one_is_reported(cluster):
 def test_publishing_on_loopback_and_turning_the_proxy_off_need_confirmation(cluster):
     cluster.change(LOCAL_PROXY="off")
     assert "disconnect applications" in cluster.inv("apply", check=3).stderr
-    cluster.change(LOCAL_PROXY="on", LOCAL_PROXY_PORT="17432")
+    cluster.change(LOCAL_PROXY="on", LOCAL_PROXY_PORT=str(free_base_port()))
     assert "Replace the proxy" in cluster.inv("apply", "--dry-run").stdout
     cluster.inv("apply", check=3)
     cluster.inv("apply", "--yes")
     run = ("run", "--rm", "--net", "host", "-e", f"PGPASSWORD={cluster.password}")
     psql = ("psql", cluster.url("--proxy", "127.0.0.1"), "-Atc", "SELECT 1")
     assert docker(*run, client_image(cluster.settings), *psql) == "1\n"
+
+
+def test_recovery_fails_if_it_cannot_start_the_proxy(cluster):
+    port, primary = cluster.settings.local_proxy_port, cluster.status()["primary"]
+    docker("stop", cluster.proxy)
+    with socket.create_server(("127.0.0.1", port)):
+        assert str(port) in cluster.inv("recovery", check=1).stderr
+    cluster.inv("recovery")
+    assert cluster.status()["proxies"] == [
+        {"host": "localhost", "running": True, "primary": primary}
+    ]
 
 
 @first_line

@@ -1,4 +1,4 @@
-"""HAProxy with pgha's configuration, while a host stops responding as clients connect."""
+"""HAProxy without a cluster: a host stops responding as clients connect, and crowds are closed."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pgha.settings.load import parse
 from pgha.settings.proxy import ProxyAddress
 from pgha.settings.topology import topology
 from tests.client.client import client_image, docker
-from tests.integration.image import SOURCE
+from tests.integration.image import IMAGE, SOURCE
 
 SETTINGS = "PUBLISH=127.0.0.2,127.0.0.3\nPOOLER_PORT=6432\nMONITOR_PORT=9630\nMONITOR_PUBLISH=on"
 # Simulates a lost host with a listener whose full queue drops every SYN. Prints each client's
@@ -63,3 +63,36 @@ def test_no_client_hangs_if_the_primarys_host_is_lost_while_it_connects():
     got = docker(*run, client_image(settings), "-c", SCENE, stdin=files["haproxy.cfg"]).split()
     assert "hangs" not in got
     assert got[-3:] == ["127.0.0.3"] * 3
+
+
+CROWD = """
+import resource, socket, sys
+resource.setrlimit(resource.RLIMIT_NOFILE, (8192, 8192))
+listener = socket.create_server(("127.0.0.1", 2), backlog=4096)
+sys.path.append("/usr/lib/pgha")
+from pgha.node.proxy.haproxy import HAProxy
+from pgha.protocol.proxy import ProxyConfig
+haproxy = HAProxy()
+text = "global\\n maxconn 4000\\nlisten crowd\\n bind :1\\n server node 127.0.0.1:2"
+assert haproxy.load(ProxyConfig(text), "") == ""
+haproxy.ping()
+address = ("127.0.0.1", 1)
+pairs = [(socket.create_connection(address, 30), listener.accept()[0]) for _ in range(2500)]
+for client, server in pairs:
+    server.send(b"x"), client.recv(1)
+print(*(haproxy.close_sessions(lambda backend, _: backend == "crowd") for _ in range(3)))
+print(sum(client.recv(1) == b"" for client, _ in pairs))
+"""
+
+
+def test_thousands_of_sessions_are_closed_in_parts_between_which_routes_can_change():
+    container = (
+        "run",
+        "--rm",
+        "--init",
+        "--net=none",
+        "--ulimit=nofile=16384",
+        "--entrypoint=python3",
+    )
+    said = docker(*container, IMAGE, "-c", CROWD)
+    assert said.split()[-4:] == ["True", "True", "False", "2500"]

@@ -1,4 +1,4 @@
-"""Tests of `psql`, `shell`, `tunnel` and `Cluster`'s deployment API, on a real cluster.
+"""Tests of `dsn`, `psql`, `shell`, `tunnel` and `Cluster`'s deployment API, on a real cluster.
 
 tests/lab/test_sessions.py runs them again over SSH.
 """
@@ -21,6 +21,7 @@ import pytest
 
 from pgha import Cluster, Locked, Refused, Secret, SqlError, Unreachable
 from pgha.waiting import wait_until
+from tests.client.engine import docker
 from tests.extent import completes, first_line, record_command
 from tests.integration import terminal
 from tests.integration.real_cluster import INVOKE, LIMIT_S, ROOT, environment
@@ -132,23 +133,6 @@ def test_lost_sql_session_reports_that_the_outcome_is_unknown(cluster, opened):
     )
 
 
-def test_tunnel_requires_a_password_and_follows_a_switchover(cluster, opened):
-    with opened.tunnel() as tunnel:
-        with pytest.raises(pg8000.native.DatabaseError, match="28P01"):
-            connect_through_tunnel(tunnel.port, "a wrong one")
-        with (
-            pytest.raises(Refused, match="Cannot listen on local port"),
-            opened.tunnel(tunnel.port),
-        ):
-            pass
-        cluster.inv("failover")
-        with connect_through_tunnel(tunnel.port) as session:
-            assert session.run(ON_A_STANDBY) == [[False]]
-            assert len(session.run("SELECT repeat('x', 9999999)")[0][0]) == 9_999_999
-    with pytest.raises(ConnectionRefusedError):
-        socket.create_connection(("127.0.0.1", tunnel.port))
-
-
 @first_line
 @completes("tunnel")
 def test_tunnel_command_prints_its_port_and_exits_cleanly_on_ctrl_c(cluster):
@@ -201,3 +185,26 @@ def test_the_primary_reports_the_session_that_holds_the_oldest_transaction_id(cl
     printed = inv(cluster, "psql", stdin=script).stdout
     pid = re.search(r"pid=(\d+)", printed)[1]
     assert re.search(rf'"xid_holder": ?{{"kind": ?"session", ?"name": ?"{pid}"', printed)
+
+
+@pytest.mark.parametrize("way", [(), ("--direct",)])
+def test_psql_connects_to_the_primary_with_the_printed_dsn(cluster, way):
+    uri = cluster.inv("dsn", *way).stdout.strip()
+    assert docker("exec", cluster.client.name, "psql", "-XAtq", uri, "-c", ON_A_STANDBY) == "f\n"
+
+
+def test_tunnel_requires_a_password_and_follows_a_switchover(cluster, opened):
+    with opened.tunnel() as tunnel:
+        with pytest.raises(pg8000.native.DatabaseError, match="28P01"):
+            connect_through_tunnel(tunnel.port, "a wrong one")
+        with (
+            pytest.raises(Refused, match="Cannot listen on local port"),
+            opened.tunnel(tunnel.port),
+        ):
+            pass
+        cluster.inv("failover")
+        with connect_through_tunnel(tunnel.port) as session:
+            assert session.run(ON_A_STANDBY) == [[False]]
+            assert len(session.run("SELECT repeat('x', 9999999)")[0][0]) == 9_999_999
+    with pytest.raises(ConnectionRefusedError):
+        socket.create_connection(("127.0.0.1", tunnel.port))
