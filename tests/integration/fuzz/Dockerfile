@@ -1,6 +1,6 @@
 # libFuzzer programs for the C files that pgha adds to Pgpool-II. The test copies them to pgpool/.
-ARG NODE_IMAGE
-FROM ${NODE_IMAGE}
+ARG BASE
+FROM ${BASE}
 RUN apt-get update && apt-get install -y --no-install-recommends clang libclang-rt-dev libssl-dev
 COPY . /fuzz/
 WORKDIR /fuzz
@@ -11,4 +11,3 @@ RUN set -eu; mkdir parser protocol utils; \
         clang -g -O1 -I. -fsanitize=fuzzer,address,undefined -fno-sanitize-recover=all \
             -o $name fuzz_$name.c -lssl -lcrypto; \
     done
-ENTRYPOINT []

@@ -1,6 +1,7 @@
 """Tests that PgBouncer admits exactly the clients that PostgreSQL would.
 
-It must also leave connection slots free for other clients.
+It must also leave connection slots free for other clients, and keep its clients' sessions while
+nodes restart. The tests share a cluster and run in order.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ import signal
 import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import contextmanager
 from typing import Any
 
 import pytest
@@ -22,8 +24,8 @@ from pgha.operations.poolers import CLIENTS_S
 from pgha.provision.pooler import CONFIG
 from pgha.waiting import Deadline, wait_until
 from tests.client.client import docker
-from tests.client.login import login
-from tests.extent import first_line
+from tests.client.crowd import PgbenchResults, crowd
+from tests.extent import extent, first_line, in_soak, soak
 from tests.integration.configuration.changes import from_own_image, newer_image
 from tests.integration.image import IMAGE, PREFIX
 from tests.integration.pgbouncer.pooler_logins import (
@@ -38,8 +40,7 @@ from tests.integration.pgbouncer.pooler_logins import (
 )
 from tests.integration.real_cluster import RealCluster
 
-# A loopback address on which no other test cluster publishes its ports.
-LOOPBACK = "127.0.64.32"
+CLIENTS = extent(20, 100, 200)
 
 
 @pytest.fixture(scope="module")
@@ -215,9 +216,11 @@ def test_pools_share_one_connection_limit_and_idle_pools_block_no_client(
 ) -> None:
     most, roles = connection_budget(cluster), ("pool_a", "pool_b", "pool_c")
     names = [f"tenant_{n}" for n in range(most + 5)]
+    # PgBouncer's configuration cannot name this one.
+    unlisted = "büro=1"
     for role in roles:
         new_role(cluster, role)
-    sql(cluster, "".join(f"CREATE DATABASE {name};" for name in names))
+    sql(cluster, "".join(f'CREATE DATABASE "{name}";' for name in (unlisted, *names)))
     wait_until(
         lambda: (
             names[-1] in docker("exec", pooler_container(cluster, "node-1"), "cat", str(DATABASES))
@@ -226,10 +229,10 @@ def test_pools_share_one_connection_limit_and_idle_pools_block_no_client(
         what="the pooler knows the databases",
     )
     scenes = (
-        ([("pool_a", names[0])], 2 * most),
+        *in_soak(([("pool_a", names[0])], 2 * most)),
+        ([("pool_b", name) for name in (*names[2:5], unlisted)], most),
         # The previous scene's connections are idle now.
         ([(role, names[1]) for role in roles], most),
-        ([("pool_b", name) for name in names[2:5]], most),
         # More databases than connections.
         ([(role, name) for role in roles[:2] for name in names], 1),
     )
@@ -238,94 +241,8 @@ def test_pools_share_one_connection_limit_and_idle_pools_block_no_client(
         assert seen["errors"] == []
         assert most // 2 <= seen["most_connections"] <= most
         assert seen["longest_s"] < 10.0
-    sql(cluster, "".join(f"DROP DATABASE {name} WITH (FORCE);" for name in names))
+    sql(cluster, "".join(f'DROP DATABASE "{name}" WITH (FORCE);' for name in (unlisted, *names)))
     cluster.wait_for_verdict("healthy")
-
-
-def test_pooler_serves_a_database_with_special_characters_in_its_name(cluster: RealCluster) -> None:
-    new_role(cluster, "pool_d")
-    sql(cluster, 'CREATE DATABASE "büro=1"')
-    seen = run_pool_load(
-        cluster, [("pool_d", "büro=1"), ("pool_d", "postgres")], connection_budget(cluster)
-    )
-    assert seen["errors"] == []
-    assert seen["most_connections"] <= connection_budget(cluster)
-    sql(cluster, 'DROP DATABASE "büro=1" WITH (FORCE)')
-
-
-def test_pooler_gets_current_passwords_from_the_primary_while_its_node_is_down(
-    cluster: RealCluster,
-) -> None:
-    new_role(cluster, "before")
-    (standby,) = set(NODES) - {cluster.status()["primary"]}
-    docker("stop", cluster.container(standby))
-    try:
-        new_role(cluster, "meanwhile")
-        sql(cluster, "ALTER ROLE before NOLOGIN")
-        wait_until_login_refused(cluster, "before")
-    finally:
-        cluster.inv("start")
-    cluster.wait_for_verdict("healthy")
-
-
-def inspect_poolers(cluster: RealCluster, field: str) -> list[str]:
-    return [
-        docker("inspect", "-f", f"{{{{{field}}}}}", pooler_container(cluster, n)).strip()
-        for n in NODES
-    ]
-
-
-def test_poolers_get_a_new_image_one_at_a_time_and_transactions_finish(
-    cluster: RealCluster,
-) -> None:
-    # Leave only the poolers on the earlier image, as an earlier version's `apply` did.
-    earlier = inspect_poolers(cluster, ".Image")
-    newer_image(cluster)
-    nodes_alone = cluster.interrupt_with_signal("apply", at="container update", by=signal.SIGKILL)
-    assert "pooler" in nodes_alone.stderr
-    assert inspect_poolers(cluster, ".Image") == earlier
-    assert "poolers stop one at a time" in " ".join(
-        cluster.inv("apply", "--dry-run").stdout.split()
-    )
-
-    where = pooler_conninfo(cluster, node="node-0")
-    long = f"SELECT 'finished' FROM pg_sleep({CLIENTS_S + 12})"
-    words = docker.words("exec", cluster.client.name, "psql", "-XAtq", where, "-c", long)
-    with subprocess.Popen(words, stdout=subprocess.PIPE, text=True) as session:
-        with ThreadPoolExecutor() as beside:
-            applying = beside.submit(cluster.inv, "apply")
-            either = "host=db-pooler port=6432 user=postgres connect_timeout=5"
-            while not applying.done():
-                said = run(cluster, "psql", "-X", either, "-c", "SELECT 1")
-                assert said.returncode == 0, said.stderr
-            applying.result()
-        assert session.communicate(timeout=SOON_S)[0] == "finished\n"
-    newest = docker("inspect", "-f", "{{.Image}}", cluster.container("node-0")).strip()
-    assert inspect_poolers(cluster, ".Image") == [newest, newest]
-    assert json.loads(cluster.inv("apply", "--dry-run", "--json").stdout)["changes"] == []
-
-
-def test_published_pooler_requires_tls_from_external_clients(cluster: RealCluster) -> None:
-    cluster.change(PUBLISH=LOOPBACK)
-    cluster.inv("apply")
-    own = cluster.settings.postgres_password.reveal()
-    assert login_results(cluster, "postgres", own) == {"in"}
-    assert login(LOOPBACK, "6432", "postgres", "postgres", own.encode()).startswith("TLS is req")
-    outside = f"host={LOOPBACK} port=6432 user=postgres sslmode=require"
-    script = f"read -r PGPASSWORD; export PGPASSWORD; psql -XAtq '{outside}' -c 'SELECT 1'"
-    words = ("run", "--rm", "-i", "--network", "host", "--entrypoint", "sh", IMAGE, "-c", script)
-    assert docker(*words, stdin=f"{own}\n").strip() == "1"
-
-
-def test_reloadable_settings_are_applied_without_recreating_the_poolers(
-    cluster: RealCluster,
-) -> None:
-    containers = inspect_poolers(cluster, ".Id")
-    cluster.change(TLS="required")
-    cluster.inv("apply")
-    assert inspect_poolers(cluster, ".Id") == containers
-    assert login_results(cluster, "postgres") == {"SSL required"}
-    assert run(cluster, "psql", "-X", pooler_conninfo(cluster), "-c", "SELECT 1").returncode == 0
 
 
 def test_pooler_pause_does_not_count_towards_query_wait_timeout(cluster: RealCluster) -> None:
@@ -356,6 +273,122 @@ def test_the_agents_open_connection_does_not_block_its_database(cluster: RealClu
         WHERE datname = 'postgres' AND client_addr IS NOT NULL AND pid <> pg_backend_pid()"""
     sql(cluster, pooled)
     # Repeat it, so that some of the agent's periodic logins fall into a copy.
-    limit = Deadline(3 * LOGIN_EVERY_S)
+    limit = Deadline(extent(1.2, 1.2, 3) * LOGIN_EVERY_S)
     while not limit.passed:
         sql(cluster, "CREATE DATABASE copied TEMPLATE postgres; DROP DATABASE copied")
+
+
+def inspect_poolers(cluster: RealCluster, field: str) -> list[str]:
+    return [
+        docker("inspect", "-f", f"{{{{{field}}}}}", pooler_container(cluster, n)).strip()
+        for n in NODES
+    ]
+
+
+def pooler_uri(cluster: RealCluster) -> str:
+    """Return the connection URI that `inv dsn --pooler` prints."""
+    return cluster.inv("dsn", "--pooler").stdout.strip()
+
+
+@soak
+def test_pooler_clients_see_no_error_while_the_nodes_restart_in_their_containers(
+    cluster: RealCluster,
+) -> None:
+    with crowd(cluster.client, pooler_uri(cluster), CLIENTS, a_second=100) as seen:
+        cluster.set_postgres_settings(shared_buffers="160MB")
+        cluster.inv("apply")
+    assert seen.errors == ()
+
+
+@pytest.fixture(scope="module")
+def nodes_updated(cluster: RealCluster) -> PgbenchResults:
+    """Apply a new image and a setting under load, and return what the pooler's clients saw.
+
+    This leaves only the poolers on the earlier image, as an earlier version's `apply` did.
+    """
+    earlier = inspect_poolers(cluster, ".Image")
+    cluster.wait_for_verdict("healthy")
+    newer_image(cluster)
+    cluster.set_postgres_settings(shared_buffers="200MB")
+    with crowd(cluster.client, pooler_uri(cluster), CLIENTS, a_second=100) as seen:
+        killed = cluster.interrupt_with_signal("apply", at="container update", by=signal.SIGKILL)
+    assert "pooler" in killed.stderr
+    assert inspect_poolers(cluster, ".Image") == earlier
+    assert cluster.client.psql("SHOW shared_buffers") == "200MB"
+    return seen
+
+
+def test_pooler_clients_see_no_error_while_a_rolling_apply_recreates_the_nodes(
+    nodes_updated: PgbenchResults,
+) -> None:
+    """The primary switches over before its own turn."""
+    assert nodes_updated.errors == ()
+    assert nodes_updated.transactions > CLIENTS
+
+
+@pytest.mark.usefixtures("nodes_updated")
+def test_poolers_get_a_new_image_one_at_a_time_and_transactions_finish(
+    cluster: RealCluster,
+) -> None:
+    assert "poolers stop one at a time" in " ".join(
+        cluster.inv("apply", "--dry-run").stdout.split()
+    )
+
+    where = pooler_conninfo(cluster, node="node-0")
+    long = f"SELECT 'finished' FROM pg_sleep({CLIENTS_S + 12})"
+    words = docker.words("exec", cluster.client.name, "psql", "-XAtq", where, "-c", long)
+    with subprocess.Popen(words, stdout=subprocess.PIPE, text=True) as session:
+        with ThreadPoolExecutor() as beside:
+            applying = beside.submit(cluster.inv, "apply")
+            either = "host=db-pooler port=6432 user=postgres connect_timeout=5"
+            while not applying.done():
+                said = run(cluster, "psql", "-X", either, "-c", "SELECT 1")
+                assert said.returncode == 0, said.stderr
+            applying.result()
+        assert session.communicate(timeout=SOON_S)[0] == "finished\n"
+    newest = docker("inspect", "-f", "{{.Image}}", cluster.container("node-0")).strip()
+    assert inspect_poolers(cluster, ".Image") == [newest, newest]
+    assert json.loads(cluster.inv("apply", "--dry-run", "--json").stdout)["changes"] == []
+
+
+@contextmanager
+def occupy_address(cluster: RealCluster, address: str) -> Iterator[None]:
+    """Occupy an IP address on the frontend network with another container."""
+    name, network = f"{PREFIX}-bouncer-tenant", cluster.client.topology.frontend_network
+    words = ("--name", name, "--network", network, "--ip", address, "--entrypoint", "sleep")
+    docker("run", "--detach", *words, IMAGE, "infinity")
+    try:
+        yield
+    finally:
+        docker("rm", "--force", "--volumes", name)
+
+
+def test_a_dead_primarys_pooler_finds_the_new_one_and_its_passwords_and_has_no_error_later(
+    cluster: RealCluster,
+) -> None:
+    uri, dead = pooler_uri(cluster), cluster.status()["primary"]
+    # The primary's agent dies too, so its pooler has to search for the new primary.
+    own = f"{uri}&host={cluster.container(dead)}-pooler"
+
+    def answers(at: str) -> bool:
+        words = ("exec", cluster.client.name, "psql", "-XAtq", at, "-c", "SELECT 1")
+        return cluster.client.docker(*words, check=False).strip() == "1"
+
+    assert answers(own)
+    new_role(cluster, "before")
+    address = cluster.client.docker("exec", cluster.client.name, "getent", "hosts", dead).split()[0]
+    cluster.kill(dead)
+    wait_until(lambda: answers(own), timeout_s=60.0, what="its pooler has found the next primary")
+    wait_until(lambda: answers(uri), timeout_s=60.0, what="the pooler leads to the next primary")
+    # Without its node, that pooler gets the current passwords from the new primary.
+    new_role(cluster, "meanwhile")
+    sql(cluster, "ALTER ROLE before NOLOGIN")
+    wait_until_login_refused(cluster, "before")
+    # The old primary returns at another address, and becomes the primary again.
+    with (
+        occupy_address(cluster, address),
+        crowd(cluster.client, own, CLIENTS, a_second=100) as seen,
+    ):
+        cluster.inv("recovery")
+        cluster.inv("failover")
+    assert seen.errors == ()

@@ -7,14 +7,18 @@ import base64
 import hashlib
 import hmac
 import struct
+from pathlib import Path
 
 import pytest
 
+from pgha.images.inputs import base_name
+from pgha.settings.load import parse
 from tests.client.engine import docker
 from tests.extent import extent
-from tests.integration.c_images import built_image
-from tests.integration.image import PREFIX
+from tests.integration.c_images import build_once, c_context
+from tests.integration.image import SOURCE
 
+FUZZERS = "pgha-test-fuzz"
 RUNS = extent(300_000, 300_000, 5_000_000)
 
 
@@ -55,8 +59,10 @@ SEEDS = {
 
 @pytest.fixture(scope="module")
 def fuzzers(tmp_path_factory):
-    with built_image("fuzz", f"{PREFIX}-fuzz", tmp_path_factory.mktemp("fuzz")) as image:
-        yield image
+    context = c_context("fuzz", tmp_path_factory.mktemp("fuzz"))
+    base = base_name(parse("", source="-", environ=SOURCE))
+    build_once(FUZZERS, context, filter(Path.is_file, context.rglob("*")), BASE=base)
+    return FUZZERS
 
 
 @pytest.mark.parametrize("parser", SEEDS)

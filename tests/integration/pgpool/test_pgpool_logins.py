@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import json
+from contextlib import contextmanager
+from pathlib import Path
 
+from pgha.commands.pgpool import PID_FILE
 from pgha.waiting import wait_until
 from tests.client.client import docker
 from tests.extent import first_line
@@ -167,7 +170,7 @@ import psycopg, socket, ssl, struct, sys, time
 from concurrent.futures import ThreadPoolExecutor
 TLS, GSS = (struct.pack("!IHH", 8, 1234, code) for code in (5679, 5680))
 def stall(stage):
-    line, end = socket.create_connection(("node-1", 5432), 100), time.monotonic() + 100
+    line, end = socket.create_connection(("node-1", 5432), 30), time.monotonic() + 30
     if "tls" in stage:
         line.sendall(TLS)
         assert line.recv(1) == b"S"
@@ -180,7 +183,7 @@ def stall(stage):
     try:
         while time.monotonic() < end:
             if stage == "gss":
-                time.sleep(7)
+                time.sleep(1)
                 line.sendall(GSS)
             if not line.recv(999):
                 return stage
@@ -191,6 +194,30 @@ print(*ThreadPoolExecutor(9).map(stall, sys.argv[2:]), *session.execute("SELECT 
 """  # noqa: E501
 
 
+@contextmanager
+def short_login_timeout(cluster, node):
+    """Reload a node's Pgpool-II with a limit of 6 s for a login, instead of a minute."""
+    file = Path(cluster.client.topology.node(node).volumes.etc_pgpool, "pgpool.conf")
+    before = file.read_text()
+
+    def reload(text, shown):
+        file.write_text(text)
+        hang_up = f'kill -HUP "$(tr -d "\\0" < {PID_FILE})"'
+        docker("exec", "-u", "postgres", cluster.container(node), "bash", "-c", hang_up)
+        wait_until(
+            lambda: cluster.client.psql("PGPOOL SHOW authentication_timeout") in shown,
+            timeout_s=30,
+            what=f"the timeout is {shown}",
+        )
+
+    reload(f"{before}\nauthentication_timeout = 6\n", ("6", "6s"))
+    try:
+        yield
+    finally:
+        reload(f"{before}\nauthentication_timeout = 60\n", ("60", "1min"))
+        file.write_text(before)
+
+
 def test_login_that_stalls_at_any_stage_times_out_and_frees_its_pgpool_slot(cluster):
     def slots():
         return cluster.client.psql("SHOW pool_processes").count("Wait for connection")
@@ -198,9 +225,11 @@ def test_login_that_stalls_at_any_stage_times_out_and_frees_its_pgpool_slot(clus
     stages = ("silent", "gss", "tls", "plain:postgres", "tls:postgres", "tls:stranger")
     cluster.client.where = "host=node-1"
     try:
+        assert cluster.client.psql("PGPOOL SHOW authentication_timeout") in ("60", "1min")
         before = slots()
         words = ("exec", "-i", cluster.client.name, "python3", "-", cluster.client.conninfo())
-        assert docker(*words, *stages, stdin=STALL_SCRIPT).split() == [*stages, "alive"]
+        with short_login_timeout(cluster, "node-1"):
+            assert docker(*words, *stages, stdin=STALL_SCRIPT).split() == [*stages, "alive"]
         wait_until(lambda: slots() >= before > 0, timeout_s=30, what="all slots are free")
     finally:
         cluster.client.where = ""

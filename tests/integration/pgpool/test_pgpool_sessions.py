@@ -11,6 +11,7 @@ from pgha.commands.pgpool import PID_FILE
 from pgha.waiting import wait_until
 from tests.client.client import docker
 from tests.extent import everything, first_line
+from tests.integration.access.client_scripts import assert_cancels_work
 from tests.integration.pgpool.standby_replay import SCRIPT_S, wait_for_standby
 from tests.integration.real_cluster import RealCluster
 
@@ -38,11 +39,10 @@ OK, ROWS = "COMMAND_OK ", "TUPLES_OK "
 
 @pytest.fixture(scope="module")
 def balanced(tmp_path_factory):
-    made = RealCluster("balanced", tmp_path_factory.mktemp("balanced"))
+    settings = {"READ_BALANCE": "on", "TLS": "required", "SYNCHRONOUS_MODE": "on"}
+    made = RealCluster("balanced", tmp_path_factory.mktemp("balanced"), WITNESS_NODE="", **settings)
     try:
         made.inv("init")
-        made.change(READ_BALANCE="on")
-        made.inv("apply")
         made.client.start()
         wait_for_standby(made)
         yield made
@@ -55,20 +55,25 @@ def either(request):
     return request.getfixturevalue(request.param)
 
 
-def run_script(cluster, script, *, door=True, more=""):
-    """Run a libpq script through Pgpool-II or directly, and return its output lines."""
+def run_script(cluster, script, *, door=True, more="", times=1):
+    """Run a libpq script through Pgpool-II or directly, and return its output lines.
+
+    times: how often to run it, each time in a new session.
+    """
     words = ("exec", "-i", cluster.client.name, "timeout", str(SCRIPT_S), "python3", "-")
     # Disable tcp_user_timeout, so that a client that pauses reading does not time out.
     where = f"{cluster.client.conninfo(door=door)} tcp_user_timeout=0 connect_timeout=20 {more}"
-    return docker(*words, where, stdin=PREAMBLE + script, timeout_s=2 * SCRIPT_S).splitlines()
+    return docker(
+        *words, where, stdin=(PREAMBLE + script) * times, timeout_s=2 * SCRIPT_S
+    ).splitlines()
 
 
 def compare_with_direct(cluster, script, more=""):
     """Run a script directly and through Pgpool-II, and return the output, which must match."""
     directly = run_script(cluster, script, door=False, more=more)
     # With READ_BALANCE, each session reads from a random node.
-    for _ in range(8 if cluster.settings.read_balance else 1):
-        assert run_script(cluster, script, more=more) == directly
+    times = 8 if cluster.settings.read_balance else 1
+    assert run_script(cluster, script, more=more, times=times) == directly * times
     return directly
 
 
@@ -219,6 +224,11 @@ def test_read_balance_also_sends_reads_to_the_standby(balanced):
 
     seen = set()
     wait_until(reached, timeout_s=SCRIPT_S, what="both nodes answer reads")
+
+
+def test_cancel_requests_work_with_read_balancing(balanced):
+    client = balanced.client
+    assert_cancels_work(client.name, client.conninfo(), "node-0:5432", "node-1:5432")
 
 
 def test_a_session_with_prepared_statements_ends_cleanly_if_its_backend_is_terminated(balanced):

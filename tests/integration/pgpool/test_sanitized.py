@@ -9,8 +9,8 @@ import pytest
 
 from tests.client.engine import docker
 from tests.extent import soak
-from tests.integration.c_images import built_image
-from tests.integration.image import PREFIX, VERSION
+from tests.integration.c_images import build, c_context
+from tests.integration.image import IMAGE, PREFIX, VERSION
 from tests.integration.pgpool.standby_replay import wait_for_standby
 from tests.integration.pgpool.test_pgpool_logins import *  # noqa: F403
 from tests.integration.pgpool.test_pgpool_sessions import *  # noqa: F403
@@ -40,8 +40,11 @@ def sanitized(tmp_path_factory):
         finally:
             made.tear_down()
 
-    with built_image("sanitized", f"{NAME}:built-{VERSION}", tmp_path_factory.mktemp("image")):
-        yield running
+    image = f"{NAME}:built-{VERSION}"
+    build(image, c_context("sanitized", tmp_path_factory.mktemp("image")), NODE_IMAGE=IMAGE)
+    yield running
+    # Its layers stay in Docker's cache.
+    docker("image", "rm", "--no-prune", image)
 
 
 def sanitizer_reports(cluster):
