@@ -1,5 +1,6 @@
-# An image with every driver from docs/guides/applications.md that Debian ships. Each driver has a
-# writer, a program whose COMMIT fails, and a program that connects with DATABASE_URL.
+# An image with every driver from docs/guides/applications.md that Debian ships, web frameworks, and
+# tools that read a `.env` or run a proxy. Each driver has a writer, a program whose COMMIT fails,
+# and a program that connects with DATABASE_URL.
 ARG BASE
 FROM ${BASE} AS compiled
 # Debian 13 has only pgx 4. Go programs are statically linked, so they can be built with the
@@ -23,7 +24,8 @@ RUN set -eu; \
         python3-psycopg python3-psycopg-pool python3-psycopg2 python3-asyncpg \
         python3-sqlalchemy python3-django node-pg ruby-activerecord ruby-pg \
         libpostgresql-jdbc-java libhikaricp-java libslf4j-java default-jdk-headless \
-        python3-dj-database-url haproxy docker-compose; \
+        python3-dj-database-url python3-fastapi python3-greenlet \
+        haproxy docker-compose postgresql-client procps socat; \
     apt-get download miniflux && dpkg --extract miniflux_*.deb / && rm miniflux_*.deb; \
     rm -rf /var/lib/apt/lists/*
 ENV NODE_PATH=/usr/share/nodejs CLASSPATH=/writers:/usr/share/java/postgresql.jar:/usr/share/java/HikariCP.jar:/usr/share/java/slf4j-api.jar:/usr/share/java/slf4j-nop.jar
@@ -38,3 +40,14 @@ COPY by_url/ /by_url/
 RUN javac -d /writers /by_url/ByUrl.java
 COPY timeouts/ /timeouts/
 RUN javac -d /writers /timeouts/TimesOut.java
+COPY frameworks/ /frameworks/
+# A default Django project that connects with DATABASE_URL, and has one view that writes.
+RUN set -eu; \
+    mkdir /shop; \
+    django-admin startproject shop /shop; \
+    printf '%s\n' 'import dj_database_url' 'ALLOWED_HOSTS = ["*"]' \
+        'DATABASES = {"default": dj_database_url.config(conn_max_age=600)}' \
+        'DATABASES["default"]["CONN_HEALTH_CHECKS"] = True' \
+        >> /shop/shop/settings.py
+COPY django_shop/urls.py /shop/shop/
+CMD ["sleep", "infinity"]

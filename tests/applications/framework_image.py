@@ -1,18 +1,9 @@
-"""Builds and runs the image that has an application of each web framework."""
+"""Runs a web framework's program in the drivers' image, with an env file from `db.create`."""
 
 from __future__ import annotations
 
-from pathlib import Path
-
+from tests.applications.writers import IMAGE
 from tests.client.engine import docker
-from tests.integration.image import IMAGE
-
-FRAMEWORKS = "pgha-test-frameworks"
-
-
-def build_frameworks():
-    context, base = str(Path(__file__).parent / "frameworks"), f"NODE_IMAGE={IMAGE}"
-    docker("build", "-q", "-t", FRAMEWORKS, "--build-arg", base, context, timeout_s=1200.0)
 
 
 def write_env_file(cluster, name, *flags):
@@ -26,4 +17,4 @@ def run(cluster, file, *words, network="host"):
     options = ("--rm", "--network", network, "-v", mount, "--env-file", file)
     if (ca_file := cluster.env.with_suffix(".ca.crt")).exists():
         options += ("-v", f"{ca_file}:/etc/ssl/pgha-db.crt:ro")
-    return docker("run", *options, FRAMEWORKS, *words)
+    return docker("run", *options, IMAGE, *words)

@@ -7,7 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.applications.framework_image import build_frameworks, run, write_env_file
+from tests.applications.framework_image import run, write_env_file
+from tests.applications.writers import build
+from tests.extent import repetitions
+from tests.integration.queries import query_cluster
 from tests.integration.real_cluster import ONE_NODE, RealCluster
 
 # For each framework: the program, and the table and column that it changes by accident.
@@ -22,10 +25,10 @@ WHERE relname NOT IN ('django_migrations', 'ar_internal_metadata') ORDER BY reln
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    build_frameworks()
     place = tmp_path_factory.mktemp("accidents")
     made = RealCluster("accidents", place, BACKUP_REPO=str(place / "repository"), **ONE_NODE)
     try:
+        build(made.settings)
         made.inv("init")
         made.inv("backup")
         yield made
@@ -33,7 +36,7 @@ def cluster(tmp_path_factory):
         made.tear_down()
 
 
-@pytest.mark.parametrize("name", APPLICATIONS)
+@pytest.mark.parametrize("name", repetitions(("rails", "django"), first=1))
 def test_undo_reverts_an_orms_accidental_update_and_delete_loops(cluster, name, tmp_path):
     (program, table, column), twin = APPLICATIONS[name], f"{name}_twin"
     network = cluster.client.topology.frontend_network
@@ -44,7 +47,7 @@ def test_undo_reverts_an_orms_accidental_update_and_delete_loops(cluster, name, 
         run(cluster, files[twin], *program, *words, "skipped", network=network)
 
     def is_like_its_twin():
-        ours, theirs = (cluster.inv("psql", each, stdin=ROWS).stdout for each in files)
+        ours, theirs = (query_cluster(cluster, ROWS, each) for each in files)
         return ours == theirs
 
     def undo(line):

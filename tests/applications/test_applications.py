@@ -1,15 +1,21 @@
-"""Tests that each driver survives a failover with the settings in the applications guide.
+"""Tests that each driver survives a failed COMMIT, a timeout and a failover.
 
-The guide is docs/guides/applications.md.
+The writers have the settings of docs/guides/applications.md, and all write at the same time.
+
+The programs in failed_commit/ all do the same. They mark their session, insert a child row without
+its parent, and print the SQLSTATE of the COMMIT. Then they print the mark and the number of child
+rows, and commit a child with its parent.
 """
 
 from __future__ import annotations
 
 import os
 import shutil
+import subprocess
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -19,6 +25,7 @@ from pgha.waiting import wait_until
 from tests.applications.writers import (
     DRIVERS,
     HERE,
+    IMAGE,
     Driver,
     Writing,
     blocks,
@@ -29,21 +36,30 @@ from tests.applications.writers import (
 from tests.chaos import faults, net
 from tests.chaos.chaos_cluster import ChaosCluster
 from tests.chaos.faults import Fault
-from tests.extent import first_line, soak
+from tests.chaos.watch import until
+from tests.client.client import docker
+from tests.extent import first_line
 
 # Only a bound against hanging forever; the actual time is printed (`pytest -rP`).
 RESUME_LIMIT_S = 60.0
 # A write that was in flight when the fault began does not prove that writes have resumed.
 IN_FLIGHT_S = 0.5
-WRITES_S = 3.0
+WRITES_S = 1.0
 PASSWORD = "of the application"
-TABLE = """
-DROP DATABASE IF EXISTS app WITH (FORCE);
+# The time limit for one program. It takes a second, but a session that is out of sync may wait
+# forever.
+RUNS_S = 60
+FOREIGN_KEY_VIOLATION = "23503"
+# The foreign key is deferred, like every one that Django creates. The trigger paces the writers.
+TABLES = """
 CREATE DATABASE app OWNER app;
 \\connect app
 SET ROLE app;
+CREATE TABLE parent (id int PRIMARY KEY);
+CREATE TABLE child (parent int REFERENCES parent DEFERRABLE INITIALLY DEFERRED);
 CREATE TABLE written (door text, n bigint, PRIMARY KEY (door, n));
-CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END';
+CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql
+    AS 'BEGIN PERFORM pg_sleep(0.1); RETURN NEW; END';
 CREATE TRIGGER slow BEFORE INSERT ON written FOR EACH ROW EXECUTE FUNCTION slow();
 """
 # Makes each insert take an hour on the server that runs this SQL, but on no other.
@@ -51,16 +67,24 @@ SLOW = """
 \\connect app
 SELECT format($f$
     CREATE OR REPLACE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
-        PERFORM pg_sleep(3600) WHERE pg_postmaster_start_time() = %L;
+        PERFORM pg_sleep(CASE WHEN pg_postmaster_start_time() = %L THEN 3600 ELSE 0.1 END);
         RETURN NEW;
     END $$
 $f$, pg_postmaster_start_time()) \\gexec
 """
 # A kernel acknowledges received packets within 0.2 s.
-RECEIVED = """
+RECEIVED = f"""
 SELECT 1 FROM pg_stat_activity WHERE usename = 'app' AND wait_event = 'PgSleep'
 HAVING max(query_start) < now() - interval '0.5 s'
+    AND count(*) >= {sum(len(driver.doors) for driver in DRIVERS)}
 """
+NOT_IN_PYTHON = {
+    "jdbc": ("java", "InJava"),
+    "node_postgres": ("node", "/failed_commit/in_node.js"),
+    "rails": ("ruby", "/failed_commit/in_ruby.rb"),
+    "pgx": ("/failed_commit/in_go",),
+}
+ENDPOINTS = {"db": ("db", "5432"), "direct": ("node-0", "5433"), "pooler": ("db-pooler", "6432")}
 
 root_only = pytest.mark.skipif(
     os.geteuid() != 0 or not (shutil.which("nft") and shutil.which("nsenter")),
@@ -71,24 +95,97 @@ root_only = pytest.mark.skipif(
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ChaosCluster]:
     """Yield one cluster for all drivers, with an application's role and database."""
-    made = ChaosCluster("applications", tmp_path_factory.mktemp("applications"))
+    # A primary that is cut off must outlast the drivers' timeouts and their retries. All drivers'
+    # pools together need more than the default number of sessions.
+    settings = {"POOLER_PORT": "6432", "ELECTION_TIMEOUT": "5", "PGPOOL_CLIENTS": "40"}
+    made = ChaosCluster("applications", tmp_path_factory.mktemp("applications"), **settings)
     try:
+        build(made.settings)
         made.inv("init")
         made.client.start()
         made.inv("user.create", "app", "--password-file", "-", stdin=f"{PASSWORD}\n")
-        made.client.psql(TABLE, door=False)
-        build(made.settings)
+        made.client.psql(TABLES, door=False)
         yield made
     finally:
         made.tear_down()
 
 
-@pytest.fixture
-def passwords(tmp_path: Path) -> Path:
-    file = tmp_path / "pgpass"
+@pytest.fixture(scope="module")
+def passwords(cluster: ChaosCluster) -> Path:
+    file = cluster.directory / "pgpass"
     file.touch(mode=0o600)
     file.write_text(f"*:*:*:app:{PASSWORD}\n")
     return file
+
+
+@pytest.fixture(scope="module")
+def drivers(cluster: ChaosCluster, passwords: Path) -> Iterator[str]:
+    """Yield the name of a container that has all drivers and the application's password."""
+    name = f"{cluster.name}-drivers"
+    options = (
+        *("--init", "--name", name, "--network", cluster.client.topology.frontend_network),
+        *("--volume", f"{passwords}:/root/.pgpass:ro"),
+    )
+    try:
+        docker("run", "-d", *options, IMAGE, "sleep", "infinity")
+        yield name
+    finally:
+        docker("rm", "-f", name, check=False)
+
+
+@pytest.mark.parametrize("way_in", ENDPOINTS.values(), ids=ENDPOINTS)
+@pytest.mark.parametrize("driver", DRIVERS, ids=str)
+def test_driver_keeps_its_session_after_a_failed_commit(
+    cluster: ChaosCluster, drivers: str, driver: Driver, way_in: tuple[str, str]
+) -> None:
+    cluster.client.psql("\\connect app\nTRUNCATE parent, child", door=False)
+    in_python = ("python3", "/failed_commit/in_python.py", driver.name)
+    program = NOT_IN_PYTHON.get(driver.name, in_python)
+
+    said = docker("exec", drivers, "timeout", "--verbose", str(RUNS_S), *program, *way_in)
+
+    # A driver that had silently reconnected would have lost the mark.
+    assert said.splitlines() == ["inserted", FOREIGN_KEY_VIOLATION, "marked 0"]
+    assert cluster.client.psql("\\connect app\nTABLE child", door=False) == "2"
+
+
+@root_only
+def test_a_drivers_timeout_in_a_partition_loses_no_row(cluster: ChaosCluster, drivers: str) -> None:
+    cluster.client.psql("\\connect app\nTRUNCATE parent, child", door=False)
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+    programs = (("java", "TimesOut"), ("python3", "/timeouts/times_out.py"))
+    hosts = ("node-{}:5432", "node-{}:5433", f"{cluster.name}-node-{{}}-pooler:6432")
+    sessions = []
+    for key, (program, host) in enumerate(product(programs, hosts)):
+        words = ("timeout", "120", *program, ",".join(map(host.format, (0, 1))), str(key))
+        sessions.append(subprocess.Popen(docker.words("exec", "-i", drivers, *words), **pipes))
+        assert sessions[-1].stdout.readline() == "connected\n"
+    with net.cut_from_nodes(cluster, "node-0"):
+        for session in sessions:
+            print(file=session.stdin, flush=True)
+        until(lambda: cluster.look()["primary"] == "node-1", timeout_s=RUNS_S, what="a failover")
+    printed = [session.communicate()[0] for session in sessions]
+    cluster.wait_until_healthy()
+
+    assert [session.returncode for session in sessions] == [0] * 6, printed
+    assert cluster.client.psql("\\connect app\nSELECT count(*) FROM parent", door=False) == "6"
+    assert all("retry after" in each for each in printed)
+
+
+@pytest.fixture(scope="module")
+def writers(cluster: ChaosCluster, passwords: Path) -> Iterator[list[Writing]]:
+    """Yield a running writer for each driver and endpoint."""
+    with ExitStack() as stack:
+        started = []
+        for driver in DRIVERS:
+            for door in driver.doors:
+                name = f"{cluster.name}-{driver.name}-{door}"
+                network = cluster.topology.frontend_network
+                started.append(Writing(driver, door, name, network, passwords))
+                stack.callback(started[-1].stop)
+            # Programs that all start at once could starve the nodes.
+            wait_for_writes(started, 0.0)
+        yield started
 
 
 def switchover_fault(cluster: ChaosCluster, node: str) -> Fault:
@@ -97,15 +194,15 @@ def switchover_fault(cluster: ChaosCluster, node: str) -> Fault:
 
 
 def isolate_mid_statement(cluster: ChaosCluster, node: str) -> Fault:
-    """Return a fault that isolates a host after it has received a statement.
+    """Return a fault that isolates a host after it has received each writer's statement.
 
-    The client then has nothing to retransmit, so its kernel notices nothing.
+    The clients then have nothing to retransmit, so their kernels notice nothing.
     """
     cluster.client.psql(SLOW, door=False)
     wait_until(
         lambda: cluster.client.psql(RECEIVED, door=False),
         timeout_s=RESUME_LIMIT_S,
-        what="a statement is under way",
+        what="each writer's statement is under way",
     )
     return net.isolate(cluster, node)
 
@@ -118,39 +215,22 @@ FAULTS = {
 }
 
 
-def driver_and_fault(driver: Driver, name: str):
-    """A driver sees a connection that is closed, or one that falls silent. One gets all faults."""
-    repeats = driver != DRIVERS[0] and name in ("moved", "silent")
-    return pytest.param(driver, FAULTS[name], id=f"{driver}-{name}", marks=[soak] * repeats)
-
-
 @root_only
-@pytest.mark.parametrize(
-    ("driver", "fault"), [driver_and_fault(driver, name) for driver in DRIVERS for name in FAULTS]
-)
-def test_driver_resumes_writing_after_a_fault_and_loses_no_acknowledged_row(
-    cluster: ChaosCluster,
-    passwords: Path,
-    driver: Driver,
-    fault: Callable[[ChaosCluster, str], Fault],
+@pytest.mark.parametrize("fault", FAULTS.values(), ids=FAULTS)
+def test_every_driver_resumes_writing_after_a_fault_and_loses_no_acknowledged_row(
+    cluster: ChaosCluster, writers: list[Writing], fault: Callable[[ChaosCluster, str], Fault]
 ) -> None:
     primary = cluster.put_right().primary
-    cluster.client.psql("\\connect app\nTRUNCATE written", door=False)
-    with ExitStack() as stack:
-        writers = []
-        for door in driver.doors:
-            name = f"{cluster.name}-{driver.name}-{door}"
-            network = cluster.topology.frontend_network
-            writers.append(Writing(driver, door, name, network, passwords))
-            stack.callback(writers[-1].stop)
-        wait_for_writes(writers, time.monotonic() + WRITES_S)
-        with fault(cluster, primary):
-            wait_for_writes(writers, time.monotonic() + IN_FLIGHT_S)
+    wait_for_writes(writers, time.monotonic() + WRITES_S)
+    begun = time.monotonic()
+    with fault(cluster, primary):
+        wait_for_writes(writers, time.monotonic() + IN_FLIGHT_S)
+    cluster.wait_until_healthy()
+    acknowledged = {f"{each.door}|{n}" for each in writers for n in each.acknowledged}
     rows = cluster.client.psql("\\connect app\nSELECT door, n FROM written", door=False).split()
     for writer in writers:
-        print(f"{driver} {writer.door}: {writer.gap_s:.1f} s; {', '.join(writer.lost)}")
-        missing = {n for n in writer.acknowledged if f"{writer.door}|{n}" not in rows}
-        assert not missing, writer.door
+        print(f"{writer.name}: {writer.gap_s(begun):.1f} s; {', '.join(writer.lost(begun))}")
+    assert acknowledged - set(rows) == set()
 
 
 def wait_for_writes(writers: list[Writing], since: float) -> None:

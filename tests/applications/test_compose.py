@@ -7,15 +7,14 @@ from __future__ import annotations
 
 import json
 import subprocess
-from pathlib import Path
 
 import pytest
 
-from pgha.images.inputs import base_name
+from tests.applications.writers import IMAGE, build
 from tests.client.engine import docker
+from tests.extent import repetitions
 from tests.integration.real_cluster import RealCluster
 
-IMAGE = "pgha-test-compose"
 SQL = "SELECT user || ' ' || ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()"
 NODE = f"""
 new (require("pg").Pool)({{connectionString: process.env.DATABASE_URL}})
@@ -72,9 +71,8 @@ class Project:
 def cluster(tmp_path_factory):
     one_node = {"STANDBY_NODE": "", "WITNESS_NODE": "", "POOLER_PORT": "6432"}
     made = RealCluster("compose", tmp_path_factory.mktemp("compose"), LOCAL_PROXY="on", **one_node)
-    base, context = f"BASE={base_name(made.settings)}", Path(__file__).parent / "compose_client"
     try:
-        docker("build", "-q", "-t", IMAGE, "--build-arg", base, str(context), timeout_s=900.0)
+        build(made.settings)
         # Debian 12 has only Compose 1, but it can run Debian 13's program.
         copy = ("cp", "-L", "/usr/bin/docker-compose", "/out")
         docker("run", "--rm", "-v", f"{made.directory}:/out", IMAGE, *copy)
@@ -136,7 +134,7 @@ def test_an_existing_database_gets_its_lines_and_a_url_without_the_password(clus
     assert app.session("node") == "again true"
 
 
-@pytest.mark.parametrize("tls", ["on", "required"])
+@pytest.mark.parametrize("tls", repetitions(("on", "required"), first=1))
 def test_each_driver_verifies_the_server_with_its_own_url(project, tls):
     app = project(f"verified_{tls}", tls)
     for driver, form in (("node", "node"), ("psycopg", "libpq")):

@@ -1,4 +1,7 @@
-"""Tests the README's quick start from a wheel: a Django project, a failover, and `destroy`."""
+"""Tests the README's quick start: a Django project, a failover, and `destroy`.
+
+The soak run installs pgha from a wheel first.
+"""
 
 from __future__ import annotations
 
@@ -7,19 +10,19 @@ import itertools
 import json
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
-from pgha.images.inputs import base_name
 from pgha.settings.load import load
 from pgha.waiting import wait_until
+from tests.applications.writers import IMAGE, build
 from tests.client.engine import docker
+from tests.extent import SOAK
 from tests.integration.image import PREFIX, SOURCE
-from tests.integration.real_cluster import LIMIT_S, VERDICT_WAIT_S, environment
+from tests.integration.real_cluster import LIMIT_S, ROOT, VERDICT_WAIT_S, environment
 from tests.integration.wheel import build_and_install
-
-IMAGE = "pgha-test-django"
 
 
 class ProjectFolder:
@@ -29,14 +32,16 @@ class ProjectFolder:
     """
 
     def __init__(self, place):
-        self._programs, self.path = build_and_install(place), place / PREFIX
+        self._programs = build_and_install(place) if SOAK else Path(sys.executable).parent
+        self._imports = {} if SOAK else {"PYTHONPATH": str(ROOT)}
+        self.path = place / PREFIX
         self.path.mkdir()
 
     def pgha(self, *words):
         done = subprocess.run(
             (self._programs / "pgha", *words),
             cwd=self.path,
-            env=environment({**SOURCE, "MEMORY_MB": "1024"}),
+            env=environment({**SOURCE, **self._imports, "MEMORY_MB": "1024"}),
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
@@ -82,11 +87,10 @@ def test_quick_start_yields_a_django_project_that_survives_a_failover(folder):
     assert json.loads(folder.pgha("setup", "-e", "prod", "--json"))["steps"] == []
     (folder.path / "app.env").write_text(folder.pgha("db.create", "shop", "-e", "prod"))
 
-    project, app = Path(__file__).parent / "django_shop", f"{folder.name}-app"
-    base = f"BASE={base_name(folder.settings)}"
-    docker("build", "-q", "-t", IMAGE, "--build-arg", base, str(project), timeout_s=LIMIT_S)
+    build(folder.settings)
+    app = f"{folder.name}-app"
     how = ("--network", f"{folder.name}-frontend", "--env-file", str(folder.path / "app.env"))
-    manage = (*how, IMAGE, "python3", "manage.py")
+    manage = (*how, IMAGE, "python3", "/shop/manage.py")
     assert "Applying auth.0001_initial... OK" in docker("run", "--rm", *manage, "migrate")
     docker("run", "-d", "--name", app, *manage, "runserver", "--noreload", "0.0.0.0:8000")
     address = docker(

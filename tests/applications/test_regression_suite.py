@@ -1,4 +1,4 @@
-"""`db:5432` answers as PostgreSQL does: PostgreSQL's own regression suite tells no difference.
+"""`db:5432`, with the commit module, gives the results that PostgreSQL's regression suite expects.
 
     .venv/bin/python -m pytest tests/applications -k regression_suite -rP
 
@@ -24,6 +24,7 @@ from pgha.protocol import paths
 from pgha.settings.load import Settings
 from tests.client.client import docker
 from tests.integration.generated import Server, fingerprint
+from tests.integration.queries import query_cluster
 from tests.integration.real_cluster import RealCluster
 
 HERE = Path(__file__).parent
@@ -34,9 +35,8 @@ BUILD_S = 900.0
 RUNS_S = 1200
 # PostgreSQL 17 has more than 220 tests.
 FEWEST_TESTS = 200
-# A test that fails on a direct connection says nothing about Pgpool-II. A few may fail: PostgreSQL
-# 18's `numa` needs a system call that Docker forbids.
-MOST_DIFFERING_DIRECTLY = 3
+# PostgreSQL 18's `numa` needs a system call that Docker forbids.
+MAY_DIFFER = {"numa"}
 # By default the suite opens 20 sessions at once, all to the first address of `db`.
 SESSIONS = 8
 
@@ -154,11 +154,13 @@ class Suite:
         return run
 
 
-@pytest.fixture
-def suite(tmp_path: Path) -> Iterator[Suite]:
+@pytest.fixture(scope="module")
+def suite(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Suite]:
     # The test `subscription` prints its subscriptions' settings, which the node would correct.
     settings = {"READ_BALANCE": READ_BALANCE, "SYNCHRONOUS_SUBSCRIPTIONS": "off"}
-    cluster = RealCluster("regression", tmp_path, **settings)
+    # Two nodes are the fewest with which the commit module waits for a quorum.
+    settings |= {"WITNESS_NODE": "", "SYNCHRONOUS_MODE": "on"}
+    cluster = RealCluster("regression", tmp_path_factory.mktemp("regression"), **settings)
     with ExitStack() as stack:
         stack.callback(cluster.tear_down)
         image = build(cluster.settings)
@@ -167,6 +169,7 @@ def suite(tmp_path: Path) -> Iterator[Suite]:
         cluster.set_postgres_settings(hot_standby_feedback="off")
         # pg_stat_statements would add a query identifier to each EXPLAIN VERBOSE.
         cluster.set_postgres_settings(compute_query_id="regress")
+        cluster.set_postgres_settings(max_prepared_transactions="10")
         cluster.inv("init")
         made = Suite(cluster)
         stack.callback(made.remove)
@@ -174,45 +177,25 @@ def suite(tmp_path: Path) -> Iterator[Suite]:
         yield made
 
 
-def test_every_regression_test_that_passes_directly_also_passes_through_pgpool(
-    suite: Suite,
+@pytest.fixture(scope="module")
+def through_pgpool(suite: Suite) -> Run:
+    return suite.run(suite.cluster.client.topology.alias, suite.cluster.settings.pgpool_port)
+
+
+def test_every_regression_test_passes_through_pgpool_and_with_the_commit_module(
+    suite: Suite, through_pgpool: Run
 ) -> None:
-    settings, scheduled = suite.cluster.settings, suite.scheduled_tests()
+    scheduled = suite.scheduled_tests()
     assert len(scheduled) >= FEWEST_TESTS
-
-    direct = suite.run(suite.primary.name, settings.pgport)
-    if set(direct.agrees) != scheduled or len(direct.differing) > MOST_DIFFERING_DIRECTLY:
-        report = direct.report(direct.differing)
-        pytest.fail(f"The direct run is nothing to compare with.\n{report}", pytrace=False)
-    print(direct.report(direct.differing))
-
-    through = suite.run(suite.cluster.client.topology.alias, settings.pgpool_port)
+    assert "pgha_commit" in query_cluster(suite.cluster, "SHOW shared_preload_libraries")
     # A test that never ended counts as failed too.
-    worse = [t for t, agrees in direct.agrees.items() if agrees and not through.agrees.get(t)]
-    if worse:
-        report = through.report(worse)
-        pytest.fail(f"Only through Pgpool-II differ: {', '.join(worse)}\n{report}", pytrace=False)
+    if failed := sorted(t for t in scheduled - MAY_DIFFER if not through_pgpool.agrees.get(t)):
+        pytest.fail(f"These differ: {', '.join(failed)}\n{through_pgpool.report(failed)}", False)
 
 
-def test_the_commit_module_changes_no_result(suite):
-    cluster, results = suite.cluster, {}
-    for setting in ("on", "off"):
-        cluster.change(COMMIT_MODULE=setting)
-        cluster.set_postgres_settings(max_prepared_transactions="10")
-        cluster.inv("apply", "--yes")
-        cluster.inv("failback", "--yes")
-        docker("cp", f"{cluster.directory}/suite/.", f"{suite.primary.container}:{SUITE}")
-        loaded = cluster.inv("psql", "-c", "SHOW shared_preload_libraries").stdout
-        assert ("pgha_commit" in loaded) == (setting == "on")
-        results[setting] = suite.run(suite.primary.name, cluster.settings.pgport).agrees
-        cluster.inv("psql", "-c", "DROP DATABASE regression")
-    assert sum(results["on"].values()) >= FEWEST_TESTS
-    assert results["on"] == results["off"]
-
-
+@pytest.mark.usefixtures("through_pgpool")
 def test_regression_database_survives_a_dump_and_a_load(suite, tmp_path):
     cluster = suite.cluster
-    suite.run(suite.primary.name, cluster.settings.pgport)
     server = Server(suite.primary.container)
     server.sql("CREATE DATABASE stock TEMPLATE template0")
     cluster.inv("db.create", "loaded")

@@ -17,10 +17,12 @@ from typing import Any
 from pgha.images.inputs import base_name
 from pgha.settings.load import Settings
 from tests.client.client import docker
+from tests.integration.c_images import build_once
 
 HERE = Path(__file__).parent
 DOCUMENT = HERE.parents[1] / "docs" / "guides" / "applications.md"
 IMAGE = "pgha-test-applications"
+NOT_IN_THE_IMAGE = ("__pycache__", "default_pools", "regression")
 BUILD_S = 900.0
 
 
@@ -88,9 +90,9 @@ def container_options() -> tuple[str, ...]:
 
 
 def build(settings: Settings) -> None:
-    """Build the writers' image on this machine's Docker engine."""
-    base = f"BASE={base_name(settings)}"
-    docker("build", "-q", "-t", IMAGE, "--build-arg", base, str(HERE), timeout_s=BUILD_S)
+    """Build the drivers' image on this machine's Docker engine, unless it is up to date."""
+    programs = (file for file in HERE.glob("*/*") if file.parent.name not in NOT_IN_THE_IMAGE)
+    build_once(IMAGE, HERE, (HERE / "Dockerfile", *programs), BASE=base_name(settings))
 
 
 def source_contains_block(block: str, source: str) -> bool:
@@ -112,6 +114,8 @@ class Writing:
 
     def __init__(self, driver: Driver, door: str, name: str, network: str, passwords: Path) -> None:
         self.door = door
+        # All drivers write to one table, so each has its own range of row numbers.
+        first = str(DRIVERS.index(driver) * 1_000_000)
         self.name = name
         self.said: list[tuple[float, dict[str, Any]]] = []
         options = (
@@ -120,7 +124,7 @@ class Writing:
             *container_options(),
         )
         self._process = subprocess.Popen(
-            docker.words("run", *options, IMAGE, *driver.command, door),
+            docker.words("run", *options, IMAGE, *driver.command, door, first),
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             text=True,
@@ -161,14 +165,12 @@ class Writing:
     def acknowledged(self) -> set[int]:
         return {what["acknowledged"] for _, what in self.said if "acknowledged" in what}
 
-    @property
-    def gap_s(self) -> float:
-        """The longest time between two acknowledged rows."""
+    def gap_s(self, since: float) -> float:
+        """Return the longest time between two acknowledged rows that has ended after `since`."""
         times = [at for at, what in self.said if "acknowledged" in what]
-        return max(after - before for before, after in pairwise(times))
+        return max(after - before for before, after in pairwise(times) if after > since)
 
-    @property
-    def lost(self) -> list[str]:
-        """The driver's distinct errors for lost sessions, in order of first occurrence."""
-        said = (f"{w['lost']} {w['sqlstate'] or ''}".strip() for _, w in self.said if "lost" in w)
-        return list(dict.fromkeys(said))
+    def lost(self, since: float) -> list[str]:
+        """Return the driver's distinct errors for lost sessions, in order of first occurrence."""
+        errors = (what for at, what in self.said if at > since and "lost" in what)
+        return list(dict.fromkeys(f"{e['lost']} {e['sqlstate'] or ''}".strip() for e in errors))

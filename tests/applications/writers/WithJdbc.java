@@ -65,7 +65,7 @@ public class WithJdbc {
     public static void main(String[] words) throws Exception {
         String door = words[0];
         DataSource pool = pool(door.equals("db") ? DB : DIRECT);
-        for (long number = 0; ; number++) {
+        for (long number = Long.parseLong(words[1]); ; number++) {
             write(pool, door, number);
             tell("\"acknowledged\": %d", number);
         }

@@ -57,7 +57,7 @@ async def main(door: str) -> None:
         command_timeout=5,  # longer than the longest statement
         max_inactive_connection_lifetime=60,
     )
-    number = 0
+    number = int(sys.argv[2])
     while True:
         await write(pool, door, number)
         tell(acknowledged=number)

@@ -57,7 +57,7 @@ def main(door: str) -> None:
         by_the_direct_door()
     settings.configure(DATABASES=DATABASES)
     django.setup()
-    number = 0
+    number = int(sys.argv[2])
     while True:
         write(door, number)
         tell(acknowledged=number)

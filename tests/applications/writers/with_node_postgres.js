@@ -36,7 +36,7 @@ const tell = (what) => process.stdout.write(JSON.stringify(what) + "\n");
 const log = (error) => tell({ lost: error.message, sqlstate: error.code || null });
 
 async function main(door) {
-  for (let number = 0; ; number++) {
+  for (let number = Number(process.argv[3]); ; number++) {
     await write([door, number]);
     tell({ acknowledged: number });
   }

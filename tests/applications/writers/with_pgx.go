@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"regexp"
+	"strconv"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -68,8 +69,9 @@ func state(err error) string {
 
 func main() {
 	door := os.Args[1]
+	first, _ := strconv.Atoi(os.Args[2])
 	sessions, err := open(map[string]string{"db": db, "direct": direct}[door])
-	for number := 0; err == nil; number++ {
+	for number := first; err == nil; number++ {
 		if err = write(sessions, door, number); err == nil {
 			fmt.Printf("{\"acknowledged\": %d}\n", number)
 		}

@@ -51,7 +51,7 @@ def main(door: str) -> None:
         kwargs={"prepare_threshold": None},
         open=True,
     )
-    number = 0
+    number = int(sys.argv[2])
     while True:
         write(pool, (door, number))
         tell(acknowledged=number)

@@ -20,7 +20,7 @@ def tell(**what: object) -> None:
 
 
 def main(door: str) -> None:
-    number = 0
+    number = int(sys.argv[2])
     connection = None
     while True:
         try:

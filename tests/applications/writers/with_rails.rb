@@ -33,7 +33,7 @@ door = ARGV.fetch(0)
 file = File.join(__dir__, "database.yml")
 ActiveRecord::Base.configurations = YAML.load_file(file, aliases: true)
 ActiveRecord::Base.establish_connection({ "db" => :production, "direct" => :direct }.fetch(door))
-(0..).each do |number|
+(Integer(ARGV.fetch(1))..).each do |number|
   write(door, number)
   tell(acknowledged: number)
 end

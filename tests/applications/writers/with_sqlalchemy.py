@@ -42,7 +42,7 @@ def main(door: str) -> None:
     url = {"db": DB, "direct": DIRECT}[door]
     options = {**LIMITS, "prepare_threshold": None}  # see psycopg 3
     engine = create_engine(url, connect_args=options, pool_pre_ping=True, pool_recycle=1800)
-    number = 0
+    number = int(sys.argv[2])
     while True:
         write(engine, door, number)
         tell(acknowledged=number)
