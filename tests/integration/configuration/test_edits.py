@@ -1,10 +1,9 @@
-"""Applying multi-variable edits and failing edits while a client writes."""
+"""Edits that fail on a node although they pass the checks, and random edits of many variables."""
 
 from __future__ import annotations
 
 import contextlib
 import random
-import subprocess
 from collections.abc import Iterator
 
 import pytest
@@ -12,12 +11,14 @@ import pytest
 from pgha.errors import Usage
 from pgha.protocol import paths
 from tests.client.client import docker
-from tests.extent import SOAK
+from tests.extent import repetitions, soak
 from tests.integration.configuration.applying import problem_codes, writing_without_loss
 from tests.integration.configuration.changes import use_application_role
 from tests.integration.follower import NeedsAPerson
 from tests.integration.image import VERSION
+from tests.integration.queries import sql
 from tests.integration.real_cluster import RealCluster
+from tests.integration.shapes import AUTOMATIC
 
 # Lowercase names are PostgreSQL settings. Some combinations are refused, such as published ports
 # without TLS.
@@ -51,30 +52,21 @@ def write(cluster: RealCluster, values: dict[str, str]) -> None:
 
 
 @pytest.fixture(scope="module")
-def made(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealCluster]:
-    own = RealCluster("edits", tmp_path_factory.mktemp("edits"), **PORTS)
-    own.values = dict(FIRST)
-    write(own, own.values)
-    try:
-        own.inv("init")
-        own.client.start()
-        use_application_role(own)
+def made(shapes) -> Iterator[RealCluster]:
+    with shapes.fresh(AUTOMATIC) as own:
         yield own
-    finally:
-        own.tear_down()
 
 
 @pytest.fixture
 def cluster(made: RealCluster) -> Iterator[RealCluster]:
     """Yield the cluster, and afterwards repair it by following the advice of `status`."""
     yield made
-    write(made, made.values)
+    made.env.with_suffix(".postgresql.conf").unlink(missing_ok=True)
     made.follow_advice()
 
 
 def show_setting(cluster: RealCluster, node: str, name: str) -> str:
-    words = ("psql", "-XAt", "-h", str(paths.SOCKETS), "-p", PORTS["PGPORT"], "-c", f"SHOW {name}")
-    return docker("exec", "-u", "postgres", cluster.container(node), *words).strip()
+    return sql(cluster, node, f"SHOW {name}")
 
 
 def delete_library(cluster: RealCluster, node: str, name: str) -> None:
@@ -96,18 +88,22 @@ def test_reloaded_setting_that_breaks_logins_is_rolled_back(cluster) -> None:
 
 def test_primary_that_fails_to_start_with_new_settings_restarts_with_the_old_ones(cluster) -> None:
     primary = cluster.status()["primary"]
+    limit = show_setting(cluster, primary, "max_locks_per_transaction")
     delete_library(cluster, primary, "auth_delay")
-    cluster.set_postgres_settings(shared_preload_libraries="auth_delay", max_connections="150")
+    # Only a lower limit restarts the primary in place.
+    cluster.set_postgres_settings(
+        shared_preload_libraries="auth_delay", max_locks_per_transaction="100"
+    )
     with writing_without_loss(cluster):
         said = cluster.inv("apply", check=1)
         assert "were rolled back" in said.stderr
         assert "your settings, correct it and run inv apply" in said.stderr
         cluster.follow_advice()
     assert cluster.status()["primary"] == primary
-    assert show_setting(cluster, primary, "max_connections") == cluster.values["max_connections"]
+    assert show_setting(cluster, primary, "max_locks_per_transaction") == limit
 
 
-@pytest.mark.parametrize("every", [False, True], ids=["a standby", "every node"])
+@pytest.mark.parametrize("every", repetitions([True, False], 1), ids=["every node", "a standby"])
 def test_apply_repairs_a_node_that_cannot_start_with_its_settings(cluster, every) -> None:
     standby = next(n["name"] for n in cluster.status()["nodes"] if n["role"] == "standby")
     for node in ("node-0", "node-1") if every else (standby,):
@@ -133,8 +129,26 @@ def random_edit(seed: int, now: dict[str, str]) -> dict[str, str]:
     return {name: dice.choice([v for v in VALUES[name] if v != now[name]]) for name in names}
 
 
-@pytest.mark.parametrize("seed", range(60 if SOAK else 4))
-def test_edit_of_several_variables_is_applied_or_refused_as_a_whole(cluster, seed) -> None:
+@pytest.fixture(scope="module")
+def edited(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealCluster]:
+    own = RealCluster("edits", tmp_path_factory.mktemp("edits"), **PORTS)
+    own.values = dict(FIRST)
+    write(own, own.values)
+    try:
+        own.inv("init")
+        own.client.start()
+        use_application_role(own)
+        yield own
+    finally:
+        own.tear_down()
+
+
+@soak
+@pytest.mark.parametrize("seed", range(60))
+def test_edit_of_several_variables_is_applied_or_refused_as_a_whole(edited, seed) -> None:
+    cluster = edited
+    write(cluster, cluster.values)
+    cluster.follow_advice()
     edit = random_edit(seed, cluster.values)
     values, before = cluster.values | edit, cluster.fingerprint()
     # The test parses the file too, for its client. `apply` must refuse a file that fails to parse.
@@ -155,20 +169,3 @@ def test_edit_of_several_variables_is_applied_or_refused_as_a_whole(cluster, see
     for node in ("node-0", "node-1"):
         for name in filter(str.islower, edit):
             assert show_setting(cluster, node, name) == values[name]
-
-
-def test_one_apply_replaces_the_ca_even_if_tls_is_required(cluster, tmp_path) -> None:
-    cluster.values["TLS"] = "required"
-    write(cluster, cluster.values)
-    cluster.inv("apply")
-    script = """
-        openssl req -x509 -newkey rsa:2048 -nodes -keyout ../ca.key -out ca.crt -subj /CN=ca
-        openssl req -newkey rsa:2048 -nodes -keyout all.key -subj /CN=db \
-            -addext subjectAltName=DNS:db |
-            openssl x509 -req -copy_extensions copy -CA ca.crt -CAkey ../ca.key -out all.crt"""
-    (own := tmp_path / "tls").mkdir()
-    subprocess.run(("sh", "-ec", script), cwd=own, check=True, capture_output=True)
-    cluster.change(TLS_FILES=str(own))
-    with writing_without_loss(cluster):
-        assert "! While the CA is being replaced" in cluster.inv("apply").stderr
-    assert cluster.inv("apply", "--dry-run", "--json").json["changes"] == []

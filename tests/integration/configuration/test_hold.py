@@ -1,4 +1,7 @@
-"""A planned restart of the primary, while the hold's messages are late or lost."""
+"""A planned restart of the primary, that is interrupted or whose hold fails.
+
+The tests share a cluster.
+"""
 
 from __future__ import annotations
 
@@ -15,30 +18,29 @@ from pgha.cluster.verbs import VerbClient
 from pgha.errors import Failed, Unreachable
 from pgha.hosts.container import Container
 from pgha.operations.execute import Listener
+from pgha.waiting import wait_until
+from tests.extent import repetitions
 from tests.integration.configuration.applying import writing_without_loss
-from tests.integration.real_cluster import RealCluster
+from tests.integration.interruptions import Interrupter
+from tests.integration.queries import sql
+from tests.integration.shapes import AUTOMATIC
 
-LIMITS = itertools.count(90, -1)
+# Lowering max_connections would first restart Pgpool-II, and so open the sessions early.
+LIMIT, VALUES = "max_locks_per_transaction", itertools.count(120, -1)
 
 
 @pytest.fixture(scope="module")
-def made(tmp_path_factory):
-    # A fixed number of clients spares Pgpool-II its restart, which would open the sessions early.
-    own = RealCluster("hold", tmp_path_factory.mktemp("hold"), PGPOOL_CLIENTS="8")
-    own.set_postgres_settings(max_connections=str(next(LIMITS)))
-    try:
-        own.inv("init")
-        own.client.start()
+def made(shapes):
+    with shapes.fresh(AUTOMATIC) as own:
         yield own
-    finally:
-        own.tear_down()
 
 
 @pytest.fixture
 def cluster(made):
     """A healthy cluster whose file lowers a limit, so that `apply` restarts the primary."""
     made.wait_for_verdict("healthy")
-    made.set_postgres_settings(max_connections=str(next(LIMITS)))
+    made.limit = str(next(VALUES))
+    made.env.with_suffix(".postgresql.conf").write_text(f"{LIMIT} = {made.limit}\n")
     return made
 
 
@@ -81,9 +83,34 @@ def is_lease(request, *, firm):
     )
 
 
-def test_a_session_that_starts_late_does_not_take_back_the_firm_hold(cluster, monkeypatch):
-    """On a busy host, a session's first message waits for seconds while Python starts."""
+@pytest.mark.parametrize(
+    "paused", repetitions([True, False], 1), ids=["failover paused", "failover on"]
+)
+def test_the_agent_undoes_an_interrupted_restart_of_the_primary(cluster, paused):
+    """The next test finishes the change."""
+    old = cluster.status()["primary"]
+    with load(cluster, Interrupter(f"Stop PostgreSQL on {old}")) as own:
+        if paused:
+            own.pause()
+        with pytest.raises(KeyboardInterrupt):
+            own.apply()
+    new = wait_until(
+        lambda: cluster.status()["primary"], timeout_s=60, what="there is a primary", pause_s=0.5
+    )
+    assert not paused or new == old
+    assert sql(cluster, new, f"SHOW {LIMIT}") != cluster.limit
+    cluster.inv("resume")
+
+
+def test_the_primary_keeps_its_term_although_a_session_starts_late_and_replay_is_paused(
+    cluster, monkeypatch
+):
+    """On a busy host, a session's first message waits for seconds while Python starts.
+
+    A standby that has paused its replay does not reconnect, so the witness confirms the restart.
+    """
     before, stopping, sent = leadership(cluster), threading.Event(), []
+    sql(cluster, "node-0" if before[0] == "node-1" else "node-1", "SELECT pg_wal_replay_pause()")
 
     def delay(container, channel, request):
         if (
@@ -104,6 +131,7 @@ def test_a_session_that_starts_late_does_not_take_back_the_firm_hold(cluster, mo
         own.apply(confirm=lambda _: True)
     assert leadership(cluster) == before
     assert "yielding lease" not in sent[: sent.index("confirm")]
+    assert {sql(cluster, node, f"SHOW {LIMIT}") for node in ("node-0", "node-1")} == {cluster.limit}
 
 
 def test_the_primary_keeps_running_if_the_others_do_not_confirm_the_hold(cluster, monkeypatch):
@@ -141,12 +169,3 @@ def test_apply_plans_again_if_another_node_is_elected_anyway(cluster, monkeypatc
         own.apply(confirm=lambda _: True)
     assert (len(lines), leadership(cluster)[0] == old) == (1, False)
     assert "matches its configuration" in cluster.inv("apply", "--json").json["title"]
-
-
-def test_the_witness_confirms_the_restart_if_the_standby_has_paused_its_replay(cluster):
-    before = leadership(cluster)
-    standby = "node-0" if before[0] == "node-1" else "node-1"
-    cluster.inv("psql", "--node", standby, "-c", "SELECT pg_wal_replay_pause()")
-    with writing_without_loss(cluster):
-        cluster.inv("apply", "--yes")
-    assert leadership(cluster) == before

@@ -1,4 +1,7 @@
-"""Tests adding and removing nodes while a client writes: a witness, and another standby."""
+"""Tests adding and removing nodes while a client writes: a witness, and another standby.
+
+The tests share a cluster and run in order.
+"""
 
 from __future__ import annotations
 
@@ -6,6 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.client.engine import docker
 from tests.integration.real_cluster import RealCluster
 
 
@@ -39,37 +43,32 @@ def apply_under_writes(cluster: RealCluster) -> None:
     cluster.wait_for_verdict("healthy")
 
 
-def test_adding_a_witness_to_two_nodes_enables_quorum_commit_and_failover(
-    cluster: RealCluster,
-) -> None:
+def test_adding_a_witness_and_a_standby_to_two_nodes_enables_quorum_commit(cluster) -> None:
     assert quorum(cluster) == ""
-    cluster.change(WITNESS_NODE="node-2")
+    cluster.change(WITNESS_NODE="node-2", STANDBY_2_NODE="node-3")
     assert cluster.look()["problems"][0]["code"] == "other-nodes"
     assert "inv apply" in cluster.inv("failover", check=3).stderr
-    apply_under_writes(cluster)
-    primary = cluster.status()["primary"]
-    assert quorum(cluster).startswith("ANY 1 ")
-    assert '"node-2"' in quorum(cluster)
-    cluster.kill(primary)
-    other = {"node-0": "node-1", "node-1": "node-0"}[primary]
-    cluster.wait_for_verdict("degraded")
-    assert cluster.status()["primary"] == other
-    cluster.inv("start")
-    cluster.wait_for_verdict("healthy")
-
-
-def test_standby_is_added_and_removed_without_losing_writes(cluster: RealCluster) -> None:
-    cluster.change(WITNESS_NODE="node-2", STANDBY_2_NODE="node-3")
     apply_under_writes(cluster)
     assert quorum(cluster).startswith("ANY 2 ")
     # Check on whichever node is the primary by now, which may be the new one.
     others = cluster.client.topology.others(cluster.status()["primary"])
     assert {node.slot for node in others} <= slots(cluster)
+
+
+def test_a_standby_is_removed_without_losing_writes(cluster: RealCluster) -> None:
     cluster.change(STANDBY_2_NODE="")
     apply_under_writes(cluster)
     assert quorum(cluster).startswith("ANY 1 ")
+    assert '"node-2"' in quorum(cluster)
     assert "node_3" not in slots(cluster)
-    left = cluster.engine("node-0")(
-        *("inspect", "--format", "{{.State.Status}}", f"{cluster.name}-node-3")
-    )
+    left = docker("inspect", "--format", "{{.State.Status}}", f"{cluster.name}-node-3")
     assert left.strip() == "exited"
+
+
+def test_the_added_witness_makes_an_automatic_failover_possible(cluster: RealCluster) -> None:
+    primary = cluster.status()["primary"]
+    cluster.kill(primary)
+    other = {"node-0": "node-1", "node-1": "node-0"}[primary]
+    assert cluster.wait_for_verdict("degraded")["primary"] == other
+    cluster.inv("start")
+    cluster.wait_for_verdict("healthy")

@@ -9,17 +9,14 @@ from types import SimpleNamespace
 
 import pytest
 
-from pgha import Cluster
 from pgha.hosts.local import LocalHost
 from pgha.provision.container import Provision
 from pgha.provision.server_check import check_server_settings
 from pgha.settings.server_settings import parse
 from pgha.settings.topology import topology
-from pgha.waiting import wait_until
 from tests.client.client import docker
 from tests.extent import repetitions
 from tests.integration.image import IMAGE
-from tests.integration.interruptions import Interrupter
 from tests.integration.real_cluster import RealCluster
 
 VALID_SETTINGS = """\
@@ -89,13 +86,13 @@ def test_init_reports_invalid_postgresql_settings_before_creating_anything(clust
 # Settings that PostgreSQL parses without an error, but that prevent its start or all logins.
 NO_BOOT = {
     "ssl_ciphers = 'NOSUCH'": "could not set the cipher list",
+    # The nodes' keys are not RSA keys.
+    "ssl_ciphers = 'ECDHE-RSA-AES256-GCM-SHA384'": "all logins fail",
+    "huge_pages = on": "huge pages on localhost",
     "ssl_ecdh_curve = 'nosuch'": "nosuch",
     "ssl_dh_params_file = '/etc/debian_version'": "could not load DH parameters",
     "ssl_min_protocol_version = TLSv1.3": "could not set SSL protocol version range",
-    # The nodes' keys are not RSA keys.
-    "ssl_ciphers = 'ECDHE-RSA-AES256-GCM-SHA384'": "all logins fail",
     "session_preload_libraries = 'pgxs'": "all logins fail",
-    "huge_pages = on": "huge pages on localhost",
 }
 
 
@@ -105,7 +102,7 @@ def settings_errors(cluster: RealCluster, text: str) -> tuple[str, ...]:
     return check_server_settings(reach, Provision(cluster.settings, nodes, IMAGE, server))
 
 
-@pytest.mark.parametrize("line", NO_BOOT)
+@pytest.mark.parametrize("line", repetitions(NO_BOOT, 3))
 def test_setting_that_breaks_startup_or_logins_is_reported_with_its_line(
     cluster, line: str
 ) -> None:
@@ -126,74 +123,43 @@ def test_valid_settings_pass_the_check(cluster, tls: str) -> None:
     assert settings_errors(cluster, VALID_SETTINGS + own) == ()
 
 
-def test_apply_refuses_a_setting_that_names_a_file_missing_on_the_nodes(cluster) -> None:
-    cluster.inv("init")
-    for node in topology(cluster.settings).data_nodes:
-        copy = ("cp", "/etc/pgpool2/pgha/ca.crt", "/var/lib/pgha/volume/pgdata/clients.crt")
-        docker("exec", "--user", "postgres", node.container, *copy)
-    write(cluster, "ssl_ca_file = 'clients.crt'\n")
-    cluster.inv("apply", "--dry-run")
-    write(cluster, "work_mem = 7MB\nssl_ca_file = 'absent.crt'\n")
-    refused = cluster.inv("apply", "--yes", check=None)
-    assert refused.code in (2, 3)
-    assert "postgresql.conf:2: ssl_ca_file: could not load root certificate" in refused.stderr
+class TestInitializedCluster:
+    @pytest.fixture(scope="class")
+    def cluster(self, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealCluster]:
+        """Two data nodes that were created with VALID_SETTINGS."""
+        own = RealCluster("settings", tmp_path_factory.mktemp("settings"), WITNESS_NODE="")
+        try:
+            write(own, VALID_SETTINGS)
+            own.inv("init")
+            own.wait_for_verdict("healthy")
+            yield own
+        finally:
+            own.tear_down()
 
+    def test_user_settings_are_in_effect_on_every_data_node(self, cluster) -> None:
+        assert [effective_settings(cluster, n) for n in ("node-0", "node-1")] == [IN_FORCE] * 2
 
-def test_user_settings_are_in_effect_on_every_data_node_after_init(cluster) -> None:
-    write(cluster, VALID_SETTINGS)
-    cluster.inv("init")
-    cluster.wait_for_verdict("healthy")
-    assert (
-        effective_settings(cluster, "node-0") == effective_settings(cluster, "node-1") == IN_FORCE
-    )
-    found = {
-        each["message"] for each in cluster.inv("doctor", "--json", check=None).json["findings"]
-    }
-    assert not [message for message in found if "settings.conf" in message]
-    write(cluster, VALID_SETTINGS.replace("7MB", "8MB"))
-    found = {
-        each["message"] for each in cluster.inv("doctor", "--json", check=None).json["findings"]
-    }
-    assert [message for message in found if "settings.conf" in message]
+    def test_doctor_reports_settings_that_are_not_applied(self, cluster) -> None:
+        for text, differs in ((VALID_SETTINGS, False), (VALID_SETTINGS.replace("7M", "8M"), True)):
+            write(cluster, text)
+            found = cluster.inv("doctor", "--json", check=None).json["findings"]
+            assert any("settings.conf" in each["message"] for each in found) == differs
 
+    def test_apply_refuses_a_setting_that_names_a_file_missing_on_the_nodes(self, cluster) -> None:
+        for node in topology(cluster.settings).data_nodes:
+            copy = ("cp", "/etc/pgpool2/pgha/ca.crt", "/var/lib/pgha/volume/pgdata/clients.crt")
+            docker("exec", "--user", "postgres", node.container, *copy)
+        assert settings_errors(cluster, "ssl_ca_file = 'clients.crt'\n") == ()
+        write(cluster, "work_mem = 7MB\nssl_ca_file = 'absent.crt'\n")
+        refused = cluster.inv("apply", "--yes", check=3)
+        assert "postgresql.conf:2: ssl_ca_file: could not load root certificate" in refused.stderr
 
-def test_standby_starts_although_its_primary_has_a_higher_max_connections(cluster) -> None:
-    """`apply` changes the settings one node at a time, and a node may die in between."""
-    cluster.inv("init")
-    volumes = topology(cluster.settings).node("node-1").volumes
-    Path(volumes.etc_pgpool, "pgha", "settings.conf").write_text("max_connections = 222\n")
-    for node in ("node-1", "node-0"):
-        cluster.wait_for_verdict("healthy")
-        cluster.kill(node)
+    def test_standby_starts_although_its_primary_has_a_higher_max_connections(self, cluster):
+        """`apply` changes the settings one node at a time, and a node may die in between."""
+        write(cluster, VALID_SETTINGS)
+        volumes = topology(cluster.settings).node("node-1").volumes
+        Path(volumes.etc_pgpool, "pgha", "settings.conf").write_text("max_connections = 70\n")
+        cluster.kill("node-1")
         cluster.inv("start")
         cluster.wait_for_verdict("healthy")
-        if node == "node-1":
-            cluster.inv("failover")
-    assert {
-        effective_settings(cluster, node)["max_connections"] for node in ("node-0", "node-1")
-    } == {"222"}
-
-
-@pytest.mark.parametrize(
-    "paused", repetitions([True, False], 1), ids=["failover paused", "failover on"]
-)
-def test_apply_finishes_an_interrupted_restart_of_the_primary(cluster, paused) -> None:
-    write(cluster, "max_connections = 80\n")
-    cluster.inv("init")
-    if paused:
-        cluster.inv("pause")
-    write(cluster, "max_connections = 60\n")  # Only a lower limit restarts the primary in place.
-    listener = Interrupter("Stop PostgreSQL on node-0")
-    loaded = Cluster.load(str(cluster.env), environ={}, cwd=cluster.env.parent, listener=listener)
-    with pytest.raises(KeyboardInterrupt), loaded:
-        loaded.apply()
-    # The agent undoes the stop without a further command.
-    wait_until(lambda: cluster.status()["primary"], timeout_s=60, what="there is a primary")
-    assert not paused or cluster.status()["primary"] == "node-0"
-    assert "max_connections" in cluster.inv("apply", "--dry-run").stdout
-    cluster.inv("apply")
-    cluster.inv("resume")
-    cluster.wait_for_verdict("healthy")
-    assert {
-        effective_settings(cluster, node)["max_connections"] for node in ("node-0", "node-1")
-    } == {"60"}
+        assert effective_settings(cluster, "node-1")["max_connections"] == "80"

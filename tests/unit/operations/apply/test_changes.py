@@ -583,3 +583,13 @@ def test_shared_memory_that_follows_the_host_is_recognised_in_docker_inspect() -
     assert "size=50%" in options
     inspected = {"HostConfig": {"ShmSize": 64 * 1024**2, "Tmpfs": {place: options}}}
     assert actual_container_options(inspected, "front")["SHM_SIZE_MB"] == "0"
+
+
+def test_a_rolling_restart_of_two_synchronous_nodes_is_refused_with_the_way_out() -> None:
+    pair = "WITNESS_NODE=\nSYNCHRONOUS_MODE=on"
+    made = provision_of(pair)
+    state = cluster(primary("node-0"), standby("node-1"), of=made.topology)
+    first, *_ = restart(state, made, actual_nodes(pair), None).turns
+    with pytest.raises(Refused, match="writes would wait while node-1") as refusal:
+        first.operation(state)
+    assert refusal.value.next == "inv stop, then inv apply, then inv start"
