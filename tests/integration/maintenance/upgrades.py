@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from pgha.protocol import paths
+from pgha.provision.pre_upgrade import pre_upgrade_image
 from pgha.waiting import wait_until
 from tests.client.client import Writing, docker
 from tests.integration.real_cluster import RealCluster
@@ -25,36 +26,35 @@ THREE_WITH_DATA = {"WITNESS_NODE": "", "STANDBY_2_NODE": "node-2"}
 FIVE = {"STANDBY_2_NODE": "node-3", "STANDBY_3_NODE": "node-4"}
 
 
-def version(major: int, *, extended: bool = False) -> dict[str, str]:
-    return {"POSTGRES_VERSION": str(major), "EXTENSIONS": "vector,ip4r" if extended else ""}
+def version(major: int) -> dict[str, str]:
+    return {"POSTGRES_VERSION": str(major), "EXTENSIONS": ""}
 
 
 @contextmanager
 def before_upgrade(
-    name: str, directory: Path, *, extended: bool = False, kind=RealCluster, **settings: str
+    name: str, directory: Path, *, kind=RealCluster, **settings: str
 ) -> Iterator[RealCluster]:
     """Yield a PostgreSQL 17 cluster with poolers whose env file says 18.
 
     Both images are built.
     """
-    cluster = kind(
-        name, directory, POOLER_PORT="6432", **version(17, extended=extended), **settings
-    )
+    cluster = kind(name, directory, POOLER_PORT="6432", **version(17), **settings)
     try:
         cluster.set_postgres_settings(wal_level="logical")
         cluster.inv("build")
         cluster.inv("init")
         cluster.client.start()
-        cluster.change(**version(18, extended=extended))
+        cluster.change(**version(18))
         cluster.inv("build")
         yield cluster
     finally:
         cluster.tear_down()
+        docker("rmi", pre_upgrade_image(cluster.name, 17), check=False)
 
 
 @contextmanager
 def restored(cluster: RealCluster, to: str) -> Iterator[Callable[[str, str], str]]:
-    """Restore to `to` in a new cluster, and yield a function that runs SQL on that copy."""
+    """Restore to `to` in a new single node, and yield a function that runs SQL on that copy."""
     name = f"{cluster.name}-copy"
     env = cluster.env.with_name(f"{name}.env")
 
@@ -63,7 +63,7 @@ def restored(cluster: RealCluster, to: str) -> Iterator[Callable[[str, str], str
         return docker("exec", "-u", "postgres", f"{name}-node-0", *words).strip()
 
     try:
-        cluster.inv("restore", "--to", to, "--into", name)
+        cluster.inv("restore", "--to", to, "--into", name, "--one-node")
         yield ask
     finally:
         if env.exists():
@@ -111,7 +111,9 @@ def assert_failover_works(cluster):
     cluster.wait_for_verdict("healthy")
     old = cluster.status()["primary"]
     cluster.kill(old)
-    wait_until(lambda: cluster.status()["primary"], timeout_s=90, what="another node leads")
+    wait_until(
+        lambda: cluster.status()["primary"], timeout_s=90, what="another node leads", pause_s=0.5
+    )
     cluster.follow_advice()
     assert cluster.status()["primary"] != old
 

@@ -1,24 +1,30 @@
-"""Tests that failed or interrupted upgrades and `upgrade --back` lose no data unless confirmed."""
+"""Further kinds of cluster and further interruptions for the scenarios of test_upgrade.py."""
 
 import signal
-from datetime import UTC, datetime
 
 import pytest
 
-from tests.extent import in_soak
+from tests.extent import soak
+from tests.integration.maintenance.shop import (
+    assert_shop_is_intact,
+    assert_upgraded_as_announced,
+    create_shop_database,
+    upgrade_under_load,
+)
 from tests.integration.maintenance.upgrades import (
+    FIVE,
     THREE,
     THREE_WITH_DATA,
     add_tablespace,
     assert_failover_works,
     before_upgrade,
     major,
-    restored,
     sql,
     wait_for_next_write,
     writing,
 )
 
+pytestmark = soak
 SHAPES = {"witness": THREE, "data": THREE_WITH_DATA}
 with_a_witness = pytest.mark.parametrize("made", ["witness"], indirect=True, scope="module")
 # With three data nodes, hard links make the old data of two unusable, so no election is possible
@@ -45,29 +51,14 @@ def cluster(made):
     assert sql(made, "SELECT n FROM kept") == "7"
 
 
-@with_a_witness
-def test_failed_pg_upgrade_rolls_back_automatically_and_clients_keep_sessions(cluster):
-    def spoil(_):
-        sql(cluster, "CREATE TABLE late (a regproc)")  # pg_upgrade rejects this column type.
-
-    with writing(cluster, links=True) as writer:
-        done = cluster.interrupted("upgrade", "--yes", at="pgha-node backup", by=spoil)
-        wait_for_next_write(writer)
-    assert done.code == 1, done
-    assert "Rolled back to PostgreSQL 17; your data is intact" in done.stderr
-    assert "public.late.a" in done.stderr
-    assert writer.written.errors == {}
-    assert cluster.status()["verdict"] == "healthy"
-    sql(cluster, "DROP TABLE late")
-
-
 @pytest.mark.parametrize(
     ("at", "becomes"),
     [
         # At the first, the primary has stopped, and its followers are about to stop.
-        *in_soak((" lsn=", 17), ("upgrade_convert", 17)),
+        (" lsn=", 17),
+        ("upgrade_convert", 17),
         ("container rename", 17),
-        *in_soak(("pgha-node follow", 17)),
+        ("pgha-node follow", 17),
         ("pgha-node confirm", 18),
     ],
 )
@@ -112,23 +103,18 @@ def test_upgrade_rolls_back_if_the_primary_dies_before_clients_are_admitted(clus
     assert (major(cluster), cluster.status()["verdict"]) == (17, "healthy")
 
 
-@without_a_witness
-def test_upgrade_back_needs_confirmation_and_latest_then_restores_the_old_version(cluster):
-    with writing(cluster, links=True):
-        pass
-    cluster.inv("upgrade", "--yes")
-    sql(cluster, "CREATE TABLE since AS SELECT 1 AS n")
-    moment = datetime.now(UTC).isoformat()
-    said = cluster.inv("upgrade", "--back", check=3).stderr
-    assert "loses everything written to PostgreSQL 18" in said
-    cluster.inv("upgrade", "--back", "--yes")
-    assert (major(cluster), sql(cluster, "SELECT to_regclass('since')")) == (17, "")
-    told = cluster.inv("history").stdout
-    assert "Upgrade from PostgreSQL 17 to 18" in told
-    assert "Roll back to PostgreSQL 17" in told
-    assert "No node reports an upgrade" in cluster.inv("upgrade", "--back").stderr
-    assert_failover_works(cluster)
-    with restored(cluster, "latest") as copy:
-        assert copy("SELECT n, to_regclass('since') FROM kept", "postgres") == "7|"
-    with restored(cluster, moment) as copy:
-        assert copy("SELECT n FROM since", "postgres") == "1"
+@pytest.mark.parametrize("links", [True, False], ids=["links", "dump"])
+@pytest.mark.parametrize("nodes", [{"WITNESS_NODE": ""}, THREE, FIVE], ids=["two", "three", "five"])
+def test_other_kinds_of_cluster_are_upgraded_under_load(tmp_path, nodes, links):
+    (tmp_path / "repository").mkdir()
+    with before_upgrade("up", tmp_path, BACKUP_REPO=str(tmp_path / "repository"), **nodes) as made:
+        create_shop_database(made)
+        upgraded = upgrade_under_load(made, links=links)
+        assert_upgraded_as_announced(made, upgraded.said, links=links)
+        if made.settings.witness_node:
+            assert_failover_works(made)
+        else:
+            made.inv("failover")
+        made.wait_for_verdict("healthy")
+        assert_shop_is_intact(made)
+        assert not made.client.lost(upgraded.written, door=False)
