@@ -16,6 +16,7 @@ from pgha.images.inputs import image_name
 from tests.client.client import docker
 from tests.extent import first_line
 from tests.integration.real_cluster import RealCluster
+from tests.integration.security.encryption import FOLLOWERS_USE_TLS
 
 # These scripts run in an unrelated container on the network under test. Each prints a JSON
 # document.
@@ -183,3 +184,15 @@ def test_agent_serves_wal_and_roles_only_to_nodes_with_the_cluster_key(cluster, 
     # The agent does not even send its challenge.
     assert run_script(elsewhere["nodes"], READS_CHALLENGE, first) == 0
     assert run_script(cluster.container(second), ASKS_FOR_WAL, first) == [True, False, False]
+
+
+@first_line
+def test_replication_is_encrypted_by_default(shared):
+    assert shared.reset_to_healthy().client.psql(FOLLOWERS_USE_TLS) == "2|t"
+
+
+@first_line
+def test_certificates_command_lists_every_nodes_certificate(shared: RealCluster) -> None:
+    found = shared.inv("certificates", "--json").json
+    assert {node["name"] for node in found["nodes"]} == {"node-0", "node-1", "node-2"}
+    assert all("db" in node["names"] for node in found["nodes"])

@@ -1,4 +1,7 @@
-"""ALLOW is enforced at every endpoint, for clients from two networks and via Docker's proxy."""
+"""ALLOW is enforced at every endpoint, for clients from two networks and via Docker's proxy.
+
+The tests share a cluster and run in order.
+"""
 
 from __future__ import annotations
 
@@ -23,6 +26,7 @@ ROLES = {
     "replication": PASSWORDS["REPLICATION_PASSWORD"],
 }
 ORDINARY = {"shop", ODD}
+FIRST_NODES = ("node-0", "node-1", "node-2")
 # The messages with which PostgreSQL, Pgpool-II and PgBouncer reject a client because of an access
 # rule.
 REJECTED_BY_RULE = re.compile(
@@ -72,11 +76,11 @@ class Site:
         self.cluster.change(ALLOW=text, **more)
         return self.cluster.inv("apply", "--yes", "--json").json
 
-    def endpoints(self, place, nodes=None):
+    def endpoints(self, place, nodes=FIRST_NODES):
         """Return the connection string of each endpoint, by node and program."""
         settings, found = self.cluster.settings, {}
         topology = self.cluster.client.topology
-        for node in map(topology.node, nodes or topology.names):
+        for node in map(topology.node, nodes):
             ports = {"Pgpool-II": (node.name, settings.pgpool_port)}
             if node.carries_data:
                 ports["PostgreSQL"] = node.name, settings.pgport
@@ -95,7 +99,7 @@ class Site:
         assert all(text == "in" or REJECTED_BY_RULE.search(text) for text in said_of_clients), said
         return {role for role, text in said.items() if text == "in"}
 
-    def holds(self, nodes=None, **expected):
+    def holds(self, nodes=FIRST_NODES, **expected):
         """Assert that from each location exactly these roles can log in at every endpoint."""
         for place, roles in expected.items():
             found = {
@@ -104,14 +108,14 @@ class Site:
             }
             assert found == dict.fromkeys(found, roles), place
 
-    def assert_admitted_via_lobby(self, **expected):
+    def assert_admitted_via_lobby(self, node="node-2", **expected):
         primary = self.cluster.status()["primary"]
-        words = ("exec", "-i", "-u", "postgres", self.cluster.container("node-2"), "python3", "-c")
+        words = ("exec", "-i", "-u", "postgres", self.cluster.container(node), "python3", "-c")
         line = docker.words(*words, ELECTION, primary, str(len(expected) * len(ROLES)))
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
         with subprocess.Popen(line, **pipes) as election, ThreadPoolExecutor() as pool:
             assert election.stdout.readline() == "open\n"
-            ways = (self.endpoints(place)["node-2", "Pgpool-II"] for place in expected)
+            ways = (self.endpoints(place, [node])[node, "Pgpool-II"] for place in expected)
             found = dict(zip(expected, pool.map(self.admitted_roles, expected, ways), strict=True))
         assert (found, election.returncode) == (expected, 0)
         self.cluster.wait_for_verdict("healthy")
@@ -121,7 +125,7 @@ class Site:
 def site(tmp_path_factory):
     base = free_base_port()
     ports = {"PGPOOL_PORT": str(base), "PGPORT": str(base + 1), "POOLER_PORT": str(base + 2)}
-    made = RealCluster("allow", tmp_path_factory.mktemp("allow"), **ports)
+    made = RealCluster("allow", tmp_path_factory.mktemp("allow"), PREFER="node-1", **ports)
     own = str(made.settings.postgres_backend_subnet).rsplit(".", 2)[0]
     office, home = f"{own}.8", f"{own}.9"
     with ExitStack() as stack:
@@ -141,7 +145,6 @@ def site(tmp_path_factory):
 
 
 def test_default_allow_rule_rejects_the_superuser_from_outside(site):
-    site.allow("0.0.0.0/0")
     expected = {"office": ORDINARY, "inside": {*ORDINARY, "postgres"}}
     site.holds(**expected)
     site.assert_admitted_via_lobby(**expected)
@@ -194,8 +197,11 @@ def test_superuser_can_connect_and_replicate_only_from_its_listed_address(site):
 
 
 def test_allow_is_enforced_during_and_after_a_failover_with_tls_required(site):
-    cluster = site.cluster.reset_to_healthy()
-    site.allow(f"shop@{site.office}.2", TLS="required")
+    cluster = site.cluster
+    # The later tests need a node whose ports are published through Docker's proxy.
+    places = ",".join((f"{site.office}.1", f"{site.office}.1", "127.0.0.1", f"{site.office}.1"))
+    site.allow(f"shop@{site.office}.2", TLS="required", STANDBY_2_NODE="node-3", PUBLISH=places)
+    cluster.reset_to_healthy()
     way = site.endpoints("office")["node-1", "Pgpool-II"]
     logins = [(f"{way} user={role}", ROLES[role]) for role in ("shop", "postgres")]
     with ThreadPoolExecutor() as pool:
@@ -210,24 +216,19 @@ def test_allow_is_enforced_during_and_after_a_failover_with_tls_required(site):
     site.assert_admitted_via_lobby(office={"shop"}, home=set(), inside={*ORDINARY, "postgres"})
 
 
-def test_added_or_rebuilt_node_enforces_the_allow_rules(site):
-    # The new node needs its own address, or it would get the witness's ports.
-    places = ",".join(f"{at}.1" for at in (site.office, site.office, site.home, site.office))
-    site.allow(f"shop@{site.office}.2", STANDBY_2_NODE="node-3", PUBLISH=places)
-    standby = "node-0" if site.cluster.status()["primary"] == "node-1" else "node-1"
-    site.cluster.inv("recovery", "--node", standby, "--force", "--yes")
+def test_rebuilt_node_enforces_the_allow_rules(site):
+    site.cluster.inv("recovery", "--node", "node-0", "--force", "--yes")
     site.cluster.wait_for_verdict("healthy")
-    site.holds([standby, "node-3"], office={"shop"}, home=set())
+    site.holds(["node-0"], office={"shop"}, home=set())
 
 
-def test_client_via_dockers_proxy_counts_as_outside_with_the_gateway_address(site):
-    site.allow(f"{site.office}.0/24", PUBLISH="127.0.0.1")
-    site.holds(["node-0", "node-2"], loopback=set())
-    site.assert_admitted_via_lobby(loopback=set())
+def test_added_node_counts_a_client_via_dockers_proxy_as_outside_with_the_gateway_address(site):
+    site.holds(["node-3"], loopback=set())
+    site.assert_admitted_via_lobby("node-3", loopback=set())
     settings = site.cluster.settings
     backend, frontend = settings.postgres_backend_subnet, settings.postgres_frontend_subnet
     site.allow(f"shop@{backend[1]},shop@{frontend[1]}")
-    site.holds(["node-0", "node-2"], loopback={"shop"})
-    site.assert_admitted_via_lobby(loopback={"shop"})
+    site.holds(["node-3"], loopback={"shop"})
+    site.assert_admitted_via_lobby("node-3", loopback={"shop"})
     site.allow("")
-    site.holds(["node-0"], loopback={*ORDINARY, "postgres"})
+    site.holds(["node-3"], loopback={*ORDINARY, "postgres"})

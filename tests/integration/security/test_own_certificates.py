@@ -8,7 +8,8 @@ from pgha.provision.certificate_updates import FILES, new_certificates
 from tests.certificate_kinds import REFUSED, REPAIRED, WELL_FORMED, CertificateFactory, write_files
 from tests.client.engine import docker
 from tests.integration.image import IMAGE, PREFIX
-from tests.integration.real_cluster import LIMIT_S, RealCluster
+from tests.integration.real_cluster import LIMIT_S, ONE_NODE, RealCluster
+from tests.integration.security.encryption import SESSION_USES_TLS, trust
 from tests.unit.builders import provision_of
 from tests.unit.operations.apply.test_changes import actual_nodes
 
@@ -54,12 +55,14 @@ def test_a_cluster_accepts_untidy_tls_files_and_refuses_to_install_a_weak_key(
     place = write_files(
         {name: f"\ufeff{text.strip()}" for name, text in files.items()}, tmp_path / "tls"
     )
-    cluster = RealCluster("own", tmp_path, TLS="required", TLS_FILES=str(place), POOLER_PORT="6432")
+    cluster = RealCluster(
+        "own", tmp_path, TLS="required", TLS_FILES=str(place), POOLER_PORT="6432", **ONE_NODE
+    )
     try:
         cluster.inv("init")
         cluster.client.start()
         client, settings = cluster.client, cluster.settings
-        docker("exec", "-i", client.name, "sh", "-c", "cat > /tmp/ca.crt", stdin=w.root.crt)
+        trust(cluster, w.root.crt)
         ways = (
             f"host=node-0 port={settings.pgport}",
             f"host=db port={settings.pgpool_port}",
@@ -67,7 +70,7 @@ def test_a_cluster_accepts_untidy_tls_files_and_refuses_to_install_a_weak_key(
         )
         for way in ways:
             client.where = f"{way} sslmode=verify-full sslrootcert=/tmp/ca.crt"
-            assert client.psql("SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()") == "t"
+            assert client.psql(SESSION_USES_TLS) == "t"
         assert cluster.inv("apply", "--dry-run", "--json").json["changes"] == []
 
         before = cluster.fingerprint()
@@ -75,11 +78,6 @@ def test_a_cluster_accepts_untidy_tls_files_and_refuses_to_install_a_weak_key(
         write_files(make(w), place)
         assert cause in cluster.inv("apply", check=2).stderr
         assert cause in cluster.inv("init", "--force", "--yes", check=2).stderr
-        assert cluster.fingerprint() == before
-        # The refusal must come before the witness is removed, which precedes installing the files.
-        cluster.change(WITNESS_NODE="")
-        assert cause in cluster.inv("apply", check=2).stderr
-        cluster.change(WITNESS_NODE="node-2")
         assert cluster.fingerprint() == before
     finally:
         cluster.tear_down()

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
-from pathlib import Path
 
 import pytest
 
@@ -16,6 +15,8 @@ from tests.client.crowd import crowd
 from tests.client.engine import docker
 from tests.extent import extent
 from tests.integration.real_cluster import RealCluster
+from tests.integration.security.encryption import trust
+from tests.integration.shapes import POOLED
 
 SOON_S = 120.0
 CLIENTS = extent(20, 100, 200)
@@ -25,16 +26,10 @@ UNUSABLE_KEY = "-----BEGIN PRIVATE KEY-----\n-----END PRIVATE KEY-----\n"
 
 
 @pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[RealCluster]:
-    made = RealCluster("renewal", tmp_path, TLS="required", POOLER_PORT="6432")
-    try:
-        made.inv("init")
-        made.client.start()
-        authority = made.inv("certificates", "--authority").stdout
-        docker("exec", "-i", made.client.name, "sh", "-c", "cat > /tmp/ca.crt", stdin=authority)
+def cluster(shapes) -> Iterator[RealCluster]:
+    with shapes.fresh(POOLED) as made:
+        trust(made, made.inv("certificates", "--authority").stdout)
         yield made
-    finally:
-        made.tear_down()
 
 
 def exec_on(cluster: RealCluster, node: str, *words: str, stdin: str = "") -> str:
@@ -67,8 +62,8 @@ def ports(cluster: RealCluster) -> list[tuple[str, str]]:
 
 def days_left(cluster: RealCluster, port: str, name: str) -> int | None:
     """Return the days until the certificate at this port expires, or None if it is untrusted."""
-    trust = ("-CAfile", "/tmp/ca.crt", "-verify_hostname", name, "-verify_return_error")
-    words = ("timeout", "10", "openssl", "s_client", "-starttls", "postgres", *trust)
+    verify = ("-CAfile", "/tmp/ca.crt", "-verify_hostname", name, "-verify_return_error")
+    words = ("timeout", "10", "openssl", "s_client", "-starttls", "postgres", *verify)
     said = docker("exec", cluster.client.name, *words, "-connect", port, check=False)
     if "Verify return code: 0 (ok)" not in said or "BEGIN CERTIFICATE" not in said:
         return None
@@ -101,6 +96,7 @@ def test_certificates_that_expire_tomorrow_are_renewed_under_load(cluster: RealC
         lambda: nodes_with_expiry_warning(cluster) == set(nodes),
         timeout_s=SOON_S,
         what="status warns",
+        pause_s=0.5,
     )
     # Two cores cannot open this many sessions within the URL's timeout (docs/reference/figures.md).
     uri = cluster.inv("dsn", "--pooler").stdout.strip() + "&connect_timeout=60"

@@ -1,8 +1,9 @@
-"""No command, agent, monitor or pooler runs code of a database's owner as a superuser."""
+"""No command, agent, monitor or pooler runs code of a database's owner as a superuser.
+
+test_tripwires_in_restores.py has the commands that need several nodes.
+"""
 
 from __future__ import annotations
-
-from contextlib import contextmanager
 
 import pytest
 
@@ -10,7 +11,7 @@ from pgha import Cluster, SqlError
 from pgha.protocol import paths
 from tests.client.engine import docker
 from tests.integration.copies import copy_of
-from tests.integration.real_cluster import RealCluster
+from tests.integration.real_cluster import ONE_NODE, RealCluster
 from tests.integration.security.tripwire_checks import (
     fired_tripwires,
     plant_tripwires,
@@ -25,68 +26,72 @@ from tests.integration.security.tripwires import (
 )
 
 
-@contextmanager
-def cluster_with_tripwires(directory, **settings):
-    cluster = RealCluster("wired", directory, POOLER_PORT="6432", MONITOR_PORT="8008", **settings)
+@pytest.fixture(scope="module")
+def wired(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("wired")
+    more = {
+        "POOLER_PORT": "6432",
+        "MONITOR_PORT": "8008",
+        "BACKUP_REPO": str(directory / "backups"),
+    }
+    made = RealCluster("wired", directory, **ONE_NODE, **more)
     try:
-        cluster.inv("init")
-        cluster.client.start()
-        plant_tripwires(cluster, EXPRESSIONS)
-        yield cluster
+        made.inv("init")
+        made.client.start()
+        plant_tripwires(made, EXPRESSIONS)
+        yield made
     finally:
-        cluster.tear_down()
+        made.tear_down()
 
 
-def test_everyday_commands_run_no_code_of_a_database_owner_as_superuser(tmp_path):
-    with cluster_with_tripwires(tmp_path) as cluster:
-        run_without_tripwires(cluster, "doctor", "status", "top --statements", "apply --dry-run")
-        run_without_tripwires(
-            cluster, f"db.dump shop {tmp_path}/dump", f"db.load staging {tmp_path}/dump"
-        )
-        assert sql(cluster, "COPY public.wired (name) TO STDOUT", "staging") == "a row"
-        said = cluster.inv("psql", "shop", "--user", "shop", "-c", "TABLE wired").stdout
-        assert ("a row" in said, fired_tripwires(cluster)) == (True, "")
-        pooler = f"host={cluster.client.topology.pooler_alias} port=6432 user=postgres"
-        docker("exec", cluster.client.name, "psql", "-Xw", pooler, "-c", "SELECT 1")
-        assert fired_tripwires(cluster) == ""
-        # The user's own SQL runs with the database's settings, which proves that the tripwires
-        # work.
-        assert FIRED in cluster.inv("psql", "-c", "TABLE pg_database", check=1).stderr
-        assert "pg_database\tpostgres" in fired_tripwires(cluster)
+def test_the_users_own_sql_fires_a_tripwire(wired):
+    """It runs with the database's settings, which proves that the tripwires work."""
+    assert FIRED in wired.inv("psql", "-c", "TABLE pg_database", check=1).stderr
+    assert "pg_database\tpostgres" in fired_tripwires(wired)
 
 
-def test_administrative_commands_run_no_code_of_a_database_owner_as_superuser(tmp_path):
-    with cluster_with_tripwires(tmp_path, BACKUP_REPO=str(tmp_path / "repository")) as cluster:
-        run_without_tripwires(
-            cluster, "db.list", "user.list", "top", "top --node node-1", "history", "dsn shop"
-        )
-        run_without_tripwires(
-            cluster, "user.create reader secret --reads shop", "user.password reader another"
-        )
-        run_without_tripwires(
-            cluster, "user.delete reader", "db.create blog", "db.delete blog --yes"
-        )
-        run_without_tripwires(cluster, f"report --to {tmp_path}")
-        assert "public.fire(text)" in cluster.inv("user.delete", "shop", check=3).stderr
-        cluster.inv("cancel", "1", check=3)
-        run_without_tripwires(cluster, "backup", "backups", "restore --rehearse")
-        with Cluster.load(str(cluster.env), environ={}) as opened:
-            opened.restore_point("wired")
-        cluster.set_postgres_settings(work_mem="5MB")
-        cluster.change(POSTGRES_PASSWORD="another-one-of-a-test")
-        run_without_tripwires(cluster, "apply --yes", "restart --yes", "failover", "failback")
-        cluster.kill("node-0")
-        cluster.wait_for_verdict("degraded")
-        cluster.follow_advice()
-        run_without_tripwires(cluster, "restore --to point:wired --in-place --yes")
-        cluster.inv("stop")
-        with copy_of(cluster, tmp_path / "copy") as copy:
-            cluster.inv("restore", "--to", "latest", "--into", "copy")
-            run_without_tripwires(copy, "doctor")
-        run_without_tripwires(cluster, "start")
+def test_diagnostics_and_the_pooler_fire_no_tripwire(wired, tmp_path):
+    run_without_tripwires(wired, "doctor", "status", "top", "top --statements", "history")
+    run_without_tripwires(wired, "dsn shop", f"report --to {tmp_path}")
+    wired.inv("cancel", "1", check=3)
+    pooler = f"host={wired.client.topology.pooler_alias} port=6432 user=postgres"
+    docker("exec", wired.client.name, "psql", "-Xw", pooler, "-c", "SELECT 1")
+    assert fired_tripwires(wired) == ""
+
+
+def test_commands_for_roles_and_databases_fire_no_tripwire(wired, tmp_path):
+    run_without_tripwires(wired, "user.list", "user.create reader secret --reads shop")
+    run_without_tripwires(wired, "user.password reader another", "user.delete reader")
+    assert "public.fire(text)" in wired.inv("user.delete", "shop", check=3).stderr
+    run_without_tripwires(wired, "db.list", "db.create blog", "db.delete blog --yes")
+    dump = tmp_path / "dump"
+    run_without_tripwires(wired, f"db.dump shop {dump}", f"db.load staging {dump}")
+    assert sql(wired, "COPY public.wired (name) TO STDOUT", "staging") == "a row"
+    said = wired.inv("psql", "shop", "--user", "shop", "-c", "TABLE wired").stdout
+    assert ("a row" in said, fired_tripwires(wired)) == (True, "")
+
+
+def test_apply_restarts_backups_and_restores_fire_no_tripwire(wired, tmp_path):
+    run_without_tripwires(wired, "backup", "backups", "restore --rehearse")
+    with Cluster.load(str(wired.env), environ={}) as opened:
+        opened.restore_point("wired")
+    wired.set_postgres_settings(work_mem="5MB")
+    wired.change(POSTGRES_PASSWORD="another-one-of-a-test")
+    run_without_tripwires(wired, "apply --yes", "restart --yes")
+    run_without_tripwires(wired, "restore --to point:wired --in-place --yes")
+    wired.inv("stop")
+    with copy_of(wired, tmp_path / "copy", **ONE_NODE) as copy:
+        wired.inv("restore", "--to", "latest", "--into", "copy")
+        run_without_tripwires(copy, "doctor")
+    run_without_tripwires(wired, "start")
 
 
 class TestAsAnotherRole:
+    @pytest.fixture(scope="class")
+    def cluster(self, shapes):
+        with shapes.fresh(ONE_NODE) as made:
+            yield made
+
     @pytest.fixture
     def blog(self, cluster):
         cluster.inv("db.create", "blog")

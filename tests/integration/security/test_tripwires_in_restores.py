@@ -1,4 +1,4 @@
-"""`init --from` and `upgrade` restore as the superuser, and run no code of a database's owner."""
+"""`init --from`, `upgrade` and failovers run no code of a database's owner as the superuser."""
 
 from __future__ import annotations
 
@@ -9,9 +9,13 @@ import pytest
 from pgha.commands.owner_code import OWNER_CODE
 from tests.client.engine import docker
 from tests.integration.image import IMAGE
-from tests.integration.maintenance.upgrades import WITHOUT_COLUMN_VERSIONS, before_upgrade
+from tests.integration.maintenance.upgrades import (
+    WITHOUT_COLUMN_VERSIONS,
+    assert_failover_works,
+    before_upgrade,
+)
 from tests.integration.plain_server import NAME, OTHER_VERSIONS, PASSWORD, plain_server
-from tests.integration.real_cluster import RealCluster
+from tests.integration.real_cluster import ONE_NODE, RealCluster
 from tests.integration.security.tripwire_checks import (
     DATABASES,
     fired_tripwires,
@@ -53,7 +57,7 @@ def test_owner_code_that_a_restore_would_run_is_detected_without_false_positives
 
 
 def test_init_from_runs_no_owner_code_on_either_server_without_trust_owners(tmp_path):
-    cluster = RealCluster("wired-copy", tmp_path)
+    cluster = RealCluster("wired-copy", tmp_path, **ONE_NODE)
     try:
         with plain_server() as server:
             server.sql("CREATE ROLE shop LOGIN; CREATE DATABASE shop OWNER shop")
@@ -78,12 +82,28 @@ def test_init_from_runs_no_owner_code_on_either_server_without_trust_owners(tmp_
         cluster.tear_down()
 
 
-def test_upgrade_runs_no_owner_code_without_trust_owners(tmp_path):
-    with before_upgrade("wired-upgrade", tmp_path) as cluster:
-        plant_tripwires(cluster, EXPRESSIONS)
-        assert "wired_name_check" in cluster.inv("upgrade", "--yes", check=3).stderr
-        trusting = ("upgrade", "--rehearse", "--by-dump", "--trust-owners")
-        assert FIRED in cluster.inv(*trusting, check=3).stderr
-        for name in DATABASES:
-            sql(cluster, UNWIRE + WITHOUT_COLUMN_VERSIONS, name)
-        run_without_tripwires(cluster, "upgrade --rehearse --by-dump", "upgrade --yes", "doctor")
+@pytest.fixture(scope="module")
+def wired(tmp_path_factory):
+    """Two data nodes and a witness with tripwires, whose env file names the next version."""
+    directory = tmp_path_factory.mktemp("wired-upgrade")
+    with before_upgrade("wired-upgrade", directory, MONITOR_PORT="8008") as made:
+        plant_tripwires(made, EXPRESSIONS)
+        yield made
+
+
+def test_a_standby_a_failover_a_rewind_and_a_switchover_run_no_owner_code(wired):
+    run_without_tripwires(wired, "top --node node-1")
+    assert_failover_works(wired)
+    run_without_tripwires(wired, "failback")
+    wired.wait_for_verdict("healthy")
+
+
+def test_upgrade_runs_no_owner_code_without_trust_owners(wired):
+    assert "wired_name_check" in wired.inv("upgrade", "--yes", check=3).stderr
+    rehearse = ("upgrade", "--rehearse", "--by-dump")
+    assert FIRED in wired.inv(*rehearse, "--trust-owners", check=3).stderr
+    for name in DATABASES:
+        sql(wired, UNWIRE + WITHOUT_COLUMN_VERSIONS, name)
+    assert "Expected downtime:" in wired.inv(*rehearse).stderr
+    assert fired_tripwires(wired) == ""
+    run_without_tripwires(wired, "upgrade --yes", "doctor")
