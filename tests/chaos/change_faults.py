@@ -10,7 +10,12 @@ from tests.chaos.watch import until
 
 def await_primary(cluster: ChaosCluster) -> str:
     """Wait for a primary and return its name; during an election `status` names none."""
-    return until(lambda: cluster.status()["primary"], timeout_s=HEALS_S, what="there is a primary")
+    return until(
+        lambda: cluster.status()["primary"],
+        timeout_s=HEALS_S,
+        what="there is a primary",
+        pause_s=0.5,
+    )
 
 
 def command_dies(cluster: ChaosCluster, at: str) -> None:

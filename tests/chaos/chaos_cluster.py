@@ -17,7 +17,7 @@ from pgha.settings.topology import Topology
 from tests.chaos.checker import LOST, WENT_BACK, StaleReadWindow, Violation, check, summary
 from tests.chaos.history import History
 from tests.chaos.watch import Watch, until
-from tests.integration.real_cluster import RealCluster
+from tests.integration.real_cluster import STATUS_PAUSE_S, RealCluster
 
 # The directory for the evidence of failed scenarios; by default it stays in pytest's own directory.
 KEEP = os.environ.get("PGHA_CHAOS_KEEP", "")
@@ -87,7 +87,8 @@ class ChaosCluster(RealCluster):
             return not _health_problem(last)
 
         try:
-            until(healthy, timeout_s=timeout_s, what=f"{self.name} is healthy")
+            what = f"{self.name} is healthy"
+            until(healthy, timeout_s=timeout_s, what=what, pause_s=STATUS_PAUSE_S)
         except AssertionError as error:
             raise AssertionError(f"{error} {_health_problem(last)}") from None
         return _roles(last)
@@ -102,8 +103,9 @@ class ChaosCluster(RealCluster):
 
     def put_right(self) -> Roles:
         """Make the cluster healthy after the last scenario, by `status`'s advice if needed."""
-        if _health_problem(self.status()):
-            self.follow_advice()
+        if not _health_problem(status := self.status()):
+            return _roles(status)
+        self.follow_advice()
         return self.wait_until_healthy()
 
     def kill_host(self, node: str) -> None:
@@ -135,8 +137,7 @@ class ChaosCluster(RealCluster):
                 watch.start()
                 yield scenario
                 scenario.after = self.wait_until_healthy()
-                watch.writes_go_on("direct", timeout_s=WRITES_RESUME_S)
-                watch.writes_go_on("pool", timeout_s=WRITES_RESUME_S)
+                watch.writes_go_on_at(("direct", "pool"), timeout_s=WRITES_RESUME_S)
             finally:
                 history = watch.stop()
             scenario.judge(history)

@@ -131,10 +131,11 @@ class DamagedCluster(ChaosCluster):
         draw.shuffle(found)
         return found
 
-    def run_case(self, case, *, waits=False):
+    def run_case(self, case, *, waits=False, repairs=True):
         """Kill the node, damage the file, start the node, and follow pgha's advice.
 
         waits: give the agents as long as they need to recover automatically.
+        repairs: remove any remaining damage afterwards, for the next case.
 
         Raises AssertionError if the recovery takes too many commands or loses a row.
         """
@@ -164,7 +165,7 @@ class DamagedCluster(ChaosCluster):
         except NeedsAPerson as error:
             result = Result(tuple(follower.typed), str(error))
         assert len(result.typed) <= MAX_COMMANDS, result
-        if _content(file) == damaged != original or result.manual_step:
+        if repairs and (_content(file) == damaged != original or result.manual_step):
             self._repair_damage(node, file, original, before)
         return result
 

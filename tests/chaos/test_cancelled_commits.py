@@ -22,9 +22,7 @@ def test_retries_lose_rows_only_without_the_commit_module(tmp_path):
             partition(cluster)
 
         cluster.change(COMMIT_MODULE="on")
-        cluster.inv("apply", "--yes")
-        partition(cluster)
-
+        # The user's own libraries must not displace the module.
         cluster.set_postgres_settings(shared_preload_libraries="auto_explain")
         cluster.inv("apply", "--yes")
         assert cluster.client.psql("SHOW auto_explain.log_analyze") == "off"

@@ -11,7 +11,7 @@ import pytest
 
 from tests.chaos.change_faults import FAULTS, await_primary, command_dies
 from tests.chaos.chaos_cluster import ChaosCluster
-from tests.extent import everything, extent
+from tests.extent import extent, soak
 from tests.integration.configuration.changes import (
     KINDS,
     ChangeKind,
@@ -20,8 +20,12 @@ from tests.integration.configuration.changes import (
 )
 from tests.integration.image import PREFIX
 
+# One change of the nodes, and one of the passwords. The others restart or reload nodes, as in
+# tests/integration/configuration/test_apply.py.
+HARDEST = ("a witness for two nodes", "the cluster's own passwords")
+CASES = [pytest.param(kind, marks=[soak] * (kind.name not in HARDEST)) for kind in KINDS]
 
-# tests/lab/test_changes.py kills a host in the middle of each kind of change.
+
 @pytest.fixture(
     scope="module",
     params=extent((command_dies,), (command_dies,), FAULTS),
@@ -44,7 +48,7 @@ def changed(fault, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ChaosCl
         yield made
 
 
-@pytest.mark.parametrize("kind", everything(*KINDS), ids=lambda kind: kind.name)
+@pytest.mark.parametrize("kind", CASES, ids=lambda kind: kind.name)
 def test_rerunning_apply_finishes_an_interrupted_change(changed, fault, kind: ChangeKind) -> None:
     known = changed.topology.names
     with changed.scenario():

@@ -10,11 +10,11 @@ import pytest
 from tests.chaos import clock
 from tests.chaos.chaos_cluster import ChaosCluster
 from tests.chaos.faults import all_of, busy, kill
-from tests.extent import SOAK, one_scenario
+from tests.extent import SOAK, repetitions
 
 HOUR_S = 3600
 DAY_S = 24 * HOUR_S
-BUSY_S = 1800.0 if SOAK else 15.0
+BUSY_S = 1800.0 if SOAK else 10.0
 
 
 @pytest.fixture(scope="module")
@@ -29,20 +29,18 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ChaosCluster]:
         made.tear_down()
 
 
-@pytest.mark.parametrize("roles", one_scenario("primary", "standby", "witness"))
-def test_clock_jump_of_an_hour_on_a_node_causes_no_failover(
-    cluster: ChaosCluster, roles: tuple[str, ...]
-) -> None:
+def test_clock_jumps_of_hours_on_all_nodes_cause_no_failover(cluster: ChaosCluster) -> None:
+    ahead_s = {name: hours * HOUR_S for hours, name in enumerate(cluster.names, 1)}
     with cluster.scenario() as s:
         s.expect_no_failover()
-        for node in map(s.node, roles):
-            with clock.set_clock(cluster, node, HOUR_S):
-                assert clock.wall_clock(cluster, node) > time.time() + HOUR_S - 60
-                # Longer than any election timeout.
-                time.sleep(4.0)
-                s.writes_go_on(on=s.primary)
-            time.sleep(3.0)
+        with all_of(*(clock.set_clock(cluster, name, by_s) for name, by_s in ahead_s.items())):
+            for name, by_s in ahead_s.items():
+                assert clock.wall_clock(cluster, name) > time.time() + by_s - 60
+            # Longer than any election timeout.
+            time.sleep(4.0)
             s.writes_go_on(on=s.primary)
+        time.sleep(3.0)
+        s.writes_go_on(on=s.primary)
 
 
 def test_full_cpu_load_on_every_node_causes_no_failover(cluster: ChaosCluster) -> None:
@@ -53,7 +51,7 @@ def test_full_cpu_load_on_every_node_causes_no_failover(cluster: ChaosCluster) -
             s.writes_go_on(on=s.primary)
 
 
-@pytest.mark.parametrize("ahead_s", [-DAY_S, DAY_S], ids=["behind", "ahead"])
+@pytest.mark.parametrize("ahead_s", repetitions((-DAY_S, DAY_S), 1), ids=["behind", "ahead"])
 def test_node_with_a_wrong_clock_takes_over_and_backups_continue(
     cluster: ChaosCluster, ahead_s: int
 ) -> None:

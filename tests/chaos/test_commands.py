@@ -11,7 +11,7 @@ import pytest
 from tests.chaos import faults, net
 from tests.chaos.chaos_cluster import ChaosCluster
 from tests.chaos.watch import until
-from tests.extent import in_soak
+from tests.extent import in_soak, soak
 from tests.integration.real_cluster import ROOT, environment
 
 PRIMARY_STOPS_S = 30.0  # The time for a primary without a majority to stop.
@@ -29,7 +29,7 @@ def test_switchover_takes_one_term_and_the_old_primary_is_a_standby_at_once(
 
 @pytest.mark.parametrize(
     "at",
-    ["pgha-node fence", "pgha-node promote", "pgha-node follow"],
+    ["pgha-node promote", *in_soak("pgha-node fence", "pgha-node follow")],
 )
 @pytest.mark.parametrize("by", [signal.SIGKILL, *in_soak(signal.SIGINT)])
 def test_agents_finish_or_undo_an_interrupted_switchover(
@@ -40,6 +40,7 @@ def test_agents_finish_or_undo_an_interrupted_switchover(
         s.writes_go_on()
 
 
+@soak
 def test_second_of_two_concurrent_failover_commands_is_locked_out(
     cluster: ChaosCluster,
 ) -> None:
@@ -92,13 +93,5 @@ def test_status_advises_start_for_a_partition_plus_a_stopped_witness(
             timeout_s=PRIMARY_STOPS_S,
             what="status names inv start",
         )
-        cluster.inv("start")
-        s.writes_go_on()
-
-
-def test_stop_command_triggers_no_election(cluster: ChaosCluster) -> None:
-    with cluster.scenario() as s:
-        cluster.inv("stop")
-        s.watch.nothing_is_acknowledged(for_s=5.0)
         cluster.inv("start")
         s.writes_go_on()

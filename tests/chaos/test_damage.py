@@ -9,16 +9,17 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.chaos.chaos_cluster import WRITES_RESUME_S
+from tests.chaos.chaos_cluster import WRITES_RESUME_S, docker_in_parallel
 from tests.chaos.damage import DAMAGES, ROWS, Case, DamagedCluster
 from tests.chaos.watch import until
 from tests.client.engine import docker
-from tests.extent import extent
+from tests.extent import repetitions, soak
 from tests.integration.follower import advice_of
 from tests.integration.real_cluster import ONE_NODE
 
 SEED = int(os.environ.get("PGHA_SEED", "1"))
 DATA = "postgresql/data/pgdata"
+FOLLOWERS_WAL = {"standby": f"{DATA}/pg_wal/N", "witness": "postgresql/archive/N.partial"}
 
 
 def cluster_with_sample_data(name, factory, **settings):
@@ -51,17 +52,22 @@ class TestThreeNodes:
     def test_a_primary_whose_newest_wal_is_lost_rejoins_without_a_command(self, three):
         assert three.run_case(Case("primary", f"{DATA}/pg_wal/N", "zeros"), waits=True).typed == ()
 
-    def test_suggested_remedies_repair_each_damaged_file(self, three):
-        cases = three.cases(SEED)[: extent(6, None, None)]
-        assert [case for case, result in damage_results(three, cases) if result.manual_step] == []
+    @pytest.mark.parametrize(("name", "damage"), [("state.json", "zeros"), ("node.pem", "emptied")])
+    def test_suggested_remedies_repair_a_standbys_state_and_key(self, three, name, damage):
+        (kind,) = (k for k in three.files(three.places()["standby"]) if k.endswith(f"/pgha/{name}"))
+        assert not three.run_case(Case("standby", kind, damage)).manual_step
 
-    @pytest.mark.parametrize("damage", DAMAGES)
-    @pytest.mark.parametrize("kind", [f"{DATA}/pg_wal/N", "postgresql/archive/N.partial"])
+    @soak
+    def test_suggested_remedies_repair_each_damaged_file(self, three):
+        results = damage_results(three, three.cases(SEED))
+        assert [case for case, result in results if result.manual_step] == []
+
+    @pytest.mark.parametrize("damage", repetitions(("emptied", "deleted", "zeros"), 1))
+    @pytest.mark.parametrize("place", FOLLOWERS_WAL)
     def test_follower_whose_newest_wal_is_damaged_rejoins_without_a_command(
-        self, three, kind, damage
+        self, three, place, damage
     ):
-        place = "standby" if kind.startswith(DATA) else "witness"
-        assert three.run_case(Case(place, kind, damage), waits=True).typed == ()
+        assert three.run_case(Case(place, FOLLOWERS_WAL[place], damage), waits=True).typed == ()
 
     def test_a_standby_that_lost_its_commit_log_is_copied_again(self, three):
         result = three.run_case(Case("standby", f"{DATA}/pg_xact/N", "zeros"))
@@ -71,12 +77,17 @@ class TestThreeNodes:
         result = three.run_case(Case("standby", f"{DATA}/pg_multixact/offsets/N", "emptied"))
         assert ["--force" in line for line in result.typed] == [True]
 
-    @pytest.mark.parametrize("words", [("chown", "root:root"), ("chown", "1234"), ("chmod", "777")])
-    def test_a_recursive_chown_or_chmod_is_undone(self, three, words):
+    @pytest.mark.parametrize(
+        "commands",
+        repetitions(([("chown", "1234"), ("chmod", "777")], [("chown", "root:root")]), 1),
+        ids=["another user and mode", "root"],
+    )
+    def test_a_recursive_chown_or_chmod_is_undone(self, three, commands):
         rows = three.client.psql(ROWS)
-        # Files may vanish during the walk.
-        subprocess.run((*words, "-fR", three.directory / "volumes"), check=False)
-        docker("restart", *map(three.container, three.names))
+        for words in commands:
+            # Files may vanish during the walk.
+            subprocess.run((*words, "-fR", three.directory / "volumes"), check=False)
+        docker_in_parallel([("restart", three.container(name)) for name in three.names])
         three.wait_for_verdict("healthy")
         assert three.client.psql(ROWS) == rows
 
@@ -111,6 +122,7 @@ class TestThreeNodes:
 
 
 class TestOneNode:
+    @soak
     def test_only_damage_to_postgresqls_own_files_needs_a_manual_step(self, one):
         stuck = [
             case for case, result in damage_results(one, one.cases(SEED)) if result.manual_step
@@ -123,11 +135,6 @@ class TestOneNode:
         assert not result.manual_step
         assert "REINDEX INDEX public.settled_pkey" in result.typed[0]
 
-    def test_the_manual_step_names_the_file(self, one):
-        result = one.run_case(Case("primary", f"{DATA}/global/pg_control", "zeros"))
-        assert "global/pg_control is missing or damaged" in result.manual_step
-        assert not any("init" in line.split() for line in result.typed)
-
     def test_restore_keeps_the_last_commits_of_a_primary_that_crashes_at_every_login(self, one):
         one.client.psql("CHECKPOINT; INSERT INTO recent SELECT")
         rows, catalog = one.client.psql(ROWS), one.files("node-0")["catalog"]
@@ -139,6 +146,7 @@ class TestOneNode:
             lambda: "crash-loop" in [problem["code"] for problem in one.look()["problems"]],
             timeout_s=WRITES_RESUME_S,
             what="status reports the crashes",
+            pause_s=0.5,
         )
         # PostgreSQL is down between two crashes, so a single upload could succeed by chance.
         for _ in range(5):
@@ -148,10 +156,14 @@ class TestOneNode:
         assert one.client.psql(ROWS) == rows
 
     def test_backups_continue_without_the_history_file_in_pg_wal(self, one):
-        # A restore starts a new timeline.
-        one.inv("restore", "--to", "latest", "--in-place", "--yes")
+        def history_files():
+            return list((one.directory / "volumes").glob(f"*/{DATA}/pg_wal/*.history"))
+
+        if not history_files():
+            # A restore starts a new timeline.
+            one.inv("restore", "--to", "latest", "--in-place", "--yes")
         one.inv("backup")
-        for file in (one.directory / "volumes").glob(f"*/{DATA}/pg_wal/*.history"):
+        for file in history_files():
             file.unlink()
         one.inv("restart", "--yes")
         one.inv("backup")
@@ -162,3 +174,9 @@ class TestOneNode:
         codes = [problem["code"] for problem in one.status()["problems"]]
         file.write_text("")
         assert "database-read-only" in codes
+
+    def test_the_manual_step_names_the_file(self, one):
+        """This leaves the node broken."""
+        result = one.run_case(Case("primary", f"{DATA}/global/pg_control", "zeros"), repairs=False)
+        assert "global/pg_control is missing or damaged" in result.manual_step
+        assert not any("init" in line.split() for line in result.typed)

@@ -1,4 +1,4 @@
-"""Chaos tests in which volumes fill up or hang, on small file systems that the test mounts."""
+"""Volumes fill up, hang or are slow, on small file systems that the test mounts."""
 
 from __future__ import annotations
 
@@ -8,14 +8,17 @@ from collections.abc import Iterator
 
 import pytest
 
+from pgha.node.election.giving_way import PERSISTS_S
 from tests.chaos import faults, net
-from tests.chaos.chaos_cluster import WRITES_RESUME_S, ChaosCluster
-from tests.chaos.disks import HangingDisk, SmallDisk, fill, volume
+from tests.chaos.chaos_cluster import WRITES_RESUME_S, ChaosCluster, Scenario
+from tests.chaos.disks import HangingDisk, SmallDisk, fill, slow, volume
 from tests.chaos.faults import all_of
 from tests.chaos.watch import until
+from tests.extent import extent, in_soak, soak
 from tests.integration.image import PREFIX
+from tests.integration.problems import wait_for_problems
 
-# The file systems to mount: (node, volume, size in MB, whether it can be made to hang).
+# The file systems to mount: (node, volume, size in MB, whether it can hang or be slow).
 SIZES = (
     ("node-0", "etc_pgpool", 128, True),
     ("node-1", "etc_pgpool", 128, True),
@@ -23,8 +26,10 @@ SIZES = (
     ("node-1", "postgres_data", 1200, True),
     ("node-0", "postgres_archive", 1200, False),
     ("node-1", "postgres_archive", 1200, False),
-    ("node-2", "postgres_archive", 1200, False),
+    ("node-2", "postgres_archive", 1200, True),
 )
+WRITES_PER_S = 10
+SLOW_S = extent(10.0, 10.0, 25.0)
 Disks = dict[tuple[str, str], SmallDisk]
 
 
@@ -90,6 +95,7 @@ def test_full_data_volume_on_the_primary_corrupts_nothing(
         assert_no_corruption(cluster)
 
 
+@soak
 def test_writes_resume_once_both_full_data_volumes_have_space_again(
     world: tuple[ChaosCluster, Disks],
 ) -> None:
@@ -104,7 +110,9 @@ def test_writes_resume_once_both_full_data_volumes_have_space_again(
         assert_no_corruption(cluster)
 
 
-def test_status_and_history_name_the_full_disks(world: tuple[ChaosCluster, Disks]) -> None:
+def test_status_and_history_name_two_full_data_volumes_and_writes_resume(
+    world: tuple[ChaosCluster, Disks],
+) -> None:
     cluster, disks = world
     with cluster.scenario() as s:
         both = [fill(n, disks[n, "postgres_data"], "data") for n in (s.standby, s.primary)]
@@ -119,7 +127,8 @@ def test_status_and_history_name_the_full_disks(world: tuple[ChaosCluster, Disks
                 assert "Used by: other files of the node " in problem["message"]
             assert not [p for p in problems if "inv failover" in p["remedy"]]
         s.writes_go_on()
-        cluster.wait_until_healthy()
+        assert cluster.wait_until_healthy().term <= s.before.term + 3
+        assert_no_corruption(cluster)
         told = cluster.inv("history", "--json").stdout
         assert f"{s.primary}: PostgreSQL exited with a full data disk" in told
         assert "was killed" not in told
@@ -150,14 +159,12 @@ def test_writes_continue_if_the_witness_wal_volume_is_full(
             assert cluster.status()["verdict"] == "degraded"
 
 
-@pytest.mark.parametrize("role", ["primary", "standby"])
-def test_cluster_can_be_stopped_even_if_a_configuration_volume_is_full(
-    world: tuple[ChaosCluster, Disks], role: str
+def test_cluster_can_be_stopped_even_if_the_configuration_volumes_are_full(
+    world: tuple[ChaosCluster, Disks],
 ) -> None:
     cluster, disks = world
     with cluster.scenario() as s:
-        node = s.node(role)
-        with fill(node, disks[node, "etc_pgpool"], "own"):
+        with all_of(*(fill(n, disks[n, "etc_pgpool"], "own") for n in (s.standby, s.primary))):
             cluster.inv("stop")
             assert cluster.status()["verdict"] == "down"
         cluster.inv("start")
@@ -194,3 +201,44 @@ def test_primary_whose_data_disk_hangs_is_replaced_and_rejoins_afterwards(
         with disk.hang(s.primary):
             s.writes_go_on(on=s.standby)
         s.writes_go_on(on=s.standby)
+
+
+def slow_disks(world: tuple[ChaosCluster, Disks], node: str, writes_per_s: int):
+    """Throttle each of a node's disks that can be throttled."""
+    cluster, disks = world
+    own = (d for (name, _), d in disks.items() if name == node and isinstance(d, HangingDisk))
+    return all_of(*(slow(cluster, node, disk, writes_per_s) for disk in own))
+
+
+def writes_during(scenario: Scenario, seconds: float) -> int:
+    since = time.monotonic()
+    time.sleep(seconds)
+    return len(scenario.watch.acknowledged_since(since, "direct"))
+
+
+@pytest.mark.parametrize("role", ["standby", *in_soak("witness")])
+def test_slow_disk_of_one_follower_does_not_limit_commits(
+    world: tuple[ChaosCluster, Disks], role: str
+) -> None:
+    cluster, _ = world
+    with cluster.scenario() as s:
+        s.expect_no_failover()
+        with slow_disks(world, s.node(role), 1):
+            # The throttled node can confirm at most one commit each second.
+            assert writes_during(s, SLOW_S) > 2 * SLOW_S
+
+
+def test_slow_disk_of_the_primary_loses_nothing_and_a_switchover_leaves_it(
+    world: tuple[ChaosCluster, Disks],
+) -> None:
+    cluster, _ = world
+    with cluster.scenario() as s:
+        s.expect_failover()
+        with slow_disks(world, s.primary, WRITES_PER_S):
+            # This outlasts the time after which a primary that cannot commit gives way.
+            assert 0 < writes_during(s, 2 * PERSISTS_S) <= WRITES_PER_S * 2 * PERSISTS_S
+            (problem,) = wait_for_problems(cluster, "commits-slow")
+            assert cluster.status()["primary"] == s.primary
+            assert f"{s.primary}'s disk" in problem["message"]
+            assert cluster.typed(problem["remedy"]).code == 0
+            s.writes_go_on(on=s.standby)

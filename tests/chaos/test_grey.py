@@ -11,24 +11,16 @@ from pgha.node.election.giving_way import PERSISTS_S
 from pgha.node.hold import MAX_AGE_S
 from pgha.node.lease import LEASE_S
 from tests.chaos import faults
-from tests.chaos.grey import GreyCluster, grey_fault
+from tests.chaos.grey import grey_fault
 from tests.chaos.watch import until
 from tests.client.engine import docker
-from tests.extent import first_line
+from tests.extent import extent, first_line, in_soak
 from tests.integration.problems import problems, wait_for_problems, wait_until_cleared
 from tests.integration.queries import psql
 
 PORT = "PostgreSQL's port"
-
-
-@pytest.fixture(scope="module")
-def cluster(tmp_path_factory):
-    made = GreyCluster("grey", tmp_path_factory.mktemp("grey"))
-    try:
-        made.start()
-        yield made
-    finally:
-        made.tear_down()
+# Longer than the interval of the nodes' probes, each of which could leave a waiting login behind.
+PILE_UP_S = extent(25.0, 25.0, 45.0)
 
 
 @first_line
@@ -64,7 +56,11 @@ def test_the_nodes_finish_or_undo_the_switchover_of_a_sleeping_command_which_the
 
 @pytest.mark.parametrize(
     ("resource", "cause"),
-    [(PORT, "backend network"), ("processes", "could not fork"), ("the frontend", "frontend")],
+    [
+        ("processes", "could not fork"),
+        ("the frontend", "frontend"),
+        *in_soak((PORT, "backend network")),
+    ],
 )
 def test_during_a_pause_status_names_the_cause_and_its_advice_leads_out(cluster, resource, cause):
     cluster.inv("pause")
@@ -95,52 +91,41 @@ def test_a_primary_that_dies_during_a_long_command_is_replaced(cluster):
                 s.watch.writes_go_on("direct", timeout_s=MAX_AGE_S / 2, on=s.standby)
 
 
-def test_a_primary_that_a_killed_apply_has_stopped_starts_again(cluster):
-    def kill(command):
-        next(line for line in command.stdout if "✓" in line and "Stop PostgreSQL" in line)
-        command.kill()
-
-    cluster.set_postgres_settings(max_locks_per_transaction="50")
-    with cluster.scenario() as s:
-        cluster.interrupted("apply", "--yes", at="pgha-node halt", by=kill)
-        s.writes_go_on(door="pool")
-    cluster.inv("apply", "--yes")
-
-
 def test_the_open_session_does_not_keep_its_database_from_being_copied(cluster):
     cluster.client.psql("CREATE DATABASE copied TEMPLATE postgres", door=False)
     assert cluster.client.psql("SELECT 1 FROM pg_database WHERE datname = 'copied'") == "1"
 
 
-def test_a_long_lock_on_the_database_postgres_causes_no_failover(cluster):
+def test_a_long_lock_on_the_database_postgres_moves_nothing_and_status_leads_out(cluster):
     # A copy with it as the template blocks logins in the same way, for as long as it takes.
-    count = "SELECT pg_sleep(45); SELECT count(*) FROM pg_locks WHERE NOT granted;"
-    lock = f"BEGIN; ALTER DATABASE postgres RENAME TO locked; {count} {count} ROLLBACK"
+    lock = "BEGIN; ALTER DATABASE postgres RENAME TO locked; SELECT pg_sleep(240); ROLLBACK"
     before = cluster.put_right()
+    login = ("exec", cluster.client.name, "psql", "-Atc", "SELECT 1")
+    impatient = cluster.client.conninfo(door=False)
+
+    def sql(text):
+        return psql(cluster.container(before.primary), text, "template1")
+
+    def waiting_after(seconds):
+        return int(
+            sql(f"SELECT pg_sleep({seconds}); SELECT count(*) FROM pg_locks WHERE NOT granted")
+        )
+
     with ThreadPoolExecutor() as threads:
-        counts = threads.submit(psql, cluster.container(before.primary), lock, "template1")
-        time.sleep(50)
-        login = ("exec", cluster.client.name, "psql", "-Atc", "SELECT 1")
-        impatient = cluster.client.conninfo(door=False)
+        holder = threads.submit(sql, lock)
+        first = waiting_after(45)
+        later = threads.submit(waiting_after, PILE_UP_S)
         patient = threads.submit(docker, *login, f"{impatient} connect_timeout=0")
         for _ in range(3):
             assert not docker(*login, impatient, check=False).startswith("1")
-        first, later = map(int, counts.result().split())
-        assert patient.result() == "1\n"
-    assert cluster.wait_until_healthy() == before
-    assert 0 < later <= first + 1, "Abandoned logins must not pile up in the connection slots."
-
-
-def test_status_names_a_lock_on_the_database_postgres_and_its_advice_leads_out(cluster):
-    lock = "BEGIN; ALTER DATABASE postgres RENAME TO locked; SELECT pg_sleep(240); ROLLBACK"
-    before = cluster.put_right()
-    with ThreadPoolExecutor() as threads:
-        holder = threads.submit(psql, cluster.container(before.primary), lock, "template1")
         until(
             lambda: any("a lock" in p["message"] for p in problems(cluster, "pgpool-failing")),
-            timeout_s=90,
+            timeout_s=45,
             what="status names the lock",
+            pause_s=1.0,
         )
+        later = later.result()
+
         docker("restart", cluster.container(before.standby))
         (silent,) = wait_for_problems(cluster, "door-silent")
         assert silent["remedy"].startswith("inv top")
@@ -148,16 +133,30 @@ def test_status_names_a_lock_on_the_database_postgres_and_its_advice_leads_out(c
         (pid,) = (each["pid"] for each in sessions if "pg_sleep(240)" in each["query"])
         cluster.inv("cancel", str(pid))
         assert "canceling statement" in str(holder.exception())
+        assert patient.result() == "1\n"
     assert cluster.wait_until_healthy() == before
+    assert 0 < later <= first + 1, "Abandoned logins must not pile up in the connection slots."
+
+
+def test_a_primary_that_a_killed_apply_has_stopped_starts_again(cluster):
+    def kill(command):
+        next(line for line in command.stdout if "✓" in line and "Stop PostgreSQL" in line)
+        command.kill()
+
+    cluster.set_postgres_settings(max_locks_per_transaction="50", autovacuum_naptime="2")
+    with cluster.scenario() as s:
+        cluster.interrupted("apply", "--yes", at="pgha-node halt", by=kill)
+        s.writes_go_on(door="pool")
 
 
 def test_background_work_that_keeps_failing_is_reported_with_its_error(cluster):
-    cluster.set_postgres_settings(autovacuum_naptime="2")
-    cluster.inv("apply", "--yes")
     for text in (
         "CREATE TABLE broken AS SELECT 0 n FROM generate_series(1, 100)",
         "CREATE STATISTICS ON (1 / n) FROM broken; INSERT INTO broken TABLE broken",
     ):
         cluster.client.psql(text, door=False)
+    # This also finishes the previous test's `apply`, while the errors recur.
+    cluster.set_postgres_settings(autovacuum_naptime="2")
+    cluster.inv("apply", "--yes")
     told = lambda: [p for p in problems(cluster, "server-errors") if "by zero" in p["message"]]  # noqa: E731
-    assert until(told, timeout_s=120, what="autovacuum's error is reported")
+    assert until(told, timeout_s=120, what="autovacuum's error is reported", pause_s=2.0)

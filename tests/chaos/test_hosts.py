@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 
 import pytest
 
@@ -12,10 +13,12 @@ from tests.chaos import faults
 from tests.chaos.chaos_cluster import WRITES_RESUME_S, ChaosCluster, Scenario, docker_in_parallel
 from tests.chaos.faults import Fault, Process
 from tests.chaos.watch import until
-from tests.extent import SOAK, first_line, in_soak, one_scenario
+from tests.client.engine import docker
+from tests.extent import SOAK, first_line, in_soak, soak
 
 ORDERS = list(itertools.permutations(("primary", "standby", "witness")))
-RESTARTS = 50 if SOAK else 2
+RESTARTS = 50
+FLAPS = 20 if SOAK else 2
 
 
 @first_line
@@ -29,15 +32,19 @@ def test_killed_primary_is_replaced_and_rejoins_as_a_standby(
             s.writes_go_on(on=s.standby, door="pool")
 
 
-def test_standby_takes_over_after_a_clean_stop_of_the_primarys_container(
+def test_standby_takes_over_after_a_clean_stop_and_the_old_primary_restarts_twice(
     cluster: ChaosCluster,
 ) -> None:
     with cluster.scenario() as s:
         s.expect_failover()
         with faults.stop(cluster, s.primary):
             s.writes_go_on(on=s.standby)
+        faults.restart(cluster, s.primary).begin()
+        faults.restart(cluster, s.primary).begin()
+        s.writes_go_on(on=s.standby)
 
 
+@soak
 def test_writes_resume_after_a_brief_power_failure_of_the_primary(cluster: ChaosCluster) -> None:
     """The node either stays the primary or is replaced; both outcomes are correct."""
     with cluster.scenario() as s:
@@ -83,20 +90,22 @@ def test_replaced_primary_that_resumes_without_its_agent_serves_no_stale_reads(
         s.writes_go_on(on=s.standby)
 
 
-@pytest.mark.parametrize("roles", one_scenario("standby", "witness"))
+@pytest.mark.parametrize("role", ["standby", *in_soak("witness")])
 @pytest.mark.parametrize("how", [faults.kill, *in_soak(faults.pause)])
-def test_writes_continue_if_a_follower_is_lost(
-    cluster: ChaosCluster, roles: tuple[str, ...], how: faults.OfNode
+def test_writes_continue_if_a_follower_flaps_and_is_lost(
+    cluster: ChaosCluster, role: str, how: faults.OfNode
 ) -> None:
     with cluster.scenario() as s:
         s.expect_no_failover()
-        for role in roles:
-            with how(cluster, s.node(role)):
-                s.writes_go_on(on=s.primary)
-                s.writes_go_on(on=s.primary, door="pool")
-                status = cluster.status()
-                assert status["verdict"] == "degraded", status["problems"]
-            cluster.wait_until_healthy()
+        for _ in range(FLAPS):
+            with faults.pause(cluster, s.node(role)):
+                time.sleep(2.0)
+            time.sleep(0.5)
+        with how(cluster, s.node(role)):
+            s.writes_go_on(on=s.primary)
+            s.writes_go_on(on=s.primary, door="pool")
+            status = cluster.status()
+            assert status["verdict"] == "degraded", status["problems"]
 
 
 @first_line
@@ -114,28 +123,23 @@ def test_two_of_three_die_and_nothing_is_acknowledged_until_one_is_back(
         s.writes_go_on()
 
 
-def test_the_primary_and_the_witness_die_and_the_standby_alone_is_not_promoted(
+def test_the_standby_is_not_promoted_alone_but_with_the_witness_after_all_hosts_died(
     cluster: ChaosCluster,
 ) -> None:
-    with cluster.scenario() as s:
+    with cluster.scenario() as s, ExitStack() as until_the_end:
+        s.expect_failover()
         with faults.kill(cluster, s.witness):
             s.writes_go_on(on=s.primary)
-            with faults.kill(cluster, s.primary):
-                s.watch.nothing_is_acknowledged(for_s=6.0)
-                assert cluster.role(s.standby) != "primary"
-        s.writes_go_on()
-
-
-def test_writes_continue_if_the_replaced_primary_restarts_twice(cluster: ChaosCluster) -> None:
-    with cluster.scenario() as s:
-        s.expect_failover()
-        with faults.kill(cluster, s.primary):
-            s.writes_go_on(on=s.standby)
-        faults.restart(cluster, s.primary).begin()
-        faults.restart(cluster, s.primary).begin()
+            s.writes_go_on(on=s.primary, door="pool")
+            assert cluster.status()["verdict"] == "degraded"
+            until_the_end.enter_context(faults.kill(cluster, s.primary))
+            s.watch.nothing_is_acknowledged(for_s=6.0)
+            assert cluster.role(s.standby) != "primary"
+            faults.restart(cluster, s.standby).begin()
         s.writes_go_on(on=s.standby)
 
 
+@soak
 def test_writes_resume_if_the_old_primary_restarts_during_the_promotion(
     cluster: ChaosCluster,
 ) -> None:
@@ -163,7 +167,9 @@ def wait_for_a_later_term(cluster: ChaosCluster, s: Scenario, node: str) -> None
     )
 
 
-def test_the_standby_takes_over_while_it_still_catches_up(cluster: ChaosCluster) -> None:
+def test_a_lagging_standby_takes_over_and_the_former_primary_alone_accepts_no_writes(
+    cluster: ChaosCluster,
+) -> None:
     """Only the witness acknowledged the WAL that the standby is missing, so it must be fetched."""
 
     def receiver(found: tuple[Process, ...]) -> tuple[Process, ...]:
@@ -180,10 +186,18 @@ def test_the_standby_takes_over_while_it_still_catches_up(cluster: ChaosCluster)
             )
             faults.kill(cluster, s.primary).begin()
         s.writes_go_on(on=s.standby)
-        docker_in_parallel([("start", cluster.container(s.primary))])
+
+        others = [cluster.container(name) for name in (s.standby, s.witness)]
+        docker("kill", *others)
+        docker("start", cluster.container(s.primary))
+        s.watch.nothing_is_acknowledged(for_s=5.0)
+        assert cluster.role(s.primary) != "primary"
+        docker_in_parallel([("start", name) for name in others])
+        s.writes_go_on(on=s.standby)
 
 
-@pytest.mark.parametrize("order", [ORDERS[-1], *in_soak(*ORDERS[:-1])])
+@soak
+@pytest.mark.parametrize("order", ORDERS)
 def test_writes_resume_after_all_hosts_die_and_restart_in_any_order(
     cluster: ChaosCluster, order: tuple[str, ...]
 ) -> None:
@@ -194,7 +208,8 @@ def test_writes_resume_after_all_hosts_die_and_restart_in_any_order(
         s.writes_go_on()
 
 
-@pytest.mark.parametrize("late", ["primary", *in_soak("standby", "witness")])
+@soak
+@pytest.mark.parametrize("late", ["primary", "standby", "witness"])
 def test_writes_resume_after_all_hosts_die_and_only_two_restart(
     cluster: ChaosCluster, late: str
 ) -> None:
@@ -206,32 +221,7 @@ def test_writes_resume_after_all_hosts_die_and_only_two_restart(
         docker_in_parallel([("start", cluster.container(s.node(late)))])
 
 
-def test_former_primary_that_starts_alone_does_not_accept_writes(cluster: ChaosCluster) -> None:
-    with cluster.scenario() as s:
-        faults.kill(cluster, s.primary).begin()
-        s.writes_go_on(on=s.standby)
-        docker_in_parallel([("kill", cluster.container(s.node(r))) for r in ("standby", "witness")])
-        docker_in_parallel([("start", cluster.container(s.primary))])
-        s.watch.nothing_is_acknowledged(for_s=5.0)
-        assert cluster.role(s.primary) != "primary"
-        docker_in_parallel(
-            [("start", cluster.container(s.node(r))) for r in ("standby", "witness")]
-        )
-        s.writes_go_on()
-
-
-def test_flapping_standby_causes_no_failover(
-    cluster: ChaosCluster,
-) -> None:
-    with cluster.scenario() as s:
-        s.expect_no_failover()
-        for _ in range(20 if SOAK else 4):
-            with faults.pause(cluster, s.standby):
-                time.sleep(2.0)
-            time.sleep(0.5)
-        s.writes_go_on(on=s.primary)
-
-
+@soak
 def test_cluster_survives_repeated_stop_and_start(cluster: ChaosCluster) -> None:
     with cluster.scenario() as s:
         for _ in range(RESTARTS):

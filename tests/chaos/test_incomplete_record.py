@@ -4,11 +4,15 @@ from pathlib import Path
 
 import pytest
 
+from tests.chaos.change_faults import await_primary
 from tests.chaos.chaos_cluster import WRITES_RESUME_S, ChaosCluster
 from tests.chaos.watch import until
 from tests.client.engine import docker
+from tests.extent import repetitions
 from tests.integration.queries import psql
+from tests.integration.shapes import AUTOMATIC
 
+TWO_STANDBYS = {"WITNESS_NODE": "", "STANDBY_2_NODE": "node-2"}
 STOP_INSIDE_A_RECORD = """
 import os, signal, subprocess, sys, time
 def finished():
@@ -26,27 +30,22 @@ time.sleep(2)
 """
 
 
-@pytest.fixture(
-    params=[{}, {"WITNESS_NODE": "", "STANDBY_2_NODE": "node-2"}], ids=["witness", "two standbys"]
-)
-def cluster(request, tmp_path):
-    made = ChaosCluster("long-record", tmp_path, **request.param)
-    try:
-        made.inv("init")
+@pytest.fixture(params=repetitions((AUTOMATIC, TWO_STANDBYS), 1), ids=["witness", "two standbys"])
+def cluster(request, shapes):
+    with shapes.fresh(request.param, ChaosCluster) as made:
         yield made
-    finally:
-        made.tear_down()
 
 
 def test_all_nodes_rejoin_automatically_after_a_crash_inside_a_wal_record(cluster):
-    old, port = cluster.container("node-0"), str(cluster.settings.pgport)
+    primary = cluster.put_right().primary
+    old, port = cluster.container(primary), str(cluster.settings.pgport)
     psql(old, "CREATE DATABASE shop", "postgres")
     psql(old, "CREATE TABLE kept AS SELECT 1")
     docker(
         "exec", "-u", "postgres", old, "python3", "-c", STOP_INSIDE_A_RECORD, port, timeout_s=120
     )
-    cluster.kill("node-0")
-    until(lambda: cluster.status()["primary"], timeout_s=WRITES_RESUME_S, what="a new primary")
+    cluster.kill(primary)
+    await_primary(cluster)
     docker("start", old)
     psql(
         cluster.container(cluster.wait_for_verdict("healthy", within_s=120)["primary"]),
@@ -57,5 +56,5 @@ def test_all_nodes_rejoin_automatically_after_a_crash_inside_a_wal_record(cluste
         timeout_s=WRITES_RESUME_S,
         what="replay",
     )
-    aside = Path(cluster.topology.node("node-0").volumes.postgres_data, "aside")
+    aside = Path(cluster.topology.node(primary).volumes.postgres_data, "aside")
     assert any("incomplete WAL record" in note.read_text() for note in aside.glob("*/NOTE"))

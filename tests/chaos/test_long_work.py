@@ -7,6 +7,7 @@ import pytest
 from pgha.limits import HALT_S
 from tests.chaos.chaos_cluster import ChaosCluster
 from tests.chaos.disks import HangingDisk, volume
+from tests.extent import soak
 from tests.integration.queries import query_cluster
 from tests.integration.real_cluster import ONE_NODE
 
@@ -29,6 +30,7 @@ def world(tmp_path):
         disk.remove()
 
 
+@soak
 def test_a_shutdown_that_takes_minutes_is_clean(world):
     cluster, disk = world
     query_cluster(cluster, f"{TABLES}\nCHECKPOINT;")

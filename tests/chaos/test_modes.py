@@ -45,28 +45,34 @@ def test_without_automatic_failover_or_recovery_the_operator_decides(
                 lambda: cluster.role(s.primary) == "fenced",
                 timeout_s=WRITES_RESUME_S,
                 what=f"{s.primary} is fenced",
+                pause_s=0.5,
             )
             said = [p["remedy"] for p in cluster.status()["problems"] if p["node"] == s.primary]
             assert any("recovery" in remedy for remedy in said), said
             cluster.inv("recovery")
 
 
-def test_two_node_cluster_fails_over_automatically_if_only_postgresql_dies(tmp_path: Path) -> None:
-    with (
-        running_cluster("two", tmp_path, WITNESS_NODE="") as cluster,
-        cluster.scenario() as s,
-    ):
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ChaosCluster]:
+    """Two nodes without a witness."""
+    with running_cluster("two", tmp_path_factory.mktemp("two"), WITNESS_NODE="") as made:
+        yield made
+
+
+def test_two_node_cluster_fails_over_automatically_if_only_postgresql_dies(
+    cluster: ChaosCluster,
+) -> None:
+    with cluster.scenario() as s:
         s.expect_failover()
         faults.kill_postgres(cluster, s.primary).begin()
         s.writes_go_on(on=s.standby)
 
 
-def test_two_node_cluster_waits_for_the_operator_if_the_primarys_host_dies(tmp_path: Path) -> None:
+def test_two_node_cluster_waits_for_the_operator_if_the_primarys_host_dies(
+    cluster: ChaosCluster,
+) -> None:
     """The operator may force a failover, and the old primary then rejoins as a standby."""
-    with (
-        running_cluster("silent", tmp_path, WITNESS_NODE="") as cluster,
-        cluster.scenario(loses=True) as s,
-    ):
+    with cluster.scenario(loses=True) as s:
         with faults.kill(cluster, s.primary):
             s.watch.nothing_is_acknowledged(for_s=6.0)
             assert cluster.role(s.standby) == "standby"

@@ -8,6 +8,10 @@ import pytest
 from tests.chaos import faults, net
 from tests.chaos.chaos_cluster import ChaosCluster
 from tests.client.sessions import only_transactions_end, pooler_conninfo
+from tests.extent import extent, repetitions
+
+# Longer than the interval of the probes.
+PROBED_S = extent(20.0, 20.0, 30.0)
 
 
 @pytest.fixture(scope="module")
@@ -23,13 +27,9 @@ def cluster(tmp_path_factory):
 
 @pytest.mark.parametrize(
     "fault",
-    [
-        faults.kill_postgres,
-        faults.kill_backend,
-        faults.kill,
-        faults.pause,
-        net.isolate,
-    ],
+    repetitions(
+        (net.isolate, faults.kill_postgres, faults.kill_backend, faults.kill, faults.pause), 1
+    ),
     ids=lambda fault: fault.__name__,
 )
 def test_200_pooler_sessions_survive_a_primary_failure_unless_in_a_transaction(cluster, fault):
@@ -49,23 +49,11 @@ def psql(cluster, where, *statements):
     return subprocess.run(words, capture_output=True, text=True, timeout=100.0)
 
 
-def test_pooler_returns_an_error_after_30_seconds_without_a_primary(cluster):
+def test_requests_wait_30_seconds_for_a_primary_even_beyond_tcp_user_timeout(cluster):
     roles = cluster.put_right()
     where = pooler_conninfo(cluster, roles.standby)
     assert psql(cluster, where, "CREATE TABLE never (n int)").returncode == 0
-    with faults.all_of(faults.kill(cluster, roles.witness), faults.kill(cluster, roles.primary)):
-        begun = time.monotonic()
-        said = psql(cluster, where, "INSERT INTO never VALUES (1)").stderr
-        assert time.monotonic() - begun >= 30
-    assert "no primary for 30 s, so this request was not sent" in said
-    cluster.wait_until_healthy()
-    assert psql(cluster, where, "SELECT count(*) FROM never").stdout == "0\n"
-
-
-def test_large_statement_can_wait_for_a_primary_beyond_tcp_user_timeout(cluster):
-    roles = cluster.put_right()
-    where = f"{pooler_conninfo(cluster, roles.standby)} tcp_user_timeout=1000"
-    program = (
+    large_statement = (
         "import psycopg, sys\n"
         "session = psycopg.connect(sys.argv[1], autocommit=True)\n"
         "print('ready', flush=True); input()\n"
@@ -73,15 +61,23 @@ def test_large_statement_can_wait_for_a_primary_beyond_tcp_user_timeout(cluster)
     )
     words = cluster.client.docker.words("exec", "-i", cluster.client.name, "python3", "-c")
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
-    with subprocess.Popen([*words, program, where], **pipes) as run:
+    with subprocess.Popen(
+        [*words, large_statement, f"{where} tcp_user_timeout=1000"], **pipes
+    ) as run:
         assert run.stdout.readline() == "ready\n"
         witness, primary = faults.kill(cluster, roles.witness), faults.kill(cluster, roles.primary)
         with faults.all_of(witness, primary):
+            begun = time.monotonic()
+            said = psql(cluster, where, "INSERT INTO never VALUES (1)").stderr
+            assert time.monotonic() - begun >= 30
+            assert "no primary for 30 s, so this request was not sent" in said
+
             print(file=run.stdin, flush=True)
             with pytest.raises(subprocess.TimeoutExpired):
                 run.wait(timeout=4.0)
         assert run.communicate(timeout=100.0)[0] == "2000000\n"
     cluster.wait_until_healthy()
+    assert psql(cluster, where, "SELECT count(*) FROM never").stdout == "0\n"
 
 
 def test_pooler_forwards_a_postgresql_login_error_and_does_not_cache_it(cluster):
@@ -93,7 +89,7 @@ def test_pooler_forwards_a_postgresql_login_error_and_does_not_cache_it(cluster)
 
 def test_working_pooler_is_not_reported_as_failing_if_its_node_resolves_no_names(cluster):
     with net.cut_dns(cluster, cluster.put_right().primary):
-        end = time.monotonic() + 30.0  # Several probes.
+        end = time.monotonic() + PROBED_S
         while time.monotonic() < end:
             assert cluster.status()["problems"] == []
             time.sleep(1.0)

@@ -1,4 +1,9 @@
-"""Tests power cuts of all nodes and the repository: under writes, and during and after commands."""
+"""Tests power cuts of all nodes and the repository: under writes, and during and after commands.
+
+On ext4 and XFS, a sync of any file can also save earlier removals and renames on that file system,
+and a running node syncs all the time. So a cut after a command reveals unsynced contents of files,
+but seldom an unsynced directory.
+"""
 
 import inspect
 import time
@@ -8,13 +13,16 @@ from typing import NamedTuple
 
 import pytest
 
+from pgha.protocol import paths
+from pgha.protocol.durability import sync_directory
 from pgha.tasks import namespace
 from tests.chaos.chaos_cluster import WRITES_RESUME_S
-from tests.chaos.cut_times import INIT_S, random_cut_delay
+from tests.chaos.cut_times import APPLY_S, INIT_S, random_cut_delay
 from tests.chaos.power import PoweredCluster
 from tests.chaos.watch import until
 from tests.client.engine import docker
-from tests.extent import first_line
+from tests.extent import first_line, in_soak, soak
+from tests.integration.image import IMAGE
 from tests.integration.maintenance.upgrades import (
     before_upgrade,
     major,
@@ -23,8 +31,10 @@ from tests.integration.maintenance.upgrades import (
 )
 from tests.integration.migration.moves import new_database
 from tests.integration.plain_server import PASSWORD, plain_server
+from tests.integration.queries import psql
 from tests.integration.real_cluster import ONE_NODE
 
+COMPLETE_INIT = "cd /usr/lib/pgha; python3 -c 'import pgha.node.verbs.prepare as p; p.complete()'"
 DUMP = "CREATE TABLE loaded (id int);\n--\n-- PostgreSQL database dump complete\n--\n"
 
 
@@ -91,11 +101,18 @@ NO_CLUSTER_FILES |= {"cancel", "verify", "reboot", "recover-env"}
 NO_CLUSTER_FILES |= {"recover-repo"}
 
 
-def initialized(name, directory, **settings):
-    """Yield a cluster whose power was cut right after `init`."""
+def initialized(name, directory, *, interrupted=False, **settings):
+    """Yield a cluster whose power was cut right after `init`.
+
+    interrupted: it was also cut during a first `init`.
+    """
     cluster = PoweredCluster(name, directory, **settings)
     try:
-        cluster.inv("init")
+        if interrupted:
+            cluster.cut_power_during(["init"], 0.0, at="pgha-node copy")
+            cluster.follow_advice(cluster.inv("init", check=None))
+        else:
+            cluster.inv("init")
         cluster.cut_power()
         cluster.wait_for_verdict("healthy")
         cluster.client.start()
@@ -106,7 +123,7 @@ def initialized(name, directory, **settings):
 
 @pytest.fixture(scope="class")
 def three(tmp_path_factory):
-    yield from initialized("power", tmp_path_factory.mktemp("power"))
+    yield from initialized("power", tmp_path_factory.mktemp("power"), interrupted=True)
 
 
 @pytest.fixture(scope="class")
@@ -201,7 +218,7 @@ class TestOneNode:
             move = new_database(one, server, "moving")
             start = ("move.start", server.uri("app") + move.name, "--password-file", "-")
             with move.writing() as acknowledged:
-                for words in (start, ("move.cancel",), start, ("move.finish",)):
+                for words in (*in_soak(start, ("move.cancel",)), start, ("move.finish",)):
                     one.inv(*words, "--yes", stdin=PASSWORD)
                     one.cut_power()
                     one.wait_for_verdict("healthy")
@@ -219,17 +236,50 @@ class TestOneNode:
         docker("start", *running)
         one.wait_for_verdict("healthy")
 
-    @pytest.mark.parametrize("name", ["kept.conf", "postgresql.auto.conf"])
-    def test_node_starts_even_if_an_optional_settings_file_was_zeroed(self, one, name):
-        def files():
+    def test_the_marker_of_an_unfinished_init_does_not_return(self, one):
+        """The node is down, so that no other sync can save the marker's removal."""
+        node = one.topology.nodes[0]
+        marker = Path(node.volumes.etc_pgpool, "pgha", paths.INITIALISING.name)
+        run = ("run", "--rm", "--network=none", "--volumes-from", node.container, "--entrypoint=sh")
+        running = one.kill_all()
+        marker.touch()
+        sync_directory(marker.parent)
+        for removal, returns in ((f"rm {paths.INITIALISING}", True), (COMPLETE_INIT, False)):
+            docker(*run, IMAGE, "-c", removal)
+            assert not marker.exists()
+            one.lose_power()
+            assert marker.exists() is returns, removal
+        docker("start", *running)
+        one.wait_for_verdict("healthy")
+
+    def test_node_starts_even_if_its_optional_settings_files_were_zeroed(self, one):
+        def files(name):
             return list((one.directory / "volumes").rglob(name))
 
-        until(files, timeout_s=WRITES_RESUME_S, what=f"{name} exists")
+        names = ("kept.conf", "postgresql.auto.conf")
+        until(lambda: all(map(files, names)), timeout_s=WRITES_RESUME_S, what=f"{names} exist")
         with one.without_power():
-            for file in files():
+            for file in (file for name in names for file in files(name)):
                 file.write_bytes(bytes(40))
         one.wait_for_verdict("healthy")
 
+    def test_a_backup_survives_a_power_cut_and_its_restore_one_during_it_and_after_it(self, one):
+        one.client.psql("CREATE TABLE backed_up AS SELECT generate_series(1, 1000)")
+        one.inv("db.create", "shop")
+        one.inv("backup", "--full")
+        one.cut_power()
+        one.wait_for_verdict("healthy")
+
+        restore = COMMANDS["restore"].command.split()
+        one.cut_power_during(restore, 0.0, at="pgha-node swap")
+        one.follow_advice()
+        one.inv(*restore)
+        one.cut_power()
+        one.wait_for_verdict("healthy")
+        assert one.client.psql("SELECT count(*) FROM backed_up", door=False) == "1000"
+        assert shows(one, "db.list", "shop")
+
+    @soak
     @pytest.mark.parametrize("name", ["db.create", "restart", "backup", "restore"])
     def test_command_survives_a_power_cut_right_after_it_and_during_it(self, one, name):
         cut_after_and_during(one, COMMANDS[name])
@@ -239,10 +289,40 @@ class TestThreeNodes:
     def test_second_power_cut_during_crash_recovery_loses_no_acknowledged_row(self, three):
         assert rows_lost_in_power_cuts(three, cuts=2) == []
 
+    def test_a_user_a_switchover_a_drain_and_a_pause_survive_a_power_cut(self, three):
+        three.inv("user.create", "durable", "--password-file", "-", stdin="a long password")
+        three.inv("failover")
+        three.inv("drain", "node-2", "--reason", "new-disk")
+        three.inv("pause", "--reason", "new-switch")
+        three.cut_power()
+
+        def has_both():
+            status = three.inv("status", check=None).stdout
+            return "new-disk" in status and "new-switch" in status
+
+        until(has_both, timeout_s=WRITES_RESUME_S, what="status has both reasons", pause_s=0.5)
+        three.inv("resume")
+        three.inv("drain", "node-2", "--end")
+        three.wait_for_verdict("healthy")
+        login = {"user": "durable", "password": "a long password"}
+        assert three.client.psql("SELECT 1", **login) == "1"
+
+    def test_a_copy_survives_a_power_cut_during_it_and_right_after_it(self, three):
+        three.client.psql("CREATE TABLE copied AS SELECT generate_series(1, 1000)", door=False)
+        standby = standby_of(three)
+        words = ("recovery", "--node", standby, "--force", "--yes")
+        three.cut_power_during(words, 1.0, at="pgha-node copy")
+        three.follow_advice()
+        three.cut_power()
+        three.wait_for_verdict("healthy")
+        assert psql(three.container(standby), "SELECT count(*) FROM copied", "postgres") == "1000"
+
+    @soak
     @pytest.mark.parametrize("case", CASES, ids=COMMANDS)
     def test_command_survives_a_power_cut_right_after_it_and_during_it(self, three, case):
         cut_after_and_during(three, case)
 
+    @soak
     def test_changed_cluster_passwords_survive_a_power_cut(self, three):
         three.change(POSTGRES_PASSWORD="a-new-one", REPLICATION_PASSWORD="another-new-one")
         took_s = timed(three, ["passwords", "--yes"])
@@ -261,22 +341,19 @@ class TestThreeNodes:
         three.client.start()  # The new client has the new password.
         assert three.client.psql("SELECT 1") == "1"
 
-    def test_applied_settings_and_passwords_survive_a_power_cut(self, three):
+    def test_settings_and_passwords_survive_a_power_cut_during_apply_and_after_it(self, three):
         three.change(PCP_PASSWORD="another-password", ELECTION_TIMEOUT="2")
         three.set_postgres_settings(max_locks_per_transaction="100")
-        took_s = timed(three, ["apply", "--yes"])
+        three.cut_power_during(["apply", "--yes"], random_cut_delay("apply", APPLY_S))
+        three.follow_advice()
+        three.inv("apply", "--yes")
         three.cut_power()
         three.wait_until_healthy()
         assert three.inv("apply", "--dry-run", "--json").json["changes"] == []
-
-        three.change(PCP_PASSWORD="a-third-password", ELECTION_TIMEOUT="1.5")
-        three.set_postgres_settings(max_locks_per_transaction="110")
-        three.cut_power_during(["apply", "--yes"], random_cut_delay("apply", took_s))
-        three.follow_advice()
-        three.inv("apply", "--yes")
-        assert three.client.psql("SHOW max_locks_per_transaction") == "110"
+        assert three.client.psql("SHOW max_locks_per_transaction") == "100"
 
 
+@soak
 @pytest.mark.parametrize("settings", [ONE_NODE, {}], ids=["one", "three"])
 def test_init_can_be_repeated_after_a_power_cut(tmp_path, settings):
     cluster = PoweredCluster("power-init", tmp_path, **settings)
@@ -288,6 +365,19 @@ def test_init_can_be_repeated_after_a_power_cut(tmp_path, settings):
         cluster.tear_down()
 
 
+def test_a_single_nodes_upgrade_by_links_survives_a_power_cut_during_it_and_after_it(tmp_path):
+    with before_upgrade("power-links", tmp_path, kind=PoweredCluster, **ONE_NODE) as cluster:
+        sql(cluster, "CREATE TABLE kept AS SELECT generate_series(1, 1000)")
+        prepare_for_link_upgrade(cluster)
+        cluster.cut_power_during(["upgrade", "--yes"], 0.0, at="upgrade_swap")
+        cluster.follow_advice(cluster.inv("upgrade", "--yes", check=None))
+        cluster.inv("upgrade", "--yes")
+        cluster.cut_power()
+        cluster.wait_for_verdict("healthy")
+        assert (major(cluster), sql(cluster, "SELECT count(*) FROM kept")) == (18, "1000")
+
+
+@soak
 @pytest.mark.parametrize("way", ["links", "dump"])
 def test_upgrade_survives_a_power_cut_during_it_and_right_after_it(tmp_path, way):
     words = ["upgrade", "--yes", *["--by-dump"] * (way == "dump")]

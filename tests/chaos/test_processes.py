@@ -12,7 +12,7 @@ from tests.chaos.chaos_cluster import WRITES_RESUME_S, ChaosCluster
 from tests.chaos.faults import Fault
 from tests.chaos.watch import until
 from tests.client.client import docker
-from tests.extent import first_line, one_scenario
+from tests.extent import first_line, in_soak, one_scenario
 
 EACH = one_scenario("primary", "standby", "witness")
 
@@ -85,13 +85,6 @@ def test_commit_without_a_majority_stays_invisible_after_crash_recovery(
         assert client.psql("SELECT n FROM waits", door=False) == "1"
 
 
-def test_standby_recovers_after_its_postgresql_is_killed(cluster: ChaosCluster) -> None:
-    with cluster.scenario() as s:
-        s.expect_no_failover()
-        faults.kill_postgres(cluster, s.standby).begin()
-        s.writes_go_on(on=s.primary)
-
-
 @first_line
 @pytest.mark.parametrize("roles", EACH)
 def test_killed_agent_restarts_before_it_causes_a_failover(
@@ -112,16 +105,14 @@ def test_the_primarys_agent_hangs_and_the_standby_takes_over(cluster: ChaosClust
             s.writes_go_on(on=s.standby)
 
 
-@pytest.mark.parametrize("roles", one_scenario("standby", "witness"))
+@pytest.mark.parametrize("role", ["standby", *in_soak("witness")])
 def test_hanging_agent_on_a_standby_or_witness_causes_no_failover(
-    cluster: ChaosCluster, roles: tuple[str, ...]
+    cluster: ChaosCluster, role: str
 ) -> None:
     with cluster.scenario() as s:
         s.expect_no_failover()
-        for role in roles:
-            hold(faults.freeze_agent(cluster, s.node(role)), 5.0)
-            s.writes_go_on(on=s.primary)
-            cluster.wait_until_healthy()
+        hold(faults.freeze_agent(cluster, s.node(role)), 5.0)
+        s.writes_go_on(on=s.primary)
 
 
 @pytest.mark.parametrize("roles", EACH)
@@ -150,7 +141,7 @@ def test_standby_takes_over_if_the_primarys_agent_dies_while_its_supervisor_hang
         s.writes_go_on(on=s.standby)
 
 
-@pytest.mark.parametrize("what", ["postmaster", "postgres"])
+@pytest.mark.parametrize("what", ["postgres", *in_soak("postmaster")])
 def test_cluster_heals_safely_after_postgresql_hangs_on_the_primary(
     cluster: ChaosCluster, what: str
 ) -> None:
@@ -183,11 +174,18 @@ def test_primary_with_a_hung_postmaster_is_replaced_and_its_sessions_are_ended(
         s.writes_go_on(on=s.standby)
 
 
-def test_postgresql_hangs_on_the_standby_and_writes_go_on(cluster: ChaosCluster) -> None:
+def test_writes_go_on_while_the_followers_processes_hang_and_are_killed(
+    cluster: ChaosCluster,
+) -> None:
     with cluster.scenario() as s:
         s.expect_no_failover()
         with faults.freeze_postgres(cluster, s.standby):
             s.writes_go_on(on=s.primary)
+        faults.kill_postgres(cluster, s.standby).begin()
+        s.writes_go_on(on=s.primary)
+        cluster.wait_until_healthy()
+        faults.kill_receiver(cluster, s.witness).begin()
+        s.writes_go_on(on=s.primary)
 
 
 @pytest.mark.parametrize("roles", EACH)
@@ -199,14 +197,6 @@ def test_a_pgpool_is_killed_and_is_started_again(
         for role in roles:
             faults.kill_pgpool(cluster, s.node(role)).begin()
             s.writes_go_on(door="pool")
-            cluster.wait_until_healthy()
-
-
-def test_killed_wal_receiver_on_the_witness_is_restarted(cluster: ChaosCluster) -> None:
-    with cluster.scenario() as s:
-        s.expect_no_failover()
-        faults.kill_receiver(cluster, s.witness).begin()
-        s.writes_go_on(on=s.primary)
 
 
 def test_node_rejoins_despite_a_frozen_child_of_its_killed_postmaster(

@@ -7,7 +7,7 @@ import pytest
 from tests.chaos import net
 from tests.chaos.watch import until
 from tests.client.client import docker
-from tests.extent import first_line
+from tests.extent import first_line, in_soak
 
 WAIT_S = 60.0
 FILL_SLOTS = """SELECT count(pg_create_physical_replication_slot('own_' || n))
@@ -33,7 +33,7 @@ def sql(cluster, node, text):
 
 
 def wait_for(condition, what):
-    return until(condition, timeout_s=WAIT_S, what=what)
+    return until(condition, timeout_s=WAIT_S, what=what, pause_s=0.5)
 
 
 @contextmanager
@@ -92,35 +92,31 @@ def test_users_clients_keep_postgresqls_timeouts_but_do_not_hold_up_a_switchover
     assert sql(cluster, roles.primary, "SHOW wal_sender_timeout") == "1min"
 
 
-def test_standby_whose_slots_users_have_filled_takes_over_and_keeps_them(cluster):
+def test_standby_whose_slots_and_wal_senders_users_want_takes_over_and_keeps_the_slots(cluster):
+    def codes():
+        return [problem["code"] for problem in cluster.look()["problems"]]
+
     standby = cluster.put_right().standby
     count = sql(cluster, standby, FILL_SLOTS)
     docker("restart", cluster.container(standby))
-    with cluster.scenario() as s, net.cut_from_nodes(cluster, s.primary):
-        s.expect_failover()
-        s.writes_go_on(on=standby)
+    cluster.wait_until_healthy()
+    with crowd(cluster, standby, "user=postgres replication=database"):
+        wait_for(lambda: "senders-full" in codes(), "status reports the clients")
+        with cluster.scenario() as s, net.cut_from_nodes(cluster, s.primary):
+            s.expect_failover()
+            s.writes_go_on(on=standby)
     assert sql(cluster, standby, OWN_SLOTS) == count
     cluster.inv("recovery", "--node", s.primary, "--force", "--yes")
 
     with cluster.scenario() as s, net.cut_from_nodes(cluster, standby):
         s.writes_go_on(on=s.standby)
     assert sql(cluster, standby, OWN_SLOTS) == "0"
-    assert "own_1, " in cluster.inv("history", "--json").stdout
+    history = cluster.inv("history", "--json").stdout
+    assert "Disconnected replication clients" in history
+    assert "own_1, " in history
 
 
-def test_nodes_get_wal_senders_although_clients_want_them_all(cluster):
-    def codes():
-        return [problem["code"] for problem in cluster.look()["problems"]]
-
-    with crowd(cluster, cluster.put_right().standby, "user=postgres replication=database"):
-        wait_for(lambda: "senders-full" in codes(), "status reports the clients")
-        with cluster.scenario() as s, net.cut_from_nodes(cluster, s.primary):
-            s.expect_failover()
-            s.writes_go_on(on=s.standby)
-    assert "Disconnected replication clients" in cluster.inv("history", "--json").stdout
-
-
-@pytest.mark.parametrize("role", ["crowd", "postgres"])
+@pytest.mark.parametrize("role", ["postgres", *in_soak("crowd")])
 def test_old_primary_is_rewound_although_clients_have_all_connections(cluster, role):
     roles = cluster.put_right()
     sql(cluster, roles.primary, "DROP ROLE IF EXISTS crowd; CREATE ROLE crowd LOGIN PASSWORD 'c'")

@@ -11,8 +11,10 @@ import json
 import subprocess
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import IO, TypeVar
 
@@ -32,6 +34,7 @@ TABLE = (
 )
 FIRST_ANSWERS_S = 180.0
 RESTART_CHECK_S = 0.3
+EXITS_S = 10.0
 
 T = TypeVar("T")
 
@@ -68,6 +71,16 @@ class RecordingScript:
                 # Ctrl-C must reach only the process that evaluates the records.
                 start_new_session=True,
             )
+
+    def stop(self, pattern: str) -> None:
+        """Terminate the script, whose command line matches `pattern`, and close its file."""
+        self.engine("exec", self.container, "pkill", "-TERM", "-f", pattern, check=False)
+        if self.process is not None:
+            try:
+                self.process.wait(timeout=EXITS_S)
+            except subprocess.TimeoutExpired:
+                self.process.kill()
+        self.file.close()
 
 
 class Watch:
@@ -116,25 +129,15 @@ class Watch:
             engine, about = self._engine_of(node.name), {"run": self.run, **place}
             self._add_script(f"probe-{node.name}", engine, node.container, "postgres", PROBE, about)
         self._tender.start()
-        for door in self.doors:
-            self.writes_go_on(door, timeout_s=FIRST_ANSWERS_S)
+        self.writes_go_on_at(self.doors, timeout_s=FIRST_ANSWERS_S)
 
     def stop(self) -> History:
         """Stop the clients and probes, and return everything that was recorded."""
         self._ended.set()
         if self._tender.is_alive():
             self._tender.join()
-        for source in self._sources:
-            pattern = f'"run": "{self.run}"'
-            kill = ("exec", source.container, "pkill", "-TERM", "-f", pattern)
-            source.engine(*kill, check=False)
-            try:
-                if source.process is not None:
-                    source.process.wait(timeout=10.0)
-            except subprocess.TimeoutExpired:
-                if source.process is not None:
-                    source.process.kill()
-            source.file.close()
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(lambda source: source.stop(f'"run": "{self.run}"'), self._sources))
         return self.history()
 
     def close(self) -> None:
@@ -173,6 +176,16 @@ class Watch:
             what=f"a write through the {door} door is acknowledged {on and 'by ' + on}",
         )
         return found[0]
+
+    def writes_go_on_at(self, doors: Sequence[str], *, timeout_s: float) -> None:
+        """Wait until each endpoint has acknowledged a write that begins from now on."""
+        since = time.monotonic()
+        for door in doors:
+            until(
+                partial(self.acknowledged_since, since, door),
+                timeout_s=timeout_s,
+                what=f"a write through the {door} door is acknowledged",
+            )
 
     def nothing_is_acknowledged(self, *, for_s: float) -> None:
         """Assert that no write that begins within the next `for_s` seconds is acknowledged."""
@@ -213,12 +226,12 @@ class Watch:
                 return
 
 
-def until(condition: Callable[[], T], *, timeout_s: float, what: str) -> T:
+def until(condition: Callable[[], T], *, timeout_s: float, what: str, pause_s: float = 0.1) -> T:
     """Wait until a condition is true, and return its value.
 
     Raises AssertionError with the last observation on timeout.
     """
     try:
-        return wait_until(condition, timeout_s=timeout_s, what=what)
+        return wait_until(condition, timeout_s=timeout_s, what=what, pause_s=pause_s)
     except Failed as error:
         raise AssertionError(f"{error.message} {' '.join(error.details)[:2000]}") from None
