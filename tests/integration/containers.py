@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import atexit
+import contextlib
 import functools
 import json
 import shutil
 import subprocess
 import tempfile
 import time
+from collections import defaultdict
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -23,7 +25,8 @@ PACKAGE = Path(__file__).parents[2] / "pgha"
 PASSWORD = "sécret: 'x\\"
 # The timeout that catches a hanging verb. `fetch` of 1.6 GB takes a minute on an idle machine, and
 # aborts automatically if the transfer stalls.
-VERB_S = 900.0
+VERB_S = 900
+PROGRAM_S = 120
 
 _SCRIPT = """#!/usr/bin/python3 -IS
 import sys
@@ -38,6 +41,7 @@ from pgha.node.agent import main
 main.Main._supervise_agent = lambda *_: None
 sys.exit(main.main())
 """
+_RUNNER = Path(__file__).parent / "verbs" / "runner.py"
 _PROGRAMS = ("pgha-node", "pgha-main")
 _CONFIG_DIR = "/etc/pgpool2/pgha"
 _VOLUMES = {
@@ -84,11 +88,10 @@ def for_each_node(job: Callable[[str], object], *names: str) -> None:
 
 @dataclass(frozen=True)
 class VerbResult:
-    """The exit code, JSON output and duration of a verb."""
+    """The exit code and JSON output of a verb."""
 
     exit: int
     document: dict[str, Any]
-    seconds: float
 
     @property
     def code(self) -> str:
@@ -115,10 +118,12 @@ class Nodes:
             {"name": n, "kind": k, "address": f"{base}.{11 + i}", "slot": f"pgha_{n}"}
             for i, (n, k) in enumerate((("a", "data"), ("b", "data"), ("w", "witness")))
         ]
+        self._client = f"{prefix}-client"
+        self._has_client = False
+        self._idle_runners = defaultdict[str, list[subprocess.Popen[str]]](list)
 
     def create(self) -> None:
         """Create the network, code, keys, configuration files and containers."""
-        self.remove()
         run("docker", "network", "create", "--subnet", self.subnet, f"{self.prefix}-net")
         self._install_code()
         for name in ("a", "b", "w"):
@@ -140,53 +145,70 @@ class Nodes:
         """Create and start a node's container on its existing volumes."""
         network = ("--network", f"{self.prefix}-net", "--ip", self.address(name))
         words = ["--name", f"{self.prefix}-{name}", "--stop-timeout", "60", "--shm-size", "128m"]
-        # A quarter of the default CPU shares, because other tests' clusters may be running.
-        words += ["--cap-add", "SYS_NICE", "--hostname", name, "--cpu-shares", "256"]
+        words += ["--cap-add", "SYS_NICE", "--hostname", name]
         mounts = self.mounts(name)
         entry = ("--entrypoint", "/usr/bin/tini", IMAGE, "--", "/usr/bin/pgha-main")
         run("docker", "run", "-d", *words, *network, *mounts, *entry)
+        self._wait_for_main(name)
+
+    def start_again(self, name: str) -> None:
+        """Start a node's stopped container."""
+        self.docker("start", name)
+        self._wait_for_main(name)
+
+    def _wait_for_main(self, name: str) -> None:
         eventually(lambda: self.verb(name, "probe").report["main_running"])
+
+    def _request(self, name: str, *request: object) -> tuple[int | None, Any, str]:
+        """Send a request to a runner on the node; return the exit code, the output and errors."""
+        idle = self._idle_runners[name]
+        try:
+            runner = idle.pop()
+        except IndexError:
+            inside = ("docker", "exec", "-i", "-u", "postgres", f"{self.prefix}-{name}")
+            words = (*inside, "/usr/bin/python3", "-IS", "-c", _RUNNER.read_text())
+            pipe = subprocess.PIPE
+            runner = subprocess.Popen(words, stdin=pipe, stdout=pipe, text=True)
+        assert runner.stdin is not None
+        assert runner.stdout is not None
+        with contextlib.suppress(BrokenPipeError):
+            print(json.dumps(request), file=runner.stdin, flush=True)
+        if line := runner.stdout.readline().strip():
+            idle.append(runner)
+            return tuple(json.loads(line))
+        runner.communicate()
+        return None, "", "it timed out, or the container is not running"
+
+    def end_runners(self, name: str) -> None:
+        """End the node's runners, so that the next verb loads the node's code again."""
+        for runner in self._idle_runners.pop(name, ()):
+            runner.communicate()
+
+    def _run_program(self, name: str, *words: str, stdin: str = "", check: bool) -> str:
+        code, output, errors = self._request(name, PROGRAM_S, "program", words, stdin)
+        assert code == 0 or not check, f"{words} ended with {code}: {errors}{output}"
+        return output.strip()
 
     def verb(
         self, name: str, verb: str, stdin: Mapping[str, Any] | None = None, **args: object
     ) -> VerbResult:
-        """Call a verb with `docker exec`, as an operator would.
+        """Call a verb on a node.
 
-        Its report waits up to 8 s for PostgreSQL, which is enough on a busy machine.
+        report: how long its report waits for PostgreSQL; None for no report. The default of 8 s is
+            enough on a busy machine.
         """
-        args = {"report": "8", **args}
-        words = [f"{key}={value}" for key, value in args.items()]
-        feed = ("-i",) if stdin is not None else ()
-        began = time.monotonic()
-        done = subprocess.run(
-            (
-                "docker",
-                "exec",
-                *feed,
-                "-u",
-                "postgres",
-                f"{self.prefix}-{name}",
-                "pgha-node",
-                verb,
-                *words,
-            ),
-            input=json.dumps(stdin) if stdin is not None else None,
-            capture_output=True,
-            text=True,
-            timeout=VERB_S,
-            check=False,
-        )
-        try:
-            document = json.loads(done.stdout)
-        except ValueError:
-            raise AssertionError(f"{verb}: {done.stdout}{done.stderr}") from None
-        return VerbResult(done.returncode, document, time.monotonic() - began)
+        args = {"report": 8, **args}
+        values = {key: str(value) for key, value in args.items()} | dict(stdin or {})
+        reports = args["report"] is not None
+        code, document, errors = self._request(name, VERB_S, "verb", verb, values, reports)
+        assert code is not None, f"{verb} on {name}: {errors}"
+        return VerbResult(code, document)
 
     def done(
         self, name: str, verb: str, stdin: Mapping[str, Any] | None = None, **a: object
     ) -> VerbResult:
-        """Call a verb and assert that it succeeds."""
-        answer = self.verb(name, verb, stdin, **a)
+        """Call a verb and assert that it succeeds; it has a report only if `report` is given."""
+        answer = self.verb(name, verb, stdin, **{"report": None, **a})
         assert answer.exit == 0, (name, verb, answer.document)
         return answer
 
@@ -216,9 +238,12 @@ class Nodes:
             "postgres",
         )
         password = ("-e", f"PGPASSWORD={PASSWORD}", "-e", "PGPASSFILE=/dev/null")
-        there = ("exec", *password, "-u", "postgres", f"{self.prefix}-{door}", "psql")
-        beside = ("--network", f"{self.prefix}-net", "--entrypoint", "psql", IMAGE)
-        place = there if door else ("run", "--rm", *password, *beside)
+        if not door and not self._has_client:
+            beside = ("--network", f"{self.prefix}-net", "--entrypoint", "sleep", IMAGE, "infinity")
+            run("docker", "run", "-d", "--name", self._client, *beside)
+            self._has_client = True
+        container = f"{self.prefix}-{door}" if door else self._client
+        place = ("exec", *password, "-u", "postgres", container, "psql")
         done = subprocess.run(
             ("docker", *place, *words, "-c", "SELECT 1"),
             capture_output=True,
@@ -233,17 +258,19 @@ class Nodes:
     def sql(self, name: str, text: str, *, check: bool = True) -> str:
         """Run SQL as the superuser over the Unix socket."""
         words = ("psql", "-XAtq", "-h", "/var/run/postgresql", "-p", "5433", "-d", "postgres")
-        prefix = ("docker", "exec", "-i", "-u", "postgres", f"{self.prefix}-{name}")
-        return run(*prefix, *words, stdin=text, check=check).strip()
+        return self._run_program(name, *words, stdin=text, check=check)
 
-    def sh(self, name: str, text: str, *, user: str = "postgres", check: bool = True) -> str:
-        """Run a shell command in a node's container."""
-        words = ("docker", "exec", "-u", user, f"{self.prefix}-{name}", "sh", "-c", text)
-        return run(*words, check=check).strip()
+    def sh(self, name: str, text: str, *, check: bool = True) -> str:
+        """Run a shell command in a node's container, as postgres."""
+        return self._run_program(name, "sh", "-c", text, check=check)
+
+    def sh_as_root(self, name: str, text: str) -> None:
+        run("docker", "exec", "-u", "root", f"{self.prefix}-{name}", "sh", "-c", text)
 
     def docker(self, verb: str, name: str, *words: str) -> None:
         """Run `docker kill`, `stop`, `start` or `rm` on a node's container."""
         run("docker", verb, *words, f"{self.prefix}-{name}")
+        self.end_runners(name)
 
     def shut_down(self) -> None:
         """Stop all three nodes cleanly and remove their containers, keeping their volumes."""
@@ -277,12 +304,14 @@ class Nodes:
         """Remove the containers and their volumes."""
         self._remove_containers()
         if self.place.exists():
-            place = f"{self.place}:/place"
-            clean = ("--entrypoint", "/bin/sh", IMAGE, "-c", "rm -rf /place/*")
-            run("docker", "run", "--rm", "-v", place, *clean, check=False)
+            shutil.rmtree(self.place)
 
     def _remove_containers(self) -> None:
-        run("docker", "rm", "-f", *(f"{self.prefix}-{name}" for name in ("a", "b", "w")))
+        names = [f"{self.prefix}-{name}" for name in ("a", "b", "w")]
+        run("docker", "rm", "-f", *names, *[self._client] * self._has_client)
+        self._has_client = False
+        for name in ("a", "b", "w"):
+            self.end_runners(name)
 
     def cluster(self) -> None:
         """Initialise and start the cluster.

@@ -9,9 +9,17 @@ import contextlib
 import subprocess
 from collections.abc import Iterator
 
+import pytest
+
 from pgha.commands.lsn import format_lsn
+from pgha.node.postgres.transfer.fetch import PART_SEGMENTS
+from tests.extent import in_soak
 from tests.integration.containers import Nodes, eventually
-from tests.integration.verbs.verb_nodes import disconnect, position, reconnect
+from tests.integration.verbs.verb_nodes import (
+    disconnect,
+    position,
+    reconnect,
+)
 
 # A hot standby's snapshot cannot hold more than 64 subtransactions of one session.
 MANY_SUBTRANSACTIONS = """BEGIN;
@@ -47,36 +55,20 @@ def accepts_connections(nodes: Nodes, name: str) -> bool:
     return bool(nodes.verb(name, "probe").report["postgres"]["accepting"])
 
 
-def start(nodes: Nodes, *names: str) -> None:
-    for name in names:
-        nodes.docker("start", name)
-    for name in names:
-        _start_processes(nodes, name)
-
-
-def _start_processes(nodes: Nodes, name: str) -> None:
-    eventually(lambda: nodes.verb(name, "probe").report["main_running"])
-    nodes.done(name, "tend")
-
-
 def elect_b(nodes: Nodes, term: int) -> int:
     """Elect `b` with `w`'s vote as its agent would, and return the end of the longer WAL."""
     for voter in ("b", "w"):
         assert nodes.vote(voter, "b", term).exit == 0
-    end = max(position_at_vote(nodes, "b"), position_at_vote(nodes, "w"))
+    end = max(position(nodes, "b"), position(nodes, "w"))
     if nodes.verb("b", "probe").report["postgres"]["running"] is False:
         nodes.done("b", "stand_by")
-    if position_at_vote(nodes, "w") > position_at_vote(nodes, "b"):
+    if position(nodes, "w") > position(nodes, "b"):
         nodes.done("b", "fetch", source="w")
-    promoted = nodes.done("b", "promote", term=term, lsn=format_lsn(end))
+    promoted = nodes.done("b", "promote", term=term, lsn=format_lsn(end), report=8)
     assert promoted.report["postgres"]["timeline"] == term
     nodes.done("w", "follow", upstream="b", term=term)
     nodes.done("b", "confirm", term=term, wait_s=30)
     return end
-
-
-def position_at_vote(nodes: Nodes, name: str) -> int:
-    return int(nodes.verb(name, "probe").report["assignment"]["position"])
 
 
 def test_standby_that_never_accepts_connections_can_be_promoted(cluster: Nodes) -> None:
@@ -90,7 +82,9 @@ def test_standby_that_never_accepts_connections_can_be_promoted(cluster: Nodes) 
         cluster.sql("a", "INSERT INTO t SELECT generate_series(1001, 2000);")
         for name in ("a", "b", "w"):
             cluster.docker("kill", name)
-    start(cluster, "b", "w")
+    for name in ("b", "w"):
+        cluster.start_again(name)
+        cluster.done(name, "tend")
     reconnect(cluster, "b")
     assert not accepts_connections(cluster, "b")
     elect_b(cluster, 2)
@@ -106,27 +100,21 @@ def test_standby_with_paused_replay_can_be_promoted(cluster: Nodes) -> None:
     assert cluster.sql("b", "SELECT count(*) FROM t;") == "1000"
 
 
-def test_standby_that_votes_with_paused_replay_stops_receiving_wal(cluster: Nodes) -> None:
-    cluster.sql("b", "SELECT pg_wal_replay_pause();")
-    cluster.sql("a", "INSERT INTO t SELECT generate_series(1, 1000);")
-    assert cluster.vote("b", "b", 2).exit == 0
-    end = position_at_vote(cluster, "b")
-    text = "SET synchronous_commit = local; INSERT INTO t SELECT generate_series(1001, 2000);"
-    cluster.sql("a", text)
-    cluster.docker("kill", "a")
-    assert cluster.sql("b", "SELECT count(*) FROM pg_stat_wal_receiver;") == "0"
-    eventually(lambda: position(cluster, "b") == end)
-    assert cluster.sql("b", "SELECT count(*) FROM t;") == "1000"
-
-
-def test_standby_more_than_a_gigabyte_behind_can_be_promoted(cluster: Nodes) -> None:
+@pytest.mark.parametrize(("segments", "per_part"), [(7, 2), *in_soak((100, PART_SEGMENTS))])
+def test_standby_that_fetches_its_wal_in_several_parts_can_be_promoted(
+    cluster: Nodes, segments: int, per_part: int
+) -> None:
     cluster.sh("w", "sed -i 's/1073741824/8589934592/g' /etc/pgpool2/pgha/node.json")
+    code = cluster.place / "code/pgha/node/postgres/transfer/fetch.py"
+    before, after = code.read_text().split(f"PART_SEGMENTS = {PART_SEGMENTS}\n")
+    code.write_text(f"{before}PART_SEGMENTS = {per_part}\n{after}")
+    cluster.end_runners("b")
     disconnect(cluster, "b")
-    for row in range(100):
+    for row in range(segments):
         cluster.sql("a", f"INSERT INTO t VALUES ({row}); SELECT pg_switch_wal();")
     cluster.docker("kill", "a")
     reconnect(cluster, "b")
     elect_b(cluster, 2)
-    assert cluster.sql("b", "SELECT count(*) FROM t;") == "100"
+    assert cluster.sql("b", "SELECT count(*) FROM t;") == str(segments)
     left = cluster.sh("b", "ls /var/lib/postgresql/archive/incoming", check=False)
     assert not left

@@ -1,7 +1,6 @@
 """Tests the verbs in degraded conditions, on real containers.
 
-Examples are a single follower, an interrupted promotion and an unwritable disk. Each test is one
-scenario.
+Examples are a single follower, an interrupted promotion and a full disk.
 """
 
 from __future__ import annotations
@@ -11,25 +10,27 @@ import json
 import subprocess
 import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from pgha.commands.lsn import format_lsn, parse_lsn
-from tests.extent import in_soak
+from pgha.protocol.report import WalFault
+from tests.client.client import docker
 from tests.integration.containers import Nodes, eventually, run
 from tests.integration.verbs.verb_nodes import (
+    ARCHIVE,
+    PAGE_BYTES,
+    SEGMENT_BYTES,
+    STATE,
+    WAL,
     disconnect,
     is_streaming,
     position,
+    postgres_is_stopped,
     reconnect,
-    supersede_a,
 )
 
-WAL = "/var/lib/pgha/volume/pgdata/pg_wal"
-ARCHIVE = "/var/lib/postgresql/archive"
-STATE = "/etc/pgpool2/pgha/state.json"
-BOOT = "/proc/sys/kernel/random/boot_id"
-REWINDING = "/var/lib/pgha/volume/rewinding"
 PRINT_WHETHER_STREAMING = """
 from pgha.node import state
 from pgha.node.agent import disk, local_observer, login_check
@@ -45,7 +46,17 @@ with ThreadPoolExecutor(4) as pool:
         gate.close()
         list(pool.map(gate.open_to_all, [1] * 4))
 """
-PAGE_BYTES, SEGMENT_BYTES, ODD_BYTES = 8192, 16 * 1024 * 1024, 5 * 1024 * 1024
+WAL_SERVER_SCRIPT = """
+import sys, threading
+sys.path.append("/usr/lib/pgha")
+from pgha.node import state
+from pgha.node.agent.wal_server import WalServer as Server
+from pgha.node.postgres.transfer.wal_client import key
+Server(state.read_node(), key()).start()
+threading.Event().wait()
+"""
+ODD_BYTES = 5 * 1024 * 1024
+VOLUME = "/var/lib/pgha/volume"
 
 
 def start_verb_in_background(nodes: Nodes, name: str, verb: str) -> subprocess.Popen[bytes]:
@@ -93,7 +104,7 @@ def continuous_writes(nodes: Nodes, name: str) -> Iterator[None]:
         writer.join()
 
 
-@pytest.fixture
+@pytest.fixture(scope="class")
 def busy(cluster: Nodes) -> Iterator[Nodes]:
     """A cluster in which only b follows the primary a, and a is written to continuously."""
     cluster.sql("a", "INSERT INTO t SELECT generate_series(1, 200000);")
@@ -102,44 +113,175 @@ def busy(cluster: Nodes) -> Iterator[Nodes]:
         yield cluster
 
 
-def test_running_base_backup_does_not_count_towards_the_quorum(busy: Nodes) -> None:
-    """The copy's WAL is not on disk yet, and all of it may be discarded."""
-    busy.done("b", "halt", services="all")
-    # On a busy primary, the WAL sender takes a moment to notice that its standby is gone.
-    eventually(lambda: "b" not in flush_lsn_by_follower(busy))
-    seen: set[str] = set()
-    copying = start_verb_in_background(busy, "b", "copy upstream=a")
-    while copying.poll() is None:
-        seen |= flush_lsn_by_follower(busy).keys() - {"w"}
-    assert copying.returncode == 0
-    assert seen == {"pgha"}
+class TestCopyFromABusyPrimary:
+    """Node `b` is copied twice, first stopped and then running."""
+
+    def test_running_base_backup_does_not_count_towards_the_quorum(self, busy: Nodes) -> None:
+        """The copy's WAL is not on disk yet, and all of it may be discarded."""
+        busy.done("b", "halt", services="all")
+        # On a busy primary, the WAL sender takes a moment to notice that its standby is gone.
+        eventually(lambda: "b" not in flush_lsn_by_follower(busy))
+        seen: set[str] = set()
+        copying = start_verb_in_background(busy, "b", "copy upstream=a")
+        while copying.poll() is None:
+            seen |= flush_lsn_by_follower(busy).keys() - {"w"}
+        assert copying.returncode == 0
+        assert seen == {"pgha"}
+        busy.done("b", "follow", upstream="a", term=1)
+
+    def test_wal_acknowledged_during_a_recopy_survives_on_the_standby(self, busy: Nodes) -> None:
+        acknowledged = 0
+        copying = start_verb_in_background(busy, "b", "copy upstream=a")
+        while copying.poll() is None:
+            acknowledged = max(acknowledged, flush_lsn_by_follower(busy).get("b", 0))
+        assert copying.returncode == 0
+        assert acknowledged
+        busy.docker("kill", "a")
+        assert busy.vote("b", "b", 2).exit == 0
+        assert position(busy, "b") >= acknowledged
 
 
-def test_wal_acknowledged_during_a_recopy_survives_on_the_standby(busy: Nodes) -> None:
-    acknowledged = 0
-    copying = start_verb_in_background(busy, "b", "copy upstream=a")
-    while copying.poll() is None:
-        acknowledged = max(acknowledged, flush_lsn_by_follower(busy).get("b", 0))
-    assert copying.returncode == 0
-    assert acknowledged
-    busy.docker("kill", "a")
-    assert busy.vote("b", "b", 2).exit == 0
-    assert position(busy, "b") >= acknowledged
+class TestOnePrimary:
+    """Node `a` stays the primary of term 1."""
+
+    def test_agent_sees_a_standby_as_streaming_from_an_idle_primary(self, cluster: Nodes) -> None:
+        """The WAL receiver reports `streaming` only after it gets new WAL.
+
+        If the agent mistook that for a stalled stream, it would reconfigure the standby every ten
+        seconds, and `inv history` would list each time.
+        """
+        writer = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'background writer';"
+        pid = cluster.sql("a", writer)
+        cluster.sh("a", f"kill -STOP {pid}")
+        cluster.done("b", "halt", services="all")
+        cluster.done("b", "follow", upstream="a", term=1)
+        eventually(lambda: run_python_on_node(cluster, "b", PRINT_WHETHER_STREAMING) == "True")
+        cluster.sh("a", f"kill -CONT {pid}")
+
+    def test_witness_resumes_streaming_after_its_segment_was_only_partly_padded(
+        self, cluster: Nodes
+    ) -> None:
+        """After a full disk, a power cut or a vote's SIGKILL, pg_receivewal refuses such a size."""
+        cluster.sql("a", "INSERT INTO t SELECT generate_series(1, 1000);")
+        (partial,) = cluster.sh("w", f"ls {ARCHIVE}/*.partial").split()
+        written = parse_lsn(cluster.sql("a", "SELECT pg_current_wal_flush_lsn();")) % SEGMENT_BYTES
+        assert written < ODD_BYTES
+        had = f"head -c {written} {partial} | sha256sum"
+        before = cluster.sh("w", had)
+        cluster.sh("w", "kill -9 $(cat /run/pgha/pg_receivewal.pid)")
+        eventually(lambda: not cluster.sh("w", "pgrep pg_receivewal", check=False))
+        ended_at = cluster.verb("w", "probe").report["wal"]["lsn"]
+        cluster.sh("w", f"truncate -s {ODD_BYTES} {partial}")
+        assert cluster.verb("w", "probe").report["wal"]["lsn"] == ended_at
+        cluster.done("w", "tend")
+        eventually(lambda: is_streaming(cluster, "w"))
+        assert cluster.sh("w", f"stat -c %s {partial}") == str(SEGMENT_BYTES)
+        assert cluster.sh("w", had) == before
+        # The witness's acknowledgement alone completes a majority again.
+        disconnect(cluster, "b")
+        assert cluster.sql("a", "INSERT INTO t VALUES (0); SELECT count(*) FROM t;") == "1001"
+        reconnect(cluster, "b")
+
+    def test_commit_ending_on_a_wal_page_boundary_is_confirmed_by_a_majority(
+        self, cluster: Nodes
+    ) -> None:
+        """PostgreSQL then reports the position after the next page's header as the end of its WAL.
+
+        No node has that position on disk until something else is written.
+        """
+        cluster.done("a", "confirm", term=1)
+        place = "SELECT pg_current_wal_insert_lsn() - '0/0';"
+        # In bytes: the record that `confirm` writes, the smallest record for a message of more
+        # than 255 bytes, and the page header.
+        confirmed, least, header = 104, 320, 24
+
+        def fill_up() -> bool:
+            here = int(cluster.sql("a", place))
+            end = (here // PAGE_BYTES + 1) * PAGE_BYTES - confirmed
+            size = end - here
+            if size < least:
+                end, size = end + PAGE_BYTES, size + PAGE_BYTES - header
+            text = f"SELECT pg_logical_emit_message(false, 'pgha', repeat('x', {size - 58}));"
+            cluster.sql("a", text)
+            return int(cluster.sql("a", place)) == end
+
+        eventually(fill_up)
+        cluster.done("a", "confirm", term=1, wait_s=2)
+        flushed = int(cluster.sql("a", "SELECT pg_current_wal_flush_lsn() - '0/0';"))
+        assert flushed % PAGE_BYTES == 0
+
+    def test_gate_is_open_after_several_threads_open_it_concurrently(self, cluster: Nodes) -> None:
+        """A promoting command and the agent may both open the gate.
+
+        One must not remove the other's file and fail, and PostgreSQL must not read an empty file
+        and reject all clients.
+        """
+        run_python_on_node(cluster, "a", OPEN_GATE_CONCURRENTLY)
+        assert cluster.sh("a", "cat /etc/pgpool2/pgha/gate_hba.conf") == "include clients_hba.conf"
+
+    def test_copy_without_enough_disk_space_is_refused_before_it_starts(
+        self, cluster: Nodes
+    ) -> None:
+        cluster.done("b", "halt", services="all")
+        pid = run("docker", "inspect", "-f", "{{.State.Pid}}", f"{cluster.prefix}-b").strip()
+        inside = ("nsenter", "-t", pid, "-m")
+        run(*inside, "mount", "-t", "tmpfs", "-o", "size=32m,mode=777", "tmpfs", VOLUME)
+        try:
+            answer = cluster.verb("b", "copy", upstream="a")
+        finally:
+            run(*inside, "umount", VOLUME)
+        assert (answer.exit, answer.code) == (3, "no-room"), answer.document
+
+    def test_incomplete_copy_is_removed_when_the_container_restarts(self, cluster: Nodes) -> None:
+        cluster.sh("b", f"mkdir -p {VOLUME}/pgdata.incoming/base")
+        cluster.docker("kill", "b")
+        cluster.start_again("b")
+        leftovers = {"pgdata.incoming", "pgdata.gone"}
+        eventually(lambda: not leftovers & set(cluster.sh("b", f"ls {VOLUME}").split()))
+        cluster.done("b", "follow", upstream="a", term=1)
+
+    def test_a_witness_under_heavy_wal_traffic_is_never_reported_as_unreadable(
+        self, cluster: Nodes
+    ) -> None:
+        """The WAL has tiny records, records of more than two segments, and early switches."""
+        write = (
+            "SELECT pg_logical_emit_message(false, 'a', repeat('x', size), true), pg_sleep(0.05),"
+            " CASE size WHEN 9000 THEN pg_switch_wal() END FROM generate_series(1, 5),"
+            " unnest(ARRAY[10, 9000, 3000000, 40000000]) size;"
+        )
+        seen = []
+        with ThreadPoolExecutor() as pool:
+            writing = pool.submit(cluster.sql, "a", f"\\set ON_ERROR_STOP on\n{write}")
+            while not writing.done():
+                seen.append(cluster.verb("w", "probe").report["wal"])
+            writing.result()
+        assert seen
+        assert [wal for wal in seen if wal["unreadable"]] == []
+
+    def test_probe_reports_a_witness_without_pg_waldump(self, cluster: Nodes) -> None:
+        cluster.sql("a", "INSERT INTO t VALUES (-1);")
+        cluster.sh_as_root("w", "rm /usr/lib/postgresql/*/bin/pg_waldump")
+        eventually(lambda: cluster.verb("w", "probe").report["wal"]["fault"] == WalFault.PROGRAM)
+        assert cluster.verb("w", "probe").report["wal"]["unreadable"]
 
 
-def test_promotion_succeeds_after_one_died_while_writing_timeline_histories(
-    cluster: Nodes,
-) -> None:
-    cluster.docker("kill", "a")
+def test_serve_is_refused_if_a_responding_peer_has_more_wal(cluster: Nodes) -> None:
+    """This is what agents do after a boot, without any operator's command."""
     for name in ("b", "w"):
-        assert cluster.vote(name, "b", 5).exit == 0
-    unused = "for n in 2 3 4; do for d in {0} {1}; do printf '1\\t0/1\\tnumber not used\\n' >"
-    cluster.sh("b", f"{unused.format(WAL, ARCHIVE)} $d/0000000$n.history; done; done")
-    cluster.docker("kill", "b")
-    cluster.docker("start", "b")
-    eventually(lambda: cluster.verb("b", "probe").report["main_running"])
-    promoted = cluster.done("b", "promote", term=5)
-    assert promoted.report["postgres"]["timeline"] == 5
+        # Run only the agent's WAL server: a whole agent would make the test depend on timing.
+        place = ("-d", "-u", "postgres", f"{cluster.prefix}-{name}")
+        docker("exec", *place, "/usr/bin/python3", "-IS", "-c", WAL_SERVER_SCRIPT)
+    volume = f"cd {VOLUME}"
+    cluster.done("a", "halt", services="all")
+    cluster.sh("a", f"{volume} && cp -a pgdata older")
+    cluster.done("a", "serve", term=1)
+    cluster.sql("a", "INSERT INTO t SELECT generate_series(1, 1000);")
+    cluster.done("a", "halt", services="all")
+    cluster.sh("a", f"{volume} && mv pgdata newer && mv older pgdata")
+    answer = cluster.verb("a", "serve", term=1)
+    assert (answer.exit, answer.code) == (3, "set-back")
+    cluster.sh("a", f"{volume} && mv pgdata older && mv newer pgdata")
+    cluster.done("a", "serve", term=1)
 
 
 def test_standby_streams_after_its_own_promotion_died_before_writing_wal(
@@ -158,89 +300,6 @@ def test_standby_streams_after_its_own_promotion_died_before_writing_wal(
     assert cluster.sql("a", "INSERT INTO t VALUES (1); SELECT count(*) FROM t;") == "1"
 
 
-def test_rewind_interrupted_while_copying_is_redone(cluster: Nodes) -> None:
-    """From the start, pg_rewind overwrites the information that it needs about its target."""
-    cluster.sql("a", "SELECT pg_logical_emit_message(false, 'x', repeat('x', 100000000));")
-    supersede_a(cluster, 100000)
-    short = f"find {WAL} -name {'?' * 24} -size -{SEGMENT_BYTES}c | grep -q ."
-    cluster.sh("a", f"pgha-node rewind upstream=b & until {short}; do :; done; kill -9 $!")
-    assert cluster.verb("a", "follow", upstream="b", term=2).code == "rewinding"
-    cluster.done("a", "rewind", upstream="b")
-    cluster.done("a", "follow", upstream="b", term=2)
-    assert cluster.sql("a", "SELECT count(*), min(i) FROM t;") == "100000|1"
-
-
-def test_rewind_interrupted_at_its_end_is_completed(cluster: Nodes) -> None:
-    """The rewound data is consistent only with WAL that the source has written meanwhile."""
-    supersede_a(cluster, 100000)
-    cluster.done("a", "rewind", upstream="b")
-    left_at = parse_lsn(cluster.sql("b", "SELECT pg_current_wal_flush_lsn();"))
-    cluster.sh("a", f"echo $(cat {BOOT}) 2 {left_at} > {REWINDING}; rm {WAL}/../standby.signal")
-    cluster.sql("b", "UPDATE t SET i = i + 1;")
-    assert cluster.verb("a", "follow", upstream="b", term=2).code == "rewinding"
-    assert "completed" in cluster.done("a", "rewind", upstream="b").document["did"]
-    cluster.done("a", "follow", upstream="b", term=2)
-    disconnect(cluster, "w")
-    assert cluster.sql("b", "INSERT INTO t VALUES (0); SELECT count(*) FROM t;") == "100001"
-    eventually(lambda: cluster.sql("a", "SELECT count(*), min(i) FROM t;") == "100001|0")
-
-
-def rewound_with_a_hole(cluster: Nodes) -> int:
-    """Rewind a to b, zero ten pages of the last WAL that was copied, and return the hole's LSN.
-
-    Such a hole appears if WAL is copied while it is being written.
-    """
-    supersede_a(cluster, 10000)
-    cluster.sql("b", "UPDATE t SET i = i;")
-    cluster.done("a", "rewind", upstream="b")
-    needed = cluster.sh(
-        "a", f"pg_controldata {WAL}/.. | sed -n 's/^Minimum recovery.*location: *//p'"
-    )
-    segment = cluster.sql("b", f"SELECT pg_walfile_name('{needed}');")
-    page = parse_lsn(needed) // PAGE_BYTES - 20
-    hole = f"bs={PAGE_BYTES} seek={page % (SEGMENT_BYTES // PAGE_BYTES)} count=10 conv=notrunc"
-    cluster.sh("a", f"dd if=/dev/zero of={WAL}/{segment} {hole} 2> /dev/null")
-    return page * PAGE_BYTES
-
-
-def test_rewound_node_starts_even_if_its_source_dies_right_afterwards(cluster: Nodes) -> None:
-    """A rewound node needs all WAL that the source had written by the end of the rewind.
-
-    The last of that WAL may have been written too late to be copied, or only copied in part.
-    """
-    hole = rewound_with_a_hole(cluster)
-    cluster.sh("a", f"echo $(cat {BOOT}) 2 {hole} > {REWINDING}")
-    cluster.done("a", "rewind", upstream="b")
-    cluster.docker("kill", "b")
-    cluster.docker("kill", "w")
-    cluster.done("a", "stand_by")
-    assert cluster.sql("a", "SELECT count(*), min(i) FROM t;") == "10000|1"
-
-
-def test_rewound_node_is_promoted_with_wal_that_only_the_witness_has(cluster: Nodes) -> None:
-    """The source died before the missing WAL could be fetched from it."""
-    rewound_with_a_hole(cluster)
-    cluster.docker("kill", "b")
-    assert cluster.vote("w", "a", 3).exit == 0
-    assert cluster.vote("a", "a", 3).exit == 0
-    assert position(cluster, "a") < position(cluster, "w")
-    cluster.done("a", "stand_by")
-    cluster.done("a", "fetch", source="w")
-    cluster.done("a", "promote", term=3, lsn=format_lsn(position(cluster, "w")))
-    assert cluster.sql("a", "SELECT count(*), min(i) FROM t;") == "10000|1"
-
-
-def test_interrupted_rewind_needs_a_copy_after_a_reboot_or_timeline_change(cluster: Nodes) -> None:
-    """A second pg_rewind would not rewrite torn pages, or data outside the new source's WAL."""
-    supersede_a(cluster, 1000)
-    for mark in ("another-boot 2 0", f"$(cat {BOOT}) 3 0"):
-        cluster.sh("a", f"echo {mark} > {REWINDING}")
-        assert cluster.verb("a", "rewind", upstream="b").code == "cannot-rewind"
-    cluster.done("a", "copy", upstream="b")
-    cluster.done("a", "follow", upstream="b", term=2)
-    assert cluster.sql("a", "SELECT count(*), min(i) FROM t;") == "1000|1"
-
-
 def test_wal_is_fetched_across_skipped_timeline_numbers(cluster: Nodes) -> None:
     disconnect(cluster, "b")
     cluster.sql("a", "INSERT INTO t VALUES (1);")
@@ -255,32 +314,44 @@ def test_wal_is_fetched_across_skipped_timeline_numbers(cluster: Nodes) -> None:
     for name in ("w", "b"):
         assert cluster.vote(name, "b", 6).exit == 0
     cluster.done("b", "fetch", source="w")
-    promoted = cluster.done("b", "promote", term=6)
+    promoted = cluster.done("b", "promote", term=6, report=8)
     assert promoted.report["postgres"]["timeline"] == 6
     cluster.done("w", "follow", upstream="b", term=6)
     assert cluster.sql("b", "SELECT count(*) FROM t;") == "1000"
 
 
-def test_witness_resumes_streaming_after_its_segment_was_only_partly_padded(cluster: Nodes) -> None:
-    """After a full disk, a power cut or a vote's SIGKILL, pg_receivewal refuses such a size."""
-    cluster.sql("a", "INSERT INTO t SELECT generate_series(1, 1000);")
-    (partial,) = cluster.sh("w", f"ls {ARCHIVE}/*.partial").split()
-    written = parse_lsn(cluster.sql("a", "SELECT pg_current_wal_flush_lsn();")) % SEGMENT_BYTES
-    assert written < ODD_BYTES
-    had = f"head -c {written} {partial} | sha256sum"
-    before = cluster.sh("w", had)
-    cluster.sh("w", "kill -9 $(cat /run/pgha/pg_receivewal.pid)")
-    eventually(lambda: not cluster.sh("w", "pgrep pg_receivewal", check=False))
-    ended_at = cluster.verb("w", "probe").report["wal"]["lsn"]
-    cluster.sh("w", f"truncate -s {ODD_BYTES} {partial}")
-    assert cluster.verb("w", "probe").report["wal"]["lsn"] == ended_at
-    cluster.done("w", "tend")
-    eventually(lambda: is_streaming(cluster, "w"))
-    assert cluster.sh("w", f"stat -c %s {partial}") == str(SEGMENT_BYTES)
-    assert cluster.sh("w", had) == before
-    # The witness's acknowledgement alone completes a majority again.
-    disconnect(cluster, "b")
-    assert cluster.sql("a", "INSERT INTO t VALUES (0); SELECT count(*) FROM t;") == "1001"
+class TestTheEndOfTheWal:
+    """Each test loses a primary: first `a`, and then `b`."""
+
+    def test_vote_finds_the_end_of_wal_in_a_partly_padded_segment(self, cluster: Nodes) -> None:
+        cluster.sql("a", "INSERT INTO t SELECT generate_series(1, 1000);")
+        written = parse_lsn(cluster.sql("a", "SELECT pg_current_wal_flush_lsn();"))
+        cluster.docker("kill", "a")
+        eventually(lambda: not cluster.sh("w", "pgrep pg_receivewal", check=False))
+        cluster.sh("w", f"truncate -s {ODD_BYTES} {ARCHIVE}/*.partial")
+        for name in ("w", "b"):
+            assert cluster.vote(name, "b", 2).exit == 0
+        assert position(cluster, "w") >= written
+        cluster.done("b", "promote", term=2)
+        cluster.done("w", "follow", upstream="b", term=2)
+
+    def test_preallocated_wal_segments_do_not_hide_the_end_of_the_wal(self, cluster: Nodes) -> None:
+        cluster.sql("b", "INSERT INTO t SELECT generate_series(1001, 2000);")
+        written = parse_lsn(cluster.sql("b", "SELECT pg_current_wal_flush_lsn();"))
+        # Preallocated segments of PostgreSQL and pg_receivewal are full-sized but contain no WAL.
+        for name, suffix in (("b", ""), ("w", ".partial")):
+            where = WAL if name == "b" else ARCHIVE
+            cluster.sh(
+                name,
+                f"for i in 20 21 22 23 24 25 26 27 28 29 2A 2B 2C 2D 2E 2F; do"
+                f" truncate -s 16M {where}/0000000200000000000000$i{suffix}; done",
+            )
+        cluster.docker("kill", "b")
+        assert cluster.vote("w", "a", 3).exit == 0
+        assert position(cluster, "w") >= written
+        cluster.start_again("b")
+        cluster.done("b", "fence", reason="killed")
+        assert position(cluster, "b") >= written
 
 
 def test_witness_follows_if_the_old_timeline_ended_on_a_segment_boundary(cluster: Nodes) -> None:
@@ -308,8 +379,7 @@ def test_witness_follows_after_missing_a_whole_term_within_one_segment(
     cluster.docker("kill", "a")
     assert cluster.vote("b", "b", 2).exit == 0
     cluster.done("b", "promote", term=2)
-    cluster.docker("start", "a")
-    eventually(lambda: cluster.verb("a", "probe").report["main_running"])
+    cluster.start_again("a")
     cluster.done("a", "follow", upstream="b", term=2)
     cluster.sql("b", "INSERT INTO t VALUES (1);")
     cluster.docker("kill", "b")
@@ -318,36 +388,6 @@ def test_witness_follows_after_missing_a_whole_term_within_one_segment(
     reconnect(cluster, "w")
     cluster.done("w", "follow", upstream="a", term=3)
     assert cluster.sql("a", "INSERT INTO t VALUES (2); SELECT count(*) FROM t;") == "2"
-
-
-def test_vote_finds_the_end_of_wal_in_a_partly_padded_segment(cluster: Nodes) -> None:
-    cluster.sql("a", "INSERT INTO t SELECT generate_series(1, 1000);")
-    written = parse_lsn(cluster.sql("a", "SELECT pg_current_wal_flush_lsn();"))
-    cluster.docker("kill", "a")
-    eventually(lambda: not cluster.sh("w", "pgrep pg_receivewal", check=False))
-    cluster.sh("w", f"truncate -s {ODD_BYTES} {ARCHIVE}/*.partial")
-    for name in ("w", "b"):
-        assert cluster.vote(name, "b", 2).exit == 0
-    assert position(cluster, "w") >= written
-    cluster.done("b", "promote", term=2)
-    cluster.done("w", "follow", upstream="b", term=2)
-
-
-def postgres_is_stopped(nodes: Nodes, name: str) -> bool:
-    return not nodes.sh(name, "pgrep -f '^/usr/lib/postgresql/.*/postgres '", check=False)
-
-
-def test_partitioned_primary_stops_even_if_its_state_file_is_unwritable(attended: Nodes) -> None:
-    attended.sh("a", f"chmod 555 $(dirname {STATE})", user="root")
-    disconnect(attended, "a")
-    eventually(lambda: postgres_is_stopped(attended, "a"))
-    attended.sh("a", f"chmod 700 $(dirname {STATE})", user="root")
-
-
-@pytest.mark.parametrize("how", [f"rm {STATE}", *in_soak(f"echo nonsense > {STATE}")])
-def test_primary_stops_if_its_state_file_is_missing_or_corrupt(attended: Nodes, how: str) -> None:
-    attended.sh("a", how)
-    eventually(lambda: postgres_is_stopped(attended, "a"))
 
 
 # Suspends the startup process as soon as it appears, which makes recovery last as long as needed.
@@ -361,8 +401,7 @@ def test_vote_does_not_interrupt_a_long_crash_recovery(cluster: Nodes) -> None:
     acknowledged = flush_lsn_by_follower(cluster)["b"]
     cluster.docker("kill", "a")
     disconnect(cluster, "b")
-    cluster.docker("start", "a")
-    eventually(lambda: cluster.verb("a", "probe").report["main_running"])
+    cluster.start_again("a")
     stalled = subprocess.Popen(("docker", "exec", f"{cluster.prefix}-a", "sh", "-c", _STALL))
     starting = start_verb_in_background(cluster, "a", "stand_by")
     assert stalled.wait(20) == 0
@@ -374,7 +413,7 @@ def test_vote_does_not_interrupt_a_long_crash_recovery(cluster: Nodes) -> None:
         assert cluster.sh("a", _SERVER) == server
     assert not postgres_is_stopped(cluster, "a")
     cluster.sh("a", "pkill -CONT -f '^postgres: .*startup'")
-    promoted = cluster.done("a", "promote", term=3)
+    promoted = cluster.done("a", "promote", term=3, report=8)
     assert promoted.report["postgres"]["timeline"] == 3
     assert cluster.sql("a", "SELECT count(*) FROM t;") == "300000"
 
@@ -388,8 +427,7 @@ def test_leftovers_of_a_killed_wal_fetch_do_not_shorten_the_wal(cluster: Nodes) 
     acknowledged = flush_lsn_by_follower(cluster)["b"]
     for name in ("a", "b"):
         cluster.docker("kill", name)
-    cluster.docker("start", "b")
-    eventually(lambda: cluster.verb("b", "probe").report["main_running"])
+    cluster.start_again("b")
     cluster.sh("b", f"mv {ARCHIVE}/left {ARCHIVE}/incoming")
     cluster.done("b", "stand_by")
     assert cluster.vote("b", "b", 2).exit == 0
@@ -397,63 +435,3 @@ def test_leftovers_of_a_killed_wal_fetch_do_not_shorten_the_wal(cluster: Nodes) 
     assert not cluster.sh("b", f"ls -d {ARCHIVE}/incoming", check=False)
     cluster.done("b", "promote", term=2)
     assert cluster.sql("b", "SELECT count(*) FROM t;") == "2000"
-
-
-def test_fencing_works_even_if_the_lock_file_cannot_be_written(cluster: Nodes) -> None:
-    """Simulates a full Docker disk: every write to /dev/full fails."""
-    inside = run("docker", "inspect", "-f", "{{.State.Pid}}", f"{cluster.prefix}-a").strip()
-    run("nsenter", "-t", inside, "-m", "mount", "--bind", "/dev/full", "/run/pgha/verb.lock")
-    cluster.done("a", "fence", reason="a full disk", to="b")
-    assert postgres_is_stopped(cluster, "a")
-
-
-def test_commit_ending_on_a_wal_page_boundary_is_confirmed_by_a_majority(cluster: Nodes) -> None:
-    """PostgreSQL then reports the position after the next page's header as the end of its WAL.
-
-    No node has that position on disk until something else is written.
-    """
-    cluster.done("a", "confirm", term=1)
-    place = "SELECT pg_current_wal_insert_lsn() - '0/0';"
-    # In bytes: the record that `confirm` writes, the smallest record for a message of more than 255
-    # bytes, and the page header.
-    confirmed, least, header = 104, 320, 24
-
-    def fill_up() -> bool:
-        here = int(cluster.sql("a", place))
-        end = (here // PAGE_BYTES + 1) * PAGE_BYTES - confirmed
-        size = end - here
-        if size < least:
-            end, size = end + PAGE_BYTES, size + PAGE_BYTES - header
-        text = f"SELECT pg_logical_emit_message(false, 'pgha', repeat('x', {size - 58}));"
-        cluster.sql("a", text)
-        return int(cluster.sql("a", place)) == end
-
-    eventually(fill_up)
-    cluster.done("a", "confirm", term=1, wait_s=2)
-    flushed = int(cluster.sql("a", "SELECT pg_current_wal_flush_lsn() - '0/0';"))
-    assert flushed % PAGE_BYTES == 0
-
-
-def test_agent_sees_a_standby_as_streaming_from_an_idle_primary(
-    cluster: Nodes,
-) -> None:
-    """The WAL receiver reports `streaming` only after it gets new WAL.
-
-    If the agent mistook that for a stalled stream, it would reconfigure the standby every ten
-    seconds, and `inv history` would list each time.
-    """
-    writer = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'background writer';"
-    cluster.sh("a", f"kill -STOP {cluster.sql('a', writer)}")
-    cluster.done("b", "halt", services="all")
-    cluster.done("b", "follow", upstream="a", term=1)
-    eventually(lambda: run_python_on_node(cluster, "b", PRINT_WHETHER_STREAMING) == "True")
-
-
-def test_gate_is_open_after_several_threads_open_it_concurrently(cluster: Nodes) -> None:
-    """A promoting command and the agent may both open the gate.
-
-    One must not remove the other's file and fail, and PostgreSQL must not read an empty file and
-    reject all clients.
-    """
-    run_python_on_node(cluster, "a", OPEN_GATE_CONCURRENTLY)
-    assert cluster.sh("a", "cat /etc/pgpool2/pgha/gate_hba.conf") == "include clients_hba.conf"

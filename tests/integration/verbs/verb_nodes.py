@@ -1,4 +1,7 @@
-"""Two data nodes and a witness for the tests of verbs, and faults between them."""
+"""Two data nodes and a witness for the tests of verbs, and faults between them.
+
+The tests of a class share their nodes, and run in order. Any other test gets nodes of its own.
+"""
 
 from __future__ import annotations
 
@@ -8,9 +11,16 @@ from pathlib import Path
 
 import pytest
 
+from pgha.commands.lsn import format_lsn
 from tests.integration import networks
 from tests.integration.containers import Nodes, eventually, run
 from tests.integration.image import PREFIX
+
+WAL = "/var/lib/pgha/volume/pgdata/pg_wal"
+ARCHIVE = "/var/lib/postgresql/archive"
+STATE = "/etc/pgpool2/pgha/state.json"
+KILL_POSTGRES = "kill -9 $(head -1 /var/lib/pgha/volume/pgdata/postmaster.pid)"
+PAGE_BYTES, SEGMENT_BYTES = 8192, 16 * 1024 * 1024
 
 
 @contextlib.contextmanager
@@ -39,7 +49,7 @@ def nodes(tmp_path: Path) -> Iterator[Nodes]:
         yield made
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture(scope="session")
 def at_rest(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Nodes]:
     """The template nodes that `cluster` copies, created once and then stopped."""
     with three_nodes(tmp_path_factory.mktemp("verbs")) as made:
@@ -47,20 +57,20 @@ def at_rest(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Nodes]:
         yield made
 
 
-@pytest.fixture
-def cluster(at_rest: Nodes, tmp_path: Path) -> Iterator[Nodes]:
+@pytest.fixture(scope="class")
+def cluster(at_rest: Nodes, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Nodes]:
     """Nodes without agents: primary `a` (term 1, table `t`), standby `b` and witness `w`."""
-    made = at_rest.start_copy(tmp_path / "n")
+    made = at_rest.start_copy(tmp_path_factory.mktemp("verbs") / "n")
     try:
         yield made
     finally:
         made.clear()
 
 
-@pytest.fixture
-def attended(tmp_path: Path) -> Iterator[Nodes]:
+@pytest.fixture(scope="class")
+def attended(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Nodes]:
     """The same nodes as `cluster`, but with agents and without automatic failover."""
-    with three_nodes(tmp_path, agents=True) as made:
+    with three_nodes(tmp_path_factory.mktemp("verbs"), agents=True) as made:
         yield with_a_table(made)
 
 
@@ -96,10 +106,27 @@ def supersede_a(cluster: Nodes, rows: int) -> None:
     cluster.done("b", "fetch", source="w")
     cluster.done("b", "promote", term=2)
     cluster.done("w", "follow", upstream="b", term=2)
-    cluster.docker("start", "a")
-    eventually(lambda: cluster.verb("a", "probe").report["main_running"])
+    cluster.start_again("a")
 
 
 def is_streaming(nodes: Nodes, name: str, source: str = "a") -> bool:
     followers = nodes.verb(source, "probe").report["postgres"]["followers"]
     return any(f["name"] == name and f["state"] == "streaming" for f in followers)
+
+
+def wait_for_rows(nodes: Nodes, name: str, query: str, rows: str) -> None:
+    """Wait until a standby has replayed enough for the query to return these rows."""
+    eventually(lambda: nodes.sql(name, query) == rows)
+
+
+def switch_over(nodes: Nodes, old: str, new: str, term: int) -> None:
+    """Switch over from `old` to `new`, and make the other two nodes follow it."""
+    nodes.done(old, "fence", reason="hand-over", to=new)
+    nodes.done(new, "promote", term=term, lsn=format_lsn(position(nodes, old)))
+    for name in ("w", old):
+        nodes.done(name, "follow", upstream=new, term=term)
+    nodes.done(new, "confirm", term=term, wait_s=30)
+
+
+def postgres_is_stopped(nodes: Nodes, name: str) -> bool:
+    return not nodes.sh(name, "pgrep -f '^/usr/lib/postgresql/.*/postgres '", check=False)
