@@ -37,4 +37,4 @@ def wait_until_all_follow(cluster: RealCluster, primary: str, *, but: str = "") 
             raise Unreachable(f"{roles}, and {streaming} stream")
         return bool(but) or status["verdict"] == "healthy"
 
-    wait_until(all_there, timeout_s=VERDICT_WAIT_S, what=f"all nodes follow {primary}")
+    wait_until(all_there, timeout_s=VERDICT_WAIT_S, what=f"all nodes follow {primary}", pause_s=0.5)

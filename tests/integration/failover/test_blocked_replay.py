@@ -1,9 +1,13 @@
-"""Tests failovers while a query on a standby blocks WAL replay, as long delay settings allow."""
+"""Tests failovers while a query on a standby blocks WAL replay, as long delay settings allow.
+
+Each kind of conflict meets one kind of failover; the soak adds the other combinations.
+"""
 
 import pytest
 
 from pgha.waiting import wait_until
 from tests.client.engine import docker
+from tests.extent import in_soak
 from tests.integration.queries import psql
 from tests.integration.real_cluster import RealCluster
 
@@ -69,12 +73,12 @@ def new_primary_accepts_a_write(cluster, old):
     def new_primary():
         return (name := cluster.look()["primary"]) != old and name
 
-    name = wait_until(new_primary, timeout_s=WAITS_S, what="a standby is promoted")
+    name = wait_until(new_primary, timeout_s=WAITS_S, what="a standby is promoted", pause_s=0.5)
     write = "SET statement_timeout = '40s'; CREATE TEMP TABLE t (); DROP TABLE report; SELECT 1"
     return psql(cluster.container(name), write, "postgres") == "1"
 
 
-@pytest.mark.parametrize("event", CONFLICTS)
+@pytest.mark.parametrize("event", ["relation", "BufferPin", *in_soak("RecoveryConflictSnapshot")])
 def test_switchover_terminates_the_blocking_query_before_stopping_the_primary(
     three_with_data, event
 ):
@@ -83,15 +87,6 @@ def test_switchover_terminates_the_blocking_query_before_stopping_the_primary(
     replay = next(title for title in titles if title.startswith("Replay pending WAL"))
     assert titles.index(replay) < titles.index(f"Stop and demote {old}")
     assert new_primary_accepts_a_write(three_with_data, old)
-
-
-@pytest.mark.parametrize("event", CONFLICTS)
-def test_automatic_failover_does_not_wait_for_a_query_that_blocks_replay(three_with_data, event):
-    old = block_standbys(three_with_data, event)
-    three_with_data.kill(old)
-    assert new_primary_accepts_a_write(three_with_data, old)
-    three_with_data.wait_for_verdict("degraded")
-    three_with_data.follow_advice()
 
 
 def test_primary_keeps_serving_if_the_blocking_query_cannot_be_terminated(three_with_data):
@@ -111,3 +106,15 @@ def test_primary_keeps_serving_if_the_blocking_query_cannot_be_terminated(three_
         assert psql(cluster.container(old), "CREATE TABLE still (); SELECT 1", "postgres") == "1"
     finally:
         docker("exec", cluster.container(heir), "touch", "/tmp/thaw")
+        for name in {"node-0", "node-1", "node-2"} - {old}:
+            end = sleeper.replace("pid", "pg_terminate_backend(pid)")
+            psql(cluster.container(name), end, "postgres")
+
+
+@pytest.mark.parametrize("event", ["RecoveryConflictSnapshot", *in_soak("relation", "BufferPin")])
+def test_automatic_failover_does_not_wait_for_a_query_that_blocks_replay(three_with_data, event):
+    three_with_data.follow_advice()
+    old = block_standbys(three_with_data, event)
+    three_with_data.kill(old)
+    assert new_primary_accepts_a_write(three_with_data, old)
+    three_with_data.wait_for_verdict("degraded")

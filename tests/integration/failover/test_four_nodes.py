@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import re
+import time
 from collections.abc import Iterator
 
 import pytest
 
 from pgha.waiting import wait_until
-from tests.extent import in_soak
+from tests.extent import in_soak, soak
 from tests.integration.failover.four_nodes import DATA, WITNESS, wait_until_all_follow
 from tests.integration.logins import client_endpoints, endpoints_admitting
 from tests.integration.real_cluster import VERDICT_WAIT_S, RealCluster
@@ -43,6 +44,25 @@ def test_a_commit_waits_for_two_of_the_three_followers(healthy: RealCluster) -> 
     assert names == list(DATA)
 
 
+@pytest.mark.parametrize(
+    "settings", [{"STANDBY_2_NODE": ""}, *in_soak({"STANDBY_3_NODE": "node-4"})], ids=" ".join
+)
+def test_commands_are_refused_if_the_env_file_lists_other_nodes_than_the_cluster(
+    healthy: RealCluster, settings: dict[str, str]
+) -> None:
+    """With three listed nodes, two would count as a majority; the cluster needs three of four."""
+    subnet = str(healthy.settings.postgres_backend_subnet)
+    environ = {"STANDBY_3_IP": subnet.replace(".0/24", ".15"), **settings}
+    before = healthy.fingerprint()
+    status = healthy.inv("status", "--json", check=4, environ=environ).json
+    assert status["problems"][0]["code"] == "other-nodes"
+    for words in (("failover", "--force", "--yes"), ("recovery",)):
+        refusal = healthy.inv(*words, check=3, environ=environ).stderr
+        assert "member list is node-0, node-1, node-3, node-2" in refusal
+    assert healthy.fingerprint() == before
+
+
+@soak
 def test_all_nodes_follow_each_new_primary_and_no_write_is_lost(healthy: RealCluster) -> None:
     with healthy.client.writing() as writing:
         healthy.inv("failover", "--to", "node-3")
@@ -66,33 +86,7 @@ def test_all_nodes_follow_each_new_primary_and_no_write_is_lost(healthy: RealClu
     assert healthy.client.lost(writing.written) == []
 
 
-def test_a_standby_rejoins_after_missing_two_failovers_within_one_wal_segment(
-    healthy: RealCluster,
-) -> None:
-    """No primary can stream the missing WAL: the intermediate term's segment was renamed.
-
-    That takes crashes, since a primary that shuts down cleanly completes its segment.
-    """
-    healthy.client.psql("CREATE TABLE IF NOT EXISTS missed (n int); SELECT pg_switch_wal()")
-    healthy.kill("node-3")
-    healthy.client.psql("INSERT INTO missed VALUES (1)")
-    for old, new in (("node-0", "node-1"), ("node-1", "node-0")):
-        kill = (
-            "exec",
-            "-u",
-            "postgres",
-            healthy.container(old),
-            "pkill",
-            "-KILL",
-            "-x",
-            "postgres",
-        )
-        healthy.engine(old)(*kill)
-        wait_until_all_follow(healthy, new, but="node-3")
-    healthy.inv("start")
-    wait_until_all_follow(healthy, "node-0")
-
-
+@soak
 def test_a_new_role_can_log_in_at_all_seven_endpoints_until_it_is_deleted(
     healthy: RealCluster,
 ) -> None:
@@ -103,6 +97,7 @@ def test_a_new_role_can_log_in_at_all_seven_endpoints_until_it_is_deleted(
     assert endpoints_admitting(healthy, "ann", "pw") == []
 
 
+@soak
 def test_a_stopped_cluster_restarts_with_all_followers_and_its_data(healthy: RealCluster) -> None:
     healthy.client.psql("CREATE TABLE IF NOT EXISTS kept (n int); INSERT INTO kept VALUES (1)")
     healthy.inv("stop")
@@ -111,6 +106,7 @@ def test_a_stopped_cluster_restarts_with_all_followers_and_its_data(healthy: Rea
     assert healthy.client.psql("SELECT DISTINCT n FROM kept") == "1"
 
 
+@soak
 def test_a_standby_follows_the_primary_after_a_forced_rebuild(healthy: RealCluster) -> None:
     healthy.inv("recovery", "--node", "node-3", "--force")
     wait_until_all_follow(healthy, "node-0")
@@ -118,35 +114,41 @@ def test_a_standby_follows_the_primary_after_a_forced_rebuild(healthy: RealClust
     assert any(f"{data}/aside/" in file for file in healthy.fingerprint())
 
 
-def test_failover_with_two_of_four_nodes_down_starts_one_of_them_to_get_its_vote(
+def test_a_standby_rejoins_and_leads_after_missing_two_failovers_within_one_wal_segment(
     healthy: RealCluster,
 ) -> None:
-    healthy.inv("failover", "--to", "node-3")
+    """No primary can stream the missing WAL: the intermediate term's segment was renamed.
+
+    That takes crashes, since a primary that shuts down cleanly completes its segment.
+    """
+    with healthy.client.writing() as writing:
+        healthy.client.psql("SELECT pg_switch_wal()")
+        healthy.kill("node-3")
+        for old, new in (("node-0", "node-1"), ("node-1", "node-0")):
+            writing.acknowledged_after(time.time(), timeout_s=VERDICT_WAIT_S)
+            inside = ("exec", "-u", "postgres", healthy.container(old))
+            healthy.engine(old)(*inside, "pkill", "-KILL", "-x", "postgres")
+            wait_until_all_follow(healthy, new, but="node-3")
+        healthy.inv("start")
+        wait_until_all_follow(healthy, "node-0")
+        healthy.inv("failover", "--to", "node-3")
+        wait_until_all_follow(healthy, "node-3")
+    assert len(writing.written.acknowledged) > 100
+    assert healthy.client.lost(writing.written) == []
+
+
+def test_failover_with_two_of_four_nodes_down_starts_one_of_them_to_get_its_vote(
+    cluster: RealCluster,
+) -> None:
+    if cluster.wait_for_verdict("healthy")["primary"] != "node-3":
+        cluster.inv("failover", "--to", "node-3")
     for name in (WITNESS, "node-3"):
-        healthy.kill(name)
-    status = healthy.status()
+        cluster.kill(name)
+    status = cluster.status()
     assert (status["verdict"], status["primary"]) == ("down", None)
-    done = healthy.inv("failover", "--to", "node-1", "--json").json
+    done = cluster.inv("failover", "--to", "node-1", "--json").json
     titles = [step["title"] for step in done["steps"]]
     assert titles[0] == f"Start {WITNESS}'s container"
     assert sum("vote to make node-1" in title for title in titles) == 3
-    healthy.inv("recovery")
-    wait_until_all_follow(healthy, "node-1")
-
-
-@pytest.mark.parametrize(
-    "settings", [{"STANDBY_2_NODE": ""}, *in_soak({"STANDBY_3_NODE": "node-4"})], ids=" ".join
-)
-def test_commands_are_refused_if_the_env_file_lists_other_nodes_than_the_cluster(
-    healthy: RealCluster, settings: dict[str, str]
-) -> None:
-    """With three listed nodes, two would count as a majority; the cluster needs three of four."""
-    subnet = str(healthy.settings.postgres_backend_subnet)
-    environ = {"STANDBY_3_IP": subnet.replace(".0/24", ".15"), **settings}
-    before = healthy.fingerprint()
-    status = healthy.inv("status", "--json", check=4, environ=environ).json
-    assert status["problems"][0]["code"] == "other-nodes"
-    for words in (("failover", "--force", "--yes"), ("recovery",)):
-        refusal = healthy.inv(*words, check=3, environ=environ).stderr
-        assert "member list is node-0, node-1, node-3, node-2" in refusal
-    assert healthy.fingerprint() == before
+    cluster.inv("recovery")
+    wait_until_all_follow(cluster, "node-1")

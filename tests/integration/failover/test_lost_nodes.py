@@ -1,6 +1,6 @@
-"""A node's directories are lost (a new disk, a new host), and `recovery --force` rebuilds it.
+"""A node's files are lost (a new disk, a new host) or damaged, and `recovery` rebuilds it.
 
-A client writes throughout, and every acknowledged write must be present at the end.
+The tests share a cluster, and run in order.
 """
 
 from __future__ import annotations
@@ -8,6 +8,7 @@ from __future__ import annotations
 import shutil
 import signal
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -15,21 +16,23 @@ from pgha.settings.topology import Node
 from pgha.waiting import wait_until
 from tests.client.client import docker
 from tests.extent import in_soak
+from tests.integration.queries import healthy_primary, sql
 from tests.integration.real_cluster import RealCluster
+from tests.integration.shapes import AUTOMATIC, Shapes
 
 USER, PASSWORD = "app", "its password"
+WITNESS = "node-2"
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealCluster]:
-    made = RealCluster("lost", tmp_path_factory.mktemp("lost"))
-    try:
-        made.inv("init")
+def cluster(shapes: Shapes) -> Iterator[RealCluster]:
+    with shapes.fresh(AUTOMATIC) as made:
         made.inv("user.create", USER, "--password-file", "-", stdin=PASSWORD)
-        made.client.start()
         yield made
-    finally:
-        made.tear_down()
+
+
+def standby_of(cluster: RealCluster) -> str:
+    return next(str(n["name"]) for n in cluster.status()["nodes"] if n["role"] == "standby")
 
 
 def lose_volumes(cluster: RealCluster, name: str, *, container: bool = True) -> None:
@@ -61,9 +64,15 @@ def assert_fully_restored(cluster: RealCluster, name: str) -> None:
     assert said.count("The configuration files match the env file.") == 3, said
 
 
-@pytest.mark.parametrize("role", ["primary", *in_soak("standby", "witness")])
-def test_node_with_lost_directories_is_reported_and_rebuilt(
-    cluster: RealCluster, role: str
+@pytest.mark.parametrize(
+    ("role", "step"),
+    [
+        *in_soak(("standby", "pgha-node prepare"), ("witness", "container start")),
+        ("primary", "pgha-node copy"),
+    ],
+)
+def test_node_with_lost_directories_is_reported_and_rebuilt_despite_an_interruption(
+    cluster: RealCluster, role: str, step: str
 ) -> None:
     roles = {node["role"]: node["name"] for node in cluster.status()["nodes"]}
     name = str(roles[role])
@@ -76,31 +85,32 @@ def test_node_with_lost_directories_is_reported_and_rebuilt(
                 lambda: cluster.status()["primary"] == successor,
                 timeout_s=60,
                 what=f"{successor} leads",
+                pause_s=0.5,
             )
         for words, code in ((("start",), 0), (("recovery", "--node", name), 3)):
             said = cluster.inv(*words, check=code)
             assert f"directories of {name} on localhost are missing" in said.stdout + said.stderr
             assert again in said.stdout + said.stderr
-        cluster.inv("recovery", "--node", name, "--force")
+        rebuild = ("recovery", "--node", name, "--force")
+        cluster.interrupt_with_signal(*rebuild, at=step, by=signal.SIGKILL)
+        assert cluster.status()["verdict"] == "degraded"
+        cluster.inv(*rebuild)
         assert_fully_restored(cluster, name)
     assert writing.written is not None
     assert cluster.client.lost(writing.written) == []
 
 
 def test_rebuilt_node_can_become_the_primary(cluster: RealCluster) -> None:
-    here = str(cluster.status()["primary"])
-    there = next(n.name for n in cluster.client.topology.data_nodes if n.name != here)
-    lose_volumes(cluster, there)
-    cluster.inv("recovery", "--node", there, "--force")
+    rebuilt = standby_of(cluster)
     with cluster.client.writing() as writing:
-        cluster.inv("failover", "--to", there)
-    cluster.wait_for_verdict("healthy")
+        cluster.inv("failover", "--to", rebuilt)
+    assert healthy_primary(cluster) == rebuilt
     assert writing.written is not None
     assert cluster.client.lost(writing.written) == []
 
 
 def test_node_that_lost_only_its_data_volume_is_rebuilt(cluster: RealCluster) -> None:
-    name = next(str(n["name"]) for n in cluster.status()["nodes"] if n["role"] == "standby")
+    name = standby_of(cluster)
     docker("kill", cluster.container(name))
     data = cluster.client.topology.node(name).volumes.postgres_data
     assert data is not None
@@ -111,25 +121,19 @@ def test_node_that_lost_only_its_data_volume_is_rebuilt(cluster: RealCluster) ->
     assert_fully_restored(cluster, name)
 
 
-@pytest.mark.parametrize(
-    "step", ["pgha-node copy", *in_soak("pgha-node prepare", "container start")]
-)
-def test_interrupted_rebuild_is_finished_by_the_same_command(
-    cluster: RealCluster, step: str
+def test_rebuild_of_empty_directories_is_reported_as_unfinished_until_recovery(
+    cluster: RealCluster,
 ) -> None:
-    name = next(str(n["name"]) for n in cluster.status()["nodes"] if n["role"] == "standby")
-    lose_volumes(cluster, name)
-    words = ("recovery", "--node", name, "--force")
-    cluster.interrupt_with_signal(*words, at=step, by=signal.SIGKILL)
-    assert cluster.status()["verdict"] == "degraded"
-    cluster.inv(*words)
-    assert_fully_restored(cluster, name)
+    """The directories may be a newly mounted disk, or left by an attempt that wrote nothing.
 
-
-def test_partly_rebuilt_node_is_reported_as_unfinished_until_recovery(cluster: RealCluster) -> None:
-    """Only the last steps are missing: the node follows the primary, but would not vote."""
-    name = next(str(n["name"]) for n in cluster.status()["nodes"] if n["role"] == "standby")
+    Only the rebuild's last steps are missing: the node follows the primary, but would not vote.
+    """
+    name = standby_of(cluster)
     lose_volumes(cluster, name)
+    for path in cluster.client.topology.node(name).volumes.all():
+        Path(path).mkdir()
+    said = cluster.inv("start")
+    assert f"inv recovery --node {name} --force" in said.stdout + said.stderr
     # Interrupt the second-to-last step, because the last one may or may not complete.
     cluster.interrupt_with_signal(
         "recovery", "--node", name, "--force", at="pgha-node steer", by=signal.SIGKILL
@@ -138,3 +142,39 @@ def test_partly_rebuilt_node_is_reported_as_unfinished_until_recovery(cluster: R
     assert problem["remedy"] == f"inv recovery --node {name}"
     cluster.inv("recovery", "--node", name)
     cluster.wait_for_verdict("healthy")
+
+
+def unreadable_wal_remedy(cluster):
+    def named():
+        return [p for p in cluster.status()["problems"] if p["code"] == "wal-unreadable"]
+
+    (found,) = wait_until(named, timeout_s=20, what="status names the witness", pause_s=0.5)
+    assert (found["node"], cluster.status()["verdict"]) == (WITNESS, "degraded")
+    return found["remedy"]
+
+
+@pytest.mark.parametrize("damaged", ["*.partial", *in_soak("*")])
+def test_status_reports_a_witness_with_damaged_wal_and_recovery_repairs_it(cluster, damaged):
+    """If only the newest segment is damaged, the WAL would seem to end in the previous one."""
+    primary = healthy_primary(cluster)
+    for _ in range(2):
+        sql(
+            cluster,
+            primary,
+            "SELECT pg_switch_wal(); SELECT pg_logical_emit_message(true, 'a', 'b')",
+        )
+    archive = Path(cluster.client.topology.node(WITNESS).volumes.postgres_archive)
+    # Commits wait for only one follower, and a segment that arrived later would be undamaged.
+    has_all = (
+        "SELECT 1 FROM pg_stat_replication"
+        f" WHERE application_name = '{WITNESS}' AND flush_lsn = pg_current_wal_flush_lsn()"
+    )
+    wait_until(lambda: sql(cluster, primary, has_all), timeout_s=60, what="the witness has all WAL")
+    for file in archive.glob(f"0000{damaged}"):
+        with file.open("r+b") as segment:
+            segment.write(b"\xff\xff")  # the magic number of its first page
+    before = set(archive.glob("aside/*/*.partial"))
+    assert unreadable_wal_remedy(cluster) == f"inv recovery --node {WITNESS}"
+    cluster.inv("recovery", "--node", WITNESS)
+    cluster.wait_for_verdict("healthy", within_s=20)
+    assert set(archive.glob("aside/*/*.partial")) > before

@@ -1,15 +1,22 @@
-"""Tests that WAL retention for an absent node is limited, and that the node can still rejoin."""
+"""Tests that WAL retention for an absent node is limited, and that the node can still rejoin.
+
+The tests share a cluster, and run in order: the last ones raise the limits.
+"""
 
 from __future__ import annotations
 
+import json
 import subprocess
-import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from pgha.protocol import paths
+from pgha.settings.recommended import RECOMMENDED
 from pgha.waiting import wait_until
 from tests.client.client import docker
+from tests.integration.queries import healthy_primary, sql
 from tests.integration.real_cluster import VERDICT_WAIT_S, RealCluster
 
 KEPT_MB = 32
@@ -21,6 +28,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealCluster]:
     limits = {"WAL_KEEP_MAX_MB": str(KEPT_MB), "ARCHIVE_MAX_MB": "64"}
     made = RealCluster("bounds", tmp_path_factory.mktemp("bounds"), **limits)
     try:
+        made.set_postgres_settings(wal_level="logical", **RECOMMENDED)
         made.inv("init")
         made.client.start()
         await_wal_limit(made)  # `init` copies the standby, which lifts the limit for a while.
@@ -59,6 +67,7 @@ def await_wal_limit(cluster: RealCluster) -> None:
         lambda: setting(cluster, "max_slot_wal_keep_size") == f"{KEPT_MB}MB",
         timeout_s=VERDICT_WAIT_S,
         what="WAL_KEEP_MAX_MB counts",
+        pause_s=0.5,
     )
 
 
@@ -70,7 +79,7 @@ def await_problem_remedy(cluster: RealCluster, code: str) -> str:
         found[:] = [p["remedy"] for p in cluster.status()["problems"] if p["code"] == code]
         return bool(found)
 
-    wait_until(there, timeout_s=VERDICT_WAIT_S, what=f"status tells of {code}")
+    wait_until(there, timeout_s=VERDICT_WAIT_S, what=f"status tells of {code}", pause_s=0.5)
     return found[0]
 
 
@@ -88,14 +97,47 @@ def test_status_advises_a_new_copy_for_a_standby_that_was_down_too_long(
         ),
         timeout_s=VERDICT_WAIT_S,
         what="status advises a new copy",
+        pause_s=0.5,
     )
     wait_until(
-        lambda: cluster.role("node-1") == "standby", timeout_s=VERDICT_WAIT_S, what="node-1 asks"
+        lambda: cluster.role("node-1") == "standby",
+        timeout_s=VERDICT_WAIT_S,
+        what="node-1 asks",
+        pause_s=0.5,
     )
+
+
+def test_the_advised_copy_is_reported_by_status_and_its_wal_is_retained(
+    cluster: RealCluster,
+) -> None:
+    """The copy is suspended midway while more WAL than WAL_KEEP_MAX_MB is written."""
+    # Add more data than the socket buffers hold, or the primary would finish sending before the
+    # copy is suspended.
+    cluster.client.psql(
+        "CREATE TABLE filler (t text STORAGE PLAIN);"
+        "INSERT INTO filler SELECT repeat('x', 7000) FROM generate_series(1, 15000)"
+    )
+    node = cluster.container("node-1")
+    begun = "test -e /var/lib/pgha/volume/pgdata.incoming/backup_label"
+    hold = f"until {begun} && pkill -STOP -x pg_basebackup; do sleep 0.01; done"
+    held = subprocess.Popen(("docker", "exec", node, "sh", "-c", hold))
+    pool = ThreadPoolExecutor()
+    copying = pool.submit(cluster.inv, "recovery", "--node", "node-1", "--force", "--yes")
+    try:
+        assert held.wait(60) == 0
+        assert await_problem_remedy(cluster, "copying") == "inv status --watch"
+        wait_until(
+            lambda: setting(cluster, "max_slot_wal_keep_size") != f"{KEPT_MB}MB",
+            timeout_s=30.0,
+            what="the limit is lifted",
+        )
+        write_wal_segments(cluster, 3 * KEPT_MB // SEGMENT_MB)
+    finally:
+        docker("exec", node, "pkill", "-CONT", "-x", "pg_basebackup")
+        pool.shutdown()
     # The node must be stopped first, or it would keep requesting the lost WAL and move its new slot
     # back.
-    done = cluster.inv("recovery", "--node", "node-1", "--force", "--yes")
-    assert "✓ Stop and demote node-1" in done.stderr
+    assert "✓ Stop and demote node-1" in copying.result().stderr
     cluster.wait_for_verdict("healthy")
 
 
@@ -131,7 +173,7 @@ def test_unwritable_archive_does_not_fill_the_data_disk(
             # Allow WAL_KEEP_MAX_MB for the archive, and as much again for absent nodes.
             return kept_segments(cluster) <= 2 * KEPT_MB // SEGMENT_MB + 1
 
-        wait_until(bounded, timeout_s=60.0, what="pg_wal is bounded")
+        wait_until(bounded, timeout_s=60.0, what="pg_wal is bounded", pause_s=0.5)
         await_problem_remedy(cluster, "archive-stuck")
         await_problem_remedy(cluster, "archive-gap")
     finally:
@@ -151,7 +193,7 @@ def test_archives_on_the_primary_and_the_witness_stay_within_their_limit(
         kept = [megabytes(cluster, n, "/var/lib/postgresql/archive") for n in ("node-0", "node-2")]
         return max(kept) <= 64 + 2 * SEGMENT_MB
 
-    wait_until(bounded, timeout_s=60.0, what="what is kept is bounded")
+    wait_until(bounded, timeout_s=60.0, what="what is kept is bounded", pause_s=0.5)
 
 
 def test_new_wal_limits_apply_to_a_running_cluster_and_zero_fits_the_disk(
@@ -165,7 +207,8 @@ def test_new_wal_limits_apply_to_a_running_cluster_and_zero_fits_the_disk(
         timeout_s=30.0,
         what="PostgreSQL keeps 48 MB",
     )
-    cluster.inv("recovery", environ={"WAL_KEEP_MAX_MB": "0"})
+    cluster.change(WAL_KEEP_MAX_MB="0")
+    cluster.inv("recovery")
     sizes = "pg_size_bytes(current_setting('max_slot_wal_keep_size')) > 48 * 1024 * 1024"
     wait_until(
         lambda: cluster.client.psql(f"SELECT {sizes}").strip() == "t",
@@ -178,65 +221,40 @@ def test_new_wal_limits_apply_to_a_running_cluster_and_zero_fits_the_disk(
     cluster.wait_for_verdict("healthy")
 
 
-def test_running_copy_is_reported_by_status_and_its_wal_is_retained(cluster: RealCluster) -> None:
-    """The copy is suspended midway while more WAL than WAL_KEEP_MAX_MB is written."""
-    cluster.inv("recovery")
-    # Add more data than the socket buffers hold, or the primary would finish sending before the
-    # copy is suspended.
-    cluster.client.psql(
-        "CREATE TABLE filler (t text STORAGE PLAIN);"
-        "INSERT INTO filler SELECT repeat('x', 7000) FROM generate_series(1, 15000)"
+def stall_a_consumer(cluster: RealCluster, primary: str, slot: str, unread_mb: int) -> str:
+    """Stop a logical consumer by a signal, write past it, and return its walsender's PID."""
+    sql(cluster, primary, f"SELECT pg_create_logical_replication_slot('{slot}', 'test_decoding')")
+    # Disable the timeout, which would also end the walsender, only later.
+    place = (
+        f"host=/var/run/postgresql port={cluster.settings.pgport} dbname=postgres"
+        " options=-cwal_sender_timeout=0"
     )
-    node = cluster.container("node-1")
-    begun = "test -e /var/lib/pgha/volume/pgdata.incoming/backup_label"
-    hold = f"until {begun} && pkill -STOP -x pg_basebackup; do sleep 0.01; done"
-    held = subprocess.Popen(("docker", "exec", node, "sh", "-c", hold))
-    copying = threading.Thread(
-        target=lambda: cluster.inv("recovery", "--node", "node-1", "--force", "--yes")
+    inside = ("-u", "postgres", cluster.container(primary))
+    read = f"echo $$ > /tmp/{slot}; exec pg_recvlogical -d '{place}' -S {slot} --start -n -f -"
+    docker("exec", "-d", *inside, "sh", "-c", f"{read} > /dev/null")
+    streams = (
+        "SELECT pid FROM pg_stat_replication JOIN pg_replication_slots ON pid = active_pid"
+        f" WHERE slot_name = '{slot}' AND state = 'streaming'"
     )
-    copying.start()
-    try:
-        assert held.wait(60) == 0
-        assert await_problem_remedy(cluster, "copying") == "inv status --watch"
-        wait_until(
-            lambda: setting(cluster, "max_slot_wal_keep_size") != f"{KEPT_MB}MB",
-            timeout_s=30.0,
-            what="the limit is lifted",
-        )
-        write_wal_segments(cluster, 3 * KEPT_MB // SEGMENT_MB)
-    finally:
-        docker("exec", node, "pkill", "-CONT", "-x", "pg_basebackup")
-        copying.join()
-    cluster.wait_for_verdict("healthy")
+    sender = wait_until(lambda: sql(cluster, primary, streams), timeout_s=20, what="it reads")
+    docker("exec", *inside, "sh", "-c", f"kill -STOP $(cat /tmp/{slot})")
+    write = "SELECT count(pg_logical_emit_message(true, 'a', repeat('x', 1000000)))"
+    sql(cluster, primary, f"{write} FROM generate_series(0, {unread_mb})")
+    return sender
 
 
-def test_copy_without_enough_disk_space_is_refused_before_it_starts(cluster: RealCluster) -> None:
-    node, volume = cluster.container("node-1"), "/var/lib/pgha/volume"
-    docker("exec", "-u", "postgres", node, "pgha-node", "halt", "services=all")
-    pid = docker("inspect", "-f", "{{.State.Pid}}", node).strip()
-    inside = ("nsenter", "-t", pid, "-m")
-    small = ("mount", "-t", "tmpfs", "-o", "size=32m,mode=777", "tmpfs", volume)
-    subprocess.run((*inside, *small), check=True)
-    try:
-        words = ("exec", "-u", "postgres", node, "pgha-node", "copy", "upstream=node-0")
-        done = subprocess.run(("docker", *words), capture_output=True, text=True, check=False)
-    finally:
-        subprocess.run((*inside, "umount", volume), check=True)
-    assert done.returncode == 3, done.stdout
-    assert '"no-room"' in done.stdout
-    cluster.inv("recovery")
-    cluster.wait_for_verdict("healthy")
+def test_stalled_logical_consumers_do_not_prevent_a_clean_switchover(cluster: RealCluster) -> None:
+    """With 30 MB unread, the socket of the first one's walsender is full."""
+    old = healthy_primary(cluster)
+    senders = [stall_a_consumer(cluster, old, f"stuck_{mb}", mb) for mb in (30, 0)]
+    cluster.inv("failover", "--yes")
+    inside = ("exec", "-u", "postgres", cluster.container(old))
+    docker(*inside, "sh", "-c", "kill -KILL $(cat /tmp/stuck_*)")
 
-
-def test_incomplete_copy_is_removed_when_the_container_restarts(cluster: RealCluster) -> None:
-    node, half = cluster.container("node-1"), "/var/lib/pgha/volume/pgdata.incoming"
-    docker("exec", "-u", "postgres", node, "mkdir", "-p", f"{half}/base")
-    docker("restart", node)
-
-    def is_gone() -> bool:
-        there = docker("exec", node, "ls", "/var/lib/pgha/volume").split()
-        return not {"pgdata.incoming", "pgdata.gone"} & set(there)
-
-    # The cleanup waits while a verb is running, and the node's agent runs some at startup.
-    wait_until(is_gone, timeout_s=VERDICT_WAIT_S, what="it is gone")
-    cluster.wait_for_verdict("healthy")
+    journal = map(json.loads, docker(*inside, "cat", str(paths.JOURNAL)).splitlines())
+    fence = [line for line in journal if line.get("verb") == "fence"][-1]
+    assert fence["result"].startswith("fenced (fast)")
+    ended = [line for line in cluster.said().splitlines() if "due to administrator command" in line]
+    for sender in senders:
+        assert any(f"[{sender}]" in line for line in ended)
+    assert healthy_primary(cluster) != old
