@@ -69,7 +69,7 @@ class Machine(LocalHost):
                 raise Unreachable(f"systemd says {state!r}")
             return True
 
-        wait_until(asked, timeout_s=UP_S, what="The machine is up")
+        wait_until(asked, timeout_s=UP_S, what="The machine is up", pause_s=0.5)
 
     def remove(self) -> None:
         docker("rm", "-f", "-v", self.container, check=False)

@@ -14,16 +14,16 @@ import pytest
 from pgha.cluster.cluster import Cluster
 from tests.client.client import docker
 from tests.extent import completes, first_line
-from tests.integration.real_cluster import INVOKE, LIMIT_S, ROOT, RealCluster, environment
+from tests.integration.real_cluster import INVOKE, LIMIT_S, ONE_NODE, ROOT, RealCluster, environment
 
 
 @pytest.fixture
 def own(tmp_path: Path) -> Iterator[RealCluster]:
-    """A cluster that is not created yet, with its repository inside its VOLUME_ROOT."""
+    """One node that is not created yet, with its repository inside its VOLUME_ROOT."""
     root = tmp_path / "-a $b %s ä"
     settings = {"VOLUME_ROOT": str(root), "POOLER_PORT": "6432", "TLS": "on"}
     backups = {"BACKUP_REPO": str(root / "backups"), "BACKUP_KEY": "key-of-a-test-" * 3}
-    made = RealCluster("cleanup", tmp_path, **settings, **backups)
+    made = RealCluster("cleanup", tmp_path, **ONE_NODE, **settings, **backups)
     try:
         yield made
     finally:

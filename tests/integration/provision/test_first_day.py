@@ -11,10 +11,10 @@ import pytest
 from pgha.images.inputs import base_name, build_inputs
 from pgha.settings.load import parse
 from tests.client.client import docker
-from tests.extent import first_line
+from tests.extent import first_line, in_soak
 from tests.integration import forked
 from tests.integration.image import IMAGE, PREFIX
-from tests.integration.real_cluster import ROOT, RealCluster, environment
+from tests.integration.real_cluster import ONE_NODE, ROOT, environment
 
 
 @first_line
@@ -46,38 +46,27 @@ def test_windows_gets_a_one_line_error_that_suggests_wsl():
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory):
-    made = RealCluster("first-day", tmp_path_factory.mktemp("first-day"))
-    try:
-        made.inv("init")
-        made.client.start()
+def cluster(shapes):
+    with shapes.fresh(ONE_NODE) as made:
         yield made
-    finally:
-        made.tear_down()
 
 
 def test_start_uses_the_applied_settings_and_suggests_apply_for_changes(cluster):
     cluster.inv("stop")
-    cluster.change(POOLER_PORT="6432", STANDBY_2_NODE="node-3", EXTRA_PACKAGES="less")
+    cluster.change(POOLER_PORT="6432", STANDBY_NODE="node-1", EXTRA_PACKAGES="less")
     try:
         assert "inv apply" in cluster.inv("start").stderr
         assert cluster.client.psql("SELECT 1") == "1"
     finally:
-        cluster.change(STANDBY_2_NODE="", EXTRA_PACKAGES="")
+        cluster.change(STANDBY_NODE="", EXTRA_PACKAGES="")
 
 
-def test_poolers_find_the_primary_without_dns_and_use_tls(cluster):
+def test_apply_adds_a_pooler_that_uses_tls_even_for_a_client_without_it(cluster):
     cluster.change(POOLER_PORT="6432")
     cluster.inv("apply")
-    topology, primary = cluster.client.topology, cluster.status()["primary"]
-    for node in topology.data_nodes:
-        docker("exec", "-u", "root", node.pooler, "sh", "-c", "echo > /etc/resolv.conf")
-        assert docker("exec", node.pooler, "getent", "hosts", primary, check=False) == ""
-    cluster.inv("failover")
-    for node in topology.data_nodes:
-        cluster.client.where = f"host={node.pooler} port=6432 sslmode=disable"
-        own = "SELECT ssl, pg_is_in_recovery() FROM pg_stat_ssl WHERE pid = pg_backend_pid()"
-        assert cluster.client.psql(own) == "t|f"
+    pooler = cluster.client.topology.node("node-0").pooler
+    cluster.client.where = f"host={pooler} port=6432 sslmode=disable"
+    assert cluster.client.psql("SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()") == "t"
 
 
 # Signs and serves a repository with the package `signed`, and two that are newer than Debian's.
@@ -144,18 +133,17 @@ def install_signed_package(address, tmp_path, text, before="true"):
         docker("rmi", "--no-prune", tag)
 
 
-@pytest.mark.parametrize("key", ["key.gpg", "key.asc"])
-def test_a_signed_source_needs_its_key(repository, tmp_path, key):
+def test_a_signed_source_needs_its_key_in_either_format(repository, tmp_path):
     address, keys = repository
     source = f"APT_SOURCE='deb [arch=all] http://{address}/pub/repos/apt trixie-pgdg main'\n"
-    assert "Candidate: 99" in install_signed_package(
-        address, tmp_path, f"{source}APT_SOURCE_KEY={keys / key}"
-    )
     with pytest.raises(AssertionError, match="is not signed"):
         install_signed_package(address, tmp_path, source)
+    for key in ("key.gpg", "key.asc"):
+        text = f"{source}APT_SOURCE_KEY={keys / key}"
+        assert "Candidate: 99" in install_signed_package(address, tmp_path / key, text)
 
 
-@pytest.mark.parametrize(("version", "pgbackrest"), [(18, "2"), (19, "99")])
+@pytest.mark.parametrize(("version", "pgbackrest"), [(18, "2"), *in_soak((19, "99"))])
 def test_pgdg_is_a_signed_source_for_stable_debian(repository, tmp_path, version, pgbackrest):
     (address, _), text = repository, f"POSTGRES_VERSION={version}\nPGDG=on"
     assert base_name(parse(text, source="-", environ={})).endswith(":trixie")

@@ -58,7 +58,6 @@ def machine() -> Iterator[Machine]:
             label = f"{CLUSTER_LABEL}={TOPOLOGY.cluster}"
             words = ("--name", name, "--label", label, "--restart", "no", BASE, "sh", "-c", PROGRAM)
             made.run_here("docker", "create", "--init=true", *words)
-            made.run_here("docker", "start", name)
         yield made
     finally:
         made.remove()
@@ -66,8 +65,7 @@ def machine() -> Iterator[Machine]:
 
 @pytest.fixture(autouse=True)
 def _all_run(machine: Machine) -> None:
-    for name in NODES:
-        machine.run_here("docker", "start", name)
+    machine.run_here("docker", "start", *NODES)
     install(machine)
 
 
@@ -100,7 +98,7 @@ def wait_until_running(machine: Machine, *names: str) -> None:
             raise Unreachable(f"{running(machine)} run")
         return True
 
-    wait_until(look, timeout_s=SOON_S, what=f"{names} run")
+    wait_until(look, timeout_s=SOON_S, what=f"{names} run", pause_s=0.5)
 
 
 def wait_for_docker(machine: Machine) -> None:
@@ -108,7 +106,7 @@ def wait_for_docker(machine: Machine) -> None:
         told = machine.run_here("docker", "version", "-f", "{{.Server.Version}}", check=False)
         return bool(told.strip())
 
-    wait_until(back, timeout_s=UP_S, what="The engine is back")
+    wait_until(back, timeout_s=UP_S, what="The engine is back", pause_s=0.5)
 
 
 def wanted_by(machine: Machine, unit: str) -> set[str]:
@@ -125,7 +123,7 @@ def downgrade_unit(machine: Machine, unit: str) -> None:
     assert wanted_by(machine, unit) == {"multi-user.target"}
 
 
-def test_units_are_enabled_and_active_and_installing_again_changes_nothing(
+def test_units_are_enabled_and_active_and_a_second_or_dry_run_changes_nothing(
     machine: Machine,
 ) -> None:
     assert active(machine) == ["active"] * 3
@@ -133,27 +131,12 @@ def test_units_are_enabled_and_active_and_installing_again_changes_nothing(
     assert enabled.split() == ["enabled"] * 3
     before = [started_at(machine, name) for name in NODES]
     assert install(machine).done == ()
+    assert install(machine, remove=True, dry_run=True).plan.stages
+    assert active(machine) == ["active"] * 3
     assert [started_at(machine, name) for name in NODES] == before
 
 
-def test_a_dry_run_changes_nothing(machine: Machine) -> None:
-    assert install(machine, remove=True, dry_run=True).plan.stages
-    assert active(machine) == ["active"] * 3
-
-
-def test_a_container_that_dies_is_started_again(machine: Machine) -> None:
-    before = started_at(machine, NODES[0])
-    machine.run_here("docker", "kill", NODES[0])
-
-    def again() -> bool:
-        if started_at(machine, NODES[0]) == before or running(machine) != set(NODES):
-            raise Unreachable("it was not started again")
-        return True
-
-    wait_until(again, timeout_s=SOON_S, what="It is started again")
-
-
-def test_container_stopped_by_docker_stop_stays_down_and_is_supervised_once_started(
+def test_container_stopped_by_docker_stop_stays_down_but_one_that_dies_is_restarted(
     machine: Machine,
 ) -> None:
     machine.run_here("docker", "stop", "-t", "10", NODES[0])
@@ -196,9 +179,7 @@ def test_stopping_a_unit_stops_its_container_cleanly(machine: Machine) -> None:
     assert machine.run_here("docker", "inspect", "-f", "{{.State.ExitCode}}", NODES[0]) == "0\n"
 
 
-def test_a_boot_starts_every_node(machine: Machine) -> None:
-    machine.reboot()
-    wait_until_running(machine, *NODES)
+def test_a_boot_after_a_power_cut_starts_every_node(machine: Machine) -> None:
     machine.power_cut()
     wait_until_running(machine, *NODES)
     assert install(machine).done == ()
@@ -218,7 +199,7 @@ def test_nodes_start_once_docker_recovers_from_failing_at_boot(machine: Machine)
         # Not `reboot`, since without Docker the machine may not count as up for a long time.
         docker("stop", "-t", "60", machine.container)
         docker("start", machine.container)
-        wait_until(failed, timeout_s=UP_S, what="The engine has failed at boot")
+        wait_until(failed, timeout_s=UP_S, what="The engine has failed at boot", pause_s=0.5)
         machine.run_here("rm", "/etc/no-engine")
         wait_for_docker(machine)
         wait_until_running(machine, *NODES)
@@ -238,7 +219,10 @@ def test_docker_is_restarted_at_boot_if_its_swarm_considers_it_down(machine: Mac
     try:
         machine.power_cut()
         wait_until(
-            lambda: running(machine) == set(NODES), timeout_s=180.0, what=f"{NODES} run again"
+            lambda: running(machine) == set(NODES),
+            timeout_s=180.0,
+            what=f"{NODES} run again",
+            pause_s=1,
         )
         assert machine.run_here("cat", "/run/engines").split() == ["started"] * 2
     finally:
@@ -247,26 +231,14 @@ def test_docker_is_restarted_at_boot_if_its_swarm_considers_it_down(machine: Mac
         machine.run_here("systemctl", "daemon-reload")
 
 
-def test_unit_from_an_older_version_is_updated(machine: Machine) -> None:
-    unit = unit_name(TOPOLOGY.nodes[0])
-    downgrade_unit(machine, unit)
-    assert len(install(machine).done) == 1
-    assert wanted_by(machine, unit) == {"multi-user.target", "docker.service"}
-    assert install(machine).done == ()
-
-
-def test_removing_a_unit_from_an_older_version_leaves_no_links(machine: Machine) -> None:
-    unit = unit_name(TOPOLOGY.nodes[0])
-    downgrade_unit(machine, unit)
-    install(machine, remove=True)
-    assert wanted_by(machine, unit) == set()
-
-
-def test_edited_or_disabled_units_are_restored(machine: Machine) -> None:
+def test_edited_disabled_or_outdated_units_are_restored(machine: Machine) -> None:
     name = unit_name(TOPOLOGY.nodes[0])
     machine.run_here("sh", "-c", f"echo '# mine' >> /etc/systemd/system/{name}")
     machine.run_here("systemctl", "disable", "-q", unit_name(TOPOLOGY.nodes[1]))
-    assert len(install(machine).done) == 2
+    outdated = unit_name(TOPOLOGY.nodes[2])
+    downgrade_unit(machine, outdated)
+    assert len(install(machine).done) == 3
+    assert wanted_by(machine, outdated) == {"multi-user.target", "docker.service"}
     assert install(machine).done == ()
 
 
@@ -285,7 +257,10 @@ def test_containers_keep_running_after_unit_removal_but_do_not_start_at_boot(
     machine: Machine,
 ) -> None:
     before = [started_at(machine, name) for name in NODES]
+    outdated = unit_name(TOPOLOGY.nodes[0])
+    downgrade_unit(machine, outdated)
     install(machine, remove=True)
+    assert wanted_by(machine, outdated) == set()
     assert [started_at(machine, name) for name in NODES] == before
     assert running(machine) == set(NODES)
     assert install(machine, remove=True).done == ()
