@@ -23,8 +23,10 @@ SHAPES = {
     "three": "WITNESS_NODE=\nSTANDBY_2_NODE=node-2",
     "five": "STANDBY_2_NODE=node-3\nSTANDBY_3_NODE=node-4",
 }
-# The quick test run interrupts only at every n-th point.
-POINT_STRIDE = extent({"two": 5, "witness": 3, "three": 13, "five": 61}, {}, {})
+# Only the soak interrupts the larger shapes at every point; the other runs, at every n-th.
+POINT_STRIDE = extent(
+    {"two": 5, "witness": 3, "three": 13, "five": 61}, {"three": 5, "five": 17}, {}
+)
 DRAINS = ("inv drain node-0", "inv drain node-1")
 ENDS = tuple(f"{line} --end" for line in DRAINS)
 
