@@ -13,7 +13,10 @@ from xdist.scheduler import LoadScopeScheduling
 
 from tests.suite import durations
 
-SHARED_LABS = ("lab", "four")
+# The fixtures that extend the shared lab, and then the files on its cluster.
+# The first expects no earlier failover, and the last replaces a host.
+_FILES = "monitoring sessions outside host_faults reboot neighbours local_proxy"
+LAB_STAGES = ("lab", "four", "production", *(f"tests/lab/test_{n}.py" for n in _FILES.split()))
 
 
 class ByCluster(LoadScopeScheduling):  # type: ignore[misc]
@@ -29,13 +32,14 @@ class ByCluster(LoadScopeScheduling):  # type: ignore[misc]
 def start_order(items: Sequence[pytest.Item]) -> Callable[[pytest.Item], tuple[int, float, str]]:
     """Return a sort key: the lab's files first, since they take longest, then the slowest files.
 
-    Files with a lab of their own come before the shared one starts, which would stand idle.
+    Files with a lab of their own come before the shared one starts, so that only one is up.
     """
     turns, known = dict[str, int](), durations.recorded()
     for item in items:
         file = item.nodeid.partition("::")[0]
-        uses = (at for at, name in enumerate(SHARED_LABS, 1) if name in item.fixturenames)
-        own = 0 if file.startswith("tests/lab/") else len(SHARED_LABS) + 1
+        needs = (*item.fixturenames, file)
+        uses = (at for at, name in enumerate(LAB_STAGES, 1) if name in needs)
+        own = 0 if file.startswith("tests/lab/") else len(LAB_STAGES) + 1
         turns[file] = max((turns.get(file, own), *uses))
     keys = {file: (turn, -durations.expected_s(file, known), file) for file, turn in turns.items()}
     return lambda item: keys[item.nodeid.partition("::")[0]]

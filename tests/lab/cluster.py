@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TypeVar
@@ -13,21 +12,20 @@ from dotenv import dotenv_values
 from lab import Lab
 from pgha.settings.load import load
 from pgha.settings.topology import Node
-from pgha.waiting import Deadline, wait_until
+from pgha.waiting import Deadline
 from tests.chaos.chaos_cluster import ChaosCluster
 from tests.client.client import Client
-from tests.client.engine import Engine, copy_image
+from tests.client.engine import Engine
 from tests.integration import networks
 from tests.integration.image import IMAGE, PREFIX
 from tests.integration.real_cluster import RealCluster
+from tests.lab.image_store import preload
 
+NODES = ("node-0", "node-1", "node-2")
 # The fourth host, which runs no node.
 CLIENTS_HOST = "node-3"
 SWARM_PORT = 2377
 NETWORK_REMOVAL_S = 20.0
-# Swarm managers elect a leader after 10 to 20 s, or twice that if the vote is split. A host's
-# engine registers with the leader up to 8 s later.
-SWARM_ELECTION_S = 60.0
 
 
 def engine_of(lab: Lab, host: str) -> Engine:
@@ -115,6 +113,11 @@ class BaseLabCluster(RealCluster):
         if not self._networks_left():
             networks.give_back(self._network)
 
+    def release(self) -> None:
+        """Free what the cluster holds on this machine, if the rest goes with its lab."""
+        self.close()
+        networks.give_back(self._network)
+
     def remove_networks(self) -> None:
         """Remove the cluster's networks, retrying until Swarm notices that the containers are gone.
 
@@ -143,23 +146,6 @@ class DefaultLabCluster(BaseLabCluster):
         self.lab, self.env = lab, lab.files.env
         self.settings = load(str(self.env), environ={}, cwd=lab.files.root)
         self.name = self.settings.compose_project_name
-        # The client runs on the witness's host, which these tests never break.
-        host = self.settings.witness_node
-        self.client = Client(self.settings, f"{self.name}-client", engine_of(lab, host))
-
-    def start_client(self) -> None:
-        """Start the client once the Swarm lets containers on its host join a network.
-
-        That fails for a while after the Swarm loses its leader (docs/reference/networks.md).
-        """
-
-        def signed_on() -> bool:
-            columns = "{{.ManagerStatus}} {{.Self}} {{.Status}}"
-            hosts = self.client.docker("node", "ls", "--format", columns, check=False)
-            return "Leader " in hosts and " true Ready" in hosts
-
-        wait_until(signed_on, timeout_s=SWARM_ELECTION_S, what="the client's host is in its Swarm")
-        self.client.start()
 
 
 class LabChaosCluster(BaseLabCluster, ChaosCluster):
@@ -180,9 +166,7 @@ def four_hosts(name: str) -> Iterator[Lab]:
     lab = Lab(f"{PREFIX}-{name}")
     try:
         lab.up(4)
-        hosts = [f"node-{number}" for number in range(3)]
-        with ThreadPoolExecutor() as at_once:
-            list(at_once.map(lambda host: copy_image(IMAGE, engine_of(lab, host)), hosts))
+        preload(lab, NODES, {IMAGE: IMAGE})
         yield lab
     finally:
         lab.down()
@@ -190,10 +174,14 @@ def four_hosts(name: str) -> Iterator[Lab]:
 
 @contextmanager
 def bare_hosts(name: str) -> Iterator[Lab]:
-    """Create a lab of three hosts that have SSH, sudo and systemd, but no Docker."""
+    """Create a lab of three hosts that have SSH, sudo and systemd, but no Docker.
+
+    The first finds the image once it has Docker, so that `setup` need not build it.
+    """
     lab = Lab(f"{PREFIX}-{name}")
     try:
         lab.up(3, bare=True)
+        preload(lab, NODES[:1], {IMAGE: IMAGE})
         yield lab
     finally:
         lab.down()

@@ -1,4 +1,7 @@
-"""Fixtures that provide lab hosts for the tests."""
+"""The lab that the tests share, which grows from three hosts to five, and the cluster on it.
+
+tests/scheduling.py runs the files in the order of these fixtures.
+"""
 
 from __future__ import annotations
 
@@ -8,53 +11,33 @@ from collections.abc import Iterator
 import pytest
 
 from lab import Lab
-from tests.client.engine import copy_image
+from tests.client.client import client_image
 from tests.integration.image import IMAGE, PREFIX
 from tests.integration.real_cluster import ROOT
-from tests.lab.cluster import LabCluster, bare_hosts, engine_of, four_hosts
+from tests.lab.cluster import CLIENTS_HOST, NODES, LabCluster, bare_hosts
 from tests.lab.hosts import Hosts
-
-# The shared labs that are up, by the name of their fixture.
-_UP = dict[str, Lab]()
-
-
-@pytest.fixture(scope="module", autouse=True)
-def _remove_labs_after_their_last_use(request: pytest.FixtureRequest) -> Iterator[None]:
-    """Keep idle hosts from starving the next lab. tests/scheduling.py groups a lab's users."""
-    yield
-    items = request.session.items
-    last = max(at for at, item in enumerate(items) if item.path == request.path)
-    for name in _UP.keys() - {name for item in items[last + 1 :] for name in item.fixturenames}:
-        _UP.pop(name).down()
+from tests.lab.image_store import preload
+from tests.lab.production import WEB, Production
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def lab() -> Iterator[Lab]:
-    """Yield a lab of three healthy hosts.
+    """Yield a lab of three healthy hosts that have the image.
 
     A test that injects faults must use `healed`.
     """
-    made = _UP["lab"] = Lab(f"{PREFIX}-lab")
+    made = Lab(f"{PREFIX}-lab")
     try:
         subprocess.run(("bin/lab", "up", "--name", made.name), cwd=ROOT, check=True)
+        preload(made, NODES, {IMAGE: IMAGE})
         yield made
     finally:
         made.down()
 
 
-@pytest.fixture(scope="session")
-def four() -> Iterator[Lab]:
-    """Yield a lab of four hosts that have the image, for clusters with clients."""
-    with four_hosts("four") as _UP["four"]:
-        yield _UP["four"]
-
-
 @pytest.fixture
 def bare() -> Iterator[Lab]:
-    """Yield three hosts without Docker, for one test.
-
-    `setup` builds the image on them, which takes minutes.
-    """
+    """Yield a lab of three hosts without Docker, for a file that does not use the shared one."""
     with bare_hosts("bare") as made:
         yield made
 
@@ -68,14 +51,36 @@ def healed(lab: Lab) -> Iterator[Lab]:
         lab.heal()
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def fresh(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Hosts:
-    """Return the lab's hosts with the image but no cluster, ready for `init`.
+    """Return the lab's hosts, ready for `init`. A test that creates anything must wipe them."""
+    return Hosts(LabCluster(lab, "init", tmp_path_factory.mktemp("init")))
 
-    One host gets the image from this machine, which is quicker than building it there; the others
-    get it through `build`. Whatever is left on the hosts is removed with the lab.
-    """
-    hosts = Hosts(LabCluster(lab, "init", tmp_path_factory.mktemp("init")))
-    copy_image(IMAGE, engine_of(lab, "node-0"))
-    hosts.cluster.inv("build")
-    return hosts
+
+@pytest.fixture(scope="package")
+def four(fresh: Hosts) -> Lab:
+    """Return the lab with a fourth host, for clients."""
+    fresh.lab.up(4)
+    client = client_image(fresh.cluster.settings)
+    preload(fresh.lab, (CLIENTS_HOST,), {IMAGE: IMAGE, client: client})
+    return fresh.lab
+
+
+@pytest.fixture(scope="package")
+def production(four: Lab, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Production]:
+    """Yield the shared cluster, whose application server is a fifth host without Docker."""
+    four.up(5, bare=True)
+    preload(four, (WEB,), {IMAGE: IMAGE})
+    made = Production(four, tmp_path_factory.mktemp("production"))
+    try:
+        made.set_up()
+        yield made
+    finally:
+        made.release()
+
+
+@pytest.fixture
+def cluster(production: Production) -> Production:
+    """Return the shared cluster, healthy and with node-0 as its primary."""
+    production.put_right()
+    return production.reset_to_healthy()

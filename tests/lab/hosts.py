@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 
 from lab import Lab
+from pgha.checks.firewall import FirewallNames
 from pgha.checks.ports import FREE_THE_DATA_PORT
 from pgha.settings.topology import Node, topology
 from pgha.waiting import wait_until
@@ -66,7 +69,7 @@ class Hosts:
         return engine_of(self.lab, host)(*words, check=check).strip()
 
     def wipe(self) -> None:
-        """Remove the containers, units, directories, Swarms and networks from all hosts."""
+        """Remove the containers, units, firewalls, directories and Swarms from all hosts."""
         with ThreadPoolExecutor() as at_once:
             list(at_once.map(self.wipe_host, self.nodes))
 
@@ -76,21 +79,40 @@ class Hosts:
         The commands run separately, so that a timeout names the slow one.
         """
         unit = f"pgha-{node.container}.service"
+        firewall = FirewallNames(self.cluster.settings.compose_project_name)
         for words in (
             ("systemctl", "disable", "--now", unit),
             ("rm", "-f", f"/etc/systemd/system/{unit}", f"/etc/needrestart/conf.d/{unit}.conf"),
+            ("systemctl", "disable", "--now", firewall.unit),
+            ("rm", "-f", firewall.unit_file, firewall.rules),
+            ("nft", "delete", "table", "inet", firewall.table),
             ("systemctl", "daemon-reload"),
             (
                 "docker",
                 "rm",
                 "-f",
                 node.container,
+                f"{node.container}-pooler",
                 f"{self.cluster.settings.compose_project_name}-proxy",
             ),
             ("rm", "-rf", self.cluster.settings.volume_root),
         ):
             self.lab.on(node.host, *words, check=False)
         leave_swarm(self.lab, node.host)
+
+    @contextmanager
+    def sudo_required(self, host: str, password: str) -> Iterator[None]:
+        """Let a host's user use Docker only through sudo, which asks for this password."""
+        on = self.lab.on
+        on(host, "chpasswd", stdin=f"ops:{password}\n")
+        on(host, "gpasswd", "-d", "ops", "docker")
+        on(host, "sed", "-i", "s/NOPASSWD: //", "/etc/sudoers.d/ops")
+        try:
+            yield
+        finally:
+            on(host, "sed", "-i", "s/) ALL/) NOPASSWD: ALL/", "/etc/sudoers.d/ops")
+            on(host, "gpasswd", "-a", "ops", "docker")
+            on(host, "usermod", "--password", "*", "ops")
 
     def join(self, host: str, other: str) -> None:
         """Join `host` to the Swarm of `other` as a worker."""

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 from pathlib import Path
 
 from lab import Lab
+from lab.image import DOCKER_SUITE
 from lab.layout import USER
+from pgha.settings.load import load
 from tests.extent import record_command
+from tests.integration.cli.manual import INSTALL_COMMANDS, TUTORIAL, blocks
 from tests.integration.image import IMAGE, SOURCE
 from tests.integration.real_cluster import LIMIT_S, environment
 
@@ -67,3 +71,18 @@ def run_as_reader(
     for line in completed.read_text().splitlines():
         record_command(line.split(), 0)
     return done.stdout
+
+
+def run_tutorial(lab: Lab, folder: Path, programs: Path) -> None:
+    typed = [
+        b.text for b in blocks("sh") if b.document == TUTORIAL and b.commands != INSTALL_COMMANDS
+    ]
+    assert re.search(r"orders\s+-+\s+3\b", run_as_reader(lab, folder, programs, "".join(typed)))
+    name = load("prod", environ={}, cwd=folder).compose_project_name
+    # Other tests have containers on these hosts.
+    left = f"docker ps -aqf name={name}; find /data /etc/systemd -name '*{name}*'"
+    for host in ("node-0", "node-1", "node-2"):
+        assert lab.on(host, "sh", "-c", left).stdout == ""
+        version = lab.on(host, "docker", "info", "-f", "{{.ServerVersion}}").stdout
+        print(host, "has Docker", version)
+        assert int(version.partition(".")[0]) >= (28 if DOCKER_SUITE else 26)

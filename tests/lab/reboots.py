@@ -5,8 +5,7 @@ from __future__ import annotations
 from contextlib import contextmanager
 
 from tests.client.client import docker
-
-NODES = ("node-0", "node-1", "node-2")
+from tests.lab.cluster import NODES
 
 
 @contextmanager

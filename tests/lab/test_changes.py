@@ -7,17 +7,19 @@ from collections.abc import Iterator
 import pytest
 
 from lab import Lab
-from tests.chaos.change_faults import FAULTS, primary_dies
+from tests.chaos.change_faults import FAULTS
 from tests.chaos.test_changes import test_rerunning_apply_finishes_an_interrupted_change  # noqa: F401
-from tests.extent import extent
+from tests.extent import soak
 from tests.integration.configuration.changes import use_application_role
 from tests.lab.cluster import LabChaosCluster, running
 
+# test_host_faults.py has one of these changes.
+pytestmark = soak
 
-# Killing the command itself is always tested on one machine, since hosts make no difference to it.
+
 @pytest.fixture(
     scope="module",
-    params=extent((primary_dies,), (primary_dies,), FAULTS),
+    params=FAULTS,
     ids=lambda fault: fault.__name__,
 )
 def fault(request):

@@ -18,11 +18,15 @@ from lab import Lab
 from pgha.checks.latency import MAX_ROUND_TRIP_S
 from pgha.settings.load import load
 from tests.client.client import Client
-from tests.client.engine import copy_image, docker
+from tests.client.engine import docker
+from tests.extent import soak
 from tests.integration.image import IMAGE, PREFIX, SOURCE
-from tests.lab.cluster import engine_of
 from tests.lab.distant_hosts import INTERFACE, apart, install_vpn
+from tests.lab.image_store import preload
 from tests.lab.reader import run_as_reader
+
+# test_host_faults.py has the short form.
+pytestmark = soak
 
 WEB, SPARE = "node-3", "node-4"
 ROUND_TRIP_MS, RECOVERY_S = 30, 300.0
@@ -88,8 +92,7 @@ def shop(tmp_path_factory):
     lab = Lab(f"{PREFIX}-far")
     try:
         lab.up(5)
-        for number in range(5):
-            copy_image(IMAGE, engine_of(lab, f"node-{number}"))
+        preload(lab, (f"node-{number}" for number in range(5)), {IMAGE: IMAGE})
         install_vpn(lab)
         with apart(lab, ROUND_TRIP_MS):
             made = Shop(lab, tmp_path_factory.mktemp("shop"))

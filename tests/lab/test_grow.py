@@ -1,4 +1,4 @@
-"""Tests growing from one small server to three and back, with an unchanged application URL."""
+"""Tests growing from one small server to three despite interruptions, with an unchanged URL."""
 
 import sys
 import time
@@ -7,14 +7,13 @@ from pathlib import Path
 
 from pgha.settings.load import load
 from tests.client.client import Client, docker
+from tests.extent import soak
 from tests.integration.image import SOURCE
 from tests.integration.interruptions import grow_with_interruptions
 from tests.lab.outside import SAVE_FILE
 from tests.lab.reader import run_as_reader
-from tests.lab.reboots import recording_reboots
 
 NAME, WRITES_S = "db.example.test", 300
-HEALTHY = "timeout 400 sh -c 'until pgha status -e prod; do sleep 3; done'\n"
 
 
 class Application(Client):
@@ -34,7 +33,8 @@ class Application(Client):
         docker("exec", "-i", "-u", "root", self.name, "sh", "-c", script, stdin=records)
 
 
-def test_one_server_reboots_grows_and_dies_without_losing_a_row(bare, tmp_path):
+@soak
+def test_one_server_grows_and_dies_without_losing_a_row(bare, tmp_path):
     run = partial(run_as_reader, bare, tmp_path, Path(sys.executable).parent, memory_mb="1024")
     first, *others = (host.address for host in bare.status())
     environ = {**SOURCE, "SSH_CONFIG": str(tmp_path / "ssh_config"), "MEMORY_MB": "1024"}
@@ -52,11 +52,6 @@ def test_one_server_reboots_grows_and_dies_without_losing_a_row(bare, tmp_path):
         docker("exec", "-i", app.name, "sh", "-c", SAVE_FILE, "sh", str(ca), stdin=ca.read_text())
         app.add_dns_records(first)
         with app.writing() as writing:
-            with recording_reboots(bare) as booted:
-                run("pgha reboot --yes -e prod; pgha status -e prod")
-            assert booted == ["node-0"]
-            writing.acknowledged_after(time.time(), timeout_s=WRITES_S)
-
             started = app.psql("SELECT pg_postmaster_start_time()")
             # Interrupt only the host-related steps here; test_one_node.py covers the others.
             of_hosts = (
@@ -70,17 +65,6 @@ def test_one_server_reboots_grows_and_dies_without_losing_a_row(bare, tmp_path):
 
             bare.kill("node-0")
             writing.acknowledged_after(time.time() + 1, timeout_s=WRITES_S)
-        assert app.lost(writing.written) == []
-
-        bare.heal()
-        run(f"""{HEALTHY}
-            sed -i -E 's/^(STANDBY|WITNESS)_NODE=.*/\\1_NODE=/; /^PUBLISH=/d' env/prod.env
-            echo PUBLISH={first} >> env/prod.env
-            pgha apply --yes -e prod""")
-        for deleted in ("node-1", "node-2"):
-            bare.kill(deleted)
-        bare.restart("node-0")
-        run(HEALTHY)
         assert app.lost(writing.written) == []
     finally:
         app.remove()

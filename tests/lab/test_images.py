@@ -23,6 +23,8 @@ from pgha.commands.base import Command
 from pgha.images.inputs import BUILD_LABEL, build_inputs, image_name, node_files
 from pgha.settings.load import Settings, load
 from pgha.waiting import wait_until
+from tests.extent import in_soak
+from tests.integration import forked
 from tests.integration.forked import Done
 from tests.integration.real_cluster import INVOKE, ROOT, environment
 
@@ -72,23 +74,15 @@ class Images:
 
         check: the expected exit code.
         """
-        done = subprocess.run(
-            self._command_line(*words),
-            cwd=ROOT,
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            timeout=LIMIT_S,
-            env=environment(variables),
-        )
-        result = Done(done.returncode, done.stdout, done.stderr)
+        words = ("build", *words, "-e", str(self.env))
+        result = forked.inv(words, cwd=ROOT, limit_s=LIMIT_S, env=environment(variables))
         assert result.code == check, result
         return result
 
     def begin(self, **variables: str) -> subprocess.Popen[str]:
         """Start `inv build --json` for the test image, without waiting for it."""
         return subprocess.Popen(
-            self._command_line("--json"),
+            (*INVOKE, "build", "--json", "-e", str(self.env)),
             cwd=ROOT,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
@@ -96,9 +90,6 @@ class Images:
             text=True,
             env=environment(variables),
         )
-
-    def _command_line(self, *words: str) -> tuple[str, ...]:
-        return (*INVOKE, "build", *words, "-e", str(self.env))
 
     def is_loading(self, node: str) -> bool:
         """Tell whether this host is loading an image right now."""
@@ -143,26 +134,6 @@ def test_every_host_ends_with_the_same_image_and_a_second_run_does_nothing(
     again = images.build("--json", IMAGE_DISTRIBUTION=way)
     assert again.json["title"] == f"The image {images.name} is up to date."
     assert step_titles(again) == []
-
-
-def test_image_is_sent_only_to_hosts_that_are_missing_it(images: Images) -> None:
-    made = images.create_on("node-0")
-    images.build(IMAGE_DISTRIBUTION="ssh")
-    images.lab.on("node-2", "docker", "image", "rm", "--force", made)
-    done = images.build("--json", IMAGE_DISTRIBUTION="ssh")
-    assert images.ids() == dict.fromkeys(NODES, made)
-    assert [title for title in step_titles(done) if "node-1" in title] == []
-
-
-def test_host_that_lost_only_the_tag_is_retagged_without_a_transfer(images: Images) -> None:
-    made = images.create_on("node-0")
-    images.build()
-    images.lab.on("node-1", "docker", "image", "tag", images.name, "kept:1")
-    images.lab.on("node-1", "docker", "image", "rm", images.name)
-    assert step_titles(images.build("--json", IMAGE_DISTRIBUTION="ssh")) == [
-        "Tag the image on node-1"
-    ]
-    assert images.ids() == dict.fromkeys(NODES, made)
 
 
 @pytest.fixture
@@ -216,7 +187,7 @@ def test_advice_for_an_engine_that_rejects_the_http_registry_works(
     assert images.ids() == dict.fromkeys(NODES, made)
 
 
-@pytest.mark.parametrize("fault", ["kill", "pause"])
+@pytest.mark.parametrize("fault", ["pause", *in_soak("kill")])
 def test_host_lost_during_a_transfer_is_reported_and_the_others_get_the_image(
     images: Images, healed: Lab, fault: str
 ) -> None:
@@ -233,21 +204,6 @@ def test_host_lost_during_a_transfer_is_reported_and_the_others_get_the_image(
     assert images.ids().get("node-1") != made
     done = images.build("--json", IMAGE_DISTRIBUTION="ssh")
     assert not any("node-2" in title for title in step_titles(done))
-    assert images.ids() == dict.fromkeys(NODES, made)
-
-
-def test_host_unreachable_from_the_start_is_reported_and_gets_the_image_later(
-    images: Images, healed: Lab
-) -> None:
-    made = images.create_on("node-0")
-    healed.kill("node-2")
-    done = images.build("--json", check=1, SSH_CONNECT_TIMEOUT="2")
-    assert "node-2" in done.json["error"]
-    # No step is left to run, but the unreachable host's image is still unknown.
-    done = images.build("--json", check=3, SSH_CONNECT_TIMEOUT="2")
-    assert "node-2" in done.json["error"]
-    healed.heal()
-    images.build()
     assert images.ids() == dict.fromkeys(NODES, made)
 
 

@@ -1,76 +1,81 @@
-"""Tests `init` on three lab hosts: its obstacles, and the life cycle of a cluster on a Swarm."""
+"""Tests `init` on three lab hosts: its obstacles, and the life cycle of a cluster on a Swarm.
+
+The tests of the life cycle share the cluster, and run in order.
+"""
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
 
 import pytest
 
+from pgha.waiting import wait_until
+from tests.extent import soak
+from tests.integration.forked import Done
 from tests.integration.image import IMAGE
-from tests.lab.hosts import Hosts
+from tests.integration.real_cluster import ONE_NODE
+from tests.lab.hosts import SOON_S, Hosts
+from tests.lab.reboots import recording_reboots
 
-# `status` has a timeout of 3 s, plus the time to start the process.
-STATUS_S = 5.0
 BOOT_S = 120.0
 POOL = ("--default-addr-pool", "10.210.0.0/16")
+TOKEN = ("swarm", "join-token", "--quiet", "manager")
+SUDO = {"SUDO_PASSWORD": "pass word"}
 STATE = ("info", "--format", "{{.Swarm.LocalNodeState}}")
 
 
 @pytest.fixture
-def bare(fresh: Hosts) -> Iterator[Hosts]:
-    """Yield the lab's hosts, wiped before and after a single test."""
-    fresh.wipe()
+def empty(fresh: Hosts) -> Iterator[Hosts]:
+    """Yield the lab's hosts, and wipe them after the test."""
     try:
         yield fresh
     finally:
-        fresh.lab.heal()
         fresh.wipe()
 
 
-# Obstacles, which are found before anything is created
-
-
-def test_init_reports_a_blocked_swarm_port_with_both_hosts(bare: Hosts) -> None:
+def test_init_reports_a_blocked_swarm_port_with_both_hosts(empty: Hosts) -> None:
     rules = (
         "table inet blocked { chain input { type filter hook input priority 0;"
         " udp dport 4789 drop; tcp dport 7946 drop; }; }"
     )
-    bare.lab.on("node-1", "nft", "-f", "-", stdin=rules)
+    empty.lab.on("node-1", "nft", "-f", "-", stdin=rules)
     try:
-        said = bare.cluster.inv("init", check=3).stderr
+        said = empty.cluster.inv("init", check=3).stderr
     finally:
-        bare.lab.on("node-1", "nft", "delete", "table", "inet", "blocked")
+        empty.lab.on("node-1", "nft", "delete", "table", "inet", "blocked")
     for host in ("node-0", "node-2"):
         assert f"{host} cannot reach 7946/tcp and 4789/udp on node-1" in said
     assert "on node-0" not in said
-    bare.assert_nothing_was_created()
-    assert [bare.docker(host, *STATE) for host in bare.names] == ["inactive"] * 3
+    empty.assert_nothing_was_created()
+    assert [empty.docker(host, *STATE) for host in empty.names] == ["inactive"] * 3
 
 
-def test_init_is_refused_if_swarm_ingress_uses_the_backend_subnet(bare: Hosts) -> None:
-    subnet = str(bare.cluster.settings.postgres_backend_subnet)
-    bare.docker("node-0", "swarm", "init", "--default-addr-pool", subnet)
-    said = bare.cluster.inv("init", check=3).stderr
-    assert "On node-0, the network " in said
-    assert f"overlaps with Swarm's network ingress ({subnet})" in said
-    bare.assert_nothing_was_created()
+def test_init_encrypts_the_backend_network_or_reports_missing_esp(empty: Hosts) -> None:
+    done = empty.cluster.inv("init", check=None, environ={"BACKEND_ENCRYPTION": "on"})
+    if done.code == 3:
+        assert "kernel is missing ESP" in done.stderr
+        empty.assert_nothing_was_created()
+        return
+    assert empty.cluster.status()["verdict"] == "healthy"
+    words = ("network", "inspect", "--format", "{{json .Options}}")
+    assert '"encrypted"' in empty.docker("node-0", *words, f"{empty.cluster.name}-backend")
 
 
-def test_init_is_refused_for_separate_swarms_or_hosts_without_a_manager(bare: Hosts) -> None:
+@soak
+def test_init_uses_an_existing_swarm_unchanged(empty: Hosts) -> None:
+    empty.docker("node-2", "swarm", "init", *POOL)
     for host in ("node-0", "node-1"):
-        bare.docker(host, "swarm", "init", *POOL)
-    said = bare.cluster.inv("init", check=3).stderr
-    assert "node-1 and node-0 are in different Swarms" in said
-    bare.docker("node-1", "swarm", "leave", "--force")
-    bare.join("node-1", "node-0")
-    # Neither host of a cluster of node-1 and node-2 is a Swarm manager.
-    two = {"MASTER_NODE": "node-1", "STANDBY_NODE": "node-2", "WITNESS_NODE": ""}
-    said = bare.cluster.inv("init", check=3, environ=two).stderr
-    assert "None of the cluster's hosts is a Swarm manager." in said
-    assert "for example: docker node promote node-1" in said
-    bare.assert_nothing_was_created()
+        empty.join(host, "node-2")
+    token = empty.docker("node-2", "swarm", "join-token", "--quiet", "worker")
+    empty.cluster.inv("init")
+    assert empty.cluster.status()["problems"][0]["code"] == "swarm-managers"
+    assert empty.docker("node-2", "swarm", "join-token", "--quiet", "worker") == token
+    assert empty.docker("node-2", "info", "--format", "{{.Swarm.Managers}}") == "1"
+    for host in empty.names:
+        assert empty.sql(host, "SELECT 1") == "1"
 
+
+# The life cycle of a cluster
 
 # Simulates the leftovers of an unclean exit from a Swarm: network namespaces with VXLAN endpoints,
 # numbered like Swarm's first networks.
@@ -84,36 +89,60 @@ done
 """
 
 
-def test_port_held_by_leftover_swarm_networks_is_freed_by_the_suggested_command(
-    bare: Hosts,
-) -> None:
-    bare.lab.on("node-2", "sh", "-ec", _CREATE_LEFTOVER_NETWORKS)
-    said = bare.cluster.inv("init", check=3).stderr
-    assert "node-2 is not in a Swarm, but has 4789/udp in use" in said
-    bare.assert_nothing_was_created()
-    command = said.partition("on node-2 as root: ")[2].strip()
-    bare.lab.on("node-2", "sh", "-c", command)
-    bare.cluster.inv("init")
-    assert bare.sql("node-2", "SELECT 1") == "1"
-    bare.cluster.wait_for_verdict("healthy")
-
-
-# The life cycle of a cluster
-
-
 @pytest.fixture(scope="module")
-def made(fresh: Hosts) -> Iterator[Hosts]:
-    """Yield a running cluster whose hosts `init` has joined into a Swarm."""
+def hosts(fresh: Hosts) -> Iterator[Hosts]:
+    """Yield hosts of which node-1 has a Swarm of its own."""
+    before = dict(fresh.cluster._values)
     try:
-        fresh.cluster.inv("init")
-        fresh.sql("node-0", "CREATE TABLE seen (host text)")
+        fresh.docker("node-1", "swarm", "init", *POOL)
         yield fresh
     finally:
         fresh.lab.heal()
+        fresh.cluster.change(**before, STANDBY_NODE="node-1")
         fresh.wipe()
 
 
-def test_init_creates_a_healthy_cluster_on_hosts_without_a_swarm(made: Hosts) -> None:
+@pytest.fixture(scope="module")
+def leftovers_removed(hosts: Hosts) -> str:
+    """Run what `init` suggests for leftover networks, and return its refusal."""
+    hosts.lab.on("node-2", "sh", "-ec", _CREATE_LEFTOVER_NETWORKS)
+    said = hosts.cluster.inv("init", check=3).stderr
+    hosts.assert_nothing_was_created()
+    hosts.lab.on("node-2", "sh", "-c", said.partition("on node-2 as root: ")[2].strip())
+    return said
+
+
+@pytest.fixture(scope="module")
+def init(hosts: Hosts, leftovers_removed: str) -> tuple[Done, str]:
+    """Run `init` with a sudo password, and return its output and the earlier join token."""
+    token = hosts.docker("node-1", *TOKEN)
+    with hosts.sudo_required("node-1", SUDO["SUDO_PASSWORD"]):
+        return hosts.cluster.inv("init", environ=SUDO), token
+
+
+@pytest.fixture(scope="module")
+def made(hosts: Hosts, init: object) -> Hosts:
+    hosts.sql("node-0", "CREATE TABLE seen (host text)")
+    return hosts
+
+
+def test_port_held_by_leftover_swarm_networks_is_freed_by_the_suggested_command(
+    leftovers_removed: str, made: Hosts
+) -> None:
+    assert "node-2 is not in a Swarm, but has 4789/udp in use" in leftovers_removed
+    assert made.sql("node-2", "SELECT 1") == "1"
+
+
+def test_init_joins_the_other_hosts_to_the_swarm_of_one_host(
+    made: Hosts, init: tuple[Done, str]
+) -> None:
+    done, token = init
+    assert "the Swarm on node-1, pgha rotates the join tokens" in done.stderr
+    assert "SWMTKN" not in done.stdout + done.stderr
+    assert made.docker("node-1", *TOKEN) != token
+
+
+def test_init_creates_a_healthy_cluster_on_labelled_managers(made: Hosts) -> None:
     assert made.cluster.status()["verdict"] == "healthy"
     listed = made.docker("node-0", "node", "ls", "--format", "{{.Hostname}} {{.ManagerStatus}}")
     assert sorted(line.split()[0] for line in listed.splitlines()) == list(made.names)
@@ -154,7 +183,7 @@ def test_primary_unreachable_only_by_ssh_makes_the_cluster_degraded_not_down(
     door = ("INPUT", "-p", "tcp", "--dport", "22", "-j", "DROP")
     made.lab.on(primary, "iptables", "-I", *door)
     try:
-        seen = made.cluster.status()
+        seen = made.cluster.look()
         assert (seen["verdict"], seen["problems"][0]["code"]) == ("degraded", "primary-unseen")
         other = next(host for host in made.names if host != primary)
         made.sql(other, "INSERT INTO seen VALUES ('unseen')")
@@ -175,12 +204,16 @@ def test_failover_can_choose_a_standby_whose_docker_responds_slowly(made: Hosts)
     assert f"Promote {standby}" in planned
 
 
-def test_failover_moves_the_primary_and_failback_returns_it(made: Hosts) -> None:
-    made.cluster.inv("failover")
+def test_status_and_failover_work_with_a_sudo_password(made: Hosts) -> None:
+    with made.sudo_required("node-1", SUDO["SUDO_PASSWORD"]):
+        # On that host each docker command needs several prompts, so a busy host may time out once.
+        wait_until(
+            lambda: made.cluster.inv("status", check=None, environ=SUDO).code == 0,
+            timeout_s=SOON_S,
+            what="status says that it is healthy",
+        )
+        made.cluster.inv("failover", environ=SUDO)
     assert made.primary() == "node-1"
-    made.cluster.inv("failback")
-    assert made.primary() == "node-0"
-    made.cluster.wait_for_verdict("healthy")
 
 
 def test_cluster_is_healthy_again_after_stop_and_start(made: Hosts) -> None:
@@ -190,86 +223,24 @@ def test_cluster_is_healthy_again_after_stop_and_start(made: Hosts) -> None:
     made.cluster.wait_for_verdict("healthy")
 
 
-@pytest.fixture(scope="module")
-def with_units(made: Hosts) -> Hosts:
-    made.cluster.inv("units")
-    return made
-
-
-@pytest.mark.parametrize("name", ["node-0", "node-1", "node-2"])
-def test_node_restarts_automatically_after_a_host_reboot(with_units: Hosts, name: str) -> None:
-    with_units.lab.restart(name)
-    with_units.cluster.wait_for_verdict("healthy", within_s=BOOT_S)
-
-
-def test_node_restarts_automatically_after_a_power_failure(with_units: Hosts) -> None:
-    primary = with_units.primary()
-    with_units.lab.kill(primary)
-    with_units.cluster.wait_for_verdict("degraded", within_s=BOOT_S)
-    with_units.lab.heal(primary)
-    with_units.cluster.wait_for_verdict("healthy", within_s=BOOT_S)
-
-
-def test_cluster_recovers_after_all_hosts_lose_power_at_once(with_units: Hosts) -> None:
-    with_units.sql("node-2", "INSERT INTO seen VALUES ('before')")
-    for name in with_units.names:
-        with_units.lab.kill(name)
-    with_units.lab.heal()
-    with_units.cluster.wait_for_verdict("healthy", within_s=BOOT_S)
-    assert with_units.sql("node-2", "SELECT count(*) FROM seen WHERE host = 'before'") == "1"
-
-
-def test_lost_swarm_quorum_neither_delays_status_nor_stops_running_containers(
-    with_units: Hosts,
-) -> None:
-    cluster, lab = with_units.cluster, with_units.lab
-    primary = with_units.primary()
-    others = [host for host in with_units.names if host != primary]
-    try:
-        for name in others:
-            lab.kill(name)
-        begun = time.monotonic()
-        seen = cluster.inv("status", "--json", check=None).json
-        assert time.monotonic() - begun < STATUS_S
-        assert {n["name"] for n in seen["nodes"] if n["container"] == "running"} == {primary}
-    finally:
-        lab.heal()
+def test_cluster_shrinks_to_one_host_which_reboots_without_the_others(made: Hosts) -> None:
+    cluster = made.cluster
+    cluster.inv("units")
+    cluster.change(**ONE_NODE)
+    cluster.inv("apply", "--yes")
+    for removed in ("node-1", "node-2"):
+        made.lab.kill(removed)
+    with recording_reboots(made.lab) as booted:
+        cluster.inv("reboot", "--yes")
+    assert booted == ["node-0"]
     cluster.wait_for_verdict("healthy", within_s=BOOT_S)
+    assert made.sql("node-0", "SELECT count(DISTINCT host) > 2 FROM seen") == "t"
 
 
-# A Swarm that the user created
-
-
-def test_init_uses_an_existing_swarm_unchanged(bare: Hosts) -> None:
-    bare.docker("node-2", "swarm", "init", *POOL)
-    for host in ("node-0", "node-1"):
-        bare.join(host, "node-2")
-    token = bare.docker("node-2", "swarm", "join-token", "--quiet", "worker")
-    bare.cluster.inv("init")
-    assert bare.cluster.status()["problems"][0]["code"] == "swarm-managers"
-    assert bare.docker("node-2", "swarm", "join-token", "--quiet", "worker") == token
-    assert bare.docker("node-2", "info", "--format", "{{.Swarm.Managers}}") == "1"
-    for host in bare.names:
-        assert bare.sql(host, "SELECT 1") == "1"
-
-
-def test_init_encrypts_the_backend_network_or_reports_missing_esp(bare: Hosts) -> None:
-    done = bare.cluster.inv("init", check=None, environ={"BACKEND_ENCRYPTION": "on"})
-    if done.code == 3:
-        assert "kernel is missing ESP" in done.stderr
-        bare.assert_nothing_was_created()
-        return
-    assert bare.cluster.status()["verdict"] == "healthy"
-    words = ("network", "inspect", "--format", "{{json .Options}}")
-    assert '"encrypted"' in bare.docker("node-0", *words, f"{bare.cluster.name}-backend")
-
-
-def test_init_joins_the_other_hosts_to_the_swarm_of_one_host(bare: Hosts) -> None:
-    bare.docker("node-1", "swarm", "init", *POOL)
-    token = bare.docker("node-1", "swarm", "join-token", "--quiet", "manager")
-    done = bare.cluster.inv("init")
-    assert "the Swarm on node-1, pgha rotates the join tokens" in done.stderr
-    assert "SWMTKN" not in done.stdout + done.stderr
-    assert bare.docker("node-1", "info", "--format", "{{.Swarm.Managers}}") == "3"
-    assert bare.docker("node-1", "swarm", "join-token", "--quiet", "manager") != token
-    assert bare.cluster.status()["verdict"] == "healthy"
+def test_setup_after_destroy_brings_the_data_back(made: Hosts) -> None:
+    made.cluster.inv("destroy", "--yes")
+    assert made.cluster.name not in made.docker("node-0", "ps", "-a") + made.docker(
+        "node-0", "network", "ls"
+    )
+    made.cluster.inv("setup")
+    assert made.sql("node-0", "SELECT count(DISTINCT host) > 2 FROM seen") == "t"

@@ -1,50 +1,43 @@
-"""The printed URL survives the loss of any other host, with three drivers' default pools."""
+"""The printed URL survives the loss of any other host, with three drivers' default pools.
+
+The tests run in order, and leave the shared cluster on other hosts.
+"""
 
 import contextlib
 import json
 import re
-import sys
 import time
-from pathlib import Path
 
 import pytest
 
-from lab import Lab
-from pgha.settings.load import load
 from pgha.waiting import wait_until
 from tests.applications import writers
-from tests.client.engine import copy_image, docker
-from tests.integration.image import IMAGE, PREFIX
-from tests.lab.cluster import engine_of
-from tests.lab.reader import run_as_reader
+from tests.client.engine import docker
+from tests.extent import repetitions
+from tests.integration.image import IMAGE
+from tests.lab.cluster import CLIENTS_HOST, engine_of
+from tests.lab.hosts import leave_swarm
+from tests.lab.outside import Outsider, install_ca_certificate
+from tests.lab.production import NEAR, WEB
 
-# The applications run on a data node's host, and on a host that begins without Docker.
-NEAR, WITNESS, SPARE, WEB = "node-1", "node-2", "node-3", "node-4"
+WITNESS, SPARE = "node-2", CLIENTS_HOST
 DRIVERS = ("psycopg", "node", "jdbc")
-POOLS = "python3 pool.py & node pool.js & java -XX:TieredStopAtLevel=1 Pool.java"
+# Without the URL of `--for node`, node-postgres would not use TLS.
+POOLS = (
+    "python3 pool.py & PGSSLMODE=no-verify node pool.js & java -XX:TieredStopAtLevel=1 Pool.java"
+)
 # Longer than the 25 s after which keepalives end a session with a silent peer.
 SILENCE_S = 30.0
 
 
 class Shop:
-    def __init__(self, lab, folder):
-        self.lab, self.folder = lab, folder
-        self.apps = {host: f"{lab.name}-app-{host}" for host in (NEAR, WEB)}
-
-    def run(self, commands):
-        return run_as_reader(self.lab, self.folder, Path(sys.executable).parent, commands, "2048")
-
-    def set_up(self):
-        self.run(f"pgha new prod node-0 {NEAR} {WITNESS}; echo APP_HOSTS={WEB} >> env/prod.env")
-        self.run("pgha setup -e prod; pgha db.create shop -e prod > printed 2>&1")
-        self.run("pgha psql shop --user shop -e prod -c 'CREATE TABLE orders (id serial)'")
-
-    @property
-    def settings(self):
-        return load("prod", environ={}, cwd=self.folder)
+    def __init__(self, production):
+        self.production, self.run = production, production.run
+        self.lab, self.folder = production.lab, production.directory
+        self.apps = {host: f"{self.lab.name}-app-{host}" for host in (NEAR, WEB)}
 
     def healthy(self):
-        loop = "until pgha status --json -e prod > status 2> /dev/null; do sleep 5; done"
+        loop = "until pgha status --json -e prod > status 2> /dev/null; do sleep 1; done"
         self.run(loop)
         return json.loads((self.folder / "status").read_text())
 
@@ -54,10 +47,7 @@ class Shop:
 
         That saves copying the drivers' large image to the hosts.
         """
-        printed = (self.folder / "printed").read_text()
-        url, network = (
-            re.search(p, printed)[1] for p in (r"(DATABASE_URL=\S+)", r"network (\S+),")
-        )
+        url, network = f"DATABASE_URL={self.production.url}", f"{self.production.name}-apps"
         try:
             for host, name in self.apps.items():
                 engine = engine_of(self.lab, host)
@@ -106,48 +96,36 @@ class Shop:
         finally:
             self.lab.heal(host)
 
-    def lose_each_other_host(self):
-        other = self.settings.master_node
-        self.healthy()
-        self.run(f"pgha failover --to {other} -e prod")
-        self.all_write()
-        with self.silent(other):
-            self.all_write()
-        for host in (WITNESS, other):
-            assert self.healthy()["primary"] == NEAR
-            with self.no_errors(), self.silent(host):
-                time.sleep(SILENCE_S)
-                self.all_write()
-        self.healthy()
-
-
-def start_hosts(lab):
-    lab.up(4)
-    lab.up(5, bare=True)
-    for host in ("node-0", NEAR, WITNESS, SPARE):
-        copy_image(IMAGE, engine_of(lab, host))
-
 
 @pytest.fixture(scope="module")
-def shop(tmp_path_factory):
-    made = Shop(Lab(f"{PREFIX}-apps"), tmp_path_factory.mktemp("shop"))
-    try:
-        start_hosts(made.lab)
-        made.set_up()
-        writers.build(made.settings)
+def shop(production):
+    """Yield the applications, on a server that has rebooted since it got its proxy."""
+    writers.build(production.settings)
+    production.client.remove()
+    leave_swarm(production.lab, SPARE)
+    production.engine(NEAR)("node", "rm", "--force", SPARE)
+    production.lab.restart(WEB)
+    made = Shop(production.reset_to_healthy())
+    with made.applications():
         yield made
-    finally:
-        made.lab.down()
 
 
-def test_losing_any_other_host_stops_no_client(shop):
-    with shop.applications():
-        shop.lose_each_other_host()
+def test_clients_follow_a_failover_from_a_silent_host(shop):
+    with shop.silent("node-0"):
+        shop.all_write()
+
+
+@pytest.mark.parametrize("host", repetitions(["node-0", WITNESS], 1))
+def test_a_silent_follower_causes_no_error(shop, host):
+    assert shop.healthy()["primary"] == NEAR
+    with shop.no_errors(), shop.silent(host):
+        time.sleep(SILENCE_S)
+        shop.all_write()
 
 
 def test_a_stranger_cannot_connect_and_the_application_host_has_no_secret(shop):
-    address = next(each.address for each in shop.lab.status() if each.host == NEAR)
-    ports = engine_of(shop.lab, NEAR)("ps", "--format", "{{.Ports}}")
+    address, listed = shop.production.addresses[NEAR], ("ps", "--format", "{{.Ports}}")
+    ports = engine_of(shop.lab, NEAR)(*listed, "--filter=name=proxy", "--filter=name=gateway")
     assert re.findall(r"(?<![\d.])(?!127)[\d.]+:\d+", ports) == [f"{address}:7439"]
     ask = f"timeout 5 openssl s_client -quiet -connect {address}:7439 -servername roles 2>&1"
     own = "openssl req -x509 -nodes -subj /CN=x -keyout k -out c 2> /dev/null"
@@ -162,27 +140,31 @@ def test_a_stranger_cannot_connect_and_the_application_host_has_no_secret(shop):
     assert keys.stdout.split() == ["identity.pem", "proxy.json", "identity.pem"]
 
 
-def test_an_application_host_without_ssh_follows_a_replace_by_itself(shop):
+def test_the_primarys_host_is_replaced_and_an_application_host_without_ssh_follows(shop):
+    shop.healthy()
+    shop.run("pgha failover --to node-0 -e prod")
+    writer = Outsider(shop.production, "Pgpool-II")
+    writer.start()
+    install_ca_certificate(writer, shop.production)
     shop.lab.on(WEB, "systemctl", "stop", "ssh")
     try:
-        with shop.applications():
+        with writer.writing() as writing:
             shop.run(f"pgha replace node-0 {SPARE} --yes -e prod")
-            assert "proxy-unchecked" in [each["code"] for each in shop.healthy()["problems"]]
-            shop.run(f"pgha failover --to {SPARE} -e prod")
-            shop.all_write()
+        assert writer.lost(writing.written) == []
+        assert "proxy-unchecked" in [each["code"] for each in shop.healthy()["problems"]]
+        shop.run(f"pgha failover --to {SPARE} -e prod")
+        shop.all_write()
     finally:
+        writer.remove()
         shop.lab.on(WEB, "systemctl", "start", "ssh")
     assert [p for p in shop.healthy()["problems"] if p["code"].startswith("proxy")] == []
-
-
-def test_losing_any_other_host_stops_no_client_after_a_reboot(shop):
-    shop.run("pgha reboot --yes -e prod")
-    shop.lab.restart(WEB)
-    with shop.applications():
-        shop.lose_each_other_host()
+    managers = ("node", "ls", "--filter=role=manager", "--format={{.Hostname}}")
+    assert sorted(engine_of(shop.lab, NEAR)(*managers).split()) == [NEAR, WITNESS, SPARE]
+    left = f"docker ps -q; find /etc -name '*{shop.production.name}*'"
+    assert shop.lab.on("node-0", "sh", "-c", left).stdout == ""
 
 
 def test_a_host_that_leaves_app_hosts_loses_its_proxy_and_the_gateways_go_too(shop):
-    shop.run("sed -i /^APP_HOSTS/d env/prod.env; pgha apply --yes -e prod")
-    assert engine_of(shop.lab, WEB)("ps", "-aq") == ""
+    shop.run(f"sed -i /^APP_HOSTS/d {shop.production.env}; pgha apply --yes -e prod")
+    assert engine_of(shop.lab, WEB)("ps", "-a", "--format={{.Names}}").split() == ["app"]
     assert "gateway" not in engine_of(shop.lab, NEAR)("ps", "-a")

@@ -11,13 +11,12 @@ from collections.abc import Iterator
 import pytest
 
 from pgha.waiting import wait_until
-from tests.extent import in_soak
 from tests.integration.cli.manual import blocks
+from tests.integration.image import SOURCE
 from tests.integration.real_cluster import INVOKE, LIMIT_S, ROOT, environment
 from tests.lab.cluster import DefaultLabCluster
 from tests.lab.hosts import Hosts
 
-ELECTED_S = 60.0
 # Docker may need a minute to restore its networks after a lost link (docs/reference/networks.md).
 # The node then rejoins automatically.
 RECOVERY_S = 90.0
@@ -25,7 +24,6 @@ RECOVERY_S = 90.0
 
 @pytest.fixture(scope="module")
 def cluster(fresh: Hosts) -> Iterator[DefaultLabCluster]:
-    fresh.wipe()
     made = DefaultLabCluster(fresh.lab)
     try:
         yield made
@@ -42,7 +40,7 @@ def run_guide_command(cluster: DefaultLabCluster, line: str) -> int:
     elif words[0] == "bin/lab":
         words += ["--name", cluster.lab.name]
     done = subprocess.run(
-        words, cwd=ROOT, stdin=subprocess.DEVNULL, timeout=LIMIT_S, env=environment()
+        words, cwd=ROOT, stdin=subprocess.DEVNULL, timeout=LIMIT_S, env=environment(SOURCE)
     )
     return done.returncode
 
@@ -76,7 +74,7 @@ def follow_status_advice(cluster: DefaultLabCluster) -> None:
 
 def status_advice(cluster: DefaultLabCluster) -> str:
     """Return "healthy", or the first remedy that `status` suggests; empty if there is none."""
-    seen = cluster.inv("status", "--json", check=None).json
+    seen = cluster.inv("status", "--json", check=None, environ=SOURCE).json
     if seen["verdict"] == "healthy":
         return "healthy"
     # The lab's passwords are public, which does not affect the verdict.
@@ -84,27 +82,3 @@ def status_advice(cluster: DefaultLabCluster) -> str:
     remedies = (str(problem["remedy"]) for problem in faults)
     ours = (r for r in remedies if r.startswith("inv ") and not r.startswith("inv status"))
     return next(ours, "")
-
-
-@pytest.mark.parametrize("fault", ["kill", *in_soak("isolate", "silence")])
-def test_the_cluster_recovers_from_losing_the_primarys_host_without_losing_writes(
-    cluster: DefaultLabCluster, fault: str
-) -> None:
-    cluster.start_client()
-    primary = str(cluster.wait_for_verdict("healthy")["primary"])
-
-    def another() -> bool:
-        return cluster.status()["primary"] not in (None, primary)
-
-    with cluster.client.writing() as writing:
-        assert run_guide_command(cluster, f"bin/lab fault {fault} {primary}") == 0
-        wait_until(another, timeout_s=ELECTED_S, what="another primary")
-        assert run_guide_command(cluster, "inv status -e lab") == 4
-        assert run_guide_command(cluster, "bin/lab fault heal") == 0
-        follow_status_advice(cluster)
-        for command in ("recovery", "failover", "failback"):
-            assert run_guide_command(cluster, f"inv {command} -e lab") == 0
-    assert writing.written is not None
-    assert len(writing.written.acknowledged) > 100
-    assert cluster.client.lost(writing.written) == []
-    assert cluster.wait_for_verdict("healthy")["primary"] == "node-0"

@@ -17,22 +17,20 @@ from pathlib import Path
 
 import pytest
 
-from lab import Lab
-from lab.layout import SHARED
 from pgha.waiting import wait_until
 from tests.client.client import Written, docker
 from tests.integration.real_cluster import ROOT, VERDICT_WAIT_S
-from tests.lab.cluster import CLIENTS_HOST, LabChaosCluster
+from tests.lab.cluster import CLIENTS_HOST, NODES
 from tests.lab.outside import Outsider, install_ca_certificate
+from tests.lab.production import TLS_NAME, Production
 from tests.monitoring.alerts import cases_file
 from tests.monitoring.browser import Browser, RenderedPage, chromium
 from tests.monitoring.watchers import PROMETHEUS, Watchers
 
-PORT, NAME = 9630, "db.example.com"
-NODES = ("node-0", "node-1", "node-2")
+PORT = 9630
 ROLES = ("<script>alert(1)</script>", "W" * 63)
 SCREENS = ((1280, "light"), (1280, "dark"), (375, "light"), (375, "dark"))
-REMEDY = "pgha recovery -e watched --node node-0"
+REMEDY = "pgha recovery -e prod --node node-0"
 SCREENSHOTS = ROOT / "build" / "page"
 # Prints the raw response to an HTTP request. Fails only if the port is closed.
 HTTP_GET = r"""
@@ -43,32 +41,20 @@ cat <&3 || true
 """
 
 
-class MonitoredCluster(LabChaosCluster):
-    """A lab cluster with its monitoring programs.
-
-    files: the files that `inv monitoring` wrote, keyed by name.
-    """
-
-    watchers: Watchers
-    files: dict[str, str]
-
-    def get(self, node: str, path: str, source: str = CLIENTS_HOST) -> str:
-        """Request a path from a node's published monitor port, and return the raw response."""
-        address = self.watchers.addresses[node]
-        return self.lab.on(source, "bash", "-c", HTTP_GET, "asks", address, str(PORT), path).stdout
-
-    def file(self, end: str) -> str:
-        return self.files[f"{self.name}.{end}"]
+def get(cluster: Production, node: str, path: str, source: str = CLIENTS_HOST) -> str:
+    """Request a path from a node's published monitor port, and return the raw response."""
+    place = (cluster.addresses[node], str(PORT), path)
+    return cluster.lab.on(source, "bash", "-c", HTTP_GET, "asks", *place).stdout
 
 
 class BehindHaproxy(Outsider):
     """A client that connects only to HAProxy's address and verifies the certificate."""
 
-    def __init__(self, cluster: MonitoredCluster) -> None:
+    def __init__(self, cluster: Production, watchers: Watchers) -> None:
         super().__init__(cluster, "Pgpool-II")
-        self.docker, self._watchers = docker, cluster.watchers
+        self.docker, self._watchers = docker, watchers
         self.uri = (
-            f"host={NAME} hostaddr={cluster.watchers.address} user=postgres connect_timeout=5"
+            f"host={TLS_NAME} hostaddr={watchers.address} user=postgres connect_timeout=5"
             f" sslmode=verify-full sslrootcert={cluster.env.with_suffix('.ca.crt')}"
         )
 
@@ -92,38 +78,33 @@ class Outage:
 
 
 @pytest.fixture(scope="module")
-def cluster(four: Lab, tmp_path_factory: pytest.TempPathFactory) -> Iterator[MonitoredCluster]:
-    watchers, directory = Watchers(four), tmp_path_factory.mktemp("watched")
-    settings = {
-        "MONITOR_PORT": str(PORT),
-        "MONITOR_PUBLISH": "on",
-        "PUBLISH": "eth0",
-        "ALLOW": f"{watchers.address},postgres@{watchers.address}",
-        "TLS_NAMES": NAME,
-        "BACKUP_REPO": f"{SHARED}/watched",
-        "BACKUP_KEY": "a-key-of-a-test",
-        "NOTIFY_URL": watchers.notify_url,
-    }
-    made = MonitoredCluster(four, "watched", directory, **settings)
-    made.watchers = watchers
-    try:
-        watchers.start(made.settings)
-        made.inv("init")
-        made.inv("backup")
-        written = made.inv("monitoring", "--into", str(directory), "--json").json["files"]
-        made.files = {file.name: file.read_text() for file in map(Path, written)}
-        watchers.start_prometheus(made.files)
-        watchers.start_haproxy()
-        yield made
-    finally:
-        watchers.remove()
-        made.tear_down()
-        four.on("node-0", "rm", "-rf", settings["BACKUP_REPO"])
+def cluster(production: Production) -> Production:
+    return production.reset_to_healthy()
 
 
 @pytest.fixture(scope="module")
-def client(cluster: MonitoredCluster) -> Iterator[Outsider]:
-    made = BehindHaproxy(cluster)
+def files(cluster: Production) -> dict[str, str]:
+    """Return the files that `inv monitoring` writes, keyed by name."""
+    written = cluster.inv("monitoring", "--into", str(cluster.directory), "--json").json["files"]
+    return {file.name: file.read_text() for file in map(Path, written)}
+
+
+@pytest.fixture(scope="module")
+def watchers(cluster: Production, files: dict[str, str]) -> Iterator[Watchers]:
+    made = Watchers(cluster.lab)
+    try:
+        made.start(cluster.settings)
+        made.start_prometheus(files)
+        made.start_haproxy()
+        soon(lambda: cluster.inv("backup", check=None).code == 0, "the first backup has ended")
+        yield made
+    finally:
+        made.remove()
+
+
+@pytest.fixture(scope="module")
+def client(cluster: Production, watchers: Watchers) -> Iterator[Outsider]:
+    made = BehindHaproxy(cluster, watchers)
     try:
         made.start()
         install_ca_certificate(made, cluster)
@@ -134,8 +115,7 @@ def client(cluster: MonitoredCluster) -> Iterator[Outsider]:
 
 
 @pytest.fixture(scope="module")
-def browser(cluster: MonitoredCluster) -> Iterator[Browser]:
-    watchers = cluster.watchers
+def browser(watchers: Watchers) -> Iterator[Browser]:
     with chromium(watchers.name, watchers.addresses["node-1"]) as made:
         yield made
 
@@ -144,12 +124,12 @@ def soon(condition, what):
     return wait_until(condition, timeout_s=VERDICT_WAIT_S, what=what, pause_s=1.0)
 
 
-def page_url(cluster: MonitoredCluster) -> str:
-    return f"http://{cluster.watchers.addresses['node-1']}:{PORT}/"
+def page_url(cluster: Production) -> str:
+    return f"http://{cluster.addresses['node-1']}:{PORT}/"
 
 
 def capture_dashboard(
-    cluster: MonitoredCluster, browser: Browser, name: str, width: int, scheme: str
+    cluster: Production, browser: Browser, name: str, width: int, scheme: str
 ) -> RenderedPage:
     shown = browser.show(page_url(cluster), width, scheme)
     SCREENSHOTS.mkdir(parents=True, exist_ok=True)
@@ -160,53 +140,58 @@ def capture_dashboard(
 @pytest.mark.parametrize(
     ("node", "role"), [("node-0", "primary"), ("node-1", "standby"), ("node-2", "witness")]
 )
-def test_promtool_accepts_the_metrics(cluster: MonitoredCluster, node: str, role: str) -> None:
-    cluster.reset_to_healthy()
-
+def test_promtool_accepts_the_metrics(
+    cluster: Production, watchers: Watchers, node: str, role: str
+) -> None:
     def of_the_role() -> str:
-        text = cluster.get(node, "/metrics")
+        text = get(cluster, node, "/metrics")
         return text[text.index("# HELP") :] if f'role="{role}"}} 1.0' in text else ""
 
     metrics = soon(of_the_role, f"{node} has the metrics of a {role}")
-    cluster.watchers.run("promtool", "check", "metrics", stdin=metrics)
+    watchers.run("promtool", "check", "metrics", stdin=metrics)
 
 
-def test_promtool_accepts_the_configuration_and_the_rules(cluster: MonitoredCluster) -> None:
-    run = cluster.watchers.run
+def test_promtool_accepts_the_configuration_and_the_rules(
+    cluster: Production, watchers: Watchers, files: dict[str, str]
+) -> None:
+    run = watchers.run
     assert "1 rule files found" in run("promtool", "check", "config", PROMETHEUS)
-    assert "7 rules found" in run("promtool", "check", "rules", stdin=cluster.file("alerts.yml"))
+    assert "7 rules found" in run(
+        "promtool", "check", "rules", stdin=files[f"{cluster.name}.alerts.yml"]
+    )
 
 
-def test_each_delayed_alert_fires_only_for_its_own_condition(cluster: MonitoredCluster) -> None:
+def test_each_delayed_alert_fires_only_for_its_own_condition(
+    cluster: Production, watchers: Watchers
+) -> None:
     cases = cases_file(cluster.name, f"/etc/prometheus/monitoring/{cluster.name}.alerts.yml")
-    cluster.watchers.run("promtool", "test", "rules", "/dev/stdin", stdin=cases)
+    watchers.run("promtool", "test", "rules", "/dev/stdin", stdin=cases)
 
 
 def test_monitor_port_sends_nothing_to_a_host_that_is_not_in_allow(
-    cluster: MonitoredCluster,
+    cluster: Production,
 ) -> None:
     for path in ("/", "/metrics", "/ready"):
-        assert cluster.get("node-1", path).startswith("HTTP/1.1 ")
-        assert cluster.get("node-1", path, source="node-2") == ""
+        assert get(cluster, "node-1", path).startswith("HTTP/1.1 ")
+        assert get(cluster, "node-1", path, source="node-2") == ""
 
 
 def test_each_query_of_the_dashboard_returns_data(
-    cluster: MonitoredCluster, client: Outsider
+    cluster: Production, watchers: Watchers, files: dict[str, str], client: Outsider
 ) -> None:
-    panels = json.loads(cluster.file("dashboard.json"))["panels"]
+    panels = json.loads(files[f"{cluster.name}.dashboard.json"])["panels"]
     queries = [target["expr"] for panel in panels for target in panel["targets"]]
     assert queries
     with client.writing(table=client.table):
         for query in queries:
-            soon(lambda query=query: cluster.watchers.query(query), f"{query} returns data")
-    groups = cluster.watchers.prometheus("rules")["groups"]
+            soon(lambda query=query: watchers.query(query), f"{query} returns data")
+    groups = watchers.prometheus("rules")["groups"]
     assert {rule["health"] for group in groups for rule in group["rules"]} == {"ok"}
 
 
 @pytest.fixture(scope="module")
-def outage(cluster: MonitoredCluster, client: Outsider, browser: Browser) -> Outage:
+def outage(cluster: Production, watchers: Watchers, client: Outsider, browser: Browser) -> Outage:
     """Kill and restart the primary's host, and run the command that the alert suggests."""
-    watchers = cluster.reset_to_healthy().watchers
     soon(lambda: len(watchers.query("up == 1")) == len(NODES), "Prometheus scrapes every node")
     before = len(watchers.messages())
 
@@ -232,7 +217,7 @@ def outage(cluster: MonitoredCluster, client: Outsider, browser: Browser) -> Out
 
 
 def test_outage_sends_one_alert_with_the_remedy_and_then_a_recovery_message(
-    cluster: MonitoredCluster, outage: Outage
+    cluster: Production, outage: Outage
 ) -> None:
     lost, *later = outage.messages
     assert re.fullmatch(
@@ -245,7 +230,7 @@ def test_outage_sends_one_alert_with_the_remedy_and_then_a_recovery_message(
 
 
 def test_an_alert_fires_and_names_its_remedy(outage: Outage) -> None:
-    assert outage.alerts["PghaFailover"]["remedy"] == "pgha history -e watched"
+    assert outage.alerts["PghaFailover"]["remedy"] == "pgha history -e prod"
 
 
 def test_client_behind_haproxy_loses_no_write_in_a_failover(
@@ -260,7 +245,7 @@ def test_dashboard_shows_the_outage(outage: Outage) -> None:
 
 
 @pytest.mark.usefixtures("outage")
-def test_logs_tell_the_outage_in_order(cluster: MonitoredCluster) -> None:
+def test_logs_tell_the_outage_in_order(cluster: Production) -> None:
     logs = cluster.inv("logs").stdout
     story = (
         "node-0 agent +opened: node-0 accepts writes",
@@ -277,16 +262,19 @@ def test_logs_tell_the_outage_in_order(cluster: MonitoredCluster) -> None:
 
 
 @pytest.fixture(scope="module")
-def odd_roles(cluster: MonitoredCluster, client: Outsider) -> None:
+def odd_roles(cluster: Production, client: Outsider) -> Iterator[None]:
     for role in ROLES:
         client.psql(f"""CREATE ROLE "{role}" LOGIN PASSWORD 'made by SQL'""")
-    soon(lambda: ROLES[-1] in cluster.get("node-1", "/"), "the page names the roles")
+    soon(lambda: ROLES[-1] in get(cluster, "node-1", "/"), "the page names the roles")
+    yield
+    for role in ROLES:
+        client.psql(f'DROP ROLE "{role}"')
 
 
 @pytest.mark.usefixtures("odd_roles")
 @pytest.mark.parametrize(("width", "scheme"), SCREENS)
 def test_the_page_fits_the_screen_and_names_stay_text(
-    cluster: MonitoredCluster, browser: Browser, width: int, scheme: str
+    cluster: Production, browser: Browser, width: int, scheme: str
 ) -> None:
     """The dashboard fits each screen size, and escapes HTML in role names."""
     shown = capture_dashboard(cluster, browser, "roles", width, scheme)

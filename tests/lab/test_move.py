@@ -11,7 +11,7 @@ from urllib.parse import quote
 from pgha.images.inputs import base_name
 from pgha.waiting import wait_until
 from tests.client.engine import docker
-from tests.integration import networks
+from tests.extent import soak
 from tests.integration.plain_server import PASSWORD, plain_server
 from tests.lab.cluster import LabCluster
 from tests.lab.hosts import Hosts
@@ -46,6 +46,7 @@ def application(directory, *urls):
                 process.kill()
 
 
+@soak
 def test_an_application_moves_in_with_seconds_of_downtime(bare, tmp_path):
     settings = {"IMAGE_DISTRIBUTION": "ssh", "PUBLISH": "eth0", "EXTENSIONS": "vector"}
     cluster = LabCluster(bare, "move", tmp_path, **settings)
@@ -56,8 +57,7 @@ def test_an_application_moves_in_with_seconds_of_downtime(bare, tmp_path):
             server.sql(SOURCE)
             move(Hosts(cluster), server, tmp_path)
     finally:
-        cluster.close()
-        networks.give_back(cluster._network)
+        cluster.release()
 
 
 def move(hosts, server, directory):

@@ -12,16 +12,16 @@ from lab import Lab
 from tests.chaos.cut_times import random_cut_delay
 from tests.chaos.power import kill_command
 from tests.chaos.watch import until
-from tests.client.engine import copy_image
-from tests.integration import networks
+from tests.extent import SOAK, extent, in_soak, soak
 from tests.integration.image import IMAGE, PREFIX
 from tests.integration.real_cluster import ONE_NODE
-from tests.lab.cluster import LabCluster, engine_of
+from tests.lab.cluster import NODES, LabCluster
+from tests.lab.image_store import preload
 from tests.lab.power import powered
 
-HOSTS = ("node-0", "node-1", "node-2", "node-3")
+HOSTS = (*NODES, *in_soak("node-3"))
 # The hosts after `replace`, which leaves the container and the data on the old host.
-FINAL_HOSTS = ("node-0", "node-3", "node-2")
+FINAL_HOSTS = extent(NODES, NODES, ("node-0", "node-3", "node-2"))
 # The timeout for recovery. Hosts that boot together must first elect a Swarm leader.
 RECOVERY_S = 300.0
 
@@ -91,14 +91,16 @@ class PoweredLab:
 def site(tmp_path_factory):
     lab, directory = Lab(f"{PREFIX}-power"), tmp_path_factory.mktemp("power")
     try:
-        lab.up(len(HOSTS), bare=True)
+        # node-0 needs Docker, node-1 Docker and the image, and the others neither.
+        lab.up(2, bare=True)
+        lab.up(len(HOSTS))
+        preload(lab, (HOSTS[0], *HOSTS[2:]), {IMAGE: IMAGE})
         cluster = LabCluster(lab, "power", directory, IMAGE_DISTRIBUTION="ssh", **ONE_NODE)
         try:
             with powered(lab, HOSTS, directory) as power:
                 yield PoweredLab(cluster, power)
         finally:
-            cluster.close()
-            networks.give_back(cluster._network)
+            cluster.release()
     finally:
         lab.down()
 
@@ -118,14 +120,11 @@ def test_setup_can_be_completed_after_power_failures(site):
     # A power failure sometimes leaves zeros in a package that apt has downloaded.
     zeros = 'for f in /var/cache/apt/archives/docker*.deb; do shred -n0 -zx "$f"; done'
     site.lab.on("node-0", "sh", "-c", zeros, check=False)
-    site.cut_during("setup --yes", at=r"Build the image", within_s=1.0)
-    # Copy the image, because building it would take minutes.
-    copy_image(IMAGE, engine_of(site.lab, "node-0"))
+    site.cut_during("setup --yes", at=r"docker network create", within_s=3.0)
     # A power failure leaves this state if it comes just as dpkg finishes unpacking a package.
     damage = "/^Package: runc$/,/^$/s/^Status: .*/Status: install reinstreq unpacked/"
     site.lab.on("node-0", "sed", "-i", damage, "/var/lib/dpkg/status")
     site.lab.on("node-0", "sync")
-    site.cut_during("setup --yes", at=r"docker network create", within_s=3.0)
     site.finish_and_cut("setup --yes")
     site.cluster.wait_for_verdict("healthy", within_s=RECOVERY_S)
     assert site.lab.on("node-0", "dpkg", "--audit").stdout == ""
@@ -135,14 +134,17 @@ def test_setup_can_be_completed_after_power_failures(site):
 
 def test_grow_can_be_completed_after_power_failures(site):
     line = "grow node-1 node-2 --yes"
-    site.cut_during(line, at=r"docker (image )?load", within_s=8.0)
+    # Docker has loaded the image, but pgha has not synced it.
+    site.cut_during(line, at=r"✓ Load the image", within_s=0.0)
     site.wait_for_primary()
-    site.cut_during(line, at=r"✓ Add node-2 to the Swarm", within_s=0.0, first="node-2")
-    site.wait_for_primary()
+    if SOAK:
+        site.cut_during(line, at=r"✓ Add node-2 to the Swarm", within_s=0.0, first="node-2")
+        site.wait_for_primary()
     site.finish_and_cut(line)
     site.assert_recovers("node-0", "node-1", "node-2")
 
 
+@soak
 def test_replace_can_be_completed_after_a_power_failure(site):
     line = "replace node-1 node-3 --yes"
     site.cluster.inv("failover", "--to", "node-1")
@@ -156,6 +158,7 @@ def test_replace_can_be_completed_after_a_power_failure(site):
     assert site.lab.on("node-1", "docker", "ps", "--quiet").stdout == ""
 
 
+@soak
 def test_build_can_be_completed_after_a_power_failure(site):
     """The power fails after Docker has loaded the image, but before pgha has synced it."""
     site.cluster.inv("destroy", "--yes")
@@ -168,6 +171,7 @@ def test_build_can_be_completed_after_a_power_failure(site):
     site.assert_recovers(*FINAL_HOSTS)
 
 
+@soak
 def test_units_can_be_completed_after_a_power_failure(site):
     site.cluster.inv("units", "--remove")
     site.cut_during("units", at=r"daemon-reload", within_s=0.5)
@@ -176,13 +180,16 @@ def test_units_can_be_completed_after_a_power_failure(site):
     site.assert_recovers(*FINAL_HOSTS)
 
 
-def test_destroy_leaves_nothing_behind_despite_power_failures(site):
+@soak
+def test_destroy_keeps_the_data_despite_power_failures(site):
     site.cut_during("destroy --yes", at=r"systemctl disable", within_s=5.0)
     site.finish_and_cut("destroy --yes")
     assert site.leftovers("/etc/systemd") == ""
     site.finish_and_cut("setup --yes")
     site.assert_recovers(*FINAL_HOSTS)
 
+
+def test_destroy_leaves_nothing_behind_despite_power_failures(site):
     site.cut_during("destroy --data --yes", at=r"docker container rm", within_s=1.0)
     site.finish_and_cut("destroy --data --yes")
     assert site.leftovers("/etc/systemd", "/data") == ""

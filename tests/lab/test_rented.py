@@ -9,25 +9,34 @@ import itertools
 import json
 import os
 import re
+import shlex
 import subprocess
 import sys
 import time
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
 import pytest
 
 from lab import Lab
+from pgha.images.inputs import BUILD_LABEL
 from pgha.settings.load import load
 from pgha.waiting import wait_until
 from tests.client.client import Client, docker
-from tests.integration.image import PREFIX, SOURCE
+from tests.extent import SOAK, soak
+from tests.integration.image import IMAGE, PREFIX, SOURCE
 from tests.integration.real_cluster import ROOT, environment
 from tests.lab.hosts import leave_swarm
+from tests.lab.image_store import preload
 from tests.lab.outside import install_ca_certificate
 from tests.lab.reader import ssh_config
 
 FIRST = ("node-0", "node-1", "node-2")
+# The cluster's hosts once node-0 has been replaced.
+LATER = ("node-1", "node-2", "node-3")
+DEFAULT_IMAGE = "pgha/postgres-cluster:built-17"
+SUDO = "it's $ä %s"
 # `setup` installs Docker and builds the image. Hosts that boot together elect a Swarm leader first.
 COMMAND_S, RECOVERY_S = 2400.0, 300.0
 # Prints the TCP ports that accept a connection.
@@ -57,6 +66,12 @@ WantedBy=multi-user.target
 """
 
 
+def proxy_recipe():
+    """Return the manual's settings, commands and Compose file for one's own HAProxy."""
+    guide = (ROOT / "docs/reference/addresses.md").read_text().partition("## Your own")[2]
+    return re.findall(r"```\w+\n(.*?)```", guide, re.DOTALL)[:3]
+
+
 class Application(Client):
     """A client on this machine, which is on the lab's private network."""
 
@@ -81,6 +96,7 @@ class Operator:
             "PYTHONPATH": str(ROOT),
             "SSH_CONFIG": str(self.folder / "ssh_config"),
             "MEMORY_MB": "512",
+            "XDG_CACHE_HOME": str(self.folder / "cache"),
         }
         done = subprocess.run(
             ("bash", "-c", f"{line} 2>&1"),
@@ -106,7 +122,12 @@ class Operator:
         def match():
             return re.search(pattern, self.types("pgha status -e prod", code=None))
 
-        return wait_until(match, timeout_s=RECOVERY_S, what=f"status says {pattern}", pause_s=3)
+        return wait_until(match, timeout_s=RECOVERY_S, what=f"status says {pattern}", pause_s=1)
+
+    def use_the_proxy_recipes_settings(self, allow):
+        self.types("sed -i -E '/^(ALLOW|PUBLISH|MONITOR_PUBLISH)=/d' env/prod.env")
+        with self.env.open("a") as file:
+            file.write(proxy_recipe()[0].replace("10.1.0.0/24", allow))
 
     def problems(self):
         status = json.loads(self.types("pgha status --json -e prod"))
@@ -140,7 +161,11 @@ class Operator:
 def operator(tmp_path_factory):
     lab = Lab(f"{PREFIX}-rented")
     try:
-        lab.up(5, rented=True)
+        lab.up(4, rented=True)
+        if not SOAK:
+            # `setup` still builds the base and the image, but reuses the compiled programs.
+            earlier = docker("build", "-q", "-", stdin=f"FROM {IMAGE}\nLABEL {BUILD_LABEL}=earlier")
+            preload(lab, FIRST[:1], {DEFAULT_IMAGE: earlier.strip()})
         yield Operator(lab, tmp_path_factory.mktemp("shop"))
     finally:
         docker("rm", "-f", f"{lab.name}-application", check=False)
@@ -168,13 +193,30 @@ def test_setup_reports_every_problem_before_it_installs_anything(operator):
     operator.on("node-0", "! command -v docker")
 
 
+@contextmanager
+def password_for_sudo(lab, host):
+    lab.on(host, "chpasswd", stdin=f"ops:{SUDO}\n")
+    lab.on(host, "sed", "-i", "s/NOPASSWD: //", "/etc/sudoers.d/ops")
+    yield
+    lab.on(host, "sed", "-i", "s/) ALL/) NOPASSWD: ALL/", "/etc/sudoers.d/ops")
+
+
 def test_the_readmes_commands_pass_on_the_first_try(operator):
     lines = re.findall(r"^\$ (pgha [^#\n]*)", (ROOT / "README.md").read_text(), re.MULTILINE)
     new, setup, create, psql = lines[:4]
     operator.types(" ".join((*new.split()[:3], *FIRST)))
-    said = operator.types(f"{setup} --yes")
+    assert "docker.io" in operator.types(f"{setup} --show-commands")
+    assert "--yes" in operator.types(setup, code=3)
+    with password_for_sudo(operator.lab, "node-1"):
+        assert "SUDO_PASSWORD" in operator.types(f"{setup} --yes", code=3)
+        operator.on("node-0", "! command -v docker")
+        said = operator.types(f"DEBUG=1 SUDO_PASSWORD={shlex.quote(SUDO)} {setup} --yes")
+    assert SUDO not in said
     assert "still running after" in said
-    assert "pgha db.create" in said.splitlines()[-1]
+    assert "pgha db.create" in [line for line in said.splitlines() if "$ " not in line][-1]
+    for host in FIRST:
+        operator.on(host, f"systemctl is-enabled pgha-{operator.name}-{host}.service")
+    assert json.loads(operator.types(f"({setup} --json 2> /dev/null)"))["steps"] == []
     assert "DATABASE_URL=" in operator.types(create)
     encrypted = "SELECT count(*) FROM pg_stat_replication JOIN pg_stat_ssl USING (pid) WHERE ssl"
     assert "2" in operator.types(psql, stdin=encrypted).split()
@@ -228,7 +270,7 @@ def test_status_and_doctor_report_a_missing_swarm_manager(operator):
 def test_apply_warns_about_publishing_only_on_a_public_address(operator):
     assert "! PUBLISH" in (said := operator.types("PUBLISH=eth0 pgha apply --dry-run -e prod"))
     assert "OPEN TO THE INTERNET" in said
-    operator.types("sed -i 's|^ALLOW=.*|ALLOW=postgres@10.198.0.0/16\\nPUBLISH=eth1|' env/prod.env")
+    operator.use_the_proxy_recipes_settings("postgres@10.198.0.0/16")
     assert "INTERNET" not in operator.types("pgha apply -e prod")
     operator.types("pgha failback -e prod")
 
@@ -250,15 +292,15 @@ def test_destroyed_primary_host_is_replaced_by_the_command_that_status_suggests(
 
 
 def test_after_a_power_cut_any_two_hosts_bring_the_service_back(operator):
-    lab, hosts = operator.lab, ("node-1", "node-2", "node-3")
+    lab, pairs = operator.lab, list(itertools.combinations(LATER, 2))
     address = operator.on("node-3", "ip -br -4 address show eth1").split()[2]
     lab.on("node-3", "tee", "/etc/systemd/system/late.service", stdin=LATE_ADDRESS.format(address))
     client = operator.application("--pooler")
     with client.writing() as writing:
-        for pair in itertools.combinations(hosts, 2):
+        for pair in pairs if SOAK else pairs[-1:]:
             if "node-1" not in pair:  # Delay the address of the only host with a pooler.
                 operator.on("node-3", "systemctl enable late")
-            docker("kill", *(f"{lab.name}-{host}" for host in hosts), check=False)
+            docker("kill", *(f"{lab.name}-{host}" for host in LATER), check=False)
             docker("start", *(f"{lab.name}-{host}" for host in pair))
             writing.acknowledged_after(time.time(), timeout_s=RECOVERY_S)
     assert client.lost(writing.written) == []
@@ -267,24 +309,23 @@ def test_after_a_power_cut_any_two_hosts_bring_the_service_back(operator):
     assert operator.exposed_ports("node-3") == ["22"]
 
 
-def test_a_live_host_is_replaced_while_the_dead_one_comes_back(operator):
-    client = operator.application()
-    with client.writing() as writing:
-        operator.lab.heal("node-0")
-        operator.types("pgha replace node-3 node-4 --yes -e prod")
-        writing.acknowledged_after(time.time(), timeout_s=RECOVERY_S)
-    assert client.lost(writing.written) == []
-    assert operator.managers() == [f"node-{n} Reachable" for n in (1, 2, 4)]
+def test_the_replaced_host_comes_back_and_runs_nothing(operator):
+    operator.lab.heal("node-0", wait=False)
+    operator.wait_for_status(": healthy")
+    assert operator.managers() == [f"{host} Reachable" for host in LATER]
+
+    def has_tried():
+        unit = f"pgha-{operator.name}-node-0.service"
+        return "Started" in operator.on("node-0", f"journalctl --boot --unit {unit}")
+
+    wait_until(has_tried, timeout_s=RECOVERY_S, what="systemd has tried to start the old node")
     assert operator.on("node-0", "docker ps -q") == ""
-    assert operator.on("node-3", f"docker ps -q; find /etc -name '*{operator.name}*'") == ""
     operator.types("pgha doctor -e prod")
 
 
-# Builds stand-ins for the recipe's two images from Debian packages.
-STAND_INS = """set -eu
-apt-get update -qq; apt-get install -yqq --no-install-recommends docker-compose
-printf '%s\\n' 'FROM pgha/postgres-cluster:built-17' 'ENTRYPOINT []' 'CMD ["sleep", "infinity"]' \\
-    'RUN apt-get update -qq && apt-get install -yqq --no-install-recommends haproxy' |
+# Builds stand-ins for the recipe's two images; the node image has HAProxy and psql.
+STAND_INS = f"""
+printf '%s\\n' 'FROM {DEFAULT_IMAGE}' 'ENTRYPOINT []' 'CMD ["sleep", "infinity"]' |
     docker build -q -t haproxy:3.2 -t your/application -
 """
 # Prints the first byte of PostgreSQL's reply to a login: R asks for a password, E is an error.
@@ -300,17 +341,15 @@ with socket.create_connection((sys.argv[1], 5433), timeout=5) as plain:
 
 
 def test_the_compose_recipe_works_on_every_host_whichever_node_is_the_primary(operator):
-    cluster_hosts, outside = ("node-1", "node-2", "node-4"), "node-3"
-    guide = (ROOT / "docs/reference/addresses.md").read_text().partition("## Your own")[2]
-    settings, commands, compose = re.findall(r"```\w+\n(.*?)```", guide, re.DOTALL)[:3]
-    operator.types("sed -i '/^ALLOW=/d; /^PUBLISH=/d' env/prod.env")
-    with operator.env.open("a") as file:
-        file.write(settings.replace("10.1.0.0/24", "10.198.0.0/16"))
+    outside, (_, commands, compose) = "node-0", proxy_recipe()
+    operator.on(outside, f"systemctl disable --now pgha-{operator.name}-{outside}.service")
+    leave_swarm(operator.lab, outside)
+    operator.use_the_proxy_recipes_settings("10.198.0.0/16")
     operator.types("pgha apply --yes -e prod; rm -f .env")
     for line in commands.replace("shop", "web").splitlines():
         operator.types(line)
     (operator.folder / "compose.yaml").write_text(compose)
-    hosts = (*cluster_hosts, outside)
+    hosts = (*LATER, outside)
     for host in hosts:
         docker("exec", name := f"{operator.lab.name}-{host}", "sh", "-c", STAND_INS, timeout_s=600)
         docker("cp", f"{operator.folder}/.", f"{name}:/data/app")
@@ -323,7 +362,7 @@ def test_the_compose_recipe_works_on_every_host_whichever_node_is_the_primary(op
         words = ("docker", "compose", "--project-directory", "/data/app", "exec", "-T", "app")
         return operator.lab.on(host, *words, "sh", "-c", psql, check=False).status == 0
 
-    for primary in ("node-1", "node-4"):
+    for primary in ("node-1", "node-3"):
         operator.types(f"pgha failover --to {primary} -e prod")
         for host in hosts:
             wait_until(partial(writes, host), timeout_s=60.0, what=f"{host} writes on {primary}")
@@ -336,8 +375,8 @@ def test_the_compose_recipe_works_on_every_host_whichever_node_is_the_primary(op
     wait_until(doctor_finds_all, timeout_s=RECOVERY_S, what="doctor knows every proxy")
 
     # The outside container routes packets for the private address via the host's public one.
-    public = next(each.address for each in operator.lab.status() if each.host == "node-4")
-    private = operator.on("node-4", "ip -br -4 address show eth1").split()[2].partition("/")[0]
+    public = next(each.address for each in operator.lab.status() if each.host == "node-3")
+    private = operator.on("node-3", "ip -br -4 address show eth1").split()[2].partition("/")[0]
     stranger = f"{operator.lab.name}-stranger"
     in_its_network = (
         "nsenter",
@@ -348,7 +387,7 @@ def test_the_compose_recipe_works_on_every_host_whichever_node_is_the_primary(op
     subprocess.run((*in_its_network, "ip", "route", "add", private, "via", str(public)), check=True)
     assert operator.lab.on(outside, "python3", "-c", LOG_IN, private).stdout.strip() == "R"
     assert docker("exec", stranger, "python3", "-c", LOG_IN, private, check=False).strip() != "R"
-    assert operator.exposed_ports("node-4") == ["22"]
+    assert operator.exposed_ports("node-3") == ["22"]
     for host in hosts:
         operator.on(host, "cd /data/app && docker compose down --timeout 1")
 
@@ -382,31 +421,30 @@ def test_the_hosts_have_the_limits_of_docker_29_and_one_has_the_rust_coreutils(o
     assert "Install" in operator.types("pgha units -e prod")
 
 
-def test_a_host_comes_back_from_a_reboot(operator):
-    started = ("inspect", "-f", "{{.State.StartedAt}}", f"{operator.lab.name}-node-2")
-    before = docker(*started)
-    operator.lab.on("node-2", "systemctl", "reboot", check=False)
-    wait_until(lambda: docker(*started) != before, timeout_s=RECOVERY_S, what="it has rebooted")
-    operator.wait_for_status(": healthy")
-
-
-def test_destroy_removes_the_firewall(operator):
+def test_destroy_leaves_no_firewall_file_label_or_cached_key(operator):
     operator.types("pgha destroy --data --yes -e prod")
-    for host in ("node-1", "node-2", "node-4"):
+    for host in LATER:
         assert "pgha" not in operator.on(host, "nft list tables; find /etc -name 'pgha*'")
+        left = "docker ps -a; docker network ls; find /data /etc/systemd"
+        assert operator.name not in operator.on(host, left)
+        assert operator.on(host, "docker node inspect -f '{{.Spec.Labels}}' self") == "map[]"
+    assert not list(operator.folder.glob("cache/pgha/*.keys"))
+    again = operator.types("(pgha destroy --data --json -e prod 2> /dev/null)")
+    assert json.loads(again)["steps"] == []
 
 
+@soak
 def test_swarm_on_public_addresses_admits_only_members_and_can_replace_a_dead_host(operator):
-    for host in ("node-1", "node-2", "node-3", "node-4"):
+    for host in LATER:
         leave_swarm(operator.lab, host)
-    operator.types("rm env/prod.env; pgha new prod node-1 node-4 node-2")
+    operator.types("rm env/prod.env; pgha new prod node-1 node-3 node-2")
     operator.types("echo SWARM_INTERFACE=eth0 >> env/prod.env; pgha init -e prod")
-    operator.lab.kill("node-4")
+    operator.lab.kill("node-3")
     # The new node gets the address that the dead node still holds in the Swarm.
-    operator.types("sed -i s/node-4/node-3/ env/prod.env; pgha setup -e prod")
-    assert operator.managers() == [f"node-{n} Reachable" for n in (1, 2, 3)]
-    assert operator.exposed_ports("node-3") == ["22"]
-    assert ".15 " not in operator.on("node-1", f"nft list table inet pgha-{operator.name}")
+    operator.types("sed -i s/node-3/node-0/ env/prod.env; pgha setup -e prod")
+    assert operator.managers() == [f"node-{n} Reachable" for n in (0, 1, 2)]
+    assert operator.exposed_ports("node-0") == ["22"]
+    assert ".14 " not in operator.on("node-1", f"nft list table inet pgha-{operator.name}")
     operator.types("pgha destroy --data --yes -e prod")
 
 
@@ -432,7 +470,7 @@ pgha destroy --data --yes -e dev; find .local/share/pgha -type f | wc -l
 
 
 def test_a_local_trial_works_with_rootless_docker(operator):
-    host = f"{operator.lab.name}-node-3"
+    host = f"{operator.lab.name}-node-0"
     for part in ("pgha", "templates"):
         docker("cp", str(ROOT / part), f"{host}:/opt")
     docker("exec", host, "sh", "-c", ROOTLESS, timeout_s=RECOVERY_S)

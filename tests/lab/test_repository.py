@@ -1,4 +1,7 @@
-"""If BACKUP_REPO is a directory, all hosts must share it."""
+"""If BACKUP_REPO is a directory, all hosts must share it.
+
+The tests of the mounted directory share a cluster, and run in order.
+"""
 
 from __future__ import annotations
 
@@ -8,27 +11,28 @@ from collections.abc import Iterator
 
 import pytest
 
+from lab import Lab
 from lab.layout import SHARED
 from pgha.protocol import paths
 from pgha.waiting import wait_until
 from tests.integration.problems import wait_for_problems, wait_until_cleared
+from tests.lab.cluster import LabCluster
 from tests.lab.hosts import SOON_S, Hosts
 
 UNSHARED_DIR, SHARED_DIR = "/data/backups", f"{SHARED}/backups"
 KEY = "a-key-of-a-test"
 
 
-@pytest.fixture
-def hosts(fresh: Hosts) -> Iterator[Hosts]:
-    before = dict(fresh.cluster._values)
+@pytest.fixture(scope="module")
+def hosts(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
+    made = Hosts(LabCluster(lab, "mounted", tmp_path_factory.mktemp("mounted")))
     try:
-        yield fresh
+        yield made
     finally:
-        fresh.lab.heal()
-        fresh.wipe()
-        on_each(fresh, "rm", "-rf", UNSHARED_DIR, SHARED_DIR)
-        fresh.cluster._values = before
-        fresh.cluster.change()
+        lab.heal()
+        made.wipe()
+        made.cluster.release()
+        on_each(made, "sh", "-c", f"umount -l {NAS}; rm -rf {UNSHARED_DIR} {SHARED_DIR}")
 
 
 def on_each(hosts: Hosts, *words: str) -> list[str]:
@@ -46,17 +50,8 @@ def findings(hosts: Hosts) -> list[tuple[str, str]]:
     return [(f["level"], f["message"]) for f in found if f["check"] == "repository"]
 
 
-def refusal_message(hosts: Hosts, command: str) -> str:
-    return " ".join(hosts.cluster.inv(command, "--yes", check=3).stderr.split())
-
-
-@contextlib.contextmanager
-def read_only(hosts: Hosts) -> Iterator[None]:
-    on_each(hosts, "mount", "-o", "remount,bind,ro", SHARED)
-    try:
-        yield
-    finally:
-        on_each(hosts, "mount", "-o", "remount,bind,rw", SHARED)
+def refusal_message(hosts: Hosts, command: str, **settings: str) -> str:
+    return " ".join(hosts.cluster.inv(command, "--yes", check=3, environ=settings).stderr.split())
 
 
 def test_init_refuses_an_unshared_repository_directory_before_creating_anything(
@@ -94,34 +89,6 @@ def test_a_killed_doctor_leaves_no_marker_file_in_the_repository(hosts: Hosts) -
     wait_until(lambda: not leftover_files(hosts), timeout_s=SOON_S, what="the marker is gone")
 
 
-def test_apply_refuses_a_bad_repository_and_restore_works_from_a_read_only_one(
-    hosts: Hosts,
-) -> None:
-    cluster = hosts.cluster
-    cluster.change(BACKUP_REPO=SHARED_DIR, BACKUP_KEY=KEY)
-    cluster.inv("init")
-    hosts.sql("node-0", "CREATE TABLE kept AS SELECT 1 AS n")
-    cluster.inv("backup")
-    cluster.inv("apply", "--yes")
-
-    # Separate directories with identical contents are not enough.
-    on_each(hosts, "cp", "-a", SHARED_DIR, UNSHARED_DIR)
-    cluster.change(BACKUP_REPO=UNSHARED_DIR)
-    assert "do not share BACKUP_REPO" in refusal_message(hosts, "apply")
-
-    cluster.change(BACKUP_REPO=SHARED_DIR, BACKUP_KEY="another-key")
-    hosts.lab.kill("node-2")
-    assert "BACKUP_KEY cannot decrypt" in refusal_message(hosts, "apply")
-    hosts.lab.heal()
-
-    cluster.change(BACKUP_KEY=KEY)
-    hosts.wipe()
-    with read_only(hosts):
-        said = cluster.inv("restore", "--to", "latest", "--in-place", "--yes")
-        assert "Read-only file system" in " ".join((said.stdout + said.stderr).split())
-        assert hosts.sql("node-0", "SELECT n FROM kept") == "1"
-
-
 NAS, MOUNT = "/mnt/nas", f"mount --bind {SHARED_DIR} /mnt/nas"
 # A FUSE file system whose server never answers, like an NFS server that is down.
 HANG = (
@@ -130,51 +97,74 @@ HANG = (
 )
 
 
-def reboot_with(hosts, host, script):
-    """Reboot a host that runs the script in place of mounting the repository."""
+@contextlib.contextmanager
+def next_boot(hosts, host, script):
+    """Let a host that boots in the block run the script in place of mounting the repository."""
     unit = f"[Service]\nExecStart=/bin/sh -c '{script}'\n[Install]\nWantedBy=multi-user.target\n"
     hosts.lab.on(host, "tee", "/etc/systemd/system/nas.service", stdin=unit)
     hosts.lab.on(host, "systemctl", "enable", "nas")
-    hosts.lab.restart(host)
+    yield
     hosts.cluster.wait_for_verdict("healthy", within_s=180.0)
     hosts.lab.on(host, "systemctl", "disable", "nas")
 
 
-def test_a_host_that_boots_without_its_mount_serves_and_a_restore_has_every_row(hosts):
-    cluster = hosts.cluster
+@pytest.fixture(scope="module")
+def cluster(hosts):
     on_each(hosts, "sh", "-c", f"mkdir -p {SHARED_DIR} {NAS} && {MOUNT}")
-    cluster.change(BACKUP_REPO=f"{NAS}/pg")
-    cluster.inv("init")
-    cluster.inv("units")
+    hosts.cluster.change(BACKUP_REPO=f"{NAS}/pg", BACKUP_KEY=KEY)
+    hosts.cluster.inv("init")
+    hosts.cluster.inv("units")
     hosts.sql("node-0", "CREATE TABLE t (n text)")
-    cluster.inv("backup")
+    hosts.cluster.inv("backup")
+    return hosts.cluster
 
-    def write(text):
-        for statement in (f"INSERT INTO t VALUES ('{text}')", "SELECT pg_switch_wal()"):
-            hosts.sql("node-1", statement)
 
-    reboot_with(hosts, "node-2", f"docker info; sleep 8; {MOUNT}")
-    write("late")
+def write(hosts, text):
+    for statement in (f"INSERT INTO t VALUES ('{text}')", "SELECT pg_switch_wal()"):
+        hosts.sql("node-1", statement)
+
+
+def test_apply_refuses_separate_directories_with_identical_contents(hosts, cluster):
+    cluster.inv("apply", "--yes")
+    on_each(hosts, "cp", "-a", f"{NAS}/pg", UNSHARED_DIR)
+    said = refusal_message(hosts, "apply", BACKUP_REPO=UNSHARED_DIR)
+    assert "do not share BACKUP_REPO" in said
+
+
+def test_apply_refuses_a_wrong_key_while_a_host_is_down_whose_mount_then_comes_late(hosts, cluster):
+    with next_boot(hosts, "node-2", f"docker info; sleep 8; {MOUNT}"):
+        hosts.lab.kill("node-2")
+        said = refusal_message(hosts, "apply", BACKUP_KEY="another-key")
+        hosts.lab.heal("node-2")
+    assert "BACKUP_KEY cannot decrypt" in said
+    write(hosts, "late")
     assert hosts.docker("node-2", "exec", cluster.container("node-2"), "ls", str(paths.BACKUPS))
 
-    for host, text, script in (("node-0", "absent", "true"), ("node-2", "hanging", HANG)):
-        reboot_with(hosts, host, script)
-        cluster.inv("failover", "--to", "node-0", check=None)
-        assert hosts.primary() == "node-0"
-        write(text)
-        (problem,) = wait_for_problems(cluster, "backup-stuck")
-        assert f"on {host}" in problem["message"]
-        restart = problem["remedy"].partition(", then ")[2]
-        if script == HANG:
-            assert "hangs or fails" in cluster.typed(restart).stderr
-            hosts.lab.on(host, "sh", "-c", f"systemctl stop nas; umount -cl {NAS}")
-        assert hosts.lab.on(host, "find", NAS, "-mindepth", "2").stdout == ""
-        hosts.lab.on(host, "sh", "-c", MOUNT)
-        assert cluster.typed(restart).code == 0
-        wait_until_cleared(cluster, "backup-stuck")
 
+@pytest.mark.parametrize(("host", "text"), [("node-0", "absent"), ("node-2", "hanging")])
+def test_a_host_that_boots_without_its_mount_serves_and_is_reported(hosts, cluster, host, text):
+    script = HANG if text == "hanging" else "true"
+    with next_boot(hosts, host, script):
+        hosts.lab.restart(host)
+    cluster.inv("failover", "--to", "node-0", check=None)
+    assert hosts.primary() == "node-0"
+    write(hosts, text)
+    (problem,) = wait_for_problems(cluster, "backup-stuck")
+    assert f"on {host}" in problem["message"]
+    restart = problem["remedy"].partition(", then ")[2]
+    if script == HANG:
+        assert "hangs or fails" in cluster.typed(restart).stderr
+        hosts.lab.on(host, "sh", "-c", f"systemctl stop nas; umount -cl {NAS}")
+    assert hosts.lab.on(host, "find", NAS, "-mindepth", "2").stdout == ""
+    hosts.lab.on(host, "sh", "-c", MOUNT)
+    assert cluster.typed(restart).code == 0
+    wait_until_cleared(cluster, "backup-stuck")
+
+
+def test_a_restore_to_empty_hosts_from_the_read_only_mount_has_every_row(hosts, cluster):
     cluster.inv("backups")
     hosts.wipe()
-    cluster.inv("restore", "--to", "latest", "--in-place", "--yes")
+    on_each(hosts, "mount", "-o", "remount,bind,ro", NAS)
+    said = cluster.inv("restore", "--to", "latest", "--in-place", "--yes")
+    assert "Read-only file system" in " ".join((said.stdout + said.stderr).split())
     assert hosts.sql("node-0", "TABLE t").split() == ["late", "absent", "hanging"]
-    on_each(hosts, "umount", "-l", NAS)

@@ -27,17 +27,8 @@ NO_CLUSTER = (5, 4)
 
 @pytest.fixture
 def strict(fresh: Hosts) -> Iterator[Hosts]:
-    """A host whose user can use Docker only through sudo, which requires a password."""
-    on = fresh.lab.on
-    on(STRICT, "chpasswd", stdin=f"ops:{SECRET}\n")
-    on(STRICT, "gpasswd", "-d", "ops", "docker")
-    on(STRICT, "sed", "-i", "s/NOPASSWD: //", "/etc/sudoers.d/ops")
-    try:
+    with fresh.sudo_required(STRICT, SECRET):
         yield fresh
-    finally:
-        on(STRICT, "sed", "-i", "s/) ALL/) NOPASSWD: ALL/", "/etc/sudoers.d/ops")
-        on(STRICT, "gpasswd", "-a", "ops", "docker")
-        on(STRICT, "usermod", "--password", "*", "ops")
 
 
 @pytest.fixture
@@ -112,21 +103,6 @@ def test_sudo_password_is_prompted_for_on_a_terminal(strict: Hosts) -> None:
     question = f"sudo password on {STRICT}: ".encode()
     assert "cannot use Docker" not in status_with_prompt(strict, question, SECRET)
     wait_for_message(lambda: status_with_prompt(strict, question, "another one"))
-
-
-def test_init_and_failover_work_with_a_sudo_password(strict: Hosts) -> None:
-    with_it = {"SUDO_PASSWORD": SECRET}
-    try:
-        strict.cluster.inv("init", environ=with_it)
-        # On that host each docker command needs several prompts, so a busy host may time out once.
-        wait_until(
-            lambda: strict.cluster.inv("status", check=None, environ=with_it).code == 0,
-            timeout_s=SOON_S,
-            what="status says that it is healthy",
-        )
-        strict.cluster.inv("failover", environ=with_it)
-    finally:
-        strict.wipe()
 
 
 def test_ssh_key_passphrase_is_prompted_for_once_on_a_terminal(locked: Hosts) -> None:

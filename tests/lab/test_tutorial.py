@@ -12,14 +12,12 @@ from pathlib import Path
 import pytest
 
 from lab import Lab
-from lab.image import DOCKER_SUITE
 from pgha.settings.load import load
-from tests.extent import completes, first_line
-from tests.integration.cli.manual import INSTALL_COMMANDS, TUTORIAL, blocks
-from tests.integration.wheel import build_and_install
+from tests.extent import completes, extent, first_line
+from tests.integration.cli.manual import TUTORIAL
 from tests.lab.cluster import BaseLabCluster
 from tests.lab.hosts import Hosts
-from tests.lab.reader import run_as_reader
+from tests.lab.reader import run_as_reader, run_tutorial
 
 
 class TutorialCluster(BaseLabCluster):
@@ -36,13 +34,12 @@ def folder(fresh: Hosts, tmp_path: Path) -> Iterator[Path]:
 
     The lab's hosts have only the image, before and afterwards.
     """
-    fresh.wipe()
     try:
         yield tmp_path
     finally:
         for env in (tmp_path / "env").glob("*.env"):
             Hosts(TutorialCluster(fresh.lab, env)).wipe()
-        fresh.lab.on("node-0", "rm", "-rf", "/shared/backups")
+        fresh.lab.on("node-0", "rm", "-rf", "/shared/backups", "/shared/second")
 
 
 @first_line
@@ -51,28 +48,10 @@ def test_the_tutorials_commands_grow_one_server_into_a_cluster(fresh: Hosts, fol
     run_tutorial(fresh.lab, folder, Path(sys.executable).parent)
 
 
-def test_the_tutorial_works_from_a_wheel_on_hosts_without_docker(bare: Lab, tmp_path: Path) -> None:
-    (tmp_path / "shop").mkdir()
-    run_tutorial(bare, tmp_path / "shop", build_and_install(tmp_path))
-
-
-def run_tutorial(lab: Lab, folder: Path, programs: Path) -> None:
-    typed = [
-        b.text for b in blocks("sh") if b.document == TUTORIAL and b.commands != INSTALL_COMMANDS
-    ]
-    assert re.search(r"orders\s+-+\s+3\b", run_as_reader(lab, folder, programs, "".join(typed)))
-    name = load("prod", environ={}, cwd=folder).compose_project_name
-    # Other tests have containers on these hosts.
-    left = f"docker ps -aqf name={name}; find /data /etc/systemd -name '*{name}*'"
-    for host in ("node-0", "node-1", "node-2"):
-        assert lab.on(host, "sh", "-c", left).stdout == ""
-        version = lab.on(host, "docker", "info", "-f", "{{.ServerVersion}}").stdout
-        print(host, "has Docker", version)
-        assert int(version.partition(".")[0]) >= (28 if DOCKER_SUITE else 26)
-
-
-BEFORE_THE_DISASTER = """
-pgha new prod node-0 node-1 node-2
+# test_repository.py restores to three empty hosts.
+LOST_HOSTS = extent("node-0", "node-0", "node-0 node-1 node-2")
+BEFORE_THE_DISASTER = f"""
+pgha new prod {LOST_HOSTS}
 printf '%s\\n' PUBLISH=eth0 BACKUP_REPO=/shared/backups \\
   BACKUP_2_REPO=/shared/second BACKUP_2_KEY=second-key >> env/prod.env
 pgha setup -e prod
@@ -91,8 +70,6 @@ def test_two_commands_recover_from_losing_hosts_env_file_and_first_repository(fr
         folder / "env/prod.ca.crt",
     )
     old_ca = ca.read_text()
-    for node in filter(lambda each: each.pooler, lost.nodes):
-        lost.docker(node.host, "rm", "-f", node.pooler)
     lost.wipe()
     fresh.lab.on(lost.names[0], "rm", "-r", "/shared/backups")
     shutil.rmtree(folder / "env")

@@ -2,6 +2,7 @@
 
 from pgha.images.inputs import image_name
 from tests.client.engine import copy_image
+from tests.extent import soak
 from tests.integration import forked
 from tests.integration.image import SOURCE
 from tests.integration.maintenance.upgrades import major, version, wait_for_next_write, writing
@@ -9,6 +10,7 @@ from tests.integration.real_cluster import LIMIT_S, ROOT, environment
 from tests.lab.cluster import LabChaosCluster, engine_of, running
 
 
+@soak
 def test_upgrade_rolls_back_if_a_host_dies_and_succeeds_on_the_next_try(four, tmp_path):
     nodes = {"WITNESS_NODE": "", "STANDBY_2_NODE": "node-2", "POOLER_PORT": "6432"}
     with running(LabChaosCluster(four, "upgrade", tmp_path, **nodes, **version(17))) as cluster:
