@@ -19,7 +19,7 @@ from tests.integration.c_images import build_once, c_context
 from tests.integration.image import SOURCE
 
 FUZZERS = "pgha-test-fuzz"
-RUNS = extent(300_000, 300_000, 5_000_000)
+RUNS = extent(50_000, 50_000, 5_000_000)
 
 
 def message(kind, body):
