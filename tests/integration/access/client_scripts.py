@@ -42,7 +42,7 @@ def at(address):
 watcher = connect()
 def sleep_in(session):
     session.pgconn.send_query(b"DO $$ BEGIN PERFORM pg_sleep(5); END $$")
-    asleep = "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
+    asleep = "/*NO LOAD BALANCE*/ SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
     until(lambda: watcher.execute(asleep).fetchone())
 def outcome(session):
     until(lambda: session.pgconn.consume_input() or not session.pgconn.is_busy())

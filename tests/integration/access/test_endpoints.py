@@ -337,6 +337,7 @@ def test_pgpool_serves_again_if_the_command_is_killed_while_connections_wait(sit
 
 def test_the_proxy_closes_sessions_to_a_frozen_primary_and_follows_the_failover(site):
     primary = site.container(site.wait_for_verdict("healthy")["primary"])
+    site.leads("primary", "f")
     asleep = "SELECT count(*) FROM pg_stat_activity WHERE query = 'SELECT pg_sleep(3600)'"
     with ThreadPoolExecutor() as pool:
         waiting = pool.submit(site.says, site.urls["primary"], "SELECT pg_sleep(3600)")
