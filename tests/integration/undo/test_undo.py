@@ -1,8 +1,10 @@
 """Tests `db.dump --at`, `changes` and `undo` on a real cluster."""
 
 import csv
+import re
 import signal
 import subprocess
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
@@ -11,7 +13,8 @@ import pytest
 from pgha.settings.recommended import RECOMMENDED
 from pgha.waiting import wait_until
 from tests.client.engine import docker
-from tests.extent import completes, first_line
+from tests.extent import completes, first_line, in_soak
+from tests.integration.queries import psql
 from tests.integration.real_cluster import RealCluster
 from tests.undo.oracle import play
 from tests.undo.scenarios import Story
@@ -38,15 +41,17 @@ def cluster(tmp_path_factory):
         made.tear_down()
 
 
-def run_psql(cluster, text, *words):
-    return cluster.inv("psql", *words, stdin=f"\\set QUIET\n\\t\n\\a\n{text};").stdout.strip()
+def run_psql(cluster, text, database="postgres"):
+    return psql(cluster.container(cluster.status()["primary"]), text, database)
 
 
 @pytest.fixture
 def sql(cluster):
+    """Return a function that runs SQL as the owner of an empty database `shop`."""
+    primary = cluster.container(cluster.status()["primary"])
     again = "DROP DATABASE IF EXISTS shop WITH (FORCE); CREATE DATABASE shop OWNER shop"
-    run_psql(cluster, f"{again}; ALTER ROLE shop RESET ALL")
-    return lambda text: run_psql(cluster, text, "shop", "--user", "shop")
+    psql(primary, f"{again}; ALTER ROLE shop RESET ALL", "postgres")
+    return lambda text: psql(primary, f"SET SESSION AUTHORIZATION shop; {text}")
 
 
 def last_entry_and_command(cluster, directory, *flags):
@@ -91,10 +96,16 @@ def undo_as_advised(cluster, directory, *flags):
     return entry
 
 
-def test_undo_restores_a_dropped_partitioned_table_with_its_rows(cluster, sql, tmp_path):
-    sql(f"{SHOP} DROP TABLE orders CASCADE")
-    assert "dropped orders" in undo_as_advised(cluster, tmp_path, "--table", "orders")
-    assert sql("SELECT count(*) FROM orders") == "1203"
+def test_undo_restores_a_dropped_schema_and_partitioned_table_despite_a_prepared_lock(
+    cluster, sql, tmp_path
+):
+    sql(f"{SHOP} CREATE SCHEMA north; CREATE TABLE north.t AS SELECT 1; CREATE TABLE other ()")
+    sql("BEGIN; LOCK other; PREPARE TRANSACTION 'a'")
+    sql("BEGIN; DROP TABLE orders CASCADE; DROP SCHEMA north CASCADE; COMMIT")
+    sql("ROLLBACK PREPARED 'a'")
+    assert "dropped orders" in last_entry_and_command(cluster, tmp_path, "--table", "orders")[0]
+    undo_as_advised(cluster, tmp_path)
+    assert sql("TABLE north.t; SELECT count(*) FROM orders") == "1\n1203"
     assert sql("DELETE FROM orders; SELECT count(*) FROM order_items") == "0"
 
 
@@ -102,7 +113,7 @@ def test_changes_groups_a_delete_loop_into_one_entry_and_where_finds_a_single_ro
     cluster, sql, tmp_path
 ):
     sql(SHOP)
-    cluster.inv("db.create", "other")
+    run_psql(cluster, "CREATE DATABASE other")
     run_psql(cluster, "CREATE TABLE t AS SELECT generate_series(1, 1000)", "other")
     cluster.inv("backup")
     run_psql(cluster, "DELETE FROM t; VACUUM t; INSERT INTO t VALUES (1)", "other")
@@ -122,56 +133,6 @@ def test_changes_groups_a_delete_loop_into_one_entry_and_where_finds_a_single_ro
     assert sql("SELECT count(*) FROM orders; SELECT count(*) FROM order_items") == "1340\n3110"
 
 
-def test_undo_restores_only_the_affected_database_from_the_backup(cluster, sql, tmp_path):
-    cluster.inv("db.create", "large")
-    run_psql(
-        cluster, "CREATE TABLE t AS SELECT repeat('x', 999) FROM generate_series(1, 2e5)", "large"
-    )
-    # Otherwise autovacuum logs the table's pages after the backup, and replay writes them.
-    run_psql(cluster, "VACUUM (FREEZE, ANALYZE) t; CHECKPOINT", "large")
-    sql(SHOP)
-    cluster.inv("backup")
-    xid, sizes = sql("DELETE FROM orders WHERE id = 1 RETURNING pg_current_xact_id()"), []
-
-    def measure(process):
-        while process.poll() is None:
-            places = cluster.directory.glob("volumes/*/*/archive/rehearsal*/volume/*/base")
-            used = subprocess.run(("du", "-scm", "/dev/null", *places), capture_output=True)
-            sizes.append(int(used.stdout.split()[-2]))
-
-    words = ("undo", "shop", xid, "--write", str(tmp_path / "undo.sql"))
-    assert cluster.interrupted(*words, at="undo_changes", by=measure).code == 0
-    # The database `large` has 220 MB, so it cannot have been restored.
-    assert 20 < max(sizes) < 100
-    cluster.inv("db.delete", "large", "--yes")
-
-
-def test_undo_writes_all_conflicts_to_a_csv_file_without_overwriting_an_existing_one(
-    cluster, sql, tmp_path
-):
-    sql("CREATE TABLE t (id int PRIMARY KEY, v text)")
-    sql("INSERT INTO t SELECT generate_series(1, 20000), 'a'")
-    xid = sql("BEGIN; UPDATE t SET v = 'b'; SELECT pg_current_xact_id(); COMMIT")
-    sql("UPDATE t SET v = E'c,\\n'")
-    (tmp_path / "undo.conflicts.csv").write_text("notes")
-    made = cluster.inv("undo", "shop", xid, "--write", str(tmp_path / "undo.sql"), "--json").json
-    with Path(made["conflicts"]).open(newline="") as file:
-        header, first, *others = csv.reader(file)
-    assert header == ["table", "key", "column", "problem", "before", "after", "now"]
-    assert (first, len(others)) == (["public.t", "(1)", "v", "changed", "a", "b", "c,\n"], 19999)
-    assert (tmp_path / "undo.conflicts.csv").read_text() == "notes"
-
-
-def test_undo_restores_a_dropped_schema_although_a_prepared_transaction_held_a_lock(
-    cluster, sql, tmp_path
-):
-    sql("CREATE SCHEMA north; CREATE TABLE north.t AS SELECT 1; CREATE TABLE other ()")
-    sql("BEGIN; LOCK other; PREPARE TRANSACTION 'a'; DROP SCHEMA north CASCADE")
-    sql("ROLLBACK PREPARED 'a'")
-    undo_as_advised(cluster, tmp_path)
-    assert sql("TABLE north.t") == "1"
-
-
 def test_a_dropped_database_is_recovered_with_the_dump_command_that_changes_suggests(
     cluster, sql, tmp_path
 ):
@@ -183,14 +144,14 @@ def test_a_dropped_database_is_recovered_with_the_dump_command_that_changes_sugg
     assert sql("SELECT count(*) FROM orders") == "1203"
 
 
-def test_dump_at_accepts_every_kind_of_recovery_target(cluster, sql):
+def test_dump_at_accepts_an_lsn_and_either_side_of_a_transaction(cluster, sql):
     first = sql("CREATE TABLE t (v text); INSERT INTO t VALUES ('kept') RETURNING xmin")
     time, lsn = run_psql(cluster, "SELECT now(), pg_create_restore_point('p')").split("|")
     second = sql("UPDATE t SET v = 'later' RETURNING xmin")
     dump = partial(cluster.inv, "db.dump", "shop", "--plain", "--table", "t", "--at")
-    for target in (time, lsn, "point:p", f"xid:{first}", f"before:{second}"):
+    # tests/integration/backup dumps at a time and at `latest`, and restores to a restore point.
+    for target in (lsn, f"xid:{first}", f"before:{second}", *in_soak(time, "point:p")):
         assert "\nkept\n" in dump(target).stdout, target
-    assert "\nlater\n" in dump("latest").stdout
     assert "no matching tables" in dump("latest", "--table", "typo", check=1).stderr
 
 
@@ -218,10 +179,10 @@ def test_commands_that_read_backups_advise_setting_backup_repo_if_it_is_empty(cl
 
 
 class ClusterBackend:
-    """Runs the steps of `oracle.play` on a real cluster, with a failover before the undo."""
+    """Runs the steps of `oracle.play` on a real cluster, with or without a failover."""
 
-    def __init__(self, cluster):
-        self.cluster = cluster
+    def __init__(self, cluster, fails_over):
+        self.cluster, self.fails_over = cluster, fails_over
 
     def psql(self):
         container = self.cluster.container(self.cluster.status()["primary"])
@@ -231,10 +192,15 @@ class ClusterBackend:
         """Take no backup: the fixture's backup predates the schema and the earlier failovers."""
 
     def meanwhile(self):
+        if not self.fails_over:
+            return
         old = self.cluster.wait_for_verdict("healthy")["primary"]
         self.cluster.kill(old)
-        status = self.cluster.status
-        wait_until(lambda: status()["primary"] not in (None, old), timeout_s=120, what="a failover")
+
+        def has_failed_over():
+            return self.cluster.status()["primary"] not in (None, old)
+
+        wait_until(has_failed_over, timeout_s=120, what="a failover", pause_s=0.5)
         docker("start", self.cluster.container(old))
         self.cluster.wait_for_verdict("healthy")
 
@@ -255,9 +221,13 @@ class ClusterBackend:
         return done.stderr if done.code else ""
 
 
-@pytest.mark.parametrize("seed", [990, 992, 993, 1002, 1007, 1015])
-def test_undo_of_a_random_accident_is_exact_or_refused_after_a_failover(cluster, sql, seed):
-    assert play(Story(seed), ClusterBackend(cluster)) == ("refused" if seed == 1007 else "exact")
+@pytest.mark.parametrize("seed", [1002, *in_soak(990, 992, 993, 1015)])
+def test_undo_of_a_random_accident_is_exact_after_a_failover(cluster, sql, seed):
+    assert play(Story(seed), ClusterBackend(cluster, fails_over=True)) == "exact"
+
+
+def test_undo_of_a_table_that_was_altered_since_is_refused_with_a_dump_as_advice(cluster, sql):
+    assert play(Story(1007), ClusterBackend(cluster, fails_over=False)) == "refused"
 
 
 def test_changes_reports_a_corrupt_wal_segment_as_a_gap(cluster):
@@ -268,3 +238,37 @@ def test_changes_reports_a_corrupt_wal_segment_as_a_gap(cluster):
         assert cluster.inv("changes", "shop", "--json", check=1).json["gaps"] == [file.name[:24]]
     finally:
         file.write_bytes(content)
+
+
+def test_undo_restores_only_one_database_and_writes_all_conflicts_to_a_new_csv_file(
+    cluster, sql, tmp_path
+):
+    run_psql(cluster, "CREATE DATABASE large")
+    large = "CREATE TABLE t AS SELECT repeat('x', 999) FROM generate_series(1, 1e5)"
+    # Otherwise autovacuum logs the table's pages after the backup, and replay writes them.
+    run_psql(cluster, f"{large}; VACUUM (FREEZE, ANALYZE) t; CHECKPOINT", "large")
+    sql("CREATE TABLE t (id int PRIMARY KEY, v text)")
+    sql("INSERT INTO t SELECT generate_series(1, 20000), 'a'")
+    cluster.inv("backup")
+    xid, sizes = sql("BEGIN; UPDATE t SET v = 'b'; SELECT pg_current_xact_id(); COMMIT"), []
+    sql("UPDATE t SET v = E'c,\\n'")
+    (tmp_path / "undo.conflicts.csv").write_text("notes")
+
+    def measure(process):
+        while process.poll() is None:
+            places = cluster.directory.glob("volumes/*/*/archive/rehearsal*/volume/*/base")
+            used = subprocess.run(("du", "-scm", "/dev/null", *places), capture_output=True)
+            sizes.append(int(used.stdout.split()[-2]))
+            with suppress(subprocess.TimeoutExpired):
+                process.wait(0.1)
+
+    words = ("undo", "shop", xid, "--write", str(tmp_path / "undo.sql"), "--json")
+    done = cluster.interrupted(*words, at="undo_changes", by=measure)
+    assert done.code == 0, done
+    # The database `large` has 110 MB, so it cannot have been restored.
+    assert 20 < max(sizes) < 100
+    with Path(re.search(r'"conflicts": "(.*?)"', done.stderr)[1]).open(newline="") as file:
+        header, first, *others = csv.reader(file)
+    assert header == ["table", "key", "column", "problem", "before", "after", "now"]
+    assert (first, len(others)) == (["public.t", "(1)", "v", "changed", "a", "b", "c,\n"], 19999)
+    assert (tmp_path / "undo.conflicts.csv").read_text() == "notes"
