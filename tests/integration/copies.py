@@ -6,9 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from pgha.images.inputs import image_name
-from tests.client.engine import docker
-from tests.integration.image import PREFIX, VERSION
+from tests.integration.image import PREFIX
 from tests.integration.real_cluster import RealCluster
 
 
@@ -27,18 +25,3 @@ def copy_of(cluster: RealCluster, directory: Path, **settings: str) -> Iterator[
         yield made
     finally:
         made.tear_down()
-
-
-@contextmanager
-def image_with_schedulers(directory: Path) -> Iterator[str]:
-    """Build an image with Debian's extensions that run background jobs; yield its name."""
-    names = ("cron", "partman", "pglogical", "squeeze", "timescaledb")
-    packages = " ".join(("pgagent", *(f"postgresql-{VERSION}-{name}" for name in names)))
-    builder = RealCluster("schedulers", directory, EXTRA_PACKAGES=packages)
-    image = image_name(builder.settings)
-    try:
-        builder.inv("build")
-        yield image
-    finally:
-        builder.tear_down()
-        docker("rmi", image, check=False)

@@ -10,12 +10,13 @@ from pathlib import Path
 
 from pgha.waiting import wait_until
 from tests.client.engine import docker
-from tests.integration.external_storage import STARTS_S, Storage, storage
+from tests.integration.backup.repositories import KEY
+from tests.integration.external_storage import Storage, storage
 from tests.integration.hosts.loopback import free_port
 from tests.integration.image import IMAGE, PREFIX, VERSION
 from tests.integration.real_cluster import LIMIT_S, VERDICT_WAIT_S, RealCluster
 
-KEY, WITNESS = "a-key-of-a-test", "node-2"
+WITNESS = "node-2"
 REPOSITORY, LOG = "/home/store/backups", "/home/store/requests.log"
 # The segment numbers below this leave room for 728 days of WAL. Its directory of 256 segments is
 # half full, as on average.
@@ -140,8 +141,10 @@ class AgedCluster:
 
 
 @contextmanager
-def aged(directory: Path, round_trip_ms: float = 0.0) -> Iterator[AgedCluster]:
-    """Yield a running cluster with one backup.
+def aged(
+    directory: Path, round_trip_ms: float = 0.0, *, backs_up: bool = True
+) -> Iterator[AgedCluster]:
+    """Yield a running cluster, with one backup if `backs_up`.
 
     The repository is new until `age` is called.
     """
@@ -159,7 +162,8 @@ def aged(directory: Path, round_trip_ms: float = 0.0) -> Iterator[AgedCluster]:
         server.let_in(f"{LOGGED} {cluster.inv('backups', '--key').stdout}")
         cluster.inv("init")
         cluster.client.start()
-        cluster.inv("backup")
+        if backs_up:
+            cluster.inv("backup")
         yield AgedCluster(cluster, server)
 
 
@@ -168,6 +172,6 @@ def _with_latency(server: Storage, round_trip_ms: float) -> Storage:
     port = free_port()
     words = (server.address, str(port), str(server.sftp_port), str(round_trip_ms))
     docker("exec", "-d", server.name, "python3", "/delay.py", *words)
-    greeting = f"socat -T 1 -u TCP:{server.address}:{port} - || true"
-    wait_until(lambda: server.run(greeting), timeout_s=STARTS_S, what="the proxy answers")
-    return replace(server, sftp_port=port)
+    delayed = replace(server, sftp_port=port)
+    delayed.wait_until_listening()
+    return delayed

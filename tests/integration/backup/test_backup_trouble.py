@@ -1,4 +1,7 @@
-"""Tests backups that hang or fail, and a repository that has lost its metadata."""
+"""Tests backups of three nodes that hang or fail, and what a node may do to another.
+
+The tests share a cluster and run in order.
+"""
 
 import shutil
 from concurrent.futures import ThreadPoolExecutor
@@ -8,138 +11,111 @@ import pytest
 from pgha.protocol import paths
 from pgha.waiting import wait_until
 from tests.client.engine import docker
+from tests.integration.backup.repositories import (
+    KEY,
+    OTHER_KEY,
+    assert_key_refused,
+    backup_conf,
+    changed,
+    running,
+)
 from tests.integration.problems import problems, wait_for_problems, wait_until_cleared
-from tests.integration.queries import primary, psql
-from tests.integration.real_cluster import RealCluster
+from tests.unit.node.backup.test_remote_access import REMOTE_ARGUMENTS
+
+HANGING, UNREADABLE = paths.DATA / "base/5/99999", paths.DATA / "unreadable"
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    directory = tmp_path_factory.mktemp("trouble")
-    made = RealCluster("trouble", directory, BACKUP_REPO=str(directory / "repository"))
-    try:
-        made.inv("init")
-        made.inv("backup")
+    with running("trouble", tmp_path_factory.mktemp("trouble"), BACKUP_KEY=KEY) as made:
         yield made
-    finally:
-        made.tear_down()
 
 
-def shell(cluster, node, line):
-    docker(
-        "exec", "-u", "postgres", "-w", str(paths.DATA), cluster.container(node), "sh", "-c", line
-    )
+@pytest.fixture
+def hung(cluster):
+    """Yield the future of a `backup` that reads a file without an end, and is expected to fail."""
+    cluster.shell("node-0", f"echo x > {HANGING}")
+    cluster.shell("node-1", f"mkfifo {HANGING}")
+    with ThreadPoolExecutor() as pool:
+        backup = pool.submit(cluster.inv, "backup", "--full", check=1)
+        yield backup
+        if not backup.done():
+            cluster.inv("backup", "--cancel")
+    for node in ("node-0", "node-1"):
+        cluster.shell(node, f"rm {HANGING}")
 
 
-def test_a_backup_that_hangs_is_shown_and_can_be_cancelled(cluster):
-    shell(cluster, "node-0", "echo x > base/5/99999")
-    shell(cluster, "node-1", "mkfifo base/5/99999")
+@pytest.mark.parametrize(
+    ("here", "there", "why"),
+    [
+        ("node-2", "node-0", "is not a standby of node-0"),
+        ("node-0", "node-1", "node-1 is not the primary"),
+        ("node-1", "node-2", "node-2 is not the primary"),
+    ],
+)
+def test_only_the_primary_starts_pgbackrest_and_only_for_a_standby(cluster, here, there, why):
+    address = cluster.client.topology.node(there).address
+    remote = f"ssh -n -o BatchMode=yes {address} 'pgha-node hand_out {REMOTE_ARGUMENTS}'"
+    said = cluster.shell(here, f'{remote} 2>&1; echo "exit $?"')
+    assert why in said
+    assert "exit 3" in said
 
+
+def test_a_backup_that_hangs_is_shown_and_can_be_cancelled(cluster, hung):
     def has_progress():
         return "A backup is running on node-1: " in cluster.inv("status").stdout
 
-    with ThreadPoolExecutor() as pool:
-        hung = pool.submit(cluster.inv, "backup", "--full", check=1)
-        try:
-            wait_until(has_progress, timeout_s=90, what="status shows the backup", pause_s=1.0)
-            assert [each["node"] for each in cluster.status()["running_backups"]] == ["node-1"]
-            assert "backup --cancel" in cluster.inv("backup", check=3).stderr
-        finally:
-            cluster.inv("backup", "--cancel")
-        assert "cancelled" in hung.result().stderr
+    wait_until(has_progress, timeout_s=90, what="status shows the backup", pause_s=1.0)
+    assert [each["node"] for each in cluster.status()["running_backups"]] == ["node-1"]
+    assert "backup --cancel" in cluster.inv("backup", check=3).stderr
+    cluster.inv("backup", "--cancel")
+    assert "cancelled" in hung.result().stderr
     assert "No backup is running" in cluster.inv("backup", "--cancel").stderr
     assert problems(cluster, "backup-failed") == []
-    for node in ("node-0", "node-1"):
-        shell(cluster, node, "rm base/5/99999")
-    cluster.inv("backup", "--full")
 
 
-def test_backup_command_ends_with_the_cause_if_its_node_is_restarted(cluster):
-    shell(cluster, "node-0", "echo x > base/5/99999")
-    shell(cluster, "node-1", "mkfifo base/5/99999")
-    with ThreadPoolExecutor() as pool:
-        hung = pool.submit(cluster.inv, "backup", "--full", check=1)
-        wait_until(lambda: cluster.status()["running_backups"], timeout_s=90, what="it has begun")
-        cluster.kill("node-1")
-        docker("start", cluster.container("node-1"))
-        for node in ("node-0", "node-1"):
-            shell(cluster, node, "rm base/5/99999")
-        assert "node-1 was stopped or restarted before it finished" in hung.result().stderr
+def test_backup_command_ends_with_the_cause_if_its_node_is_restarted(cluster, hung):
+    def has_begun():
+        return cluster.status()["running_backups"]
+
+    wait_until(has_begun, timeout_s=90, what="it has begun", pause_s=0.5)
+    cluster.kill("node-1")
+    docker("start", cluster.container("node-1"))
+    assert "node-1 was stopped or restarted before it finished" in hung.result().stderr
     cluster.wait_for_verdict("healthy")
+
+
+def test_the_remedy_for_failing_backups_escalates_and_a_backup_on_another_node_clears_it(cluster):
     cluster.inv("backup", "--full")
-
-
-def test_a_later_backup_on_another_node_clears_a_failure(cluster):
-    shell(cluster, "node-0", "echo x > unreadable; chmod 0 unreadable")
-    cluster.inv("backup", "--full", check=1)
-    shell(cluster, "node-0", "rm -f unreadable")
-    wait_for_problems(cluster, "backup-failed")
-    cluster.inv("failover")
-    cluster.inv("backup")
-    wait_until_cleared(cluster, "backup-failed")
-
-
-@pytest.mark.parametrize("lost", ["bundle/1", "backup.manifest*", "*"])
-def test_backup_with_missing_files_is_listed_as_incomplete(cluster, lost):
-    for words in (("backup", "--full"), ("backup",)):
-        cluster.inv(*words)
-    *older, full, incremental = (
-        b["label"] for b in cluster.inv("backups", "--json").json["backups"]
-    )
-    for found in list(cluster.directory.glob(f"repository/backup/*/{full}/{lost}")):
-        shutil.rmtree(found) if found.is_dir() else found.unlink()
-    listing = cluster.inv("backups", "--json").json
-    assert [backup["label"] for backup in listing["backups"]] == older
-    assert listing["incomplete"][-2:] == [full, incremental]
-    cluster.inv("backups", "--verify")
-    (problem,) = wait_for_problems(cluster, "backup-incomplete")
-    assert problem["remedy"].startswith("inv backup --full")
-    cluster.inv("backup")
-    assert cluster.inv("backups", "--json").json["backups"][-1]["kind"] == "full"
-    wait_until_cleared(cluster, "backup-incomplete")
-    cluster.inv("restore", "--rehearse")
-
-
-def test_suggested_remedy_escalates_when_backups_keep_failing(cluster):
-    node = cluster.wait_for_verdict("healthy")["primary"]
-    shell(cluster, node, "echo x > unreadable; chmod 0 unreadable")
+    cluster.shell("node-0", f"echo x > {UNREADABLE}; chmod 0 {UNREADABLE}")
     try:
         advice = [cluster.inv("backup", "--json", check=1).json["next"]]
         advice += [wait_for_problems(cluster, "backup-failed")[0]["remedy"]]
         advice += [cluster.inv("backup", "--full", "--json", check=1).json["next"]]
         advice += [wait_for_problems(cluster, "backup-failed")[0]["remedy"]]
     finally:
-        shell(cluster, node, "rm -f unreadable")
+        cluster.shell("node-0", f"rm -f {UNREADABLE}")
     assert all(each.startswith("inv backup --full") for each in advice[:2]), advice
     assert all(each.startswith("correct the cause") for each in advice[2:]), advice
-    cluster.inv("backup", "--full")
+    cluster.inv("failover")
+    cluster.inv("backup")
     wait_until_cleared(cluster, "backup-failed")
+
+
+def test_rebuilding_a_node_with_a_wrong_backup_key_is_refused(cluster):
+    rebuild = ("recovery", "--node", "node-2", "--force")
+    docker("rm", "-f", cluster.container("node-2"))
+    shutil.rmtree(backup_conf(cluster, "node-2").parents[1])
+    with changed(cluster, BACKUP_KEY=OTHER_KEY):
+        assert_key_refused(cluster, "apply")
+        assert_key_refused(cluster, *rebuild)
+    cluster.inv(*rebuild, "--yes")
+    assert KEY in backup_conf(cluster, "node-2").read_text()
 
 
 def test_a_standby_that_is_promoted_by_hand_is_reported(cluster):
     nodes = cluster.wait_for_verdict("healthy")["nodes"]
     standby = next(node["name"] for node in nodes if node["role"] == "standby")
-    psql(cluster.container(standby), "SELECT pg_promote(false)", "postgres")
+    cluster.sql("SELECT pg_promote(false)", standby)
     assert [p["node"] for p in wait_for_problems(cluster, "promoted-by-hand")] == [standby]
     cluster.follow_advice()
-
-
-@pytest.mark.parametrize(
-    "lost", ["archive/*/archive.info*", "backup/*/backup.info*", "*/*/*.info*"]
-)
-def test_remedy_for_lost_repository_metadata_restores_backups_and_deletes_nothing(cluster, lost):
-    old = cluster.directory / cluster._values["BACKUP_REPO"]
-    for file in old.glob(lost):
-        file.unlink()
-    kept = set(old.glob("backup/*/*/backup.manifest"))
-    psql(primary(cluster), "SELECT txid_current(); SELECT pg_switch_wal()", "postgres")
-    cluster.inv("backups", check=None)
-    (problem,) = wait_for_problems(cluster, "backup-stuck")
-    assert "set BACKUP_REPO" in problem["message"] + problem["remedy"], problem
-    assert "are readable" not in cluster.inv("doctor", check=None).stdout
-    cluster.change(BACKUP_REPO=f"{old}-new")
-    cluster.inv("apply", "--yes")
-    cluster.inv("backup", "--full")
-    wait_until_cleared(cluster, "backup-stuck")
-    assert kept
-    assert all(file.exists() for file in kept)

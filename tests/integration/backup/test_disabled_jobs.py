@@ -14,14 +14,23 @@ from pgha.node.backup.restored_copy import disable_background_activity, restore_
 from pgha.node.errors import Failed
 from pgha.waiting import wait_until
 from tests.client.engine import docker
-from tests.integration.copies import image_with_schedulers
-from tests.integration.image import PREFIX
+from tests.extent import in_soak
+from tests.integration.image import IMAGE, PREFIX, VERSION
 
 LIBRARIES = "pg_cron,timescaledb,pglogical,pg_partman_bgw"
 AWKWARD_NAME = 'it\'s "odd"\n| a=b \\ é'
 PUBLISHER = "host=/tmp port=5001 dbname=postgres"
 SLOTS = "SELECT slot_name FROM pg_replication_slots ORDER BY 1"
 WAITS_S = 60.0
+EXTENSIONS = ("cron", "partman", "pglogical", "squeeze", "timescaledb")
+# The node's image with Debian's extensions that run background jobs, and two empty servers.
+DOCKERFILE = f"""\
+FROM {IMAGE}
+RUN apt-get update && apt-get install -y --no-install-recommends pgagent \\
+    {" ".join(f"postgresql-{VERSION}-{name}" for name in EXTENSIONS)}
+USER postgres
+RUN for port in 5000 5001; do initdb -N -E UTF8 --locale C -D /tmp/data-$port || exit; done
+"""
 
 
 class Server:
@@ -65,9 +74,10 @@ class Server:
 
 
 @pytest.fixture(scope="module")
-def image(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    with image_with_schedulers(tmp_path_factory.mktemp("quiet")) as name:
-        yield name
+def image() -> str:
+    name = f"pgha-test-schedulers:{VERSION}"
+    docker("build", "-q", "-t", name, "-", stdin=DOCKERFILE, timeout_s=900.0)
+    return name
 
 
 @pytest.fixture
@@ -78,7 +88,6 @@ def copy(image: str) -> Iterator[Server]:
     docker("run", "-d", "--init", *options, image, "infinity")
     try:
         server = Server(name, 5000)
-        server.program("initdb", "-N", "-E", "UTF8", "--locale", "C")
         server.start()
         yield server
     finally:
@@ -88,7 +97,6 @@ def copy(image: str) -> Iterator[Server]:
 @pytest.fixture
 def publisher(copy: Server) -> Server:
     server = Server(copy.container, 5001)
-    server.program("initdb", "-N", "-E", "UTF8", "--locale", "C")
     server.start("pglogical", workers=8)
     server("CREATE TABLE t (i int PRIMARY KEY); CREATE PUBLICATION p FOR TABLE t")
     return server
@@ -116,7 +124,7 @@ def test_copy_without_jobs_subscriptions_or_lost_data_gets_no_notes(copy: Server
     )
 
 
-@pytest.mark.parametrize("encoding", ["UTF8", "LATIN1"])
+@pytest.mark.parametrize("encoding", ["LATIN1", *in_soak("UTF8")])
 def test_subscription_is_disabled_in_a_closed_read_only_database_with_an_odd_name(
     copy: Server, publisher: Server, encoding: str
 ) -> None:
@@ -240,18 +248,19 @@ JOBS = {
 }
 
 
-@pytest.mark.parametrize("product", JOBS)
-def test_jobs_are_disabled_and_the_advised_sql_restores_the_enabled_ones(
-    copy: Server, product: str
-) -> None:
-    make, look = JOBS[product]
+def test_jobs_are_disabled_and_the_advised_sql_restores_the_enabled_ones(copy: Server) -> None:
     copy("CREATE DATABASE jobs")
-    copy(make, "jobs")
-    (said,) = disable_background_activity(copy.privileged)
-    assert said.startswith(f'Database "jobs": 1 {product} job is disabled: ')
-    assert copy(look, "jobs") == ["f", "f"]
-    copy(advised_sql(said), "jobs")
-    assert copy(look, "jobs") == ["t", "f"]
+    for make, _ in JOBS.values():
+        copy(make, "jobs")
+    notes = disable_background_activity(copy.privileged)
+    assert len(notes) == len(JOBS), notes
+    for product, (_, look) in JOBS.items():
+        (said,) = (
+            n for n in notes if n.startswith(f'Database "jobs": 1 {product} job is disabled: ')
+        )
+        assert copy(look, "jobs") == ["f", "f"], product
+        copy(advised_sql(said), "jobs")
+        assert copy(look, "jobs") == ["t", "f"], product
 
 
 def test_jobs_and_workers_that_cannot_be_disabled_are_reported(copy: Server) -> None:

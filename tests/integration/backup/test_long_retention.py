@@ -3,32 +3,35 @@
 import hashlib
 import json
 import re
-import shutil
 import time
 from pathlib import Path
 
 import pytest
 
+from pgha.node.backup.catalog import ARCHITECTURE
 from pgha.protocol import paths
 from pgha.waiting import wait_until
 from tests.client.engine import docker
-from tests.extent import first_line
+from tests.extent import first_line, in_soak
 from tests.integration.backup.dated_backups import DAY_S, listed, newest_row_in, write_and_back_up
+from tests.integration.backup.repositories import WithRepository, running
 from tests.integration.problems import run_in_shell, wait_for_problems, wait_until_cleared
-from tests.integration.queries import query_cluster
-from tests.integration.real_cluster import RealCluster
+from tests.integration.queries import psql, query_cluster
+from tests.integration.real_cluster import ONE_NODE
 
 
 @pytest.fixture
-def cluster(tmp_path):
-    one_node = {"STANDBY_NODE": "", "WITNESS_NODE": ""}
-    made = RealCluster("thinned", tmp_path, BACKUP_REPO=str(tmp_path / "repository"), **one_node)
-    try:
-        made.inv("init")
-        query_cluster(made, "CREATE TABLE t (n int)")
+def cluster(shapes):
+    with shapes.fresh(ONE_NODE, WithRepository) as made:
+        made.sql("CREATE TABLE t (n int)")
         yield made
-    finally:
-        made.tear_down()
+
+
+@pytest.fixture
+def kept_for_a_year(tmp_path):
+    with running("a-year", tmp_path, BACKUP_KEEP="365", **ONE_NODE) as made:
+        made.sql("CREATE TABLE t (n int)")
+        yield made
 
 
 def backdate(cluster, days_by_label):
@@ -73,7 +76,8 @@ def test_a_thinned_repository_restores_every_backup_that_it_has_kept(cluster):
     assert [each["label"] for each in found["backups"]] == labels[4:]
     assert len(segments - set(archive.rglob("0*.zst"))) > 4
     assert [p for p in cluster.status()["problems"] if "backup" in p["code"]] == []
-    for number in (0, 1, 2, 4, 5, 6):
+    # The yearly one is read by its time below, and the pinned one is restored in the end.
+    for number in (2, 4, *in_soak(0, 1, 5, 6)):
         assert newest_row_in(cluster, f"backup:{labels[number]}") == number
     assert newest_row_in(cluster, found["points"][0]["ended"]) == 0
     between = cluster.inv("restore", "--to", "400 days ago", "--in-place", check=3).stderr
@@ -95,9 +99,8 @@ def test_a_thinned_repository_restores_every_backup_that_it_has_kept(cluster):
 
 
 @first_line
-def test_a_lower_retention_deletes_nothing_until_it_is_confirmed(cluster):
-    cluster.change(BACKUP_KEEP="365")
-    cluster.inv("apply")
+def test_a_lower_retention_deletes_nothing_until_it_is_confirmed(kept_for_a_year):
+    cluster = kept_for_a_year
     old, base = (write_and_back_up(cluster, number, "--full") for number in (1, 2))
     backdate(cluster, {old: 300, base: 20})
     cluster.change(BACKUP_KEEP="14")
@@ -119,36 +122,6 @@ def test_a_lower_retention_deletes_nothing_until_it_is_confirmed(cluster):
     run_in_shell(problem["remedy"].partition("confirm it with ")[2] + " --yes")
     assert listed(cluster, "backups")[0] == base
     wait_until_cleared(cluster, "retention-lowered")
-
-
-def test_a_backup_whose_directory_is_gone_is_marked_at_once(cluster):
-    old, new = (write_and_back_up(cluster, number, "--full") for number in (1, 2))
-    shutil.rmtree(*Path(cluster.settings.backup_repo).glob(f"backup/*/{old}"))
-    assert listed(cluster, "backups") == [new]
-    assert cluster.inv("backups", "--json").json["incomplete"] == [old]
-
-
-def test_a_restore_names_changed_collations_with_sql_that_works(cluster):
-    options = "TEMPLATE template0 LOCALE_PROVIDER libc LOCALE 'en_US.UTF-8'"
-    query_cluster(cluster, f"CREATE DATABASE shop {options} COLLATION_VERSION '2.27'")
-    cluster.inv("backup")
-    said = " ".join(cluster.inv("restore", "--to", "latest", "--in-place", "--yes").stderr.split())
-    sql = re.search(r"Database .shop.: .* from 2.27 .* run: (REINDEX .*? VERSION;)", said)[1]
-    psql = ("psql", "-p5433", "-vON_ERROR_STOP=1", "shop")
-    docker("exec", "-iupostgres", cluster.container("node-0"), *psql, stdin=sql)
-    assert query_cluster(cluster, "SELECT 1 FROM pg_database WHERE datcollversion = '2.27'") == ""
-    assert "pgha_commit" in query_cluster(cluster, "SHOW shared_preload_libraries")
-
-
-def test_a_backup_with_one_bad_page_is_restored(cluster):
-    query_cluster(cluster, "INSERT INTO t VALUES (1); CREATE TABLE bad AS SELECT 1 n")
-    query_cluster(cluster, "CHECKPOINT")
-    file = query_cluster(cluster, "SELECT pg_relation_filepath('bad')")
-    with Path(cluster.settings.master_volume_postgres_data, "pgdata", file).open("r+b") as page:
-        page.seek(4000)
-        page.write(b"damage")
-    cluster.inv("backup")
-    assert newest_row_in(cluster, "latest") == 1
 
 
 def test_the_retention_deletes_a_life_that_has_ended_only_if_asked(cluster):
@@ -196,10 +169,31 @@ def test_a_single_node_tests_its_backup_without_touching_its_tablespaces(cluster
     assert rehearsed() is None
 
 
-def test_setup_to_does_not_take_an_empty_cluster_for_a_restored_one(cluster):
-    write_and_back_up(cluster, 7)
+def test_setup_to_refuses_an_empty_cluster_and_its_advice_restores_a_difficult_backup(cluster):
+    """The backup has a bad page, an old collation version, and another CPU architecture."""
+    cluster.sql("CREATE EXTENSION pg_trgm; CREATE TABLE words (w text)")
+    cluster.sql("CREATE INDEX ON words USING gist (w gist_trgm_ops)")
+    options = "TEMPLATE template0 LOCALE_PROVIDER libc LOCALE 'en_US.UTF-8'"
+    cluster.sql(f"CREATE DATABASE shop {options} COLLATION_VERSION '2.27'")
+    cluster.sql("CREATE TABLE bad AS SELECT 1 n; CHECKPOINT")
+    file = cluster.sql("SELECT pg_relation_filepath('bad')")
+    with Path(cluster.settings.master_volume_postgres_data, "pgdata", file).open("r+b") as page:
+        page.seek(4000)
+        page.write(b"damage")
+    label = write_and_back_up(cluster, 7)
+    (stanza,) = cluster.repository.glob("backup/*")
+    annotation = f"--stanza={stanza.name} --set={label} --annotation={ARCHITECTURE}=s390x"
+    cluster.shell("node-0", f"pgbackrest --config={paths.FIRST.conf} {annotation} annotate")
     cluster.inv("destroy", "--data", "--yes")
     assert "this creates an empty cluster" in cluster.inv("init").stderr
-    said = cluster.inv("setup", "--to", "latest", check=3).stderr
-    run_in_shell(said.partition("→ ")[2].splitlines()[0] + " --yes")
-    assert query_cluster(cluster, "TABLE t") == "7"
+    refusal = cluster.inv("setup", "--to", "latest", check=3).stderr
+    restored = cluster.typed(refusal.partition("→ ")[2].splitlines()[0] + " --yes")
+    assert restored.code == 0, restored
+    assert cluster.sql("TABLE t") == "7"
+
+    said = " ".join(restored.stderr.split())
+    assert "words_w_idx is from s390x, and was rebuilt" in said
+    sql = re.search(r"Database .shop.: .* from 2.27 .* run: (REINDEX .*? VERSION;)", said)[1]
+    psql(cluster.container("node-0"), sql, "shop")
+    assert cluster.sql("SELECT 1 FROM pg_database WHERE datcollversion = '2.27'") == ""
+    assert "pgha_commit" in cluster.sql("SHOW shared_preload_libraries")

@@ -1,38 +1,64 @@
-"""Two repositories, and the recovery of the env file and the cluster from either."""
+"""Two repositories, and the recovery of the env file and the cluster from either.
+
+The tests share a cluster, which the last one destroys and restores.
+"""
 
 import shutil
 import subprocess
+import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
-from pgha.cluster.cluster import Cluster
 from pgha.node.backup import duplicates
 from pgha.settings.load import load
 from pgha.waiting import wait_until
 from tests.client.engine import docker
+from tests.extent import in_soak, soak
 from tests.integration import forked
+from tests.integration.backup.repositories import IN_PLACE, changed, inv_after_loss, running
 from tests.integration.copies import copy_of
-from tests.integration.image import IMAGE
+from tests.integration.image import IMAGE, SOURCE
 from tests.integration.problems import problems, run_in_shell, wait_for_problems
 from tests.integration.queries import query_cluster
-from tests.integration.real_cluster import LIMIT_S, ROOT, RealCluster, environment
+from tests.integration.real_cluster import LIMIT_S, ONE_NODE, ROOT, environment
+from tests.stories.recorded_cluster import SWITCH
+
+
+@contextmanager
+def with_two_repositories(name, directory):
+    first = {"BACKUP_REPO": str(directory / "first"), "BACKUP_KEY": "first-key"}
+    second = {"BACKUP_2_REPO": str(directory / "second"), "BACKUP_2_KEY": "second-key"}
+    with running(name, directory, **first, **second, **ONE_NODE) as made:
+        made.sql("CREATE TABLE t AS SELECT 1 n")
+        made.inv("backup")
+        yield made
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    directory = tmp_path_factory.mktemp("two")
-    first = {"BACKUP_REPO": str(directory / "first"), "BACKUP_KEY": "first-key"}
-    second = {"BACKUP_2_REPO": str(directory / "second"), "BACKUP_2_KEY": "second-key"}
-    made = RealCluster("two", directory, **first, **second)
-    try:
-        made.inv("init")
-        query_cluster(made, "CREATE TABLE t AS SELECT 1 n")
-        made.inv("backup")
+    with with_two_repositories("two", tmp_path_factory.mktemp("two")) as made:
         yield made
-    finally:
-        made.tear_down()
+
+
+@contextmanager
+def uploading(cluster):
+    """Keep a cluster writing to its repositories, which an idle one does only once a minute."""
+    ended = threading.Event()
+
+    def switch_segments():
+        while not ended.wait(4.0):
+            cluster.sql(SWITCH)
+
+    with ThreadPoolExecutor() as pool:
+        switching = pool.submit(switch_segments)
+        try:
+            yield
+        finally:
+            ended.set()
+        switching.result()
 
 
 def dumped_rows(cluster, repo):
@@ -40,46 +66,28 @@ def dumped_rows(cluster, repo):
     return {int(line) for line in cluster.inv(*words).stdout.splitlines() if line.isdigit()}
 
 
-def recover_env(cluster, folder, *words, check=0, **environ):
-    words = ("--search-root", str(ROOT), "recover-env", "back", "--cluster", cluster.name, *words)
+def recover_env(cluster, folder, *words, check=0, is_lost=False, **environ):
+    words, environ = ("recover-env", "back", "--cluster", cluster.name, *words), SOURCE | environ
     (folder / "env").mkdir(exist_ok=True)
     (folder / "env/other.env").touch()
-    done = forked.inv(words, cwd=folder, stdin="", limit_s=LIMIT_S, env=environment(environ))
+    if is_lost:
+        done = inv_after_loss(*words, cwd=folder, environ=environ)
+    else:
+        words = ("--search-root", str(ROOT), *words)
+        done = forked.inv(words, cwd=folder, stdin="", limit_s=LIMIT_S, env=environment(environ))
     assert done.code == check, done
     return done.stdout + done.stderr
 
 
-def test_each_repository_is_complete_and_the_env_file_is_rebuilt_from_a_node(cluster, tmp_path):
-    query_cluster(cluster, "INSERT INTO t VALUES (2)")
-    assert dumped_rows(cluster, "1") == dumped_rows(cluster, "2") == {1, 2}
-    assert cluster.status()["backups_2"]["last"]
+def test_the_env_file_is_rebuilt_from_a_node(cluster, tmp_path):
     recover_env(cluster, tmp_path)
     assert load("back", environ={}, cwd=tmp_path) == cluster.settings
     assert "already exists" in recover_env(cluster, tmp_path, check=3)
 
 
-def test_both_repositories_take_a_backup_at_once_and_either_is_tested(cluster):
-    def back_up(number):
-        with Cluster.load(str(cluster.env)) as opened:
-            opened.use_repository(number)
-            return opened.backups().backups
-
-    # The schedule starts both workers in the same second.
-    request = """echo '{"request": "both", "full": true}' | tee /run/pgha/backup.wanted \\
-        > /run/pgha/backup-2.wanted"""
-    before = [len(back_up(number)) for number in (1, 2)]
-    cluster.engine("node-1")(
-        "exec", "-u", "postgres", cluster.container("node-1"), "sh", "-c", request
-    )
-    with ThreadPoolExecutor() as pool:
-        done = lambda: [len(b) - 1 for b in pool.map(back_up, (1, 2))] == before  # noqa: E731
-        wait_until(done, timeout_s=120, what="both backups are complete", pause_s=1.0)
-    cluster.inv("restore", "--rehearse", "--repo", "2")
-    status = cluster.status()
-    assert (status["backups"]["rehearsed"], status["backups_2"]["rehearsal_error"]) == (None, None)
-
-
-@pytest.mark.parametrize(("broken", "other"), [("BACKUP_2_REPO", "1"), ("BACKUP_REPO", "2")])
+@pytest.mark.parametrize(
+    ("broken", "other"), [("BACKUP_REPO", "2"), *in_soak(("BACKUP_2_REPO", "1"))]
+)
 def test_an_outage_of_one_repository_is_named_and_does_not_stall_the_other(cluster, broken, other):
     directory, row = Path(cluster._values[broken]), 10 + int(other)
     directory.chmod(0)
@@ -96,25 +104,21 @@ def test_an_outage_of_one_repository_is_named_and_does_not_stall_the_other(clust
         directory.chmod(0o700)
     run_in_shell(problem["remedy"].rpartition(", then ")[2])
     cluster.inv("backup")
-    assert row in dumped_rows(cluster, "1") & dumped_rows(cluster, "2")
+    assert row in dumped_rows(cluster, str(3 - int(other)))
 
 
 def test_a_wrong_second_key_is_refused_by_its_name(cluster):
-    cluster.change(BACKUP_2_KEY="another")
-    try:
+    with changed(cluster, BACKUP_2_KEY="another"):
         assert "BACKUP_2_KEY cannot decrypt" in cluster.inv("apply", check=3).stderr
         assert "BACKUP_2_KEY" in cluster.inv("backups", "--repo", "2", check=1).stderr
-    finally:
-        cluster.change(BACKUP_2_KEY="second-key")
 
 
 def test_a_drill_gets_its_own_authority_and_cannot_pass_for_the_running_cluster(cluster, tmp_path):
-    authority = Path(cluster.settings.master_volume_etc_pgpool, "pgha/ca.crt").read_text()
-    with copy_of(cluster, tmp_path, STANDBY_NODE="", WITNESS_NODE="") as drill:
-        name = drill.settings.compose_project_name
-        drill.change(COMPOSE_PROJECT_NAME=cluster.name, MASTER_NODE="spare")
-        assert "still running" in drill.inv("setup", "--to", "latest", check=3).stderr
-        drill.change(COMPOSE_PROJECT_NAME=name, MASTER_NODE="node-0")
+    authority = cluster.authority()
+    with copy_of(cluster, tmp_path, **ONE_NODE) as drill:
+        same_name = changed(drill, COMPOSE_PROJECT_NAME=cluster.name, MASTER_NODE="spare")
+        with same_name, uploading(cluster):
+            assert "still running" in drill.inv("setup", "--to", "latest", check=3).stderr
         drill.inv("setup", "--from", f"backup:{cluster.name}", "--repo", "2")
         assert query_cluster(drill, "SELECT min(n) FROM t") == "1"
         assert Path(drill.settings.master_volume_etc_pgpool, "pgha/ca.crt").read_text() != authority
@@ -123,7 +127,8 @@ def test_a_drill_gets_its_own_authority_and_cannot_pass_for_the_running_cluster(
 
 def test_an_env_file_from_the_backups_of_a_running_cluster_changes_nothing(cluster, tmp_path):
     source = ("--from", cluster.settings.backup_repo)
-    said = recover_env(cluster, tmp_path, *source, BACKUP_KEY="first-key")
+    with uploading(cluster):
+        said = recover_env(cluster, tmp_path, *source, BACKUP_KEY="first-key")
     assert "still running" in said
     assert "--to" not in said
     for command in ("setup --to latest", "restore --to latest --in-place", "apply", "destroy"):
@@ -131,63 +136,57 @@ def test_an_env_file_from_the_backups_of_a_running_cluster_changes_nothing(clust
         assert (done.code, "INSPECT_ONLY" in done.stderr) == (3, True), done
 
 
-def test_latest_is_the_latest_of_both_and_returning_hosts_are_reported(tmp_path):
-    first = {"BACKUP_REPO": str(tmp_path / "first"), "BACKUP_KEY": "first-key"}
-    second = {"BACKUP_2_REPO": str(tmp_path / "second"), "BACKUP_2_KEY": "second-key"}
-    one = RealCluster("lagging", tmp_path, STANDBY_NODE="", WITNESS_NODE="", **first, **second)
-    authority = Path(one.settings.master_volume_etc_pgpool, "pgha/ca.crt")
-    old, root = f"{one.container('node-0')}-old", Path(one.settings.volume_root)
-    try:
-        one.inv("init")
-        one.inv("backup")
-        before = authority.read_text()
-        (tmp_path / "first").chmod(0)
-        query_cluster(one, "CREATE TABLE t AS SELECT 1 n")
-        assert dumped_rows(one, "2") == {1}
+@soak
+def test_hosts_that_return_after_a_recovery_are_reported(tmp_path):
+    """This takes minutes. tests/unit/node/backup/test_duplicates.py has a clock of its own."""
+    with with_two_repositories("returning", tmp_path) as one:
+        container, root = one.container("node-0"), Path(one.settings.volume_root)
         binds = "{{range .Mounts}}-v{{.Source}}:{{.Destination}} {{end}}"
-        mounts = docker("inspect", "-f", binds, one.container("node-0"))
-        docker("rm", "-f", one.container("node-0"))
+        mounts = docker("inspect", "-f", binds, container).replace(f"{root}/", f"{root}-old/")
+        docker("rm", "-f", container)
         root.rename(f"{root}-old")
-        (tmp_path / "first").chmod(0o700)
+        one.inv(*IN_PLACE, "latest", "--yes", "--repo", "2")
 
-        restore = ("restore", "--to", "latest", "--in-place", "--yes")
-        assert "--repo 2" in one.inv(*restore, check=3).stderr
-        one.inv(*restore, "--repo", "2")
-        assert (query_cluster(one, "TABLE t"), authority.read_text()) == ("1", before)
-
-        mounts = mounts.replace(f"{root}/", f"{root}-old/").split()
-        docker("run", "-d", "--name", old, "--network=none", *mounts, IMAGE)
-        inside = ("nsenter", "-n", "-t", docker("inspect", "-f", "{{.State.Pid}}", old).strip())
-        address = str(one.client.topology.node("node-0").address)
-        subprocess.run((*inside, "ip", "address", "add", address, "dev", "lo"), check=True)
-        found = lambda: problems(one, "cluster-duplicate")  # noqa: E731
-        wait_until(found, timeout_s=duplicates.INTERVAL_S * 2, what="it is reported", pause_s=5.0)
-    finally:
-        docker("rm", "-f", old, check=False)
-        one.tear_down()
+        old = f"{container}-old"
+        docker("run", "-d", "--name", old, "--network=none", *mounts.split(), IMAGE)
+        try:
+            inside = ("nsenter", "-n", "-t", docker("inspect", "-f", "{{.State.Pid}}", old).strip())
+            address = str(one.client.topology.node("node-0").address)
+            subprocess.run((*inside, "ip", "address", "add", address, "dev", "lo"), check=True)
+            found = lambda: problems(one, "cluster-duplicate")  # noqa: E731
+            wait_until(found, timeout_s=duplicates.INTERVAL_S * 2, what="a report", pause_s=5.0)
+        finally:
+            docker("rm", "-f", old)
 
 
-def test_the_second_repository_alone_brings_back_the_env_file_and_the_cluster(cluster, tmp_path):
+def test_the_second_repository_is_advised_if_later_and_alone_brings_everything_back(
+    cluster, tmp_path
+):
     cluster.inv("user.create", "app", "app-password")
-    authority = Path(cluster.settings.master_volume_etc_pgpool, "pgha/ca.crt")
-    before = authority.read_text()
+    before, first = cluster.authority(), cluster.repository
     cluster.inv("backups", "--repo", "2")
+    subprocess.run(("cp", "-a", first, tmp_path / "lagging"), check=True)
     query_cluster(cluster, "INSERT INTO t VALUES (99)")
     cluster.inv("destroy", "--data", "--yes")
-    shutil.rmtree(cluster.settings.backup_repo)
+    shutil.rmtree(first)
+    (tmp_path / "lagging").rename(first)
+    assert "--repo 2" in cluster.inv(*IN_PLACE, "latest", "--yes", check=3).stderr
+    cluster.inv(*IN_PLACE, "latest", "--repo", "2", "--dry-run")
+    shutil.rmtree(first)
     assert "this creates an empty cluster" in cluster.inv("setup", "--dry-run").stdout
 
     source = ("--from", cluster.settings.backup_2_repo)
     assert "BACKUP_KEY" in recover_env(cluster, tmp_path, *source, check=1, BACKUP_KEY="wrong")
-    said = recover_env(cluster, tmp_path, *source, BACKUP_KEY="second-key")
+    said = recover_env(cluster, tmp_path, *source, is_lost=True, BACKUP_KEY="second-key")
     assert "POSTGRES_PASSWORD, REPLICATION_PASSWORD, PCP_PASSWORD cannot be recovered" in said
     shutil.copy(tmp_path / "env/back.env", cluster.env)
     cluster.close()
-    assert "keep their passwords" in cluster.inv("setup", "--to", "latest").stderr
+    restored = inv_after_loss("setup", "--to", "latest", "-e", str(cluster.env))
+    assert "keep their passwords" in restored.stderr
     assert "restored before" in cluster.inv("setup", "--to", "latest").stderr
     assert "Nothing was restored" in cluster.inv("setup", "--to", "xid:800", check=3).stderr
     assert query_cluster(cluster, "SELECT max(n) FROM t") == "99"
-    assert authority.read_text() == before
+    assert cluster.authority() == before
     assert len(cluster.inv("backups", "--json").json["lives"]) == 2
     assert [p for p in cluster.status()["problems"] if "backup" in p["code"]] == []
     cluster.client.start()

@@ -78,6 +78,7 @@ def test_status_says_if_its_restorable_range_starts_at_a_restore():
         (replace(FINE, gaps=2), []),  # A later backup has started a new recovery range.
         (replace(FINE, bad_pages=True), ["backup-damaged"]),
         (replace(FINE, error="no route"), ["backup-stuck"]),
+        (replace(FINE, duplicates=("0000d111",)), ["cluster-duplicate"]),
         (replace(FINE, waiting=64), ["backup-behind"]),
         (replace(FINE, run=BackupRun("", False, error="it failed")), ["backup-failed"]),
     ],
@@ -143,3 +144,13 @@ def test_backup_suggests_apply_if_the_nodes_have_no_repository_yet():
     assert refusal.value.next == "inv apply"
     with pytest.raises(Refused, match="BACKUP_REPO is empty"):
         backup(cluster_with_backups(), "x", "due", configured=False)
+
+
+def test_a_problem_names_the_repository_if_there_are_two():
+    state = cluster_with_backups(node_2=FINE)
+    node = state.node("node-2")
+    second = replace(FINE, repository=2, error="no route", is_directory=True)
+    report = replace(node.report, backups_2=second)
+    (problem,) = backup_problems(state.with_nodes(replace(node, report=report)))
+    assert (problem.code, problem.message.partition(":")[0]) == ("backup-stuck", "BACKUP_2_REPO")
+    assert "BACKUP_2_REPO is mounted" in problem.remedy

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from pgha.commands.lsn import SEGMENT_BYTES
-from pgha.node.backup import audit, store
+from pgha.node.backup import audit, selected, store
 from pgha.node.backup.shipping import Shipping
 from pgha.node.backup.store import Store
-from tests.unit.node.backup.backup_storage import LEGS, STANZA, Storage, segment, wal
+from pgha.node.verbs import backups
+from pgha.protocol import verbs
+from tests.unit.node.backup.backup_storage import FULL, LEGS, STANZA, Storage, segment, wal
 
 
 @pytest.fixture
@@ -75,3 +79,17 @@ def test_cost_of_an_audit_step_does_not_depend_on_the_amount_of_wal(
         <= audit.NEW_SEGMENTS_PER_STEP + audit.OLD_SEGMENTS_PER_STEP
     )
     assert len(set(there.listed)) <= 3
+
+
+def test_verify_also_reads_the_wal_of_a_single_point(there, monkeypatch, tmp_path) -> None:
+    files = selected.files()._replace(changed=tmp_path / "changed")
+    monkeypatch.setattr(selected, "files", lambda: files)
+    monkeypatch.setattr(backups, "read_node", lambda: there.node)
+    newer = replace(FULL, label="second", start=0x3000028, stop=0x3000100)
+    point = replace(FULL, thinned=True)
+    there.catalogs[STANZA] = replace(there.catalogs[STANZA], backups=(point, newer))
+    monkeypatch.setattr(audit.Audit, "check_backup_files", lambda *_: None)
+    there.damage(1)
+    there.node_has(3)
+    backups._upload_and_verify(verbs.Backups(verify=True))
+    assert store.read_faults(STANZA) == {segment(1)}

@@ -108,3 +108,14 @@ def test_requested_backup_reports_an_error_if_the_stanza_is_never_created(made):
         False,
         "The primary has not set up the repository yet",
     )
+
+
+@pytest.mark.parametrize(
+    ("days", "newest", "is_due"), [(1, 1.0, True), (1, None, False), (0, 1.0, False)]
+)
+def test_the_witness_rehearses_once_there_is_a_backup(made, monkeypatch, days, newest, is_due):
+    shipping = types.SimpleNamespace(status=Backups(checked_at=1.0, newest=newest))
+    monkeypatch.setattr(worker, "Shipping", lambda _node: shipping)
+    witness = worker.Worker(types.SimpleNamespace(kind="witness", backup_rehearse_days=days))
+    job = witness._due_job(worker.ClusterView(frozenset(), "node-0"))
+    assert job == (worker.Request("", rehearse=True) if is_due else None)
