@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from functools import partial
 
 from pgha.waiting import wait_until
 from tests.client.engine import docker
@@ -60,7 +61,8 @@ class Receiver:
     def wait_for_call(self, **wanted):
         """Wait for a webhook call with these fields, and return the first one."""
         what = f"the receiver gets {wanted}"
-        return wait_until(lambda: self.calls(**wanted), timeout_s=VERDICT_WAIT_S, what=what)[0]
+        calls = partial(self.calls, **wanted)
+        return wait_until(calls, timeout_s=VERDICT_WAIT_S, what=what, pause_s=0.5)[0]
 
     def set_unavailable(self, away):
         docker("exec", self.name, *(("touch",) if away else ("rm", "-f")), "/tmp/away")

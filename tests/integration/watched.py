@@ -7,6 +7,8 @@ import re
 from collections import defaultdict
 from pathlib import Path
 
+import pg8000.native
+
 from pgha.waiting import wait_until
 from tests.client.engine import docker
 from tests.integration.real_cluster import VERDICT_WAIT_S, RealCluster
@@ -17,6 +19,10 @@ NODES = ("node-0", "node-1", "node-2")
 _SEIZE, _INTERRUPT, _DETACH = 0x4206, 0x4207, 17
 _WRITE = """for at; do (timeout 5 psql -Xq -h "${at%:*}" -p "${at#*:}" -U postgres \
  -c 'INSERT INTO probed DEFAULT VALUES' >/dev/null 2>&1 || echo "$at") & done; wait"""
+
+
+def until(what, condition, timeout_s=VERDICT_WAIT_S):
+    return wait_until(condition, timeout_s=timeout_s, what=what, pause_s=0.5)
 
 
 class MonitoredCluster(RealCluster):
@@ -39,9 +45,21 @@ class MonitoredCluster(RealCluster):
         def found():
             return among(self.look()) and among(self.inv("status", "--json", check=None).json)
 
-        return wait_until(found, timeout_s=VERDICT_WAIT_S, what=f"status reports {code} {naming}")[
-            0
-        ]
+        return until(f"status reports {code} {naming}", found)[0]
+
+    def alerts(self, words):
+        """Wait for an alert of a problem that contains these words, and return all such alerts."""
+
+        def found():
+            return [each for each in self.receiver.calls(kind="problem") if words in each["text"]]
+
+        return until(f"an alert says «{words}»", found)
+
+    def connect(self, node, port):
+        template = f'{{{{(index .NetworkSettings.Networks "{self.name}-frontend").IPAddress}}}}'
+        host = docker("inspect", "-f", template, self.container(node)).strip()
+        password = self.settings.postgres_password.reveal()
+        return pg8000.native.Connection("postgres", host, port=port, password=password)
 
     def codes(self):
         return [each["code"] for each in self.status()["problems"]]
@@ -50,7 +68,7 @@ class MonitoredCluster(RealCluster):
         def found():
             return self.receiver.get(f"{node}:{PORT}", path)[0] == status
 
-        wait_until(found, timeout_s=VERDICT_WAIT_S, what=f"{path} answers {status} on {node}")
+        until(f"{path} answers {status} on {node}", found)
 
     def processes(self, node):
         """Return the host PIDs of the node's and its pooler's processes, by kind of process."""

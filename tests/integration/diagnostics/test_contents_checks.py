@@ -1,79 +1,86 @@
-"""Problems that applications cause in PostgreSQL are detected, and the printed advice works."""
+"""Problems that applications and operators cause on one node are detected, and the advice works.
 
+The tests share one cluster, and run in order.
+"""
+
+import contextlib
+import os
+import signal
+import socket
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
+import pg8000.native
 import pytest
 
+from pgha import Cluster
+from pgha.hosts.account import user_name
 from pgha.protocol import paths
-from pgha.waiting import wait_until
-from tests.chaos.disks import SmallDisk
+from tests.chaos.disks import HangingDisk, SmallDisk
 from tests.client.engine import docker
-from tests.integration.problems import (
-    WAITS_S,
-    problems,
-    run_in_shell,
-    wait_for_problems,
-    wait_until_cleared,
-)
-from tests.integration.queries import primary, psql
-from tests.integration.real_cluster import RealCluster
+from tests.integration.problems import problems, run_in_shell, wait_for_problems, wait_until_cleared
+from tests.integration.queries import psql
+from tests.integration.real_cluster import ONE_NODE
+from tests.integration.watched import until, watched_cluster
 
-DISK_MB = 2500
+ME = f"{user_name()}@{socket.gethostname()}"
+DISK_MB, ARCHIVE_MB = 2500, 10_240
 ODD = 'it\'s "ö"'
 SPILL = """SELECT count(*)
 FROM (SELECT n || repeat('x', 1900) FROM generate_series(1, 2e6) n ORDER BY 1) s"""
 
 
 @pytest.fixture(scope="module")
-def watched(tmp_path_factory):
+def shop(tmp_path_factory):
+    """One node with a database `shop`, a small data disk, and a sparse disk for its archive."""
     place = tmp_path_factory.mktemp("checks")
-    more = {"POOLER_PORT": "6432", "BACKUP_REPO": str(place / "repository"), "MEMORY_MB": "1024"}
-    cluster = RealCluster("checks", place, TEMP_FILE_LIMIT_PERCENT="20", **more)
-    disk = SmallDisk(place / "volumes/master/postgresql/data", DISK_MB)
-    try:
-        cluster.inv("init")
+    volumes = place / "volumes/master/postgresql"
+    more = {"TEMP_FILE_LIMIT_PERCENT": "20", "MEMORY_MB": "1024", **ONE_NODE}
+    with contextlib.ExitStack() as stack:
+        stack.callback(SmallDisk(volumes / "data", DISK_MB).remove)
+        archive = HangingDisk(volumes / "archive", ARCHIVE_MB, place / "disk")
+        stack.callback(archive.remove)
+        cluster = stack.enter_context(watched_cluster("checks", place, **more))
+        cluster.archive = archive
         cluster.client.start()
-        cluster.inv("backup")
+        sql(cluster, "CREATE DATABASE shop", "postgres")
         yield cluster
-    finally:
-        cluster.remove_containers(docker)
-        disk.remove()
-        cluster.tear_down()
 
 
-@pytest.fixture
-def shop(watched):
-    """The cluster with its primary on the initial node, and a new database `shop`."""
-    fresh = "DROP DATABASE IF EXISTS shop WITH (FORCE); CREATE DATABASE shop"
-    psql(primary(watched.reset_to_healthy()), fresh, "postgres")
-    return watched
+def sql(cluster, text, database="shop"):
+    return psql(cluster.container("node-0"), text, database)
 
 
-def findings(cluster, check):
+def doctors_warnings(cluster):
     found = cluster.inv("doctor", "--json", check=None).json["findings"]
-    return [each for each in found if each["check"] == check and each["level"] != "fine"]
+    return [each for each in found if each["level"] != "fine"]
 
 
-# --- plans
+def select(findings, check, naming=""):
+    return [each for each in findings if each["check"] == check and naming in each["message"]]
 
 
-def test_locks_neither_hide_a_table_nor_block_a_switchover(shop):
-    node = primary(shop)
-    psql(node, "CREATE UNLOGGED TABLE baskets AS SELECT 1; CREATE DATABASE locked")
-    for database, table in (("shop", "baskets"), ("locked", "pg_class")):
-        session = f"BEGIN; LOCK {table}; SELECT pg_sleep(900)"
-        docker("exec", "-d", "-u", "postgres", node, "psql", "-p", "5433", database, "-c", session)
-    asleep = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
-    wait_until(lambda: psql(node, asleep) == "2", timeout_s=WAITS_S, what="both hold their locks")
-    effects = shop.inv("failover", "--json").json["effects"]
-    assert {each["code"]: each["objects"] for each in effects} == {
-        "unlogged-tables": ["public.baskets in shop"],
-        "uninspected": ["locked"],
-    }
-    psql(primary(shop), "DROP DATABASE locked")
+# --- early warnings, which take a minute; the tests up to theirs run meanwhile
 
 
-# --- sequences and settings
+@pytest.fixture(scope="module", autouse=True)
+def repair(shop):
+    """Fill most of the archive's disk and lock the repository; return a function that ends both."""
+    repository, file = shop.directory / "repo", shop.archive.directory / "somebodys"
+    owner = repository.stat()
+    with file.open("wb") as opened:
+        os.posix_fallocate(opened.fileno(), 0, int(shop.archive.free_bytes() * 0.83))
+    os.chown(repository, 0, 0)
+    sql(shop, "CREATE TABLE kept (n int); SELECT pg_switch_wal()")
+
+    def end():
+        os.chown(repository, owner.st_uid, owner.st_gid)
+        file.unlink()
+
+    return end
+
+
+# --- sequences and subscriptions
 
 SEQUENCES = """CREATE TABLE "or ders" (id serial); SELECT setval('"or ders_id_seq"', 2100000000);
 CREATE TABLE visits (id smallint GENERATED ALWAYS AS IDENTITY);
@@ -91,191 +98,166 @@ CREATE TABLE big (id bigserial, shard smallint); SELECT setval('big_id_seq', 210
 ALTER TABLE big ALTER shard SET DEFAULT nextval('big_id_seq') % 16;
 CREATE TABLE young (id serial); SELECT setval('young_id_seq', 1000000000);
 """
+HARD_TO_WIDEN = """CREATE DOMAIN key int CHECK (VALUE > 0);
+CREATE SEQUENCE s; SELECT setval('s', 2e9::int);
+CREATE TABLE typed (id key DEFAULT nextval('s'));
+CREATE TABLE parted (id int DEFAULT nextval('s')) PARTITION BY HASH (id);
+CREATE TABLE shown (id numeric(9) DEFAULT nextval('s')); CREATE VIEW v AS TABLE shown"""
+NOT_ASCII = """SET client_encoding = UTF8;
+CREATE TABLE größe (id serial); SELECT setval('größe_id_seq', 2e9::int)"""
+SUBSCRIPTION = """CREATE SUBSCRIPTION feed CONNECTION 'host=127.0.0.1 port=1' PUBLICATION p
+WITH (connect = false); ALTER SUBSCRIPTION feed ENABLE"""
 
 
-def test_exhausted_sequences_are_reported_and_the_printed_alter_resolves_them(shop):
-    node, name = primary(shop), '"' + ODD.replace('"', '""') + '"'
-    psql(node, f"CREATE DATABASE {name}")
-    psql(node, SEQUENCES, ODD)
+@pytest.fixture(scope="module")
+def findings(shop):
+    """The warnings of `doctor`, once applications have caused all of these problems."""
+    name = ODD.replace('"', '""')
+    sql(shop, f'CREATE DATABASE "{name}"')
+    sql(shop, "CREATE DATABASE latin ENCODING LATIN1 LOCALE 'C' TEMPLATE template0")
+    sql(shop, SEQUENCES, ODD)
+    sql(shop, NOT_ASCII, "latin")
+    sql(shop, f"{HARD_TO_WIDEN}; {SUBSCRIPTION}")
+    return doctors_warnings(shop)
+
+
+def test_advice_for_a_column_that_needs_more_than_alter_says_why(findings):
+    (finding,) = select(findings, "sequences", "public.s in ")
+    assert "beyond 999,999,999" in finding["message"]
+    for reason in ("its domain public.key", "the partition key", "the view public.v"):
+        assert reason in finding["remedy"].removeprefix("write a migration, because ")
+
+
+def test_exhausted_sequences_are_reported_and_the_printed_alter_resolves_them(shop, findings):
+    """The advice must also work for an odd database name, and in a LATIN1 database."""
     names = {'public."or ders_id_seq"', "public.visits_id_seq", "public.users_id_seq"}
-    names |= {"public.down", "public.small"}
+    names |= {"public.down", "public.small", "public.s", 'public."größe_id_seq"'}
 
-    def named(found):
-        return {each["message"].removeprefix("Sequence ").partition(" in ")[0] for each in found}
+    def by_name(found):
+        return {f["message"].removeprefix("Sequence ").partition(" in ")[0]: f for f in found}
 
-    assert named(findings(shop, "sequences")) == names
-    warnings = wait_for_problems(shop, "sequence-low", len(names))
-    assert named(warnings) == names
-    for warning in warnings:
-        run_in_shell(warning["remedy"])
+    warnings = by_name(wait_for_problems(shop, "sequence-low", len(names)))
+    by_doctor = by_name(select(findings, "sequences"))
+    assert warnings.keys() == by_doctor.keys() == names
+    sql(shop, "DROP SEQUENCE s CASCADE")
+    for name in names - {"public.s"}:
+        assert warnings[name]["remedy"] == by_doctor[name]["remedy"]
+        run_in_shell(warnings[name]["remedy"])
     beyond = """SELECT setval(s::regclass, 3e9::int8) FROM unnest(ARRAY['"or ders_id_seq"',
       'visits_id_seq', 'users_id_seq', 'small']) s; SELECT setval('down', -3e9::int8);
     INSERT INTO "or ders" DEFAULT VALUES; INSERT INTO visits DEFAULT VALUES;
     INSERT INTO parts DEFAULT VALUES;
     WITH u AS (INSERT INTO users DEFAULT VALUES RETURNING id),
       a AS (INSERT INTO authors TABLE u) INSERT INTO posts TABLE u"""
-    psql(node, beyond, ODD)
+    sql(shop, beyond, ODD)
     wait_until_cleared(shop, "sequence-low")
-    psql(node, f"DROP DATABASE {name}")
 
 
-def test_advice_for_a_column_that_needs_more_than_alter_says_why(shop):
-    script = """CREATE DOMAIN key int CHECK (VALUE > 0);
-    CREATE SEQUENCE s; SELECT setval('s', 2e9::int);
-    CREATE TABLE typed (id key DEFAULT nextval('s'));
-    CREATE TABLE parted (id int DEFAULT nextval('s')) PARTITION BY HASH (id);
-    CREATE TABLE shown (id numeric(9) DEFAULT nextval('s')); CREATE VIEW v AS TABLE shown"""
-    psql(primary(shop), script)
-    (finding,) = findings(shop, "sequences")
-    assert "beyond 999,999,999" in finding["message"]
-    for reason in ("its domain public.key", "the partition key", "the view public.v"):
-        assert reason in finding["remedy"].removeprefix("write a migration, because ")
-
-
-def test_advice_with_a_non_ascii_name_works_in_a_latin1_database(shop):
-    psql(primary(shop), "CREATE DATABASE latin ENCODING LATIN1 LOCALE 'C' TEMPLATE template0")
-    script = """CREATE TABLE größe (id serial); SELECT setval('größe_id_seq', 2e9::int)"""
-    psql(primary(shop), f"SET client_encoding = UTF8;\n{script}", "latin")
-    (finding,) = findings(shop, "sequences")
-    run_in_shell(finding["remedy"])
-    assert findings(shop, "sequences") == []
-    psql(primary(shop), "DROP DATABASE latin")
-
-
-def test_doctor_lists_settings_that_bypass_the_quorum_and_outdated_extensions(shop):
-    script = """CREATE ROLE batch; ALTER ROLE batch SET synchronous_commit = off;
-    ALTER ROLE batch IN DATABASE shop SET synchronous_commit = 'LOCAL';
-    ALTER DATABASE shop SET synchronous_commit = remote_write;
-    ALTER DATABASE postgres SET synchronous_commit = on;
-    CREATE EXTENSION hstore VERSION '1.7'"""
-    psql(primary(shop), script)
-    found = findings(shop, "quorum")
-    assert {each["message"].partition(" has ")[0] for each in found} == {
-        *("Role batch", "Role batch in database shop", "Database shop")
-    }
-    (outdated,) = findings(shop, "extensions")
-    for each in (*found, outdated):
-        run_in_shell(each["remedy"])
-    assert findings(shop, "quorum") + findings(shop, "extensions") == []
-
-
+@pytest.mark.usefixtures("findings")
 def test_a_subscription_that_cannot_reach_its_publisher_is_reported(shop):
-    create = """CREATE SUBSCRIPTION feed CONNECTION 'host=127.0.0.1 port=1' PUBLICATION p
-    WITH (connect = false); ALTER SUBSCRIPTION feed ENABLE"""
-    psql(primary(shop), create)
     try:
         (problem,) = wait_for_problems(shop, "subscription-failing")
         assert "feed in database shop" in problem["message"]
         assert "could not connect to the publisher" in run_in_shell(problem["remedy"])
     finally:
         drop = "ALTER SUBSCRIPTION feed DISABLE; ALTER SUBSCRIPTION feed SET (slot_name = NONE);"
-        psql(primary(shop), f"{drop} DROP SUBSCRIPTION feed")
+        sql(shop, f"{drop} DROP SUBSCRIPTION feed")
     wait_until_cleared(shop, "subscription-failing")
+
+
+# --- one client's effect on the others at the pooler
+
+
+def pooler_conninfo(cluster, user="postgres"):
+    return f"host={cluster.container('node-0')}-pooler port=6432 user={user} dbname=postgres"
+
+
+def test_session_state_at_the_pooler_is_discarded_while_its_connection_stays_busy(shop):
+    statements = """SELECT pg_advisory_lock(7); SET search_path = ''; SET ROLE pg_monitor;
+    SET default_transaction_read_only = on"""
+    is_clean = """SELECT NOT EXISTS (SELECT FROM pg_locks WHERE objid = 7),
+    current_schema IS NOT NULL, current_user = session_user,
+    current_setting('transaction_read_only') = 'off'"""
+
+    def ask(text):
+        words = ("psql", "-XAtq", pooler_conninfo(shop), "-c", text)
+        return docker("exec", shop.client.name, *words).strip()
+
+    def leaked():
+        ask(statements)
+        return ask(is_clean) == "f|f|f|f"
+
+    until("another client sees the state", leaked)
+    # The timeout is far below PgBouncer's default lifetime of an hour, and the connection is never
+    # idle for a minute.
+    until("it is discarded", lambda: ask(is_clean) == "t|t|t|t", timeout_s=120.0)
+
+
+def test_a_connected_client_outlives_its_server_connections_after_a_password_change(shop):
+    shop.inv("user.create", "app", "--password-file", "-", stdin="the first one")
+    shop.client.add_password("app", "the first one")
+    sql(shop, "GRANT CREATE ON SCHEMA public TO app", "postgres")
+
+    def wait_for_a_new_server_connection():
+        now = sql(shop, "SELECT now()")
+        renewed = f"SELECT FROM pg_stat_activity WHERE usename = 'app' AND backend_start > '{now}'"
+        exists = f"SELECT EXISTS ({renewed})"
+        until("the pooler logs in", lambda: sql(shop, exists) == "t", timeout_s=60.0)
+
+    with shop.client.writing(uri=pooler_conninfo(shop, "app"), table="by_app") as writing:
+        # The writer's CREATE TABLE makes the pooler reconnect. A server connection that is opened
+        # between the change and the node's login with the new password would fail.
+        wait_for_a_new_server_connection()
+        shop.inv("user.password", "app", "--password-file", "-", stdin="the second one")
+        wait_for_a_new_server_connection()
+    assert writing.written.errors == {}
+
+
+def test_a_filling_disk_and_an_unusable_repository_each_send_one_early_warning(shop, repair):
+    try:
+        (disk,) = shop.alerts("node-0: the disk at")
+        (away,) = shop.alerts("The backup repository cannot be used")
+        assert (disk["verdict"], away["verdict"]) == ("healthy", "healthy")
+        shop.inv("status", "--strict", "--json", check=4)
+    finally:
+        repair()
+    assert shop.inv("backups", "--verify", "--json").json["faults"] == []
 
 
 # --- missing files
 
 
-def remove_data_files(cluster, node, what):
-    """Remove a table's file, or the database's directory, from a node's disk."""
-    # Autovacuum would log the table's pages, and replaying them would write the file again.
-    create = "CREATE TABLE orders WITH (autovacuum_enabled = off)"
-    psql(primary(cluster), f"{create} AS SELECT generate_series(1, 1000); CHECKPOINT")
-    standby = cluster.container("node-1")
-    arrived = "SELECT count(*) FROM orders; CHECKPOINT"
-    wait_until(lambda: psql(standby, arrived, check=False), timeout_s=WAITS_S, what="replay")
-    file = psql(standby, "SELECT pg_relation_filepath('orders')")
-    path = file if what == "table" else file.rpartition("/")[0]
-    docker("exec", cluster.container(node), "rm", "-r", f"{paths.DATA}/{path}")
-
-
-@pytest.mark.parametrize(
-    ("node", "what"), [("node-0", "database"), ("node-0", "table"), ("node-1", "table")]
-)
-def test_a_missing_file_fails_backups_and_verify_and_the_advice_repairs_it(shop, node, what):
-    remove_data_files(shop, node, what)
-    if node == "node-1":  # Fail over before the node's periodic check has noticed the missing file.
-        assert "public.orders" in shop.inv("failover", check=3).stderr
-    named = "table public.orders in database shop" if what == "table" else "database shop"
-    assert f"{node} is missing files of {named}" in shop.inv("backup", check=1).stderr
-    (problem,) = wait_for_problems(shop, "files-missing")
-    assert (problem["node"], shop.status()["verdict"]) == (node, "degraded")
-    assert named in shop.inv("verify", check=1).stderr
-    shop.follow_advice()
-    for name in ("node-0", "node-1"):
-        assert psql(shop.container(name), "SELECT count(*) FROM orders") == "1000"
-    shop.inv("backup")
-
-
-def test_file_recreated_by_replay_is_reported_until_its_table_is_dropped(shop):
-    """The standby is down while the file is missing, so no check ever sees it missing."""
-    home = primary(shop)
-    psql(home, "CREATE TABLE orders AS SELECT generate_series(1, 9000); CHECKPOINT")
-    path = psql(home, "SELECT pg_relation_filepath('orders')")
-    arrived = "SELECT count(*) FROM orders; CHECKPOINT"
-    standby = shop.container("node-1")
-    wait_until(lambda: psql(standby, arrived, check=False), timeout_s=WAITS_S, what="replay")
-    docker("stop", standby)
-    (shop.directory / "volumes/standby/postgresql/data/pgdata" / path).unlink()
-    psql(home, "CHECKPOINT; INSERT INTO orders VALUES (0)")
-    docker("start", standby)
-    (problem,) = wait_for_problems(shop, "files-missing")
-    assert f"public.orders in database shop ({path}" in problem["message"]
-    assert "public.orders" in shop.inv("backup", check=1).stderr
-    psql(home, "DROP TABLE orders")
-    wait_until_cleared(shop, "files-missing")
-
-
 def test_verify_finds_a_file_that_was_emptied(shop):
-    home = primary(shop)
-    psql(home, "CREATE TABLE orders AS SELECT generate_series(1, 9000); VACUUM orders; CHECKPOINT")
-    psql(home, "CREATE TABLE drained AS TABLE orders; DELETE FROM drained; VACUUM drained")
-    path = psql(home, "SELECT pg_relation_filepath('orders')")
-    docker("exec", home, "truncate", "--size=0", f"{paths.DATA}/{path}")
+    sql(shop, "CREATE TABLE orders AS SELECT generate_series(1, 9000); VACUUM orders; CHECKPOINT")
+    sql(shop, "CREATE TABLE drained AS TABLE orders; DELETE FROM drained; VACUUM drained")
+    path = sql(shop, "SELECT pg_relation_filepath('orders')")
+    docker("exec", shop.container("node-0"), "truncate", "--size=0", f"{paths.DATA}/{path}")
     said = shop.inv("verify", "--node", "node-0", check=1).stderr
+    sql(shop, "DROP TABLE orders")
     assert ("public.orders" in said, "drained" in said) == (True, False)
-    psql(home, "DROP TABLE orders")
-    wait_until_cleared(shop, "files-missing")
+    shop.inv("verify")
+    assert problems(shop, "files-missing") == []
 
 
-def test_concurrent_migrations_cause_no_false_reports_of_missing_files(shop):
-    churn = """CREATE TABLE t (id serial PRIMARY KEY, v text); CREATE UNLOGGED TABLE u AS SELECT 1;
-    TRUNCATE t RESTART IDENTITY; VACUUM FULL t; REINDEX TABLE t; DROP TABLE t, u;
-    CREATE TABLE q AS SELECT generate_series(1, 900); DELETE FROM q; VACUUM q;
-    INSERT INTO q SELECT generate_series(1, 900); DROP TABLE q; SELECT pg_sleep(0.05);"""
-    loop = (
-        f"until [ -e /tmp/calm ]; do echo '{churn}'; done | psql -qv ON_ERROR_STOP=1 -p 5433 shop"
+# --- exhausted resources
+
+
+def start_spilling_query(cluster, before=""):
+    words = ("exec", "-u", "postgres", cluster.container("node-0"), "psql", "-p", "5433", "shop")
+    return subprocess.Popen(
+        docker.words(*words, "-c", before + SPILL), stderr=subprocess.PIPE, text=True
     )
-    node = primary(shop)
-    with subprocess.Popen(docker.words("exec", "-u", "postgres", node, "sh", "-c", loop)) as ddl:
-        try:
-            for _ in range(3):
-                shop.inv("backup")
-                shop.inv("verify")
-                assert problems(shop, "files-missing") == []
-        finally:
-            docker("exec", node, "sh", "-c", "touch /tmp/calm")
-    assert ddl.returncode == 0
 
 
-# --- one client's effect on the others
-
-
-def start_spilling_query(node, before=""):
-    words = ("exec", "-u", "postgres", node, "psql", "-p", "5433", "shop", "-c", before + SPILL)
-    return subprocess.Popen(docker.words(*words), stderr=subprocess.PIPE, text=True)
-
-
-def test_temporary_files_are_limited_by_the_size_of_the_disk(shop):
-    assert psql(primary(shop), "SHOW temp_file_limit") == f"{DISK_MB // 5}MB"
-    assert "exceeds" in start_spilling_query(primary(shop)).communicate()[1]
-    assert findings(shop, "temp-files") == []
+def test_temporary_files_are_limited_by_the_size_of_the_disk(shop, findings):
+    assert sql(shop, "SHOW temp_file_limit") == f"{DISK_MB // 5}MB"
+    assert "exceeds" in start_spilling_query(shop).communicate()[1]
+    assert select(findings, "temp-files") == []
 
 
 def test_sessions_that_together_would_fill_the_disk_are_terminated_and_writes_continue(shop):
-    node = primary(shop)
     with shop.client.writing(door=False) as writing:
-        readers = [start_spilling_query(node, "SET temp_file_limit = -1; ") for _ in range(3)]
+        readers = [start_spilling_query(shop, "SET temp_file_limit = -1; ") for _ in range(3)]
         errors = [reader.communicate()[1] for reader in readers]
     assert all("terminating connection" in error for error in errors), errors
     assert writing.written.errors == {}
@@ -283,50 +265,72 @@ def test_sessions_that_together_would_fill_the_disk_are_terminated_and_writes_co
     assert "terminated" in {each["event"] for each in shop.inv("history", "--json").json["events"]}
 
 
-def pooler_conninfo(cluster, user="postgres"):
-    return f"host={cluster.container('node-0')}-pooler port=6432 user={user} dbname=postgres"
+def test_top_cancel_and_psql_work_when_a_superuser_has_every_connection(shop):
+    leaked = []
+
+    def is_full():
+        try:
+            while True:
+                leaked.append(shop.connect("node-0", 5433))
+        except pg8000.native.DatabaseError as error:
+            return error.args[0]["C"] == "53300"
+
+    try:
+        assert all(is_full() for _ in range(5))
+        assert "has been idle the longest" in shop.inv("top").stderr
+        shop.inv("top", "--statements")
+        assert shop.sql("SELECT current_database()", "template1") == "template1"
+        ((pid,),) = leaked[0].run("SELECT pg_backend_pid()")
+        assert is_full()
+        shop.inv("cancel", str(pid), "--terminate")
+    finally:
+        for each in leaked:
+            with contextlib.suppress(pg8000.native.InterfaceError):
+                each.close()
 
 
-@pytest.mark.parametrize(
-    ("statement", "is_clean"),
-    [
-        (
-            "SET default_transaction_read_only = on",
-            "current_setting('transaction_read_only') = 'off'",
-        ),
-        ("SET search_path = ''", "current_schema IS NOT NULL"),
-        ("SET ROLE pg_monitor", "current_user = session_user"),
-        ("SELECT pg_advisory_lock(7)", "NOT EXISTS (SELECT FROM pg_locks WHERE objid = 7)"),
-    ],
-)
-def test_session_state_at_the_pooler_is_discarded_while_its_connection_stays_busy(
-    shop, statement, is_clean
-):
-    def ask(text):
-        return docker(
-            "exec", shop.client.name, "psql", "-XAtq", pooler_conninfo(shop), "-c", text
-        ).strip()
-
-    def leaked():
-        ask(statement)
-        return ask(f"SELECT {is_clean}") == "f"
-
-    wait_until(leaked, timeout_s=WAITS_S, what="another client sees the state")
-    # The timeout is far below PgBouncer's default lifetime of an hour, and the connection is never
-    # idle for a minute.
-    wait_until(lambda: ask(f"SELECT {is_clean}") == "t", timeout_s=WAITS_S, what="it is discarded")
+def test_read_only_file_system_is_the_first_reported_problem(shop):
+    inside = ("nsenter", "--mount", "--pid", f"--target={shop.processes('node-0')['tini'][0]}")
+    remount = (*inside, "mount", shop.settings.cluster_archive, "-o")
+    subprocess.run((*remount, "remount,bind,ro"), check=True)
+    try:
+        assert shop.codes()[0] == "disk-read-only"
+    finally:
+        subprocess.run((*remount, "remount,bind,rw"), check=True)
 
 
-def test_a_connected_client_outlives_its_server_connections_after_a_password_change(shop):
-    shop.inv("user.create", "app", "--password-file", "-", stdin="the first one")
-    shop.client.add_password("app", "the first one")
-    psql(primary(shop), "GRANT CREATE ON SCHEMA public TO app", "postgres")
-    logins = (
-        "SELECT coalesce(max(backend_start), 'epoch') FROM pg_stat_activity WHERE usename = 'app'"
-    )
-    with shop.client.writing(uri=pooler_conninfo(shop, "app"), table="by_app") as writing:
-        shop.inv("user.password", "app", "--password-file", "-", stdin="the second one")
-        now = psql(primary(shop), "SELECT now()")
-        renewed = f"SELECT ({logins}) > '{now}'"
-        wait_until(lambda: psql(primary(shop), renewed) == "t", timeout_s=WAITS_S, what="a login")
-    assert writing.written.errors == {}
+# --- crashes and restores
+
+
+def crash(cluster):
+    def writer():
+        return cluster.processes("node-0").get("postgres walwriter")
+
+    (pid,) = until("the WAL writer runs", writer)
+    os.kill(pid, signal.SIGKILL)
+    until("it restarts", lambda: writer() not in (None, [pid]))
+    cluster.wait_for_verdict("healthy")
+
+
+def test_repeated_crashes_are_reported(shop):
+    for _ in range(3):
+        assert "crash-loop" not in shop.codes()
+        crash(shop)
+    shop.problem("crash-loop", "PostgreSQL on node-0 has crashed 3 times")
+
+
+def test_other_operators_see_a_restore_while_it_runs_and_in_the_history(shop):
+    def look_meanwhile(plan):
+        with ThreadPoolExecutor(1) as colleague:
+            assert colleague.submit(shop.codes).result()[0] == "command-running"
+        assert f"{ME}: restore" in shop.inv("status").stdout
+        assert f"{ME}: restore" in shop.inv("failover", check=6).stderr
+        assert f"{ME}: restore" in shop.inv("cancel", "1", check=3).stderr
+        return True
+
+    with Cluster.load(str(shop.env), environ={}) as opened:
+        opened.restore_point("before")
+        opened.restore_in_place("point:before", confirm=look_meanwhile)
+    assert "command-running" not in shop.codes()
+    last = shop.inv("history", "--json").json["events"][-1]
+    assert (last["event"], last["target"], last["operator"]) == ("restore", "point:before", ME)

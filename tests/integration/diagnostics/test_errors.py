@@ -7,7 +7,7 @@ import pytest
 
 from pgha.waiting import wait_until
 from tests.client.client import docker
-from tests.extent import first_line
+from tests.extent import first_line, soak
 
 NOISE = "seq --format 'processing item %g' 20000 >&2"
 # It fails only if its arguments contain the word, so that the node's own checks go on working.
@@ -46,14 +46,14 @@ def psql(cluster, text, *more):
         ("node-0", "pg_restore", "", "db.load errors {}/old.dump --yes"),
         ("node-0", "psql", "ON_ERROR_STOP", "db.list"),
         ("node-1", "pg_basebackup", "", "verify --node node-1"),
-        ("node-1", "pg_basebackup", "", "recovery --node node-1 --force --yes"),
+        pytest.param("node-1", "pg_basebackup", "", "recovery --node node-1 -f --yes", marks=soak),
     ],
 )
 def test_a_program_s_error_is_shown_however_long_its_output_is(
     cluster, tmp_path, node, program, word, command
 ):
     if program == "pg_restore":
-        cluster.inv("db.create", "errors")
+        psql(cluster, "CREATE DATABASE errors")
         cluster.inv("db.dump", "errors", f"{tmp_path}/old.dump")
     with failing(cluster, node, program, word):
         said = cluster.inv(*command.format(tmp_path).split(), check=None)

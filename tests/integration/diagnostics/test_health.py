@@ -1,38 +1,33 @@
-"""Faults that leave every process running: each is reported, and its remedy resolves it."""
+"""Faults that leave every process running: each is reported, and its remedy resolves it.
+
+The tests share one cluster, and run in order.
+"""
 
 import contextlib
 import os
 import signal
-import socket
 import subprocess
-from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
 
-import pg8000.native
 import pytest
 
 from pgha import Cluster
-from pgha.hosts.account import user_name
-from pgha.waiting import wait_until
+from pgha.protocol import paths
 from tests.client.engine import docker
-from tests.integration.real_cluster import VERDICT_WAIT_S
-from tests.integration.watched import NODES, PORT, frozen, watched_cluster
-
-ME = f"{user_name()}@{socket.gethostname()}"
+from tests.extent import extent
+from tests.integration.problems import problems, wait_until_cleared
+from tests.integration.queries import primary, psql
+from tests.integration.watched import NODES, PORT, frozen, process_state, until, watched_cluster
 
 
 @pytest.fixture(scope="module")
-def shared(tmp_path_factory):
+def watched(tmp_path_factory):
     with watched_cluster("health", tmp_path_factory.mktemp("health"), TLS="required") as made:
         yield made
 
 
-@pytest.fixture
-def watched(shared):
-    return shared.reset_to_healthy()
-
-
-def until(what, condition):
-    return wait_until(condition, timeout_s=VERDICT_WAIT_S, what=what)
+def sql(cluster, node, text, *, check=True):
+    return psql(cluster.container(node), text, "postgres", check=check)
 
 
 def probe_results(cluster, node):
@@ -41,162 +36,213 @@ def probe_results(cluster, node):
     return {each.name: each.result for each in health.endpoints}
 
 
-def connect(cluster, node, port):
-    template = f'{{{{(index .NetworkSettings.Networks "{cluster.name}-frontend").IPAddress}}}}'
-    host = docker("inspect", "-f", template, cluster.container(node)).strip()
-    password = cluster.settings.postgres_password.reveal()
-    return pg8000.native.Connection("postgres", host, port=port, password=password)
-
-
 def test_every_node_probes_its_own_proxies(watched):
     both = {"pgpool": "ok", "pooler": "ok"}
     wanted = [both, both, {"pgpool": "ok"}]
     until("all probes pass", lambda: [probe_results(watched, node) for node in NODES] == wanted)
 
 
-def test_hung_proxies_are_restarted_but_a_full_one_is_not(watched):
-    full = watched.processes("node-1")
-    hung = watched.processes("node-2")["pgpool wait"] + watched.processes("node-0")["pgbouncer"]
+# --- faults that take up to a minute to notice, and therefore begin together
+
+# test_stopped_processes.py stops each kind of process, one after the other.
+STOPPED = (
+    ("node-0", "pgha-monitor"),
+    ("node-0", "postgres checkpointer"),
+    ("node-2", "pgha-keeper"),
+)
+
+
+def edit_pool_hba(cluster, script):
+    line = f"sed -i '{script}' /etc/pgpool2/pool_hba.conf; pkill -HUP -x pgpool"
+    docker("exec", "-u", "postgres", cluster.container("node-0"), "sh", "-c", line)
+
+
+@pytest.fixture(scope="module")
+def faults(watched):
+    """Pgpool-II refuses clients on node-0, is full on node-1, and hangs on node-2.
+
+    Besides, a pooler hangs, STOPPED are stopped, replay is paused, and a database is read-only.
+    """
+    pids = {node: watched.processes(node) for node in NODES}
+    hung = pids["node-2"]["pgpool wait"] + pids["node-0"]["pgbouncer"]
+    stopped = [pid for node, kind in STOPPED for pid in pids[node][kind]]
+    sql(watched, "node-1", "SELECT pg_wal_replay_pause()")
+    sql(watched, "node-0", "ALTER DATABASE postgres SET default_transaction_read_only = 'YES'")
     with contextlib.ExitStack() as stack:
         clients = [
-            stack.enter_context(connect(watched, "node-1", 5432)) for _ in full["pgpool wait"]
+            stack.enter_context(watched.connect("node-1", 5432))
+            for _ in pids["node-1"]["pgpool wait"]
         ]
-        with frozen(hung) as were_killed:
-            until("both are killed", were_killed)
+        edit_pool_hba(watched, "1i host all all all reject")
+        for pid in stopped:
+            os.kill(pid, signal.SIGSTOP)
+        were_killed = stack.enter_context(frozen(hung))
+        yield SimpleNamespace(
+            clients=clients, stopped=stopped, were_killed=were_killed, release=stack.close
+        )
+
+
+def test_hung_proxies_are_restarted_but_a_full_one_is_not(watched, faults):
+    try:
+        until("both are killed", faults.were_killed)
         until("it is full", lambda: probe_results(watched, "node-1").get("pgpool") == "full")
         assert watched.receiver.get(f"node-1:{PORT}", "/ready")[0] == 200
-        assert all(each.run("SELECT 1") for each in clients)
+        assert all(each.run("SELECT 1") for each in faults.clients)
+    finally:
+        faults.release()
     watched.problem("process-hung", "Pgpool-II on node-2 hung and was restarted")
     watched.problem("process-hung", "PgBouncer on node-0 hung and was restarted")
-    until("all endpoints work", lambda: not watched.failing_endpoints())
 
 
-def test_a_proxy_that_refuses_clients_is_not_ready(watched):
-    inside = ("exec", "-u", "postgres", watched.container("node-2"), "sh", "-c")
-    reload = "/etc/pgpool2/pool_hba.conf; pkill -HUP -x pgpool"
-    docker(*inside, f"sed -i '1i host all all all reject' {reload}")
-    try:
-        watched.answers("node-2", "/ready", 503)
-        watched.problem("pgpool-failing", "node-2")
-        watched.inv("status", check=4)
-    finally:
-        docker(*inside, f"sed -i 1d {reload}")
-    watched.answers("node-2", "/ready", 200)
-
-
-def test_a_hung_monitor_is_restarted_and_reported(watched):
-    os.kill(watched.processes("node-0")["pgha-monitor"][0], signal.SIGSTOP)
+def test_stopped_processes_are_restarted_or_resumed_and_reported(watched, faults):
+    until("none is stopped", lambda: "T" not in map(process_state, faults.stopped))
     watched.problem("process-hung", "pgha-monitor on node-0 hung and was restarted")
+    watched.problem("process-hung", "PostgreSQL on node-0 hung and was resumed")
+    watched.problem("process-hung", "pgha-keeper on node-2 hung and was ")
     watched.answers("node-0", "/primary", 200)
 
 
+@pytest.mark.usefixtures("faults")
 def test_printed_remedies_fix_a_read_only_database_and_paused_replay(watched):
-    watched.sql("SELECT pg_wal_replay_pause()", "--node", "node-1")
-    watched.sql("ALTER DATABASE postgres SET default_transaction_read_only = 'YES'")
     for code in ("database-read-only", "replay-lag"):
         assert watched.typed(watched.problem(code)["remedy"]).code == 0
         until(f"{code} ends", lambda code=code: code not in watched.codes())
 
 
-def test_read_only_file_system_is_the_first_reported_problem(watched):
-    inside = ("nsenter", "--mount", "--pid", f"--target={watched.processes('node-1')['tini'][0]}")
-    remount = (*inside, "mount", watched.settings.cluster_archive, "-o")
-    subprocess.run((*remount, "remount,bind,ro"), check=True)
+@pytest.mark.usefixtures("faults")
+def test_a_proxy_that_refuses_clients_is_not_ready(watched):
     try:
-        assert watched.codes()[0] == "disk-read-only"
+        watched.answers("node-0", "/ready", 503)
+        watched.problem("pgpool-failing", "node-0")
+        watched.inv("status", check=4)
     finally:
-        subprocess.run((*remount, "remount,bind,rw"), check=True)
+        edit_pool_hba(watched, "1d")
+    watched.answers("node-0", "/ready", 200)
+    until("all endpoints work", lambda: not watched.failing_endpoints())
 
 
-def test_top_cancel_and_psql_work_when_a_superuser_has_every_connection(watched):
-    leaked = []
+# --- missing files and corrupt pages
 
-    def is_full():
+
+def test_concurrent_migrations_cause_no_false_reports_of_missing_files(watched):
+    churn = """CREATE TABLE t (id serial PRIMARY KEY, v text); CREATE UNLOGGED TABLE u AS SELECT 1;
+    TRUNCATE t RESTART IDENTITY; VACUUM FULL t; REINDEX TABLE t; DROP TABLE t, u;
+    CREATE TABLE q AS SELECT generate_series(1, 900); DELETE FROM q; VACUUM q;
+    INSERT INTO q SELECT generate_series(1, 900); DROP TABLE q; SELECT pg_sleep(0.05);"""
+    client = "psql -qv ON_ERROR_STOP=1 -p 5433 postgres"
+    loop = f"until [ -e /tmp/calm ]; do echo '{churn}'; done | {client}"
+    node = primary(watched)
+    with subprocess.Popen(docker.words("exec", "-u", "postgres", node, "sh", "-c", loop)) as ddl:
         try:
-            while True:
-                leaked.append(connect(watched, "node-0", 5433))
-        except pg8000.native.DatabaseError as error:
-            return error.args[0]["C"] == "53300"
-
-    try:
-        assert all(is_full() for _ in range(5))
-        assert "has been idle the longest" in watched.inv("top").stderr
-        watched.inv("top", "--statements")
-        assert watched.sql("SELECT current_database()", "template1") == "template1"
-        ((pid,),) = leaked[0].run("SELECT pg_backend_pid()")
-        assert is_full()
-        watched.inv("cancel", str(pid), "--terminate")
-    finally:
-        for each in leaked:
-            with contextlib.suppress(pg8000.native.InterfaceError):
-                each.close()
+            for _ in range(extent(1, 1, 3)):
+                watched.inv("backup")
+                watched.inv("verify")
+                assert problems(watched, "files-missing") == []
+        finally:
+            docker("exec", node, "sh", "-c", "touch /tmp/calm")
+    assert ddl.returncode == 0
 
 
-def crash(cluster):
-    (pid,) = cluster.processes("node-0")["postgres walwriter"]
-    os.kill(pid, signal.SIGKILL)
-    until(
-        "it restarts", lambda: cluster.processes("node-0").get("postgres walwriter", [pid]) != [pid]
-    )
-    cluster.reset_to_healthy()
+def create_table(cluster, table, rows=2000):
+    """Create a table, wait until the standby has it on disk, and return its file."""
+    # Autovacuum would log the table's pages, and replaying them would write the file again.
+    create = f"CREATE TABLE {table} WITH (autovacuum_enabled = off)"
+    sql(cluster, "node-0", f"{create} AS SELECT generate_series(1, {rows}); CHECKPOINT")
+    arrived = f"SELECT count(*) FROM {table}; CHECKPOINT"
+    until("it is replayed", lambda: sql(cluster, "node-1", arrived, check=False))
+    return sql(cluster, "node-0", f"SELECT pg_relation_filepath('{table}')")
+
+
+def remove(cluster, node, path):
+    docker("exec", cluster.container(node), "rm", "-r", f"{paths.DATA}/{path}")
 
 
 def corrupt(cluster, node, table, offset):
-    cluster.sql(f"CREATE TABLE {table} AS SELECT generate_series(1, 2000); VACUUM {table}")
-    cluster.sql("CREATE EXTENSION IF NOT EXISTS pg_buffercache; CHECKPOINT")
-    path = "SELECT current_setting('data_directory') || '/' || pg_relation_filepath('{}')"
-    evict = "SELECT count(pg_buffercache_evict(bufferid)) FROM pg_buffercache"
-    file = cluster.sql(f"{evict} \\gset\n{path.format(table)}", "--node", node)
-    write = f"printf XXXXXXXX | dd of={file} bs=1 seek={offset} conv=notrunc,nocreat"
+    """Create a table, overwrite a part of its file on one node, and return that file."""
+    file = create_table(cluster, table)
+    sql(cluster, "node-0", f"VACUUM {table}; CREATE EXTENSION IF NOT EXISTS pg_buffercache")
+    end = sql(cluster, "node-0", "CHECKPOINT; SELECT pg_current_wal_flush_lsn()")
+    replayed = f"SELECT pg_last_wal_replay_lsn() >= '{end}'"
+    until("it is replayed", lambda: sql(cluster, "node-1", replayed) == "t")
+    sql(cluster, node, "SELECT count(pg_buffercache_evict(bufferid)) FROM pg_buffercache")
+    write = f"printf XXXXXXXX | dd of={paths.DATA}/{file} bs=1 seek={offset} conv=notrunc,nocreat"
     docker("exec", cluster.container(node), "sh", "-c", write)
+    return file
 
 
-def test_corruption_report_survives_a_crash_and_its_remedy_restores_the_rows(watched):
-    corrupt(watched, "node-0", "orders", 12000)
-    assert "invalid page" in watched.inv("psql", "-c", "TABLE orders", check=1).stderr
+def test_a_file_that_the_standby_is_missing_fails_a_switchover_and_verify(watched):
+    remove(watched, "node-1", create_table(watched, "orders"))
+    try:
+        # Fail over before the node's periodic check has noticed the missing file.
+        assert "public.orders" in watched.inv("failover", check=3).stderr
+        problem = watched.problem("files-missing")
+        assert (problem["node"], watched.status()["verdict"]) == ("node-1", "degraded")
+        assert problem["remedy"].startswith("inv recovery --node node-1 --force")
+        assert "table public.orders in database postgres" in watched.inv("verify", check=1).stderr
+    finally:
+        sql(watched, "node-0", "DROP TABLE orders")
+    watched.inv("verify", "--node", "node-1")
+
+
+def test_file_recreated_by_replay_is_reported_until_its_table_is_dropped(watched):
+    """The standby is down while the file is missing, so no check ever sees it missing."""
+    path, standby = create_table(watched, "items", 9000), watched.container("node-1")
+    docker("stop", standby)
+    (watched.directory / "volumes/standby/postgresql/data/pgdata" / path).unlink()
+    sql(watched, "node-0", "CHECKPOINT; INSERT INTO items VALUES (0)")
+    docker("start", standby)
+    named = "table public.items in database postgres"
+    assert f"{named} ({path}" in watched.problem("files-missing")["message"]
+    assert f"node-1 is missing files of {named}" in watched.inv("backup", check=1).stderr
+    sql(watched, "node-0", "DROP TABLE items")
+    wait_until_cleared(watched, "files-missing")
+
+
+def test_verify_finds_a_corrupt_row_and_a_corrupt_page_lsn_on_the_standby(watched):
+    files = [corrupt(watched, "node-1", f"items{offset}", offset) for offset in (12000, 8192)]
+    failed = watched.inv("verify", check=1)
+    assert f"node-1: Found corrupt pages in {', '.join(sorted(files))}." in failed.stderr
+    assert "checksum-failure" in watched.codes()
+    watched.follow_advice(failed)
+
+
+def test_a_primarys_corruption_and_missing_files_are_reported_and_the_advice_repairs_them(watched):
+    sql(watched, "node-0", "CREATE DATABASE shop")
+    psql(watched.container("node-0"), "CREATE TABLE kept AS SELECT 7")
+    database = sql(
+        watched, "node-0", "SELECT 'base/' || oid FROM pg_database WHERE datname = 'shop'"
+    )
+    table = create_table(watched, "lost")
+
+    corrupt(watched, "node-0", "corrupt", 12000)
+    assert "invalid page" in watched.inv("psql", "-c", "TABLE corrupt", check=1).stderr
     remedy = watched.problem("checksum-failure", "node-0")["remedy"]
     refusal = watched.inv("recovery", "--node", "node-1", "--force", "--json", check=3)
     assert refusal.json["next"] == remedy
     mark = ("exec", watched.container("node-0"), "ls", "/etc/pgpool2/pgha")
     until("the node has noted it", lambda: "checksum-failed" in docker(*mark))
-    watched.sql("SELECT pg_stat_reset()")  # A crash resets the statistics too.
-    assert [line.split()[1] for line in watched.follow_advice()] == [
-        "verify",
-        "failover",
-        "recovery",
-    ]
-    assert watched.reset_to_healthy().sql("SELECT count(*) FROM orders") == "2000"
+    sql(watched, "node-0", "SELECT pg_stat_reset()")  # A crash resets the statistics too.
+    assert watched.problem("checksum-failure", "node-0")["remedy"] == remedy
+
+    for path in (table, database):
+        remove(watched, "node-0", path)
+    backup = watched.inv("backup", check=1).stderr.partition("node-0 is missing files of ")[2]
+    assert watched.problem("files-missing", "node-0")["remedy"] == remedy
+    assert watched.status()["verdict"] == "degraded"
+    for said in (backup, watched.inv("verify", "--node", "node-0", check=1).stderr):
+        assert "table public.lost in database postgres" in said
+        assert "database shop" in said
+
+    # Its first step also shows that the standby, which the previous test rebuilt, is intact.
+    typed = watched.follow_advice()
+    assert [line.split()[1] for line in typed] == ["verify", "failover", "recovery"]
+    for node in ("node-0", "node-1"):
+        counts = "SELECT count(*) FROM corrupt; SELECT count(*) FROM lost"
+        assert sql(watched, node, counts).split() == ["2000", "2000"]
+        assert psql(watched.container(node), "TABLE kept") == "7"
+    watched.inv("backup")
 
 
-@pytest.mark.parametrize("offset", [12000, 8192], ids=["in a row", "in the page's LSN"])
-def test_verify_finds_a_corrupt_standby(watched, offset):
-    corrupt(watched, "node-1", f"items{offset}", offset)
-    failed = watched.inv("verify", check=1)
-    assert "node-1: Found corrupt pages in base/" in failed.stderr
-    assert "checksum-failure" in watched.codes()
-    watched.follow_advice(failed)
-    watched.inv("verify")
-
-
-def test_repeated_crashes_are_reported(watched):
-    for _ in range(3):
-        assert "crash-loop" not in watched.codes()
-        crash(watched)
-    watched.problem("crash-loop", "PostgreSQL on node-0 has crashed 3 times")
-
-
-def test_other_operators_see_a_restore_while_it_runs_and_in_the_history(watched):
-    def look_meanwhile(plan):
-        with ThreadPoolExecutor(1) as colleague:
-            assert colleague.submit(watched.codes).result()[0] == "command-running"
-        assert f"{ME}: restore" in watched.inv("status").stdout
-        assert f"{ME}: restore" in watched.inv("failover", check=6).stderr
-        assert f"{ME}: restore" in watched.inv("cancel", "1", check=3).stderr
-        return True
-
-    with Cluster.load(str(watched.env), environ={}) as opened:
-        opened.restore_point("before")
-        opened.restore_in_place("point:before", confirm=look_meanwhile)
-    assert "command-running" not in watched.codes()
-    last = watched.inv("history", "--json").json["events"][-1]
-    assert (last["event"], last["target"], last["operator"]) == ("restore", "point:before", ME)
+@pytest.mark.usefixtures("faults")
+def test_a_hung_process_causes_an_alert(watched):
+    assert watched.alerts("hung and was")

@@ -1,4 +1,4 @@
-"""`logs` and `report` on a real cluster."""
+"""`logs` and `report` on a real cluster, and what the records keep of a stop."""
 
 from __future__ import annotations
 
@@ -57,7 +57,10 @@ def test_logs_survive_container_removal_and_follow_resumes_afterwards(cluster, o
         run_failing_sql(opened, f"SELECT {word}")
         wait_until(lambda: word in file.read_text(), timeout_s=LIMIT_S, what=f"{word} is shown")
 
-    file = tmp_path / "followed"
+    def stops_and_starts():
+        return [e.kind.value for e in opened.history().events if e.kind.value in ("stop", "start")]
+
+    file, earlier = tmp_path / "followed", stops_and_starts()
     words = (sys.executable, "-m", "invoke", "logs", "--follow", "-e", str(cluster.env))
     with file.open("w") as out:
         following = subprocess.Popen(
@@ -81,6 +84,7 @@ def test_logs_survive_container_removal_and_follow_resumes_afterwards(cluster, o
     finally:
         following.kill()
     assert file.read_text().count("STATEMENT:  SELECT before_it_went") == 1
+    assert stops_and_starts() == [*earlier, "stop", "start"]
     before = said("--node", "node-1")
     cluster.inv("recovery", "--node", "node-1", "--force", "--yes")
     assert said("--node", "node-1")[: len(before)] == before

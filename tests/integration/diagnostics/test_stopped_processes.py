@@ -1,6 +1,7 @@
 """SIGSTOP each kind of long-running process, on each role.
 
-It must be repaired automatically, or reported by an alert whose remedy works.
+It must be repaired automatically, or reported by an alert whose remedy works. test_health.py has
+the short form.
 """
 
 import contextlib
@@ -11,6 +12,7 @@ import time
 import pytest
 
 from pgha.waiting import Deadline, wait_until
+from tests.extent import soak
 from tests.integration.watched import NODES, PORT, process_state, watched_cluster
 
 WITHIN_S = 120.0
@@ -47,6 +49,7 @@ def stop_one_kind(cluster, node, kind):
     print(f"{node} {kind}: repaired {how} after {time.monotonic() - began:.0f} s", flush=True)
 
 
+@soak
 @pytest.mark.parametrize("node", NODES, ids=("primary", "standby", "witness"))
 def test_every_stopped_process_is_repaired_or_alerted(tmp_path, node):
     with watched_cluster(f"stop{node[-1]}", tmp_path) as cluster:
