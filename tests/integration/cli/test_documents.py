@@ -134,7 +134,6 @@ def test_shell_commands_in_the_manual_succeed_in_reading_order(cluster: RealClus
 def test_python_blocks_in_the_manual_run_unmodified(cluster: RealCluster, tmp_path: Path) -> None:
     if not cluster.status()["primary"]:
         cluster.inv("init")
-    cluster.inv("failback")
     (tmp_path / "env").mkdir()
     (tmp_path / "env" / "prod.env").write_text(cluster.env.read_text())
     for block in blocks("python"):
@@ -207,10 +206,10 @@ def test_every_benchmark_in_the_manual_supports_the_help_flag() -> None:
     modules = sorted(set(re.findall(r"python -m (bench\.\w+)", texts)))
     assert modules
     for module in modules:
-        done = subprocess.run(
-            (sys.executable, "-m", module, "--help"), cwd=ROOT, capture_output=True, text=True
-        )
-        assert done.returncode == 0, f"{module}: {done.stderr}"
+        script = ROOT / f"{module.replace('.', '/')}.py"
+        script = script if script.exists() else script.with_suffix("") / "__main__.py"
+        done = forked.inv(("--help",), cwd=ROOT, limit_s=LIMIT_S, env=environment(), script=script)
+        assert done.code == 0, f"{module}: {done.stderr}"
         assert ("-e" in done.stdout) is (module not in STANDALONE_BENCHMARKS), module
 
 

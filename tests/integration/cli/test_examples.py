@@ -15,7 +15,8 @@ import pytest
 from pgha import Cluster
 from tests.extent import first_line
 from tests.integration.copies import copy_of
-from tests.integration.real_cluster import LIMIT_S, ROOT, RealCluster, environment
+from tests.integration.queries import query_cluster
+from tests.integration.real_cluster import LIMIT_S, ONE_NODE, ROOT, RealCluster, environment
 
 
 def run_example(name, *words):
@@ -33,7 +34,7 @@ def run_example(name, *words):
 def backed_up(tmp_path_factory):
     directory = tmp_path_factory.mktemp("examples")
     repository = {"BACKUP_REPO": str(directory / "repository"), "BACKUP_KEY": "a-key-of-a-test"}
-    made = RealCluster("examples", directory, **repository)
+    made = RealCluster("examples", directory, **repository, **ONE_NODE)
     try:
         made.inv("init")
         made.client.start()
@@ -59,12 +60,30 @@ def test_switchover_moves_the_primary_once(cluster):
     assert run_example("switchover.py", "no-such-environment", "node-0").returncode == 2
 
 
-def test_user_methods_accept_passwords_as_plain_str(cluster):
-    with Cluster.load(str(cluster.env), environ={}) as opened:
+def test_user_methods_accept_passwords_as_plain_str(backed_up):
+    with Cluster.load(str(backed_up.env), environ={}) as opened:
         opened.user_create("plain", "the first one")
         opened.user_passwords({"plain": "the second one"})
-        assert cluster.client.psql("SELECT 1", user="plain", password="the second one") == "1"
+        assert backed_up.client.psql("SELECT 1", user="plain", password="the second one") == "1"
         opened.user_delete("plain")
+
+
+def test_nightly_backup_example_creates_an_incremental_backup(backed_up):
+    done = run_example("nightly_backup.py", backed_up.env)
+    newest = backed_up.inv("backups", "--json").json["backups"][-1]
+    assert (done.returncode, done.stdout) == (0, f"The newest backup is {newest['label']}.\n"), done
+    assert newest["kind"] == "incremental"
+
+
+def test_restore_copy_example_brings_back_a_dropped_table(backed_up, tmp_path):
+    backed_up.client.psql("CREATE TABLE kept AS SELECT 7 AS n")
+    before = datetime.now(UTC).isoformat()
+    backed_up.client.psql("DROP TABLE kept")
+    with copy_of(backed_up, tmp_path, **ONE_NODE) as copy:
+        done = run_example("restore_copy.py", backed_up.env, "copy", before)
+        assert done.returncode == 0, done
+        copy.client.start()
+        assert copy.client.psql("SELECT n FROM kept") == "7"
 
 
 def test_fabfile_deploys_and_its_printed_rollback_command_works(backed_up):
@@ -81,33 +100,13 @@ def test_fabfile_deploys_and_its_printed_rollback_command_works(backed_up):
         return done.stdout
 
     assert (ROOT / "examples" / "fabfile.py").exists()
+    backed_up.inv("db.create", "shop")
     before = len(backed_up.inv("backups", "--json").json["backups"])
     for release in ("v1", "v2's"):
-        said = fab("deploy", "--env", backed_up.env, "--database", "postgres", "-r", release)
+        said = fab("deploy", "--env", backed_up.env, "--database", "shop", "-r", release)
     assert f"the primary is on {socket.gethostname()}" in said
     assert len(backed_up.inv("backups", "--json").json["backups"]) == before + 2
-    assert backed_up.client.psql("SELECT name FROM releases ORDER BY at").split() == ["v1", "v2's"]
+    releases = "SET ROLE shop; SELECT name FROM releases ORDER BY at"
+    assert query_cluster(backed_up, releases, "shop").split() == ["v1", "v2's"]
     fab(*shlex.split(said.partition("The way back: fab ")[2]), "--yes")
-    assert backed_up.client.psql("SELECT name FROM releases") == "v1"
-    backed_up.inv("backup")
-    backed_up.inv("db.create", "shop")
-    fab("deploy", "--env", backed_up.env, "--database", "shop", "-r", "v3")
-    assert "v3" in backed_up.inv("psql", "shop", "--user", "shop", "-c", "TABLE releases").stdout
-
-
-def test_nightly_backup_example_creates_an_incremental_backup(backed_up):
-    done = run_example("nightly_backup.py", backed_up.env)
-    newest = backed_up.inv("backups", "--json").json["backups"][-1]
-    assert (done.returncode, done.stdout) == (0, f"The newest backup is {newest['label']}.\n"), done
-    assert newest["kind"] == "incremental"
-
-
-def test_restore_copy_example_brings_back_a_dropped_table(backed_up, tmp_path):
-    backed_up.client.psql("CREATE TABLE kept AS SELECT 7 AS n")
-    before = datetime.now(UTC).isoformat()
-    backed_up.client.psql("DROP TABLE kept")
-    with copy_of(backed_up, tmp_path) as copy:
-        done = run_example("restore_copy.py", backed_up.env, "copy", before)
-        assert done.returncode == 0, done
-        copy.client.start()
-        assert copy.client.psql("SELECT n FROM kept") == "7"
+    assert query_cluster(backed_up, releases, "shop") == "v1"

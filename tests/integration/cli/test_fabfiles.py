@@ -95,7 +95,7 @@ def test_a_task_works_on_the_cluster_that_the_command_line_names(team, line, mea
 
 def test_task_imported_after_parsing_uses_the_cluster_from_the_command_line(team):
     team.mount(LATE_IMPORT_FABFILE)
-    assert printed_clusters(team.run("fab", "deploy", "prod")) == ["prod"]
+    assert printed_clusters(team.spawn("fab", "deploy", "prod")) == ["prod"]
 
 
 def test_the_command_line_wins_over_pgha_env(team):

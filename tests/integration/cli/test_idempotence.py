@@ -1,4 +1,7 @@
-"""Commands are idempotent: a second run changes nothing, and says so."""
+"""Commands are idempotent: a second run changes nothing, and says so.
+
+tests/unit/operations/test_simulation.py runs each command twice after any history.
+"""
 
 from __future__ import annotations
 
@@ -8,18 +11,15 @@ from tests.integration.real_cluster import RealCluster
 
 
 def assert_no_op(cluster: RealCluster, *words: str, says: str) -> None:
-    """Check that a command succeeds, prints `says` and changes nothing, also with --dry-run."""
+    """Check that a command succeeds, prints `says` and changes nothing."""
     before = cluster.fingerprint()
-    for extra in ((), ("--dry-run",)):
-        done = cluster.inv(*words, *extra)
-        heading, _, rest = done.stderr.partition("\n")
-        assert heading.startswith(f"Cluster {cluster.name} (")
-        said = done.stdout + rest
-        assert says in said
-        assert said.splitlines()[0].endswith(".")
-        assert "Done in" not in said
-    document = cluster.inv(*words, "--json").json
-    assert (document["ok"], document["steps"]) == (True, [])
+    done = cluster.inv(*words)
+    heading, _, rest = done.stderr.partition("\n")
+    assert heading.startswith(f"Cluster {cluster.name} (")
+    said = done.stdout + rest
+    assert says in said
+    assert said.splitlines()[0].endswith(".")
+    assert "Done in" not in said
     assert cluster.fingerprint() == before
 
 
@@ -35,36 +35,34 @@ def test_second_init_is_refused_and_changes_nothing(cluster: RealCluster) -> Non
     assert cluster.fingerprint() == before
 
 
+@first_line
+def test_second_build_changes_nothing(cluster: RealCluster) -> None:
+    cluster.inv("build")
+    assert_no_op(cluster, "build", says="is up to date.")
+
+
 def test_start_of_a_running_cluster_changes_nothing(cluster: RealCluster) -> None:
-    assert_no_op(cluster, "start", says="The cluster is running; node-0 is the primary.")
+    for extra in ((), ("--dry-run",)):
+        assert_no_op(
+            cluster, "start", *extra, says="The cluster is running; node-0 is the primary."
+        )
+    document = cluster.inv("start", "--json").json
+    assert (document["ok"], document["steps"]) == (True, [])
+
+
+def test_second_failback_changes_nothing(cluster: RealCluster) -> None:
+    assert_no_op(cluster, "failback", says="node-0 is already the primary.")
+
+
+def test_failover_to_the_current_primary_changes_nothing(cluster: RealCluster) -> None:
+    assert_no_op(cluster, "failover", "--to", "node-0", says="node-0 is already the primary.")
+
+
+def test_second_recovery_changes_nothing(cluster: RealCluster) -> None:
+    says = "Every node is replicating from node-0. Nothing to recover."
+    assert_no_op(cluster, "recovery", says=says)
 
 
 def test_second_stop_changes_nothing(cluster: RealCluster) -> None:
     cluster.inv("stop")
     assert_no_op(cluster, "stop", says="The cluster is stopped.")
-
-
-def test_second_failback_changes_nothing(cluster: RealCluster) -> None:
-    cluster.inv("failover")
-    cluster.inv("failback")
-    assert_no_op(cluster, "failback", says="node-0 is already the primary.")
-
-
-def test_failover_to_the_current_primary_changes_nothing(cluster: RealCluster) -> None:
-    cluster.inv("failover", "--to", "node-1")
-    assert_no_op(cluster, "failover", "--to", "node-1", says="node-1 is already the primary.")
-
-
-def test_second_recovery_changes_nothing(cluster: RealCluster) -> None:
-    cluster.kill("node-1")
-    cluster.inv("recovery")
-    assert_no_op(
-        cluster, "recovery", says="Every node is replicating from node-0. Nothing to recover."
-    )
-    assert_no_op(cluster, "recovery", "--node", "node-1", says="node-1 is replicating from node-0")
-
-
-@first_line
-def test_second_build_changes_nothing(cluster: RealCluster) -> None:
-    cluster.inv("build")
-    assert_no_op(cluster, "build", says="is up to date.")

@@ -1,6 +1,6 @@
 """Tests that an interrupted command finishes its work when it is run again.
 
-Each kind of step is interrupted in some test, by SIGKILL, SIGTERM and SIGINT in turn. A client
+Each command is interrupted in some test, by SIGKILL, SIGTERM and SIGINT in turn. A client
 writes throughout, and every acknowledged write must exist at the end.
 """
 
@@ -11,6 +11,7 @@ import itertools
 import os
 import signal
 import subprocess
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -60,15 +61,7 @@ def lock_is_free(cluster: RealCluster) -> bool:
 FAILOVER = ("pgha-node fence", "pgha-node promote", "pgha-node follow", "pgha-node steer")
 
 
-@pytest.mark.parametrize("step", FAILOVER if SOAK else FAILOVER[:1])
-def test_interrupted_switchover_finishes_when_rerun(cluster: RealCluster, step: str) -> None:
-    with cluster.client.writing() as writing:
-        interrupt_command(cluster, "failover", "--to", "node-1", at=step)
-        rerun_switchover(cluster, "node-0", "failover", "--to", "node-1")
-    assert cluster.role("node-1") == "primary"
-    assert_healthy_without_loss(cluster, writing.written)
-
-
+@soak
 def test_switchover_interrupted_after_the_first_vote_finishes_when_rerun(
     cluster: RealCluster,
 ) -> None:
@@ -104,10 +97,8 @@ def test_interrupted_failback_finishes_when_rerun(cluster: RealCluster, step: st
     assert_healthy_without_loss(cluster, writing.written)
 
 
-@pytest.mark.parametrize(
-    "step",
-    ["pgha-node promote", *in_soak("pgha-node vote", "pgha-node fetch", *FAILOVER[2:])],
-)
+@soak
+@pytest.mark.parametrize("step", ["pgha-node vote", "pgha-node fetch", *FAILOVER[1:]])
 def test_interrupted_failover_from_a_dead_primary_finishes_when_rerun(
     cluster: RealCluster, step: str
 ) -> None:
@@ -137,22 +128,33 @@ def test_interrupted_failover_from_a_dead_primary_finishes_when_rerun(
         ),
     ],
 )
-def test_interrupted_recovery_by_rewind_finishes_when_rerun(
+def test_interrupted_failover_and_recovery_by_rewind_finish_when_rerun(
     cluster: RealCluster, step: str
 ) -> None:
     with cluster.client.writing() as writing:
         diverge(cluster)
+        interrupt_command(cluster, "failover", at="pgha-node promote")
         cluster.inv("failover", "--to", "node-1")
         interrupt_command(cluster, "recovery", "--node", "node-0", at=step)
         cluster.inv("recovery", "--node", "node-0")
-    assert cluster.role("node-0") == "standby"
+    assert (cluster.role("node-0"), cluster.role("node-1")) == ("standby", "primary")
     assert cluster.client.psql("SELECT to_regclass('alone')") == ""
     assert_healthy_without_loss(cluster, writing.written)
 
 
-@pytest.mark.parametrize(
-    "step", ["pgha-node copy", *in_soak("pgha-node follow", "pgha-node steer")]
-)
+@pytest.mark.parametrize("step", FAILOVER if SOAK else FAILOVER[:1])
+def test_interrupted_switchover_finishes_when_rerun(shared: RealCluster, step: str) -> None:
+    old = shared.wait_for_verdict("healthy")["primary"]
+    (new,) = {"node-0", "node-1"} - {old}
+    with shared.client.writing() as writing:
+        interrupt_command(shared, "failover", "--to", new, at=step)
+        rerun_switchover(shared, old, "failover", "--to", new)
+    assert shared.role(new) == "primary"
+    assert_healthy_without_loss(shared, writing.written)
+
+
+@soak
+@pytest.mark.parametrize("step", ["pgha-node copy", "pgha-node follow", "pgha-node steer"])
 def test_interrupted_recovery_by_a_new_copy_finishes_when_rerun(
     cluster: RealCluster, step: str
 ) -> None:
@@ -164,47 +166,34 @@ def test_interrupted_recovery_by_a_new_copy_finishes_when_rerun(
 
 
 @pytest.mark.parametrize(
-    "step",
-    ["pgha-node halt services=all", *in_soak("pgha-node halt services=doors", "container stop")],
+    ("stop_step", "removes_networks", "start_steps"),
+    [
+        ("pgha-node halt services=all", True, ("container create", "pgha-node serve")),
+        *in_soak(
+            ("pgha-node halt services=all", True, ("container rm",)),
+            ("pgha-node halt services=all", False, ("container start", "pgha-node serve")),
+            ("pgha-node halt services=doors", False, ("pgha-node follow",)),
+            ("container stop", False, ("pgha-node steer",)),
+        ),
+    ],
 )
-def test_interrupted_stop_finishes_when_rerun(cluster: RealCluster, step: str) -> None:
-    with cluster.client.writing() as writing:
-        pass
-    interrupt_command(cluster, "stop", at=step)
-    cluster.inv("stop")
-    assert {n["container"] for n in cluster.status()["nodes"]} == {"stopped"}
-    cluster.inv("start")
-    assert_healthy_without_loss(cluster, writing.written)
-
-
-@pytest.mark.parametrize(
-    "step",
-    ["pgha-node serve", *in_soak("container start", "pgha-node follow", "pgha-node steer")],
-)
-def test_interrupted_start_finishes_when_rerun(cluster: RealCluster, step: str) -> None:
-    with cluster.client.writing() as writing:
-        pass
-    cluster.inv("stop")
-    interrupt_command(cluster, "start", at=step)
-    cluster.inv("start")
-    assert_healthy_without_loss(cluster, writing.written)
-
-
-@pytest.mark.parametrize("step", ["container create", *in_soak("container rm")])
-def test_start_interrupted_after_recreating_networks_finishes_when_rerun(
-    cluster: RealCluster, step: str
+def test_interrupted_stop_and_start_finish_when_rerun(
+    shared: RealCluster, stop_step: str, removes_networks: bool, start_steps: tuple[str, ...]
 ) -> None:
-    """The containers refer to the deleted networks by ID, whatever the new ones are called."""
-    with cluster.client.writing() as writing:
+    with shared.client.writing() as writing:
         pass
-    cluster.inv("stop")
-    cluster.client.remove()
-    cluster.remove_networks()
-    interrupt_command(cluster, "start", at=step)
-    cluster.inv("start")
-    cluster.wait_for_verdict("healthy")
-    cluster.client.start()
-    assert_healthy_without_loss(cluster, writing.written)
+    interrupt_command(shared, "stop", at=stop_step)
+    shared.inv("stop")
+    assert {n["container"] for n in shared.status()["nodes"]} == {"stopped"}
+    shared.client.remove()
+    if removes_networks:
+        # The containers refer to the deleted networks by ID, whatever the new ones are called.
+        shared.remove_networks()
+    for step in start_steps:
+        interrupt_command(shared, "start", at=step)
+    shared.inv("start")
+    shared.client.start()
+    assert_healthy_without_loss(shared, writing.written)
 
 
 INIT = (
@@ -217,22 +206,7 @@ INIT = (
     "pgha-node copy",
     "pgha-node follow",
     "pgha-node steer",
-    "pgha-node complete",
 )
-
-
-def test_repeatedly_interrupted_init_finishes_when_rerun(tmp_path: Path) -> None:
-    cluster = RealCluster("cut-init", tmp_path)
-    try:
-        for step in INIT if SOAK else INIT[1::4]:
-            interrupt_command(cluster, "init", at=step)
-        # `init` may have been finishing when the signal came. It then refuses, because the cluster
-        # exists.
-        assert cluster.inv("init", check=None).code in (0, 3)
-        cluster.wait_for_verdict("healthy")
-        cluster.inv("init", check=3)
-    finally:
-        cluster.tear_down()
 
 
 @soak
@@ -248,57 +222,58 @@ def test_interrupted_init_finishes_without_force(tmp_path: Path, step: str) -> N
         cluster.tear_down()
 
 
-def test_rerun_of_an_init_interrupted_at_its_last_step_keeps_new_writes(tmp_path: Path) -> None:
-    """The cluster was healthy when `init` was killed, so it may have been in use since."""
-    cluster = RealCluster("cut-last", tmp_path)
-    try:
-        cluster.interrupt_with_signal("init", at="pgha-node complete", by=signal.SIGKILL)
-        cluster.client.start()
-        cluster.client.psql("CREATE TABLE kept (n int); INSERT INTO kept VALUES (1)")
-        cluster.inv("init", check=None)
-        assert cluster.client.psql("SELECT n FROM kept") == "1"
-        cluster.wait_for_verdict("healthy")
-    finally:
-        cluster.tear_down()
+class TestInterruptedInit:
+    """These tests share one cluster, and run in order."""
 
+    @pytest.fixture(scope="class")
+    def in_use(self, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealCluster]:
+        """A cluster whose `init` was interrupted repeatedly, and finally killed at its last step.
 
-def test_rerun_of_an_interrupted_init_restarts_a_dead_primary_with_its_data(tmp_path: Path) -> None:
-    """Also checks that -f moves data that has been in service aside only after `stop`."""
-    cluster = RealCluster("cut-died", tmp_path)
-    try:
-        cluster.interrupt_with_signal("init", at="pgha-node complete", by=signal.SIGKILL)
-        cluster.client.start()
-        cluster.client.psql("CREATE TABLE kept (n int); INSERT INTO kept VALUES (1)")
-        mark_as_initialising(cluster)
-        cluster.kill("node-0")
-        refused = cluster.inv("init", "-f", check=3).stderr
+        It was healthy by then, so an application has written to it.
+        """
+        cluster = RealCluster("cut-init", tmp_path_factory.mktemp("cut-init"))
+        try:
+            for step in INIT if SOAK else INIT[1::4]:
+                interrupt_command(cluster, "init", at=step)
+            cluster.interrupt_with_signal("init", at="pgha-node complete", by=signal.SIGKILL)
+            cluster.client.start()
+            cluster.client.psql("CREATE TABLE kept (n int); INSERT INTO kept VALUES (1)")
+            yield cluster
+        finally:
+            cluster.tear_down()
+
+    def test_a_rerun_finishes_and_keeps_new_writes(self, in_use: RealCluster) -> None:
+        # `init` may have been finishing when the signal came. It then refuses, because the cluster
+        # exists.
+        assert in_use.inv("init", check=None).code in (0, 3)
+        assert in_use.client.psql("SELECT n FROM kept") == "1"
+        in_use.wait_for_verdict("healthy")
+
+    def test_a_rerun_restarts_a_dead_primary_with_its_data(self, in_use: RealCluster) -> None:
+        """Also checks that -f moves data that has been in service aside only after `stop`."""
+        mark_as_initialising(in_use)
+        in_use.kill("node-0")
+        refused = in_use.inv("init", "-f", check=3).stderr
         assert "completes it" in refused
         assert "inv stop" in refused
-        cluster.inv("init")
-        cluster.wait_for_verdict("healthy")
-        assert cluster.client.psql("SELECT n FROM kept") == "1"
-        assert "node-0 on localhost already has data" in cluster.inv("init", check=3).stderr
-    finally:
-        cluster.tear_down()
+        in_use.inv("init")
+        in_use.wait_for_verdict("healthy")
+        assert in_use.client.psql("SELECT n FROM kept") == "1"
+        assert "node-0 on localhost already has data" in in_use.inv("init", check=3).stderr
 
-
-def test_interrupted_forced_init_finishes_when_rerun_and_keeps_the_old_data(tmp_path: Path) -> None:
-    cluster = RealCluster("cut-force", tmp_path)
-    try:
-        cluster.inv("init")
-        cluster.inv("stop")
-        for step in ("pgha-node prepare", "container create", "pgha-node serve", "pgha-node copy"):
-            interrupt_command(cluster, "init", "-f", at=step)
-        cluster.inv("init", "-f")
-        cluster.wait_for_verdict("healthy")
-        assert "inv stop" in cluster.inv("init", "-f", check=3).stderr
-        kept = list((tmp_path / "volumes").glob("*/postgresql/data/aside/*/pgdata/PG_VERSION"))
-        assert {file.relative_to(tmp_path / "volumes").parts[0] for file in kept} >= {
-            "master",
-            "standby",
-        }
-    finally:
-        cluster.tear_down()
+    def test_a_forced_init_finishes_when_rerun_and_keeps_the_old_data(
+        self, in_use: RealCluster
+    ) -> None:
+        in_use.inv("stop")
+        later = in_soak("container create", "pgha-node serve", "pgha-node copy")
+        for step in ("pgha-node prepare", *later):
+            interrupt_command(in_use, "init", "-f", at=step)
+        in_use.inv("init", "-f")
+        in_use.wait_for_verdict("healthy")
+        assert "inv stop" in in_use.inv("init", "-f", check=3).stderr
+        volumes = in_use.directory / "volumes"
+        kept = volumes.glob("*/postgresql/data/aside/*/pgdata/PG_VERSION")
+        assert {file.relative_to(volumes).parts[0] for file in kept} >= {"master", "standby"}
 
 
 def mark_as_initialising(cluster: RealCluster) -> None:

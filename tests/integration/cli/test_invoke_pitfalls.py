@@ -6,6 +6,7 @@ No test reaches a cluster: the PATH has either no Docker client or one that hang
 from __future__ import annotations
 
 import contextlib
+import itertools
 import json
 import os
 import signal
@@ -17,7 +18,7 @@ from pathlib import Path
 import pytest
 
 from pgha.tasks import namespace
-from tests.extent import first_line
+from tests.extent import SOAK, first_line
 from tests.integration import terminal
 from tests.integration.cli.workspace import (
     CHECKOUT,
@@ -60,11 +61,11 @@ HEAVY_MODULES = ("fabric", "paramiko", "rich", "jinja2", "cryptography")
 
 @first_line
 def test_env_flag_before_the_command_is_refused_with_the_correct_order(desk: Workspace) -> None:
-    assert_usage_error(desk.run("inv", "-e", "init", "-f"), "→ inv init -f -e NAME")
-    assert_usage_error(desk.run("inv", "-e", "prod", "init"), "→ inv init -e prod")
-    assert_usage_error(desk.run("fab", "-e", "stop"), "→ fab stop -e NAME")
-    assert_usage_error(desk.run("pgha", "-e", "init", "-f"), "→ pgha --list")
-    assert_usage_error(desk.run("inv", "--env=prod", "init"), "→ inv init --env=prod")
+    assert_usage_error(desk.spawn("inv", "-e", "init", "-f"), "→ inv init -f -e NAME")
+    assert_usage_error(desk.spawn("inv", "-e", "prod", "init"), "→ inv init -e prod")
+    assert_usage_error(desk.spawn("fab", "-e", "stop"), "→ fab stop -e NAME")
+    assert_usage_error(desk.spawn("pgha", "-e", "init", "-f"), "→ pgha --list")
+    assert_usage_error(desk.spawn("inv", "--env=prod", "init"), "→ inv init --env=prod")
 
 
 def test_env_flag_after_the_command_wins_if_e_also_precedes_it(desk: Workspace) -> None:
@@ -213,18 +214,18 @@ def test_user_task_that_calls_a_pgha_command_decides_the_exit_code(
     desk: Workspace, program: str
 ) -> None:
     desk.mount(CALLING_TASKS)
-    done = desk.run(program, "night")
+    done = desk.spawn(program, "night")
     assert done.returncode == 7, done
     # The hint uses the command's mounted name, although that is not on the command line.
     assert f"`{program} db.build`" in done.stderr
     for words in (("careful",), ()):
-        done = desk.run(program, *words)
+        done = desk.spawn(program, *words)
         assert (done.returncode, done.stdout) == (0, "it ended with 2\n"), done
 
 
 def test_status_without_docker_reports_unreachable_and_exits_with_5(desk: Workspace) -> None:
     for program in ("inv", "pgha", "fab"):
-        done = desk.run(program, "status", "-e", "prod")
+        done = desk.spawn(program, "status", "-e", "prod")
         assert done.returncode == 5, done
         assert "localhost: unreachable" in done.stdout
         assert done.stderr == ""
@@ -252,13 +253,13 @@ def test_internal_error_prints_one_line_and_saves_the_traceback_to_a_file(desk: 
         "def load(*a, **k): raise KeyError('boom')\n"
         "pgha.cluster.Cluster.load = load\n"
     )
-    done = desk.run("inv", "stop")
+    done = desk.spawn("inv", "stop")
     assert done.returncode == 1
     (line,) = done.stderr.splitlines()
     kept = Path(line.rpartition(" ")[2].rstrip("."))
     assert "KeyError: 'boom'" in kept.read_text()
     assert kept.stat().st_mode & 0o077 == 0
-    assert "Traceback" in desk.run("inv", "stop", DEBUG="1").stderr
+    assert "Traceback" in desk.spawn("inv", "stop", DEBUG="1").stderr
 
 
 @first_line
@@ -288,15 +289,15 @@ def test_closed_stdio_and_ascii_only_output_cause_no_internal_error(desk: Worksp
         ended = subprocess.run(shell, cwd=desk.root, env=desk.environ, timeout=LIMIT_S, check=False)
         assert ended.returncode == 2, redirected
     for words, code in ((("failover", "--bogus", "--json"), 2), (("status", "-e", "nö"), 2)):
-        done = desk.run("inv", *words, PYTHONIOENCODING="ascii")
+        done = desk.spawn("inv", *words, PYTHONIOENCODING="ascii")
         assert done.returncode == code
         assert "Traceback" not in done.stderr
 
 
 def test_arguments_that_are_not_utf8_are_a_usage_error(desk: Workspace) -> None:
     for words in (("user.delete", "\udcff"), ("user.create", "bob", "\udcff")):
-        assert_usage_error(desk.run("inv", *words), "is not valid UTF-8")
-    assert_usage_error(desk.run("inv", "status", "-e", "\udcff"))
+        assert_usage_error(desk.spawn("inv", *words), "is not valid UTF-8")
+    assert_usage_error(desk.spawn("inv", "status", "-e", "\udcff"))
 
 
 # JSON
@@ -407,7 +408,7 @@ def test_env_files_next_to_tasks_py_are_found_from_a_subdirectory(desk: Workspac
 
 @pytest.mark.parametrize("program", ["inv", "pgha", "fab"])
 def test_list_flag_prints_one_line_for_each_command(desk: Workspace, program: str) -> None:
-    done = desk.run(program, "--list")
+    done = desk.spawn(program, "--list")
     lines = [line for line in done.stdout.splitlines() if line.startswith("  ")]
     assert done.returncode == 0
     assert len(lines) == len(namespace.task_names)
@@ -512,8 +513,13 @@ def wait_for_file(path: Path, process: subprocess.Popen[str]) -> None:
         time.sleep(0.01)
 
 
-@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
-@pytest.mark.parametrize("program", ["inv", "pgha", "fab"])
+PROGRAMS, SIGNALS = ("inv", "pgha", "fab"), (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+
+
+@pytest.mark.parametrize(
+    ("program", "number"),
+    [*(itertools.product(PROGRAMS, SIGNALS) if SOAK else zip(PROGRAMS, SIGNALS, strict=True))],
+)
 def test_signal_ends_a_command_with_a_one_line_message(
     desk: Workspace, program: str, number: int
 ) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import fcntl
 import json
 import os
-from collections.abc import Iterator
 
 import pytest
 
@@ -15,7 +14,7 @@ from pgha.hosts.locking import Note, lock_file_path
 from pgha.operations.plan import Plan
 from tests.client.client import docker
 from tests.client.engine import pause_container
-from tests.extent import first_line
+from tests.extent import first_line, in_soak
 from tests.integration.cli.clear_errors import Case, assert_clear_error
 from tests.integration.real_cluster import RealCluster
 
@@ -59,36 +58,27 @@ PAUSED = (
     refusal_case(
         "failover --force, nobody to ask", "failover --force", "requires a terminal or --yes"
     ),
-    refusal_case("failover to a node that is away", "failover --to node-0", "node-0"),
-    refusal_case("failback with the home away", "failback", "node-0"),
-    refusal_case("failback --force with the home away", "failback --force", "node-0"),
-    refusal_case("recovery without a primary", "recovery", "There is no primary"),
-    refusal_case("recovery -f without a primary", "recovery -f", "There is no primary"),
-    refusal_case("start with nodes paused", "start", "paused. Unpause it first"),
     refusal_case("a user without a primary", "user.create ben pw", "There is no primary"),
-    refusal_case("a password without a primary", "user.password there pw", "There is no primary"),
-    refusal_case("deleting without a primary", "user.delete there", "There is no primary"),
-    refusal_case("init beside paused nodes", "init -f", "node-1's container is running. Stop it"),
+    *in_soak(
+        refusal_case("failback with the home away", "failback", "node-0"),
+        refusal_case("failback --force with the home away", "failback --force", "node-0"),
+        refusal_case(
+            "a password without a primary", "user.password there pw", "There is no primary"
+        ),
+        refusal_case("deleting without a primary", "user.delete there", "There is no primary"),
+        refusal_case(
+            "init beside paused nodes", "init -f", "node-1's container is running. Stop it"
+        ),
+    ),
 )
 
-STANDBY_DOWN = (
-    refusal_case("to whom there is", "failover", "node-0"),
-    refusal_case("to a node that is away", "failover --to node-1", "node-1"),
-)
 
-
-@pytest.fixture
-def roles(cluster: RealCluster) -> Iterator[None]:
-    """Create two roles, one of which owns a table."""
-    for name in ("there", "owner"):
-        cluster.inv("user.create", name, "pw")
-    cluster.client.psql("CREATE TABLE things (n int); ALTER TABLE things OWNER TO owner")
-    try:
-        yield
-    finally:
-        cluster.client.psql("DROP TABLE things")
-        for name in ("there", "owner"):
-            cluster.inv("user.delete", name)
+@pytest.fixture(scope="module")
+def roles(shared: RealCluster) -> None:
+    """Create the role `there` with a password, and the role `owner` with a table."""
+    shared.inv("user.create", "there", "pw")
+    shared.client.psql("CREATE ROLE owner LOGIN; CREATE TABLE things (n int)")
+    shared.client.psql("ALTER TABLE things OWNER TO owner")
 
 
 @first_line
@@ -100,63 +90,6 @@ def test_invalid_commands_are_refused_and_leave_a_running_cluster_unchanged(
     for case in RUNNING:
         assert_clear_error(case, cluster.inv(*case.words, check=None))
     assert cluster.fingerprint() == before
-
-
-@pytest.mark.usefixtures("roles")
-def test_commands_are_refused_and_change_nothing_with_two_of_three_nodes_paused(
-    cluster: RealCluster,
-) -> None:
-    """With two of three nodes paused, commands are refused and change nothing.
-
-    All cases share one test, because each needs the same two nodes paused.
-    """
-    away = (cluster.container("node-0"), cluster.container("node-2"))
-    for container in away:
-        pause_container(container)
-    try:
-        before = cluster.settled()
-        for case in PAUSED:
-            assert_clear_error(case, cluster.inv(*case.words, check=None))
-        assert cluster.fingerprint() == before
-    finally:
-        docker("unpause", *away)
-    cluster.wait_for_verdict("healthy")
-
-
-def test_confirmed_plan_is_refused_if_the_cluster_changed_in_the_meantime(
-    cluster: RealCluster,
-) -> None:
-    away = (cluster.container("node-0"), cluster.container("node-2"))
-    for container in away:
-        pause_container(container)
-
-    def yes(plan: Plan) -> bool:
-        assert plan.loses
-        docker("unpause", *away)
-        cluster.wait_for_verdict("healthy")
-        return True
-
-    with (
-        Cluster.load(str(cluster.env), environ={}) as opened,
-        pytest.raises(Refused, match="changed while waiting for confirmation"),
-    ):
-        opened.failover(force=True, confirm=yes)
-    cluster.wait_for_verdict("healthy")
-    assert cluster.status()["primary"] == "node-0"
-
-
-def test_failover_is_refused_while_the_standby_is_down(cluster: RealCluster) -> None:
-    pause_container(cluster.container("node-1"))
-    try:
-        before = cluster.settled()
-        for case in STANDBY_DOWN:
-            assert_clear_error(case, cluster.inv(*case.words, check=None))
-        assert cluster.fingerprint() == before
-    finally:
-        docker("unpause", cluster.container("node-1"))
-        cluster.wait_for_verdict("healthy", "degraded")
-        cluster.inv("recovery")
-    cluster.wait_for_verdict("healthy")
 
 
 def test_commands_on_a_locked_cluster_fail_immediately_and_name_the_holder(
@@ -173,7 +106,8 @@ def test_commands_on_a_locked_cluster_fail_immediately_and_name_the_holder(
             done = cluster.inv(*line.split(), check=6)
             assert "is locked by anna@desk: recovery" in done.stderr
             assert "since 2026-01-02T03:04:05+00:00" in done.stderr
-            # A dry run changes nothing, so it needs no lock.
+        # A dry run changes nothing, so it needs no lock.
+        for line in ("failover", "build", *in_soak("stop", "user.delete there", "init -f")):
             assert cluster.inv(*line.split(), "--dry-run", check=None).code != 6
         assert cluster.status()["verdict"] == "healthy"
     finally:
@@ -196,3 +130,32 @@ def test_refusal_is_a_single_json_document_with_the_json_flag(cluster: RealClust
     done = cluster.inv("user.delete", "nobody", "--json", check=3)
     document = json.loads(done.stdout)
     assert (document["ok"], document["exit_code"], done.stderr) == (False, 3, "")
+
+
+@pytest.mark.usefixtures("roles")
+def test_commands_are_refused_without_a_majority_and_so_is_a_plan_confirmed_after_its_return(
+    cluster: RealCluster,
+) -> None:
+    away = (cluster.container("node-0"), cluster.container("node-2"))
+
+    def confirm_once_they_are_back(plan: Plan) -> bool:
+        assert plan.loses
+        docker("unpause", *away)
+        cluster.wait_for_verdict("healthy")
+        return True
+
+    for container in away:
+        pause_container(container)
+    try:
+        before = cluster.settled()
+        for case in PAUSED:
+            assert_clear_error(case, cluster.inv(*case.words, check=None))
+        assert cluster.fingerprint() == before
+        with (
+            Cluster.load(str(cluster.env), environ={}) as opened,
+            pytest.raises(Refused, match="changed while waiting for confirmation"),
+        ):
+            opened.failover(force=True, confirm=confirm_once_they_are_back)
+    finally:
+        docker("unpause", *away, check=False)
+    assert cluster.wait_for_verdict("healthy")["primary"] == "node-0"

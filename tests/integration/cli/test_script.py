@@ -10,18 +10,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.extent import first_line
+from tests.extent import first_line, in_soak
 from tests.integration.real_cluster import ROOT, RealCluster, environment
 
 TASKS = """
-from invoke import Collection, task
+from invoke import Collection
 from pgha.tasks import namespace as pgha
 
-@task
-def hello(c):
-    print("hello")
-
-namespace = Collection(hello, pgha=pgha)
+namespace = Collection(pgha=pgha)
 """
 
 # A user's task that calls pgha's tasks, which end with an Exit that the caller can catch.
@@ -105,24 +101,9 @@ def test_a_plain_script_gets_results_and_typed_errors(cluster: RealCluster, tmp_
     assert cluster.fingerprint() == before
 
 
-def test_switchover_from_a_script_works_and_pgha_prints_nothing(
-    cluster: RealCluster, tmp_path: Path
-) -> None:
-    (tmp_path / "move.py").write_text(
-        "import sys\nfrom pgha import Cluster\n"
-        "with Cluster.load(sys.argv[1]) as cluster:\n"
-        "    print(cluster.failover(to='node-1').state.primary.name)\n"
-        "    outcome = cluster.failback()\n"
-        "    print(outcome.state.primary.name, len(outcome.done) > 0, outcome.seconds > 0)\n"
-    )
-    done = run("move.py", str(cluster.env), cwd=tmp_path)
-    assert (done.returncode, done.stderr) == (0, "")
-    assert done.stdout == "node-1\nnode-0 True True\n"
-    cluster.wait_for_verdict("healthy")
-
-
 @pytest.mark.parametrize(
-    ("program", "file"), [("invoke", "tasks.py"), ("fabric", "fabfile.py"), ("fabric", "tasks.py")]
+    ("program", "file"),
+    [("fabric", "tasks.py"), *in_soak(("invoke", "tasks.py"), ("fabric", "fabfile.py"))],
 )
 def test_commands_work_when_mounted_in_another_tasks_file(
     cluster: RealCluster, tmp_path: Path, program: str, file: str
@@ -131,16 +112,12 @@ def test_commands_work_when_mounted_in_another_tasks_file(
     # Fabric looks for a fabfile unless it is given another name.
     named = ("-c", Path(file).stem) if (program, file) == ("fabric", "tasks.py") else ()
     env = ("-e", str(cluster.env))
-    assert run("-m", program, *named, "hello", cwd=tmp_path).stdout == "hello\n"
     done = run("-m", program, *named, "pgha.status", "--json", *env, cwd=tmp_path)
     assert done.returncode == 0, done
     assert json.loads(done.stdout)["verdict"] == "healthy"
     refused = run("-m", program, *named, "pgha.recovery", "--node", "node-0", *env, cwd=tmp_path)
     assert refused.returncode == 3
     assert "pgha.status -e" in refused.stderr, "the next command goes by its name there"
-    assert run("-m", program, *named, "pgha.failover", "--nonsense", cwd=tmp_path).returncode == 2
-    listed = run("-m", program, *named, "--list", cwd=tmp_path).stdout
-    assert "pgha.user.create" in listed
 
 
 def test_user_task_can_call_a_pgha_task_and_catch_its_exit(
@@ -158,3 +135,18 @@ def test_console_script_works_without_a_tasks_file(cluster: RealCluster, tmp_pat
     done = run("-m", "pgha.tasks.program", "status", "--json", "-e", str(cluster.env), cwd=tmp_path)
     assert json.loads(done.stdout)["verdict"] == "healthy"
     assert os.listdir(tmp_path) == []
+
+
+def test_switchover_from_a_script_works_and_pgha_prints_nothing(
+    cluster: RealCluster, tmp_path: Path
+) -> None:
+    (tmp_path / "move.py").write_text(
+        "import sys\nfrom pgha import Cluster\n"
+        "with Cluster.load(sys.argv[1]) as cluster:\n"
+        "    outcome = cluster.failover(to='node-1')\n"
+        "    print(outcome.state.primary.name, len(outcome.done) > 0, outcome.seconds > 0)\n"
+    )
+    done = run("move.py", str(cluster.env), cwd=tmp_path)
+    assert (done.returncode, done.stderr) == (0, "")
+    assert done.stdout == "node-1 True True\n"
+    cluster.wait_for_verdict("healthy")

@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.integration import forked
+
 CHECKOUT = Path(__file__).resolve().parents[3]
 VENV_BIN = Path(sys.executable).parent
 LIMIT_S = 30.0
@@ -73,13 +75,21 @@ class Workspace:
         return [str(program if program.exists() else VENV_BIN / words[0]), *words[1:]]
 
     def run(
-        self, *words: str, stdin: str = "", cwd: Path | None = None, **environ: str
+        self, *words: str, cwd: Path | None = None, **environ: str
     ) -> subprocess.CompletedProcess[str]:
+        """Run a program in a fork of an interpreter that has already imported its libraries."""
+        script, *rest = self.argv(words)
+        env = {**self.environ, **environ}
+        done = forked.inv(rest, cwd=cwd or self.root, env=env, limit_s=LIMIT_S, script=Path(script))
+        return subprocess.CompletedProcess(words, done.code, done.stdout, done.stderr)
+
+    def spawn(self, *words: str, **environ: str) -> subprocess.CompletedProcess[str]:
+        """Run a program in a new interpreter, if its start, its imports or its exit matter."""
         return subprocess.run(
             self.argv(words),
-            cwd=cwd or self.root,
+            cwd=self.root,
             env={**self.environ, **environ},
-            input=stdin,
+            input="",
             capture_output=True,
             text=True,
             timeout=LIMIT_S,
