@@ -32,6 +32,22 @@ def cluster(tmp_path):
     made.tear_down()
 
 
+@pytest.fixture(scope="module")
+def running(tmp_path_factory):
+    """A node with a pooler and a repository, on an engine with a low soft limit on open files.
+
+    Its tests run in order.
+    """
+    place = tmp_path_factory.mktemp("soft")
+    more = {"POOLER_PORT": "6432", "BACKUP_REPO": str(place / "backups"), **ONE_NODE}
+    made = RealCluster("soft", place, **more)
+    try:
+        made.inv("init", environ=engine_with(place, "--ulimit nofile=1024:10000"))
+        yield made
+    finally:
+        made.tear_down()
+
+
 def engine_with(directory, options):
     """Return the environment for a `docker` wrapper that adds these options to every container."""
     real, shim = shutil.which("docker"), directory / "docker"
@@ -51,16 +67,6 @@ def open_files_limit(container, program):
     return int(docker("exec", container, "sh", "-c", line).split()[3])
 
 
-def test_low_soft_limit_on_open_files_is_raised(cluster):
-    cluster.inv("init", environ=engine_with(cluster.directory, "--ulimit nofile=1024:10000"))
-    node = cluster.container("node-0")
-    assert (
-        open_files_limit(node, "postgres")
-        == open_files_limit(f"{node}-pooler", "'pgbouncer.*'")
-        == 10000
-    )
-
-
 def test_low_hard_limit_on_open_files_is_reported_and_caps_the_poolers_clients(cluster):
     engine = engine_with(cluster.directory, "--ulimit nofile=1024:1024")
     cluster.inv("init", environ=engine)
@@ -69,17 +75,6 @@ def test_low_hard_limit_on_open_files_is_reported_and_caps_the_poolers_clients(c
     console = ("-h", "/etc/pgpool2/pgha/pooler", "-p", "6432", "-U", "pgbouncer")
     words = ("exec", "-u", "postgres", cluster.container("node-0"), "psql", *console)
     assert "max_client_conn|512|" in docker(*words, "-XAtc", "SHOW CONFIG")
-
-
-def test_a_pooler_that_does_not_answer_is_not_reported_as_paused(cluster):
-    cluster.inv("init")
-    docker("pause", pooler := f"{cluster.container('node-0')}-pooler")
-    try:
-        verb = ("pgha-node", "pause_clients", "wait_s=1")
-        said = docker("exec", "-u", "postgres", cluster.container("node-0"), *verb, check=False)
-    finally:
-        docker("unpause", pooler)
-    assert "Could not pause PgBouncer" in json.loads(said)["error"]
 
 
 def test_blocked_signals_stop_setup_before_it_builds_and_are_reported_by_doctor(cluster):
@@ -109,17 +104,34 @@ def test_postgresql_version_that_pgbackrest_cannot_read_is_refused(cluster):
         docker("rmi", image)
 
 
-def test_without_containers_the_advice_depends_on_the_volumes_and_the_repository(cluster):
-    def advice():
-        return cluster.status()["problems"][0]["remedy"]
+def test_low_soft_limit_on_open_files_is_raised(running):
+    node = running.container("node-0")
+    assert (
+        open_files_limit(node, "postgres")
+        == open_files_limit(f"{node}-pooler", "'pgbouncer.*'")
+        == 10000
+    )
 
-    cluster.change(BACKUP_REPO=str(cluster.directory / "backups"))
-    cluster.inv("init")
-    cluster.inv("backup")
-    cluster.remove_containers(docker)
+
+def test_a_pooler_that_does_not_answer_is_not_reported_as_paused(running):
+    docker("pause", pooler := f"{running.container('node-0')}-pooler")
+    try:
+        verb = ("pgha-node", "pause_clients", "wait_s=1")
+        said = docker("exec", "-u", "postgres", running.container("node-0"), *verb, check=False)
+    finally:
+        docker("unpause", pooler)
+    assert "Could not pause PgBouncer" in json.loads(said)["error"]
+
+
+def test_without_containers_the_advice_depends_on_the_volumes_and_the_repository(running):
+    def advice():
+        return running.status()["problems"][0]["remedy"]
+
+    running.inv("backup")
+    running.remove_containers(docker)
     assert advice().startswith("inv start")
     assert "init" not in advice()
-    shutil.rmtree(cluster.directory / "volumes")
+    shutil.rmtree(running.directory / "volumes")
     assert advice().startswith("inv restore --to latest --in-place")
-    cluster.inv(*advice().split()[1:], "--yes")
-    cluster.wait_for_verdict("healthy")
+    running.inv(*advice().split()[1:], "--yes")
+    running.wait_for_verdict("healthy")

@@ -24,7 +24,7 @@ from pgha.hosts.remote import SshHost
 from pgha.hosts.ssh.connect import host_of
 from pgha.hosts.ssh.machines import Machine
 from pgha.waiting import Deadline, wait_until
-from tests.extent import first_line
+from tests.extent import first_line, in_soak
 from tests.integration.hosts import loopback
 from tests.integration.hosts.loopback import Loopback
 
@@ -45,7 +45,12 @@ def own_server(tmp_path: Path) -> Iterator[Loopback]:
     server.stop()
 
 
-@pytest.fixture(params=["local", "ssh", "ssh through a jump host"])
+JUMP = "ssh through a jump host"
+# A jump host only carries the connection, so it matters for flow control and for the session's end.
+every_way = pytest.mark.parametrize("host", ["local", "ssh", JUMP], indirect=True)
+
+
+@pytest.fixture(params=["local", "ssh", *in_soak(JUMP)])
 def host(request: pytest.FixtureRequest, server: Loopback) -> Iterator[Host]:
     """A host, reached in each of the supported ways."""
     host: Host = LocalHost()
@@ -77,6 +82,7 @@ def test_stdout_and_stderr_may_both_exceed_the_pipe_buffer(host: Host) -> None:
     assert (len(result.stdout), len(result.stderr)) == (3_000_000, 3_000_000)
 
 
+@every_way
 def test_large_stdin_and_large_output_at_the_same_time_do_not_deadlock(host: Host) -> None:
     data = os.urandom(1 << 20) * 24
     result = host.run(shell("tee /dev/stderr | sha256sum", data), timeout_s=60)
@@ -120,7 +126,7 @@ def test_missing_program_is_reported_as_command_not_found(host: Host) -> None:
     assert "no-such-program" in failure.value.details[0]
 
 
-@pytest.mark.parametrize("trap", ["", "trap '' TERM HUP; "])
+@pytest.mark.parametrize("trap", ["trap '' TERM HUP; ", *in_soak("")])
 def test_command_that_times_out_is_killed_with_its_children(
     host: Host, trap: str, tmp_path: Path
 ) -> None:
@@ -210,6 +216,7 @@ with host.lock("test-killed", note_now("a run that is killed")):
 """
 
 
+@every_way
 def test_lock_is_released_when_its_holder_is_killed(host: Host, server: Loopback) -> None:
     local = isinstance(host, LocalHost)
     words = (host.name, str(local), str(server.folder / "config"), str(server.known_hosts))

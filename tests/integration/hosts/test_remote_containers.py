@@ -26,7 +26,7 @@ from pgha.hosts.ssh.connect import create_container_handle, host_of
 from pgha.settings.load import parse
 from pgha.settings.topology import topology
 from pgha.waiting import Deadline, at_once, wait_until
-from tests.extent import first_line
+from tests.extent import first_line, in_soak
 from tests.integration.hosts import loopback
 from tests.integration.hosts.loopback import Loopback
 from tests.integration.image import IMAGE, PREFIX
@@ -125,6 +125,11 @@ def own(own_name: str, host: Host) -> Iterator[Container]:
     container.close()
 
 
+# Each of these tests needs a container of its own. A host that is reached over SSH takes the same
+# steps as the local one, and also forwards a port.
+over_ssh = pytest.mark.parametrize("host", ["ssh", *in_soak("local")], indirect=True)
+
+
 def shell(script: str, *, user: str | None = None) -> Command:
     return Command(("sh", "-c", script), user=user)
 
@@ -215,6 +220,7 @@ def test_restarted_container_is_reached_at_its_new_ssh_port(own: Container, own_
 
 
 @pytest.mark.usefixtures("patient")
+@over_ssh
 def test_changed_container_keys_are_reread_and_then_trusted(own: Container, own_name: str) -> None:
     """If a container's SSH keys change, they are read again and then trusted."""
     own.run(Command(("true",)), timeout_s=30)
@@ -226,6 +232,7 @@ def test_changed_container_keys_are_reread_and_then_trusted(own: Container, own_
 
 
 @pytest.mark.parametrize("fault", ["KILL", "STOP"])
+@over_ssh
 def test_command_falls_back_to_docker_exec_if_sshd_does_not_respond(
     own: Container, own_name: str, fault: str
 ) -> None:
@@ -256,6 +263,7 @@ def test_command_falls_back_to_docker_exec_if_sshd_does_not_respond(
         (("rm", "-f"), "There is no container"),
     ],
 )
+@over_ssh
 def test_exited_paused_or_removed_container_is_reported_within_the_timeout(
     own: Container, own_name: str, fault: tuple[str, ...], sentence: str
 ) -> None:

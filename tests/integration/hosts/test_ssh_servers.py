@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import getpass
+import itertools
 import subprocess
 from collections.abc import Callable, Iterator
 from dataclasses import replace
@@ -16,7 +17,7 @@ from pgha.hosts.locking import note_now
 from pgha.hosts.ssh.connect import host_of
 from pgha.hosts.ssh.machines import Machine
 from pgha.waiting import at_once, wait_until
-from tests.extent import first_line
+from tests.extent import SOAK, first_line
 from tests.integration.hosts import loopback
 from tests.integration.hosts.loopback import Loopback
 
@@ -262,8 +263,13 @@ def test_login_falls_back_to_the_key_if_its_certificate_is_corrupt(start: Start)
     assert run_over_ssh(server.machine()) == "there\n"
 
 
-@pytest.mark.parametrize("kind", ["ed25519", "rsa", "ecdsa"])
-@pytest.mark.parametrize("held_by", ["both", "the agent", "a file"])
+KINDS, HOLDERS = ("ed25519", "rsa", "ecdsa"), ("both", "the agent", "a file")
+
+
+@pytest.mark.parametrize(
+    ("kind", "held_by"),
+    [*(itertools.product(KINDS, HOLDERS) if SOAK else zip(KINDS, HOLDERS, strict=True))],
+)
 def test_user_certificate_works_with_a_key_held_by_ssh_agent(
     signing: Loopback, kind: str, held_by: str
 ) -> None:
