@@ -17,6 +17,9 @@ NAME, PASSWORD = f"{PREFIX}-plain", "of the plain server"
 # Other PostgreSQL versions to copy from, separated by spaces: directories that have bin/postgres,
 # such as conda-forge's, or pgha images. With PGHA_TEST_POSTGRES_VERSION=18, name the image of 17.
 OTHER_VERSIONS = os.environ.get("PGHA_TEST_OTHER_SERVERS", "").split()
+# A transaction ID in the second half of the fourth epoch, where a careless jump would make old rows
+# invisible.
+HIGH_XID = 3 * 2**32 + 3 * 2**30
 _SERVE = """set -e
 bin=${3:-$(ls -d /usr/lib/postgresql/*)}/bin
 echo "$2" > /tmp/password

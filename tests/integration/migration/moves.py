@@ -9,11 +9,15 @@ import threading
 import pg8000.native
 
 from pgha.waiting import wait_until
-from tests.integration.plain_server import PASSWORD
+from tests.client.engine import docker
+from tests.integration.plain_server import PASSWORD, plain_server
 from tests.integration.queries import query_cluster
 
 ORDERS = "CREATE TABLE orders (id serial PRIMARY KEY, n int);"
 NUMBERS = itertools.count()
+LEFT_ON_SOURCE = (
+    "SELECT slot_name FROM pg_replication_slots UNION SELECT pubname FROM pg_publication"
+)
 
 
 class Move:
@@ -63,8 +67,38 @@ class Move:
             over.set()
             writer.join()
 
+    @contextlib.contextmanager
+    def stalled_take_over(self):
+        """Run a take-over that stalls after closing the source; yield a list for its output."""
+        # The last copy of the large objects waits for this lock.
+        hold = """DO $$ BEGIN WHILE NOT EXISTS (SELECT FROM pg_db_role_setting
+ WHERE setconfig::text ~ 'closing') LOOP PERFORM pg_sleep(0.002); END LOOP;
+LOCK pg_largeobject_metadata; PERFORM pg_sleep(120); END $$"""
+        primary = self.cluster.container(self.cluster.status()["primary"])
+        port = f"-p{self.cluster.settings.pgport}"
+        docker("exec", "-d", "-u", "postgres", primary, "psql", port, self.name, "-c", hold)
+        said = []
+        command = threading.Thread(target=lambda: said.append(self.run("--take-over", check=None)))
+        command.start()
+        try:
+            closed = "the source is closed"
+            wait_until(lambda: not self.is_open_there(), timeout_s=120, what=closed, pause_s=0.5)
+            yield said
+        finally:
+            command.join()
+        sleeping = "FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
+        self.here(f"SELECT pg_terminate_backend(pid) {sleeping}")
+
     def assert_has(self, acknowledged):
         assert {*acknowledged} - {*map(int, self.here("SELECT id FROM orders").split())} == set()
+
+
+@contextlib.contextmanager
+def source_server():
+    """Run a plain server with the role `app`, which may replicate but is no superuser."""
+    with plain_server() as server:
+        server.sql(f"CREATE ROLE app LOGIN REPLICATION PASSWORD '{PASSWORD}'")
+        yield server
 
 
 def new_database(cluster, server, name=""):

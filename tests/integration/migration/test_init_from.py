@@ -2,16 +2,26 @@
 
 from __future__ import annotations
 
-import json
 import signal
 from collections.abc import Iterator
 
 import pytest
 
-from tests.integration.image import IMAGE
-from tests.integration.plain_server import OTHER_VERSIONS, PASSWORD, PlainServer, plain_server
+from pgha.protocol.move import MARK
+from tests.client.engine import docker
+from tests.extent import in_soak
+from tests.integration.generated import ROLES, Server, fingerprint
+from tests.integration.plain_server import (
+    HIGH_XID,
+    NAME,
+    OTHER_VERSIONS,
+    PASSWORD,
+    PlainServer,
+    plain_server,
+)
 from tests.integration.queries import query_cluster
-from tests.integration.real_cluster import RealCluster
+from tests.integration.real_cluster import ONE_NODE, RealCluster
+from tests.integration.shapes import AUTOMATIC
 
 # This script works on PostgreSQL 9.5 and later.
 CONTENT = """CREATE ROLE readers; CREATE ROLE "Mc; Coy" LOGIN PASSWORD 'w' CONNECTION LIMIT 9;
@@ -79,13 +89,13 @@ SELECT 'n_distinct=5' = ANY (attoptions) FROM pg_attribute
 WHERE attrelid = 'sold'::regclass AND attname = 'n';
 """,
 }
+XID, XID_WARNING = "SELECT txid_current()", "by transaction ID may stall"
 
 
 @pytest.fixture
-def cluster(tmp_path) -> Iterator[RealCluster]:
-    made = RealCluster("copied", tmp_path)
-    yield made
-    made.tear_down()
+def node(shapes) -> Iterator[RealCluster]:
+    with shapes.fresh(ONE_NODE) as made:
+        yield made
 
 
 def run_init_from(
@@ -93,77 +103,114 @@ def run_init_from(
 ) -> str:
     """Run `init --from`; return its output, or after a failure its findings without the notes."""
     words = ("init", "--from", server.uri(user), "--password-file", "-", "--json", *more)
-    told = cluster.inv(*words, stdin=PASSWORD, check=check).stdout
-    lines = json.loads(told)["details"] if check else [told]
+    done = cluster.inv(*words, stdin=PASSWORD, check=check)
+    lines = done.json["details"] if check else [done.stdout + done.stderr]
     return "\n".join(line for line in lines if not line.startswith("Note: "))
 
 
-@pytest.mark.parametrize("version", [pytest.param(IMAGE, id="own"), *OTHER_VERSIONS])
-def test_init_from_copies_all_roles_databases_and_settings(cluster, version):
-    with plain_server(version) as server:
-        server.sql(CONTENT)
-        assert "Copied all 1,206 rows of 6 databases." in run_init_from(cluster, server)
-        for database, text in COMPARED_QUERIES.items():
-            assert query_cluster(cluster, text, database) == server.sql(text, database)
-        cluster.wait_for_verdict("healthy")
-        run_init_from(cluster, server)
-        if int(server.sql("SHOW server_version_num")) < 120000:
-            server.sql("CREATE DATABASE early")
-            server.sql("CREATE TABLE numbered (n int) WITH OIDS", "early")
-            assert "WITH OIDS are not copied: public.numbered" in run_init_from(
-                cluster, server, check=1
-            )
-
-
-def test_cluster_works_normally_after_its_postgres_database_was_replaced(cluster):
-    with plain_server() as server:
-        server.sql("""REVOKE CONNECT ON DATABASE postgres FROM PUBLIC; CREATE TABLE t ();
-CREATE ROLE postgres SUPERUSER NOLOGIN; ALTER ROLE ALL SET default_transaction_read_only = on;""")
-        run_init_from(cluster, server)
-        sorting = "SELECT datlocprovider FROM pg_database WHERE datname = '{}';"
-        assert (
-            query_cluster(cluster, sorting.format("postgres") + sorting.format("template1"))
-            == "c\nb"
-        )
-        cluster.inv("failover")
-        # The record of the copy stays behind on the old primary.
-        assert "postgres existed before this run" in run_init_from(cluster, server, check=1)
-    cluster.kill("node-1")
-    cluster.wait_for_verdict("degraded")
-    cluster.inv("recovery")
+def assert_content_is_copied(cluster: RealCluster, server: PlainServer, said: str) -> None:
+    assert "Copied all 1,206 rows of 6 databases." in said
+    for database, text in COMPARED_QUERIES.items():
+        assert query_cluster(cluster, text, database) == server.sql(text, database)
     cluster.wait_for_verdict("healthy")
-    assert json.loads(cluster.inv("apply", "--dry-run", "--json").stdout)["changes"] == []
 
 
-def test_second_run_reports_source_changes_since_an_earlier_copy(cluster):
-    with plain_server() as server:
-        names = ("rows", "columns", "counter", "dropped", "same")
-        server.sql("CREATE ROLE app;" + "".join(f"CREATE DATABASE {name};" for name in names))
-        for name in names:
-            server.sql("CREATE TABLE t (n serial, word text); INSERT INTO t DEFAULT VALUES", name)
-        run_init_from(cluster, server)
-        server.sql("UPDATE t SET word = 'today'", "rows")
-        server.sql("CREATE INDEX ON t (n)", "columns")
-        server.sql("SELECT nextval('t_n_seq')", "counter")
-        server.sql("DROP DATABASE dropped; ALTER ROLE app PASSWORD 'today'")
+class TestRepeatedCopies:
+    """One server with CONTENT is copied to one node, again and again. The tests run in order."""
 
-        said = run_init_from(cluster, server, check=1)
-        assert "rows has 1 rows (source: 1). Differences in: public.t. rows was copied" in said
-        assert "columns differs from the source in schema" in said
-        assert "Differences in: public.t_n_seq" in said
-        assert "no longer has these databases: dropped" in said
-        assert "roles now differ from the source server: app." in said
-        assert len(said.splitlines()) == 5
+    @pytest.fixture(scope="class")
+    def node(self, shapes):
+        with shapes.fresh(ONE_NODE) as made:
+            yield made
 
-        cluster.inv("stop")
-        run_init_from(cluster, server, "-f", "--yes")
-        assert query_cluster(cluster, "SELECT word FROM t", "rows") == "today"
+    @pytest.fixture(scope="class")
+    def server(self):
+        with plain_server(past_xid=HIGH_XID) as made:
+            made.sql(CONTENT)
+            yield made
+
+    @pytest.fixture(scope="class")
+    def said(self, node, server, tmp_path_factory):
+        """Interrupt a copy, restart the node, and return the output of the next run."""
+        (file := tmp_path_factory.mktemp("copies") / "password").write_text(PASSWORD)
+        words = ("init", "--from", server.uri(), "--password-file", str(file))
+        node.interrupt_with_signal(*words, at="take_database name=postgres", by=signal.SIGINT)
+        node.inv("stop")
+        node.inv("start")
+        return run_init_from(node, server)
+
+    def test_all_roles_databases_and_settings_are_copied_despite_an_interruption(
+        self, node, server, said
+    ):
+        assert_content_is_copied(node, server, said)
+        login = f"{node.client.conninfo(door=False)} dbname=model user='Mc; Coy' password=w"
+        words = ("exec", node.client.name, "psql", "-XAt", login, "-c", "SELECT current_user")
+        assert docker(*words).strip() == "Mc; Coy"
+
+    def test_a_running_cluster_warns_of_transaction_ids_that_it_cannot_reach(self, said):
+        assert XID_WARNING in said
+
+    def test_a_later_run_reports_changes_and_replaces_only_a_marked_database(
+        self, node, server, said
+    ):
+        server.sql("UPDATE words SET word = 'today' WHERE word = 'a'")
+        server.sql('SET client_encoding = UTF8; CREATE INDEX ON "Grüße" (town)', "latin")
+        server.sql("SET default_transaction_read_only = off; SELECT nextval('sold_n_seq')", SHOP)
+        server.sql("DROP DATABASE empty; ALTER ROLE readers PASSWORD 'today'")
+        query_cluster(node, 'ALTER ROLE "Mc; Coy" CONNECTION LIMIT 7')
+        # This database has objects, but no tables.
+        query_cluster(node, "CREATE FUNCTION own() RETURNS int RETURN 1", "template1")
+        query_cluster(node, f"DELETE FROM c; ALTER DATABASE model SET {MARK} = 'on'", "model")
+
+        found = run_init_from(node, server, check=1)
+        assert "has 3 rows (source: 3). Differences in: public.words. postgres was copied" in found
+        assert "latin differs from the source in schema" in found
+        assert "template1 differs from the source in schema" in found
+        assert "Differences in: public.sold_n_seq" in found
+        assert "no longer has these databases: empty" in found
+        assert "roles now differ from the source server: readers." in found
+        assert len(found.splitlines()) == 6
+        limit = "SELECT rolconnlimit FROM pg_roles WHERE rolname = 'Mc; Coy'"
+        assert query_cluster(node, f"SELECT own(); {limit}", "template1") == "1\n7"
+        assert query_cluster(node, "SELECT count(*) FROM c", "model") == "200"
+
+    def test_force_starts_over_with_the_chosen_databases_and_higher_transaction_ids(
+        self, node, server
+    ):
+        theirs = Server(NAME, ("PGHOST=/tmp", f"PGPORT={server.port}", "PGUSER=boss"))
+        ours = Server(node.container("node-0"))
+        seeds = {f"seed{seed}": seed for seed in (2001, *in_soak(2002))}
+        theirs.sql(ROLES)
+        for name, seed in seeds.items():
+            theirs.create(name, seed)
+        last = int(theirs.sql(XID))
+        node.inv("stop")
+        run_init_from(node, server, "-f", "--yes", *(f"--database={name}" for name in seeds))
+        assert HIGH_XID < last < int(ours.sql(XID))
+        for name in seeds:
+            assert fingerprint(ours, name) == fingerprint(theirs, name)
+        assert ours.sql("SELECT 1 FROM pg_database WHERE datname = 'model'") == ""
 
 
-def test_objects_that_cannot_be_copied_are_reported_and_the_rest_is_copied(cluster):
+if OTHER_VERSIONS:
+
+    @pytest.mark.parametrize("version", OTHER_VERSIONS)
+    def test_init_from_copies_a_server_of_another_version(node, version):
+        with plain_server(version) as server:
+            server.sql(CONTENT)
+            assert_content_is_copied(node, server, run_init_from(node, server))
+            run_init_from(node, server)
+            if int(server.sql("SHOW server_version_num")) < 120000:
+                server.sql("CREATE DATABASE early")
+                server.sql("CREATE TABLE numbered (n int) WITH OIDS", "early")
+                said = run_init_from(node, server, check=1)
+                assert "WITH OIDS are not copied: public.numbered" in said
+
+
+def test_objects_that_cannot_be_copied_are_reported_and_the_rest_is_copied(node):
     with plain_server() as server:
         server.sql(f"""CREATE DATABASE sealed IS_TEMPLATE true ALLOW_CONNECTIONS false;
-CREATE ROLE {cluster.settings.replication_user} LOGIN;
+CREATE ROLE {node.settings.replication_user} LOGIN;
 CREATE DATABASE shop;
 \\connect shop
 CREATE TABLE kept AS SELECT 1 AS n;
@@ -177,18 +224,19 @@ SELECT pg_create_logical_replication_slot('reader', 'pgoutput');
 BEGIN; INSERT INTO kept VALUES (3); PREPARE TRANSACTION 'waits';
 """)
         for _ in ("the first run", "one that finds it all there"):
-            said = run_init_from(cluster, server, check=1)
+            said = run_init_from(node, server, check=1)
             for name in ("sealed", "feed", "reader", "waits", "public.wrong", "public.broken"):
                 assert name in said
             assert "violates check constraint" in said
             assert "a different REPLICATION_USER" in said
-        assert query_cluster(cluster, "SELECT n FROM kept", "shop") == "2"
-        cluster.wait_for_verdict("healthy")
+        assert query_cluster(node, "SELECT n FROM kept", "shop") == "2"
+        node.wait_for_verdict("healthy")
 
 
-def test_non_superuser_copies_the_databases_that_it_can_read(cluster):
+def test_a_non_superuser_with_few_connections_copies_the_databases_that_it_can_read(node):
+    """Two connections are too few for a parallel dump, so the copy goes through a pipe."""
     with plain_server() as server:
-        server.sql(f"""CREATE ROLE owner LOGIN PASSWORD '{PASSWORD}' CREATEROLE;
+        server.sql(f"""CREATE ROLE owner LOGIN PASSWORD '{PASSWORD}' CREATEROLE CONNECTION LIMIT 2;
 CREATE DATABASE mine OWNER owner; CREATE DATABASE secret; CREATE DATABASE closed;
 REVOKE CONNECT ON DATABASE closed FROM PUBLIC;
 SET ROLE owner; CREATE ROLE team; CREATE ROLE member; GRANT team TO member;
@@ -197,31 +245,17 @@ CREATE TABLE hidden ();
 \\connect mine
 SET ROLE owner; CREATE TABLE t AS SELECT 1 AS n;
 """)
-        closed, secret, passwords = run_init_from(
-            cluster, server, user="owner", check=1
-        ).splitlines()
+        said = run_init_from(node, server, "--jobs", "4", user="owner", check=1)
+        closed, secret, passwords = said.splitlines()
         assert "closed is skipped" in closed
         assert "secret is skipped because the --from user cannot read public.hidden" in secret
+        assert passwords.startswith("Only a superuser can read passwords")
         assert "have none: boss." in passwords
-        assert query_cluster(
-            cluster, "SELECT n, pg_has_role('member', 'team', 'USAGE') FROM t", "mine"
-        ) == ("1|t")
+        copied = "SELECT n, pg_has_role('member', 'team', 'USAGE') FROM t"
+        assert query_cluster(node, copied, "mine") == "1|t"
         server.sql("DROP DATABASE closed; DROP DATABASE secret")
-        query_cluster(cluster, "ALTER ROLE boss PASSWORD 'a'")
-        run_init_from(cluster, server, user="owner")
-
-
-def test_interrupted_copy_is_finished_by_the_next_run(cluster, tmp_path):
-    (tmp_path / "password").write_text(PASSWORD)
-    with plain_server() as server:
-        server.sql(CONTENT)
-        words = ("init", "--from", server.uri(), "--password-file", str(tmp_path / "password"))
-        cluster.interrupt_with_signal(*words, at="take_database name=postgres", by=signal.SIGINT)
-        cluster.inv("stop")
-        cluster.inv("start")
-        run_init_from(cluster, server)
-        for database, text in COMPARED_QUERIES.items():
-            assert query_cluster(cluster, text, database) == server.sql(text, database)
+        query_cluster(node, "ALTER ROLE boss PASSWORD 'a'")
+        run_init_from(node, server, user="owner")
 
 
 PROVIDER = f"""CREATE ROLE heroku_admin SUPERUSER LOGIN; CREATE ROLE neighbour LOGIN;
@@ -239,17 +273,17 @@ CREATE SCHEMA archive; CREATE TABLE archive.old AS SELECT 1;
 """
 
 
-def test_a_providers_objects_are_skipped_and_a_trial_is_replaced_by_the_real_copy(cluster):
+def test_a_providers_objects_are_skipped_and_a_trial_is_replaced_by_the_real_copy(node):
     with plain_server() as server:
         server.sql(PROVIDER)
         words = ("init", "--from", server.uri("app") + "shop", "--password-file", "-")
 
         def run(*flags, check=0):
-            done = cluster.inv(*words, *flags, stdin=PASSWORD, check=check)
+            done = node.inv(*words, *flags, stdin=PASSWORD, check=check)
             return done.stdout + done.stderr
 
-        assert "Heroku does not offer" in run("--follow", check=3)
-        assert "no database shp" in run("--database", "shp", check=3)
+        said = run("--follow", "--database", "shp", check=3)
+        assert ("Heroku does not offer" in said, "no database shp" in said) == (True, True)
         said = run("--trial", "--schema", "public", "--jobs", "1")
         assert "Expected downtime" in said
         assert "These schemas of shop are not copied: _heroku, archive." in said
@@ -258,19 +292,25 @@ def test_a_providers_objects_are_skipped_and_a_trial_is_replaced_by_the_real_cop
         roles = (
             "SELECT rolname, rolsuper FROM pg_roles WHERE rolname ~ 'heroku|neigh|team' ORDER BY 1"
         )
-        assert query_cluster(cluster, roles) == "heroku_admin|f\nteam|f"
-        assert query_cluster(cluster, "TABLE t; TABLE archive.old", "shop") == "[1]\n1"
+        assert query_cluster(node, roles) == "heroku_admin|f\nteam|f"
+        assert query_cluster(node, "TABLE t; TABLE archive.old", "shop") == "[1]\n1"
 
 
-def test_a_role_with_too_few_connections_for_a_parallel_dump_is_copied_through_a_pipe(cluster):
-    with plain_server() as server:
-        server.sql(f"""CREATE ROLE app LOGIN PASSWORD '{PASSWORD}' CONNECTION LIMIT 2;
-CREATE DATABASE shop OWNER app; CREATE DATABASE other;
-\\connect shop
-SET ROLE app; CREATE TABLE t AS SELECT 1""")
-        said = run_init_from(
-            cluster, server, "--database", "shop", "--jobs", "4", user="app", check=1
-        )
-        assert said.startswith("Only a superuser can read passwords")
-        assert query_cluster(cluster, "TABLE t", "shop") == "1"
-        assert query_cluster(cluster, "SELECT 1 FROM pg_database WHERE datname = 'other'") == ""
+def test_three_running_nodes_catch_up_and_work_normally_after_postgres_was_replaced(shapes):
+    with shapes.fresh(AUTOMATIC) as cluster:
+        with plain_server(past_xid=1) as server:
+            server.sql("""REVOKE CONNECT ON DATABASE postgres FROM PUBLIC; CREATE TABLE t ();
+CREATE ROLE postgres SUPERUSER NOLOGIN; ALTER ROLE ALL SET default_transaction_read_only = on;""")
+            assert XID_WARNING not in run_init_from(cluster, server)
+            assert int(query_cluster(cluster, XID)) > 2**20
+            sorting = """SELECT datlocprovider FROM pg_database
+            WHERE datname IN ('postgres', 'template1') ORDER BY datname"""
+            assert query_cluster(cluster, sorting) == "c\nb"
+            cluster.inv("failover")
+            # The record of the copy stays behind on the old primary.
+            assert "postgres existed before this run" in run_init_from(cluster, server, check=1)
+        cluster.kill("node-1")
+        cluster.wait_for_verdict("degraded")
+        cluster.inv("recovery")
+        cluster.wait_for_verdict("healthy")
+        assert cluster.inv("apply", "--dry-run", "--json").json["changes"] == []

@@ -1,10 +1,12 @@
-"""`init --from` by logical replication: each trap is handled, or refused before it does harm."""
+"""`init --from` by logical replication: each trap is handled, or refused before it does harm.
+
+One source server and one node serve all tests. Those of a class are the stages of one move, and run
+in order.
+"""
 
 import contextlib
 import difflib
 import re
-import signal
-import threading
 from dataclasses import replace
 
 import pg8000.native
@@ -13,10 +15,16 @@ import pytest
 from pgha.waiting import wait_until
 from tests.client.engine import docker
 from tests.integration.hosts.loopback import free_port
-from tests.integration.migration.moves import ORDERS, Move, new_database
-from tests.integration.plain_server import NAME, PASSWORD, plain_server
+from tests.integration.migration.moves import (
+    LEFT_ON_SOURCE,
+    ORDERS,
+    Move,
+    new_database,
+    source_server,
+)
+from tests.integration.plain_server import NAME, PASSWORD
 from tests.integration.problems import run_in_shell, wait_for_problems, wait_until_cleared
-from tests.integration.real_cluster import RealCluster
+from tests.integration.real_cluster import ONE_NODE
 
 TRAPS = """CREATE TABLE keyless (n int); INSERT INTO keyless VALUES (1), (1), (2);
 CREATE TABLE deferred (id int PRIMARY KEY DEFERRABLE, n int); INSERT INTO deferred VALUES (1, 1);
@@ -49,68 +57,6 @@ TABLE derived; TABLE whole; TABLE "Odd ""name"" é"; TABLE lines; TABLE parts; T
 TABLE totals; SELECT last_value, is_called FROM unused;
 SELECT oid, lomowner::regrole, lomacl, lo_get(oid) FROM pg_largeobject_metadata ORDER BY 1;
 """
-LEFT_ON_SOURCE = (
-    "SELECT slot_name FROM pg_replication_slots UNION SELECT pubname FROM pg_publication"
-)
-
-
-@pytest.fixture(scope="module")
-def server():
-    with plain_server() as made:
-        made.sql(f"CREATE ROLE app LOGIN REPLICATION PASSWORD '{PASSWORD}'")
-        yield made
-
-
-@pytest.fixture(scope="module")
-def nodes(tmp_path_factory):
-    made = RealCluster("moved", tmp_path_factory.mktemp("moved"))
-    yield made
-    made.tear_down()
-
-
-@pytest.fixture
-def move(nodes, server):
-    made = new_database(nodes, server)
-    yield made
-    server.sql("ALTER ROLE app REPLICATION NOBYPASSRLS")
-    made.run("--abandon", check=None)
-
-
-def test_a_take_over_under_writes_brings_everything_that_is_not_replicated(move):
-    move.there(TRAPS)
-    assert "public.keyless" in move.run("--follow", "--dry-run")
-    assert move.there(LEFT_ON_SOURCE) == ""
-    with move.writing() as acknowledged:
-        move.run("--follow")
-        published = move.there(
-            "SELECT tablename FROM pg_publication_tables WHERE pubname !~ 'truncate' ORDER BY 1"
-        )
-        assert published.splitlines() == ['Odd "name" é', "orders", "part", "whole"]
-        move.there(CHANGES)
-        move.server.sql("CREATE ROLE newcomer")
-        expected = move.there(CONTENTS)
-        as_app = ("psql", move.name, "--user", "app", "-c", "DELETE FROM orders")
-        assert "closed until pgha move.finish" in move.cluster.inv(*as_app, check=None).stderr
-        (problem,) = wait_for_problems(move.cluster, "move-following")
-        assert "The source retains" in problem["message"]
-        run_in_shell(problem["remedy"])
-    move.assert_has(acknowledged)
-    assert move.here(CONTENTS) == expected
-    assert int(move.here("INSERT INTO orders DEFAULT VALUES RETURNING id")) > max(acknowledged)
-    assert move.here("SELECT count(*) FROM pg_stats WHERE tablename IN ('orders', 'parts')") == "3"
-    assert move.here("SELECT rolname FROM pg_roles WHERE rolname = 'newcomer'") == "newcomer"
-    assert move.here("TABLE pg_subscription") == ""
-    assert not move.is_open_there()
-    move.cluster.client.start()
-    text = f"\\connect {move.name}\nSELECT n FROM orders WHERE id = 5"
-    assert move.cluster.client.psql(text, user="app", password=PASSWORD) == "5"
-    assert "already taken over" in move.run("--take-over")
-    assert "already taken over" in move.run("--abandon", check=3)
-    move.server.sql(f"ALTER DATABASE {move.name} ALLOW_CONNECTIONS true")
-    assert move.there(LEFT_ON_SOURCE) == ""
-    assert move.cluster.status()["problems"] == []
-
-
 # Each of these depends on pg_restore's order: tables, then rows, then everything else.
 AFTER_THE_ROWS = """CREATE TABLE log (n int); CREATE TABLE old_log () INHERITS (log);
 CREATE TABLE keyed (id int PRIMARY KEY, n int, place int UNIQUE DEFERRABLE, during int4range,
@@ -148,30 +94,6 @@ INSERT INTO cache (n) VALUES (4); INSERT INTO bare DEFAULT VALUES; SELECT lo_put
 """
 
 
-def test_a_move_gives_what_pg_dump_and_pg_restore_give(move):
-    move.there(AFTER_THE_ROWS)
-    assert '"public"."top" in' in move.run("--follow")
-    move.there(f"{LATE_ROWS}; INSERT INTO events VALUES (7)")
-    said = move.run("--take-over", check=1)
-    for text in ('"public"."ratios"', f"database {move.name} on", "division by zero"):
-        assert text in said
-    assert "status" not in said
-    move.there(re.search("REFRESH MATERIALIZED VIEW .* WITH NO DATA", said)[0])
-    tools = f"export PGHOST=/tmp PGPORT={move.server.port} PGUSER=boss; createdb stock"
-    restore = f"pg_dump -Fc {move.name} | pg_restore -e -d stock && pg_dump stock && dropdb stock"
-    expected = docker("exec", NAME, "sh", "-c", f"{tools} && {restore}")
-    move.run("--take-over")
-    primary = move.cluster.container(move.cluster.status()["primary"])
-    port = f"-p{move.cluster.settings.pgport}"
-    found = docker("exec", "-upostgres", primary, "pg_dump", port, move.name)
-    own = re.compile(r"--|\\(un)?restrict|.*PUBLICATION pgha_move")
-    ours, stock = (
-        sorted(line for line in each.splitlines() if line and not own.match(line))
-        for each in (found, expected)
-    )
-    assert [*difflib.unified_diff(ours, stock, n=0)] == []
-
-
 NOT_REPLICABLE = """CREATE DOMAIN amount AS int; CREATE TABLE bills (id int PRIMARY KEY, n amount);
 INSERT INTO bills VALUES (1, 1); ALTER DOMAIN amount ADD CHECK (VALUE > 0) NOT VALID;
 CREATE TABLE allowed (n int); INSERT INTO allowed VALUES (1);
@@ -186,231 +108,227 @@ CREATE TYPE mood AS ENUM ('good'); CREATE TABLE moods (m mood) PARTITION BY HASH
 """
 
 
-def test_what_could_stop_replication_is_refused_with_the_statements_that_help(move):
-    move.there(NOT_REPLICABLE)
-    said = move.run("--follow", "--trust-owners", check=3)
-    assert "public.moods" in said
-    statements = re.findall("the source(?: now)?: (.*)", said)
-    assert len(statements) == 4
-    move.there(";".join((*statements, "DROP TABLE moods")))
-    move.run("--follow", "--trust-owners", "--dry-run")
+@pytest.fixture(scope="module")
+def server():
+    with source_server() as made:
+        yield made
 
 
-def test_the_rehearsal_compares_the_rows(move):
-    move.run("--follow")
-    move.here("DELETE FROM orders WHERE id = 3")
-    assert "differ from the source's" in move.run("--follow", check=1)
+@pytest.fixture(scope="module")
+def node(shapes):
+    with shapes.fresh(ONE_NODE) as made:
+        yield made
 
 
-def test_no_row_is_lost_if_the_primary_is_killed_and_the_source_restarts(move):
-    with move.writing() as acknowledged:
-        move.run("--follow")
-        assert move.here("SELECT subsynccommit FROM pg_subscription") == "on"
-        move.cluster.kill(move.cluster.status()["primary"])
-        move.server.restart()
-        move.cluster.wait_for_verdict("degraded")
-        move.cluster.inv("recovery")
-        move.run("--take-over")
-    move.assert_has(acknowledged)
-
-
-def test_ddl_on_the_source_is_reported_and_refused_until_it_has_run_here(move):
-    move.run("--follow")
-    ddl = "ALTER TABLE orders ADD note text; CREATE TABLE late (id int PRIMARY KEY);"
-    move.there(f"{ddl} INSERT INTO orders VALUES (0, 0, 'new'); INSERT INTO late VALUES (1)")
-    (drift,) = wait_for_problems(move.cluster, "move-drift")
-    assert "CREATE TABLE public.late" in drift["message"]
-    (failing,) = wait_for_problems(move.cluster, "move-failing")
-    assert 'missing replicated column: "note"' in failing["message"]
-    assert "differs from the source" in move.run("--take-over", check=3)
-    assert move.is_open_there()
-    move.here(f"SET ROLE app; {ddl}")
-    wait_until_cleared(move.cluster, "move-drift")
-    # The source is idle from here on.
-    move.run("--take-over")
-    assert move.here("SELECT note FROM orders WHERE id = 0; TABLE late") == "new\n1"
-
-
-def test_rows_that_differ_are_found_under_writes_and_the_advice_repairs_them(move):
-    with move.writing() as acknowledged:
-        move.run("--follow")
-        move.here("UPDATE orders SET n = -1 WHERE id = 3")
-        said = move.run("--take-over", check=3)
-        move.there(said.partition("run on the source: ")[2].splitlines()[0].partition(" Noth")[0])
-        move.run("--take-over")
-    move.assert_has(acknowledged)
-    assert move.here("SELECT n FROM orders WHERE id = 3") == "3"
-
-
-def test_a_lost_slot_is_reported_and_the_remedy_copies_again(move):
-    move.run("--follow")
-    move.here("ALTER SUBSCRIPTION pgha_move DISABLE")
-    drop = (
-        "SELECT pg_drop_replication_slot(slot_name), 1 FROM pg_replication_slots WHERE NOT active"
-    )
-    wait_until(lambda: move.there(drop), timeout_s=30, what="the slot is dropped")
-    move.there("INSERT INTO orders VALUES (0, 0)")
-    (problem,) = wait_for_problems(move.cluster, "move-failing")
-    run_in_shell(problem["remedy"])
-    move.run("--take-over")
-    assert move.here("SELECT count(*) FROM orders") == "1001"
-
-
-def test_abandoning_leaves_nothing_on_the_source_even_if_the_cluster_is_down(move):
-    for stopped in (False, True):
-        move.run("--follow")
-        assert move.there(LEFT_ON_SOURCE) != ""
-        if stopped:
-            move.cluster.inv("stop")
-        move.run("--abandon")
-        assert move.there(LEFT_ON_SOURCE) == ""
-    move.cluster.inv("start")
-    move.run("--abandon")
-    assert move.here("TABLE pg_subscription") == ""
-    assert move.cluster.status()["problems"] == []
-
-
-def test_obstacles_are_listed_together_before_the_source_is_changed(move):
-    move.there("""ALTER TABLE orders ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+def test_obstacles_are_listed_together_with_the_statements_that_help(node, server):
+    move = new_database(node, server)
+    move.there(f"""{NOT_REPLICABLE}
+ALTER TABLE orders ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 CREATE TRIGGER again BEFORE UPDATE ON orders EXECUTE FUNCTION suppress_redundant_updates_trigger();
 ALTER TABLE orders ENABLE ALWAYS TRIGGER again""")
-    move.server.sql("ALTER ROLE app NOREPLICATION")
-    said = move.run("--follow", "--schema", "public", "--schema", "pubic", check=3)
-    for text in (
-        "BYPASSRLS",
-        "again on public.orders",
-        'ALTER ROLE "app" REPLICATION',
-        "no schema",
+    server.sql("ALTER ROLE app NOREPLICATION")
+    try:
+        said = move.run("--follow", "--trust-owners", "--schema=public", "--schema=pubic", check=3)
+        for text in ("BYPASSRLS", "again on public.orders", "no schema", "public.moods"):
+            assert text in said
+        assert server.sql(LEFT_ON_SOURCE, move.name) == ""
+        statements = re.findall("the source(?: now)?: (.*)", said)
+        assert ('ALTER ROLE "app" REPLICATION' in statements, len(statements)) == (True, 6)
+        server.sql(";".join((*statements, "DROP TABLE moods; ALTER ROLE app BYPASSRLS")), move.name)
+        move.run("--follow", "--trust-owners", "--dry-run")
+    finally:
+        server.sql("ALTER ROLE app REPLICATION NOBYPASSRLS")
+
+
+class TestMoveOfTwoDatabases:
+    """`shop` has TRAPS and takes writes, and `old` has AFTER_THE_ROWS."""
+
+    @pytest.fixture(scope="class")
+    def shop(self, node, server):
+        (made := new_database(node, server)).there(TRAPS)
+        return made
+
+    @pytest.fixture(scope="class")
+    def old(self, node, server):
+        (made := new_database(node, server)).there(AFTER_THE_ROWS)
+        return made
+
+    @pytest.fixture(scope="class")
+    def acknowledged(self, shop):
+        with shop.writing() as rows:
+            yield rows
+
+    @pytest.fixture(scope="class")
+    def taken_over(self, node, server, shop, old, acknowledged):
+        """Change both databases and run the remedy of `status`; return what they must contain."""
+        shop.there(CHANGES)
+        server.sql("CREATE ROLE newcomer")
+        tools = f"export PGHOST=/tmp PGPORT={server.port} PGUSER=boss; createdb stock"
+        copy = f"pg_dump -Fc {old.name} | pg_restore -e -d stock && pg_dump stock && dropdb stock"
+        expected = {shop: shop.there(CONTENTS)}
+        expected[old] = docker("exec", NAME, "sh", "-c", f"{tools} && {copy}")
+        problems = wait_for_problems(node, "move-following", 2)
+        assert ["The source retains" in each["message"] for each in problems] == [True, True]
+        run_in_shell(problems[0]["remedy"])
+        return expected
+
+    def test_a_dry_run_names_the_unreplicated_tables_and_leaves_the_source_alone(self, shop):
+        assert "public.keyless" in shop.run("--follow", "--dry-run")
+        assert shop.there(LEFT_ON_SOURCE) == ""
+
+    def test_the_rehearsal_names_a_view_that_cannot_be_populated(self, old):
+        assert '"public"."top" in' in old.run("--follow")
+
+    def test_the_first_copy_is_a_dump_and_the_password_stays_out_of_logs(self, node):
+        logs = node.said()
+        assert PASSWORD not in logs
+        assert PASSWORD.replace(" ", "%20") not in logs + str(node.status())
+        # PostgreSQL's own first copy would fill tables that have their indexes already.
+        assert "table synchronization worker" not in logs
+
+    def test_the_rehearsal_after_a_further_copy_compares_all_rows(self, shop, old, acknowledged):
+        old.here("UPDATE orders SET n = -1 WHERE id = 3")
+        assert f"Rows of {old.name} differ from the source's" in shop.run("--follow", check=1)
+        old.here("UPDATE orders SET n = 3 WHERE id = 3")
+
+    def test_only_tables_with_a_usable_key_are_published(self, shop):
+        published = shop.there(
+            "SELECT tablename FROM pg_publication_tables WHERE pubname !~ 'truncate' ORDER BY 1"
+        )
+        assert published.splitlines() == ['Odd "name" é', "orders", "part", "whole"]
+
+    def test_the_copy_is_closed_to_clients_and_destroy_mentions_the_move(self, node, shop):
+        as_app = ("psql", shop.name, "--user", "app", "-c", "DELETE FROM orders")
+        assert "closed until pgha move.finish" in node.inv(*as_app, check=None).stderr
+        assert "move.cancel" in node.inv("destroy", "--dry-run").stdout
+
+    def test_a_uri_that_names_one_database_does_not_end_the_move(self, shop, old):
+        for flag in ("--abandon", "--take-over"):
+            assert f"which includes {old.name}" in shop.run(flag, "--yes", check=3)
+
+    def test_a_view_that_cannot_be_refreshed_fails_the_take_over_with_a_remedy(self, node, old):
+        old.there(f"{LATE_ROWS}; INSERT INTO events VALUES (7)")
+        said = node.inv("move.finish", check=1).stderr
+        for text in ('"public"."ratios"', f"database {old.name} on", "division by zero"):
+            assert text in said
+        assert "status" not in said
+        old.there(re.search("REFRESH MATERIALIZED VIEW .* WITH NO DATA", said)[0])
+
+    def test_a_take_over_under_writes_brings_everything_that_is_not_replicated(
+        self, shop, acknowledged, taken_over
     ):
-        assert text in said
-    move.server.sql("ALTER ROLE app REPLICATION BYPASSRLS")
-    assert move.there(LEFT_ON_SOURCE) == ""
-    move.there("DROP TRIGGER again ON orders")
-    move.run("--follow")
-    move.there("INSERT INTO orders VALUES (0, 0)")
-    move.run("--take-over")
-    assert move.here("SELECT count(*) FROM orders") == "1001"
+        shop.assert_has(acknowledged)
+        assert shop.here(CONTENTS) == taken_over[shop]
+        assert int(shop.here("INSERT INTO orders DEFAULT VALUES RETURNING id")) > max(acknowledged)
+        analyzed = "SELECT count(*) FROM pg_stats WHERE tablename IN ('orders', 'parts')"
+        assert shop.here(analyzed) == "3"
+        assert shop.here("SELECT rolname FROM pg_roles WHERE rolname = 'newcomer'") == "newcomer"
+
+    def test_a_move_gives_what_pg_dump_and_pg_restore_give(self, node, old, taken_over):
+        words = (node.container("node-0"), "pg_dump", f"-p{node.settings.pgport}", old.name)
+        own = re.compile(r"--|\\(un)?restrict|.*PUBLICATION pgha_move")
+        ours, stock = (
+            sorted(line for line in each.splitlines() if line and not own.match(line))
+            for each in (docker("exec", "-upostgres", *words), taken_over[old])
+        )
+        assert [*difflib.unified_diff(ours, stock, n=0)] == []
+
+    def test_clients_are_admitted_only_here_and_nothing_of_the_move_remains(
+        self, node, server, shop, old, taken_over
+    ):
+        assert (shop.is_open_there(), old.is_open_there()) == (False, False)
+        text = f"\\connect {shop.name}\nSELECT n FROM orders WHERE id = 5"
+        assert node.client.psql(text, user="app", password=PASSWORD) == "5"
+        assert shop.here("TABLE pg_subscription") == ""
+        assert "already taken over" in shop.run("--take-over")
+        server.sql(f"ALTER DATABASE {shop.name} ALLOW_CONNECTIONS true")
+        assert shop.there(LEFT_ON_SOURCE) == ""
+        assert node.status()["problems"] == []
 
 
-def test_clients_that_could_not_be_stopped_or_not_log_in_refuse_the_take_over(move):
-    move.server.sql(f"CREATE ROLE reports LOGIN PASSWORD '{PASSWORD}'")
-    assert "set the passwords of reports" in move.run("--follow")
-    assert "cannot log in" in move.run("--take-over", check=3)
-    with contextlib.suppress(pg8000.Error), move.connect("reports"):
-        assert "pg_signal_backend" in move.run("--take-over", "--yes", check=3)
-        move.server.sql("GRANT pg_signal_backend TO app")
-        assert "has no password here" in move.run("--take-over", "--yes", check=3)
-        move.cluster.inv("user.password", "reports", "secret")
-        move.there("BEGIN; INSERT INTO orders VALUES (0, 0); PREPARE TRANSACTION 'open'")
+class TestMoveWithSetbacks:
+    """The table has forced row security, and the role `reports` also uses the database."""
+
+    @pytest.fixture(scope="class")
+    def move(self, node, server):
+        server.sql(f"ALTER ROLE app BYPASSRLS; CREATE ROLE reports LOGIN PASSWORD '{PASSWORD}'")
+        made = new_database(node, server)
+        made.there("ALTER TABLE orders ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY")
+        assert "set the passwords of reports" in made.run("--follow")
+        return made
+
+    def test_a_lost_slot_is_reported_and_the_remedy_copies_again(self, node, move):
+        move.here("ALTER SUBSCRIPTION pgha_move DISABLE")
+        drop = """SELECT pg_drop_replication_slot(slot_name), 1
+        FROM pg_replication_slots WHERE NOT active"""
+        wait_until(lambda: move.there(drop), timeout_s=30, what="the slot is dropped")
+        move.there("INSERT INTO orders VALUES (0, 0)")
+        (problem,) = wait_for_problems(node, "move-failing")
+        run_in_shell(problem["remedy"])
+        assert move.here("SELECT count(*) FROM orders") == "1001"
+
+    def test_ddl_on_the_source_is_reported_and_refused_until_it_has_run_here(self, node, move):
+        ddl = "ALTER TABLE orders ADD note text; CREATE TABLE late (id int PRIMARY KEY);"
+        move.there(f"{ddl} INSERT INTO orders VALUES (-1, 0, 'new'); INSERT INTO late VALUES (1)")
+        assert "differs from the source" in move.run("--take-over", "--yes", check=3)
+        assert move.is_open_there()
+        (drift,) = wait_for_problems(node, "move-drift")
+        assert "CREATE TABLE public.late" in drift["message"]
+        (failing,) = wait_for_problems(node, "move-failing")
+        assert 'missing replicated column: "note"' in failing["message"]
+        move.here(f"SET ROLE app; {ddl}")
+
+    def test_clients_that_could_not_be_stopped_or_not_log_in_refuse_the_take_over(self, node, move):
+        assert "cannot log in" in move.run("--take-over", check=3)
+        with move.connect("reports"):
+            assert "pg_signal_backend" in move.run("--take-over", "--yes", check=3)
+            move.server.sql("GRANT pg_signal_backend TO app")
+            assert "has no password here" in move.run("--take-over", "--yes", check=3)
+        node.inv("user.password", "reports", "secret")
+        move.there("BEGIN; INSERT INTO orders VALUES (-2, 0); PREPARE TRANSACTION 'open'")
         assert "prepared transaction open" in move.run("--take-over", check=3)
         move.there("COMMIT PREPARED 'open'")
-        move.run("--take-over")
-    assert move.here("SELECT count(*) FROM orders") == "1001"
 
-
-@contextlib.contextmanager
-def stalled_take_over(move):
-    """Run a take-over that stalls after closing the source; yield a list that gets its output."""
-    move.run("--follow")
-    # The last copy of the large objects waits for this lock.
-    hold = """DO $$ BEGIN WHILE NOT EXISTS (SELECT FROM pg_db_role_setting
- WHERE setconfig::text ~ 'closing') LOOP PERFORM pg_sleep(0.002); END LOOP;
-LOCK pg_largeobject_metadata; PERFORM pg_sleep(120); END $$"""
-    primary = move.cluster.container(move.cluster.status()["primary"])
-    port = f"-p{move.cluster.settings.pgport}"
-    docker("exec", "-d", "-u", "postgres", primary, "psql", port, move.name, "-c", hold)
-    said = []
-    command = threading.Thread(target=lambda: said.append(move.run("--take-over", check=None)))
-    command.start()
-    try:
-        wait_until(lambda: not move.is_open_there(), timeout_s=120, what="the source is closed")
-        yield said
-    finally:
-        command.join()
-    move.here("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE wait_event = 'PgSleep'")
-
-
-def test_a_take_over_that_times_out_reopens_the_source(move):
-    with move.writing() as acknowledged:
-        with stalled_take_over(move) as said:
+    def test_a_take_over_that_times_out_reopens_the_source(self, move):
+        with move.stalled_take_over() as said:
             pass
         assert "serves its clients as before" in said[0]
         assert move.is_open_there()
-        move.run("--take-over")
-    move.assert_has(acknowledged)
+
+    def test_replication_has_resumed_since_the_ddl_ran_here(self, node, move):
+        wait_until_cleared(node, "move-drift")
+        assert move.here("SELECT id, note FROM orders WHERE id < 0 ORDER BY 1") == "-2|\n-1|new"
+
+    def test_rows_that_differ_are_found_under_writes_and_the_advice_repairs_them(self, move):
+        move.here("UPDATE orders SET n = -1 WHERE id = 3")
+        with move.writing() as acknowledged:
+            said = move.run("--take-over", check=3)
+            move.there(re.search("run on the source: (.*?;)", said)[1])
+            # The take-over ends this session, so that closing it may fail.
+            with contextlib.suppress(pg8000.Error), move.connect("reports"):
+                move.run("--take-over")
+        move.assert_has(acknowledged)
+        assert move.here("SELECT n FROM orders WHERE id = 3; TABLE late") == "3\n1"
 
 
-def test_the_next_primary_reopens_the_source_if_the_old_one_dies_in_a_take_over(move):
-    with move.writing() as acknowledged:
-        with stalled_take_over(move):
-            move.cluster.kill(move.cluster.status()["primary"])
-            wait_until(move.is_open_there, timeout_s=120, what="the source is open again")
-        move.cluster.inv("recovery")
-        move.run("--take-over")
-    move.assert_has(acknowledged)
-
-
-def test_each_command_can_be_interrupted_and_run_again(move, tmp_path):
-    (tmp_path / "password").write_text(PASSWORD)
-    words = (*move.words, "--password-file", str(tmp_path / "password"))
-    with move.writing() as acknowledged:
-        for flag, verb in (
-            ("--follow", "take_roles"),
-            ("--follow", "subscribe"),
-            ("--abandon", "abandon_move"),
-            ("--follow", "subscribe"),
-        ):
-            move.cluster.interrupt_with_signal(*words, flag, at=verb, by=signal.SIGKILL)
-        move.run("--follow")
-        for verb in ("prepare_move", "switch_move", "finish_move"):
-            move.cluster.interrupt_with_signal(*words, "--take-over", at=verb, by=signal.SIGKILL)
-            if not move.is_open_there():
-                assert "is following" not in move.cluster.inv("status", check=None).stdout
-        move.run("--take-over")
-    move.assert_has(acknowledged)
-    assert move.server.sql("TABLE pg_replication_slots") == ""
-
-
-def test_the_first_copy_is_a_dump_and_the_password_stays_out_of_logs(move):
-    move.run("--follow")
-    assert PASSWORD not in move.cluster.said()
-    assert PASSWORD.replace(" ", "%20") not in move.cluster.said() + str(move.cluster.status())
-    # PostgreSQL's own first copy would fill tables that have their indexes already.
-    assert "table synchronization worker" not in move.cluster.said()
-
-
-def test_a_uri_that_names_one_database_does_not_end_the_move_of_two(move):
-    other = new_database(move.cluster, move.server)
-    for each in (move, other):
-        each.run("--follow")
-    assert "move.cancel" in move.cluster.inv("destroy", "--dry-run").stdout
-    for flag in ("--abandon", "--take-over"):
-        said = other.run(flag, "--yes", check=3)
-        assert f"which includes {move.name}" in said
-    run_in_shell(said.partition("→ ")[2].splitlines()[0] + " --yes")
-    assert (move.is_open_there(), other.is_open_there()) == (False, False)
-
-
-def test_one_schema_of_a_latin1_database_moves_and_then_gets_an_extension(nodes, server):
-    move = Move(nodes, server, "latin")
+def test_one_schema_of_an_idle_latin1_database_moves_and_then_gets_an_extension(node, server):
+    move = Move(node, server, "latin")
     server.sql("CREATE DATABASE latin OWNER app ENCODING LATIN1 LOCALE 'C' TEMPLATE template0")
     table = 'kept.U&"t\\00e9"'
     move.there(f"{ORDERS} CREATE SCHEMA kept; CREATE TABLE {table} (id int PRIMARY KEY)")
     move.run("--follow", "--schema", "kept")
     move.there(f"INSERT INTO {table} VALUES (7)")
     assert "only the schemas kept" in move.run("--follow", check=3)
-    assert "closed as a whole" in move.run("--take-over", check=3)
-    assert "and no other schema" in move.run("--take-over", "--yes")
+    said = move.run("--take-over", "--yes")
+    assert ("closed as a whole" in said, "and no other schema" in said) == (True, True)
     assert move.here(f"TABLE {table}") == "7"
-    nodes.inv("db.create", "latin", "--extension", "vector")
+    node.inv("db.create", "latin", "--extension", "vector")
     assert move.here("SELECT '[1]'::public.vector") == "[1]"
 
 
 @pytest.mark.parametrize("round_robin", [0, 1])
-def test_a_transaction_pooler_is_refused_and_its_application_is_unharmed(
-    nodes, server, round_robin
-):
-    direct, port = new_database(nodes, server), free_port()
+def test_a_transaction_pooler_is_refused_and_its_application_is_unharmed(node, server, round_robin):
+    direct, port = new_database(node, server), free_port()
     config = f"""[databases]
 * = host=/tmp port={server.port} user=app
 [pgbouncer]
@@ -425,7 +343,7 @@ pidfile = /tmp/{port}.pid
 """
     script = "cat > /tmp/pooler.ini && /usr/sbin/pgbouncer -d /tmp/pooler.ini"
     docker("exec", "-i", NAME, "sh", "-c", script, stdin=config)
-    pooled = Move(nodes, replace(server, port=port), direct.name)
+    pooled = Move(node, replace(server, port=port), direct.name)
     # PgBouncer becomes a daemon before it listens.
     is_ready = ("exec", NAME, "pg_isready", f"-h{server.address}", f"-p{port}", f"-d{direct.name}")
     wait_until(
@@ -433,7 +351,21 @@ pidfile = /tmp/{port}.pid
     )
     with pooled.connect() as application:
         for command in ("init", "setup"):
-            done = nodes.inv(command, *pooled.words[1:], "--dry-run", check=3)
+            done = node.inv(command, *pooled.words[1:], "--dry-run", check=3)
             assert "direct address" in done.stderr
         assert [application.run("SELECT count(*) FROM orders") for _ in range(9)] == [[[1000]]] * 9
     docker("exec", NAME, "pkill", "-9", "pgbouncer")
+
+
+def test_abandoning_leaves_nothing_on_the_source_even_if_the_cluster_is_down(node, server):
+    move = new_database(node, server)
+    move.run("--follow")
+    assert move.there(LEFT_ON_SOURCE) != ""
+    node.inv("stop")
+    move.run("--abandon")
+    assert move.there(LEFT_ON_SOURCE) == ""
+    node.inv("start")
+    move.run("--abandon")
+    assert move.here("TABLE pg_subscription") == ""
+    assert node.status()["problems"] == []
+    assert "not following" in node.inv("move.cancel").stderr

@@ -8,26 +8,31 @@ import threading
 import pytest
 
 from tests.client.engine import docker
-from tests.extent import completes, extent, first_line
+from tests.extent import completes, first_line, repetitions
 from tests.integration.databases.contents import ROWS
 from tests.integration.hosts.loopback import free_port
 from tests.integration.image import IMAGE
-from tests.integration.migration.moves import ORDERS, Move, new_database
-from tests.integration.plain_server import NAME, PASSWORD, plain_server
-from tests.integration.real_cluster import RealCluster
+from tests.integration.migration.moves import LEFT_ON_SOURCE, ORDERS, Move, source_server
+from tests.integration.plain_server import NAME, PASSWORD
+from tests.integration.real_cluster import ONE_NODE, RealCluster
 
 
 @pytest.fixture
 def cluster(tmp_path):
-    made = RealCluster("sources", tmp_path, STANDBY_NODE="", WITNESS_NODE="", LOCAL_PROXY="on")
+    made = RealCluster("sources", tmp_path, **ONE_NODE, LOCAL_PROXY="on")
     yield made
     made.tear_down()
 
 
 @pytest.fixture
 def server():
-    with plain_server() as made:
-        made.sql(f"CREATE ROLE app LOGIN REPLICATION PASSWORD '{PASSWORD}'")
+    with source_server() as made:
+        yield made
+
+
+@pytest.fixture
+def node(shapes):
+    with shapes.fresh(ONE_NODE) as made:
         yield made
 
 
@@ -80,7 +85,7 @@ def test_a_stock_container_whose_application_is_postgres_moves_by_the_output_alo
         there("SELECT")
         start(cluster, url, "--yes")
         run(cluster, "move.cancel", "--yes")
-        assert there("SELECT slot_name FROM pg_replication_slots") == ""
+        assert there(LEFT_ON_SOURCE) == ""
         assert "Expected downtime" in start(cluster, url, "--yes")
         early = as_client(cluster, "postgresql://postgres@db/postgres", "DELETE FROM orders")
         assert "closed until" in early
@@ -166,9 +171,10 @@ def dumped(container, *login):
     return sorted(e for e in lines if e and not own.match(e) and "carts_state_check" not in e)
 
 
-@pytest.mark.parametrize("seed", range(extent(2, 2, 20)))
-def test_after_random_changes_pg_dumpall_shows_the_same_server(cluster, server, seed):
-    draw, move = random.Random(seed), Move(cluster, server, "shop")
+# With an odd seed, the table that takes the writes is not replicated.
+@pytest.mark.parametrize("seed", repetitions(range(1, 21), 1))
+def test_after_random_changes_pg_dumpall_shows_the_same_server(node, server, seed):
+    draw, move = random.Random(seed), Move(node, server, "shop")
     server.sql("CREATE DATABASE shop")
     rows = [row for row in ROWS if not NOT_MOVED.search(row.code)]
     server.sql(";\n".join((*(row.create for row in rows), STORY)), "shop")
@@ -176,24 +182,17 @@ def test_after_random_changes_pg_dumpall_shows_the_same_server(cluster, server, 
     server.sql(f"ALTER TABLE orders ADD n int; GRANT ALL ON orders TO app; {keyless}", "shop")
     server.sql("ALTER ROLE app SUPERUSER")
     with move.writing() as acknowledged:
-        start(cluster, server.uri() + "shop", "--yes")
+        start(node, server.uri() + "shop", "--yes")
         for n, change in enumerate(draw.sample((*CHANGES, *CHANGES, DDL), 2 * len(CHANGES) + 1)):
             if change == DDL:
                 move.here(f"SET ROLE boss; {change.format(n=n)}")
                 change += "INSERT INTO late{n} VALUES (1)"
             server.sql(change.format(n=n), "shop")
         # Of the matrix's roles, this one has no password.
-        assert re.search(r"Warning: These roles .*: ann\.\n", run(cluster, "move.finish", "--yes"))
+        assert re.search(r"Warning: These roles .*: ann\.\n", run(node, "move.finish", "--yes"))
     move.assert_has(acknowledged)
     server.sql("ALTER DATABASE shop ALLOW_CONNECTIONS true")
     theirs = dumped(NAME, "-h/tmp", f"-p{server.port}", "-Uboss")
-    ours = dumped(cluster.container("node-0"), "-p5433")
+    ours = dumped(node.container("node-0"), "-p5433")
     # `move.start` names the server's locale settings, which become the database's.
     assert [each for each in ours if " SET lc_" not in each] == theirs
-
-
-def test_cancel_needs_no_url_and_can_be_repeated(cluster, server):
-    start(cluster, server.uri("app") + new_database(cluster, server).name, "--yes")
-    run(cluster, "move.cancel")
-    assert server.sql("TABLE pg_replication_slots") == ""
-    assert "not following" in run(cluster, "move.cancel")

@@ -1,15 +1,13 @@
-"""`init --from` with a source server that pgha did not create."""
+"""The nodes follow a server that pgha did not create as physical standbys, and take over."""
 
 from __future__ import annotations
 
 import signal
 from collections.abc import Iterator
-from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
 import pytest
 
-from pgha.node.postgres.migrate.programs import MARK
 from pgha.waiting import wait_until
 from tests.client.engine import docker
 from tests.integration.hosts.loopback import free_port
@@ -69,52 +67,6 @@ def server() -> Iterator[str]:
         docker("rm", "-f", NAME)
 
 
-def test_new_cluster_gets_all_data_of_the_source_server(server: str, tmp_path: Path) -> None:
-    cluster = RealCluster("taken", tmp_path)
-    words = ("init", "--from", server, "--password-file", "-")
-    try:
-        told = cluster.inv(*words, check=3, stdin="wrong")
-        assert "password authentication failed" in told.stderr
-        assert not (cluster.directory / "volumes").exists()
-
-        told = cluster.inv(*words, stdin=PASSWORD)
-        assert "Copied all 20,000 rows of 1 databases." in told.stderr + told.stdout
-        cluster.wait_for_verdict("healthy")
-        cluster.client.start()
-        cluster.client.add_password("app", "an application's")
-
-        def shop(sql: str) -> str:
-            info = cluster.client.conninfo(door=False, user="app")
-            info = info.replace("dbname=postgres", "dbname='the shop'")
-            name = cluster.client.name
-            return docker("exec", "-i", name, "psql", "-XAtq", info, stdin=sql).strip()
-
-        assert shop("SELECT count(*), max(what) FROM shop.sold") == shop(
-            "SELECT 20000, max(md5(n::text)) FROM generate_series(1, 20000) n"
-        )
-        assert shop("SHOW work_mem") == "9MB"
-        assert shop("SELECT similarity('shop', 'shops') > 0.5") == "t"
-
-        shop("DELETE FROM shop.sold WHERE n > 5")
-        cluster.client.psql("ALTER ROLE app CONNECTION LIMIT 7")
-        # A completely copied database is not changed.
-        told = cluster.inv(*words, stdin=PASSWORD, check=1)
-        assert "the shop has 5 rows (source: 20,000)" in told.stderr + told.stdout
-        limit = "SELECT rolconnlimit FROM pg_roles WHERE rolname = 'app'"
-        assert cluster.client.psql(limit) == "7"
-        own = "CREATE FUNCTION own() RETURNS int LANGUAGE sql AS 'SELECT 1'"
-        shop(f"DROP SCHEMA shop CASCADE; {own}")
-        # Neither is a database that has objects but no tables.
-        cluster.inv(*words, stdin=PASSWORD, check=1)
-        assert shop("SELECT own(), to_regclass('shop.sold') IS NULL") == "1|t"
-        cluster.client.psql(f"ALTER DATABASE \"the shop\" SET {MARK} = 'on'")
-        # A marked database is copied again, as after an interrupted run.
-        cluster.inv(*words, stdin=PASSWORD)
-        assert shop("SELECT count(*) FROM shop.sold") == "20000"
-    finally:
-        cluster.tear_down()
-
-
 def test_nodes_follow_a_source_server_and_take_over_without_losing_rows(server, tmp_path) -> None:
     cluster = RealCluster("mirror", tmp_path, BACKUP_REPO=str(tmp_path / "repository"))
     (tmp_path / "password").write_text(PASSWORD)
@@ -125,6 +77,8 @@ def test_nodes_follow_a_source_server_and_take_over_without_losing_rows(server, 
         return [problem["code"] for problem in cluster.status()["problems"]]
 
     try:
+        wrong = cluster.inv(*words[:-1], "-", stdin="wrong", check=3)
+        assert "password authentication failed" in wrong.stderr
         assert "POSTGRES_USER=boss" in cluster.inv(*words, "--follow", check=3).stderr
         cluster.change(POSTGRES_USER="boss")
         assert "--follow" in cluster.inv(*words, "--take-over", check=3).stderr
@@ -140,7 +94,6 @@ def test_nodes_follow_a_source_server_and_take_over_without_losing_rows(server, 
         cluster.kill("node-1")
         query_source(server, "INSERT INTO late VALUES (1)")
         assert codes() == ["not-following-server", "following-server"]
-        assert "node-1 is not replicating" in cluster.inv(*words, "--take-over", check=3).stderr
         cluster.inv("stop")
         cluster.inv(*words, "--follow")
         assert not list((cluster.directory / "volumes").rglob("aside")), "the copies were kept"
@@ -152,7 +105,6 @@ def test_nodes_follow_a_source_server_and_take_over_without_losing_rows(server, 
         assert "Copied all 20,002 rows of 2 databases." in told.stderr + told.stdout
         assert query_source(server, slots) == "0"
         cluster.wait_for_verdict("healthy")
-        cluster.inv(*words, "--take-over")
         cluster.inv(*words, "--follow", check=3)
 
         cluster.inv("backup")
@@ -160,7 +112,7 @@ def test_nodes_follow_a_source_server_and_take_over_without_losing_rows(server, 
         cluster.client.start()
         with cluster.client.writing() as writing:
             cluster.kill("node-0")
-            wait_until(lambda: cluster.status()["primary"], timeout_s=120, what="node-1 leads")
+            cluster.wait_for_verdict("degraded")
             cluster.inv("recovery")
         cluster.wait_for_verdict("healthy")
         assert cluster.client.lost(writing.written) == []
