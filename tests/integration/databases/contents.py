@@ -22,6 +22,7 @@ class Row:
     code: the object's entry in `pgha.operations.effects.CONTENTS`, if it has one.
     name: the name by which a plan must mention the object.
     remove: the SQL that unblocks an operation that refuses because of the object.
+    refill: the SQL that gives the object its contents again, if it can lose only those.
     """
 
     title: str
@@ -30,6 +31,7 @@ class Row:
     code: str = ""
     name: str = ""
     remove: str = ""
+    refill: str = ""
 
 
 def catalog_row(title, create, catalog, condition, **more):
@@ -268,12 +270,14 @@ ROWS = (
         "CREATE UNLOGGED TABLE baskets AS SELECT 1 AS n",
         "TABLE baskets",
         *("unlogged-tables", "baskets"),
+        refill="INSERT INTO baskets VALUES (1)",
     ),
     Row(
         "unlogged sequences",
         "CREATE UNLOGGED SEQUENCE tickets; SELECT setval('tickets', 900)",
         "SELECT true FROM tickets WHERE last_value >= 900",
         *("unlogged-sequences", "tickets"),
+        refill="SELECT setval('tickets', 900)",
     ),
     Row(
         "replication origins",
@@ -300,7 +304,7 @@ ROWS = (
     # This case comes last, because creating a logical slot waits for prepared transactions.
     catalog_row(
         "prepared transactions",
-        "CREATE TABLE pending (n int); BEGIN; INSERT INTO pending VALUES (1); "
+        "CREATE TABLE IF NOT EXISTS pending (n int); BEGIN; INSERT INTO pending VALUES (1); "
         "PREPARE TRANSACTION 'two-phase'",
         *("pg_prepared_xacts", "gid = 'two-phase'"),
         code="prepared-transactions",

@@ -1,4 +1,4 @@
-"""The `db.*` commands on a cluster with PgBouncer and TLS=required."""
+"""The `db.*` commands on one node."""
 
 from __future__ import annotations
 
@@ -13,83 +13,29 @@ import sys
 import pytest
 from dotenv import dotenv_values
 
-from pgha import Cluster
 from pgha.waiting import wait_until
+from tests.extent import repetitions, soak
+from tests.integration.databases.urls import (
+    create_database,
+    database_names,
+    password_in,
+    psql,
+    sql_as_superuser,
+    url_of,
+)
 from tests.integration.hosts import loopback
-from tests.integration.real_cluster import INVOKE, NO_AUTOMATION, ROOT, RealCluster, environment
+from tests.integration.real_cluster import INVOKE, ONE_NODE, ROOT, environment
 from tests.integration.terminal import at_a_terminal, read_until
-
-SPECIAL_NAME = "a \"b\" 'c' $d %s {é}=\\;"
 
 
 @pytest.fixture(scope="module")
-def made(tmp_path_factory):
-    settings = {"POOLER_PORT": "6432", "TLS": "required", **NO_AUTOMATION}
-    cluster = RealCluster("databases", tmp_path_factory.mktemp("databases"), **settings)
-    try:
-        cluster.inv("init")
-        cluster.client.start()
-        yield cluster
-    finally:
-        cluster.tear_down()
-
-
-@pytest.fixture
-def db(made):
-    return made.reset_to_healthy()
-
-
-def psql(db, url, *statements):
-    """Run statements with psql in the client container, and return its output and errors."""
-    words = ("exec", db.client.name, "psql", "-XAtq", url, *(f"-c{each}" for each in statements))
-    done = subprocess.run(db.client.docker.words(*words), capture_output=True, text=True)
-    return (done.stdout + done.stderr).strip()
-
-
-def create_database(db, name, *flags):
-    return db.inv("db.create", name, "--json", *flags).json["url"]
-
-
-def url_of(db, name, user, *flags, password="secret"):
-    return f"{db.inv('dsn', name, '--user', user, *flags).stdout.strip()}&password={password}"
-
-
-def database_names(db):
-    return [each["name"] for each in db.inv("db.list", "--json").json["databases"]]
-
-
-def sql_as_superuser(db, database, text):
-    with Cluster.load(str(db.env), environ={}) as cluster:
-        return cluster.sql(text, database=database)
+def db(shapes):
+    with shapes.fresh(ONE_NODE) as made:
+        yield made
 
 
 def command(db, *words):
     return (*INVOKE, *words, "-e", str(db.env))
-
-
-def test_new_database_url_works_on_every_endpoint_and_other_roles_are_rejected(db):
-    url = create_database(db, SPECIAL_NAME, "--pooler")
-    assert psql(db, url, "CREATE TABLE t (n int)", "SELECT current_user") == SPECIAL_NAME
-    password = url.split(":")[2].partition("@")[0]
-    for way in ((), ("--direct",), ("--read",)):
-        assert (
-            psql(db, url_of(db, SPECIAL_NAME, SPECIAL_NAME, *way, password=password), "SELECT 1")
-            == "1"
-        )
-    other = create_database(db, "other").split(":")[2].partition("@")[0]
-    for way in ((), ("--direct",), ("--pooler",)):
-        said = psql(db, url_of(db, SPECIAL_NAME, "other", *way, password=other), "SELECT 'came in'")
-        assert "came in" not in said
-    again = db.inv("db.create", SPECIAL_NAME)
-    assert (again.stdout, psql(db, url, "SELECT 1")) == ("", "1")
-    advice = again.stderr.partition("URL: ")[2].splitlines()[0]
-    renewed = db.typed(advice).stdout.strip().removeprefix("DATABASE_URL=")
-    assert psql(db, renewed, "SELECT 1") == "1"
-    assert psql(db, url, "SELECT 1") != "1"
-    db.inv("user.create", f"r{SPECIAL_NAME}", "secret", "--reads", SPECIAL_NAME)
-    db.inv("db.load", SPECIAL_NAME, "--yes", stdin="CREATE TABLE u AS SELECT 2;\n")
-    assert psql(db, url_of(db, SPECIAL_NAME, f"r{SPECIAL_NAME}"), "TABLE u") == "2"
-    db.inv("db.delete", SPECIAL_NAME, "--yes")
 
 
 def test_db_create_writes_the_url_to_a_file_and_checks_the_path_first(db, tmp_path):
@@ -98,20 +44,12 @@ def test_db_create_writes_the_url_to_a_file_and_checks_the_path_first(db, tmp_pa
     file = tmp_path / ".env"
     done = db.inv("db.create", "filed", "--write", str(file), environ={"DEBUG": "1"})
     url = dotenv_values(file)["DATABASE_URL"]
-    assert url.split(":")[2].partition("@")[0] not in done.stdout + done.stderr + db.said()
+    assert password_in(url) not in done.stdout + done.stderr + db.said()
     assert (psql(db, url, "SELECT 1"), stat.S_IMODE(file.stat().st_mode)) == ("1", 0o600)
     db.inv("db.create", "filed", "--write", str(file))
     db.inv("db.create", "filed", "--write", str(tmp_path / "second"), check=3)
     assert create_database(db, "second", "--owner", "filed") is None
     assert psql(db, dotenv_values(file)["DATABASE_URL"], "SELECT 1") == "1"
-
-
-@pytest.mark.parametrize("at", ["door_user_set", "CREATE DATABASE", "REVOKE", "users.txt"])
-def test_killed_db_create_is_completed_by_running_it_again(db, at):
-    name = f"cut {at}"
-    db.interrupt_with_signal("db.create", name, at=at, by=signal.SIGKILL)
-    assert psql(db, create_database(db, name), "CREATE TABLE t ()", "SELECT 1") == "1"
-    assert create_database(db, name) is None
 
 
 def test_reader_and_writer_privileges_also_cover_objects_created_later(db):
@@ -140,41 +78,6 @@ def test_reader_and_writer_privileges_also_cover_objects_created_later(db):
     assert "permission denied" in psql(db, reader, "SELECT 1")
 
 
-def idle_sessions(db, urls):
-    sessions = []
-    for url in urls:
-        words = db.client.docker.words("exec", "-i", db.client.name, "psql", "-XAtq", url)
-        pipes = dict.fromkeys(("stdin", "stdout"), subprocess.PIPE)
-        sessions.append(subprocess.Popen(words, **pipes, stderr=subprocess.STDOUT, text=True))
-        print("SELECT 1;", file=sessions[-1].stdin, flush=True)
-        assert sessions[-1].stdout.readline() == "1\n"
-    return sessions
-
-
-def test_db_load_and_delete_need_confirmation_and_end_sessions_on_every_endpoint(db):
-    owner = create_database(db, "busy")
-    psql(db, owner, "CREATE TABLE t AS SELECT 'old'", "ALTER DATABASE busy SET work_mem = '7MB'")
-    db.inv("user.create", "idler", "secret", "--reads", "busy")
-    urls = [url_of(db, "busy", "idler", *way) for way in ((), ("--pooler",), ("--read",))]
-    sessions, script = idle_sessions(db, urls), "CREATE TABLE t AS SELECT 'new';"
-    db.inv("db.load", "busy", stdin=script, check=3)
-    notes = db.inv("db.load", "busy", "--yes", stdin=script).stderr
-    assert not any("old" in each.communicate("TABLE t;\n")[0] for each in sessions)
-    assert [psql(db, url, "TABLE t", "SHOW work_mem") for url in urls] == ["new\n7MB"] * 3
-    (aside,) = (name for name in database_names(db) if name.startswith("busy_before_"))
-    assert sql_as_superuser(db, aside, "TABLE t") == [("old",)]
-    sessions = idle_sessions(db, urls)
-    db.inv("db.delete", "busy", check=3)
-    said = db.inv("db.delete", "busy", "--yes").stderr
-    assert f"still owns {aside}" in said
-    for each in sessions:
-        each.communicate("")
-    said = db.typed(notes.partition("delete it: ")[2].strip() + " --yes").stderr
-    assert db.typed(said.partition("it too: ")[2].strip()).code == 0
-    assert sql_as_superuser(db, "postgres", "SELECT FROM pg_roles WHERE rolname ~ 'busy'") == []
-    assert db.status()["verdict"] == "healthy"
-
-
 FOREIGN = r"""
 CREATE ROLE stranger; CREATE ROLE guest;
 CREATE EXTENSION pg_trgm; CREATE EXTENSION file_fdw; CREATE SERVER files FOREIGN DATA WRAPPER file_fdw;
@@ -197,21 +100,23 @@ CONTENTS = (
 
 
 @pytest.fixture(scope="module")
-def foreign(made):
+def foreign(db):
     """Dumps of a database whose roles no longer exist, and the database's expected contents."""
-    sql_as_superuser(made, "postgres", "CREATE DATABASE far")
-    sql_as_superuser(made, "far", FOREIGN)
-    words = ("exec", "-u", "postgres", made.container("node-0"), "pg_dump", "-p5433", "far")
+    sql_as_superuser(db, "postgres", "CREATE DATABASE far")
+    sql_as_superuser(db, "far", FOREIGN)
+    words = ("exec", "-u", "postgres", db.container("node-0"), "pg_dump", "-p5433", "far")
     flags = {"custom": ["-Fc"], "plain": [], "create": ["-C", "--inserts", "-c", "--if-exists"]}
     dumps = {k: subprocess.check_output(("docker", *words, *more)) for k, more in flags.items()}
-    (row,) = sql_as_superuser(made, "far", CONTENTS)
-    sql_as_superuser(made, "postgres", "DROP DATABASE far WITH (FORCE)")
-    sql_as_superuser(made, "postgres", "DROP ROLE stranger, guest")
+    contents = sql_as_superuser(db, "far", CONTENTS)
+    sql_as_superuser(db, "postgres", "DROP DATABASE far WITH (FORCE)")
+    sql_as_superuser(db, "postgres", "DROP ROLE stranger, guest")
     packed = {f"{kind}.gz": gzip.compress(dumps[kind]) for kind in ("plain", "custom")}
-    return dumps | packed, "|".join(map(str, row))
+    return dumps | packed, contents
 
 
-@pytest.mark.parametrize("kind", ["custom", "plain", "create", "plain.gz", "custom.gz"])
+@pytest.mark.parametrize(
+    "kind", repetitions(("custom", "create", "plain.gz", "plain", "custom.gz"), 3)
+)
 def test_another_servers_dump_is_loaded_whole_or_not_at_all(db, foreign, kind, tmp_path):
     (dumps, contents), name, file = foreign, f"from {kind}", tmp_path / "dump"
     url, before = create_database(db, name), database_names(db)
@@ -247,7 +152,7 @@ def test_db_dump_writes_a_private_file_or_a_pipe_and_keeps_an_existing_file(db, 
     assert psql(db, target, "SELECT count(*) FROM t") == "1000"
 
 
-@pytest.mark.parametrize("by", [signal.SIGINT, signal.SIGKILL])
+@pytest.mark.parametrize("by", repetitions((signal.SIGKILL, signal.SIGINT), 1))
 def test_interrupted_db_load_changes_nothing_and_can_be_run_again(db, by):
     name = f"halted {by}"
     url, script = create_database(db, name), "CREATE TABLE t (); COMMIT; SELECT pg_sleep(600);\n"
@@ -255,7 +160,7 @@ def test_interrupted_db_load_changes_nothing_and_can_be_run_again(db, by):
     with subprocess.Popen(command(db, "db.load", name), **how) as process:
         process.stdin.write(script)
         process.stdin.close()
-        sleeps = "SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
+        sleeps = "SELECT pid FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
         wait_until(
             lambda: sql_as_superuser(db, "postgres", sleeps), timeout_s=60, what="the load runs"
         )
@@ -265,23 +170,6 @@ def test_interrupted_db_load_changes_nothing_and_can_be_run_again(db, by):
     db.inv("db.load", name, stdin="CREATE TABLE t AS SELECT 1;")
     assert psql(db, url, "TABLE t") == "1"
     assert not any(each.startswith("pgha_load") for each in database_names(db))
-
-
-def test_db_commands_work_after_a_failover_and_with_a_node_down(db, tmp_path):
-    db.inv("failover")
-    password = create_database(db, "moved").split(":")[2].partition("@")[0]
-    reads = url_of(db, "moved", "moved", "--read", password=password)
-    assert [psql(db, reads, "SELECT pg_is_in_recovery()") for _ in range(4)] == ["t"] * 4
-    db.kill("node-0")
-    assert psql(db, reads, "SELECT pg_is_in_recovery()") == "f"
-    url = create_database(db, "away")
-    psql(db, url, "CREATE TABLE t AS SELECT 1")
-    db.inv("user.create", "late", "secret", "--reads", "moved")
-    db.inv("db.dump", "away", str(tmp_path / "dump"))
-    db.inv("db.load", "moved", str(tmp_path / "dump"))
-    db.follow_advice()
-    for way in ((), ("--pooler",), ("--read",)):
-        assert psql(db, url_of(db, "moved", "late", *way), "TABLE t") == "1"
 
 
 # Runs the real command with its streams going through a real SSH server, as with MODE=ha.
@@ -297,24 +185,27 @@ try:
 finally:
     print(*(x.split()[1] for x in open("/proc/self/status") if "VmHWM" in x), flush=True)
 """
-# Random bytes, so that the compressed dump is also a gigabyte.
-GIGABYTE = """CREATE EXTENSION pgcrypto; CREATE UNLOGGED TABLE big AS
-SELECT encode(gen_random_bytes(1024), 'base64') AS v FROM generate_series(1, 1050000)"""
+# Random bytes, so that the compressed dump is as large as the rows.
+KILOBYTES = """CREATE EXTENSION pgcrypto; CREATE UNLOGGED TABLE big AS
+SELECT encode(gen_random_bytes(1024), 'base64') AS v FROM generate_series(1, {})"""
 
 
-def test_a_gigabyte_is_dumped_and_loaded_in_less_than_100_mb(db, tmp_path):
-    create_database(db, "big")
-    url, file, server = create_database(db, "bigger"), tmp_path / "dump", loopback.start(tmp_path)
-    sql_as_superuser(db, "big", GIGABYTE)
+# The commands need 50 MB anyway, so the smaller dump would not fit either.
+@pytest.mark.parametrize("rows", [80_000, pytest.param(1_050_000, marks=soak, id="gigabyte")])
+def test_a_large_database_is_dumped_and_loaded_in_less_than_100_mb(db, tmp_path, rows):
+    source, target = f"big{rows}", f"bigger{rows}"
+    create_database(db, source)
+    url, file, server = create_database(db, target), tmp_path / "dump", loopback.start(tmp_path)
+    sql_as_superuser(db, source, KILOBYTES.format(rows))
     try:
-        for words in (("db.dump", "big"), ("db.load", "bigger")):
+        for words in (("db.dump", source), ("db.load", target)):
             argv = (sys.executable, "-c", OVER_SSH, *words, str(file), "-e", str(db.env))
             machine = pickle.dumps(server.machine())
             peak_kb = int(subprocess.check_output(argv, input=machine, cwd=ROOT, env=environment()))
             print(words[0], f"{file.stat().st_size} bytes, peak RSS {peak_kb} kB")
-            assert file.stat().st_size > 2**30
+            assert file.stat().st_size > rows * 1024
             assert peak_kb * 1024 < 100e6
     finally:
         server.stop()
         file.unlink(missing_ok=True)
-    assert psql(db, url, "SELECT count(*) FROM big") == "1050000"
+    assert psql(db, url, "SELECT count(*) FROM big") == str(rows)

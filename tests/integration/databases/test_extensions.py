@@ -6,6 +6,7 @@ from pgha.images.inputs import image_name
 from pgha.settings.extensions import KNOWN, packages
 from pgha.waiting import wait_until
 from tests.client.engine import docker
+from tests.integration.generated import Server
 from tests.integration.image import IMAGE, VERSION
 from tests.integration.migration.moves import new_database
 from tests.integration.plain_server import PASSWORD, plain_server
@@ -62,6 +63,20 @@ def test_pg_cron_is_preloaded_and_runs_the_owners_job(cluster):
     assert cluster.inv("apply", "--dry-run", "--json").json["changes"] == []
 
 
+def test_db_load_keeps_the_jobs_of_pg_cron_and_they_run(cluster, tmp_path):
+    ours, dump = Server(cluster.container("node-0")), str(tmp_path / "dump")
+    ours.sql("DROP DATABASE IF EXISTS jobs WITH (FORCE); CREATE ROLE clock")
+    ours.sql("CREATE DATABASE jobs OWNER clock")
+    ours.sql("CREATE EXTENSION pg_cron; SET ROLE clock; CREATE TABLE ticks ()", "jobs")
+    ours.sql("SELECT cron.schedule('1 seconds', 'INSERT INTO ticks DEFAULT VALUES')", "jobs")
+    cluster.inv("db.dump", "jobs", dump)
+    cluster.inv("db.load", "jobs", dump, "--yes")
+    ours.sql("TRUNCATE ticks", "jobs")
+    wait_until(lambda: ours.sql("SELECT 1 FROM ticks", "jobs"), timeout_s=60, what="a job runs")
+    ours.sql("DROP EXTENSION pg_cron", "jobs")
+    assert "pg_cron jobs deactivated" in cluster.inv("db.load", "jobs", dump, "--yes").stderr
+
+
 def test_an_existing_database_gets_extensions_and_an_outdated_one_is_listed(cluster):
     said = cluster.inv("db.create", "early", "--extension", "postgiss", check=2).stderr
     assert "Did you mean postgis" in said
@@ -112,7 +127,7 @@ def test_debian_has_the_package_of_every_known_extension():
 def test_a_move_keeps_the_jobs_of_pg_cron_off_until_the_take_over(cluster):
     options = "-c shared_preload_libraries=pg_cron -c cron.database_name=jobs"
     options += " -c cron.use_background_workers=on"
-    cluster.inv("db.delete", "jobs", "--yes", check=None)
+    sql(cluster, "DROP DATABASE IF EXISTS jobs WITH (FORCE)")
     with plain_server(image_name(cluster.settings), options=options) as server:
         server.sql(f"CREATE ROLE app LOGIN REPLICATION PASSWORD '{PASSWORD}'")
         move = new_database(cluster, server, "jobs")

@@ -7,11 +7,10 @@ import random
 import pytest
 
 from pgha import Cluster, Failed
-from pgha.waiting import wait_until
 from tests.client.engine import docker
 from tests.extent import extent
 from tests.integration.generated import ROLES, Server, fingerprint
-from tests.integration.real_cluster import RealCluster
+from tests.integration.real_cluster import ONE_NODE
 from tests.integration.security.tripwires import EXPRESSIONS, TRIP
 
 FLAGS = (
@@ -23,21 +22,13 @@ FLAGS = (
 
 
 @pytest.fixture(scope="module")
-def db(tmp_path_factory):
-    made = RealCluster("load", tmp_path_factory.mktemp("load"))
-    made.change(EXTRA_PACKAGES=f"postgresql-{made.settings.postgres_version}-cron")
-    made.set_postgres_settings(shared_preload_libraries="pg_cron", **{"cron.database_name": "jobs"})
-    made.set_postgres_settings(**{"cron.use_background_workers": "on"})
-    try:
-        made.inv("build")
-        made.inv("init")
+def db(shapes):
+    with shapes.fresh(ONE_NODE) as made:
         made.server = Server(made.container("node-0"))
         made.sql = made.server.sql
         made.sql(ROLES)
         with Cluster.load(str(made.env), environ={}) as made.api:
             yield made
-    finally:
-        made.tear_down()
 
 
 def load(db, name, dump, **how):
@@ -126,16 +117,6 @@ def test_superusers_loaded_function_runs_as_neither_superuser_nor_database_owner
     db.sql("CREATE DATABASE of_root")
     load(db, "of_root", own_dump(db, "mixed"))  # A tripwire in the dump fails if run as superuser.
     assert db.sql("SELECT who()", "of_root") == "pgha_owns_postgres"
-
-
-def test_pg_cron_keeps_its_jobs_and_runs_them(db):
-    create_database(db, "jobs", "CREATE TABLE ticks (); RESET ROLE; CREATE EXTENSION pg_cron")
-    db.sql("SELECT cron.schedule('1 seconds', 'INSERT INTO ticks DEFAULT VALUES')", "jobs")
-    load(db, "jobs", dump := own_dump(db, "jobs"))
-    db.sql("TRUNCATE ticks", "jobs")
-    wait_until(lambda: db.sql("SELECT 1 FROM ticks", "jobs"), timeout_s=60, what="a job runs")
-    db.sql("DROP EXTENSION pg_cron", "jobs")
-    assert "pg_cron jobs deactivated" in load(db, "jobs", dump)
 
 
 def test_a_materialized_view_over_forced_row_security_shows_no_more_than_before(db):

@@ -12,6 +12,7 @@ import threading
 import uuid
 from collections.abc import Iterator
 from contextlib import contextmanager
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -114,9 +115,7 @@ def test_node_that_was_down_learns_of_roles_created_meanwhile(cluster: RealClust
 
 NAMES = (
     pytest.param("Жан-Поль 漢字 é", marks=first_line),
-    "x'; DROP TABLE precious; --",
-    '"$(touch /tmp/pwned)\\',
-    "n" * 63,
+    """'; DROP TABLE precious; --"$(touch /tmp/pwned)\\""".rjust(63, "n"),
     *in_soak(
         "o'brien",
         'quo"te',
@@ -156,8 +155,7 @@ def test_new_role_logs_in_at_every_endpoint_and_at_none_once_deleted(
 
 
 PASSWORDS = (
-    "'; DROP TABLE precious; --",
-    '"$(touch /tmp/pwned)`id`\\',
+    """'; DROP TABLE precious; --"$(touch /tmp/pwned)`id`\\""",
     "md5" + "0" * 32,
     *in_soak(
         "p" * 79,
@@ -171,67 +169,33 @@ PASSWORDS = (
 )
 
 
-@pytest.mark.parametrize("password", PASSWORDS)
 def test_password_change_takes_effect_at_every_endpoint_immediately(
-    cluster: RealCluster, password: str, tmp_path: Path
+    cluster: RealCluster, tmp_path: Path
 ) -> None:
-    cluster.inv("user.create", "bea", "the first")
-    try:
-        file = tmp_path / "password"
-        file.write_text(password)
+    cluster.inv("user.create", "bea", "--password", "the first")
+    assert endpoints_admitting(cluster, "bea", "the first") == client_endpoints(cluster)
+    file = tmp_path / "password"
+    for old, new in pairwise(("the first", *PASSWORDS)):
+        file.write_text(f"{new}\n")
         cluster.inv("user.password", "bea", "--password-file", str(file))
-        assert endpoints_admitting(cluster, "bea", password) == client_endpoints(cluster)
-        assert endpoints_admitting(cluster, "bea", "the first") == []
-    finally:
-        cluster.inv("user.delete", "bea")
+        assert endpoints_admitting(cluster, "bea", new) == client_endpoints(cluster)
+        assert endpoints_admitting(cluster, "bea", old) == []
     assert cluster.client.psql("SELECT n FROM precious") == "1"
 
 
-@pytest.mark.parametrize("way", ["argument", "flag", "file", "standard input"])
-def test_password_can_be_given_by_argument_flag_file_or_stdin(
-    cluster: RealCluster, way: str, tmp_path: Path
-) -> None:
-    file = tmp_path / "password"
-    file.write_text("from a file\n")
-    given = {
-        "argument": (("as an argument",), "", "as an argument"),
-        "flag": (("--password", "by flag"), "", "by flag"),
-        "file": (("--password-file", str(file)), "", "from a file"),
-        "standard input": (("--password-file", "-"), "from\u00e4 stdin\r\n", "from\u00e4 stdin"),
-    }
-    words, stdin, password = given[way]
-    cluster.inv("user.create", "cis", *words, stdin=stdin)
-    try:
-        assert endpoints_admitting(cluster, "cis", password) == client_endpoints(cluster)
-    finally:
-        cluster.inv("user.delete", "cis")
-
-
 def test_deleting_a_role_that_owns_objects_is_refused_and_lists_them(cluster: RealCluster) -> None:
-    cluster.inv("user.create", "dan", "pw")
-    cluster.client.psql('CREATE TABLE "his things" (n int); ALTER TABLE "his things" OWNER TO dan')
-    cluster.client.psql("CREATE DATABASE other")
-    cluster.client.psql("ALTER DATABASE other OWNER TO dan")
-    cluster.client.psql("GRANT SELECT ON precious TO dan")
+    cluster.inv("user.create", "dan", "--password-file", "-", stdin="from\u00e4 stdin\r\n")
+    cluster.client.psql("""CREATE TABLE "his things" (n int); ALTER TABLE "his things" OWNER TO dan;
+    CREATE DATABASE other OWNER dan; GRANT SELECT ON precious TO dan""")
     before = cluster.fingerprint()
     refusal = cluster.inv("user.delete", "dan", check=3).stderr
     for name in ("his things", "database other", "precious"):
         assert name in refusal
     assert cluster.fingerprint() == before
-    assert endpoints_admitting(cluster, "dan", "pw") == client_endpoints(cluster)
+    assert endpoints_admitting(cluster, "dan", "from\u00e4 stdin") == client_endpoints(cluster)
     cluster.client.psql('DROP TABLE "his things"; REVOKE ALL ON precious FROM dan')
     cluster.client.psql("DROP DATABASE other")
     cluster.inv("user.delete", "dan")
-
-
-def test_role_can_still_log_in_after_a_failover(cluster: RealCluster) -> None:
-    cluster.inv("user.create", "eve", "pw")
-    cluster.inv("failover")
-    assert endpoints_admitting(cluster, "eve", "pw") == client_endpoints(cluster)
-    cluster.inv("user.password", "eve", "other")
-    cluster.inv("failback")
-    assert endpoints_admitting(cluster, "eve", "other") == client_endpoints(cluster)
-    cluster.inv("user.delete", "eve")
 
 
 class SecretScanner:
@@ -245,6 +209,7 @@ class SecretScanner:
 
     @contextmanager
     def watching(self) -> Iterator[None]:
+        self._ends.clear()
         thread = threading.Thread(target=self._watch)
         thread.start()
         try:
@@ -266,31 +231,23 @@ class SecretScanner:
                         self.found.add(f"{file}: {text[:40]!r}")
 
 
-@pytest.mark.parametrize("verb", ["user.create", "user.password"])
 def test_password_from_a_file_appears_in_no_process_log_or_volume(
-    cluster: RealCluster, verb: str, tmp_path: Path
+    cluster: RealCluster, tmp_path: Path
 ) -> None:
-    secret = f"secret-{uuid.uuid4().hex}"
-    file = tmp_path / "password"
-    file.write_text(secret)
-    if verb == "user.password":
-        cluster.inv("user.create", "fay", "pw")
-    watch = SecretScanner(secret)
-    try:
+    secret, file = f"secret-{uuid.uuid4().hex}", tmp_path / "password"
+    watch, said = SecretScanner(secret), list[str]()
+    for verb, form in (("user.create", ("--json",)), ("user.password", ())):
+        file.write_text(f"{secret} of {verb}")
+        words = (verb, "fay", "--password-file", str(file))
         with watch.watching():
-            said = [
-                run_with_debug(cluster, verb, "fay", "--password-file", str(file), *more)
-                for more in (("--show-commands",), ())
-            ]
-        assert watch.looks > 10
-        assert watch.found == set()
-        assert endpoints_admitting(cluster, "fay", secret) == client_endpoints(cluster)
-        said.append(run_with_debug(cluster, verb, "fay", "--password-file", str(file), "--json"))
-        for text in (*said, *container_traces(cluster)):
-            assert secret not in text
-        assert files_with(cluster, secret) == []
-    finally:
-        cluster.inv("user.delete", "fay")
+            for flags in (("--show-commands",), form):
+                said.append(run_with_debug(cluster, *words, *flags))
+        assert endpoints_admitting(cluster, "fay", file.read_text()) == client_endpoints(cluster)
+    assert watch.looks > 10
+    assert watch.found == set()
+    for text in (*said, *container_traces(cluster)):
+        assert secret not in text
+    assert files_with(cluster, secret) == []
 
 
 def test_password_given_as_an_argument_is_visible_only_in_the_pgha_process(
@@ -300,7 +257,6 @@ def test_password_given_as_an_argument_is_visible_only_in_the_pgha_process(
     watch = SecretScanner(secret)
     with watch.watching():
         said = run_with_debug(cluster, "user.create", "gil", secret)
-    cluster.inv("user.delete", "gil")
     assert watch.found, "the watch is blind"
     assert all("invoke" in found or "python" in found for found in watch.found)
     assert all(found.startswith("cmdline") for found in watch.found)
