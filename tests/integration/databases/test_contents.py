@@ -177,7 +177,8 @@ def test_sample_objects_cover_every_create_command_and_documented_exception():
 
 class TestOneNode:
     @pytest.fixture(scope="class")
-    def scene(self, tmp_path_factory):
+    @classmethod
+    def scene(cls, tmp_path_factory):
         base = free_base_port()
         ports = {"PUBLISH": own_address(), "PGPOOL_PORT": str(base), "PGPORT": str(base + 1)}
         repository = str(tmp_path_factory.mktemp("backups") / "repository")
@@ -197,7 +198,8 @@ class TestOneNode:
         return "init", "--from", uri, "--trust-owners"
 
     @pytest.fixture(scope="class")
-    def restore(self, scene):
+    @classmethod
+    def restore(cls, scene):
         scene.cluster.inv("backup")
         psql(primary(scene.cluster), f"{XID}, pg_create_restore_point('full')")
         return "restore", "--to", "point:full"
@@ -261,7 +263,8 @@ class TestOneNode:
 
 class TestThreeNodes:
     @pytest.fixture(scope="class")
-    def scene(self, tmp_path_factory):
+    @classmethod
+    def scene(cls, tmp_path_factory):
         with populated(tmp_path_factory, **version(17)) as made:
             yield made
 
@@ -295,7 +298,8 @@ class TestUpgradeByDump:
     """One node with a pooler and high transaction IDs also has generated databases."""
 
     @pytest.fixture(scope="class")
-    def scene(self, tmp_path_factory):
+    @classmethod
+    def scene(cls, tmp_path_factory):
         settings = {"POOLER_PORT": "6432", **ONE_NODE, **version(17)}
         with populated(tmp_path_factory, HIGH_XID, **settings) as made:
             made.cluster.inv("user.create", "bea", "before")

@@ -119,18 +119,21 @@ class TestRepeatedCopies:
     """One server with CONTENT is copied to one node, again and again. The tests run in order."""
 
     @pytest.fixture(scope="class")
-    def node(self, shapes):
+    @classmethod
+    def node(cls, shapes):
         with shapes.fresh(ONE_NODE) as made:
             yield made
 
     @pytest.fixture(scope="class")
-    def server(self):
+    @classmethod
+    def server(cls):
         with plain_server(past_xid=HIGH_XID) as made:
             made.sql(CONTENT)
             yield made
 
     @pytest.fixture(scope="class")
-    def said(self, node, server, tmp_path_factory):
+    @classmethod
+    def said(cls, node, server, tmp_path_factory):
         """Interrupt a copy, restart the node, and return the output of the next run."""
         (file := tmp_path_factory.mktemp("copies") / "password").write_text(PASSWORD)
         words = ("init", "--from", server.uri(), "--password-file", str(file))

@@ -144,22 +144,26 @@ class TestMoveOfTwoDatabases:
     """`shop` has TRAPS and takes writes, and `old` has AFTER_THE_ROWS."""
 
     @pytest.fixture(scope="class")
-    def shop(self, node, server):
+    @classmethod
+    def shop(cls, node, server):
         (made := new_database(node, server)).there(TRAPS)
         return made
 
     @pytest.fixture(scope="class")
-    def old(self, node, server):
+    @classmethod
+    def old(cls, node, server):
         (made := new_database(node, server)).there(AFTER_THE_ROWS)
         return made
 
     @pytest.fixture(scope="class")
-    def acknowledged(self, shop):
+    @classmethod
+    def acknowledged(cls, shop):
         with shop.writing() as rows:
             yield rows
 
     @pytest.fixture(scope="class")
-    def taken_over(self, node, server, shop, old, acknowledged):
+    @classmethod
+    def taken_over(cls, node, server, shop, old, acknowledged):
         """Change both databases and run the remedy of `status`; return what they must contain."""
         shop.there(CHANGES)
         server.sql("CREATE ROLE newcomer")
@@ -250,7 +254,8 @@ class TestMoveWithSetbacks:
     """The table has forced row security, and the role `reports` also uses the database."""
 
     @pytest.fixture(scope="class")
-    def move(self, node, server):
+    @classmethod
+    def move(cls, node, server):
         server.sql(f"ALTER ROLE app BYPASSRLS; CREATE ROLE reports LOGIN PASSWORD '{PASSWORD}'")
         made = new_database(node, server)
         made.there("ALTER TABLE orders ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY")
