@@ -10,6 +10,7 @@ _PLANS = "unit/operations/test_simulation.py i/failover/test_operations.py"
 _SMOKE = "i/provision/test_smoke.py"
 _COMMANDS = f"{_SMOKE} i/cli/test_routine_commands.py i/cli/test_documents.py"
 _IMAGE = "i/images/test_image.py i/images/test_compiled.py"
+_CONTENTS = "i/diagnostics/test_contents_checks.py i/diagnostics/test_health.py"
 _MANUAL = "i/cli/test_documents.py i/cli/test_examples.py"
 
 # A subfolder needs its own entry.
@@ -22,7 +23,7 @@ FOLDERS = {
     "bin": "i/provision/test_first_day.py",
     "env": "i/provision/test_first_day.py",
     "examples": _MANUAL,
-    "lab": "lab/test_lab.py lab/test_tutorial.py",
+    "lab": "lab/test_lab*.py lab/test_tutorial.py",
     "tools": "",
     "pgha": f"{_COMMANDS} i/cli/test_refusals.py i/diagnostics/test_errors.py",
     "pgha/checks": "i/diagnostics/test_doctor.py i/provision lab/test_init.py lab/test_bad_*.py",
@@ -38,15 +39,15 @@ FOLDERS = {
     "pgha/cluster/procedures/provision": "i/provision lab/test_tutorial.py lab/test_new_host.py",
     "pgha/cluster/procedures/undo": "i/undo",
     "pgha/commands": f"{_COMMANDS} i/verbs i/security/test_tripwires.py",
-    "pgha/history": "i/diagnostics/test_history.py",
+    "pgha/history": "i/diagnostics/test_history.py i/diagnostics/test_monitor.py",
     "pgha/hosts": "i/hosts",
     "pgha/hosts/ssh": "i/hosts lab/test_bad_hosts.py lab/test_secrets.py",
-    "pgha/images": "i/images lab/test_images.py",
-    "pgha/logs": "i/diagnostics/test_logs.py i/diagnostics/test_report.py",
+    "pgha/images": "i/images lab/test_image*.py",
+    "pgha/logs": "i/diagnostics/test_logs.py i/diagnostics/test_monitor.py",
     "pgha/node": "i/verbs i/diagnostics/test_errors.py chaos/test_commands.py chaos/test_grey.py",
     "pgha/node/agent": f"{_ELECTIONS} chaos",
     "pgha/node/backup": "unit/node/backup i/backup stories chaos/test_repository_outage.py",
-    "pgha/node/contents": "i/diagnostics/test_contents_checks.py i/databases/test_subscriptions.py",
+    "pgha/node/contents": f"{_CONTENTS} i/databases/test_subscriptions.py",
     "pgha/node/election": f"{_ELECTIONS} {_FAULTS} chaos/test_modes.py",
     "pgha/node/health": "i/diagnostics",
     "pgha/node/monitor": "unit/node/monitor i/diagnostics",
@@ -81,15 +82,15 @@ FOLDERS = {
     "pgha/provision": "i/provision i/configuration i/hosts/test_engine_*.py i/test_shapes.py",
     "pgha/provision/monitoring": "lab/test_monitoring.py",
     "pgha/settings": f"{_COMMANDS} i/cli/test_bad_inputs.py i/provision/test_first_day.py",
-    "pgha/status": f"{_PLANS} i/diagnostics/test_early_warnings.py chaos/test_grey.py",
+    "pgha/status": f"{_PLANS} i/diagnostics/test_contents_checks.py chaos/test_grey.py",
     "pgha/tasks": "i/cli",
     "pgha/tasks/commands": f"{_COMMANDS} i/cli/test_bad_inputs.py i/cli/test_refusals.py",
     "templates": f"{_SMOKE} {_IMAGE} i/configuration i/security/test_access_control.py",
     "templates/compile": _IMAGE,
     "templates/monitoring": "lab/test_monitoring.py",
     "templates/pgbouncer": f"{_IMAGE} i/pgbouncer",
-    "templates/pgha_commit": "i/failover/test_commit_module.py applications/test_failed_commit.py",
-    "templates/pgpool": f"{_IMAGE} i/pgpool applications/test_failed_commit.py",
+    "templates/pgha_commit": "i/failover/test_commit_module.py applications/test_applications.py",
+    "templates/pgpool": f"{_IMAGE} i/pgpool applications/test_applications.py",
     "templates/pgvector": "i/images/test_pgvector.py",
     "templates/proxy": "i/access/test_*proxy*.py",
 }
@@ -108,7 +109,7 @@ FEATURES = {
     "certificate|allow|password|keys|hba|trusted|owner_code": "i/security",
     "monitor|smtp|webhook|receivers|health|server_errors": "i/diagnostics",
     "contents|effects": "i/databases/test_contents.py i/diagnostics/test_contents_checks.py",
-    "completeness|backup_job": "i/diagnostics/test_contents_checks.py",
+    "completeness|backup_job": _CONTENTS,
     "node_files": "i/configuration",
     r"dump|users|extensions|/db\.py|scram": "i/databases",
     "image|advisories|updates|Dockerfile|versions|collation": "i/images",
@@ -117,11 +118,14 @@ FEATURES = {
     "drain|pause": "i/maintenance/test_maintenance.py",
     "released|/api": "i/compatibility",
     "swarm|firewall|managers|neighbours|networks": "lab/test_init.py lab/test_neighbours.py",
-    r"setup|packages|bare_hosts|/system\.": "lab/test_setup.py",
+    r"setup|packages|bare_hosts|/system\.": "lab/test_setup.py lab/test_rented.py",
+    "firewall|import_base|images/base|docker_rights": "lab/test_rented.py",
+    "packages|durability|grow": "lab/test_power.py",
+    "repository_mounts": "lab/test_repository.py",
     r"units|\.service": "i/provision/test_units.py lab/test_host_faults.py",
     "reboot": "lab/test_reboot.py",
     "grow": "i/provision/test_one_node.py lab/test_grow.py",
-    "replace|new_hosts|decommission": "lab/test_lost_host.py",
+    "replace|new_hosts|decommission": "lab/test_*_host.py lab/test_rented.py",
 }
 # These take two thirds of the unit tests' time, so they run only if a pattern above names them.
 SIMULATIONS = (
