@@ -29,8 +29,8 @@ SHAPES = {
     "five": "WITNESS_NODE=node-2\nSTANDBY_2_NODE=node-3\nSTANDBY_3_NODE=node-4",
 }
 MODES = ("operator", "verb", "node", "host")
-# The quick test run interrupts only at every n-th point.
-POINT_STRIDE = extent({"two": 5, "witness": 3, "three": 7, "five": 13}, {}, {})
+# Only the soak interrupts the larger shapes at every point; the other runs, at every n-th.
+POINT_STRIDE = extent({"two": 5, "witness": 3, "three": 7, "five": 13}, {"three": 3, "five": 5}, {})
 
 
 def healthy_cluster(shape, seed=0, mutations=frozenset()):
