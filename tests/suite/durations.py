@@ -46,16 +46,16 @@ def estimate(files: Iterable[str], workers: int, known: Mapping[str, float]) -> 
     parts = defaultdict[str, list[str]](list)
     for file in files:
         parts[part_of(file)].append(file)
-    lines, total_s = [], 0.0
+    lines, seconds = [], {}
     for part in (each for each in PARTS.values() if each in parts):
-        seconds = [expected_s(file, known) for file in parts[part]]
-        shared_s = sum(seconds) / (1 if part == "hosts" else workers)
-        # The unit tests of one file, and the stories, are spread over the workers.
-        part_s = shared_s if part in ("simulation", "stories") else max(shared_s, *seconds)
+        seconds[part] = [expected_s(file, known) for file in parts[part]]
         guessed = sum(file not in known for file in parts[part])
         note = f" ({guessed} without a record)" * bool(guessed)
-        lines.append(f"  {part}: {len(seconds)} files{note}, {in_minutes(part_s)}")
-        total_s += part_s
+        took = in_minutes(sum(seconds[part]))
+        lines.append(f"  {part}: {len(parts[part])} files{note}, {took} on one worker")
+    unit_s = sum(seconds.pop("simulation", ())) / workers
+    each_s = [file_s for part in seconds.values() for file_s in part]
+    total_s = unit_s + max(sum(each_s) / workers, sum(seconds.get("hosts", ())), *each_s)
     return "\n".join((f"Their tests take about {in_minutes(total_s)}.", *lines))
 
 

@@ -57,8 +57,11 @@ def test_a_change_is_what_is_not_merged_not_committed_or_new(tmp_path):
 
 def test_the_estimate_shares_files_among_workers_except_for_the_lab():
     known = {"tests/chaos/a.py": 600, "tests/chaos/b.py": 600, "tests/lab/a.py": 300}
-    assert durations.estimate([*known, "tests/lab/new.py"], 2, known).splitlines() == [
-        "Their tests take about 20 min.",
-        "  faults: 2 files, 10 min",
-        "  hosts: 2 files (1 without a record), 10 min",
+    files = [*known, "tests/lab/new.py"]
+    assert durations.estimate(files, 2, known).splitlines() == [
+        "Their tests take about 15 min.",
+        "  faults: 2 files, 20 min on one worker",
+        "  hosts: 2 files (1 without a record), 10 min on one worker",
     ]
+    known["tests/lab/a.py"] = 900
+    assert durations.estimate(files, 4, known).startswith("Their tests take about 30 min.")
