@@ -316,7 +316,8 @@ def test_the_replaced_host_comes_back_and_runs_nothing(operator):
 
     def has_tried():
         unit = f"pgha-{operator.name}-node-0.service"
-        return "Started" in operator.on("node-0", f"journalctl --boot --unit {unit}")
+        said = operator.on("node-0", f"systemctl show -p NRestarts -p SubState {unit}").split()
+        return "NRestarts=0" not in said or "SubState=running" in said
 
     wait_until(has_tried, timeout_s=RECOVERY_S, what="systemd has tried to start the old node")
     assert operator.on("node-0", "docker ps -q") == ""
@@ -342,7 +343,9 @@ with socket.create_connection((sys.argv[1], 5433), timeout=5) as plain:
 
 def test_the_compose_recipe_works_on_every_host_whichever_node_is_the_primary(operator):
     outside, (_, commands, compose) = "node-0", proxy_recipe()
-    operator.on(outside, f"systemctl disable --now pgha-{operator.name}-{outside}.service")
+    # Make the replaced host an ordinary machine.
+    operator.on(outside, "cd /etc/systemd/system; systemctl disable --now pgha-*.service")
+    operator.on(outside, f"rm /etc/pgha-*.nft; nft delete table inet pgha-{operator.name}")
     leave_swarm(operator.lab, outside)
     operator.use_the_proxy_recipes_settings("10.198.0.0/16")
     operator.types("pgha apply --yes -e prod; rm -f .env")
