@@ -10,6 +10,7 @@ from pgha.cluster.cluster import Cluster
 from pgha.node.election.giving_way import PERSISTS_S
 from pgha.node.hold import MAX_AGE_S
 from pgha.node.lease import LEASE_S
+from pgha.waiting import Deadline
 from tests.chaos import faults
 from tests.chaos.grey import grey_fault
 from tests.chaos.watch import until
@@ -20,7 +21,7 @@ from tests.integration.queries import psql
 
 PORT = "PostgreSQL's port"
 # Longer than the interval of the nodes' probes, each of which could leave a waiting login behind.
-PILE_UP_S = extent(25.0, 25.0, 45.0)
+PILE_UP_S = extent(20.0, 20.0, 35.0)
 
 
 @first_line
@@ -112,19 +113,19 @@ def test_a_long_lock_on_the_database_postgres_moves_nothing_and_status_leads_out
         )
 
     with ThreadPoolExecutor() as threads:
-        holder = threads.submit(sql, lock)
+        holder, reported = threads.submit(sql, lock), Deadline(90.0)
         first = waiting_after(45)
-        later = threads.submit(waiting_after, PILE_UP_S)
         patient = threads.submit(docker, *login, f"{impatient} connect_timeout=0")
         for _ in range(3):
             assert not docker(*login, impatient, check=False).startswith("1")
+        # Count while nothing else logs in, such as `status`.
+        later = waiting_after(PILE_UP_S)
         until(
             lambda: any("a lock" in p["message"] for p in problems(cluster, "pgpool-failing")),
-            timeout_s=45,
+            timeout_s=reported.left_s,
             what="status names the lock",
             pause_s=1.0,
         )
-        later = later.result()
 
         docker("restart", cluster.container(before.standby))
         (silent,) = wait_for_problems(cluster, "door-silent")

@@ -309,10 +309,11 @@ class TestThreeNodes:
 
     def test_a_copy_survives_a_power_cut_during_it_and_right_after_it(self, three):
         three.client.psql("CREATE TABLE copied AS SELECT generate_series(1, 1000)", door=False)
-        standby = standby_of(three)
-        words = ("recovery", "--node", standby, "--force", "--yes")
+        words = ("recovery", "--node", standby_of(three), "--force", "--yes")
         three.cut_power_during(words, 1.0, at="pgha-node copy")
         three.follow_advice()
+        standby = standby_of(three)  # A power cut can change the roles.
+        three.inv("recovery", "--node", standby, "--force", "--yes")
         three.cut_power()
         three.wait_for_verdict("healthy")
         assert psql(three.container(standby), "SELECT count(*) FROM copied", "postgres") == "1000"
@@ -365,8 +366,8 @@ def test_init_can_be_repeated_after_a_power_cut(tmp_path, settings):
         cluster.tear_down()
 
 
-def test_a_single_nodes_upgrade_by_links_survives_a_power_cut_during_it_and_after_it(tmp_path):
-    with before_upgrade("power-links", tmp_path, kind=PoweredCluster, **ONE_NODE) as cluster:
+def test_an_upgrade_by_links_survives_a_power_cut_at_its_swap_and_after_it(tmp_path):
+    with before_upgrade("power-links", tmp_path, kind=PoweredCluster) as cluster:
         sql(cluster, "CREATE TABLE kept AS SELECT generate_series(1, 1000)")
         prepare_for_link_upgrade(cluster)
         cluster.cut_power_during(["upgrade", "--yes"], 0.0, at="upgrade_swap")

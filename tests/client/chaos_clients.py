@@ -27,6 +27,9 @@ import psycopg
 
 PAUSE_S = 0.015  # Between two writes, and before reconnecting.
 READ_PAUSE_S = 0.1
+# Logins are costly, and would slow an election down. So only the readers and the plain writers try
+# often enough to notice a node that admits clients for a moment.
+RARE_RECONNECT_S = 0.1
 SHORT_S = 4.0
 LONG_S = 30.0
 # Shorter than ELECTION_TIMEOUT, so that the retry still reaches a primary that is cut off.
@@ -125,6 +128,8 @@ class Session:
 class Client:
     """A client that reconnects after every error, and counts the failed attempts."""
 
+    reconnect_s = PAUSE_S
+
     def __init__(self, name: str, conninfo: str) -> None:
         self.name = name
         self.conninfo = conninfo
@@ -140,7 +145,7 @@ class Client:
                 why = error.sqlstate or str(error).strip().replace("\n", "; ")
                 record("refused", self.name, time.monotonic(), self.refused, why)
                 self.refused, self.said = 0, time.monotonic()
-            ends.wait(PAUSE_S)
+            ends.wait(self.reconnect_s)
             return None
 
 
@@ -180,9 +185,14 @@ class Writer(Client):
         return error == "53100"
 
 
+class LongWriter(Writer):
+    reconnect_s = RARE_RECONNECT_S
+
+
 class RetryingWriter(Writer):
     """Treats a timeout as drivers do: it cancels the statement, and retries on a new session."""
 
+    reconnect_s = RARE_RECONNECT_S
     begun = None
 
     def record_outcome(self, *outcome) -> None:
@@ -239,15 +249,15 @@ def main(run: str, pool: str, direct: str, proxy: str = "") -> None:
     writers = [
         Writer(f"{run}/pool", pool + short, SHORT_S),
         Writer(f"{run}/direct", direct + short, SHORT_S),
-        Writer(f"{run}/pool-long", pool, LONG_S),
-        Writer(f"{run}/direct-long", direct, LONG_S),
+        LongWriter(f"{run}/pool-long", pool, LONG_S),
+        LongWriter(f"{run}/direct-long", direct, LONG_S),
         RetryingWriter(f"{run}/pool-retry", pool + short, CANCEL_AFTER_S),
         RetryingWriter(f"{run}/direct-retry", direct + short, CANCEL_AFTER_S),
     ]
     if proxy:
         writers += (
             Writer(f"{run}/proxy", proxy, SHORT_S),
-            Writer(f"{run}/proxy-long", proxy, LONG_S),
+            LongWriter(f"{run}/proxy-long", proxy, LONG_S),
             RetryingWriter(f"{run}/proxy-retry", proxy, CANCEL_AFTER_S),
         )
     names = [writer.name for writer in writers]
