@@ -130,8 +130,9 @@ def test_a_pause_allows_a_switchover_and_survives_restarts_until_resume(cluster)
     assert "new switch" in said
     cluster.inv("failback")
     assert cluster.status()["primary"] == "node-0"
-    docker("restart", *map(cluster.container, ("node-1", "node-2")))
-    cluster.wait_for_verdict("healthy")
+    for node in ("node-1", "node-2"):
+        docker("restart", cluster.container(node))
+        cluster.wait_for_verdict("healthy")
     with cluster.scenario() as s, faults.kill(cluster, "node-0"):
         s.watch.nothing_is_acknowledged(for_s=6.0)
         assert {"no-primary", "paused"} <= set(problem_codes(cluster))
