@@ -163,7 +163,8 @@ class TestForcedPromotion:
     """The tests share a cluster with automatic failover, and run in order."""
 
     @pytest.fixture(scope="class")
-    def cluster(self, shapes: Shapes) -> Iterator[RealCluster]:
+    @classmethod
+    def cluster(cls, shapes: Shapes) -> Iterator[RealCluster]:
         with shapes.fresh(AUTOMATIC) as made:
             yield made
 
