@@ -59,5 +59,7 @@ def failure_reason(output: str, logs: Path) -> str:
     if items := [line.strip() for text in listed for line in text.splitlines()]:
         more = " and more" * (len(items) > MAX_ITEMS_SHOWN)
         return f"{words.partition(' A list of ')[0]} {'; '.join(items[:MAX_ITEMS_SHOWN])}{more}."
-    errors = (first_error(file.read_text(errors="replace")) for file in logs.glob("*/log/*.log"))
+    # The job that failed is named first. The other jobs fail because the server then stops.
+    files = sorted(logs.glob("*/log/*.log"), key=lambda file: (output + file.name).find(file.name))
+    errors = (first_error(file.read_text(errors="replace")) for file in files)
     return f"{next(filter(None, errors), words).rstrip('.')}."
