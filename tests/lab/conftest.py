@@ -82,5 +82,4 @@ def production(four: Lab, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
 @pytest.fixture
 def cluster(production: Production) -> Production:
     """Return the shared cluster, healthy and with node-0 as its primary."""
-    production.put_right()
     return production.reset_to_healthy()
