@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from pgha.checks.findings import fine, warning
 from pgha.problem import Problem
 
-# The longest round trip at which tests/lab/test_distant_hosts.py runs a failover.
+# The longest round trip at which tests/lab/test_host_faults.py runs a failover.
 MAX_ROUND_TRIP_S = 0.2
 
 
