@@ -1,0 +1,62 @@
+"""`build` and `setup` sync a new image, and replace one that a power cut has emptied."""
+
+from contextlib import nullcontext
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+
+from pgha.cluster.procedures.provision import hosts, setup
+from pgha.images import durability
+from tests.unit.builders import provision_of
+
+
+@pytest.fixture
+def site(monkeypatch):
+    """One host. empty: what the next checks find; log: what was done there."""
+    site = SimpleNamespace(empty=[], log=[])
+
+    def run(command, **_):
+        line, found = " ".join(command.words), ""
+        if "sync -f" in line:
+            site.log.append("sync")
+            found = f"/usr {site.empty.pop(0)}"
+        elif "--force" in line:
+            site.log.append("remove")
+        return SimpleNamespace(stdout=found, stderr="", status=0)
+
+    def build(*_, **__):
+        site.log.append("deliver")
+        return SimpleNamespace(done=("a step",))
+
+    provision, reach = provision_of(""), SimpleNamespace(host=lambda _: SimpleNamespace(run=run))
+    site.context = Mock(
+        access=Mock(reach=reach, settings=provision.settings, topology=provision.topology),
+        changing=Mock(locked=lambda *_, **__: nullcontext()),
+    )
+    monkeypatch.setattr(durability, "find_image", lambda *_: SimpleNamespace(id="sha256:a"))
+    monkeypatch.setattr(hosts, "build", build)
+    return site
+
+
+@pytest.mark.parametrize(
+    ("empty", "done"),
+    [
+        (["", ""], "sync deliver sync"),
+        (["/usr/bin/psql", ""], "sync remove deliver sync"),
+        (["", "/usr/bin/psql", ""], "sync deliver sync remove deliver sync"),
+    ],
+    ids=["intact", "damaged before", "delivered onto damaged layers"],
+)
+def test_build_leaves_an_intact_image_on_the_disk(site, empty, done):
+    site.empty += empty
+    hosts.build_image(site.context, fresh=False, dry_run=False)
+    assert site.log == done.split()
+
+
+def test_setup_does_not_accept_a_damaged_image_that_the_host_lists(monkeypatch, site):
+    site.empty.append("/usr/bin/psql")
+    monkeypatch.setattr(setup, "_all_have_the_image", lambda _: "remove" not in site.log)
+    found = Mock(plan=Mock(stages=()), site=Mock(hosts=()))
+    phases = setup.host_preparation_phases(site.context, found)
+    assert hosts.build_image in [phase.func for phase in phases]

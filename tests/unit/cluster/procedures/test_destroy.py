@@ -1,0 +1,22 @@
+"""What the plan of `destroy` says about the backups that it leaves."""
+
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+
+from pgha.cluster.procedures.provision import destroy
+from pgha.operations.plan import Plan
+from tests.unit.builders import provision_of
+from tests.unit.operations.apply.test_changes import HEALTHY
+
+
+@pytest.mark.parametrize(("key", "said"), [("", "unencrypted"), ("k" * 32, "only with BACKUP_KEY")])
+def test_the_plan_says_whether_the_backups_are_encrypted(monkeypatch, key, said):
+    provision, nothing = provision_of(f"BACKUP_REPO=/backups\nBACKUP_KEY={key}"), Plan("Nothing")
+    monkeypatch.setattr(destroy, "_needs_orderly_stop", lambda *_: False)
+    monkeypatch.setattr(destroy, "_remove_units", lambda *_, **__: Mock(plan=nothing))
+    monkeypatch.setattr(destroy, "_plan_firewall_removal", lambda *_: nothing)
+    removal = Mock(stages=lambda: ((),), notes=tuple, question=lambda _: ("", ""), data=False)
+    context = SimpleNamespace(settings=provision.settings, access=provision)
+    assert said in " ".join(destroy._plan_destroy(context, removal, HEALTHY, nothing).notes)
