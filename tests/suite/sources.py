@@ -158,10 +158,12 @@ FEATURES = {
     "released|/api": "i/compatibility",
     "swarm|firewall|managers|members|neighbours|networks": _SWARM,
     r"setup|packages|bare_hosts|/system\.": "lab/test_setup.py lab/test_rented.py",
-    "import_base|archive-keys|docker_rights|write_lines": "lab/test_rented.py",
+    "import_base|archive-keys|docker_rights|write_lines|new_file": "lab/test_rented.py",
     r"packages|/system\.|durability|grow": "lab/test_power.py",
     r"units|\.service": "i/provision/test_units.py lab/test_host_faults.py lab/test_rented.py",
     r"units|\.service|provision/container|commands/docker": "lab/test_repository.py",
+    "dsn|publish|interfaces|connections|databases/create": "lab/test_outside.py",
+    "local_prox|members": "lab/test_local_proxy.py",
     "reboot": "lab/test_reboot.py",
     "grow": "i/provision/test_one_node.py lab/test_grow.py",
     "replace|new_hosts|decommission": (

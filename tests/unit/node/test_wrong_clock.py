@@ -1,5 +1,6 @@
 """What a node recorded while its clock was ahead does not last until that date."""
 
+import os
 import time
 from contextlib import nullcontext
 from types import SimpleNamespace
@@ -44,3 +45,16 @@ def test_the_certificate_is_checked_as_soon_as_the_clock_is_set_back(monkeypatch
     for now in (YEAR_S, YEAR_S + 10, 20):
         manager._run_once(now)
     assert checks == [YEAR_S, 20]
+
+
+def test_a_pgpool_whose_start_is_dated_in_the_future_gets_a_new_certificate(monkeypatch, tmp_path):
+    monkeypatch.setattr(paths, "CERTIFICATE_STATUS", tmp_path / "status.json")
+    monkeypatch.setattr(paths, "CERTIFICATE", tmp_path / "node.pem")
+    monkeypatch.setattr(certificate_manager.commands, "PID_FILE", tmp_path / "pid")
+    monkeypatch.setattr(certificate_manager.pgpool_process, "main_pid", lambda: 1)
+    monkeypatch.setattr(certificate_manager.pgpool_process, "is_idle", lambda: True)
+    now = time.time()
+    for name, at in (("pid", now + YEAR_S), ("node.pem", now)):
+        (tmp_path / name).touch()
+        os.utime(tmp_path / name, (at, at))
+    assert certificate_manager.CertificateManager(None, print)._pgpool_needs_restart(now)
