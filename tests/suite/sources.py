@@ -107,9 +107,7 @@ FOLDERS = {
     "pgha/programs/load": "i/databases i/migration",
     "pgha/protocol": f"{_COMMANDS} i/verbs i/compatibility/test_released.py",
     "pgha/protocol/certificates": "i/security chaos/test_wrong_boot.py",
-    "pgha/provision": (
-        f"{_NODE} i/provision i/configuration i/security i/hosts/test_engine_*.py i/test_shapes.py"
-    ),
+    "pgha/provision": (f"{_NODE} i/provision i/configuration i/security i/hosts/test_engine_*.py"),
     "pgha/provision/monitoring": "lab/test_monitoring.py",
     "pgha/settings": f"{_COMMANDS} i/cli/test_bad_inputs.py i/provision/test_first_day.py",
     "pgha/status": f"{_PLANS} i/diagnostics i/failover i/cli/test_invoke_pitfalls.py {_DAMAGE}",
