@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import re
-
 import pytest
 
 from tests.chaos.chaos_cluster import ChaosCluster
 from tests.chaos.disks import SmallDisk, unreadable, volume
 from tests.chaos.watch import until
+from tests.integration.copies import copy_of
 from tests.integration.real_cluster import relevant_problems
 
 DISK_MB, SEGMENT_MB = 400, 16
@@ -30,10 +29,6 @@ def cluster(tmp_path):
         disk.remove()
 
 
-def wait_for(condition, what):
-    return until(condition, timeout_s=REPORTED_S, what=what, pause_s=2.0)
-
-
 def problems(cluster):
     status = cluster.inv("status", "--json", check=None).json
     return {problem["code"]: problem for problem in relevant_problems(status)}
@@ -41,19 +36,30 @@ def problems(cluster):
 
 def test_writes_continue_and_the_gap_is_reported_until_a_new_backup(cluster, tmp_path):
     client = cluster.client
-    client.psql("CREATE TABLE t (n int)")
-    segments = DISK_MB // SEGMENT_MB + 5  # More than the witness's disk can hold.
+    client.psql("CREATE TABLE filler (n int)")
+    segments = 2 * DISK_MB // SEGMENT_MB
     with cluster.scenario() as s:
         s.expect_failover()
         with unreadable(tmp_path / "repository"):
             for n in range(segments):
-                client.psql(f"INSERT INTO t VALUES ({n}); SELECT pg_switch_wal()")
+                client.psql(f"INSERT INTO filler VALUES ({n}); SELECT pg_switch_wal()")
                 s.writes_go_on()
-            wait_for(lambda: "backup-stuck" in problems(cluster), "stuck")
+            until(
+                lambda: "backup-stuck" in problems(cluster),
+                timeout_s=REPORTED_S,
+                what="stuck",
+                pause_s=2.0,
+            )
             cluster.inv("failover")
             s.writes_go_on(on=s.standby)
-    gap = wait_for(lambda: problems(cluster).get("backup-gap"), "a gap")
+    gap = until(
+        lambda: problems(cluster).get("backup-gap"), timeout_s=REPORTED_S, what="a gap", pause_s=2.0
+    )
     assert cluster.typed(gap["remedy"]).code == 0
-    wait_for(lambda: not problems(cluster), "no problem remains")
-    dump = cluster.inv("db.dump", "postgres", "--at", "latest", "--plain", "--table", "t").stdout
-    assert sorted(map(int, re.findall(r"^\d+$", dump, re.MULTILINE))) == list(range(segments))
+    until(
+        lambda: not problems(cluster), timeout_s=REPORTED_S, what="no problem remains", pause_s=2.0
+    )
+    with copy_of(cluster, tmp_path / "copy") as copy:
+        cluster.inv("restore", "--to", "latest", "--into", "copy")
+        copy.client.start()
+        assert copy.client.psql("SELECT count(*) FROM filler") == str(segments)
