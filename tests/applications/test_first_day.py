@@ -1,7 +1,4 @@
-"""Tests the README's quick start: a Django project, a failover, and `destroy`.
-
-The soak run installs pgha from a wheel first.
-"""
+"""Tests the README's quick start from a wheel: a Django project, a failover, and `destroy`."""
 
 from __future__ import annotations
 
@@ -10,7 +7,6 @@ import itertools
 import json
 import shutil
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -19,9 +15,8 @@ from pgha.settings.load import load
 from pgha.waiting import wait_until
 from tests.applications.writers import IMAGE, build
 from tests.client.engine import docker
-from tests.extent import SOAK
 from tests.integration.image import PREFIX, SOURCE
-from tests.integration.real_cluster import LIMIT_S, ROOT, VERDICT_WAIT_S, environment
+from tests.integration.real_cluster import LIMIT_S, VERDICT_WAIT_S, environment
 from tests.integration.wheel import build_and_install
 
 
@@ -32,16 +27,14 @@ class ProjectFolder:
     """
 
     def __init__(self, place):
-        self._programs = build_and_install(place) if SOAK else Path(sys.executable).parent
-        self._imports = {} if SOAK else {"PYTHONPATH": str(ROOT)}
-        self.path = place / PREFIX
+        self._programs, self.path = build_and_install(place), place / PREFIX
         self.path.mkdir()
 
     def pgha(self, *words):
         done = subprocess.run(
             (self._programs / "pgha", *words),
             cwd=self.path,
-            env=environment({**SOURCE, **self._imports, "MEMORY_MB": "1024"}),
+            env=environment({**SOURCE, "MEMORY_MB": "1024"}),
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,

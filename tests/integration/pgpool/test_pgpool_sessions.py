@@ -39,10 +39,11 @@ OK, ROWS = "COMMAND_OK ", "TUPLES_OK "
 
 @pytest.fixture(scope="module")
 def balanced(tmp_path_factory):
-    settings = {"READ_BALANCE": "on", "TLS": "required", "SYNCHRONOUS_MODE": "on"}
-    made = RealCluster("balanced", tmp_path_factory.mktemp("balanced"), WITNESS_NODE="", **settings)
+    made = RealCluster("balanced", tmp_path_factory.mktemp("balanced"), TLS="required")
     try:
         made.inv("init")
+        made.change(READ_BALANCE="on")
+        made.inv("apply")
         made.client.start()
         wait_for_standby(made)
         yield made
