@@ -6,7 +6,7 @@ import os
 import random
 
 SEED = int(os.environ.get("PGHA_SEED", "1"))
-START_S, INIT_S, APPLY_S = 0.5, 8.0, 25.0
+START_S, INIT_S = 0.5, 8.0
 
 
 def random_cut_delay(name, took_s):

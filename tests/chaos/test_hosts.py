@@ -44,7 +44,6 @@ def test_standby_takes_over_after_a_clean_stop_and_the_old_primary_restarts_twic
         s.writes_go_on(on=s.standby)
 
 
-@soak
 def test_writes_resume_after_a_brief_power_failure_of_the_primary(cluster: ChaosCluster) -> None:
     """The node either stays the primary or is replaced; both outcomes are correct."""
     with cluster.scenario() as s:

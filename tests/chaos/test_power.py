@@ -17,7 +17,7 @@ from pgha.protocol import paths
 from pgha.protocol.durability import sync_directory
 from pgha.tasks import namespace
 from tests.chaos.chaos_cluster import WRITES_RESUME_S
-from tests.chaos.cut_times import APPLY_S, INIT_S, random_cut_delay
+from tests.chaos.cut_times import INIT_S, random_cut_delay
 from tests.chaos.power import PoweredCluster
 from tests.chaos.watch import until
 from tests.client.engine import docker
@@ -345,7 +345,7 @@ class TestThreeNodes:
     def test_settings_and_passwords_survive_a_power_cut_during_apply_and_after_it(self, three):
         three.change(PCP_PASSWORD="another-password", ELECTION_TIMEOUT="2")
         three.set_postgres_settings(max_locks_per_transaction="100")
-        three.cut_power_during(["apply", "--yes"], random_cut_delay("apply", APPLY_S))
+        three.cut_power_during(["apply", "--yes"], 0.0, at="pgha-node halt")
         three.follow_advice()
         three.inv("apply", "--yes")
         three.cut_power()

@@ -11,7 +11,7 @@ import pytest
 from pgha.images.inputs import image_name
 from pgha.waiting import wait_until
 from tests.client.engine import docker
-from tests.extent import SOAK, in_soak, soak
+from tests.extent import SOAK, in_soak
 from tests.integration.compatibility.releases import (
     build_current,
     build_release,
@@ -99,7 +99,6 @@ def test_old_releases_backup_restores_before_and_after_apply_without_a_new_backu
     released.restore_in_place(None)
 
 
-@soak
 def test_old_releases_backup_restores_in_place_before_apply_and_backups_continue(
     released: RecordedCluster,
 ) -> None:
@@ -109,7 +108,6 @@ def test_old_releases_backup_restores_in_place_before_apply_and_backups_continue
     released.restore_beside(None)
 
 
-@soak
 def test_old_releases_backup_restores_after_all_hosts_are_lost(released: RecordedCluster) -> None:
     released.lose_hosts()
     assert [life["life"] for life in released.listing()["lives"]] == ["first"]

@@ -4,7 +4,7 @@ import signal
 
 import pytest
 
-from tests.extent import soak
+from tests.extent import repetitions, soak
 from tests.integration.maintenance.shop import (
     assert_shop_is_intact,
     assert_upgraded_as_announced,
@@ -24,7 +24,6 @@ from tests.integration.maintenance.upgrades import (
     writing,
 )
 
-pytestmark = soak
 SHAPES = {"witness": THREE, "data": THREE_WITH_DATA}
 with_a_witness = pytest.mark.parametrize("made", ["witness"], indirect=True, scope="module")
 # With three data nodes, hard links make the old data of two unusable, so no election is possible
@@ -51,6 +50,7 @@ def cluster(made):
     assert sql(made, "SELECT n FROM kept") == "7"
 
 
+@soak
 @pytest.mark.parametrize(
     ("at", "becomes"),
     [
@@ -72,6 +72,7 @@ def test_suggested_command_recovers_the_cluster_after_a_killed_upgrade(cluster, 
     assert major(cluster) == becomes
 
 
+@soak
 @with_a_witness
 def test_rerunning_a_killed_upgrade_rolls_back_and_then_upgrades(cluster):
     with writing(cluster, links=True) as writer:
@@ -82,6 +83,7 @@ def test_rerunning_a_killed_upgrade_rolls_back_and_then_upgrades(cluster):
     assert (major(cluster), cluster.status()["verdict"]) == (18, "healthy")
 
 
+@soak
 @with_a_witness
 def test_ctrl_c_before_clients_are_admitted_rolls_the_upgrade_back(cluster):
     with writing(cluster, links=True) as writer:
@@ -93,6 +95,7 @@ def test_ctrl_c_before_clients_are_admitted_rolls_the_upgrade_back(cluster):
     assert (done.code, major(cluster), cluster.status()["verdict"]) == (1, 17, "healthy")
 
 
+@soak
 @without_a_witness
 def test_upgrade_rolls_back_if_the_primary_dies_before_clients_are_admitted(cluster):
     with writing(cluster, links=True) as writer:
@@ -103,8 +106,10 @@ def test_upgrade_rolls_back_if_the_primary_dies_before_clients_are_admitted(clus
     assert (major(cluster), cluster.status()["verdict"]) == (17, "healthy")
 
 
-@pytest.mark.parametrize("links", [True, False], ids=["links", "dump"])
-@pytest.mark.parametrize("nodes", [{"WITNESS_NODE": ""}, THREE, FIVE], ids=["two", "three", "five"])
+@pytest.mark.parametrize("links", [pytest.param(True, marks=soak), False], ids=["links", "dump"])
+@pytest.mark.parametrize(
+    "nodes", repetitions([THREE, {"WITNESS_NODE": ""}, FIVE], 1), ids=["three", "two", "five"]
+)
 def test_other_kinds_of_cluster_are_upgraded_under_load(tmp_path, nodes, links):
     (tmp_path / "repository").mkdir()
     with before_upgrade("up", tmp_path, BACKUP_REPO=str(tmp_path / "repository"), **nodes) as made:
