@@ -95,7 +95,7 @@ FOLDERS = {
     "pgha/node/verbs": f"{_NODE} i/diagnostics/test_errors.py i/backup/test_backup_trouble.py",
     "pgha/operations": f"{_PROCEDURES} i/failover i/provision chaos/test_power.py",
     "pgha/operations/apply": f"unit/operations/apply {_APPLY}",
-    "pgha/operations/cleanup": "i/provision/test_cleanup.py lab/test_neighbours.py",
+    "pgha/operations/cleanup": "i/provision lab/test_neighbours.py",
     "pgha/operations/create": "unit/operations/create i/provision i/migration stories",
     "pgha/operations/databases": "i/databases",
     "pgha/operations/failover": f"{_PLANS} {_NODE}",
