@@ -20,6 +20,8 @@ from pgha.status.document import Status
 from pgha.status.escalation import Attempt
 from pgha.status.state import ClusterState
 
+_REBUILD = "inv recovery --node {} --force"
+
 
 @dataclass(frozen=True)
 class _AttemptsFile:
@@ -39,9 +41,10 @@ def escalate_on_failure(access: ClusterAccess, command: str, *, dry_run: bool) -
             _escalate(access, command, error)
         raise
     if not dry_run:
-        _store_attempts(
-            access, tuple(each for each in _load_attempts(access) if each.command != command)
-        )
+        # A failure on a node says nothing about the new copy that a rebuild gave it.
+        earlier = _load_attempts(access)
+        kept = (a for a in earlier if command not in (a.command, _REBUILD.format(a.node)))
+        _store_attempts(access, tuple(kept))
 
 
 def _escalate(access: ClusterAccess, command: str, error: PghaError) -> None:
