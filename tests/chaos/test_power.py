@@ -345,7 +345,7 @@ class TestThreeNodes:
     def test_settings_and_passwords_survive_a_power_cut_during_apply_and_after_it(self, three):
         three.change(PCP_PASSWORD="another-password", ELECTION_TIMEOUT="2")
         three.set_postgres_settings(max_locks_per_transaction="100")
-        three.cut_power_during(["apply", "--yes"], 0.0, at="pgha-node halt")
+        three.cut_power_during(["apply", "--yes"], 0.0, at="pgha-node promote")
         three.follow_advice()
         three.inv("apply", "--yes")
         three.cut_power()
