@@ -71,7 +71,7 @@ def test_status_and_doctor_report_the_default_passwords(cluster: RealCluster) ->
 
 
 def test_passwords_replaces_the_defaults_also_on_a_node_that_is_down(cluster: RealCluster) -> None:
-    """The next test restarts every node and switches over, which needs the new passwords too."""
+    """The next test changes every node and switches over, which needs the new passwords too."""
     docker("stop", cluster.container("node-1"))
     said = cluster.inv("passwords")
     assert "It will get the new passwords when it is back" in said.stderr
@@ -101,7 +101,7 @@ def test_apply_encrypts_a_running_cluster_and_then_requires_it(cluster: RealClus
     with writing_without_loss(cluster):
         cluster.inv("apply")
     assert cluster.inv("apply", "--dry-run", "--json").json["changes"] == []
-    assert cluster.wait_for_verdict("healthy")["primary"] == "node-1"
+    assert cluster.wait_for_verdict("healthy")["primary"] == "node-0"
     assert admitting_superuser(cluster) == client_endpoints(cluster)
     authority = cluster.inv("certificates", "--authority").stdout
     assert cluster.env.with_suffix(".ca.crt").read_text() == authority
