@@ -94,7 +94,7 @@ CAUSES = (
     Cause(
         ("FATAL: could not access file", "FATAL: could not load library"),
         "",
-        f"remove that library from shared_preload_libraries {_APPLY}",
+        f"remove that library from shared_preload_libraries or session_preload_libraries {_APPLY}",
         "changes.md#change-a-postgresql-setting",
     ),
     Cause(

@@ -226,7 +226,8 @@ class TestInterruptedInit:
     """These tests share one cluster, and run in order."""
 
     @pytest.fixture(scope="class")
-    def in_use(self, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealCluster]:
+    @classmethod
+    def in_use(cls, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealCluster]:
         """A cluster whose `init` was interrupted repeatedly, and finally killed at its last step.
 
         It was healthy by then, so an application has written to it.

@@ -14,7 +14,7 @@ from tests.client.client import docker
 from tests.extent import repetitions, soak
 from tests.integration.configuration.applying import problem_codes, writing_without_loss
 from tests.integration.configuration.changes import use_application_role
-from tests.integration.follower import NeedsAPerson
+from tests.integration.follower import NeedsAPerson, advice_of
 from tests.integration.image import VERSION
 from tests.integration.queries import sql
 from tests.integration.real_cluster import RealCluster
@@ -80,7 +80,8 @@ def test_reloaded_setting_that_breaks_logins_is_rolled_back(cluster) -> None:
     cluster.set_postgres_settings(session_preload_libraries="auto_explain")
     said = cluster.inv("apply", check=1)
     assert "were rolled back" in said.stderr
-    cluster.follow_advice(said)
+    assert "session_preload_libraries" in advice_of(said)
+    assert cluster.follow_advice() == []
     assert [
         show_setting(cluster, n, "session_preload_libraries") for n in ("node-0", "node-1")
     ] == [""] * 2
@@ -88,19 +89,18 @@ def test_reloaded_setting_that_breaks_logins_is_rolled_back(cluster) -> None:
 
 def test_primary_that_fails_to_start_with_new_settings_restarts_with_the_old_ones(cluster) -> None:
     primary = cluster.status()["primary"]
-    limit = show_setting(cluster, primary, "max_locks_per_transaction")
+    limit = show_setting(cluster, primary, "max_worker_processes")
     delete_library(cluster, primary, "auth_delay")
     # Only a lower limit restarts the primary in place.
-    cluster.set_postgres_settings(
-        shared_preload_libraries="auth_delay", max_locks_per_transaction="100"
-    )
+    lower = str(int(limit) - 1)
+    cluster.set_postgres_settings(shared_preload_libraries="auth_delay", max_worker_processes=lower)
     with writing_without_loss(cluster):
         said = cluster.inv("apply", check=1)
         assert "were rolled back" in said.stderr
-        assert "your settings, correct it and run inv apply" in said.stderr
+        assert "shared_preload_libraries" in advice_of(said)
         cluster.follow_advice()
     assert cluster.status()["primary"] == primary
-    assert show_setting(cluster, primary, "max_locks_per_transaction") == limit
+    assert show_setting(cluster, primary, "max_worker_processes") == limit
 
 
 @pytest.mark.parametrize("every", repetitions([True, False], 1), ids=["every node", "a standby"])
@@ -113,7 +113,7 @@ def test_apply_repairs_a_node_that_cannot_start_with_its_settings(cluster, every
         cluster.inv("stop")
     else:
         docker("restart", cluster.container(standby))
-    with pytest.raises(NeedsAPerson, match="correct it and run inv apply"):
+    with pytest.raises(NeedsAPerson, match="remove that library"):
         cluster.follow_advice()
     cluster.inv("apply")
     cluster.follow_advice()

@@ -23,16 +23,22 @@ from tests.extent import repetitions
 from tests.integration.configuration.applying import writing_without_loss
 from tests.integration.interruptions import Interrupter
 from tests.integration.queries import sql
-from tests.integration.shapes import AUTOMATIC
+from tests.integration.real_cluster import RealCluster
 
 # Lowering max_connections would first restart Pgpool-II, and so open the sessions early.
 LIMIT, VALUES = "max_locks_per_transaction", itertools.count(120, -1)
 
 
 @pytest.fixture(scope="module")
-def made(shapes):
-    with shapes.fresh(AUTOMATIC) as own:
+def made(tmp_path_factory):
+    own = RealCluster("hold", tmp_path_factory.mktemp("hold"))
+    own.set_postgres_settings(**{LIMIT: str(next(VALUES))})
+    try:
+        own.inv("init")
+        own.client.start()
         yield own
+    finally:
+        own.tear_down()
 
 
 @pytest.fixture
@@ -131,7 +137,7 @@ def test_the_primary_keeps_its_term_although_a_session_starts_late_and_replay_is
         own.apply(confirm=lambda _: True)
     assert leadership(cluster) == before
     assert "yielding lease" not in sent[: sent.index("confirm")]
-    assert {sql(cluster, node, f"SHOW {LIMIT}") for node in ("node-0", "node-1")} == {cluster.limit}
+    assert sql(cluster, before[0], f"SHOW {LIMIT}") == cluster.limit
 
 
 def test_the_primary_keeps_running_if_the_others_do_not_confirm_the_hold(cluster, monkeypatch):

@@ -125,7 +125,8 @@ def test_valid_settings_pass_the_check(cluster, tls: str) -> None:
 
 class TestInitializedCluster:
     @pytest.fixture(scope="class")
-    def cluster(self, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealCluster]:
+    @classmethod
+    def cluster(cls, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealCluster]:
         """Two data nodes that were created with VALID_SETTINGS."""
         own = RealCluster("settings", tmp_path_factory.mktemp("settings"), WITNESS_NODE="")
         try:

@@ -88,7 +88,8 @@ def test_apply_restarts_backups_and_restores_fire_no_tripwire(wired, tmp_path):
 
 class TestAsAnotherRole:
     @pytest.fixture(scope="class")
-    def cluster(self, shapes):
+    @classmethod
+    def cluster(cls, shapes):
         with shapes.fresh(ONE_NODE) as made:
             yield made
 
