@@ -19,7 +19,7 @@ from pgha.cluster.procedures.provision.hosts import change_units
 from pgha.cluster.procedures.provision.swarm import firewall_removal, run_on_hosts
 from pgha.cluster.repository import archive_newest_wal
 from pgha.errors import Failed, PghaError, Refused, declined
-from pgha.hosts.container_keys import KeyCache, cache_directory
+from pgha.hosts.container_keys import cache_directory
 from pgha.limits import REMOVAL_DELAY_S, SETTLES_PAUSE_S
 from pgha.operations.cleanup.destroy import Removal, archiving_primary, plan_stop_and_archive
 from pgha.operations.execute import Outcome, StepDone, after_steps, execute, unobserved_state
@@ -208,9 +208,8 @@ def _delete_local_files(context: Context, data: bool) -> None:
     """
     if not data:
         return
-    access = context.access
-    places = ((access.reach.host(n.name).name, n.container) for n in access.topology.nodes)
-    files = [KeyCache(cache_directory(), *place).path for place in places]
+    # This includes former nodes. A cluster with a longer name only has to read its keys again.
+    files = cache_directory().glob(f"{context.access.topology.cluster}-*.keys")
     for file in (*files, *([authority_file(context.source)] if context.source else ())):
         try:
             file.unlink(missing_ok=True)
