@@ -38,10 +38,13 @@ MAX_PREPARED_TRANSACTIONS = 2000
 # takes a slot.
 _BASE = f"max_replication_slots = 1000\ninclude_if_exists '{paths.SETTINGS_CONF}'"
 # wal_keep_size: keep the new timeline's first segment, even if a second one is started.
+# wal_recycle: a segment that was fetched beyond the target would be renamed to the same position on
+# the new timeline, and look as if that timeline had already reached it.
 # shared_buffers: another server may be running on this host. fsync: the whole file system is synced
 # at the end.
 _SETTINGS = {
     "wal_keep_size": "256MB",
+    "wal_recycle": "off",
     "shared_buffers": "128MB",
     "fsync": "off",
     "cluster_name": PRIVATE_CLUSTER_NAME,

@@ -86,6 +86,9 @@ def tablespaces(cluster: WithRepository) -> None:
     cluster.sql("SELECT pg_create_restore_point('good')")
     cluster.sql("".join(f"INSERT INTO in_{name} VALUES (2);" for name in TABLESPACES))
     cluster.ship()
+    # A replay to that point reads ahead into this segment.
+    cluster.write()
+    cluster.ship()
 
 
 @pytest.mark.usefixtures("tablespaces")
@@ -124,6 +127,13 @@ def test_a_restore_with_tablespaces_that_is_killed_after_the_swap_is_completed_b
         assert found.split() == ["1"] * 4
         assert "restoring" not in cluster.shell(node, f"ls {VOLUME}")
     assert "tablespace-outside" not in {p["code"] for p in cluster.status()["problems"]}
+    # The new timeline's first segment was not archived before it was finished.
+    cluster.write()
+    cluster.ship()
+    for node in DATA_NODES:
+        assert (
+            cluster.shell(node, f"find {cluster.settings.cluster_archive} -name '*.differs'") == ""
+        )
 
 
 @soak
