@@ -28,16 +28,22 @@ FIRST_REPLY_S = 2 * PATIENT_S
 
 
 def survey_proxies(
-    access: ClusterAccess, away: Collection[ProxyHost] = (), timeout_s: float = DOCKER_S
+    access: ClusterAccess,
+    away: Collection[ProxyHost] = (),
+    timeout_s: float = DOCKER_S,
+    *,
+    asks_swarm: bool = True,
 ) -> Proxies:
     """Read every host, and those that have left APP_HOSTS.
 
     away: the hosts that are known to be unreachable.
+    asks_swarm: also read the networks and the engine's Swarm address, which a plan needs.
     """
     known = {each.name: each for each in away}
+    read_host = partial(_read_host, access, asks_swarm=asks_swarm)
 
     def read(uses: Mapping[str, Use]) -> list[ProxyHost]:
-        jobs = {n: partial(_read_host, access, n, use) for n, use in uses.items() if n not in known}
+        jobs = {n: partial(read_host, n, use) for n, use in uses.items() if n not in known}
         for name, each in at_once(jobs, timeout_s=timeout_s).items():
             if isinstance(each, PghaError):
                 each = ProxyHost(name, uses[name], each, lacks_docker=isinstance(each, NoEngine))
@@ -55,14 +61,15 @@ def survey_proxies(
     )
 
 
-def _read_host(access: ClusterAccess, name: str, use: Use) -> ProxyHost:
+def _read_host(access: ClusterAccess, name: str, use: Use, *, asks_swarm: bool) -> ProxyHost:
     host = access.host(name)
     run = partial(host.run, timeout_s=DOCKER_S, check=False)
     # A lost host must not delay the command for as long as a busy one may take.
     host.run(Command(("true",)), timeout_s=FIRST_REPLY_S)
-    networks = run(docker.network_list())
-    if networks.status:
+    listed = run(docker.network_list() if asks_swarm else docker.version())
+    if listed.status:
         raise NoEngine(f"Docker is not responding on {name}.")
+    networks = tuple(listed.stdout.split()) if asks_swarm else ()
     names = {kind: container_name(access.provision, kind) for kind in (PROXY, GATEWAY)}
     found = parse_inspect(run(docker.inspect(*names.values())).stdout)
     ours = {k: found[n] for k, n in names.items() if n in found and PROXY_LABEL in found[n].labels}
@@ -70,9 +77,10 @@ def _read_host(access: ClusterAccess, name: str, use: Use) -> ProxyHost:
     for kind in (kind for kind, container in ours.items() if container.running):
         with contextlib.suppress(ValueError):  # It counts as down.
             states[kind] = parse_json(run(control_command(names[kind])).stdout, ProxyState)
-    engine = fetch_engine_info(host, timeout_s=DOCKER_S) if access.settings.app_hosts else None
+    needs_engine = asks_swarm and access.settings.app_hosts
+    engine = fetch_engine_info(host, timeout_s=DOCKER_S) if needs_engine else None
     others = _find_namesakes(access, name) if PROXY in states else ()
-    return ProxyHost(name, use, None, ours, states, tuple(networks.stdout.split()), engine, others)
+    return ProxyHost(name, use, None, ours, states, networks, engine, others)
 
 
 def _find_namesakes(access: ClusterAccess, host: str) -> tuple[str, ...]:
@@ -100,7 +108,9 @@ def with_proxy_problems(access: ClusterAccess, status: Status) -> Status:
         return status
     unknown = (n for n in state.nodes if n.container is ContainerStatus.UNKNOWN)
     away = [ProxyHost(n.host, Use.DATABASE, Unreachable(n.error)) for n in unknown]
-    proxies = survey_proxies(access, away, DOCKER_S / 2)
+    # A Swarm manager without a quorum waits for a leader before it lists its networks.
+    has_quorum = 2 * len({each.name for each in away}) < len(access.topology.hosts)
+    proxies = survey_proxies(access, away, DOCKER_S / 2, asks_swarm=has_quorum)
     found = (*proxies.unserved(), *proxies.problems(state), *proxies.skipped())
     status = with_proxy_faults(status, tuple(p for p in found if not p.is_news))
     problems = (*status.problems, *(p for p in found if p.is_news))

@@ -18,6 +18,9 @@ from tests.lab import host_faults
 from tests.lab.host_faults import HostFault
 from tests.lab.production import Production
 
+# `status` has a timeout of 3 s, plus the time to start the process.
+STATUS_S = 5.0
+
 
 def test_host_loss_ends_only_open_transactions_and_that_hosts_pooler_sessions(
     production: Production,
@@ -130,13 +133,17 @@ def test_writes_resume_after_the_primarys_host_reboots(production: Production) -
         s.writes_go_on()
 
 
-def test_no_write_is_acknowledged_while_two_of_three_hosts_are_down(
+def test_without_two_of_three_hosts_nothing_is_acknowledged_and_status_does_not_wait_for_swarm(
     production: Production,
 ) -> None:
     with production.scenario() as s:
         gone = (host_faults.kill(production.lab, name) for name in (s.standby, s.witness))
         with all_of(*gone):
             s.watch.nothing_is_acknowledged(for_s=5.0)
+            begun = time.monotonic()
+            seen = production.inv("status", "--json", check=None).json
+            assert time.monotonic() - begun < STATUS_S
+            assert {n["name"] for n in seen["nodes"] if n["container"] == "running"} == {s.primary}
         s.writes_go_on()
 
 

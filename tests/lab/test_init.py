@@ -5,7 +5,6 @@ The tests of the life cycle share the cluster, and run in order.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
 
 import pytest
@@ -18,8 +17,6 @@ from tests.integration.real_cluster import ONE_NODE
 from tests.lab.hosts import SOON_S, Hosts
 from tests.lab.reboots import recording_reboots
 
-# `status` has a timeout of 3 s, plus the time to start the process.
-STATUS_S = 5.0
 BOOT_S = 120.0
 POOL = ("--default-addr-pool", "10.210.0.0/16")
 TOKEN = ("swarm", "join-token", "--quiet", "manager")
@@ -226,33 +223,9 @@ def test_cluster_is_healthy_again_after_stop_and_start(made: Hosts) -> None:
     made.cluster.wait_for_verdict("healthy")
 
 
-@pytest.fixture(scope="module")
-def with_units(made: Hosts) -> Hosts:
-    made.cluster.inv("units")
-    return made
-
-
-def test_lost_swarm_quorum_neither_delays_status_nor_stops_running_containers(
-    with_units: Hosts,
-) -> None:
-    cluster, lab = with_units.cluster, with_units.lab
-    primary = with_units.primary()
-    others = [host for host in with_units.names if host != primary]
-    try:
-        for name in others:
-            lab.kill(name)
-        begun = time.monotonic()
-        seen = cluster.inv("status", "--json", check=None).json
-        assert time.monotonic() - begun < STATUS_S
-        assert {n["name"] for n in seen["nodes"] if n["container"] == "running"} == {primary}
-    finally:
-        lab.heal()
-    cluster.wait_for_verdict("healthy", within_s=BOOT_S)
-
-
-@pytest.mark.usefixtures("with_units")
 def test_cluster_shrinks_to_one_host_which_reboots_without_the_others(made: Hosts) -> None:
     cluster = made.cluster
+    cluster.inv("units")
     cluster.change(**ONE_NODE)
     cluster.inv("apply", "--yes")
     for removed in ("node-1", "node-2"):
