@@ -316,6 +316,17 @@ class TestMoveWithSetbacks:
         assert move.here("SELECT n FROM orders WHERE id = 3; TABLE late") == "3\n1"
 
 
+def test_clients_do_not_wait_for_unreplicated_tables_that_have_not_changed(node, server):
+    move = new_database(node, server)
+    move.there("CREATE TABLE keyless AS SELECT 1")
+    move.run("--follow")
+    copies = "SELECT n_tup_ins FROM pg_stat_user_tables WHERE relname = 'keyless'"
+    before = int(move.here(copies))
+    move.run("--take-over", "--yes")
+    # The one copy is made while the source is still open.
+    assert int(move.here(copies)) == before + 1
+
+
 def test_one_schema_of_an_idle_latin1_database_moves_and_then_gets_an_extension(node, server):
     move = Move(node, server, "latin")
     server.sql("CREATE DATABASE latin OWNER app ENCODING LATIN1 LOCALE 'C' TEMPLATE template0")
