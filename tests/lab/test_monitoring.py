@@ -28,7 +28,7 @@ from tests.monitoring.browser import Browser, RenderedPage, chromium
 from tests.monitoring.watchers import PROMETHEUS, Watchers
 
 PORT = 9630
-ROLES = ("<script>alert(1)</script>", "W" * 63)
+NAMES = ("<script>alert(1)</script>", "W" * 63)
 SCREENS = ((1280, "light"), (1280, "dark"), (375, "light"), (375, "dark"))
 REMEDY = "pgha recovery -e prod --node node-0"
 SCREENSHOTS = ROOT / "build" / "page"
@@ -262,23 +262,25 @@ def test_logs_tell_the_outage_in_order(cluster: Production) -> None:
 
 
 @pytest.fixture(scope="module")
-def odd_roles(cluster: Production, client: Outsider) -> Iterator[None]:
-    for role in ROLES:
-        client.psql(f"""CREATE ROLE "{role}" LOGIN PASSWORD 'made by SQL'""")
-    soon(lambda: ROLES[-1] in get(cluster, "node-1", "/"), "the page names the roles")
+def odd_names(cluster: Production, client: Outsider) -> Iterator[None]:
+    """Create databases that the page names, because they are read-only."""
+    for name in NAMES:
+        client.psql(f'CREATE DATABASE "{name}"')
+        client.psql(f'ALTER DATABASE "{name}" SET default_transaction_read_only = on')
+    soon(lambda: NAMES[-1] in get(cluster, "node-1", "/"), "the page names the databases")
     yield
-    for role in ROLES:
-        client.psql(f'DROP ROLE "{role}"')
+    for name in NAMES:
+        client.psql(f'DROP DATABASE "{name}" WITH (FORCE)')
 
 
-@pytest.mark.usefixtures("odd_roles")
+@pytest.mark.usefixtures("odd_names")
 @pytest.mark.parametrize(("width", "scheme"), SCREENS)
 def test_the_page_fits_the_screen_and_names_stay_text(
     cluster: Production, browser: Browser, width: int, scheme: str
 ) -> None:
-    """The dashboard fits each screen size, and escapes HTML in role names."""
-    shown = capture_dashboard(cluster, browser, "roles", width, scheme)
-    assert [role for role in ROLES if role not in shown.text] == []
+    """The dashboard fits each screen size, and escapes HTML in names."""
+    shown = capture_dashboard(cluster, browser, "names", width, scheme)
+    assert [name for name in NAMES if name not in shown.text] == []
     assert (shown.scripts, shown.complaints) == (0, ())
     assert shown.requests - {"data:,"} == {page_url(cluster)}
     assert (shown.width <= width, shown.is_dark) == (True, scheme == "dark")
