@@ -1,6 +1,7 @@
 """Prints the test files for the uncommitted or unmerged change, and how long they will take."""
 
 import ast
+import functools
 import re
 import subprocess
 import sys
@@ -54,18 +55,42 @@ def patterns_for(source: str) -> str:
 
 def users_of(helpers: set[str]) -> set[str]:
     """Return the test files that are among these files of tests/, or depend on one of them."""
-    files = {f.relative_to(ROOT).as_posix(): f for f in ROOT.glob("tests/**/*.py")}
-    imports = {name: set(_imported_files(file)) for name, file in files.items()}
+    imports = _imports()
     found = set(helpers)
-    while more := {name for name in files.keys() - found if imports[name] & found}:
+    while more := {name for name in imports.keys() - found if imports[name] & found}:
         found |= more
     # A conftest.py applies to its folder, and so does a file that is read rather than imported.
     unimported = (f for f in helpers if not any(f in each for each in imports.values()))
     for file in (*(f for f in found if f.endswith("/conftest.py")), *unimported):
         if not Path(file).name.startswith("test_") and not file.startswith("tests/suite/"):
             folder = next(at for at in Path(file).parents if any((ROOT / at).glob("**/test_*.py")))
-            found |= {name for name in files if Path(name).is_relative_to(folder)}
-    return {name for name in found & files.keys() if Path(name).name.startswith("test_")}
+            found |= {name for name in imports if Path(name).is_relative_to(folder)}
+    return {name for name in found & imports.keys() if Path(name).name.startswith("test_")}
+
+
+def unaffected_by(changed: set[str]) -> set[str]:
+    """Return the test files on containers that use none of these files.
+
+    Unlike the map, this is no estimate: it is empty unless only tests and documents have changed.
+    tests/suite/ only selects tests and records their results.
+    """
+    imports = _imports()
+    tests = {name for name in imports if Path(name).name.startswith("test_")}
+    used = {file for file in changed if not file.endswith(".md")}
+    if documents := {Path(file).name for file in changed - used}:
+        names = re.compile("|".join(map(re.escape, documents)))
+        used |= expand(TREES["docs"])
+        used |= {name for name in imports if names.search((ROOT / name).read_text())}
+    used = {file for file in used if not file.startswith("tests/suite/")}
+    if used - tests.union(*imports.values()):
+        return set()
+    return tests - expand("unit") - users_of(used)
+
+
+@functools.cache
+def _imports() -> dict[str, set[str]]:
+    files = ROOT.glob("tests/**/*.py")
+    return {file.relative_to(ROOT).as_posix(): set(_imported_files(file)) for file in files}
 
 
 def _imported_files(file: Path) -> Iterable[str]:

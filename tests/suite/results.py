@@ -1,8 +1,9 @@
 """Keeps the results of long runs in a file, so that a run can be resumed and read.
 
 `pytest --results FILE` appends each result as it arrives, and leaves out what has passed on the
-same code. `python -m tests.suite.results FILE` prints them; if names of parts that have run to
-their end follow, it also records the durations of their files.
+same code; a later commit that changes only other tests is the same code.
+`python -m tests.suite.results FILE` prints them; if names of parts that have run to their end
+follow, it also records the durations of their files.
 """
 
 import hashlib
@@ -17,7 +18,7 @@ import pytest
 
 from tests.extent import ALL, SOAK
 from tests.suite import durations
-from tests.suite.changed import ROOT, git
+from tests.suite.changed import ROOT, changed_files, git, unaffected_by
 
 SLOWEST = 15
 
@@ -27,7 +28,7 @@ def code_under_test(root: Path = ROOT) -> str:
     new = git("ls-files", "-z", "--others", "--exclude-standard", root=root).split("\0")[:-1]
     changes = git("diff", "--binary", "HEAD", root=root).encode()
     changes += b"".join(name.encode() + (root / name).read_bytes() for name in new)
-    commit = git("rev-parse", "--short=12", "HEAD", root=root).strip()
+    commit = git("rev-parse", "HEAD", root=root)[:12]
     variables = ("PGHA_TEST_POSTGRES_VERSION", "PGHA_TEST_FILE_SYSTEM", "LAB_DOCKER_SUITE")
     return " ".join(
         (
@@ -38,11 +39,23 @@ def code_under_test(root: Path = ROOT) -> str:
     )
 
 
-def read(file: Path, code: str) -> dict[str, dict]:
-    """Return the latest result of each test on this code. A line that was cut short is ignored."""
+def read(file: Path, code: str, root: Path = ROOT) -> dict[str, dict]:
+    """Return each test's latest result that holds for this code. A line cut short is ignored."""
     lines = file.read_text().splitlines() if file.exists() else ()
-    results = (json.loads(line) for line in lines if line.endswith("}"))
-    return {each["test"]: each for each in results if each["code"] == code}
+    results = [json.loads(line) for line in lines if line.endswith("}")]
+    codes = {each["code"] for each in results} - {code}
+    kept = {earlier: _unaffected_since(earlier, code, root) for earlier in codes}
+    holding = (r for r in results if r["code"] == code or _file_of(r["test"]) in kept[r["code"]])
+    return {each["test"]: each for each in holding}
+
+
+def _unaffected_since(earlier: str, code: str, root: Path) -> set[str]:
+    """Return the test files whose results on an earlier commit still hold."""
+    commit, _, variables = earlier.partition(" ")
+    ancestors = {each[:12] for each in git("rev-list", "HEAD", root=root).split()}
+    if commit not in ancestors or variables != code.partition(" ")[2]:
+        return set()
+    return unaffected_by(changed_files(commit, root))
 
 
 def still_to_run(tests: Iterable[str], done: set[str]) -> set[str]:
@@ -70,7 +83,7 @@ class Results:
             self._done = set(config.workerinput["done"])
         else:
             self._code = code_under_test(config.rootpath)
-            earlier = read(file, self._code).items()
+            earlier = read(file, self._code, config.rootpath).items()
             self._done = {test for test, result in earlier if result["outcome"] != "failed"}
 
     @pytest.hookimpl(optionalhook=True)
@@ -139,6 +152,8 @@ def main(file: str, *parts: str) -> None:
     code = code_under_test()
     results = list(read(Path(file), code).values())
     print(f"Results of {code} in {file}:", *summary(results) if results else ["none"], sep="\n")
+    if earlier := sum(each["code"] != code for each in results):
+        print(f"{earlier} results are from earlier commits; nothing that they use has changed.")
     if finished := [each for each in results if durations.part_of(each["test"]) in parts]:
         durations.record(seconds_by_file(finished))
 

@@ -1,5 +1,6 @@
 """A long run repeats only what has not passed on the same code."""
 
+import json
 import os
 import subprocess
 import sys
@@ -23,6 +24,7 @@ def test_bad():
     assert os.path.exists("build/mended"), "it broke"
 def test_skipped(): pytest.skip("needs MinIO")
 """
+COMMIT = "git add -A; git -c user.name=a -c user.email=a@b commit -qm m"
 
 
 @pytest.fixture
@@ -31,8 +33,7 @@ def project(tmp_path):
     (tmp_path / "tests/unit/test_a.py").write_text(TESTS)
     (tmp_path / "conftest.py").write_text(CONFTEST)
     (tmp_path / ".gitignore").write_text("build\n__pycache__\n.*_cache\n.hypothesis\n")
-    commit = "git init -q; git add -A; git -c user.name=a -c user.email=a@b commit -qm m"
-    subprocess.run(("sh", "-ec", f"mkdir build; {commit}"), cwd=tmp_path, check=True)
+    subprocess.run(("sh", "-ec", f"mkdir build; git init -q; {COMMIT}"), cwd=tmp_path, check=True)
     return tmp_path
 
 
@@ -48,7 +49,7 @@ def run(project, workers):
 @pytest.mark.parametrize("workers", [0, 1])
 def test_a_second_run_repeats_only_the_failure_until_the_code_changes(project, workers):
     assert run(project, workers) == (1, ["bad", "good"])
-    found = results.read(project / "build/results", results.code_under_test(project))
+    found = results.read(project / "build/results", results.code_under_test(project), project)
     *_, skipped, failed = results.summary(list(found.values()))
     assert skipped == "Skipped: tests/unit/test_a.py::test_skipped: needs MinIO"
     assert failed == "Failed: tests/unit/test_a.py::test_bad: AssertionError: it broke"
@@ -58,6 +59,29 @@ def test_a_second_run_repeats_only_the_failure_until_the_code_changes(project, w
     assert [run(project, workers), run(project, workers)] == [(0, ["bad"]), (0, [])]
     (project / "new.py").touch()
     assert run(project, workers) == (0, ["bad", "good"])
+
+
+@pytest.mark.parametrize(
+    ("changed", "kept"),
+    [
+        ("tests/chaos/test_grey.py", ["tests/lab/test_tutorial.py"]),
+        ("docs/tutorial.md", ["tests/chaos/test_grey.py"]),
+        ("tests/integration/real_cluster.py", []),
+        ("tests/client/writer.py", []),
+        ("pgha/node/undo/scan.py", []),
+    ],
+)
+def test_a_later_commit_keeps_only_the_results_that_it_cannot_affect(project, changed, kept):
+    code, file = results.code_under_test(project), project / "build/results"
+    ran = ("tests/chaos/test_grey.py", "tests/lab/test_tutorial.py", "tests/unit/test_causes.py")
+    lines = [{"code": code, "test": f"{each}::a"} for each in ran]
+    lines += [{"code": f"{code} PGHA_TEST_FILE_SYSTEM=xfs", "test": f"{e}::b"} for e in ran]
+    lines += [{"code": code.replace(" ", "+0123abcd ", 1), "test": f"{e}::c"} for e in ran]
+    file.write_text("\n".join(map(json.dumps, lines)))
+    script = f"mkdir -p $(dirname {changed}); echo > {changed}; {COMMIT}"
+    subprocess.run(("sh", "-ec", script), cwd=project, check=True)
+    found = results.read(file, results.code_under_test(project), project)
+    assert list(found) == [f"{each}::a" for each in kept]
 
 
 def test_tests_that_share_a_cluster_are_repeated_together():
