@@ -1,6 +1,6 @@
 """Backups, `doctor`, `recover-repo` and a restore against a real S3 server with versioning.
 
-The tests share a cluster, which the last one destroys and restores.
+The tests share a cluster, and run in order; one destroys and restores it.
 """
 
 import time
@@ -23,6 +23,8 @@ from tests.integration.backup.repositories import (
     inv_after_loss,
     running,
 )
+from tests.integration.copies import copy_of
+from tests.integration.queries import query_cluster
 from tests.integration.real_cluster import ONE_NODE, VERDICT_WAIT_S
 
 BUCKET = {"Bucket": "backups"}
@@ -143,3 +145,12 @@ def test_every_shipped_row_is_recovered_after_a_node_has_erased_the_bucket(store
     assert cluster.authority() == authority
     assert cluster.sql("SELECT count(*) FROM t") == "200"
     cluster.inv("backup")
+
+
+def test_new_cluster_is_restored_from_an_s3_repository(stored, tmp_path):
+    cluster, _ = stored
+    cluster.sql("CREATE TABLE last AS SELECT 7 AS n")
+    with copy_of(cluster, tmp_path, **ONE_NODE) as copy:
+        cluster.inv("restore", "--to", "latest", "--into", "copy")
+        copy.wait_for_verdict("healthy")
+        assert query_cluster(copy, "TABLE last") == "7"

@@ -87,6 +87,12 @@ def test_new_cluster_is_restored_from_an_sftp_repository(made: AgedCluster, tmp_
     made.server.run(f"rm -r {REPOSITORY}/*/{copy.name}.*")  # `age` needs a single stanza.
 
 
+def test_an_earlier_state_is_dumped_from_an_sftp_repository(made: AgedCluster) -> None:
+    query_cluster(made.cluster, "CREATE TABLE dumped AS SELECT 4711 AS n")
+    words = ("db.dump", "postgres", "--at", "latest", "--table", "dumped", "--plain")
+    assert "4711" in made.cluster.inv(*words).stdout.splitlines()
+
+
 def test_wal_archiving_does_not_list_old_repository_directories(made: AgedCluster) -> None:
     """Each listed file costs a round trip. bench/shipping.py measures the time."""
     made.age(DAYS)
