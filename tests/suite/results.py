@@ -105,6 +105,7 @@ class Results:
         result["seconds"] = round(result["seconds"] + report.duration, 3)
         if not report.passed and result["outcome"] != "failed":
             result |= {"outcome": report.outcome, "reason": _reason(report)}
+            result["report"] = report.longreprtext  # pytest prints it only when the run ends.
         if report.when not in ("setup", "call"):  # A worker that crashes reports no teardown.
             with self._file.open("a") as file:
                 file.write("\n" + json.dumps(self._running.pop(report.nodeid)))

@@ -53,6 +53,7 @@ def test_a_second_run_repeats_only_the_failure_until_the_code_changes(project, w
     *_, skipped, failed = results.summary(list(found.values()))
     assert skipped == "Skipped: tests/unit/test_a.py::test_skipped: needs MinIO"
     assert failed == "Failed: tests/unit/test_a.py::test_bad: AssertionError: it broke"
+    assert 'assert os.path.exists("build/' in found["tests/unit/test_a.py::test_bad"]["report"]
     (project / "build/mended").touch()
     with (project / "build/results").open("a") as file:
         file.write('\n{"code": "a run that was kil')
