@@ -46,7 +46,7 @@ def run_guide_command(cluster: DefaultLabCluster, line: str) -> int:
 
 
 def test_the_lab_guides_first_code_block_runs_unchanged(cluster: DefaultLabCluster) -> None:
-    (block,) = (b for b in blocks("sh") if "bin/lab up" in b.text)
+    (block,) = (b for b in blocks("sh") if b.document.name == "lab.md" and "bin/lab up" in b.text)
     *commands, last = (one for line in block.commands for one in line.split(" && "))
     # The lab is running already, and later tests need it.
     assert last == "bin/lab down"

@@ -2,6 +2,7 @@
 
 import ast
 import functools
+import os
 import re
 import subprocess
 import sys
@@ -9,21 +10,28 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from tests.suite import durations
-from tests.suite.sources import FEATURES, FOLDERS, SIMULATIONS, TREES
+from tests.suite.sources import EXAMPLES, FEATURES, FOLDERS, SIMULATIONS, TREES
 
 ROOT = Path(__file__).parents[2]
+# These files only select tests and record their results, and have unit tests.
+RUNNER = "tests/suite/"
 
 
-def git(*words: str, root: Path = ROOT) -> str:
+def git(*words: str, root: Path = ROOT, **variables: str) -> str:
+    env = os.environ | variables
     return subprocess.run(
-        ("git", *words), cwd=root, capture_output=True, text=True, check=True
+        ("git", *words), cwd=root, env=env, capture_output=True, text=True, check=True
     ).stdout
+
+
+def default_base(root: Path = ROOT) -> str:
+    refs = git("for-each-ref", "--format=%(refname:short)", root=root).split()
+    return next((each for each in ("origin/main", "main") if each in refs), "HEAD")
 
 
 def changed_files(base: str = "", root: Path = ROOT) -> set[str]:
     """Return the files that differ from `base`; by default, from the start of this branch."""
-    refs = git("for-each-ref", "--format=%(refname:short)", root=root).split()
-    base = base or next((each for each in ("origin/main", "main") if each in refs), "HEAD")
+    base = base or default_base(root)
     differing = git("diff", "-z", "--name-only", "--no-renames", "--merge-base", base, root=root)
     new = git("ls-files", "-z", "--others", "--exclude-standard", root=root)
     return set(filter(None, (differing + new).split("\0")))
@@ -43,11 +51,11 @@ def expand(patterns: str) -> set[str]:
 
 def patterns_for(source: str) -> str:
     """Return the patterns for a file outside tests/. Raises KeyError if its folder has no entry."""
+    if source.endswith(".md"):
+        return f"{TREES['docs']} {EXAMPLES.get(source, '')}"
     for folder, patterns in TREES.items():
         if source.startswith(f"{folder}/"):
             return patterns
-    if source.endswith(".md"):
-        return TREES["docs"]
     is_product = source.startswith(("pgha/", "templates/"))
     named = (tests for words, tests in FEATURES.items() if is_product and re.search(words, source))
     return " ".join((FOLDERS[Path(source).parent.as_posix()], *named))
@@ -62,7 +70,7 @@ def users_of(helpers: set[str]) -> set[str]:
     # A conftest.py applies to its folder, and so does a file that is read rather than imported.
     unimported = (f for f in helpers if not any(f in each for each in imports.values()))
     for file in (*(f for f in found if f.endswith("/conftest.py")), *unimported):
-        if not Path(file).name.startswith("test_") and not file.startswith("tests/suite/"):
+        if not Path(file).name.startswith("test_"):
             folder = next(at for at in Path(file).parents if any((ROOT / at).glob("**/test_*.py")))
             found |= {name for name in imports if Path(name).is_relative_to(folder)}
     return {name for name in found & imports.keys() if Path(name).name.startswith("test_")}
@@ -72,16 +80,15 @@ def unaffected_by(changed: set[str]) -> set[str]:
     """Return the test files on containers that use none of these files.
 
     Unlike the map, this is no estimate: it is empty unless only tests and documents have changed.
-    tests/suite/ only selects tests and records their results.
     """
     imports = _imports()
     tests = {name for name in imports if Path(name).name.startswith("test_")}
     used = {file for file in changed if not file.endswith(".md")}
-    if documents := {Path(file).name for file in changed - used}:
-        names = re.compile("|".join(map(re.escape, documents)))
-        used |= expand(TREES["docs"])
+    if documents := changed - used:
+        names = re.compile("|".join(re.escape(f'{Path(file).name}"') for file in documents))
+        used |= expand(" ".join(map(patterns_for, documents)))
         used |= {name for name in imports if names.search((ROOT / name).read_text())}
-    used = {file for file in used if not file.startswith("tests/suite/")}
+    used = {file for file in used if not file.startswith(RUNNER)}
     if used - tests.union(*imports.values()):
         return set()
     return tests - expand("unit") - users_of(used)
@@ -94,31 +101,37 @@ def _imports() -> dict[str, set[str]]:
 
 
 def _imported_files(file: Path) -> Iterable[str]:
-    for node in ast.parse(file.read_text()).body:
+    for node in ast.parse(file.read_text(), file).body:
         if isinstance(node, ast.ImportFrom) and (node.module or "").startswith("tests"):
-            module = node.module.replace(".", "/")
-            yield from (f"{module}.py", *(f"{module}/{each.name}.py" for each in node.names))
+            module = Path(*node.module.split("."))
+            for each in (*module.parents[:-1], module, *(module / n.name for n in node.names)):
+                yield from (f"{each}.py", f"{each}/__init__.py")
 
 
 def select(changed: set[str]) -> set[str]:
     """Return the test files for these changed files: the quick unit tests, and those mapped."""
     helpers = {file for file in changed if file.startswith("tests/")}
     # The folder of a deleted file may be gone from the map.
-    sources = (f for f in changed - helpers if (ROOT / f).parent.exists())
+    sources = (
+        f for f in changed - helpers if (ROOT / f).exists() or f"{Path(f).parent}" in FOLDERS
+    )
+    helpers = {file for file in helpers if not file.startswith(RUNNER)}
     mapped = expand(" ".join(map(patterns_for, sources))) | (helpers and users_of(helpers))
     return changed and mapped | (expand("unit") - expand(SIMULATIONS))
 
 
 def main(workers: str, base: str = "") -> None:
     try:
+        base = base or default_base()
         changed = changed_files(base)
         files = select(changed)
     except subprocess.CalledProcessError as error:
         sys.exit(error.stderr.strip())
     except KeyError as error:
-        sys.exit(f"Add the folder {error} to tests/suite/sources.py.")
+        sys.exit(f"Add the folder {error} to tests/suite/sources.py, or have Git ignore it.")
     estimate = durations.estimate(files, int(workers), durations.recorded())
-    print(f"Changed files: {len(changed)}. {estimate}", file=sys.stderr)
+    print(f"Files changed since {base}: {len(changed)}. {estimate}", file=sys.stderr)
+    print("The selected files are listed in build/changed.", file=sys.stderr)
     print(*sorted(files), sep="\n")
 
 

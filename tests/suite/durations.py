@@ -51,8 +51,8 @@ def estimate(files: Iterable[str], workers: int, known: Mapping[str, float]) -> 
         seconds[part] = [expected_s(file, known) for file in parts[part]]
         guessed = sum(file not in known for file in parts[part])
         note = f" ({guessed} without a record)" * bool(guessed)
-        took = in_minutes(sum(seconds[part]))
-        lines.append(f"  {part}: {len(parts[part])} files{note}, {took} on one worker")
+        count, took = len(parts[part]), in_minutes(sum(seconds[part]))
+        lines.append(f"  {part}: {count} file{'s' * (count > 1)}{note}, {took} on one worker")
     unit_s = sum(seconds.pop("simulation", ())) / workers
     each_s = [file_s for part in seconds.values() for file_s in part]
     total_s = unit_s + max(sum(each_s) / workers, sum(seconds.get("hosts", ())), *each_s)

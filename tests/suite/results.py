@@ -6,67 +6,74 @@ same code; a later commit that changes only other tests is the same code.
 follow, it also records the durations of their files.
 """
 
-import hashlib
 import json
 import os
+import subprocess
 import sys
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 
 from tests.extent import ALL, SOAK
 from tests.suite import durations
-from tests.suite.changed import ROOT, changed_files, git, unaffected_by
+from tests.suite.changed import ROOT, git, unaffected_by
 
 SLOWEST = 15
+VARIABLES = (
+    *("PGHA_TEST_POSTGRES_VERSION", "PGHA_TEST_FILE_SYSTEM", "PGHA_TEST_READ_BALANCE"),
+    *("PGHA_TEST_OTHER_SERVERS", "PGHA_SEED", "BASE_IMAGE", "LAB_DOCKER_SUITE"),
+)
 
 
 def code_under_test(root: Path = ROOT) -> str:
-    """Identify the commit, any changes to it, and the variables that alter what a test does."""
-    new = git("ls-files", "-z", "--others", "--exclude-standard", root=root).split("\0")[:-1]
-    changes = git("diff", "--binary", "HEAD", root=root).encode()
-    changes += b"".join(name.encode() + (root / name).read_bytes() for name in new)
-    commit = git("rev-parse", "HEAD", root=root)[:12]
-    variables = ("PGHA_TEST_POSTGRES_VERSION", "PGHA_TEST_FILE_SYSTEM", "LAB_DOCKER_SUITE")
-    return " ".join(
-        (
-            commit + f"+{hashlib.sha256(changes).hexdigest()[:8]}" * bool(changes),
-            "soak" if SOAK else "all" if ALL else "first-line",
-            *(f"{name}={os.environ[name]}" for name in variables if name in os.environ),
-        )
-    )
+    """Identify the commit, or the tree if it has changes, and the variables that alter a test."""
+    if git("status", "--porcelain", "--untracked-files=all", root=root):
+        with TemporaryDirectory() as folder:
+            index = {"GIT_INDEX_FILE": f"{folder}/index"}
+            git("read-tree", "HEAD", root=root, **index)
+            git("add", "--all", root=root, **index)
+            revision = git("write-tree", root=root, **index)
+    else:
+        revision = git("rev-parse", "HEAD", root=root)
+    variables = (f"{name}={os.environ[name]}" for name in VARIABLES if name in os.environ)
+    return " ".join((revision[:12], "soak" if SOAK else "all" if ALL else "first-line", *variables))
 
 
 def read(file: Path, code: str, root: Path = ROOT) -> dict[str, dict]:
-    """Return each test's latest result that holds for this code. A line cut short is ignored."""
-    lines = file.read_text().splitlines() if file.exists() else ()
-    results = [json.loads(line) for line in lines if line.endswith("}")]
-    codes = {each["code"] for each in results} - {code}
-    kept = {earlier: _unaffected_since(earlier, code, root) for earlier in codes}
-    holding = (r for r in results if r["code"] == code or _file_of(r["test"]) in kept[r["code"]])
-    return {each["test"]: each for each in holding}
+    """Return each test's latest result that holds for this code."""
+    results = list[dict]()
+    for line in file.read_text().splitlines() if file.exists() else ():
+        with suppress(json.JSONDecodeError):  # A run that is killed may cut a line short.
+            results.append(json.loads(line))
+    holds = {each: _still_holds(each, code, root) for each in {r["code"] for r in results}}
+    return {each["test"]: each for each in results if holds[each["code"]](_file_of(each["test"]))}
 
 
-def _unaffected_since(earlier: str, code: str, root: Path) -> set[str]:
-    """Return the test files whose results on an earlier commit still hold."""
-    commit, _, variables = earlier.partition(" ")
-    ancestors = {each[:12] for each in git("rev-list", "HEAD", root=root).split()}
-    if commit not in ancestors or variables != code.partition(" ")[2]:
-        return set()
-    return unaffected_by(changed_files(commit, root))
+def _still_holds(earlier: str, code: str, root: Path) -> Callable[[str], bool]:
+    """Return a function that tells whether a test file's results on earlier code hold for this."""
+    (old, *old_variables), (new, *variables) = earlier.split(), code.split()
+    exists = subprocess.run(("git", "cat-file", "-e", old), cwd=root, capture_output=True)
+    if old_variables != variables or exists.returncode:
+        return lambda _: False
+    changed = git("diff", "-z", "--name-only", "--no-renames", old, new, root=root)
+    return unaffected_by(set(changed.split("\0")[:-1])).__contains__ if changed else lambda _: True
 
 
-def still_to_run(tests: Iterable[str], done: set[str]) -> set[str]:
+def still_to_run(tests: Iterable[str], outcomes: Mapping[str, str]) -> set[str]:
     """Return the tests that have not passed, and the others that share a cluster with them.
 
-    A file's tests on containers may build on each other, so that file is repeated whole.
+    A file's tests on containers may build on each other, so that file is repeated whole. A skipped
+    test is tried again alone, since what it lacked may have been installed.
     """
     tests = list(tests)
-    unfinished = {_file_of(test) for test in tests if test not in done}
+    unfinished = {_file_of(test) for test in tests if outcomes.get(test, "failed") == "failed"}
     shares = (t for t in tests if not t.startswith(("tests/unit/", "tests/stories/")))
-    return {*tests} - done | {test for test in shares if _file_of(test) in unfinished}
+    not_passed = {test for test in tests if outcomes.get(test) != "passed"}
+    return not_passed | {test for test in shares if _file_of(test) in unfinished}
 
 
 def _file_of(test: str) -> str:
@@ -80,20 +87,20 @@ class Results:
         self._file, self._running = file, {}
         self._is_worker = hasattr(config, "workerinput")
         if self._is_worker:
-            self._done = set(config.workerinput["done"])
+            self._outcomes = config.workerinput["outcomes"]
         else:
             self._code = code_under_test(config.rootpath)
             earlier = read(file, self._code, config.rootpath).items()
-            self._done = {test for test, result in earlier if result["outcome"] != "failed"}
+            self._outcomes = {test: result["outcome"] for test, result in earlier}
 
     @pytest.hookimpl(optionalhook=True)
     def pytest_configure_node(self, node) -> None:
-        node.workerinput["done"] = sorted(self._done)
+        node.workerinput["outcomes"] = self._outcomes
 
     @pytest.hookimpl(wrapper=True)
     def pytest_collection_modifyitems(self, config: pytest.Config, items: list) -> Iterator[None]:
         yield
-        due = still_to_run((item.nodeid for item in items), self._done)
+        due = still_to_run((item.nodeid for item in items), self._outcomes)
         config.hook.pytest_deselected(items=[item for item in items if item.nodeid not in due])
         items[:] = [item for item in items if item.nodeid in due]
 
@@ -106,13 +113,16 @@ class Results:
         if not report.passed and result["outcome"] != "failed":
             result |= {"outcome": report.outcome, "reason": _reason(report)}
             result["report"] = report.longreprtext  # pytest prints it only when the run ends.
-        if report.when not in ("setup", "call"):  # A worker that crashes reports no teardown.
+        has_ended = report.when not in ("setup", "call")  # A worker that crashes has no teardown.
+        if has_ended or report.failed:
             with self._file.open("a") as file:
-                file.write("\n" + json.dumps(self._running.pop(report.nodeid)))
+                file.write("\n" + json.dumps(result))
+        if has_ended:
+            del self._running[report.nodeid]
 
     def pytest_sessionfinish(self, session: pytest.Session, exitstatus: int) -> None:
-        is_filtered = session.config.getoption("keyword")
-        if exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED and self._done and not is_filtered:
+        is_filtered = any(map(session.config.getoption, ("keyword", "markexpr", "deselect")))
+        if exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED and self._outcomes and not is_filtered:
             session.exitstatus = pytest.ExitCode.OK
 
 

@@ -124,6 +124,17 @@ FOLDERS = {
 }
 # These folders are mapped with everything below them.
 TREES = {"docs": _MANUAL, "lab/host": FOLDERS["lab"]}
+# These pages have examples that further tests run.
+EXAMPLES = {
+    "README.md": "lab/test_rented.py applications/test_first_day.py",
+    "docs/tutorial.md": "lab/test_tutorial.py",
+    "docs/guides/applications.md": "applications/test_app*.py i/failover/test_commit_module.py",
+    "docs/guides/disaster-recovery.md": "lab/test_tutorial.py",
+    "docs/guides/lab.md": "lab/test_lost_host.py",
+    "docs/guides/prometheus.md": "lab/test_monitoring.py",
+    "docs/reference/addresses.md": "lab/test_rented.py",
+    "docs/reference/completion.md": "i/cli/test_invoke_pitfalls.py",
+}
 
 # A feature has the same word in every layer.
 FEATURES = {

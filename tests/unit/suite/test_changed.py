@@ -5,7 +5,7 @@ from pathlib import Path
 
 from tests.suite import durations
 from tests.suite.changed import changed_files, expand, git, patterns_for, select
-from tests.suite.sources import FEATURES, FOLDERS, SIMULATIONS
+from tests.suite.sources import EXAMPLES, FEATURES, FOLDERS, SIMULATIONS
 
 
 def on_containers(*changed):
@@ -19,10 +19,13 @@ def test_no_source_file_is_missing_from_the_map():
     untested = [file for file in sources if file.startswith(is_code) and not patterns[file]]
     assert untested == ["pgha/cluster/procedures/__init__.py"]
     assert FOLDERS.keys() <= {Path(file).parent.as_posix() for file in sources}
+    assert EXAMPLES.keys() <= {*sources}
 
 
 def test_each_pattern_names_a_test_and_each_test_is_named():
-    named = expand(" ".join((*FOLDERS.values(), *FEATURES.values(), SIMULATIONS)))
+    named = expand(
+        " ".join((*FOLDERS.values(), *FEATURES.values(), *EXAMPLES.values(), SIMULATIONS))
+    )
     assert expand("i/ chaos stories") - named == set()
 
 
@@ -30,6 +33,8 @@ def test_a_file_gets_the_tests_of_its_folder_and_of_the_feature_that_it_names():
     assert on_containers("pgha/node/undo/scan.py") == expand("i/undo")
     assert on_containers("pgha/status/backups.py") > expand("i/backup")
     assert on_containers("docs/guides/backups.md") < expand("i/cli")
+    assert on_containers("pgha/node/undo/deleted.py") == expand("i/undo")
+    assert "tests/lab/test_tutorial.py" in on_containers("docs/tutorial.md")
 
 
 def test_the_simulations_run_only_for_the_code_that_they_simulate():
@@ -42,6 +47,8 @@ def test_a_changed_test_or_helper_selects_the_tests_that_use_it():
     own = "tests/integration/failover/test_four_nodes.py"
     assert on_containers(own) == {own, "tests/lab/test_four_hosts.py"}
     assert own in on_containers("tests/integration/failover/four_nodes.py")
+    assert "tests/chaos/test_wrong_boot.py" in on_containers("tests/chaos/faults.py")
+    assert on_containers("tests/suite/results.py") == set()
     assert on_containers("tests/chaos/conftest.py") == expand("chaos")
     assert on_containers("tests/applications/Dockerfile") == expand("applications")
 

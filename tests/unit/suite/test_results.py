@@ -22,7 +22,9 @@ def test_good(): ran("good")
 def test_bad():
     ran("bad")
     assert os.path.exists("build/mended"), "it broke"
-def test_skipped(): pytest.skip("needs MinIO")
+def test_skipped():
+    if not os.path.exists("build/minio"): pytest.skip("needs MinIO")
+    ran("skipped")
 """
 COMMIT = "git add -A; git -c user.name=a -c user.email=a@b commit -qm m"
 
@@ -37,12 +39,12 @@ def project(tmp_path):
     return tmp_path
 
 
-def run(project, workers):
+def run(project, workers, *more):
     """Return pytest's exit code, and the tests that ran."""
     (ran := project / "build/ran").write_text("")
     words = (sys.executable, "-P", "-m", "pytest", "-q", f"--numprocesses={workers}", "tests")
     env = {**os.environ, "PYTHONPATH": str(ROOT)}
-    done = subprocess.run(words, cwd=project, env=env, capture_output=True, text=True)
+    done = subprocess.run((*words, *more), cwd=project, env=env, capture_output=True, text=True)
     return done.returncode, sorted(ran.read_text().split())
 
 
@@ -54,12 +56,17 @@ def test_a_second_run_repeats_only_the_failure_until_the_code_changes(project, w
     assert skipped == "Skipped: tests/unit/test_a.py::test_skipped: needs MinIO"
     assert failed == "Failed: tests/unit/test_a.py::test_bad: AssertionError: it broke"
     assert 'assert os.path.exists("build/' in found["tests/unit/test_a.py::test_bad"]["report"]
+    assert run(project, workers, "-m", "typo") == (5, [])
     (project / "build/mended").touch()
     with (project / "build/results").open("a") as file:
-        file.write('\n{"code": "a run that was kil')
-    assert [run(project, workers), run(project, workers)] == [(0, ["bad"]), (0, [])]
+        file.write('\n{"code": "a run that was killed after {1}')
+    assert run(project, workers) == (0, ["bad"])
+    (project / "build/minio").touch()
+    assert run(project, workers) == (0, ["skipped"])
     (project / "new.py").touch()
-    assert run(project, workers) == (0, ["bad", "good"])
+    assert run(project, workers) == (0, ["bad", "good", "skipped"])
+    subprocess.run(("sh", "-ec", COMMIT), cwd=project, check=True)
+    assert run(project, workers) == (0, [])
 
 
 @pytest.mark.parametrize(
@@ -69,6 +76,7 @@ def test_a_second_run_repeats_only_the_failure_until_the_code_changes(project, w
         ("docs/tutorial.md", ["tests/chaos/test_grey.py"]),
         ("tests/integration/real_cluster.py", []),
         ("tests/client/writer.py", []),
+        ("tests/integration/__init__.py", []),
         ("pgha/node/undo/scan.py", []),
     ],
 )
@@ -77,7 +85,7 @@ def test_a_later_commit_keeps_only_the_results_that_it_cannot_affect(project, ch
     ran = ("tests/chaos/test_grey.py", "tests/lab/test_tutorial.py", "tests/unit/test_causes.py")
     lines = [{"code": code, "test": f"{each}::a"} for each in ran]
     lines += [{"code": f"{code} PGHA_TEST_FILE_SYSTEM=xfs", "test": f"{e}::b"} for e in ran]
-    lines += [{"code": code.replace(" ", "+0123abcd ", 1), "test": f"{e}::c"} for e in ran]
+    lines += [{"code": "0" * 12 + code[12:], "test": f"{e}::c"} for e in ran]
     file.write_text("\n".join(map(json.dumps, lines)))
     script = f"mkdir -p $(dirname {changed}); echo > {changed}; {COMMIT}"
     subprocess.run(("sh", "-ec", script), cwd=project, check=True)
@@ -87,4 +95,6 @@ def test_a_later_commit_keeps_only_the_results_that_it_cannot_affect(project, ch
 
 def test_tests_that_share_a_cluster_are_repeated_together():
     tests = [f"tests/{part}/a.py::{n}" for part in ("lab", "unit") for n in "12"]
-    assert results.still_to_run(tests, {tests[0], tests[2]}) == {tests[0], tests[1], tests[3]}
+    outcomes = dict.fromkeys(tests[::2], "passed")
+    assert results.still_to_run(tests, outcomes) == {tests[0], tests[1], tests[3]}
+    assert results.still_to_run(tests, outcomes | {tests[1]: "skipped"}) == {tests[1], tests[3]}
