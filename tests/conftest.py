@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from tests.client.client import Writing
 from tests.extent import ALL, COMPLETED_COMMANDS, SOAK
 from tests.integration.shapes import shapes  # noqa: F401
 from tests.scheduling import ByCluster, start_order
@@ -18,6 +19,9 @@ ON_CONTAINERS = [Path(__file__).parent / part for part in _PARTS]
 
 # A background process (`bin/test &`) ignores SIGINT, and so would every process that a test starts.
 signal.signal(signal.SIGINT, signal.default_int_handler)
+# A fault is injected within these seconds. Later, the writer would only slow a long command down.
+if not SOAK:
+    Writing.full_speed_s = 5.0
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

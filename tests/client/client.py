@@ -17,6 +17,7 @@ from pgha.images.inputs import image_name
 from pgha.settings.load import Settings
 from pgha.settings.topology import topology
 from tests.client.engine import Engine, copy_image, docker
+from tests.integration.image import IMAGE, VERSION
 
 __all__ = ["Client", "Engine", "Writing", "Written", "docker"]
 
@@ -48,9 +49,13 @@ class Written:
 
 
 def client_image(settings: Settings) -> str:
-    """Build the client's image on this machine's Docker engine, and return its name."""
+    """Build the client's image on this machine's Docker engine, and return its name.
+
+    Clusters with images of their own share it, since its packages take a minute to install.
+    """
+    shares = str(settings.postgres_version) == VERSION and docker("image", "ls", "-q", IMAGE)
     image = f"pgha-test-client:{settings.postgres_version}"
-    node = f"NODE_IMAGE={image_name(settings)}"
+    node = f"NODE_IMAGE={IMAGE if shares else image_name(settings)}"
     docker("build", "-q", "-t", image, "--build-arg", node, str(HERE), timeout_s=600.0)
     return image
 
@@ -161,6 +166,9 @@ class Client:
 class Writing:
     """One run of tests/client/writer.py in the client's container."""
 
+    # Benchmarks keep this; tests/conftest.py lowers it.
+    full_speed_s = float("inf")
+
     def __init__(self, client: Client, door: bool, conninfo: str, table: str) -> None:
         self._client = client
         self._door = door
@@ -176,6 +184,7 @@ class Writing:
         # Each run begins with an empty table.
         self._client.psql(f"DROP TABLE IF EXISTS {self._table}", door=self._door)
         inner = ("python3", "/client/writer.py", self._conninfo, self._table)
+        inner += (str(self.full_speed_s),)
         words = self._client.docker.words("exec", self._client.name, *inner)
         self._process = subprocess.Popen(words, stdout=subprocess.PIPE, text=True)
         self.acknowledged_after(0.0, timeout_s=FIRST_WRITE_S)
@@ -209,7 +218,8 @@ class Writing:
         """Stop the writer and read its result."""
         if self._process is None:
             return
-        end = ("exec", self._client.name, "pkill", "-TERM", "-f", f"writer.py .* {self._table}$")
+        own = f"writer.py .* {self._table} {self.full_speed_s}$"
+        end = ("exec", self._client.name, "pkill", "-TERM", "-f", own)
         self._client.docker(*end, check=False)
         out, _ = self._process.communicate(timeout=60.0)
         last: dict[str, Any] = json.loads(out.splitlines()[-1])

@@ -1,8 +1,10 @@
 """A client that writes continuously, for tests and benchmarks.
 
 It runs in a client container.
-`writer.py CONNINFO TABLE` inserts one row per transaction until SIGTERM, and retries 15 ms after an
-error. If a commit gets no response, the next row has a new number, so each number is acknowledged
+`writer.py CONNINFO TABLE [FULL_SPEED_S]` inserts one row per transaction until SIGTERM, and retries
+15 ms after an error. After FULL_SPEED_S, each insert sleeps in the server: that saves most of a
+core, and a statement is still in progress at almost every moment.
+If a commit gets no response, the next row has a new number, so each number is acknowledged
 at most once. It prints one progress line per second, and at the end a JSON document:
 
 acknowledged: the numbers of the committed rows.
@@ -26,14 +28,16 @@ import time
 import psycopg
 
 RETRY_S = 0.015
+INSERT = "INSERT INTO {} (n) VALUES (%s)"
+SLOW_INSERT = "INSERT INTO {} (n) SELECT %s FROM pg_sleep(0.03)"
 CREATE_TABLE = "CREATE TABLE IF NOT EXISTS {} (n bigint PRIMARY KEY, at timestamptz DEFAULT now())"
 
 
 class Writer:
     """Inserts numbered rows, and records which ones were acknowledged and when."""
 
-    def __init__(self, conninfo: str, table: str) -> None:
-        self.conninfo, self.table = conninfo, table
+    def __init__(self, conninfo: str, table: str, full_speed_s: str = "inf") -> None:
+        self.conninfo, self.table, self.full_speed_s = conninfo, table, float(full_speed_s)
         self.acknowledged: list[int] = []
         self.acknowledged_at: list[float] = []
         self.unknown: list[int] = []
@@ -71,8 +75,9 @@ class Writer:
     def _write(self, connection: psycopg.Connection) -> None:
         while not self.ends:
             number, self.next = self.next, self.next + 1
+            insert = INSERT if time.monotonic() - self.begun < self.full_speed_s else SLOW_INSERT
             try:
-                connection.execute(f"INSERT INTO {self.table} (n) VALUES (%s)", (number,))
+                connection.execute(insert.format(self.table), (number,))
             except psycopg.Error:
                 self.unknown.append(number)
                 raise
