@@ -79,12 +79,15 @@ class Story:
 
     share: a number in [0, 1) that selects the final restore's time within the recoverable range.
     restores_ends: also restore to both ends of that range.
+    is_brief: leave out what the other stories repeat: the full wait for a lost cluster's silence,
+        the copy after a repair, and the restore within the range.
     """
 
     name: str
     steps: tuple[Step, ...]
     share: float = 0.5
     restores_ends: bool = True
+    is_brief: bool = False
 
 
 def generate_story(seed: int) -> Story:

@@ -12,6 +12,7 @@ from pathlib import Path
 from pgha.waiting import wait_until
 from tests.chaos.disks import unreadable
 from tests.client.engine import docker
+from tests.integration.backup.repositories import inv_after_loss
 from tests.integration.forked import Done
 from tests.integration.real_cluster import VERDICT_WAIT_S
 from tests.stories.drawing import Kind, Step, Story
@@ -38,6 +39,7 @@ def play(story: Story, directory: Path) -> None:
     An error is annotated with the story's name and steps so far.
     """
     player = Player(f"story-{story.name}", directory)
+    player.is_brief = story.is_brief
     begun = ["init, back up"]
     try:
         player.begin()
@@ -45,7 +47,7 @@ def play(story: Story, directory: Path) -> None:
             begun.append(str(step))
             print(f"\n==> {step}")
             player.do(step)
-        begun.append("restore both ends of the range, and a moment within it")
+        begun.append("the final restores within the range")
         print(f"\n==> {begun[-1]}")
         player.end(story)
     except Exception as error:
@@ -64,6 +66,8 @@ class Player(RecordedCluster):
     history.
     """
 
+    # See `Story.is_brief`.
+    is_brief = False
     # The end time of the backup with which the restorable range must begin; None without one.
     _backed_up: float | None = None
     # The backup histories on which a drill was run, by their position in the ledger.
@@ -99,10 +103,11 @@ class Player(RecordedCluster):
         assert found == right, f"The cluster has {found}; right: {right}"
 
     def end(self, story: Story) -> None:
-        """Restore to a time within the restorable range, and perhaps to both its ends."""
+        """Restore to both ends of the restorable range, to a time within it, or to all three."""
         begin, end = self._restorable_range()
         ends = (end, begin) if story.restores_ends else ()
-        for moment in (*ends, self.ledger.pick_time(begin, end, story.share)):
+        within = () if story.is_brief else (self.ledger.pick_time(begin, end, story.share),)
+        for moment in (*ends, *within):
             self.restore_beside(moment)
 
     def _write_some(self, step: Step) -> None:
@@ -170,13 +175,24 @@ class Player(RecordedCluster):
         """
         words = ("restore", "--to", target(moment), *IN_PLACE)
         two = moment is None and len(self.ledger.lives) in self._drilled
-        done = self.inv(*words, check=REFUSED if two else None if self._drilled else 0)
+        if not self._drilled:
+            self._inv_after_loss(*words)
+            return False
+        done = self.inv(*words, check=REFUSED if two else None)
         if done.code == 0:
             return False
         assert done.code == REFUSED, done
         assert life in done.stdout + done.stderr, f"The refusal does not list {life}: {done}"
-        self.inv(*words, "--life", life)
+        self._inv_after_loss(*words, "--life", life)
         return True
+
+    def _inv_after_loss(self, *words: str) -> None:
+        """Run a restore that must succeed, and that first waits for the cluster's silence."""
+        if self.is_brief:
+            done = inv_after_loss(*words, "-e", str(self.cluster.env))
+            print(f"$ inv {' '.join(words)}\n{done.stdout}{done.stderr}")
+        else:
+            self.inv(*words)
 
     def _drill(self, step: Step) -> None:
         """Run a drill: restore into other directories from the real repository, then go back."""
@@ -245,7 +261,8 @@ class Player(RecordedCluster):
             _must_name_the_damage(self._must_fail_and_change_nothing(), file)
         if step.variant == "repaired":
             self.inv("backups", "--verify")
-            self.restore_beside(None)
+            if not self.is_brief:
+                self.restore_beside(None)
         else:
             since = time.time()
             self.inv(*words, "--accept-loss")

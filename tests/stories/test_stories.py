@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.extent import first_line, soak
+from tests.extent import SOAK, first_line, soak
 from tests.stories.drawing import SEEDS, Kind, Step, Story, generate_story
 from tests.stories.steps import play
 
@@ -32,11 +32,12 @@ def test_backups_stay_restorable_through_every_other_kind_of_step(tmp_path: Path
         Step(Kind.KILL, "primary"),
         Step(Kind.BACK_UP, "--incremental"),
         Step(Kind.DAMAGE, "repaired", share=0.2),
+        # This restore replays the repaired segment, so no backup may come in between.
         Step(Kind.DAMAGE, "loss accepted"),
         Step(Kind.DRILL),
         Step(Kind.LOSE_ALL, "latest"),
     )
-    play(Story("long", steps), tmp_path)
+    play(Story("long", steps, is_brief=not SOAK), tmp_path)
 
 
 @soak
