@@ -134,7 +134,8 @@ def test_api_script_from_an_old_release_runs_unchanged_on_that_releases_cluster(
             timeout=LIMIT_S,
         )
         assert (done.returncode, done.stdout) == (0, "node-1 True\n3\n"), done
-        run_inv_in_checkout(checkout, cluster, "failback")
+        if SOAK or release == LATEST:  # Only their later switchovers need node-0 as the primary.
+            run_inv_in_checkout(checkout, cluster, "failback")
         if package == checkout:
             cluster.inv("user.delete", "reports", "--yes", check=None)
 

@@ -12,6 +12,7 @@ from pgha.images.inputs import image_name
 from pgha.waiting import wait_until
 from tests.client.engine import docker
 from tests.extent import SOAK, in_soak
+from tests.integration.backup.repositories import IN_PLACE, inv_after_loss
 from tests.integration.compatibility.releases import (
     build_current,
     build_release,
@@ -92,11 +93,13 @@ def test_old_releases_backup_restores_before_and_after_apply_without_a_new_backu
     listing = released.listing()
     assert [backup["kind"] for backup in listing["backups"]] == ["full", "incremental"]
     assert listing["lives"][0]["life"] == "first"
-    for number in (BEFORE_FAILOVER, *in_soak(AFTER_INCREMENTAL_BACKUP)):
+    for number in in_soak(BEFORE_FAILOVER, AFTER_INCREMENTAL_BACKUP):
         released.restore_beside(time_after_row(released, number))
     released.printed_range()
     released.lose_hosts()
-    released.restore_in_place(None)
+    since = time.time()
+    inv_after_loss(*IN_PLACE, "latest", "--yes", "-e", str(released.cluster.env))
+    released.begin_restored(since, released.ledger.at(None))
 
 
 def test_old_releases_backup_restores_in_place_before_apply_and_backups_continue(
@@ -115,4 +118,5 @@ def test_old_releases_backup_restores_after_all_hosts_are_lost(released: Recorde
     assert released.rows() == (1, 2, 3, 4, 5, 6)
     released.wait_until_healthy()
     released.write()
-    released.restore_beside(None)
+    if SOAK:  # The test above restores a copy from such a new backup history.
+        released.restore_beside(None)
