@@ -14,6 +14,7 @@ from dataclasses import dataclass
 import pytest
 
 from tests.client.client import docker
+from tests.extent import soak
 from tests.integration.outsiders import client_on, outsider, try_logins
 from tests.integration.ports import free_base_port
 from tests.integration.real_cluster import PASSWORDS, RealCluster
@@ -216,6 +217,7 @@ def test_allow_is_enforced_during_and_after_a_failover_with_tls_required(site):
     site.assert_admitted_via_lobby(office={"shop"}, home=set(), inside={*ORDINARY, "postgres"})
 
 
+@soak
 def test_rebuilt_node_enforces_the_allow_rules(site):
     site.cluster.inv("recovery", "--node", "node-0", "--force", "--yes")
     site.cluster.wait_for_verdict("healthy")

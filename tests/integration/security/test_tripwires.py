@@ -130,6 +130,13 @@ class TestAsAnotherRole:
         assert fired_tripwires(cluster) == ""
         assert blog.sql("SELECT 1 FROM pg_roles WHERE rolname ~ '^pgha_load'") == []
 
+    def test_db_load_creates_an_aggregate_whose_state_type_is_internal(self, cluster, blog):
+        """PostgreSQL refuses it to other roles as an invalid definition, not for a privilege."""
+        parts = "SFUNC = numeric_avg_accum, STYPE = internal, FINALFUNC = numeric_avg"
+        cluster.inv("db.load", "blog", stdin=f"CREATE AGGREGATE public.mean(numeric) ({parts});")
+        text = "SELECT public.mean(n)::int FROM (VALUES (1.0), (3.0)) v (n)"
+        assert blog.sql(text, database="blog") == [(2,)]
+
     def test_db_load_restores_the_rows_of_an_extensions_table(self, cluster, blog):
         base = f"/usr/share/postgresql/{cluster.settings.postgres_version}/extension/units"
         for file, text in (
