@@ -9,7 +9,7 @@ import pytest
 
 from tests.applications.framework_image import run, write_env_file
 from tests.applications.writers import build
-from tests.extent import repetitions
+from tests.extent import SOAK, repetitions
 from tests.integration.queries import query_cluster
 from tests.integration.real_cluster import ONE_NODE, RealCluster
 
@@ -62,6 +62,8 @@ def test_undo_reverts_an_orms_accidental_update_and_delete_loops(cluster, name, 
     undo(f"inv undo {name} {flags}")
     assert is_like_its_twin()
 
+    if not SOAK:
+        return  # tests/integration/undo/test_undo.py also undoes a loop of deletes.
     does("delete")
     assert not is_like_its_twin()
     bursts = cluster.inv("changes", name, "--action", "deleted", "--json").json["bursts"]

@@ -38,7 +38,7 @@ from tests.chaos.chaos_cluster import ChaosCluster
 from tests.chaos.faults import Fault
 from tests.chaos.watch import until
 from tests.client.client import docker
-from tests.extent import first_line
+from tests.extent import first_line, soak
 
 # Only a bound against hanging forever; the actual time is printed (`pytest -rP`).
 RESUME_LIMIT_S = 60.0
@@ -84,7 +84,11 @@ NOT_IN_PYTHON = {
     "rails": ("ruby", "/failed_commit/in_ruby.rb"),
     "pgx": ("/failed_commit/in_go",),
 }
-ENDPOINTS = {"db": ("db", "5432"), "direct": ("node-0", "5433"), "pooler": ("db-pooler", "6432")}
+ENDPOINTS = (
+    pytest.param(("db", "5432"), id="db"),
+    pytest.param(("node-0", "5433"), id="direct", marks=soak),
+    pytest.param(("db-pooler", "6432"), id="pooler"),
+)
 
 root_only = pytest.mark.skipif(
     os.geteuid() != 0 or not (shutil.which("nft") and shutil.which("nsenter")),
@@ -133,7 +137,7 @@ def drivers(cluster: ChaosCluster, passwords: Path) -> Iterator[str]:
         docker("rm", "-f", name, check=False)
 
 
-@pytest.mark.parametrize("way_in", ENDPOINTS.values(), ids=ENDPOINTS)
+@pytest.mark.parametrize("way_in", ENDPOINTS)
 @pytest.mark.parametrize("driver", DRIVERS, ids=str)
 def test_driver_keeps_its_session_after_a_failed_commit(
     cluster: ChaosCluster, drivers: str, driver: Driver, way_in: tuple[str, str]
@@ -207,16 +211,16 @@ def isolate_mid_statement(cluster: ChaosCluster, node: str) -> Fault:
     return net.isolate(cluster, node)
 
 
-FAULTS = {
-    "moved": switchover_fault,
-    "killed": faults.kill,
-    "silent": net.isolate,
-    "at work": isolate_mid_statement,
-}
+FAULTS = (
+    pytest.param(switchover_fault, id="moved"),
+    pytest.param(faults.kill, id="killed"),
+    pytest.param(net.isolate, id="silent", marks=soak),
+    pytest.param(isolate_mid_statement, id="at work"),
+)
 
 
 @root_only
-@pytest.mark.parametrize("fault", FAULTS.values(), ids=FAULTS)
+@pytest.mark.parametrize("fault", FAULTS)
 def test_every_driver_resumes_writing_after_a_fault_and_loses_no_acknowledged_row(
     cluster: ChaosCluster, writers: list[Writing], fault: Callable[[ChaosCluster, str], Fault]
 ) -> None:

@@ -23,10 +23,12 @@ from pgha.images.inputs import base_name, image_name
 from pgha.protocol import paths
 from pgha.settings.load import Settings
 from tests.client.client import docker
+from tests.extent import soak
 from tests.integration.generated import Server, fingerprint
 from tests.integration.queries import query_cluster
 from tests.integration.real_cluster import RealCluster
 
+pytestmark = soak
 HERE = Path(__file__).parent
 SUITE = "/suite"
 READ_BALANCE = os.environ.get("PGHA_TEST_READ_BALANCE", "off")
