@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.extent import extent
+from tests.extent import extent, soak
 from tests.integration.access.client_scripts import (
     assert_cancels_work,
     assert_switchovers_refuse_nobody,
@@ -21,6 +21,7 @@ def cluster(shapes):
         yield made
 
 
+@soak
 def test_no_connection_is_refused_with_tls_required(cluster):
     assert_switchovers_refuse_nobody(cluster, extent(1, 1, 4))
 
