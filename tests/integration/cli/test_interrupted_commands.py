@@ -250,6 +250,7 @@ class TestInterruptedInit:
         assert in_use.client.psql("SELECT n FROM kept") == "1"
         in_use.wait_for_verdict("healthy")
 
+    @soak
     def test_a_rerun_restarts_a_dead_primary_with_its_data(self, in_use: RealCluster) -> None:
         """Also checks that -f moves data that has been in service aside only after `stop`."""
         mark_as_initialising(in_use)
