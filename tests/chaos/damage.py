@@ -13,6 +13,7 @@ from pgha.waiting import Deadline
 from tests.chaos.chaos_cluster import WRITES_RESUME_S, ChaosCluster
 from tests.chaos.watch import until
 from tests.client.engine import docker
+from tests.extent import SOAK
 from tests.integration.follower import AdviceFollower, NeedsAPerson
 
 DAMAGES = {
@@ -77,7 +78,7 @@ class DamagedCluster(ChaosCluster):
         super().__init__(name, directory, **own, **settings)
 
     def set_up(self):
-        """Initialize the cluster, fill its tables, and take two backups."""
+        """Initialize the cluster, fill its tables, and take a backup."""
         self.set_postgres_settings(lock_timeout="77s")
         self.inv("init")
         self.client.start()
@@ -86,7 +87,8 @@ class DamagedCluster(ChaosCluster):
             "INSERT INTO settled SELECT generate_series(1, 5000); VACUUM settled"
         )
         self.inv("backup", "--full")
-        self.inv("backup")
+        if SOAK:  # Only the soak damages the files of an incremental backup.
+            self.inv("backup")
         self.wait_for_verdict("healthy")
 
     def places(self):

@@ -20,10 +20,10 @@ from tests.integration.configuration.changes import (
 )
 from tests.integration.image import PREFIX
 
-# One change of the nodes, and one of the passwords. The others restart or reload nodes, as in
-# tests/integration/configuration/test_apply.py.
-HARDEST = ("a witness for two nodes", "the cluster's own passwords")
-CASES = [pytest.param(kind, marks=[soak] * (kind.name not in HARDEST)) for kind in KINDS]
+# This kind changes the voters. tests/integration/configuration/test_apply.py also restarts nodes
+# and changes passwords, and tests/unit/operations/apply plans an interrupted password change.
+HARDEST = "a witness for two nodes"
+CASES = [pytest.param(kind, marks=[soak] * (kind.name != HARDEST)) for kind in KINDS]
 
 
 @pytest.fixture(
