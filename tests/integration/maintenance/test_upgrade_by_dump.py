@@ -8,6 +8,7 @@ import re
 import pytest
 
 from tests.client.client import docker
+from tests.extent import soak
 from tests.integration.maintenance.shop import (
     assert_upgraded_as_announced,
     create_shop_database,
@@ -77,6 +78,7 @@ def test_a_changed_collation_rules_out_hard_links_and_the_dump_is_offered(cluste
     assert cluster.fingerprint() == before
 
 
+@soak
 def test_upgrade_by_dump_keeps_clients_slots_and_data(cluster):
     create_shop_database(cluster)
     upgraded = upgrade_under_load(cluster, links=False)

@@ -64,6 +64,7 @@ def restored(cluster: RealCluster, to: str) -> Iterator[Callable[[str, str], str
 
     try:
         cluster.inv("restore", "--to", to, "--into", name, "--one-node")
+        assert len(cluster.typed(f"inv status --json -e {env}").json["nodes"]) == 1
         yield ask
     finally:
         if env.exists():
