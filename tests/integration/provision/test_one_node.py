@@ -1,6 +1,6 @@
 """Tests every operation on a one-node cluster, and growing it to three nodes and back.
 
-The tests share a cluster, and run in order.
+Most tests share a cluster, and run in order.
 """
 
 import shutil
@@ -139,6 +139,7 @@ def test_cluster_grows_while_the_poolers_clients_write(one):
     assert one.inv("grow", "--json").json["steps"] == []
 
 
+@soak
 def test_three_nodes_are_restored_to_a_one_node_copy(backed_up):
     one, copy = backed_up, backed_up.env.with_name(f"{backed_up.name}-copy.env")
     try:
@@ -174,18 +175,23 @@ def test_cluster_shrinks_when_confirmed_despite_an_interruption(one):
     assert one.wait_for_verdict("healthy")["primary"] == "node-0"
 
 
+@soak
 def test_an_interrupted_grow_finishes_over_the_files_that_removed_nodes_left(one):
     assert grow_with_interruptions(one.env, {}, pattern="Copy node-0's data") >= 1
     one.change(**THREE)
     assert one.wait_for_verdict("healthy")["failures_tolerated"] == 1
 
 
-def test_destroy_deletes_the_data_of_all_three_nodes(one):
-    one.client.remove()
-    one.inv("destroy", "--data", "--yes")
-    nodes = topology(one.settings).nodes
-    assert [path for node in nodes for path in node.volumes.all() if Path(path).exists()] == []
-    assert one.name not in docker("network", "ls") + docker("ps", "-a")
+def test_destroy_deletes_the_data_of_all_three_nodes(tmp_path):
+    cluster = RealCluster("three-gone", tmp_path, POOLER_PORT="6432")
+    try:
+        cluster.inv("init")
+        cluster.inv("destroy", "--data", "--yes")
+        paths = (path for node in topology(cluster.settings).nodes for path in node.volumes.all())
+        assert [path for path in paths if Path(path).exists()] == []
+        assert cluster.name not in docker("network", "ls") + docker("ps", "-a")
+    finally:
+        cluster.tear_down()
 
 
 @soak
