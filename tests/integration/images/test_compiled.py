@@ -14,7 +14,7 @@ from pgha.provision.templating import read_template
 from pgha.status.advisories import unfixed
 from tests.client import incomplete_packet
 from tests.client.client import docker
-from tests.extent import first_line
+from tests.extent import first_line, soak
 from tests.integration.image import IMAGE, PREFIX, VERSION
 from tests.integration.real_cluster import RealCluster
 
@@ -146,6 +146,7 @@ def test_the_image_lists_its_programs_and_has_every_fix_that_the_mirror_has():
     assert not vulnerable or VERSION != "17"
 
 
+@soak
 def test_a_conflict_with_debians_pgpool_fails_the_build(altered):
     _, build = altered
     with pytest.raises(Failed) as failure:

@@ -77,21 +77,6 @@ def test_rehearsal_fails_if_the_image_lacks_a_used_extension(cluster):
     assert "can be restored" in cluster.inv("restore", "--rehearse").stderr
 
 
-def test_apply_lists_pending_extension_updates_and_refuses_a_downgrade(cluster):
-    cluster.change(**{**FULL, "LOCALES": ""})
-    cluster.inv("build")
-    node = primary(cluster)
-    psql(node, "CREATE EXTENSION hstore VERSION '1.7'")
-    (note,) = cluster.inv("apply", "--dry-run", "--json").json["notes"]
-    run_in_shell(note.partition("run: ")[2])
-    assert cluster.inv("apply", "--dry-run", "--json").json["notes"] == []
-    # Simulate a running container with a newer version of the extension than the new image has.
-    docker("exec", node, "touch", f"/usr/share/postgresql/{VERSION}/extension/hstore--1.8--9.9.sql")
-    psql(node, "ALTER EXTENSION hstore UPDATE TO '9.9'")
-    assert "does not support version 9.9" in cluster.inv("apply", check=3).stderr
-    psql(node, "DROP EXTENSION hstore")
-
-
 def test_a_library_that_does_not_load_is_reported(cluster):
     library = f"/usr/lib/postgresql/{VERSION}/lib/ip4r.so"
     docker("exec", primary(cluster), "sh", "-c", f"mv {library} /tmp/; echo junk > {library}")
@@ -101,3 +86,18 @@ def test_a_library_that_does_not_load_is_reported(cluster):
     docker("exec", primary(cluster), "mv", "/tmp/ip4r.so", library)
     psql(primary(cluster), "DROP TABLE changed")
     wait_until_cleared(cluster, "library-missing")
+
+
+def test_apply_lists_pending_extension_updates_and_refuses_a_downgrade(cluster):
+    """This runs last, because it drops ip4r to make the bare image acceptable."""
+    node = primary(cluster)
+    psql(node, "DROP TABLE t; DROP EXTENSION ip4r")
+    psql(node, "CREATE EXTENSION hstore VERSION '1.7'")
+    (note,) = cluster.inv("apply", "--dry-run", "--json").json["notes"]
+    run_in_shell(note.partition("run: ")[2])
+    assert cluster.inv("apply", "--dry-run", "--json").json["notes"] == []
+    # Simulate a running container with a newer version of the extension than the new image has.
+    docker("exec", node, "touch", f"/usr/share/postgresql/{VERSION}/extension/hstore--1.8--9.9.sql")
+    psql(node, "ALTER EXTENSION hstore UPDATE TO '9.9'")
+    assert "does not support version 9.9" in cluster.inv("apply", check=3).stderr
+    psql(node, "DROP EXTENSION hstore")
