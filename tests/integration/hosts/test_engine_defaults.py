@@ -7,6 +7,7 @@ import shutil
 import pytest
 
 from tests.client.engine import docker
+from tests.extent import SOAK
 from tests.integration.image import IMAGE, PREFIX
 from tests.integration.problems import wait_for_problems
 from tests.integration.real_cluster import ONE_NODE, RealCluster
@@ -133,5 +134,6 @@ def test_without_containers_the_advice_depends_on_the_volumes_and_the_repository
     assert "init" not in advice()
     shutil.rmtree(running.directory / "volumes")
     assert advice().startswith("inv restore --to latest --in-place")
-    running.inv(*advice().split()[1:], "--yes")
-    running.wait_for_verdict("healthy")
+    if SOAK:
+        running.inv(*advice().split()[1:], "--yes")
+        running.wait_for_verdict("healthy")
