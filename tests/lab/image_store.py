@@ -35,7 +35,7 @@ def preload(lab: Lab, hosts: Iterable[str], images: Mapping[str, str]) -> None:
         container = f"{lab.name}-{host}"
         has_docker = lab.on(host, "sh", "-c", "command -v dockerd", check=False).status == 0
         if driver == "overlay2" and not DOCKER_SUITE:
-            _link(found, Path(root), Path(docker("inspect", "-f", _DATA_VOLUME, container).strip()))
+            _link(found, Path(root), _data_directory(lab, host))
             if has_docker:
                 docker("exec", container, "systemctl", "restart", "docker")
         elif has_docker:
@@ -46,6 +46,21 @@ def preload(lab: Lab, hosts: Iterable[str], images: Mapping[str, str]) -> None:
 
     with ThreadPoolExecutor() as at_once:
         list(at_once.map(fill, hosts))
+
+
+def preload_from_host(lab: Lab, source: str, target: str, name: str) -> None:
+    """Put an image of one host on another that has neither images nor Docker.
+
+    With another storage driver the target stays without it.
+    """
+    if lab.on(source, "docker", "info", "-f", "{{.Driver}}").stdout.strip() == "overlay2":
+        (image,) = json.loads(lab.on(source, "docker", "image", "inspect", name).stdout)
+        _link({name: image}, _data_directory(lab, source), _data_directory(lab, target))
+
+
+def _data_directory(lab: Lab, host: str) -> Path:
+    """Return the path on this machine of a host's /var/lib/docker."""
+    return Path(docker("inspect", "-f", _DATA_VOLUME, f"{lab.name}-{host}").strip())
 
 
 def _link(images: Mapping[str, dict], source: Path, target: Path) -> None:

@@ -8,10 +8,13 @@ import pytest
 
 from pgha.images.inputs import image_name
 from pgha.waiting import wait_until
-from tests.extent import completes, first_line
+from tests.extent import completes, extent, first_line
 from tests.lab.hosts import SOON_S, Hosts
 
 NEW = "node-1"
+# Whether the new host lacks only the image's name, so that `build` need not send the image. With
+# `--all`, test_images.py tests the transfer by a registry.
+KEEPS_LAYERS = extent(False, True, False)
 
 
 @pytest.fixture
@@ -29,6 +32,8 @@ def test_empty_host_with_the_same_name_replaces_a_lost_one(made: Hosts) -> None:
     inv, image = made.cluster.inv, image_name(made.cluster.settings)
     made.sql("node-0", "CREATE TABLE kept AS SELECT 1 AS n")
     made.wipe_host(next(node for node in made.nodes if node.host == NEW))
+    if KEEPS_LAYERS:
+        made.docker(NEW, "tag", image, "pgha/layers")
     made.docker(NEW, "rmi", "-f", image)
     replace = ("recovery", "--node", NEW, "--force")
     assert "inv build" in inv(*replace, check=3).stderr

@@ -20,6 +20,7 @@ from pathlib import Path
 import pytest
 
 from lab import Lab
+from lab.engine import QUERY_TIMEOUT_S
 from pgha.images.inputs import BUILD_LABEL
 from pgha.settings.load import load
 from pgha.waiting import wait_until
@@ -28,7 +29,7 @@ from tests.extent import SOAK, soak
 from tests.integration.image import IMAGE, PREFIX, SOURCE
 from tests.integration.real_cluster import ROOT, environment
 from tests.lab.hosts import leave_swarm
-from tests.lab.image_store import preload
+from tests.lab.image_store import preload, preload_from_host
 from tests.lab.outside import install_ca_certificate
 from tests.lab.reader import ssh_config
 
@@ -39,6 +40,10 @@ DEFAULT_IMAGE = "pgha/postgres-cluster:built-17"
 SUDO = "it's $ä %s"
 # `setup` installs Docker and builds the image. Hosts that boot together elect a Swarm leader first.
 COMMAND_S, RECOVERY_S = 2400.0, 300.0
+# After a failed start, the node's unit tries to start the proxy and the gateway, and a stop waits
+# for that (ExecStopPost in templates/node.service.j2). Each takes up to 5 s to find, and two tries
+# of 20 s if the Swarm does not answer. The rest is the usual limit for a command on a host.
+UNIT_STOP_S = 2 * (5 + 2 * 20) + QUERY_TIMEOUT_S
 # Prints the TCP ports that accept a connection.
 SCAN = """
 import socket, sys
@@ -96,6 +101,8 @@ class Operator:
             "PYTHONPATH": str(ROOT),
             "SSH_CONFIG": str(self.folder / "ssh_config"),
             "MEMORY_MB": "512",
+            # Otherwise each `doctor` downloads the package lists.
+            "UPDATE_CHECK": "on" if SOAK else "off",
             "XDG_CACHE_HOME": str(self.folder / "cache"),
         }
         done = subprocess.run(
@@ -227,6 +234,8 @@ def test_swarm_uses_the_private_network_and_only_ssh_is_reachable_from_outside(o
         assert operator.on(host, "docker info -f '{{.Swarm.NodeAddr}}'").startswith("10.198.")
         mtus = f"docker exec {operator.name}-{host} sh -c 'cat /sys/class/net/eth*/mtu'"
         assert sorted(operator.on(host, mtus).split()) == ["1400", "1400", "1500"]
+    # Later tests scan node-2 and node-3.
+    for host in FIRST if SOAK else FIRST[:1]:
         assert operator.exposed_ports(host) == ["22"]
 
 
@@ -276,6 +285,9 @@ def test_apply_warns_about_publishing_only_on_a_public_address(operator):
 
 
 def test_destroyed_primary_host_is_replaced_by_the_command_that_status_suggests(operator):
+    if not SOAK:
+        # In test_power.py, `grow` sends the image to a new host by the same steps.
+        preload_from_host(operator.lab, "node-0", "node-3", DEFAULT_IMAGE)
     client = operator.application()
     with client.writing() as writing:
         operator.lab.kill("node-0")
@@ -341,10 +353,15 @@ with socket.create_connection((sys.argv[1], 5433), timeout=5) as plain:
 """
 
 
+def build_stand_ins(operator, host):
+    docker("exec", f"{operator.lab.name}-{host}", "sh", "-c", STAND_INS, timeout_s=600)
+
+
 def test_the_compose_recipe_works_on_every_host_whichever_node_is_the_primary(operator):
     outside, (_, commands, compose) = "node-0", proxy_recipe()
     # Make the replaced host an ordinary machine.
-    operator.on(outside, "cd /etc/systemd/system; systemctl disable --now pgha-*.service")
+    disable = "cd /etc/systemd/system; systemctl disable --now pgha-*.service"
+    docker("exec", f"{operator.lab.name}-{outside}", "sh", "-c", disable, timeout_s=UNIT_STOP_S)
     operator.on(outside, f"rm /etc/pgha-*.nft; nft delete table inet pgha-{operator.name}")
     leave_swarm(operator.lab, outside)
     operator.use_the_proxy_recipes_settings("10.198.0.0/16")
@@ -354,7 +371,8 @@ def test_the_compose_recipe_works_on_every_host_whichever_node_is_the_primary(op
     (operator.folder / "compose.yaml").write_text(compose)
     hosts = (*LATER, outside)
     for host in hosts:
-        docker("exec", name := f"{operator.lab.name}-{host}", "sh", "-c", STAND_INS, timeout_s=600)
+        build_stand_ins(operator, host)
+        name = f"{operator.lab.name}-{host}"
         docker("cp", f"{operator.folder}/.", f"{name}:/data/app")
         docker(
             "exec", "-w", "/data/app", name, "docker", "compose", "up", "-d", timeout_s=RECOVERY_S
@@ -401,8 +419,9 @@ def test_the_readmes_compose_file_reaches_the_proxy_despite_a_leftover_db_servic
     (operator.folder / "old.yaml").write_text(
         "services: {app: {image: your/application}, db: {image: your/application}}"
     )
+    build_stand_ins(operator, "node-2")
     # Unlike the README's cluster, this one publishes its ports by now.
-    operator.types("rm .env; pgha db.create blog --inside --write .env -e prod")
+    operator.types("rm -f .env; pgha db.create blog --inside --write .env -e prod")
     docker("cp", f"{operator.folder}/.", f"{operator.lab.name}-node-2:/data/blog")
     command = "cd /data/blog && docker compose -f compose.yaml -f old.yaml"
     operator.on("node-2", f"{command} up -d")
