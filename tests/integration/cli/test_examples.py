@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from pgha import Cluster
-from tests.extent import first_line, soak
+from tests.extent import first_line
 from tests.integration.copies import copy_of
 from tests.integration.queries import query_cluster
 from tests.integration.real_cluster import LIMIT_S, ONE_NODE, ROOT, RealCluster, environment
@@ -75,7 +75,6 @@ def test_nightly_backup_example_creates_an_incremental_backup(backed_up):
     assert newest["kind"] == "incremental"
 
 
-@soak
 def test_restore_copy_example_brings_back_a_dropped_table(backed_up, tmp_path):
     backed_up.client.psql("CREATE TABLE kept AS SELECT 7 AS n")
     before = datetime.now(UTC).isoformat()
