@@ -19,7 +19,7 @@ ON_CONTAINERS = [Path(__file__).parent / part for part in _PARTS]
 
 # A background process (`bin/test &`) ignores SIGINT, and so would every process that a test starts.
 signal.signal(signal.SIGINT, signal.default_int_handler)
-# A fault is injected within these seconds. Later, the writer would only slow a long command down.
+# Most faults come within these seconds. Later, a writer at full speed would slow a long command.
 if not SOAK:
     Writing.full_speed_s = 5.0
 

@@ -214,7 +214,7 @@ def isolate_mid_statement(cluster: ChaosCluster, node: str) -> Fault:
 FAULTS = (
     pytest.param(switchover_fault, id="moved"),
     pytest.param(faults.kill, id="killed"),
-    pytest.param(net.isolate, id="silent", marks=soak),
+    pytest.param(net.isolate, id="silent"),
     pytest.param(isolate_mid_statement, id="at work"),
 )
 

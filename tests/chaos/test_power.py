@@ -21,7 +21,7 @@ from tests.chaos.cut_times import INIT_S, random_cut_delay
 from tests.chaos.power import PoweredCluster
 from tests.chaos.watch import until
 from tests.client.engine import docker
-from tests.extent import first_line, soak
+from tests.extent import first_line, in_soak, soak
 from tests.integration.image import IMAGE
 from tests.integration.maintenance.upgrades import (
     before_upgrade,
@@ -212,14 +212,13 @@ class TestOneNode:
     def test_power_cut_loses_no_acknowledged_row(self, one):
         assert rows_lost_in_power_cuts(one) == []
 
-    @soak
     def test_a_move_survives_a_power_cut_after_each_of_its_commands(self, one):
         with plain_server() as server:
             server.sql(f"CREATE ROLE app LOGIN REPLICATION PASSWORD '{PASSWORD}'")
             move = new_database(one, server, "moving")
             start = ("move.start", server.uri("app") + move.name, "--password-file", "-")
             with move.writing() as acknowledged:
-                for words in (start, ("move.cancel",), start, ("move.finish",)):
+                for words in (*in_soak(start, ("move.cancel",)), start, ("move.finish",)):
                     one.inv(*words, "--yes", stdin=PASSWORD)
                     one.cut_power()
                     one.wait_for_verdict("healthy")

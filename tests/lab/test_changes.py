@@ -13,7 +13,7 @@ from tests.extent import soak
 from tests.integration.configuration.changes import use_application_role
 from tests.lab.cluster import LabChaosCluster, running
 
-# tests/chaos/test_changes.py has the changes on one machine.
+# test_host_faults.py has one of these changes.
 pytestmark = soak
 
 

@@ -55,7 +55,6 @@ def test_failover_works_at_the_longest_round_trip_and_doctor_shows_its_cost(
     assert client.lost(writing.written) == []
 
 
-@soak
 def test_rerunning_apply_finishes_a_rolling_restart_in_which_the_primarys_host_died(
     production: Production,
 ) -> None:

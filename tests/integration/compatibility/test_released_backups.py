@@ -93,7 +93,7 @@ def test_old_releases_backup_restores_before_and_after_apply_without_a_new_backu
     listing = released.listing()
     assert [backup["kind"] for backup in listing["backups"]] == ["full", "incremental"]
     assert listing["lives"][0]["life"] == "first"
-    for number in in_soak(BEFORE_FAILOVER, AFTER_INCREMENTAL_BACKUP):
+    for number in (BEFORE_FAILOVER, *in_soak(AFTER_INCREMENTAL_BACKUP)):
         released.restore_beside(time_after_row(released, number))
     released.printed_range()
     released.lose_hosts()

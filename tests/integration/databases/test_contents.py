@@ -289,7 +289,6 @@ class TestThreeNodes:
         cluster.follow_advice()
         scene.assert_outcome(Impact.SWITCHOVER, primary(cluster))
 
-    @soak
     def test_upgrade_preserves_all_contents_except_those_announced(self, scene):
         scene.replenish()
         scene.upgrade(Impact.UPGRADE)

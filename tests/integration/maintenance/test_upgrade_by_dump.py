@@ -1,4 +1,4 @@
-"""What prevents an upgrade, and `upgrade --by-dump`, on one node.
+"""What prevents an upgrade, and the rehearsal of `upgrade --by-dump`, on one node.
 
 The tests share a cluster and run in order.
 """

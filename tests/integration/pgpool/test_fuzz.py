@@ -14,11 +14,10 @@ import pytest
 from pgha.images.inputs import base_name
 from pgha.settings.load import parse
 from tests.client.engine import docker
-from tests.extent import extent, soak
+from tests.extent import extent
 from tests.integration.c_images import build_once, c_context
 from tests.integration.image import SOURCE
 
-pytestmark = soak
 FUZZERS = "pgha-test-fuzz"
 RUNS = extent(50_000, 50_000, 5_000_000)
 
