@@ -186,7 +186,8 @@ class Writing:
         inner = ("python3", "/client/writer.py", self._conninfo, self._table)
         inner += (str(self.full_speed_s),)
         words = self._client.docker.words("exec", self._client.name, *inner)
-        self._process = subprocess.Popen(words, stdout=subprocess.PIPE, text=True)
+        # If Ctrl-C reached it, the error of `stop` would replace the interruption.
+        self._process = subprocess.Popen(words, stdout=subprocess.PIPE, text=True, process_group=0)
         self.acknowledged_after(0.0, timeout_s=FIRST_WRITE_S)
 
     def acknowledged_after(self, since: float, *, timeout_s: float) -> None:
