@@ -68,6 +68,8 @@ class Player(RecordedCluster):
 
     # See `Story.is_brief`.
     is_brief = False
+    # The repository's segments that were damaged beyond repair.
+    _unrepaired: tuple[Path, ...] = ()
     # The end time of the backup with which the restorable range must begin; None without one.
     _backed_up: float | None = None
     # The backup histories on which a drill was run, by their position in the ledger.
@@ -260,7 +262,10 @@ class Player(RecordedCluster):
             _corrupt_file(file, step.share)
             _must_name_the_damage(self._must_fail_and_change_nothing(), file)
         if step.variant == "repaired":
-            self.inv("backups", "--verify")
+            # Earlier damage to this backup history is reported until its segment expires.
+            remains = any(f.exists() and f.parents[2] == file.parents[2] for f in self._unrepaired)
+            done = self.inv("backups", "--verify", check=int(remains))
+            assert f"most recently {_segment(file)}" not in done.stdout + done.stderr
             if not self.is_brief:
                 self.restore_beside(None)
         else:
@@ -279,6 +284,7 @@ class Player(RecordedCluster):
         for each in list(Path(self.cluster.settings.volume_root).rglob(f"{_segment(file)}*")):
             each.unlink(missing_ok=True)  # PostgreSQL may recycle it meanwhile
         _corrupt_file(file, share)
+        self._unrepaired += (file,)
         self.inv("backups", "--verify", check=1)
         begin, _ = self._restorable_range()
         assert begin >= int(since), f"The range begins at {target(begin)}, before the damage."
