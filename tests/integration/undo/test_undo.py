@@ -103,7 +103,8 @@ def test_undo_restores_a_dropped_schema_and_partitioned_table_despite_a_prepared
     sql("BEGIN; LOCK other; PREPARE TRANSACTION 'a'")
     sql("BEGIN; DROP TABLE orders CASCADE; DROP SCHEMA north CASCADE; COMMIT")
     sql("ROLLBACK PREPARED 'a'")
-    assert "dropped orders" in last_entry_and_command(cluster, tmp_path, "--table", "orders")[0]
+    entry, _ = last_entry_and_command(cluster, tmp_path, "--table", "orders")
+    assert "orders" in entry.partition("dropped ")[2].partition(";")[0].split(", "), entry
     undo_as_advised(cluster, tmp_path)
     assert sql("TABLE north.t; SELECT count(*) FROM orders") == "1\n1203"
     assert sql("DELETE FROM orders; SELECT count(*) FROM order_items") == "0"
