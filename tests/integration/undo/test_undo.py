@@ -1,10 +1,9 @@
 """Tests `db.dump --at`, `changes` and `undo` on a real cluster."""
 
 import csv
-import re
 import signal
 import subprocess
-from contextlib import suppress
+from concurrent.futures import ThreadPoolExecutor, wait
 from functools import partial
 from pathlib import Path
 
@@ -233,10 +232,14 @@ def test_undo_of_a_table_that_was_altered_since_is_refused_with_a_dump_as_advice
 
 def test_changes_reports_a_corrupt_wal_segment_as_a_gap(cluster):
     *_, file, _, _ = sorted(cluster.directory.glob("repository/archive/*/*/*/*.zst"))
-    content = file.read_bytes()
+    name, content = file.name[:24], file.read_bytes()
+    # A node that still has the segment may repair the repository before `changes` reads it.
+    for copy in (f"archive/{name}", f"data/pgdata/pg_wal/archive_status/{name}.done"):
+        for found in cluster.directory.glob(f"volumes/*/postgresql/{copy}"):
+            found.unlink()
     file.write_bytes(content[:100])
     try:
-        assert cluster.inv("changes", "shop", "--json", check=1).json["gaps"] == [file.name[:24]]
+        assert cluster.inv("changes", "shop", "--json", check=1).json["gaps"] == [name]
     finally:
         file.write_bytes(content)
 
@@ -255,20 +258,17 @@ def test_undo_restores_only_one_database_and_writes_all_conflicts_to_a_new_csv_f
     sql("UPDATE t SET v = E'c,\\n'")
     (tmp_path / "undo.conflicts.csv").write_text("notes")
 
-    def measure(process):
-        while process.poll() is None:
+    words = ("undo", "shop", xid, "--write", str(tmp_path / "undo.sql"), "--json")
+    with ThreadPoolExecutor() as pool:
+        undoing = pool.submit(cluster.inv, *words)
+        while wait([undoing], timeout=0.1).not_done:
             places = cluster.directory.glob("volumes/*/*/archive/rehearsal*/volume/*/base")
             used = subprocess.run(("du", "-scm", "/dev/null", *places), capture_output=True)
             sizes.append(int(used.stdout.split()[-2]))
-            with suppress(subprocess.TimeoutExpired):
-                process.wait(0.1)
-
-    words = ("undo", "shop", xid, "--write", str(tmp_path / "undo.sql"), "--json")
-    done = cluster.interrupted(*words, at="undo_changes", by=measure)
-    assert done.code == 0, done
+    conflicts = Path(undoing.result().json["conflicts"])
     # The database `large` has 110 MB, so it cannot have been restored.
     assert 20 < max(sizes) < 100
-    with Path(re.search(r'"conflicts": "(.*?)"', done.stderr)[1]).open(newline="") as file:
+    with conflicts.open(newline="") as file:
         header, first, *others = csv.reader(file)
     assert header == ["table", "key", "column", "problem", "before", "after", "now"]
     assert (first, len(others)) == (["public.t", "(1)", "v", "changed", "a", "b", "c,\n"], 19999)
