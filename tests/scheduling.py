@@ -6,6 +6,7 @@ worker runs them all. A story shares nothing, so any worker can take the next on
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Sequence
 
 import pytest
@@ -32,6 +33,7 @@ class ByCluster(LoadScopeScheduling):  # type: ignore[misc]
 def start_order(items: Sequence[pytest.Item]) -> Callable[[pytest.Item], tuple[int, float, str]]:
     """Return a sort key: the lab's files first, since they take longest, then the slowest files.
 
+    A file without a recorded duration counts as the slowest: it is new, and the likeliest to fail.
     Files with a lab of their own come before the shared one starts, so that only one is up.
     """
     turns, known = dict[str, int](), durations.recorded()
@@ -41,5 +43,5 @@ def start_order(items: Sequence[pytest.Item]) -> Callable[[pytest.Item], tuple[i
         uses = (at for at, name in enumerate(LAB_STAGES, 1) if name in needs)
         own = 0 if file.startswith("tests/lab/") else len(LAB_STAGES) + 1
         turns[file] = max((turns.get(file, own), *uses))
-    keys = {file: (turn, -durations.expected_s(file, known), file) for file, turn in turns.items()}
+    keys = {file: (turn, -known.get(file, math.inf), file) for file, turn in turns.items()}
     return lambda item: keys[item.nodeid.partition("::")[0]]
