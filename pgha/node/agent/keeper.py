@@ -43,8 +43,8 @@ REPORT_SKIPPED_S = 3600.0
 LOG_INTERVAL_S = 10.0
 # At least two, because PostgreSQL's archiver is working on one of the waiting segments.
 MIN_WAITING_SEGMENTS = 2
-# How often the primary's WAL retention is adjusted, and how often the witness's WAL is pruned.
-RETENTION_CHECK_S, WITNESS_PRUNE_S = 10.0, 5.0
+# How often the witness's WAL is pruned.
+WITNESS_PRUNE_S = 5.0
 
 
 def log_line(text: str) -> None:
@@ -208,7 +208,7 @@ class RetentionTask:
             postgres.reload()
             self._retained_bytes = keeps
             self._reporter.record_retention(keeps)
-        return RETENTION_CHECK_S
+        return upstream.RETENTION_CHECK_S
 
     def _copy_needs_wal(self, node: Node, observed: Mapping[str, Any], wanted: int) -> bool:
         """Tell whether a node is being copied, or has been and has not caught up yet."""

@@ -22,6 +22,8 @@ from pgha.node.state import Node
 COPY_APPLICATION_NAME = "pgha copy"
 # Timeout for measuring a server's size, which may stat a hundred thousand files.
 COUNT_S = 120.0
+# How often a primary adjusts its WAL retention.
+RETENTION_CHECK_S = 10.0
 
 
 @dataclass(frozen=True)
@@ -97,9 +99,29 @@ def retain_wal_during_copy(node: Node, name: str) -> Iterator[None]:
     words = commands.psql(data.bindir(), f"{connection} dbname='postgres'")
     with process.spawn_attached(words) as session:
         try:
+            if node.wal_wanted_bytes:
+                _await_lifted_limit(node, name)
             yield
         finally:
             session.kill()
+
+
+def _await_lifted_limit(node: Node, name: str) -> None:
+    """Wait until node `name` has lifted WAL_KEEP_MAX_MB, and renew this node's slot if it is lost.
+
+    A new slot begins at the last checkpoint, which may lie further back than the limit. The next
+    checkpoint, at the latest that of pg_basebackup, would then invalidate it.
+    """
+    connection = database_connection(node, name, moves_data=True)
+    limit = "pg_size_bytes(current_setting('max_slot_wal_keep_size'))"
+    lifted = f"SELECT {limit} <> {node.wal_wanted_bytes};"
+    # A timeout is no error: the limit stays if the primary's disk holds exactly that much.
+    process.holds_within(
+        lambda: sql.ask(connection, lifted, timeout_s=COUNT_S) == ["t"],
+        2 * RETENTION_CHECK_S,
+        pause_s=0.5,
+    )
+    sql.ask(connection, commands.create_slots_sql([node.me.slot]), timeout_s=COUNT_S)
 
 
 def data_size(node: Node, name: str) -> int | None:
