@@ -147,6 +147,9 @@ def test_isolated_host_is_unreachable_and_regains_its_address_when_healed(
     assert before in healed.on("node-0", "ip", "-4", "address").stdout
     assert can_connect(healed, "node-1", "node-0")
     assert can_connect(healed, "node-0", "node-1")
+    # Docker may name the new link eth1 until the next boot, and later files publish on eth0.
+    healed.restart("node-0")
+    assert before in healed.on("node-0", "ip", "-4", "address", "show", "eth0").stdout
 
 
 def test_connections_to_a_silenced_host_time_out_instead_of_being_refused(healed: Lab) -> None:
