@@ -233,8 +233,9 @@ def test_pools_share_one_connection_limit_and_idle_pools_block_no_client(
         ([("pool_b", name) for name in (*names[2:5], unlisted)], most),
         # The previous scene's connections are idle now.
         ([(role, names[1]) for role in roles], most),
-        # More databases than connections.
-        ([(role, name) for role in roles[:2] for name in names], 1),
+        # More databases than connections. If two roles take turns at a database's one connection,
+        # each backend lasts for one transaction, which is too short to be counted.
+        ([("pool_a", name) for name in names] + [("pool_b", name) for name in names[:3]], 1),
     )
     for pools, clients in scenes:
         seen = run_pool_load(cluster, pools, clients)
