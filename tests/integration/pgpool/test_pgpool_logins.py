@@ -196,26 +196,29 @@ print(*ThreadPoolExecutor(9).map(stall, sys.argv[2:]), *session.execute("SELECT 
 
 @contextmanager
 def short_login_timeout(cluster, node):
-    """Reload a node's Pgpool-II with a limit of 6 s for a login, instead of a minute."""
+    """Run a node's Pgpool-II with a limit of 6 s for a login, instead of a minute.
+
+    Pgpool-II reads that setting only when it starts. The agent restarts it once it is killed.
+    """
     file = Path(cluster.client.topology.node(node).volumes.etc_pgpool, "pgpool.conf")
     before = file.read_text()
+    psql = ("exec", cluster.client.name, "psql", "-XAt", cluster.client.conninfo(), "-c")
 
-    def reload(text, shown):
+    def restart(text, *shown):
         file.write_text(text)
-        hang_up = f'kill -HUP "$(tr -d "\\0" < {PID_FILE})"'
-        docker("exec", "-u", "postgres", cluster.container(node), "bash", "-c", hang_up)
+        kill = f'kill -KILL "$(tr -d "\\0" < {PID_FILE})"'
+        docker("exec", "-u", "postgres", cluster.container(node), "bash", "-c", kill)
         wait_until(
-            lambda: cluster.client.psql("PGPOOL SHOW authentication_timeout") in shown,
+            lambda: docker(*psql, "PGPOOL SHOW authentication_timeout", check=False)[:-1] in shown,
             timeout_s=30,
             what=f"the timeout is {shown}",
         )
 
-    reload(f"{before}\nauthentication_timeout = 6\n", ("6", "6s"))
     try:
+        restart(f"{before}\nauthentication_timeout = 6\n", "6", "6s")
         yield
     finally:
-        reload(f"{before}\nauthentication_timeout = 60\n", ("60", "1min"))
-        file.write_text(before)
+        restart(before, "60", "1min")
 
 
 def test_login_that_stalls_at_any_stage_times_out_and_frees_its_pgpool_slot(cluster):
@@ -230,6 +233,6 @@ def test_login_that_stalls_at_any_stage_times_out_and_frees_its_pgpool_slot(clus
         words = ("exec", "-i", cluster.client.name, "python3", "-", cluster.client.conninfo())
         with short_login_timeout(cluster, "node-1"):
             assert docker(*words, *stages, stdin=STALL_SCRIPT).split() == [*stages, "alive"]
-        wait_until(lambda: slots() >= before > 0, timeout_s=30, what="all slots are free")
+            wait_until(lambda: slots() >= before > 0, timeout_s=30, what="all slots are free")
     finally:
         cluster.client.where = ""
