@@ -125,12 +125,9 @@ def test_the_advised_copy_is_reported_by_status_and_its_wal_is_retained(
     copying = pool.submit(cluster.inv, "recovery", "--node", "node-1", "--force", "--yes")
     try:
         assert held.wait(60) == 0
+        # The limit is lifted before the copy's checkpoint, which would invalidate its slot.
+        assert setting(cluster, "max_slot_wal_keep_size") != f"{KEPT_MB}MB"
         assert await_problem_remedy(cluster, "copying") == "inv status --watch"
-        wait_until(
-            lambda: setting(cluster, "max_slot_wal_keep_size") != f"{KEPT_MB}MB",
-            timeout_s=30.0,
-            what="the limit is lifted",
-        )
         write_wal_segments(cluster, 3 * KEPT_MB // SEGMENT_MB)
     finally:
         docker("exec", node, "pkill", "-CONT", "-x", "pg_basebackup")
