@@ -15,6 +15,7 @@ from tests.suite.sources import EXAMPLES, FEATURES, FOLDERS, SIMULATIONS, TREES
 ROOT = Path(__file__).parents[2]
 # These files only select tests and record their results, and have unit tests.
 RUNNER = "tests/suite/"
+NAMED_FILES = 10
 
 
 def git(*words: str, root: Path = ROOT, **variables: str) -> str:
@@ -96,7 +97,7 @@ def unaffected_by(changed: set[str]) -> set[str]:
 
 @functools.cache
 def _imports() -> dict[str, set[str]]:
-    files = ROOT.glob("tests/**/*.py")
+    files = ROOT.glob("tests/**/[!.]*.py")  # An editor's lock file may be a dangling link.
     return {file.relative_to(ROOT).as_posix(): set(_imported_files(file)) for file in files}
 
 
@@ -129,8 +130,16 @@ def main(workers: str, base: str = "") -> None:
         sys.exit(error.stderr.strip())
     except KeyError as error:
         sys.exit(f"Add the folder {error} to tests/suite/sources.py, or have Git ignore it.")
-    estimate = durations.estimate(files, int(workers), durations.recorded())
-    print(f"Files changed since {base}: {len(changed)}. {estimate}", file=sys.stderr)
+    except LookupError as error:
+        sys.exit(str(error))
+    except SyntaxError as error:
+        sys.exit(f"{error.filename}, line {error.lineno}: {error.msg}")
+    if outside := sorted(file for file in files if file.split("/")[1] not in durations.PARTS):
+        sys.exit(f"No tier runs {outside[0]}. Move it to one of: {', '.join(durations.PARTS)}.")
+    names = ", ".join(sorted(changed)[:NAMED_FILES]) or "nothing"
+    more = f" and {len(changed) - NAMED_FILES} more" * (len(changed) > NAMED_FILES)
+    print(f"Changed since {base}: {names}{more}.", file=sys.stderr)
+    print(durations.estimate(files, int(workers), durations.recorded()), file=sys.stderr)
     print("The selected files are listed in build/changed.", file=sys.stderr)
     print(*sorted(files), sep="\n")
 

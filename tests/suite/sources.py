@@ -46,7 +46,7 @@ FOLDERS = {
     "bin": "i/provision/test_first_day.py",
     "env": "i/provision/test_first_day.py",
     "examples": _MANUAL,
-    "lab": "lab/test_lab*.py lab/test_tutorial.py",
+    "lab": "lab/test_lab*.py lab/test_tutorial.py lab/test_host_faults.py",
     "tools": "",
     "pgha": f"{_COMMANDS} i/cli/test_refusals.py i/diagnostics/test_errors.py i/hosts",
     "pgha/checks": f"{_DOCTOR} i/provision {_SWARM} lab/test_bad_*.py",

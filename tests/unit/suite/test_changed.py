@@ -1,10 +1,14 @@
 """`bin/test --changed` selects the tests of a change, and says how long they take."""
 
+import shutil
 import subprocess
+import sys
 from pathlib import Path
 
+import pytest
+
 from tests.suite import durations
-from tests.suite.changed import changed_files, expand, git, patterns_for, select
+from tests.suite.changed import ROOT, changed_files, expand, git, patterns_for, select
 from tests.suite.sources import EXAMPLES, FEATURES, FOLDERS, SIMULATIONS
 
 
@@ -60,6 +64,29 @@ def test_a_change_is_what_is_not_merged_not_committed_or_new(tmp_path):
     subprocess.run(("sh", "-ec", script), cwd=tmp_path, check=True)
     assert changed_files(root=tmp_path) == {"unmerged", "edited", "a new one"}
     assert changed_files("HEAD", tmp_path) == {"edited", "a new one"}
+
+
+@pytest.mark.parametrize(
+    ("edit", "code", "says"),
+    [
+        ("ln -s gone 'tests/unit/.#test_a.py'", 0, "Changed since main: tests/unit/.#test_a.py."),
+        ("echo 'def (' > tests/unit/test_a.py", 1, "test_a.py, line 1: invalid syntax"),
+        ("mkdir tests/new; touch tests/new/test_a.py", 1, "No tier runs tests/new/test_a.py."),
+        ("mkdir lab; touch lab/lab.py", 1, "sources.py: no test matches lab/"),
+    ],
+)
+def test_unfinished_work_is_named_without_a_stack_trace(tmp_path, edit, code, says):
+    shutil.copytree(ROOT / "tests/suite", tmp_path / "tests/suite")
+    for file in ("tests/__init__.py", *expand(SIMULATIONS)):
+        (tmp_path / file).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / file).touch()
+    commit = "git init -qb main; git add -A; git -c user.name=a -c user.email=a@b commit -qm m"
+    subprocess.run(("sh", "-ec", f"{commit}; {edit}"), cwd=tmp_path, check=True)
+    words = (sys.executable, "-Bm", "tests.suite.changed", "2")
+    done = subprocess.run(words, cwd=tmp_path, capture_output=True, text=True)
+    assert done.returncode == code
+    assert says in done.stderr
+    assert "Traceback" not in done.stderr
 
 
 def test_the_estimate_shares_files_among_workers_except_for_the_lab():
