@@ -113,13 +113,12 @@ def test_apply_repairs_a_node_that_cannot_start_with_its_settings(cluster, every
         cluster.inv("stop")
     else:
         docker("restart", cluster.container(standby))
-    with pytest.raises(NeedsAPerson, match="remove that library") as manual:
+    with pytest.raises(NeedsAPerson, match="remove that library"):
         cluster.follow_advice()
-    # The operator's file never had the library, so only the advice's commands remain.
-    commands = str(manual.value).partition(" (after ")[0].split(", then ")[1:]
-    assert commands[0].startswith("inv apply")
-    for line in commands:
-        assert (done := cluster.typed(line)).code == 0, done
+    cluster.inv("apply")
+    if every:
+        assert cluster.status()["problems"][0]["remedy"].endswith("inv apply, then inv start")
+        cluster.inv("start")
     cluster.follow_advice()
 
 
