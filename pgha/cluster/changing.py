@@ -201,13 +201,13 @@ class ChangeRunner:
         """
         from pgha.cluster.settling import await_settled_state
 
-        def observations() -> Iterator[tuple[float, ClusterState]]:
-            while True:
-                state = self._access.whole(rest=True, patient=True)
-                yield time.monotonic(), state
-                time.sleep(SETTLES_PAUSE_S)
+        return await_settled_state(self._observations(rest=True), self.guarded().said)
 
-        return await_settled_state(observations(), self.guarded().said)
+    def _observations(self, *, rest: bool) -> Iterator[tuple[float, ClusterState]]:
+        while True:
+            state = self._access.whole(rest=rest, patient=True)
+            yield time.monotonic(), state
+            time.sleep(SETTLES_PAUSE_S)
 
     def _with_authors(self, plan: Plan) -> Plan:
         """Add to a plan who set the values that it changes."""
@@ -380,10 +380,11 @@ class ChangeRunner:
         Raises Refused if a precondition does not hold.
         """
         from pgha.cluster.repository_mounts import require_responsive_directories
+        from pgha.cluster.settling import await_promotion
         from pgha.operations import membership
         from pgha.status.state import ContainerStatus
 
-        state, settings = self._access.whole(rest=rest, patient=True), self._access.settings
+        state, settings = await_promotion(self._observations(rest=rest)), self._access.settings
         membership.require_reachable_host(state)
         if command not in ("init", "stop") and not self._moves_members:
             membership.require_own_directories(state)

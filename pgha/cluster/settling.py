@@ -1,4 +1,4 @@
-"""Waits for nodes that are recovering automatically, before a change that needs all nodes."""
+"""Waits for nodes that are recovering or being promoted, before a change is planned."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 
 from pgha.limits import SETTLES_S
 from pgha.operations.apply.repair import plan_interrupted_restart
+from pgha.protocol.report import Role
 from pgha.status.drains import without_drained
 from pgha.status.source_server import followed_source_server
 from pgha.status.state import ClusterState, NodeState
@@ -39,6 +40,26 @@ def await_settled_state(
             replayed[node.name] = max(replayed[node.name], node.replayed)
         if now - since >= SETTLES_S or plan_interrupted_restart(state):
             break
+        now, state = next(observations)
+    return state
+
+
+def await_promotion(observations: Iterator[tuple[float, ClusterState]]) -> ClusterState:
+    """Return the first state in which no node is being promoted, or the state after SETTLES_S.
+
+    A node finishes a promotion although its command was interrupted. A plan that was made meanwhile
+    would begin another election, and so depose the new primary.
+    """
+    since, state = next(observations)
+    now, seen_halfway = since, False
+    while state.primary is None and now - since < SETTLES_S:
+        reports = [node.report for node in state.nodes if node.report]
+        if not any(each.busy.startswith("promote ") for each in reports):
+            # A probe asks PostgreSQL before it checks the lock, so a promotion may end in between.
+            assigned = (r.postgres for r in reports if r.assignment.role is Role.PRIMARY)
+            if seen_halfway or not any(server and server.in_recovery for server in assigned):
+                break
+            seen_halfway = True
         now, state = next(observations)
     return state
 

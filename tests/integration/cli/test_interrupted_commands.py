@@ -17,6 +17,7 @@ from pathlib import Path
 import pytest
 
 from pgha.hosts.locking import lock_file_path
+from pgha.protocol import paths
 from pgha.waiting import wait_until
 from tests.client.client import Written, docker
 from tests.client.engine import pause_container
@@ -140,6 +141,26 @@ def test_interrupted_failover_and_recovery_by_rewind_finish_when_rerun(
     assert (cluster.role("node-0"), cluster.role("node-1")) == ("standby", "primary")
     assert cluster.client.psql("SELECT to_regclass('alone')") == ""
     assert_healthy_without_loss(cluster, writing.written)
+
+
+def test_rerun_during_the_interrupted_promotion_keeps_the_new_primary(shared: RealCluster) -> None:
+    status = shared.wait_for_verdict("healthy")
+    (new,) = {"node-0", "node-1"} - {status["primary"]}
+    term = status["nodes"][0]["agent"]["term"] + 1
+    docker("stop", shared.container(status["primary"]))
+    for voter in ("node-2", new):
+        inside = ("exec", "-u", "postgres", shared.container(voter))
+        docker(*inside, "pgha-node", "vote", f"term={term}", f"for={new}")
+    # The promotion cannot end while the startup process is stopped.
+    startup = "-f '^postgres: .*startup'"
+    slow = f"""pkill -STOP {startup}; pgha-node promote term={term} &
+        until grep -q promote {paths.LOCK}; do sleep 0.05; done
+        (sleep 5; pkill -CONT {startup}) &"""
+    docker(*inside, "timeout", "--foreground", "30", "sh", "-ec", f"exec > /dev/null 2>&1; {slow}")
+    shared.inv("failover", "--to", new)
+    shared.inv("recovery")
+    status = shared.wait_for_verdict("healthy")
+    assert (status["primary"], status["nodes"][0]["agent"]["term"]) == (new, term)
 
 
 @pytest.mark.parametrize("step", FAILOVER if SOAK else FAILOVER[:1])

@@ -1,4 +1,4 @@
-"""Tests for how long `apply` and `restart` wait for a node that does not follow the primary."""
+"""Tests for how long commands wait for a node that is recovering or being promoted."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from pgha.cluster.settling import await_settled_state
+from pgha.cluster.settling import await_promotion, await_settled_state
 from pgha.limits import SETTLES_S
-from pgha.protocol.report import Agent
+from pgha.protocol.report import Agent, Assignment, Role
 from tests.unit.builders import LSN, cluster, fenced, primary, silent, standby, witness
 
 HOUR = 3600
@@ -78,3 +78,26 @@ def test_wait_continues_for_an_hour_while_a_node_replays_wal():
 )
 def test_wait_times_out_if_the_node_makes_no_progress(state_at):
     assert measure_wait(state_at) == (SETTLES_S, [])
+
+
+def without_a_primary(**reported):
+    state = cluster(standby("node-0", follows=False), silent("node-1"), witness("node-2"))
+    return with_first_node_reporting(state, **reported)
+
+
+@pytest.mark.parametrize(
+    ("reported", "lasts_s", "waits_s"),
+    [
+        ({"busy": "promote since 12:00"}, 3, 3),
+        ({"busy": "promote since 12:00"}, HOUR, SETTLES_S),
+        ({"assignment": Assignment(role=Role.PRIMARY)}, HOUR, 1),
+        ({"busy": "rewind since 12:00"}, HOUR, 0),
+        ({}, HOUR, 0),
+    ],
+    ids=["running", "hung", "just ended or failed", "another verb", "none"],
+)
+def test_planning_waits_only_for_a_promotion(reported, lasts_s, waits_s):
+    during, after = without_a_primary(**reported), beside_the_primary(standby("node-0"))
+    looks = ((now, during if now < lasts_s else after) for now in range(HOUR))
+    assert await_promotion(looks) is (during if waits_s < lasts_s else after)
+    assert next(looks)[0] == waits_s + 1
