@@ -112,7 +112,8 @@ class Results:
         result["seconds"] = round(result["seconds"] + report.duration, 3)
         if not report.passed and result["outcome"] != "failed":
             result |= {"outcome": report.outcome, "reason": _reason(report)}
-            result["report"] = report.longreprtext  # pytest prints it only when the run ends.
+            # pytest prints these only when the run ends.
+            result |= {"report": report.longreprtext, "output": report.capstdout}
         has_ended = report.when not in ("setup", "call")  # A worker that crashes has no teardown.
         if has_ended or report.failed:
             with self._file.open("a") as file:

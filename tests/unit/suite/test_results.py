@@ -20,7 +20,7 @@ def ran(name):
     with open("build/ran", "a") as file: file.write(name + " ")
 def test_good(): ran("good")
 def test_bad():
-    ran("bad")
+    ran("bad"); print("what pgha said")
     assert os.path.exists("build/mended"), "it broke"
 def test_skipped():
     if not os.path.exists("build/minio"): pytest.skip("needs MinIO")
@@ -56,6 +56,7 @@ def test_a_second_run_repeats_only_the_failure_until_the_code_changes(project, w
     assert skipped == "Skipped: tests/unit/test_a.py::test_skipped: needs MinIO"
     assert failed == "Failed: tests/unit/test_a.py::test_bad: AssertionError: it broke"
     assert 'assert os.path.exists("build/' in found["tests/unit/test_a.py::test_bad"]["report"]
+    assert found["tests/unit/test_a.py::test_bad"]["output"] == "what pgha said\n"
     assert run(project, workers, "-m", "typo") == (5, [])
     (project / "build/mended").touch()
     with (project / "build/results").open("a") as file:
