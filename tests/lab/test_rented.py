@@ -412,6 +412,12 @@ def test_the_compose_recipe_works_on_every_host_whichever_node_is_the_primary(op
     for host in hosts:
         operator.on(host, "cd /data/app && docker compose down --timeout 1")
 
+    # Each node notices at its own time that a proxy has stopped, and until then they disagree.
+    def doctor_finds_none():
+        return "The proxy on " not in operator.types("pgha doctor -e prod", code=None)
+
+    wait_until(doctor_finds_none, timeout_s=RECOVERY_S, what="doctor forgets the stopped proxies")
+
 
 def test_the_readmes_compose_file_reaches_the_proxy_despite_a_leftover_db_service(operator):
     compose = re.search(r"```yaml\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)[1]
