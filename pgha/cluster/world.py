@@ -16,6 +16,7 @@ from pgha.hosts.reach import Reach
 from pgha.limits import FINAL_OBSERVE_S, OBSERVE_S, PATIENT_S, STOPPED_NODE_S, VERIFY_PAUSE_S
 from pgha.provision.container import Provision
 from pgha.status.connectivity import needs_missing_reports, slow_nodes, unresponsive_live_nodes
+from pgha.status.reverted_data import primary_that_seems_reverted
 from pgha.status.state import ClusterState, ContainerStatus, NodeState
 from pgha.waiting import at_once
 
@@ -70,7 +71,8 @@ class RealWorld:
             state = self._observe_again(state, unresponsive_live_nodes(state), PATIENT_S)
             if needs_missing_reports(state):
                 state = self._observe_again(state, slow_nodes(state), FINAL_OBSERVE_S)
-        return self._read_stopped_nodes(state) if rest else state
+        state = self._read_stopped_nodes(state) if rest else state
+        return self._observe_again(state, primary_that_seems_reverted(state), PATIENT_S)
 
     def _observe_again(
         self, state: ClusterState, names: tuple[str, ...], timeout_s: float

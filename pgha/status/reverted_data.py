@@ -26,6 +26,16 @@ def describe_reverted_data(state: ClusterState, primary: NodeState) -> str:
     )
 
 
+def primary_that_seems_reverted(state: ClusterState) -> tuple[str, ...]:
+    """Return the primary's name if another node seems to have more of its timeline; else nothing.
+
+    Nodes are not observed at the same instant, so that node may have received the WAL after the
+    primary's report. Only a report that the primary gives after that node's is proof.
+    """
+    primary = state.primary
+    return (primary.name,) if primary and _node_ahead_of_primary(state, primary) else ()
+
+
 def _node_ahead_of_primary(state: ClusterState, primary: NodeState) -> NodeState | None:
     """Return the node with the most WAL of the primary's timeline, if it exceeds the primary's."""
     if primary.log_end is None:
