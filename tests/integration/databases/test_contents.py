@@ -6,6 +6,7 @@ tests of a class share a cluster, and run in order.
 
 import re
 from contextlib import ExitStack, contextmanager
+from functools import partial
 
 import pytest
 
@@ -24,6 +25,8 @@ from tests.integration.queries import primary, psql
 from tests.integration.real_cluster import ONE_NODE, RealCluster
 
 WAITS_S = 90.0
+# A pooler fetches the passwords every 2 s at most. An attempt during the outage adds up to 2 s.
+POOLER_SYNC_S = 5.0
 SETTINGS = {"wal_level": "logical", "max_prepared_transactions": "4"}
 CONSEQUENCES = {kind.code: kind.consequences for kind in CONTENTS}
 PREPARED = ROWS[-1]
@@ -328,7 +331,12 @@ class TestUpgradeByDump:
         for user, password in (("bea", "before"), ("postgres", "changed-after-the-upgrade")):
             assert endpoints_admitting(cluster, user, password) == client_endpoints(cluster)
             login = f"host=db-pooler port=6432 user={user} password={password} dbname=postgres"
-            ours.run("psql", login, "-c", "SELECT")
+            psql_there = partial(ours.run, "psql", login, "-c", "SELECT", check=False)
+            wait_until(
+                lambda run=psql_there: run().returncode == 0,
+                timeout_s=POOLER_SYNC_S,
+                what=f"the pooler admits {user}",
+            )
         assert not endpoints_admitting(cluster, "bea", "after")
 
 
