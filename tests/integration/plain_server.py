@@ -13,7 +13,8 @@ from tests.integration.hosts.loopback import free_port
 from tests.integration.image import IMAGE, PREFIX
 from tests.integration.networks import own_address
 
-NAME, PASSWORD = f"{PREFIX}-plain", "of the plain server"
+# The workers of a run share its prefix.
+NAME, PASSWORD = f"{PREFIX}-plain-{os.getpid()}", "of the plain server"
 # Other PostgreSQL versions to copy from, separated by spaces: directories that have bin/postgres,
 # such as conda-forge's, or pgha images. With PGHA_TEST_POSTGRES_VERSION=18, name the image of 17.
 OTHER_VERSIONS = os.environ.get("PGHA_TEST_OTHER_SERVERS", "").split()

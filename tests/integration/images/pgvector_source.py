@@ -1,5 +1,6 @@
 """Provides a source of pgvector with the fixed version number, whatever the mirror serves."""
 
+import os
 from contextlib import contextmanager
 
 from tests.client.engine import docker
@@ -46,7 +47,7 @@ def fixed_source(directory):
     if mirror_has_fixed_source():
         yield {}
         return
-    name = f"{PREFIX}-pgvector-source"
+    name = f"{PREFIX}-pgvector-source-{os.getpid()}"
     try:
         serve = ("-m", "http.server", "-d", "/srv", "80")
         docker("run", "-d", "--name", name, "--entrypoint=python3", IMAGE, *serve)
