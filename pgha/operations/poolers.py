@@ -9,9 +9,10 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from pgha.commands import docker
-from pgha.commands.base import Command
+from pgha.commands.base import Command, Secret
+from pgha.limits import LOGIN_S
 from pgha.operations.conditions import Condition, always_true
-from pgha.operations.plan import Run, Step, step_on_running_node, unchecked_step, verb
+from pgha.operations.plan import Run, Stage, Step, step_on_running_node, unchecked_step, verb
 from pgha.programs.sending import program
 from pgha.protocol import paths, verbs
 from pgha.provision.container import Provision
@@ -25,6 +26,12 @@ TRANSACTION_WAIT_S = 1.0
 CLIENTS_S, TRANSACTIONS_S = 10, 60
 # The time for the clients, plus a margin for Docker itself.
 _DRAIN_S = CLIENTS_S + TRANSACTIONS_S + 60.0
+# Waits until a line of a pooler's user list contains the input. A dropped role keeps a line, with
+# a key of zeros (pgha/node/pooler/users.py).
+_UNTIL_LISTED = (
+    'read -r it; until printf "%s\\n" "$it" | grep -Ff - "$1" | grep -qvF "$2"; do sleep 0.1; done'
+)
+_ZERO_KEY = f':{"A" * 43}="'
 
 
 def run_pooler(provision: Provision, node: Node) -> Step:
@@ -111,4 +118,26 @@ def pause_pooler_steps(state: ClusterState, leaves: str = "") -> tuple[Step, ...
         )
         for n in state.answering
         if n.pooler or _pooler_responds(state, n.name)
+    )
+
+
+def wait_for_login_steps(state: ClusterState, role: str, verifier: Secret | None = None) -> Stage:
+    """Return the steps that wait until each running pooler has fetched a role's password.
+
+    verifier: the expected one; None accepts any, for a role that has just been created.
+    """
+    text = verifier.reveal() if verifier else '"' + role.replace('"', '""') + '" "'
+    script = ("sh", "-c", _UNTIL_LISTED, "sh", str(paths.POOLER_USERS), _ZERO_KEY)
+    wait = Command(("timeout", f"{LOGIN_S:g}", *script), Secret(f"{text}\n"), "postgres")
+    return tuple(
+        step_on_running_node(
+            f"Wait for PgBouncer on {node.name} to load {role}'s password",
+            node.name,
+            Run(
+                (docker.exec_in(state.topology.node(node.name).container, wait),),
+                fails=f"PgBouncer on {node.name} did not load the password within {LOGIN_S:g} s.",
+            ),
+        )
+        for node in state.answering
+        if node.pooler and (node is state.primary or state.streams(node.name))
     )

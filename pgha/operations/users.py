@@ -16,6 +16,7 @@ from pgha.errors import Refused, Usage
 from pgha.limits import SQL_S
 from pgha.operations.conditions import is_serving
 from pgha.operations.plan import Plan, Run, Stage, Step, Verb, stages, step_on_running_node, verb
+from pgha.operations.poolers import wait_for_login_steps
 from pgha.operations.primary import require_primary
 from pgha.programs.sending import program
 from pgha.protocol import paths, verbs
@@ -51,6 +52,7 @@ def user_create(settings: Settings, name: str, password: Secret) -> Operation:
                 _primary_step(primary, f"Check that there is no role {name}", absent),
                 set_pgpool_password_steps(state, name, password),
                 _primary_step(primary, f"Create the role {name} on {primary.name}", create),
+                wait_for_login_steps(state, name),
             ),
             notes=unreachable_pgpool_notes(state),
         )

@@ -12,12 +12,10 @@ import shlex
 from dataclasses import dataclass
 
 from pgha.advice import AGAIN
-from pgha.commands import docker
 from pgha.commands.base import Command, Secret
 from pgha.commands.postgres import quote_identifier, quote_literal
 from pgha.commands.session import NO_LOGGING_SQL
 from pgha.errors import Refused, Usage
-from pgha.limits import LOGIN_S
 from pgha.operations import users
 from pgha.operations.databases.catalog import (
     PASSWORD_NOT_SHOWN_MARK,
@@ -29,16 +27,13 @@ from pgha.operations.databases.catalog import (
     locale_options,
 )
 from pgha.operations.databases.psql import Psql, do_block
-from pgha.operations.plan import Plan, Run, Stage, Step, stages, step_on_running_node
+from pgha.operations.plan import Plan, Stage, Step, stages
+from pgha.operations.poolers import wait_for_login_steps
 from pgha.programs.load.job import sort_order
 from pgha.protocol import paths
 from pgha.settings.load import Settings
 from pgha.status.logins import remove_expiry_command
 from pgha.status.state import ClusterState
-
-# Waits until a verifier is in the pooler's user list, to which the node's agent copies the
-# primary's verifiers twice a second.
-_UNTIL_LISTED = 'read -r it; until printf "%s\\n" "$it" | grep -qFf - "$1"; do sleep 0.1; done'
 
 
 @dataclass(frozen=True)
@@ -105,7 +100,7 @@ def db_create(
     planned = stages(
         *(_password_steps(wanted, psql, catalog, state) if sets else ()),
         *steps,
-        _wait_for_poolers_steps(wanted, psql.settings, state) if sets else None,
+        wait_for_login_steps(state, owner, wanted.verifier) if sets else None,
     )
     title = f"Create the database {name}"
     if others:
@@ -208,27 +203,6 @@ def _allow_connections_step(name: str, owner: str, psql: Psql) -> Step:
         f" ALTER DATABASE {quoted} ALLOW_CONNECTIONS true CONNECTION LIMIT -1"
     )
     return psql.step(f"Allow only {owner} to connect", psql.run(both))
-
-
-def _wait_for_poolers_steps(
-    wanted: DatabaseRequest, settings: Settings, state: ClusterState
-) -> Stage:
-    """Return the steps that wait until each pooler accepts the owner's new password."""
-    words = ("timeout", f"{LOGIN_S:g}", "sh", "-c", _UNTIL_LISTED, "sh", str(paths.POOLER_USERS))
-    wait = Command(words, Secret(f"{wanted.verifier.reveal()}\n"), "postgres")
-    primary = state.primary.name if state.primary else ""
-    return tuple(
-        step_on_running_node(
-            f"Wait for PgBouncer on {node.name} to load {wanted.owner}'s password",
-            node.name,
-            Run(
-                (docker.exec_in(node.container, wait),),
-                fails=f"PgBouncer on {node.name} did not load the password within {LOGIN_S:g} s.",
-            ),
-        )
-        for node in (state.topology.data_nodes if settings.pooler_port else ())
-        if node.name == primary or (state.node(node.name).answers and state.streams(node.name))
-    )
 
 
 def _notes_after_creation(
