@@ -1,7 +1,9 @@
 """A primary that runs but cannot serve, and a command that falls silent."""
 
+import re
 import signal
 import time
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -22,6 +24,7 @@ from tests.integration.queries import psql
 PORT = "PostgreSQL's port"
 # Longer than the interval of the nodes' probes, each of which could leave a waiting login behind.
 PILE_UP_S = extent(20.0, 20.0, 35.0)
+WAITING_LOGIN = re.compile(r"^ *(\d+) .* (\[local]|[\d.]+)(?:\(\d+\))? startup waiting", re.M)
 
 
 @first_line
@@ -107,19 +110,25 @@ def test_a_long_lock_on_the_database_postgres_moves_nothing_and_status_leads_out
     def sql(text):
         return psql(cluster.container(before.primary), text, "template1")
 
-    def waiting_after(seconds):
-        return int(
-            sql(f"SELECT pg_sleep({seconds}); SELECT count(*) FROM pg_locks WHERE NOT granted")
-        )
+    def watch_logins(seconds):
+        """Return the process and the origin of each login that is still waiting afterwards."""
+        deadline = Deadline(seconds)
+        while True:
+            titles = docker("top", cluster.container(before.primary), "-o", "pid,args")
+            seen.update(waiting := WAITING_LOGIN.findall(titles))
+            if deadline.left_s <= 0:
+                return waiting
+            time.sleep(2.0)
 
+    seen = set()
     with ThreadPoolExecutor() as threads:
         holder, reported = threads.submit(sql, lock), Deadline(90.0)
-        first = waiting_after(45)
+        watch_logins(45)
         patient = threads.submit(docker, *login, f"{impatient} connect_timeout=0")
         for _ in range(3):
             assert not docker(*login, impatient, check=False).startswith("1")
         # Count while nothing else logs in, such as `status`.
-        later = waiting_after(PILE_UP_S)
+        later = watch_logins(PILE_UP_S)
         until(
             lambda: any("a lock" in p["message"] for p in problems(cluster, "pgpool-failing")),
             timeout_s=reported.left_s,
@@ -136,7 +145,10 @@ def test_a_long_lock_on_the_database_postgres_moves_nothing_and_status_leads_out
         assert "canceling statement" in str(holder.exception())
         assert patient.result() == "1\n"
     assert cluster.wait_until_healthy() == before
-    assert 0 < later <= first + 1, "Abandoned logins must not pile up in the connection slots."
+    nodes = {"[local]", *(node.address for node in cluster.client.topology.nodes)}
+    assert len([at for _, at in later if at not in nodes]) == 1, "Only the patient client is left."
+    # A node's first probe, which begins at any time, tries three logins. It begins no second one.
+    assert 0 < max(Counter(at for _, at in seen if at in nodes).values()) <= 3, seen
 
 
 def test_a_primary_that_a_killed_apply_has_stopped_starts_again(cluster):
