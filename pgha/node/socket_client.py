@@ -73,12 +73,13 @@ class Session:
         self._server, self._lifetime_s = server, lifetime_s
         self._lock = threading.Lock()
         self._socket: socket.socket | None = None
-        self._expires_at = math.inf
+        self._expires_at, self._has_logged_in = math.inf, False
         self._prepared = dict[str, str]()
 
     @property
     def is_open(self) -> bool:
-        return self._socket is not None
+        """True after the login, which may wait for as long as its database is locked."""
+        return self._has_logged_in
 
     def ask(self, text: str, timeout_s: float, *, prepares: bool = False) -> Rows:
         """Run a query and return its rows, reconnecting once if the connection was closed.
@@ -117,6 +118,7 @@ class Session:
             self._lock.release()
 
     def close(self) -> None:
+        self._has_logged_in = False
         if self._socket is not None:
             self._messages.close()
             with self._socket, contextlib.suppress(OSError):
@@ -134,6 +136,7 @@ class Session:
         more = {"options": server.options, "replication": "database" if server.replication else ""}
         self._socket.sendall(startup_message(server.user, server.database, **more))
         _read_response(server, self._messages)
+        self._has_logged_in = True
         return self._socket
 
     def _query(self, text: str, timeout_s: float, prepares: bool) -> Rows:

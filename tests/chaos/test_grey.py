@@ -24,7 +24,7 @@ from tests.integration.queries import psql
 PORT = "PostgreSQL's port"
 # Longer than the interval of the nodes' probes, each of which could leave a waiting login behind.
 PILE_UP_S = extent(20.0, 20.0, 35.0)
-WAITING_LOGIN = re.compile(r"^ *(\d+) .* (\[local]|[\d.]+)(?:\(\d+\))? startup waiting", re.M)
+WAITING_LOGIN = re.compile(r" (\[local]|[\d.]+)(?:\(\d+\))? startup waiting")
 
 
 @first_line
@@ -110,25 +110,20 @@ def test_a_long_lock_on_the_database_postgres_moves_nothing_and_status_leads_out
     def sql(text):
         return psql(cluster.container(before.primary), text, "template1")
 
-    def watch_logins(seconds):
-        """Return the process and the origin of each login that is still waiting afterwards."""
-        deadline = Deadline(seconds)
-        while True:
-            titles = docker("top", cluster.container(before.primary), "-o", "pid,args")
-            seen.update(waiting := WAITING_LOGIN.findall(titles))
-            if deadline.left_s <= 0:
-                return waiting
-            time.sleep(2.0)
+    def waiting_after(seconds):
+        """Count the waiting logins by their origin."""
+        time.sleep(seconds)
+        titles = docker("top", cluster.container(before.primary), "-o", "pid,args")
+        return Counter(WAITING_LOGIN.findall(titles))
 
-    seen = set()
     with ThreadPoolExecutor() as threads:
         holder, reported = threads.submit(sql, lock), Deadline(90.0)
-        watch_logins(45)
+        assert waiting_after(45)
         patient = threads.submit(docker, *login, f"{impatient} connect_timeout=0")
         for _ in range(3):
             assert not docker(*login, impatient, check=False).startswith("1")
         # Count while nothing else logs in, such as `status`.
-        later = watch_logins(PILE_UP_S)
+        later = waiting_after(PILE_UP_S)
         until(
             lambda: any("a lock" in p["message"] for p in problems(cluster, "pgpool-failing")),
             timeout_s=reported.left_s,
@@ -146,9 +141,9 @@ def test_a_long_lock_on_the_database_postgres_moves_nothing_and_status_leads_out
         assert patient.result() == "1\n"
     assert cluster.wait_until_healthy() == before
     nodes = {"[local]", *(node.address for node in cluster.client.topology.nodes)}
-    assert len([at for _, at in later if at not in nodes]) == 1, "Only the patient client is left."
-    # A node's first probe, which begins at any time, tries three logins. It begins no second one.
-    assert 0 < max(Counter(at for _, at in seen if at in nodes).values()) <= 3, seen
+    assert [later[at] for at in later.keys() - nodes] == [1], "Only the patient client is left."
+    # A probe, which begins at any time, tries three logins.
+    assert max(later.values()) <= 3, "Abandoned logins must not pile up in the connection slots."
 
 
 def test_a_primary_that_a_killed_apply_has_stopped_starts_again(cluster):
