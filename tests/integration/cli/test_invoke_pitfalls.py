@@ -426,7 +426,7 @@ def test_help_explains_every_flag(desk: Workspace, words: tuple[str, ...]) -> No
 
 @pytest.mark.parametrize("program", ["inv", "pgha", "fab"])
 def test_all_ways_of_requesting_help_print_the_same_text(desk: Workspace, program: str) -> None:
-    assert "Failover and recovery:\n  failback " in desk.run(program, "help").stdout
+    assert "Failover and recovery:\n  drill " in desk.run(program, "help").stdout
     for name in ("stop", "user.create"):
         asked = (("help", name), ("--help", name), (name, "--help"), ("help", name, "-e", "prod"))
         (answer,) = {
