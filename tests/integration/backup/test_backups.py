@@ -121,7 +121,8 @@ def test_wal_uploaded_by_all_nodes_at_once_stays_readable(cluster: WithRepositor
             .replace("%p", "/tmp/segment")
         )
         said = cluster.shell(cluster.primary, f"{table} && ({get}) && sha1sum /tmp/segment")
-        assert said.split()[0] == checksum
+        # A background worker may still be replacing a mixed copy; the command then tries again.
+        assert said.splitlines()[-1].split()[0] == checksum, said
 
 
 def test_all_wal_from_a_repository_outage_is_uploaded_afterwards(cluster: WithRepository) -> None:
