@@ -38,6 +38,15 @@ class Hosts:
         kept = [each for each in file.read_text().splitlines() if each.split("=")[0] not in names]
         file.write_text("\n".join((*kept, *lines, "")))
 
+    def type_remedy(self, remedy):
+        """While the Swarm elects a leader, `status` leaves it to `start` to find a second Swarm."""
+        if remedy.startswith("pgha start "):
+            said = self.run(f"{remedy} || [ $? = 3 ]")
+            if "Nothing was changed." not in said:
+                return
+            remedy = re.search(r"→ (.*swarm leave.*)", said)[1]
+        self.run(remedy.replace(", then ", "; "))
+
     def follow_advice(self, env):
         """Type the first remedy of `status` until the cluster is healthy, and return them all."""
         typed = []
@@ -51,7 +60,7 @@ class Hosts:
             remedy = status["problems"][0]["remedy"]
             if "pgha status" not in remedy and "inv status" not in remedy:
                 typed.append(remedy)
-                self.run(re.sub(r"\binv ", "pgha ", remedy).replace(", then ", "; "))
+                self.type_remedy(re.sub(r"\binv ", "pgha ", remedy))
             return False
 
         wait_until(is_healthy, timeout_s=LIMIT_S, what=f"{env} is healthy", pause_s=5)
