@@ -37,6 +37,8 @@ def deliver_until(box, services, until=None):
         return until() if until else all(each.sent for each in box.ledger)
 
     wait_until(done, timeout_s=60, what="the alerts are delivered")
+    # A late write of the ledger would go to the next test's file, and mark its alert as sent.
+    box._lane("disk").thread.submit(lambda: None).result(timeout=60)
 
 
 def test_every_service_shows_the_alert_and_keeps_the_remedy_when_truncating(services):
