@@ -42,8 +42,12 @@ def push(node: Node, store: Store, stanza: str, files: Sequence[Path]) -> None:
             # most two such processes: the worker and a command.
             tries = 2 * len(node.nodes)
             while error is not None:
+                try:
+                    content = file.read_bytes()
+                except FileNotFoundError:  # It was removed meanwhile, as in `_push_one`.
+                    break
                 if commands.is_segment(file.name):
-                    store.remove_matching_copy(Segment(stanza, file.name), file.read_bytes())
+                    store.remove_matching_copy(Segment(stanza, file.name), content)
                 if not tries:
                     raise error
                 error, tries = one(file), tries - 1

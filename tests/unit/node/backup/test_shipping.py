@@ -106,6 +106,23 @@ def test_segment_is_uploaded_again_after_colliding_with_another_upload(there, ot
     assert Store().read(segment(1)) == wal(1)
 
 
+def test_segment_that_is_pruned_after_a_collision_does_not_stop_the_repair_of_others(
+    there, monkeypatch
+) -> None:
+    there.collides = 3
+    there.node_has(1, 2, 3)
+    files, remove = [there.archive / segment(n).name for n in (1, 2, 3)], there.remove
+
+    def remove_and_prune(*args):
+        remove(*args)
+        files[1].unlink(missing_ok=True)
+
+    monkeypatch.setattr(upload, "PARALLEL_UPLOADS", 1)
+    monkeypatch.setattr(repository, "remove_archive_file", remove_and_prune)
+    upload.push(there.node, Store(), STANZA, files)
+    assert [Store().read(segment(n)) for n in (1, 3)] == [wal(1), wal(3)]
+
+
 def test_archived_segment_with_a_different_checksum_is_never_removed(there) -> None:
     there.files[STANZA, path_of(segment(1).name, b"other")] = b"other"
     there.node_has(1)
