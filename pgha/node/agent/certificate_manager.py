@@ -17,7 +17,7 @@ from functools import partial
 from pathlib import Path
 
 from pgha.commands import pgpool as commands
-from pgha.node import process
+from pgha.node import hold, process
 from pgha.node.errors import VerbError
 from pgha.node.pgpool import process as pgpool_process
 from pgha.node.pgpool.pgpool import WITHOUT_AGENT, AgentHooks
@@ -98,6 +98,8 @@ class CertificateManager:
         times = (began, paths.CERTIFICATE.stat().st_mtime)
         started, changed = ((at <= now + CLOCK_SKEW_S, at) for at in times)
         if pgpool_process.main_pid() is None or started > changed:
+            return False
+        if hold.is_held():  # The agent would not start it again until the command has ended.
             return False
         ends = self._status.former or self._status.ends
         return pgpool_process.is_idle() or ends - now < FORCE_RESTART_S
