@@ -82,8 +82,13 @@ def pooler_clients_without_errors(cluster: Production, client: Outsider) -> Iter
     uri = cluster.inv("dsn", "--pooler").stdout.strip() + "&connect_timeout=60"
     with crowd(client, uri, CLIENTS, a_second=50) as seen:
         yield
+        # A switchover can end before the clients have run this many transactions.
+        wait_until(
+            lambda: int(client.psql("SELECT count(*) FROM crowd")) > CLIENTS,
+            timeout_s=WRITES_RESUME_S,
+            what=f"more than {CLIENTS} transactions have committed",
+        )
     assert not seen.errors, "\n".join((*seen.errors, cluster.said()))
-    assert seen.transactions > CLIENTS
 
 
 def test_an_unencrypted_login_is_refused_and_the_sniffer_sees_it_in_the_swarms_network(
