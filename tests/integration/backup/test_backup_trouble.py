@@ -45,6 +45,18 @@ def hung(cluster):
         cluster.shell(node, f"rm {HANGING}")
 
 
+def wait_until_the_command_only_watches(cluster):
+    """Wait until a second `backup` is refused for the running backup, and not for the lock.
+
+    `status` can show the backup before the node has answered the command that started it.
+    """
+
+    def names_the_backup():
+        return "backup --cancel" in cluster.inv("backup", check=None).stderr
+
+    wait_until(names_the_backup, timeout_s=90, what="the lock is free", pause_s=0.5)
+
+
 @pytest.mark.parametrize(
     ("here", "there", "why"),
     [
@@ -67,6 +79,7 @@ def test_a_backup_that_hangs_is_shown_and_can_be_cancelled(cluster, hung):
 
     wait_until(has_progress, timeout_s=90, what="status shows the backup", pause_s=1.0)
     assert [each["node"] for each in cluster.status()["running_backups"]] == ["node-1"]
+    wait_until_the_command_only_watches(cluster)
     assert "backup --cancel" in cluster.inv("backup", check=3).stderr
     cluster.inv("backup", "--cancel")
     assert "cancelled" in hung.result().stderr
@@ -79,6 +92,7 @@ def test_backup_command_ends_with_the_cause_if_its_node_is_restarted(cluster, hu
         return cluster.status()["running_backups"]
 
     wait_until(has_begun, timeout_s=90, what="it has begun", pause_s=0.5)
+    wait_until_the_command_only_watches(cluster)
     cluster.kill("node-1")
     docker("start", cluster.container("node-1"))
     assert "node-1 was stopped or restarted before it finished" in hung.result().stderr
