@@ -69,7 +69,10 @@ class TestAgents:
     def test_hold_on_an_agent_ends_when_the_operators_session_closes(self, attended: Nodes) -> None:
         with session(attended, "b") as there:
             eventually(lambda: agent_is_held(attended, "b"))
+            command_line = f"cat /proc/{attended.sh('b', POSTMASTER).strip()}/cmdline || true"
             attended.sh("b", KILL_POSTGRES)
+            # `kill` returns before the process has exited.
+            eventually(lambda: "postgres" not in attended.sh("b", command_line))
             assert_never(lambda: postgres_is_running(attended, "b"), 2.0)
             assert there.stdin is not None
             there.stdin.close()
