@@ -13,7 +13,9 @@ from __future__ import annotations
 
 import copy
 import os
+import shlex
 import sys
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from invoke.exceptions import Exit, ParseError
@@ -218,10 +220,26 @@ def _check_environments(pgha_contexts: list[ParserContext]) -> None:
     if len({env or default for _, env in chosen}) == 1:
         return
     said = ", ".join(f"`{name}` has {f'-e {env}' if env else 'no -e'}" for name, env in chosen)
-    env = next(env for _, env in chosen if env is not None)
-    command = " ".join(f"{name} -e {env}" for name, _ in chosen)
     raise wrong_usage(
         f"Nothing was run: {said}. Each command needs its own -e.",
-        f"{program_name()} {command}",
+        _advice_for_missing_env(pgha_contexts, chosen),
         pgha_contexts[0],
     )
+
+
+def _advice_for_missing_env(
+    pgha_contexts: list[ParserContext], chosen: Sequence[tuple[str | None, str | None]]
+) -> str:
+    """Return the corrected command line, or what to add if the line has more than names and -e.
+
+    Without its other words, such as --dry-run, the line would do something else. They are not
+    repeated either, since one of them may be a password.
+    """
+    envs = {env for _, env in chosen if env is not None}
+    env = shlex.quote(min(envs)) if len(envs) == 1 else "NAME"
+    given = {a.name for each in pgha_contexts for a in each.args.values() if a.got_value}
+    is_whole = not _has_third_party_tasks and len(chosen) == len(pgha_contexts)
+    if is_whole and len(envs) == 1 and given == {"env"}:
+        return " ".join((program_name(), *(f"{name} -e {env}" for name, _ in chosen)))
+    lacking = dict.fromkeys(f"`{name}`" for name, value in chosen if value is None)
+    return f"add -e {env} after {' and '.join(lacking)}"

@@ -235,6 +235,24 @@ def test_chained_commands_are_refused_if_only_one_has_an_env_flag(
         parse(*argv)
 
 
+@pytest.mark.parametrize(
+    ("line", "advice"),
+    [
+        ("init status -e prod", " init -e prod status -e prod"),
+        ("failover --dry-run status -e prod", "add -e prod after `failover`"),
+        ("status failover --dry-run -e prod", "add -e prod after `status`"),
+        ("drill --only kill restore --dry-run -e prod", "add -e prod after `drill`"),
+        ("user.create bob secret status -e prod", "add -e prod after `user.create`"),
+        ("status -e prod stop -e test start", "add -e NAME after `start`"),
+    ],
+)
+def test_advice_for_a_missing_env_flag_drops_no_other_word(line, advice, monkeypatch):
+    monkeypatch.delenv("PGHA_ENV", raising=False)
+    with pytest.raises(WrongUsage) as refusal:
+        parse(*line.split())
+    assert str(refusal.value).endswith(advice)
+
+
 def test_chained_command_may_omit_the_env_flag_if_pgha_env_matches(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
