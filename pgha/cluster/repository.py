@@ -290,7 +290,7 @@ def _translate_verb_errors(node: str, repository: int) -> Iterator[None]:
         why = f"{node} did not report its backups." if node else "The repository cannot be read."
         raise Failed(why, next=remedy, details=error.details) from error
     except VerbError as error:
-        if error.code == "usage":
+        if error.unsupported:
             why = "The Docker image on the hosts is too old for this backup operation."
             raise OldImage(why, next="inv build") from error
         why = error.message if node else f"{error.sentence.rstrip('.')}."

@@ -18,7 +18,7 @@ from pgha.hosts.host import Observer, Result, Session, null_observer
 from pgha.hosts.reach import Reach
 from pgha.limits import HOLD_S, KEEP_SLOW_SESSION_S, RENEW_LEASE_S
 from pgha.program_output import error_lines
-from pgha.protocol.calls import Call, Operation, R
+from pgha.protocol.calls import Call, Operation, R, is_unsupported
 from pgha.protocol.report import Report, from_json
 from pgha.protocol.verbs import GROW_WITH_DATA, Hold, Lease, Release
 from pgha.waiting import Deadline, at_once
@@ -533,7 +533,6 @@ REMEDY_BY_CODE = {
     "voted": "inv status",
     "waiting": "inv status",
     "busy": "inv status",
-    "usage": "inv build",
     "missing": "inv user.list",
     "owns": "in each of those databases, run REASSIGN OWNED for the role, and only then DROP OWNED,"
     " which deletes what it still owns; for a database of its own that nobody needs, inv db.delete;"
@@ -562,6 +561,7 @@ class VerbError(Failed):
     """A verb refused or failed on a node.
 
     code: the verb's error code.
+    unsupported: the node's image does not know the verb, or one of its arguments.
     report: the node's current state, if the verb returned it.
     refused: the verb changed nothing. In the middle of a plan that still counts as a failure (exit
         1), since earlier steps did change something.
@@ -577,13 +577,13 @@ class VerbError(Failed):
     ) -> None:
         self.code = str(document.get("code") or "failed")
         self.sentence = sentence = str(document.get("error") or "failed without an error message")
-        # pgha's arguments are valid for an image of its own version, so the image must be older.
-        older = self.code == "usage"
+        self.unsupported = is_unsupported(document)
+        remedy = "inv build" if self.unsupported else REMEDY_BY_CODE.get(self.code, "")
         super().__init__(
             f"{node}: {sentence}",
-            next=REMEDY_BY_CODE.get(self.code, "").format(node=node),
+            next=remedy.format(node=node),
             details=(OLD_IMAGE_HINT.format(node=node),)
-            if older
+            if self.unsupported
             else (BAD_SETTING_HINT,) * (self.code == "start" and not find_cause(sentence)),
         )
         self.node = node

@@ -39,13 +39,14 @@ _SCRIPT_WITHOUT_PASSWORD = (
 )
 # `read` and `printf` are shell builtins, so the password appears in no process list, and `read`
 # consumes only the first line of stdin. `-k` makes sudo read the password even if it has cached
-# credentials.
+# credentials. `cat` runs in the background: the shell would otherwise wait for it, and the output
+# of a program that has exited would not end until its input did.
 _SCRIPT_WITH_PASSWORD = (
     f'IFS= read -r p; {_IF_DIRECT_ACCESS} exec "$@"; fi;'
     f' {_IF_PASSWORDLESS_SUDO} exec sudo -n "$@"; fi;'
     ' printf "%s\\n" "$p" | sudo -k -S -p "" true 2>/dev/null || { '
     f"{_FAIL_PASSWORD_REJECTED}; }}; "
-    '{ printf "%s\\n" "$p"; cat; } | sudo -k -S -p "" "$@"'
+    '{ printf "%s\\n" "$p"; cat <&3 2>/dev/null & } 3<&0 | sudo -k -S -p "" "$@"'
 )
 
 
@@ -81,9 +82,13 @@ class SudoFallbackCommand(Command):
         return Command((*self.before, *self.words), self.stdin, self.user).shown
 
     @property
+    def password_line(self) -> bytes:
+        """The line that precedes the command's own standard input; empty without a password."""
+        return self.password.reveal().encode() + b"\n" if self.password else b""
+
+    @property
     def stdin_bytes(self) -> bytes:
-        given = super().stdin_bytes
-        return self.password.reveal().encode() + b"\n" + given if self.password else given
+        return self.password_line + super().stdin_bytes
 
 
 # Exits with FORBIDDEN if Docker cannot be used without a valid sudo password, otherwise with 0.

@@ -81,9 +81,8 @@ class SshHost(Host):
         """
         wrapped = with_sudo_fallback(command, self._credentials.sudo)
         stream = self.pool.channel(deadline).stream(wrapped, deadline)
-        if wrapped.stdin_bytes:
-            # Send the sudo password before the data.
-            stream.write(wrapped.stdin_bytes)
+        if isinstance(wrapped, SudoFallbackCommand):
+            stream.write(wrapped.password_line)
         return stream
 
     @contextlib.contextmanager

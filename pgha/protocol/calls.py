@@ -31,6 +31,28 @@ _RECOVERY_TARGET_ARGUMENTS = {
     "chosen": "str",
     "accepts_loss": "bool",
 }
+# How the images of all releases word a verb, an argument or a kind of backup that they do not know.
+_UNSUPPORTED = (
+    "There is no verb",
+    "does not support the operation",
+    "nknown arguments:",
+    "kind= is `due`",
+    "unknown backup type",
+)
+
+
+def is_unsupported(reply: Mapping[str, object]) -> bool:
+    """Tell whether a verb's reply says that the node's image is too old for the call.
+
+    The code `usage` alone does not: a node also sends it for a call that arrived damaged.
+
+    >>> is_unsupported({"code": "usage", "error": "There is no verb undo."})
+    True
+    >>> is_unsupported({"code": "usage", "error": "Standard input holds no JSON."})
+    False
+    """
+    said = str(reply.get("error"))
+    return reply.get("code") == "usage" and any(words in said for words in _UNSUPPORTED)
 
 
 def _require_valid(value: R, is_valid: bool) -> R:

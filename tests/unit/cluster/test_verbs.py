@@ -235,11 +235,27 @@ def test_verb_that_cannot_reach_the_primary_counts_as_refused() -> None:
     assert answer.value.refused
 
 
-def test_unknown_verb_error_advises_updating_the_image() -> None:
-    told = {"ok": False, "code": "usage", "error": "There is no verb of_tomorrow."}
-    error = VerbError("node-0", told, None)
-    assert error.next == "inv build"
+@pytest.mark.parametrize(
+    "said",
+    [
+        "There is no verb of_tomorrow.",
+        "Unknown arguments: of_tomorrow.",
+        "This node does not support the operation 'of_tomorrow'.",
+        "Internal error: unknown arguments: of_tomorrow.",
+        "Internal error: unknown backup type 'keep'.",
+    ],
+)
+def test_unknown_verb_error_advises_updating_the_image(said) -> None:
+    error = VerbError("node-0", {"ok": False, "code": "usage", "error": said}, None)
+    assert (error.unsupported, error.next) == (True, "inv build")
     assert error.details[0].startswith("If node-0 uses an older image")
+
+
+def test_any_other_usage_error_is_shown_as_it_is_and_blames_no_image() -> None:
+    said = "Internal error: pgha-node's input is not valid JSON."
+    error = VerbError("node-0", {"ok": False, "code": "usage", "error": said}, None)
+    assert (error.unsupported, error.next, error.details) == (False, "", ())
+    assert error.message == f"node-0: {said}"
 
 
 class WithAgent(DeadSession):

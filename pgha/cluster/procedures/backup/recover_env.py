@@ -150,7 +150,7 @@ def _read_from_node(context: Context, cluster: str | None) -> Mapping[str, Any]:
     try:
         return parse_verb_result(call, container, done)
     except VerbError as error:
-        if error.code not in ("usage", "no-description"):
+        if not error.unsupported and error.code != "no-description":
             raise
         message = f"{container} has no copy of the env file. {_TOO_OLD}"
         raise Refused(message, unchanged=True) from error

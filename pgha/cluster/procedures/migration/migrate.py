@@ -232,7 +232,7 @@ def _compare_on_primary(access: ClusterAccess, outcome: Outcome, call: Call[R]) 
     try:
         return access.world.nodes.query(primary.name, call, COPY_S)
     except VerbError as error:
-        remedy = "inv apply" if error.code == "usage" else ""
+        remedy = "inv apply" if error.unsupported else ""
         raise Failed(f"{what}: {error.sentence}", next=remedy) from error
 
 

@@ -117,7 +117,7 @@ def look_from_container(access: ClusterAccess, call: verbs.LookAt) -> SourceServ
     try:
         return parse_verb_result(call, home, answer)
     except VerbError as error:
-        if error.code == "usage":
+        if error.unsupported:
             message = "The image is too old to inspect the source server safely."
             raise Refused(message, next="inv build", unchanged=True) from error
         raise Refused(error.sentence, unchanged=True) from error

@@ -27,7 +27,7 @@ from pgha.operations.plan import Plan, Run, stages, unchecked_step
 from pgha.operations.restore.staging import Origin
 from pgha.program_output import error_lines
 from pgha.protocol import paths
-from pgha.protocol.calls import Call
+from pgha.protocol.calls import Call, is_unsupported
 from pgha.protocol.recovery import RecoveryTarget
 from pgha.protocol.report import to_json
 from pgha.protocol.undo import Backups
@@ -112,9 +112,10 @@ def run(context: Context, title: str, origin: Origin, call: Call[R], write: Writ
         if answer["code"] != "no-room":
             break
         context.listener.said(f"{node.name} has too little disk space.")
-    if answer["code"] == "usage":
+    if is_unsupported(answer):
         remedy = "inv restore --to TIME --into NAME" if origin.major else "inv build"
-        raise OldImage(f"The image {image} is too old for this command.", next=remedy)
+        message = f"The image {image} is too old for this command."
+        raise OldImage(message, next=remedy, details=(answer["error"],))
     if answer["code"] in _REMEDY_BY_CODE:
         raise Refused(answer["error"], next=_REMEDY_BY_CODE[answer["code"]])
     raise VerbError(node.name, answer, None)
