@@ -9,8 +9,10 @@ from typing import Any
 import pytest
 
 from tests.client.client import Writing
-from tests.extent import ALL, COMPLETED_COMMANDS, SOAK
+from tests.completion import COMPLETED, uses
+from tests.extent import ALL, SOAK
 from tests.integration.shapes import shapes  # noqa: F401
+from tests.over_ssh import OverSsh
 from tests.scheduling import ByCluster, start_order
 from tests.suite.results import Results
 
@@ -29,6 +31,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    config.pluginmanager.register(OverSsh())
     if file := config.getoption("results"):
         config.pluginmanager.register(Results(config, file))
 
@@ -51,10 +54,10 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_call(item: pytest.Item):
-    COMPLETED_COMMANDS.clear()
+    COMPLETED.clear()
     yield
     for marker in item.iter_markers("completes"):
-        assert not (missing := set(marker.args[0].split()) - COMPLETED_COMMANDS), missing
+        assert not (missing := set(uses(" ".join(marker.args).split())) - COMPLETED), missing
 
 
 def _runs_by_default(item: pytest.Item) -> bool:

@@ -7,7 +7,7 @@ further seeds, large data, and the repetitions on other hosts and versions.
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from typing import TypeVar
 
 import pytest
@@ -21,15 +21,8 @@ T = TypeVar("T")
 first_line = pytest.mark.first_line
 # Marks a repetition of a scenario that another test has. Of the long runs, only `--soak` has it.
 soak = pytest.mark.soak
-# `@completes("db.dump db.load")` fails a test that does not run these commands to success.
-# tests/unit/test_command_coverage.py requires such a test in CI for every command.
-completes = pytest.mark.completes
-COMPLETED_COMMANDS = set[str]()
-
-
-def record_command(words: Sequence[str], exit_code: int) -> None:
-    if words and exit_code == 0 and not {"--dry-run", "--help"} & set(words):
-        COMPLETED_COMMANDS.add(words[0])
+# Marks a test of the local mode itself. The others go over SSH (tests/over_ssh.py).
+local_mode = pytest.mark.local_mode
 
 
 def extent(first: T, everything: T, soaked: T) -> T:

@@ -24,7 +24,9 @@ from tests.client.client import Client, Engine, docker
 from tests.integration import forked, networks
 from tests.integration.follower import AdviceFollower, NeedsAPerson
 from tests.integration.forked import Done
+from tests.integration.hosts.accounts import SUDO_PASSWORD
 from tests.integration.image import PREFIX, SOURCE
+from tests.over_ssh import operators_variables
 
 ONE_NODE = {"STANDBY_NODE": "", "WITNESS_NODE": ""}
 
@@ -50,9 +52,13 @@ INVOKE = (sys.executable, "-m", "invoke")
 
 
 def environment(more: Mapping[str, str] | None = None) -> dict[str, str]:
-    """Return this process's environment without pgha's variables, plus those in `more`."""
+    """Return this process's environment without pgha's variables, plus those in `more`.
+
+    It has the sudo password if the current test goes over SSH.
+    """
     ours = {variable.name for variable in VARIABLES} | {"PGHA_ENV"}
-    return {**{k: v for k, v in os.environ.items() if k not in ours}, **(more or {})}
+    inherited = {k: v for k, v in os.environ.items() if k not in ours}
+    return {**inherited, **operators_variables(), **(more or {})}
 
 
 def _remove_keys(document: Any, *names: str) -> None:
@@ -90,6 +96,7 @@ class RealCluster:
             **{f"STANDBY_{i}_IP": f"10.{number}.0.{12 + i}" for i in range(2, 6)},
             "MEMORY_MB": "2048",
             **PASSWORDS,
+            **({} if settings.get("MODE") == "ha" else {"SUDO_PASSWORD": SUDO_PASSWORD}),
             **settings,
         }
         self.env.touch(mode=0o600)

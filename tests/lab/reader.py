@@ -11,7 +11,7 @@ from lab import Lab
 from lab.image import DOCKER_SUITE
 from lab.layout import USER
 from pgha.settings.load import load
-from tests.extent import record_command
+from tests.completion import record_command
 from tests.integration.cli.manual import INSTALL_COMMANDS, TUTORIAL, blocks
 from tests.integration.image import IMAGE, SOURCE
 from tests.integration.real_cluster import LIMIT_S, environment

@@ -8,7 +8,8 @@ import pytest
 
 from pgha.images.inputs import image_name
 from pgha.waiting import wait_until
-from tests.extent import completes, extent, first_line
+from tests.completion import completes
+from tests.extent import extent, first_line
 from tests.lab.hosts import SOON_S, Hosts
 
 NEW = "node-1"

@@ -13,7 +13,8 @@ import pytest
 
 from lab import Lab
 from pgha.settings.load import load
-from tests.extent import completes, extent, first_line
+from tests.completion import completes
+from tests.extent import extent, first_line
 from tests.integration.cli.manual import TUTORIAL
 from tests.lab.cluster import BaseLabCluster
 from tests.lab.hosts import Hosts

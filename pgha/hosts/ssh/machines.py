@@ -25,6 +25,9 @@ from pgha.waiting import Deadline
 
 # More jump hosts than any real route has, so reaching this limit means a ProxyJump loop.
 _MAX_HOPS = 16
+# For pgha's own tests: an environment variable that names an ssh_config file. With it, MODE=single
+# reaches the local machine through that file's entry for `localhost`, as it would any other host.
+TEST_SSH_CONFIG = "PGHA_TEST_SSH_CONFIG"
 
 ConfigLookup = Callable[[Jump, tuple[Jump, ...]], ResolvedConfig]
 
@@ -74,6 +77,8 @@ class SshRoute:
 def machine_for_host(settings: Settings, host: str) -> Machine:
     """Return the Machine for a host in the settings; always the local one with MODE=single."""
     single = settings.mode is Mode.SINGLE
+    if single and (config := os.environ.get(TEST_SSH_CONFIG)):
+        return Machine(LOCAL_HOST, False, Path(config), None, settings.ssh_connect_timeout)
     store = settings.machine_storage_path or "~/.docker/machine"
     return Machine(
         name=LOCAL_HOST if single else host,

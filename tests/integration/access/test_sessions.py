@@ -22,7 +22,8 @@ import pytest
 from pgha import Cluster, Locked, Refused, Secret, SqlError, Unreachable
 from pgha.waiting import wait_until
 from tests.client.engine import docker
-from tests.extent import completes, first_line, record_command
+from tests.completion import completes, record_command
+from tests.extent import first_line
 from tests.integration import terminal
 from tests.integration.real_cluster import INVOKE, LIMIT_S, ROOT, environment
 from tests.integration.tunnels import connect_through_tunnel

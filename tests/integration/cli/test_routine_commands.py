@@ -9,7 +9,8 @@ import pytest
 
 from pgha.settings.load import load
 from pgha.waiting import wait_until
-from tests.extent import completes, first_line, record_command
+from tests.completion import completes, record_command
+from tests.extent import first_line
 from tests.integration import forked
 from tests.integration.ports import free_base_port
 from tests.integration.queries import query_cluster

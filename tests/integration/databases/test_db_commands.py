@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from urllib.parse import urlsplit
 
-from tests.extent import completes, first_line
+from tests.completion import completes
+from tests.extent import first_line
 from tests.integration.logins import client_endpoints, endpoints_admitting
 
 

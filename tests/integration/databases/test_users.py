@@ -21,7 +21,8 @@ import pytest
 
 from pgha.waiting import wait_until
 from tests.client.client import docker
-from tests.extent import completes, first_line, in_soak
+from tests.completion import completes
+from tests.extent import first_line, in_soak
 from tests.integration.logins import client_endpoints, endpoints_admitting
 from tests.integration.real_cluster import INVOKE, LIMIT_S, ROOT, RealCluster, environment
 

@@ -11,7 +11,8 @@ import sys
 
 from pgha import SqlError
 from pgha.waiting import wait_until
-from tests.extent import completes, first_line
+from tests.completion import completes
+from tests.extent import first_line
 from tests.integration.real_cluster import LIMIT_S, ROOT, environment
 
 

@@ -10,7 +10,8 @@ import pytest
 from pgha import Refused, SqlError
 from pgha.status.database import postgres_activity
 from pgha.waiting import wait_until
-from tests.extent import completes, first_line
+from tests.completion import completes
+from tests.extent import first_line
 from tests.integration.real_cluster import LIMIT_S
 from tests.integration.tunnels import connect_through_tunnel
 

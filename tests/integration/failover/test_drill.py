@@ -15,7 +15,8 @@ import pytest
 from pgha import Cluster
 from pgha.waiting import wait_until
 from tests.client.client import client_image, docker
-from tests.extent import completes, first_line, repetitions
+from tests.completion import completes
+from tests.extent import first_line, repetitions
 from tests.integration.real_cluster import ROOT, RealCluster
 from tests.integration.receiver import URL, Receiver
 

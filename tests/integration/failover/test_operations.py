@@ -8,7 +8,8 @@ from functools import partial
 from pgha.images.inputs import POSTGRES_UID, debian_testing_warning
 from pgha.waiting import wait_until
 from tests.client.client import docker
-from tests.extent import completes, first_line
+from tests.completion import completes
+from tests.extent import first_line
 from tests.integration.forked import Done
 from tests.integration.real_cluster import VERDICT_WAIT_S, RealCluster
 

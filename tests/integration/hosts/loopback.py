@@ -16,6 +16,7 @@ from pgha.commands.base import Command
 from pgha.errors import Unreachable
 from pgha.hosts.host import Host
 from pgha.hosts.ssh.machines import Machine
+from pgha.layout import LOCAL_HOST
 from pgha.waiting import Deadline, wait_until
 
 ALIAS = "box"
@@ -56,12 +57,16 @@ class Loopback:
     process: subprocess.Popen[bytes]
 
     @property
+    def config(self) -> Path:
+        return self.folder / "config"
+
+    @property
     def known_hosts(self) -> Path:
         return self.folder / "known_hosts"
 
     def machine(self, name: str = ALIAS, *, connect_timeout_s: float = 15.0) -> Machine:
         """Return the `Machine` through which pgha connects to this server."""
-        return Machine(name, False, self.folder / "config", self.known_hosts, connect_timeout_s)
+        return Machine(name, False, self.config, self.known_hosts, connect_timeout_s)
 
     def sessions(self) -> list[int]:
         """Return the PIDs of the processes that serve open connections."""
@@ -88,18 +93,24 @@ class Loopback:
         self.process.wait()
 
 
-def start(folder: Path, *options: str) -> Loopback:
-    """Start a server that accepts the current user's new key, and write a known_hosts file for it.
+def start(folder: Path, *options: str, user: str = "", prefix: tuple[str, ...] = ()) -> Loopback:
+    """Start a server that accepts a new key, and write a known_hosts file for it.
 
     options: lines of sshd_config(5), which take precedence over the defaults here.
+    user: the account in the client's configuration; by default the current one.
+    prefix: a program that starts the server.
     """
-    port, user = free_port(), getpass.getuser()
+    if user:  # Another account cannot read the folder.
+        reader = f"AuthorizedKeysCommand /bin/cat {folder}/authorized_keys"
+        options += (reader, "AuthorizedKeysCommandUser root", "AuthorizedKeysFile none")
+    port, user = free_port(), user or getpass.getuser()
     host_key, our_key = keygen(folder / "host_key"), keygen(folder / "our_key")
     (folder / "authorized_keys").write_text(f"{our_key}\n")
     (folder / "known_hosts").write_text(f"[127.0.0.1]:{port} {host_key}\n")
     (folder / "config").write_text(
-        f"Host {ALIAS} behind\n HostName 127.0.0.1\n Port {port}\n User {user}\n"
+        f"Host {ALIAS} behind {LOCAL_HOST}\n HostName 127.0.0.1\n Port {port}\n User {user}\n"
         f" IdentityFile {folder}/our_key\n IdentitiesOnly yes\n"
+        f"Host {LOCAL_HOST}\n UserKnownHostsFile {folder}/known_hosts\n"
         f"Host behind\n HostName localhost\n ProxyJump {ALIAS}\n"
     )
     (folder / "sshd_config").write_text(
@@ -113,7 +124,7 @@ def start(folder: Path, *options: str) -> Loopback:
     assert program, "openssh-server is not installed"
     with (folder / "sshd.log").open("wb") as log:
         process = subprocess.Popen(
-            (program, "-D", "-e", "-f", str(folder / "sshd_config")), stderr=log
+            (*prefix, program, "-D", "-e", "-f", str(folder / "sshd_config")), stderr=log
         )
 
     def listens() -> bool:

@@ -1,6 +1,7 @@
 """The smallest major upgrade, which CI runs for every change."""
 
-from tests.extent import completes, first_line
+from tests.completion import completes
+from tests.extent import first_line
 from tests.integration.maintenance.upgrades import version
 from tests.integration.queries import query_cluster
 from tests.integration.real_cluster import ONE_NODE, RealCluster

@@ -8,7 +8,8 @@ import threading
 import pytest
 
 from tests.client.engine import docker
-from tests.extent import completes, first_line, repetitions
+from tests.completion import completes
+from tests.extent import first_line, repetitions
 from tests.integration.databases.contents import ROWS
 from tests.integration.hosts.loopback import free_port
 from tests.integration.image import IMAGE

@@ -13,7 +13,8 @@ import pytest
 
 from pgha.cluster.cluster import Cluster
 from tests.client.client import docker
-from tests.extent import completes, first_line
+from tests.completion import completes
+from tests.extent import first_line
 from tests.integration.real_cluster import INVOKE, LIMIT_S, ONE_NODE, ROOT, RealCluster, environment
 
 

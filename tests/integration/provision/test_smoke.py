@@ -1,6 +1,6 @@
 """The smoke test: the only test on a real cluster that `bin/test` runs by default."""
 
-from tests.extent import completes
+from tests.completion import completes
 from tests.integration.real_cluster import RealCluster
 
 

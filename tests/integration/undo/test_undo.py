@@ -12,7 +12,8 @@ import pytest
 from pgha.settings.recommended import RECOMMENDED
 from pgha.waiting import wait_until
 from tests.client.engine import docker
-from tests.extent import completes, first_line, in_soak
+from tests.completion import completes
+from tests.extent import first_line, in_soak
 from tests.integration.queries import psql
 from tests.integration.real_cluster import RealCluster
 from tests.undo.oracle import play
