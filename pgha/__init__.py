@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from pgha import released
 
-__version__ = "0.6.0"
+__version__ = "0.7.0"
 
 if find_spec("termios") is None:
     raise SystemExit("pgha does not run on native Windows: install it in WSL (wsl --install).")

@@ -21,6 +21,7 @@ RELEASES = (
     "6a4403becb51",
     "25e1cd2087b7",
     "1931ff4513e5",
+    "b1b3b1cb90e4",
 )
 TYPES = [name for name in pgha.__all__ if inspect.isclass(getattr(pgha, name))]
 

@@ -77,7 +77,7 @@ with Cluster.load("prod") as cluster:
     except Refused as refusal:
         print(refusal.exit_code)
 """
-# The API script for each release, by commit. Their data format versions are 1, 2, 3, 3, 4 and 5.
+# The API script for each release, by commit. Their data format versions are 1, 2, 3, 3, 4, 5 and 5.
 PROGRAMS = {
     "721147317fbf": FIRST,
     "d96b176f1f16": SECOND,
@@ -85,6 +85,7 @@ PROGRAMS = {
     "6a4403becb51": THIRD,
     "25e1cd2087b7": THIRD,
     "1931ff4513e5": THIRD,
+    "b1b3b1cb90e4": THIRD,
 }
 *OLDER, LATEST = PROGRAMS
 

@@ -52,7 +52,7 @@ def image_of(container):
     return docker("inspect", "--format", "{{.Image}}", container)
 
 
-@pytest.mark.parametrize("release", ["1931ff4513e5"])
+@pytest.mark.parametrize("release", ["1931ff4513e5", "b1b3b1cb90e4"])
 def test_older_poolers_serve_without_an_error_while_the_nodes_are_updated(cluster):
     poolers = [pooler_container(cluster, node) for node in NODES]
     old, uri = image_of(poolers[0]), cluster.inv("dsn", "--pooler").stdout.strip()

@@ -14,10 +14,13 @@ COMMITS = (
     "6a4403becb51",
     "25e1cd2087b7",
     "1931ff4513e5",
+    "b1b3b1cb90e4",
 )
 
 
-@pytest.mark.parametrize(("commit", "count"), list(zip(COMMITS, (3, 2, 1, 1, 0, 0), strict=True)))
+@pytest.mark.parametrize(
+    ("commit", "count"), list(zip(COMMITS, (3, 2, 1, 1, 0, 0, 0), strict=True))
+)
 def test_a_releases_image_ignores_the_variables_that_came_later(commit, count):
     files = subprocess.check_output(("git", "ls-tree", "-r", "--name-only", commit), text=True)
     release = release_with([f"/usr/lib/pgha/{each}" for each in files.split()])
@@ -27,9 +30,10 @@ def test_a_releases_image_ignores_the_variables_that_came_later(commit, count):
 
 
 @pytest.mark.parametrize(
-    ("tree", "ignored"), [(COMMITS[-1], ["email in NOTIFY_URL"]), (None, [])], ids=["old", "new"]
+    ("tree", "ignored"),
+    [("1931ff4513e5", ["email in NOTIFY_URL"]), ("b1b3b1cb90e4", []), (None, [])],
 )
-def test_only_todays_image_sends_email(tree, ignored):
+def test_images_send_email_from_release_0_6_on(tree, ignored):
     listing = ("ls-tree", "-r", "--name-only", tree) if tree else ("ls-files",)
     files = subprocess.check_output(("git", *listing), text=True)
     release = release_with([f"/usr/lib/pgha/{each}" for each in files.split()])
