@@ -6,7 +6,7 @@ Both the operator's side and the nodes import this module, since the rules of `s
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from enum import Enum
+from enum import Enum, StrEnum
 
 from pgha.errors import Usage
 
@@ -14,6 +14,19 @@ from pgha.errors import Usage
 LOCAL_HOST = "localhost"
 # The port on the backend network at which the nodes' monitors query one another.
 PEER_PORT = 5438
+
+
+class Rights(StrEnum):
+    """What the operator's account on a host may do without sudo.
+
+    ROOT: everything.
+    DOCKER: use Docker.
+    NONE: not even that.
+    """
+
+    ROOT = "root"
+    DOCKER = "docker"
+    NONE = "none"
 
 
 class Kind(Enum):

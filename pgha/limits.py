@@ -38,6 +38,12 @@ DOCTOR_S = 10.0
 MIRROR_S = 90.0
 # `new` lists the local Docker networks, and continues without them after this long.
 LOCAL_DOCKER_S = 3.0
+# Before a command starts, it waits this long for the first word of a host's SSH server if another
+# host is connected already. A lost host then delays no command for all of SSH_CONNECT_TIMEOUT.
+GREETING_S = 1.0
+# The first session after a login, unless SSH_CONNECT_TIMEOUT is longer. It starts systemd's user
+# manager, for which pam_systemd waits up to 25 s. The login has shown that the host is alive.
+FIRST_SESSION_S = 30.0
 # An SSH agent may prompt the user before it signs. sshd allows 120 s for a whole login.
 APPROVAL_S = 60.0
 # `status` continues without Swarm's list of managers after this long.

@@ -115,6 +115,27 @@ class IdleDeadline(Deadline):
         return f"timed out after {self.silence_s:g} s without output"
 
 
+_current_waits = dict[object, str]()
+
+
+@contextlib.contextmanager
+def waiting_for(what: str) -> Iterator[None]:
+    """Make `longest_wait` name this wait during the block.
+
+    what: the end of the sentence "Waiting for …", without any secret.
+    """
+    _current_waits[key := object()] = what
+    try:
+        yield
+    finally:
+        del _current_waits[key]
+
+
+def longest_wait() -> str:
+    """Return what any thread of this process has been waiting for the longest; "" if nothing."""
+    return next(iter(_current_waits.copy().values()), "")
+
+
 def wait_until(
     condition: Callable[[], T], *, timeout_s: float, what: str, pause_s: float = 0.1
 ) -> T:

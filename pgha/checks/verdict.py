@@ -49,7 +49,8 @@ def check_lost_hosts(state: ClusterState) -> Iterator[Problem]:
     """Suggest `replace` for each host that neither this machine nor any node can reach."""
     if not state.topology.swarm or state.primary is None:
         return
-    for name in (node.name for node in state.nodes if node.container is ContainerStatus.UNKNOWN):
+    unknown = (node for node in state.nodes if node.container is ContainerStatus.UNKNOWN)
+    for name in (node.name for node in unknown if not node.logging_in):
         if not sends_heartbeats(state, name) and name not in drained_nodes(state):
             message = f"Neither this machine nor any node can reach {name}. Its host may be lost."
             remedy = f"inv replace {name} NEW_HOST"

@@ -15,6 +15,7 @@ from pgha.cluster.held_locks import HeldLock, find_held_lock, in_a_task, registe
 from pgha.commands import docker
 from pgha.errors import Failed, PghaError, Refused, declined
 from pgha.limits import DOCKER_S, SETTLES_PAUSE_S
+from pgha.waiting import waiting_for
 
 if TYPE_CHECKING:
     from pgha.cluster.verbs import VerbError
@@ -204,7 +205,8 @@ class ChangeRunner:
         """
         from pgha.cluster.settling import await_settled_state
 
-        return await_settled_state(self._observations(rest=True), self.guarded().said)
+        with waiting_for("the running nodes to follow a primary"):
+            return await_settled_state(self._observations(rest=True), self.guarded().said)
 
     def _observations(self, *, rest: bool) -> Iterator[tuple[float, ClusterState]]:
         while True:

@@ -146,7 +146,14 @@ class ClusterAccess:
         server = with_extension_settings(self._server, self.settings.extensions)
         return Provision(self.settings, self.topology, image, server, self._env)
 
-    def _open(self) -> tuple[Reach, RealWorld]:
+    def open_without_waiting(self) -> None:
+        """Prepare the connections, but leave it to each observation how long it waits for a login.
+
+        Otherwise the first use waits for slow hosts.
+        """
+        self._open(waits=False)
+
+    def _open(self, *, waits: bool = True) -> tuple[Reach, RealWorld]:
         from pgha.cluster.world import RealWorld
         from pgha.hosts.host import null_observer
 
@@ -158,7 +165,11 @@ class ClusterAccess:
                 prompt_for_passphrases(self.settings, self.topology, self.credentials, self._ask)
             reach = build_reach(self.settings, self.topology, observer, self.credentials)
             self._opened = reach, RealWorld(reach, self.provision, observer)
-            if self.topology.swarm:
+            if waits:
+                from pgha.hosts.logins import await_logins
+
+                await_logins(reach.hosts())
+            elif self.topology.swarm:
                 from pgha.hosts.ssh.approval import await_approval
 
                 await_approval(self.settings, reach.hosts(), self.credentials.approvals)

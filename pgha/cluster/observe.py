@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass, replace
+from functools import partial
 
 from pgha.cluster.verbs import VerbClient
 from pgha.commands import docker
@@ -15,13 +16,14 @@ from pgha.errors import CommandFailed, PghaError, TimedOut, Unreachable
 from pgha.hosts.container import CONNECT_S, PendingInspect
 from pgha.hosts.host import NOT_FOUND
 from pgha.hosts.reach import Reach
+from pgha.layout import Rights
 from pgha.limits import ENGINE_S, OBSERVE_S, ROUND_TRIP_S, SPARE_S, STOPPED_NODE_S
 from pgha.protocol import verbs
 from pgha.protocol.report import Report, WalFault, from_json
 from pgha.provision.container import CLUSTER_LABEL, Provision
 from pgha.settings.topology import Node, Topology
 from pgha.status.state import ContainerStatus, NodeState
-from pgha.waiting import at_once
+from pgha.waiting import at_once, waiting_for
 
 _STATUS_BY_DOCKER_STATE = {
     "running": ContainerStatus.RUNNING,
@@ -76,10 +78,18 @@ def observe(
     jobs: dict[tuple[str, str], Callable[[], object]] = {
         **{("engine", host): listing(name) for host, name in by_host.items()},
         **{("places", host): _make_inspect_job(reach, wanted, host) for host in by_host},
+        **{("rights", h): partial(reach.host(n).rights, engine_s) for h, n in by_host.items()},
         **{("node", n.name): probe(n.name) for n in wanted},
     }
+    unconnected = {host for host, name in by_host.items() if not reach.host(name).is_connected}
+
+    def is_delayed_by_login(node: Node) -> bool:
+        host, is_late = reach.host(node.name), isinstance(answers["engine", node.host], TimedOut)
+        return is_late and (host.is_logging_in or (node.host in unconnected and host.is_connected))
+
     try:
-        answers = at_once(jobs, timeout_s=timeout_s)
+        with waiting_for(f"the status of {', '.join(n.name for n in wanted)}"):
+            answers = at_once(jobs, timeout_s=timeout_s)
     finally:
         for n in wanted:
             reach.container(n.name).use_pending_inspect(None)
@@ -88,6 +98,8 @@ def observe(
             _node_state(n, topology, answers["engine", n.host], answers["node", n.name]),
             image_id=reach.container(n.name).image_id,
             shell=reach.shell(n.name),
+            rights=known if isinstance(known := answers["rights", n.host], Rights) else Rights.ROOT,
+            logging_in=is_delayed_by_login(n),
         )
         for n in wanted
     )
@@ -108,9 +120,9 @@ def _make_inspect_job(reach: Reach, wanted: Sequence[Node], host: str) -> Callab
         found: Mapping[str, ContainerInfo] = {}
         try:
             names = (n.container for n in here)
-            answer = reach.host(here[0].name).run(
-                docker.inspect(*names), timeout_s=CONNECT_S, check=False
-            )
+            near = reach.host(here[0].name)
+            limit_s = max(CONNECT_S, near.connect_timeout_s)
+            answer = near.run(docker.inspect(*names), timeout_s=limit_s, check=False)
             found = parse_inspect(answer.stdout)
         finally:
             inspected.set_result(found)

@@ -21,7 +21,7 @@ from pgha.program_output import error_lines
 from pgha.protocol.calls import Call, Operation, R, is_unsupported
 from pgha.protocol.report import Report, from_json
 from pgha.protocol.verbs import GROW_WITH_DATA, Hold, Lease, Release
-from pgha.waiting import Deadline, at_once
+from pgha.waiting import Deadline, at_once, waiting_for
 
 # The program on a node that runs any verb, reading one request per line.
 SESSION_COMMAND = ("pgha-node", "session")
@@ -341,7 +341,10 @@ class VerbClient:
                 self._probe_through_agent(node, post, request, limit) if verb == "probe" else None
             )
             if line is None:
-                with _lock_channel(post.verbs, node, limit.left_s if verb == "probe" else None):
+                with (
+                    waiting_for(f"{node} to run `{verb}`"),
+                    _lock_channel(post.verbs, node, limit.left_s if verb == "probe" else None),
+                ):
                     line = self._send_through_session(post.verbs, request, timeout_s)
                     if line is None:
                         status, line = self._send_as_command(node, verb, args, secrets, timeout_s)

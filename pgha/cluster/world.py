@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import threading
 import time
 from collections.abc import Callable, Mapping
@@ -10,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from pgha.cluster.observe import observe, read_stopped_node
 from pgha.cluster.verbs import VerbClient
-from pgha.errors import PghaError
+from pgha.errors import PghaError, Unreachable
 from pgha.hosts.host import Observer, null_observer
 from pgha.hosts.reach import Reach
 from pgha.limits import FINAL_OBSERVE_S, OBSERVE_S, PATIENT_S, STOPPED_NODE_S, VERIFY_PAUSE_S
@@ -68,11 +69,20 @@ class RealWorld:
         state = ClusterState(self._provision.topology, self._observe_within(limit_s))
         self._no_node_responded = not state.answering
         if patient:
+            state = self._await_logins(state)
             state = self._observe_again(state, unresponsive_live_nodes(state), PATIENT_S)
             if needs_missing_reports(state):
                 state = self._observe_again(state, slow_nodes(state), FINAL_OBSERVE_S)
         state = self._read_stopped_nodes(state) if rest else state
         return self._observe_again(state, primary_that_seems_reverted(state), PATIENT_S)
+
+    def _await_logins(self, state: ClusterState) -> ClusterState:
+        """Wait for the hosts on which the login is under way, and observe their nodes again."""
+        names = tuple(node.name for node in state.nodes if node.logging_in)
+        for name in names:
+            with contextlib.suppress(Unreachable):  # The observation reports it.
+                self._reach.host(name).connect()
+        return self._observe_again(state, names, PATIENT_S)
 
     def _observe_again(
         self, state: ClusterState, names: tuple[str, ...], timeout_s: float

@@ -21,6 +21,7 @@ from pgha.hosts.host import (
     Result,
     Session,
     SshConnection,
+    abbreviate_command,
     raise_for_status,
     timeout_error,
 )
@@ -28,12 +29,12 @@ from pgha.hosts.local import LocalHost
 from pgha.hosts.local_agent import can_connect_directly, connect_local_agent
 from pgha.program_output import error_lines
 from pgha.protocol import paths
-from pgha.waiting import Deadline
+from pgha.waiting import Deadline, waiting_for
 
 POSTGRES = "postgres"
 
 # Connecting to the container's SSH server may take half of a command's timeout, but at most this
-# long. It usually takes 0.03 s.
+# long, or SSH_CONNECT_TIMEOUT on a host that is reached over SSH. It usually takes 0.03 s.
 CONNECT_S = 3.0
 # After the SSH server fails to respond, use `docker exec` for this long before retrying SSH.
 _SSH_RETRY_S = 5.0
@@ -83,6 +84,7 @@ class Container:
     ) -> None:
         self.name = name
         self._host = host
+        self._connect_s = max(CONNECT_S, host.connect_timeout_s)
         self._dial = dial
         self._cache = keys
         self._observer = observer
@@ -100,29 +102,30 @@ class Container:
         """
         command = replace(command, user=command.user or POSTGRES)
         self._observer(self.name, command, None)
-        result = self._execute(command, Deadline(timeout_s))
+        with waiting_for(f"{self.name} to run `{abbreviate_command(command)}`"):
+            result = self._execute(command, Deadline(timeout_s))
         self._observer(self.name, command, result)
         if check:
             raise_for_status(self.name, command, result)
         return result
 
-    def session(self, words: tuple[str, ...], *, timeout_s: float = CONNECT_S) -> Session:
+    def session(self, words: tuple[str, ...], *, timeout_s: float | None = None) -> Session:
         """Start a program as `postgres` that answers requests line by line over one channel.
 
         Raises Unreachable if the SSH server does not respond. Only `run` can fall back to `docker
         exec`.
         """
         self._observer(self.name, Command(words, user=POSTGRES), None)
-        return self._pools[POSTGRES].channel(Deadline(timeout_s)).session(words)
+        return self._pools[POSTGRES].channel(Deadline(timeout_s or self._connect_s)).session(words)
 
-    def agent(self, *, timeout_s: float = CONNECT_S) -> Session:
+    def agent(self, *, timeout_s: float | None = None) -> Session:
         """Open a session with the node's agent, for status probes.
 
         Raises Unreachable.
         """
         if isinstance(self._host, LocalHost) and can_connect_directly():
             near = connect_local_agent(
-                self._inspect_running(Deadline(timeout_s)), paths.PROBE_SOCKET
+                self._inspect_running(Deadline(timeout_s or self._connect_s)), paths.PROBE_SOCKET
             )
             if near is not None:
                 return near
@@ -149,7 +152,9 @@ class Container:
             kept.close()
 
     def _create_pool(self, user: str) -> ConnectionPool:
-        return ConnectionPool(self.name, lambda deadline: self._connect(user, deadline))
+        return ConnectionPool(
+            self.name, lambda deadline: self._connect(user, deadline), self._connect_s
+        )
 
     def _execute(self, command: Command, deadline: Deadline) -> Result:
         channel = self._open_channel(command.user or POSTGRES, deadline)
@@ -166,7 +171,7 @@ class Container:
         if user not in self._pools or (silent and time.monotonic() - silent < _SSH_RETRY_S):
             return None
         try:
-            channel = self._pools[user].channel(deadline.share(0.5, most_s=CONNECT_S))
+            channel = self._pools[user].channel(deadline.share(0.5, most_s=self._connect_s))
         except NotRunning:
             raise
         except Unreachable:

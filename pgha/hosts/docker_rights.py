@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from pgha.commands.base import Command, Secret
 from pgha.commands.docker import COMPRESSED, LOG_INTO
 from pgha.commands.swarm import ARGUMENT_FROM_STDIN
+from pgha.layout import Rights
 
 # The shell's exit code for a program that may not be executed (POSIX, "Exit Status for Commands").
 FORBIDDEN = 126
@@ -93,6 +94,27 @@ class SudoFallbackCommand(Command):
 
 # Exits with FORBIDDEN if Docker cannot be used without a valid sudo password, otherwise with 0.
 MAY_USE_DOCKER = SudoFallbackCommand(("true",))
+
+READ_RIGHTS = Command(
+    (
+        "sh",
+        "-c",
+        f'[ "$(id -u)" != 0 ] || exec echo {Rights.ROOT}; {_IF_DIRECT_ACCESS} echo {Rights.DOCKER};'
+        f" else echo {Rights.NONE}; fi",
+    )
+)
+
+
+def parse_rights(output: str) -> Rights:
+    """Parse the output of READ_RIGHTS. Without any, assume no rights: sudo suits every user."""
+    return next((each for each in Rights if each == output.strip()), Rights.NONE)
+
+
+def with_rights_of(original: Command, command: Command) -> Command:
+    """Wrap a command so that it uses sudo if `original` does, and so may signal its processes."""
+    if not isinstance(original, SudoFallbackCommand):
+        return command
+    return SudoFallbackCommand(command.words, command.stdin, password=original.password)
 
 
 def with_interactive_sudo(command: Command) -> Command:

@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
+import os
 import threading
 from abc import ABC, abstractmethod
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from typing import Protocol, TypeVar
 
 from pgha.commands.base import Command
 from pgha.errors import CommandFailed, TimedOut, Unreachable
+from pgha.hosts.connecting import Attempt
 from pgha.hosts.locking import Note, note_reader_command
 from pgha.hosts.processes import OnLine
+from pgha.layout import Rights
 from pgha.program_output import error_lines
-from pgha.waiting import Deadline, IdleDeadline
+from pgha.waiting import Deadline, IdleDeadline, waiting_for
 
 # How much of a command line an error shows. Some command lines contain a long format string.
 _SHOWN_CHARACTERS = 160
@@ -26,6 +29,11 @@ NOT_FOUND = 127
 # How long to wait for the exit code of a program that stopped reading its input. Such a program has
 # exited or is about to.
 EXIT_WAIT_S = 2.0
+
+_CONNECT_TIMEOUT_S = 5.0
+# An open connection is replaced if it does not respond within this share of the timeout for
+# connecting, which takes several round trips instead of one.
+_REUSE_SHARE = 0.4
 
 
 @dataclass(frozen=True)
@@ -141,6 +149,10 @@ class ConnectionLost(Unreachable):
     """An SSH connection became unusable before the command was run; a new connection may work."""
 
 
+class ConnectionStalled(ConnectionLost, TimedOut):
+    """An SSH server did not open a channel in time. Its host may be busy rather than lost."""
+
+
 class ConnectionFull(Unreachable):
     """An SSH connection has reached its session limit (sshd_config(5), MaxSessions).
 
@@ -152,14 +164,57 @@ T = TypeVar("T")
 
 
 class ConnectionPool:
-    """SSH connections to one server, opened on first use and when all others are dead or full."""
+    """SSH connections to one server, opened on first use and when all others are dead or full.
 
-    def __init__(self, name: str, connect: Callable[[Deadline], SshConnection]) -> None:
+    connect_timeout_s: the limit for opening a connection, however long its user can wait.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        connect: Callable[[Deadline], SshConnection],
+        connect_timeout_s: float = _CONNECT_TIMEOUT_S,
+    ) -> None:
         self._name = name
         self._connect = connect
+        self._connect_timeout_s = connect_timeout_s
         self._connections: list[SshConnection] = []
         self._abandoned: list[SshConnection] = []
-        self._lock = threading.Lock()
+        self._attempt: Attempt | None = None
+        self._is_retry = False
+        self._lock = threading.Lock()  # One action at a time.
+        self._changing = threading.Lock()  # For `_attempt`, and for adding or closing connections.
+
+    @property
+    def is_connected(self) -> bool:
+        return bool(self._connections)
+
+    @property
+    def is_connecting(self) -> bool:
+        """True if a connection is being opened, and the attempt before it did not fail."""
+        return self._attempt is not None and self._attempt.is_running and not self._is_retry
+
+    def attempt(self, *, additional: bool = False) -> Attempt | None:
+        """Begin to open a connection, unless that is under way, and return the attempt.
+
+        additional: do so even if a connection is open. Otherwise None is returned in that case.
+        """
+        with self._changing:
+            if self._attempt is None or not self._attempt.is_running:
+                if self._connections and not additional:
+                    return None
+                self._is_retry = self._attempt is not None and self._attempt.error is not None
+                self._attempt = Attempt(self._name, self._add_connection)
+            return self._attempt
+
+    def _add_connection(self, attempt: Attempt) -> None:
+        wire = self._connect(Deadline(self._connect_timeout_s))
+        with self._changing:
+            if attempt is self._attempt:
+                self._connections.append(wire)
+                return
+        wire.close()
+        raise Unreachable(f"The connection to {self._name} was closed.")
 
     def use(self, deadline: Deadline, action: Callable[[SshConnection, Deadline], T]) -> T:
         """Run a short action on a usable connection, opening one if necessary.
@@ -169,29 +224,48 @@ class ConnectionPool:
         if not self._lock.acquire(timeout=deadline.left_s):
             raise TimedOut(f"Timed out after {deadline} waiting for {self._name}.")
         try:
-            for wire in tuple(self._connections):
+            tried = tuple(self._connections)
+            for wire in tried:
                 try:
                     # Allow a hanging server only half of the time, leaving the rest for a new
                     # connection.
-                    return action(wire, deadline.share(0.5, most_s=2.0))
+                    most_s = self._connect_timeout_s * _REUSE_SHARE
+                    return action(wire, deadline.share(0.5, most_s=most_s))
                 except ConnectionFull:
                     continue
                 except ConnectionLost:
                     # The connection may be slow rather than dead. Leave it open so that its running
                     # commands, including the lock holder, can finish.
-                    self._connections.remove(wire)
+                    self._discard(wire)
                     self._abandoned.append(wire)
-            wire = self._connect(deadline)
-            self._connections.append(wire)
+            wire = self._await_connection(tried, deadline)
             try:
                 return action(wire, deadline)
             except ConnectionFull:
                 # A new connection got no session either, so more connections would not help.
-                self._connections.remove(wire)
+                self._discard(wire)
                 wire.close()
                 raise
         finally:
             self._lock.release()
+
+    def _discard(self, wire: SshConnection) -> None:
+        with self._changing:
+            self._connections = [each for each in self._connections if each is not wire]
+
+    def _await_connection(self, tried: Collection[object], deadline: Deadline) -> SshConnection:
+        """Return a connection that was not tried yet. Raises Unreachable."""
+        # The failure of an attempt that began before this call says nothing about the present.
+        earlier = self._attempt
+        while not (new := [each for each in self._connections if each not in tried]):
+            attempt = self.attempt(additional=True)
+            assert attempt is not None
+            if not attempt.wait(deadline):
+                message = f"Timed out after {deadline} waiting for {self._name} to accept the"
+                raise TimedOut(f"{message} SSH connection.")
+            if attempt.error is not None and attempt is not earlier:
+                raise attempt.error
+        return new[0]
 
     def channel(self, deadline: Deadline) -> Channel:
         """Open a new channel.
@@ -201,8 +275,10 @@ class ConnectionPool:
         return self.use(deadline, lambda wire, limit: wire.channel(limit))
 
     def close(self) -> None:
-        """Close all connections, including the abandoned ones."""
-        wires, self._abandoned, self._connections = [*self._abandoned, *self._connections], [], []
+        """Close all connections, including the abandoned ones and one that is being opened."""
+        with self._changing:
+            wires = [*self._abandoned, *self._connections]
+            self._abandoned, self._connections, self._attempt = [], [], None
         for wire in wires:
             wire.close()
 
@@ -211,10 +287,34 @@ class Host(ABC):
     """A machine with a Docker engine.
 
     Instances are thread-safe.
+
+    connect_timeout_s: the limit for each part of connecting; 0 if the host needs no connection.
     """
 
     name: str
     observer: Observer
+    connect_timeout_s = 0.0
+
+    @property
+    def is_connected(self) -> bool:
+        """True if a command needs no login first."""
+        return True
+
+    @property
+    def is_logging_in(self) -> bool:
+        """True if the host's SSH server has responded, and the login is still under way."""
+        return False
+
+    def connect(self) -> None:
+        """Wait until the host is connected, for as long as SSH_CONNECT_TIMEOUT allows.
+
+        Every other method connects too, but waits only for its own timeout. Raises Unreachable.
+        """
+        return
+
+    def rights(self, timeout_s: float) -> Rights:
+        """Return what the login user may do without sudo. Raises Unreachable."""
+        return Rights.ROOT if os.geteuid() == 0 else Rights.DOCKER
 
     def run(
         self,
@@ -236,10 +336,11 @@ class Host(ABC):
         false. A missing program exits with 127.
         """
         self.observer(self.name, command, None)
-        if isinstance(timeout_s, IdleDeadline):
-            result = self.answer(command, timeout_s, timeout_s.extend_on_output(on_line))
-        else:
-            result = self.answer(command, Deadline(timeout_s), on_line)
+        with waiting_for(f"{self.name} to run `{abbreviate_command(command)}`"):
+            if isinstance(timeout_s, IdleDeadline):
+                result = self.answer(command, timeout_s, timeout_s.extend_on_output(on_line))
+            else:
+                result = self.answer(command, Deadline(timeout_s), on_line)
         self.observer(self.name, command, result)
         if check:
             raise_for_status(self.name, command, result)
@@ -253,14 +354,14 @@ class Host(ABC):
         """Start a command whose input and output are streamed as bytes.
 
         A command that will be written to must have `stdin` set. The value may be empty and is not
-        sent.
+        sent. Any other command reads end of file.
 
         timeout_s: the timeout for starting the command only.
 
         Raises Unreachable. A missing program exits immediately with 127.
         """
         self.observer(self.name, command, None)
-        return self.stream(command, Deadline(timeout_s))
+        return self.stream(command, Deadline(max(timeout_s, self.connect_timeout_s)))
 
     @abstractmethod
     def stream(self, command: Command, deadline: Deadline) -> Stream:

@@ -96,6 +96,8 @@ class LocalStream:
             stderr=self._stderr_file,
             start_new_session=True,
         )
+        if command.stdin is None:
+            self.eof()
 
     def read(self) -> bytes:
         assert self._process.stdout is not None

@@ -10,7 +10,13 @@ from collections.abc import Callable, Iterator
 from pgha.commands.base import Command
 from pgha.errors import Failed, TimedOut, Unreachable
 from pgha.hosts.credentials import Credentials
-from pgha.hosts.docker_rights import FORBIDDEN, SudoFallbackCommand, with_sudo_fallback
+from pgha.hosts.docker_rights import (
+    FORBIDDEN,
+    READ_RIGHTS,
+    SudoFallbackCommand,
+    parse_rights,
+    with_sudo_fallback,
+)
 from pgha.hosts.host import (
     ConnectionPool,
     Host,
@@ -30,6 +36,7 @@ from pgha.hosts.locking import (
     unusable_lock_file_error,
 )
 from pgha.hosts.processes import OnLine
+from pgha.layout import Rights
 from pgha.waiting import Deadline
 
 # Timeout for acquiring the cluster lock, or for learning that it is already held.
@@ -46,17 +53,41 @@ class SshHost(Host):
         observer: Observer = null_observer,
         credentials: Credentials | None = None,
         ssh_name: str = "",
+        *,
+        connect_timeout_s: float = 5.0,
+        has_responded: Callable[[], bool] = bool,
     ) -> None:
         """Create the host without connecting to it.
 
         dial: opens a connection, or raises Unreachable.
         ssh_name: the host's name as given to `ssh`.
+        has_responded: tells whether the server has responded to the latest call of `dial`.
         """
         self.name, self._ssh_name = name, ssh_name
         self.observer = observer
-        self.pool = ConnectionPool(name, dial)
+        self.pool = ConnectionPool(name, dial, connect_timeout_s)
+        self.connect_timeout_s, self._has_responded = connect_timeout_s, has_responded
+        self._rights: Rights | None = None
         self._credentials = credentials or Credentials()
         self._keepalive: _LockKeepalive | None = None
+
+    @property
+    def is_connected(self) -> bool:
+        return self.pool.is_connected
+
+    @property
+    def is_logging_in(self) -> bool:
+        return self.pool.is_connecting and self._has_responded()
+
+    def connect(self) -> None:
+        if (attempt := self.pool.attempt()) and attempt.wait() and attempt.error:
+            raise attempt.error
+
+    def rights(self, timeout_s: float) -> Rights:
+        """Ask the host only once, because only a new login has other groups."""
+        if self._rights is None:
+            self._rights = parse_rights(self.answer(READ_RIGHTS, Deadline(timeout_s)).stdout)
+        return self._rights
 
     def answer(self, command: Command, deadline: Deadline, on_line: OnLine | None = None) -> Result:
         """Run a command over a pooled connection, reconnecting once if the connection is dead."""
@@ -83,17 +114,21 @@ class SshHost(Host):
         stream = self.pool.channel(deadline).stream(wrapped, deadline)
         if isinstance(wrapped, SudoFallbackCommand):
             stream.write(wrapped.password_line)
+            if command.stdin is None:
+                stream.eof()
         return stream
 
     @contextlib.contextmanager
     def lock(self, cluster: str, note: Note, *, check_owner: bool = True) -> Iterator[None]:
         """Hold the cluster lock through a remote process that exits if heartbeats stop."""
-        holder = self.pool.channel(Deadline(_LOCK_TIMEOUT_S)).session(
+        self.connect()
+        limit_s = max(_LOCK_TIMEOUT_S, self.connect_timeout_s)
+        holder = self.pool.channel(Deadline(limit_s)).session(
             lock_holder_command(cluster, check_owner=check_owner)
         )
         hold = _LockKeepalive(holder)
         try:
-            answer = holder.ask(note.to_json(), timeout_s=_LOCK_TIMEOUT_S)
+            answer = holder.ask(note.to_json(), timeout_s=limit_s)
             if answer.startswith("held"):
                 held_by = answer.removeprefix("held").strip()
                 raise locked_error(cluster, self.name, held_by, note, self._ssh_name)

@@ -660,7 +660,10 @@ class Settings:
         "The known_hosts file. Empty: as set in the SSH configuration, or ~/.ssh/known_hosts.",
     )
     ssh_connect_timeout: float = variable(
-        kinds.seconds(0.1, 3600), "5", "The SSH connection timeout, in seconds."
+        kinds.seconds(0.1, 3600),
+        "5",
+        "How many seconds each part of an SSH connection to a host or a container may take, such"
+        " as the login. Raise it for slow hosts.",
     )
     ssh_passphrase: Secret = variable(
         kinds.MAYBE_PASSWORD,

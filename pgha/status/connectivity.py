@@ -172,7 +172,8 @@ def busy_nodes(state: ClusterState) -> tuple[str, ...]:
     """Return the nodes whose report timed out, wholly or in part, while their agent is running.
 
     A dead or frozen node sends no heartbeats, so it is excluded. A primary that has just failed its
-    own agent's check is included: it will soon respond again or be replaced.
+    own agent's check is included: it will soon respond again or be replaced. So is a node on
+    whose host the login is still under way.
     """
 
     def is_alive(name: str) -> bool:
@@ -184,7 +185,8 @@ def busy_nodes(state: ClusterState) -> tuple[str, ...]:
         for name, _ in _primaries_by_own_agent(state)
         if state.node(name).reachability in ROLE_PENDING
     )
-    return tuple(dict.fromkeys((*filter(is_alive, unresponsive_live_nodes(state)), *stalled)))
+    alive = filter(is_alive, unresponsive_live_nodes(state))
+    return tuple(dict.fromkeys((*alive, *stalled, *(n.name for n in state.nodes if n.logging_in))))
 
 
 def may_still_respond(state: ClusterState, name: str) -> bool:

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import cached_property
 
-from pgha.layout import LOCAL_HOST, Kind, Topology
+from pgha.layout import LOCAL_HOST, Kind, Rights, Topology
 from pgha.protocol.report import Door, Follower, Postgres, Report, Role
 
 
@@ -100,6 +100,9 @@ class NodeState:
     late: the host's Docker engine timed out, as opposed to refusing the connection.
     pooler: the node's PgBouncer container is running, whether or not its main container is.
     seen_at: the time of the observation, in seconds of a monotonic clock. Ignored in comparisons.
+    rights: what the operator's account on the host may do without sudo.
+    logging_in: the host's SSH server has responded, but the login took too long for this
+        observation.
     """
 
     name: str
@@ -118,6 +121,8 @@ class NodeState:
     late: bool = False
     pooler: bool = False
     seen_at: float = field(default=0.0, compare=False)
+    rights: Rights = Rights.ROOT
+    logging_in: bool = False
 
     @property
     def running(self) -> bool:
@@ -132,9 +137,15 @@ class NodeState:
     def typed(self, line: str) -> str:
         """Return the command line that a user types to run a command on this node's host.
 
-        line: the shell command to run on the host.
+        line: the shell command to run on the host. It needs root, unless it is `docker`.
+
+        If the operator needs sudo for it, the result is `ssh -t db1 'sudo …'`: without a terminal,
+        sudo could not ask for its password.
         """
-        return f"{self.shell} {shlex.quote(line)}" if self.shell else line
+        shell, is_docker = self.shell, line.startswith("docker ")
+        if self.rights is Rights.NONE or (self.rights is Rights.DOCKER and not is_docker):
+            shell, line = shell.replace("ssh ", "ssh -t ", 1), f"sudo {line}"
+        return f"{shell} {shlex.quote(line)}" if shell else line
 
     @property
     def answers(self) -> bool:

@@ -28,6 +28,7 @@ from pgha.tasks.terminal import (
     supports_animation,
     supports_color,
 )
+from pgha.waiting import longest_wait
 
 if TYPE_CHECKING:
     from rich.console import Group
@@ -229,7 +230,8 @@ class Progress(Listener):
         """Return the title of each piece of work under way, and the seconds that it has taken."""
         now, running = time.monotonic(), dict(self._running)
         if not running and self._busy and now - self._idle_since >= min(BETWEEN_STEPS_S, QUIET_S):
-            running = {BETWEEN_STEPS: self._idle_since}
+            title = f"Waiting for {what}" if (what := longest_wait()) else BETWEEN_STEPS
+            running = {title: self._idle_since}
         return {title: now - since for title, since in running.items()}
 
     def _unfinished_transfers(self) -> dict[str, tuple[int, int | None]]:

@@ -26,6 +26,7 @@ from tests.integration.follower import AdviceFollower, NeedsAPerson
 from tests.integration.forked import Done
 from tests.integration.hosts.accounts import SUDO_PASSWORD
 from tests.integration.image import PREFIX, SOURCE
+from tests.integration.terminal import at_a_terminal, read_until
 from tests.over_ssh import operators_variables
 
 ONE_NODE = {"STANDBY_NODE": "", "WITNESS_NODE": ""}
@@ -352,6 +353,8 @@ class RealCluster:
         program, *words = shlex.split(line)
         if program == "inv":
             return forked.inv(words, cwd=ROOT, stdin="", limit_s=LIMIT_S, env=environment())
+        if program == "ssh" and words[0] == "-t":
+            return _run_with_sudo_prompt((program, *words))
         done = subprocess.run((program, *words), capture_output=True, text=True, timeout=LIMIT_S)
         return Done(done.returncode, done.stdout, done.stderr)
 
@@ -385,6 +388,16 @@ class RealCluster:
         if self.settings.local_proxy:
             engine("volume", "rm", "-f", f"{self.name}-proxy", f"{self.name}-gateway")
             engine("network", "rm", f"{self.name}-apps", check=False)
+
+
+def _run_with_sudo_prompt(words: tuple[str, ...]) -> Done:
+    """Run a command at a terminal, and type the password if sudo asks for it."""
+    with at_a_terminal(words, ROOT, environment()) as (terminal, process):
+        said = read_until(terminal, b"[sudo] password for", may_end=True)
+        if b"[sudo] password for" in said:
+            os.write(terminal, f"{SUDO_PASSWORD}\n".encode())
+            said += read_until(terminal, b"")
+        return Done(process.wait(LIMIT_S), "", said.decode())
 
 
 def relevant_problems(status: Mapping[str, Any]) -> list[Any]:

@@ -53,8 +53,11 @@ def at_a_terminal(
         os.close(ours)
 
 
-def read_until(terminal: int, expected: bytes) -> bytes:
-    """Read the terminal's output until `expected` appears, or to the end if that is empty."""
+def read_until(terminal: int, expected: bytes, *, may_end: bool = False) -> bytes:
+    """Read the terminal's output until `expected` appears, or to the end if that is empty.
+
+    may_end: the output may also end without it.
+    """
     seen, deadline = b"", time.monotonic() + LIMIT_S
     while not expected or expected not in seen:
         ready, _, _ = select.select([terminal], [], [], max(0.0, deadline - time.monotonic()))
@@ -64,7 +67,7 @@ def read_until(terminal: int, expected: bytes) -> bytes:
         except OSError:  # the other end was closed
             chunk = b""
         if not chunk:
-            assert not expected, seen
+            assert may_end or not expected, seen
             return seen
         seen += chunk
     return seen

@@ -29,7 +29,8 @@ def await_approval(settings: Settings, hosts: Iterable[Host], approvals: Approva
         try:
             hops = resolve_route(machine_for_host(settings, host.name), Deadline(limit_s)).hops
             if any(hop.agent and os.path.exists(hop.agent) for hop in hops):
-                host.pool.use(Deadline(limit_s), lambda *_: logged_in.set())
+                host.connect()
+                logged_in.set()
         except Unreachable:
             return  # The command reports the error later if it needs this host.
 

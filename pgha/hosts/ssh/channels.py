@@ -35,19 +35,25 @@ from pgha.program_output import condensed, error_lines
 from pgha.waiting import Deadline
 
 _PIECE_BYTES = 256 * 1024
-# Timeout for the server's shell to start a program.
-_START_S = 10.0
 # How long a session's program may take to exit after its input is closed.
 _EXIT_GRACE_S = 1.0
 
 
 class SshChannel:
-    """An SSH channel, which runs a single command."""
+    """An SSH channel, which runs a single command.
+
+    start_s: the timeout for starting a session's program.
+    """
 
     def __init__(
-        self, name: str, channel: RawChannel, start: StartCommand, kill: KillProcessGroup
+        self,
+        name: str,
+        channel: RawChannel,
+        start: StartCommand,
+        kill: KillProcessGroup,
+        start_s: float,
     ) -> None:
-        self._name = name
+        self._name, self._start_s = name, start_s
         self._channel = channel
         self._start = start
         self._kill = kill
@@ -72,7 +78,7 @@ class SshChannel:
             if self._channel.exit_status < 0 and not self._channel.get_transport().is_active():
                 raise self._connection_lost_error(command)
         except BaseException:
-            close_with_timeout(self._kill_and_close)
+            close_with_timeout(lambda: self._kill_and_close(command))
             raise
         self._channel.close()
         status = self._channel.exit_status
@@ -82,7 +88,7 @@ class SshChannel:
 
     def session(self, words: tuple[str, ...]) -> Session:
         command = Command(words)
-        self._start(self._head.shell_command(command, has_stdin=True), Deadline(_START_S))
+        self._start(self._head.shell_command(command, has_stdin=True), Deadline(self._start_s))
         return LineSession(self._name, command, self._channel, self._head)
 
     def stream(self, command: Command, deadline: Deadline) -> Stream:
@@ -160,11 +166,11 @@ class SshChannel:
             details=error_lines(f"{self._head.noise}\n{stderr}"),
         )
 
-    def _kill_and_close(self) -> None:
+    def _kill_and_close(self, command: Command) -> None:
         """Kill the remote command if the server is still reachable, and close the channel."""
         try:
             if self._head.pid is not None and not self._channel.status_event.is_set():
-                self._kill(self._head.pid)
+                self._kill(self._head.pid, command)
         finally:
             self._channel.close()
 
@@ -254,14 +260,14 @@ class SshStream:
         self._name, self._command = name, command
         self._channel, self._head, self._kill = channel, head, kill
         self._stdout = self._stderr = b""
-        self._stderr_lock = threading.Lock()  # One thread may read while another writes.
         self._begun = time.monotonic()
         channel.settimeout(None)
+        self._stderr_reader = threading.Thread(target=self._collect_stderr, daemon=True)
+        self._stderr_reader.start()
 
     def read(self) -> bytes:
         while True:
             piece = self._channel.recv(CHUNK_BYTES)
-            self._drain_stderr()
             if not piece:
                 return b""
             if output := self._head.strip(piece):
@@ -276,6 +282,7 @@ class SshStream:
 
     def eof(self) -> None:
         if self._has_stdin:
+            self._has_stdin = False
             with contextlib.suppress(OSError, EOFError):
                 self._channel.shutdown_write()
 
@@ -298,12 +305,12 @@ class SshStream:
                 if self._head.pid is None and channel.recv_ready():
                     self._head.strip(channel.recv(CHUNK_BYTES))
                 if self._head.pid is not None:
-                    self._kill(self._head.pid)
+                    self._kill(self._head.pid, self._command)
         finally:
             channel.close()
 
     def _build_result(self) -> Result:
-        self._drain_stderr()
+        self._stderr_reader.join(EXIT_WAIT_S)
         status = self._channel.exit_status
         if status < 0 and not self._channel.get_transport().is_active():
             raise Unreachable(
@@ -313,9 +320,9 @@ class SshStream:
         said, complaints = decode_output(self._stdout), decode_output(self._stderr)
         return Result(status, said, complaints, time.monotonic() - self._begun)
 
-    def _drain_stderr(self) -> None:
-        """Read pending stderr, which would otherwise fill the channel and block the program."""
-        with self._stderr_lock:
-            while self._channel.recv_stderr_ready():
-                said = self._channel.recv_stderr(CHUNK_BYTES)
+    def _collect_stderr(self) -> None:
+        """Read stderr to its end. Unread, it would fill the channel and block the program."""
+        # Paramiko replies to what it reads, which fails once the connection is lost.
+        with contextlib.suppress(OSError, EOFError):
+            while said := self._channel.recv_stderr(CHUNK_BYTES):
                 self._stderr = condensed(self._stderr + said)

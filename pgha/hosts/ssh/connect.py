@@ -23,7 +23,16 @@ from pgha.errors import Unreachable
 from pgha.hosts.container import Container, SshAccess
 from pgha.hosts.container_keys import ContainerKeys, KeyCache, cache_directory
 from pgha.hosts.credentials import Credentials
-from pgha.hosts.host import Channel, ConnectionFull, ConnectionLost, Host, Observer, null_observer
+from pgha.hosts.docker_rights import with_rights_of
+from pgha.hosts.host import (
+    Channel,
+    ConnectionFull,
+    ConnectionLost,
+    ConnectionStalled,
+    Host,
+    Observer,
+    null_observer,
+)
 from pgha.hosts.local import LocalHost
 from pgha.hosts.processes import GRACE_S
 from pgha.hosts.remote import SshHost
@@ -40,8 +49,8 @@ from pgha.hosts.ssh.host_keys import (
 from pgha.hosts.ssh.known_hosts import KnownHostEntry
 from pgha.hosts.ssh.machines import Machine, resolve_route
 from pgha.hosts.ssh.proxy_command import start_proxy_command
-from pgha.hosts.ssh.raw_channel import close_with_timeout
-from pgha.limits import APPROVAL_S
+from pgha.hosts.ssh.raw_channel import KillProcessGroup, close_with_timeout
+from pgha.limits import APPROVAL_S, FIRST_SESSION_S
 from pgha.waiting import Deadline
 
 if TYPE_CHECKING:
@@ -58,6 +67,10 @@ _UNACKNOWLEDGED_MS = 20_000
 # start the kill. The caller that abandoned the command does not wait this long (see
 # `close_with_timeout`).
 _KILL_S = 30.0
+# Timeout for the server's shell to start a program, unless SSH_CONNECT_TIMEOUT is longer.
+_START_S = 10.0
+# Opening a channel is what detects a dead connection, so an unused one is kept only this long.
+_SPARE_CHANNEL_S = 2.0
 
 # pgha controls both ends of a connection to a container, so use the cheapest strong algorithms.
 _KEX = ("curve25519-sha256@libssh.org", "ecdh-sha2-nistp256")
@@ -77,8 +90,16 @@ def host_of(
     if machine.local:
         return LocalHost(observer)
     given = credentials or Credentials()
-    dial = functools.partial(_dial_host, machine, given)
-    return SshHost(machine.name, dial, observer, given, machine.target.name)
+    dialer = _HostDialer(machine, given)
+    return SshHost(
+        machine.name,
+        dialer.dial,
+        observer,
+        given,
+        machine.target.name,
+        connect_timeout_s=machine.connect_timeout_s,
+        has_responded=dialer.has_responded,
+    )
 
 
 def create_container_handle(host: Host, name: str, observer: Observer = null_observer) -> Container:
@@ -97,18 +118,42 @@ class _ParamikoConnection:
     """An open SSH connection, backed by Paramiko.
 
     dial: opens another connection to the same server.
+    connect_timeout_s: SSH_CONNECT_TIMEOUT, which lengthens the limits that a slow host can exceed.
     """
 
     def __init__(
-        self, name: str, connection: Any, dial: Callable[[Deadline], _ParamikoConnection]
+        self,
+        name: str,
+        connection: Any,
+        dial: Callable[[Deadline], _ParamikoConnection],
+        connect_timeout_s: float,
     ) -> None:
         self._name = name
         self._dial = dial
+        self._connect_timeout_s = connect_timeout_s
+        self._spare: list[tuple[Channel, Deadline]] = []
         self._client: paramiko.SSHClient = connection.client
         self._transport: paramiko.Transport = connection.transport
         self._transport.set_keepalive(_KEEPALIVE_S)
 
+    def open_first_session(self) -> None:
+        """Wait until the server has set up the login's session, which delays its first channel.
+
+        The next command gets that channel, so this costs no round trip. Raises Unreachable.
+        """
+        try:
+            first = self.channel(Deadline(max(FIRST_SESSION_S, self._connect_timeout_s)))
+        except Unreachable:
+            self.close()
+            raise
+        self._spare.append((first, Deadline(_SPARE_CHANNEL_S)))
+
     def channel(self, deadline: Deadline) -> Channel:
+        while self._spare:
+            spare, fresh = self._spare.pop()
+            if not fresh.passed and self._transport.is_active():
+                return spare
+            close_with_timeout(spare.close)
         return self._open_session_channel(deadline, self._kill_process_group)
 
     def tunnel(self, port: int, deadline: Deadline) -> object:
@@ -121,13 +166,14 @@ class _ParamikoConnection:
 
         close_with_timeout(disconnect)
 
-    def _open_session_channel(self, deadline: Deadline, kill: Callable[[int], None]) -> Channel:
+    def _open_session_channel(self, deadline: Deadline, kill: KillProcessGroup) -> Channel:
         opened = self._open_raw_channel("session", deadline)
         return SshChannel(
             self._name,
             opened,
             lambda line, limit: _start_command(self._name, opened, line, limit),
             kill,
+            max(_START_S, self._connect_timeout_s),
         )
 
     def _open_raw_channel(
@@ -143,25 +189,28 @@ class _ParamikoConnection:
             kind_of = Unreachable if dest_addr else ConnectionFull
             raise kind_of(f"{self._name} refused an SSH channel: {refusal.text}.") from None
         except (paramiko.SSHException, EOFError, OSError):
+            if self._transport.is_active():
+                late = f"Timed out after {deadline} waiting for {self._name} to open a channel."
+                raise ConnectionStalled(late) from None
             raise ConnectionLost(f"The connection to {self._name} was lost.") from None
 
-    def _kill_process_group(self, pid: int) -> None:
+    def _kill_process_group(self, pid: int, running: Command) -> None:
         """Send SIGTERM to a remote process group, and SIGKILL after GRACE_S, if reachable."""
         looks = " ".join("x" * round(GRACE_S / 0.1))
         line = (
             f"kill -TERM -{pid}; for _ in {looks}; do kill -0 -{pid} || exit 0; sleep 0.1; done;"
             f" kill -KILL -{pid}"
         )
-        limit, command = Deadline(_KILL_S), Command(("sh", "-c", line))
+        limit, command = Deadline(_KILL_S), with_rights_of(running, Command(("sh", "-c", line)))
         with contextlib.suppress(Unreachable):
             try:
-                self._open_session_channel(limit, lambda pid: None).run(command, limit, None)
+                self._open_session_channel(limit, lambda *_: None).run(command, limit, None)
             except ConnectionFull:
                 # The command to kill occupies the last session, so use another connection.
                 limit = Deadline(_KILL_S)
                 other = self._dial(limit)
                 try:
-                    other._open_session_channel(limit, lambda pid: None).run(command, limit, None)
+                    other.channel(limit).run(command, limit, None)
                 finally:
                     other.close()
 
@@ -182,17 +231,31 @@ def _start_command(name: str, channel: paramiko.Channel, line: str, deadline: De
         raise Unreachable(f"The SSH server on {name} did not start the command{within}.") from None
 
 
-def _dial_host(
-    machine: Machine, credentials: Credentials, deadline: Deadline
-) -> _ParamikoConnection:
-    opened = open_host(machine, credentials, deadline)
-    return _ParamikoConnection(
-        machine.name, opened, lambda at: _dial_host(machine, credentials, at)
-    )
+class _HostDialer:
+    """Opens the connections to one host."""
+
+    def __init__(self, machine: Machine, credentials: Credentials) -> None:
+        self._machine, self._credentials = machine, credentials
+        self._dials = list[ConnectAttempt]()
+
+    def dial(self, _: Deadline) -> _ParamikoConnection:
+        """Open a connection. Each part of that has the machine's timeout. Raises Unreachable."""
+        machine, self._dials = self._machine, []
+        opened = open_host(machine, self._credentials, self._dials)
+        made = _ParamikoConnection(machine.name, opened, self.dial, machine.connect_timeout_s)
+        made.open_first_session()
+        return made
+
+    def has_responded(self) -> bool:
+        """Tell whether the host's own SSH server has sent its version in the latest attempt."""
+        transports = (each.client.get_transport() for each in self._dials[:1])
+        return any(each is not None and each.remote_version for each in transports)
 
 
-def open_host(machine: Machine, credentials: Credentials, deadline: Deadline) -> Any:
+def open_host(machine: Machine, credentials: Credentials, dials: list[ConnectAttempt]) -> Any:
     """Return an open Fabric connection to a host.
+
+    dials: an empty list, which receives the attempts for the host and then for its jump hosts.
 
     Raises Unreachable, with a command for diagnosing the failure.
     """
@@ -202,21 +265,21 @@ def open_host(machine: Machine, credentials: Credentials, deadline: Deadline) ->
 
     from pgha.hosts.ssh.authentication import KeyAuthentication
 
-    way = resolve_route(machine, Deadline(min(deadline.left_s, machine.connect_timeout_s)))
+    way = resolve_route(machine, Deadline(machine.connect_timeout_s))
     # Start a new deadline, so that a slow `Match exec` does not reduce the server's time to
     # respond.
-    limit = Deadline(min(deadline.left_s, machine.connect_timeout_s))
+    limit = Deadline(machine.connect_timeout_s)
     # Lazy loading and an empty SSH configuration keep other config files from affecting the
     # connection.
     config = fabric.Config(lazy=True, ssh_config=paramiko.SSHConfig())
-    gateway, dials = None, list[ConnectAttempt]()
+    gateway = None
     for hop in reversed(way.hops):
         connection = fabric.Connection(
             hop.address, user=hop.user, port=hop.port, gateway=gateway, config=config
         )
         dial = ConnectAttempt(connection.client, hop.address, hop.port, hop.user, hop)
         known = known_keys(hop)
-        factory = functools.partial(_create_host_transport, known)
+        factory = functools.partial(_create_host_transport, known, patience_s=limit.timeout_s)
         sign_on = KeyAuthentication(hop, limit, credentials)
         _configure_connection(connection, dial, known, factory, limit, {"auth_strategy": sign_on})
         if hop.proxy:
@@ -253,7 +316,10 @@ def _dial_container(host: Host, access: SshAccess, deadline: Deadline) -> _Param
     _configure_connection(connection, dial, (), _create_container_transport, deadline, how)
     opened = _open_connection(access.container, connection, [dial], deadline, "")
     return _ParamikoConnection(
-        access.container, opened, lambda at: _dial_container(host, access, at)
+        access.container,
+        opened,
+        lambda at: _dial_container(host, access, at),
+        host.connect_timeout_s,
     )
 
 
@@ -319,10 +385,11 @@ def _open_connection(
     return connection
 
 
-def _create_transport(sock: Any, **options: Any) -> paramiko.Transport:
+def _create_transport(sock: Any, patience_s: float = 0.0, **options: Any) -> paramiko.Transport:
     """Create a Paramiko transport without Nagle's algorithm, which delays each command by 40 ms.
 
-    A direct connection is dropped if the peer acknowledges nothing for _UNACKNOWLEDGED_MS.
+    A direct connection is dropped if the peer acknowledges nothing for _UNACKNOWLEDGED_MS, or for
+    `patience_s` if that is longer.
     """
     import paramiko
 
@@ -330,7 +397,8 @@ def _create_transport(sock: Any, **options: Any) -> paramiko.Transport:
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         # TCP_USER_TIMEOUT exists only on Linux.
         if hasattr(socket, "TCP_USER_TIMEOUT"):
-            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, _UNACKNOWLEDGED_MS)
+            limit_ms = max(_UNACKNOWLEDGED_MS, round(patience_s * 1000))
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, limit_ms)
     transport = paramiko.Transport(sock, **options)
     _add_kex_aliases(transport)
     return transport

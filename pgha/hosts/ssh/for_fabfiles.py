@@ -40,8 +40,7 @@ class _RemoteConnection(fabric.Connection):  # type: ignore[misc]
 
     def open(self) -> None:
         if not self.is_connected:
-            limit = Deadline(self._machine.connect_timeout_s)
-            opened = open_host(self._machine, self._credentials, limit)
+            opened = open_host(self._machine, self._credentials, [])
             self.client, self.transport = opened.client, opened.transport
 
 

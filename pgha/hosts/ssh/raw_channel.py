@@ -45,8 +45,8 @@ class RawChannel(Protocol):
 
 # Starts a command line in the remote user's shell; raises Unreachable.
 StartCommand = Callable[[str, Deadline], None]
-# Kills a remote process group, using another channel.
-KillProcessGroup = Callable[[int], None]
+# Kills the remote process group that runs a command, using another channel.
+KillProcessGroup = Callable[[int, Command], None]
 
 # Every remote script prints this marker and its PID, then execs the program, so that it can be
 # killed by PID. SSH has a request for signals (RFC 4254, "Signals"), but OpenSSH's server refuses

@@ -21,9 +21,9 @@ if TYPE_CHECKING:
     from pgha.status.document import Status
 
 REFRESH_S = 1.0
-# How long to retry while no node responds. A busy machine may need this long, and each attempt ends
-# after 3 s.
-FIRST_RESPONSE_S = 12.0
+# How long to retry while no node responds, in addition to SSH_CONNECT_TIMEOUT. A busy machine may
+# need this long, and each attempt ends after 3 s.
+FIRST_RESPONSE_S = 7.0
 # How long to retry while nodes are running but respond too slowly.
 BUSY_S = 10.0
 
@@ -65,7 +65,8 @@ def _with_exit_code(seen: Status, strict: bool) -> TaskResult:
 
 def _show_once(session: Session, *, strict: bool = False) -> TaskResult:
     with session.observed_cluster() as cluster:
-        seen, limit = cluster.status(), Deadline(FIRST_RESPONSE_S)
+        seen = cluster.status()
+        limit = Deadline(FIRST_RESPONSE_S + cluster.settings.ssh_connect_timeout)
         if is_state_unknown(seen.state):
             session.printer.say_if_terminal(f"No node has responded yet. Waiting up to {limit}.")
         while is_state_unknown(seen.state) and limit.left_s >= PATIENT_S:

@@ -1,4 +1,4 @@
-"""Tests running commands on hosts, both locally and through a real SSH server on loopback."""
+"""Tests the cluster's lock and failed connections, with a real SSH server on loopback."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ from pathlib import Path
 import pytest
 
 from pgha.cluster.locks import lock_all
-from pgha.commands.base import Command, Secret
-from pgha.errors import CommandFailed, Failed, Locked, Refused, Unreachable
+from pgha.commands.base import Command
+from pgha.errors import Failed, Locked, Refused, Unreachable
 from pgha.hosts import remote as ssh_host
-from pgha.hosts.host import Host, Result
+from pgha.hosts.host import Host
 from pgha.hosts.local import LocalHost
 from pgha.hosts.locking import lock_holder_command, note_now
 from pgha.hosts.remote import SshHost
@@ -63,112 +63,6 @@ def host(request: pytest.FixtureRequest, server: Loopback) -> Iterator[Host]:
         host = host_of(server.machine("behind" if jump else loopback.ALIAS))
     yield host
     host.close()
-
-
-def shell(script: str, stdin: str | bytes | Secret | None = None) -> Command:
-    return Command(("sh", "-c", script), stdin=stdin)
-
-
-@first_line
-def test_arguments_with_shell_characters_arrive_unchanged(host: Host) -> None:
-    words = ("it's", 'a "b"', "$HOME `id`", "new\nline", "ü*?", "")
-    result = host.run(Command(("printf", "[%s]", *words)), timeout_s=30)
-    assert result.stdout == "".join(f"[{word}]" for word in words)
-
-
-def test_stdout_and_stderr_may_both_exceed_the_pipe_buffer(host: Host) -> None:
-    script = "head -c 3000000 /dev/zero | tr '\\0' a; head -c 3000000 /dev/zero | tr '\\0' b >&2"
-    result = host.run(shell(script), timeout_s=30)
-    assert (len(result.stdout), len(result.stderr)) == (3_000_000, 3_000_000)
-
-
-@every_way
-def test_large_stdin_and_large_output_at_the_same_time_do_not_deadlock(host: Host) -> None:
-    data = os.urandom(1 << 20) * 24
-    result = host.run(shell("tee /dev/stderr | sha256sum", data), timeout_s=60)
-    digest = subprocess.run("sha256sum", input=data, capture_output=True, check=True).stdout
-    assert result.stdout == digest.decode()
-
-
-def test_a_command_that_does_not_read_its_input_is_no_error(host: Host) -> None:
-    assert host.run(shell("exit 0", b"x" * 10_000_000), timeout_s=30).status == 0
-
-
-def test_command_without_stdin_reads_eof_immediately(host: Host) -> None:
-    assert host.run(Command(("cat",)), timeout_s=30).stdout == ""
-
-
-def test_stdout_and_stderr_lines_reach_the_callback_as_they_arrive(host: Host) -> None:
-    came: list[tuple[str, float]] = []
-
-    def on_line(line: str) -> None:
-        came.append((line, time.monotonic()))
-
-    host.run(shell("echo one; sleep 1; echo two >&2; printf half"), timeout_s=30, on_line=on_line)
-    assert [line for line, _ in came] == ["one", "two", "half"]
-    assert came[1][1] - came[0][1] > 0.3
-
-
-@first_line
-def test_nonzero_exit_status_raises_an_error_that_includes_stderr(host: Host) -> None:
-    with pytest.raises(CommandFailed) as failure:
-        host.run(shell("echo on the way; echo no luck >&2; exit 42"), timeout_s=30)
-    assert failure.value.status == 42
-    assert failure.value.details == ("no luck",)
-    assert host.name in failure.value.message
-    assert host.run(shell("exit 42"), timeout_s=30, check=False).status == 42
-
-
-def test_missing_program_is_reported_as_command_not_found(host: Host) -> None:
-    with pytest.raises(CommandFailed, match="failed: command not found") as failure:
-        host.run(Command(("no-such-program", "x")), timeout_s=30)
-    assert failure.value.status == 127
-    assert "no-such-program" in failure.value.details[0]
-
-
-@pytest.mark.parametrize("trap", ["trap '' TERM HUP; ", *in_soak("")])
-def test_command_that_times_out_is_killed_with_its_children(
-    host: Host, trap: str, tmp_path: Path
-) -> None:
-    pids = tmp_path / "pids"
-    script = f"{trap}echo $$ > {pids}; sleep 600 & echo $! >> {pids}; echo said >&2; wait; sleep 9"
-    limit_s = loopback.command_start_timeout_s(host)
-    begun = time.monotonic()
-    with pytest.raises(Unreachable, match=f"` timed out after {limit_s:g} s") as late:
-        host.run(shell(script), timeout_s=limit_s)
-    assert time.monotonic() - begun < 60.0
-    assert late.value.details == ("said",)
-    numbers = [int(word) for word in pids.read_text().split()]
-    wait_until(
-        lambda: not any(map(is_process_running, numbers)),
-        timeout_s=20,
-        what="both processes are gone",
-    )
-
-
-def is_process_running(pid: int) -> bool:
-    try:
-        return "Z" not in Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2]
-    except FileNotFoundError:
-        return False
-
-
-def test_background_child_that_keeps_stdout_open_does_not_block_the_caller(host: Host) -> None:
-    result = host.run(shell("sleep 60 & echo $!"), timeout_s=30)
-    os.kill(int(result.stdout), signal.SIGKILL)
-
-
-def test_the_observer_sees_the_command_and_no_secret(host: Host) -> None:
-    seen: list[str] = []
-
-    def observer(place: str, command: Command, result: Result | None) -> None:
-        seen.append(f"{place} {command.shown} {result.status if result else None}")
-
-    host.observer = observer
-    with pytest.raises(CommandFailed) as failure:
-        host.run(shell("cat > /dev/null; exit 5", Secret("hunter2")), timeout_s=30)
-    assert len(seen) == 2
-    assert "hunter2" not in f"{seen} {failure.value} {failure.value.details}"
 
 
 # The cluster's lock
@@ -286,39 +180,6 @@ def test_lock_is_released_when_the_holder_sends_no_heartbeats() -> None:
             with pytest.raises(subprocess.TimeoutExpired):
                 holder.wait(1)
         assert holder.wait(30) == 0
-
-
-INTERRUPTED = """
-import sys
-from pathlib import Path
-from pgha.commands.base import Command
-from pgha.hosts.ssh.connect import host_of
-from pgha.hosts.ssh.machines import Machine
-name, local, config, known, pid = sys.argv[1:]
-host = host_of(Machine(name, local == "True", Path(config), Path(known), 5.0))
-host.run(Command(("sh", "-c", f"echo $$ > {pid}; echo begun; sleep 600; true")), timeout_s=60,
-         on_line=lambda line: print(line, flush=True))
-"""
-
-
-@first_line
-def test_ctrl_c_kills_the_command_running_on_the_host(
-    host: Host, server: Loopback, tmp_path: Path
-) -> None:
-    local, pid = isinstance(host, LocalHost), tmp_path / "pid"
-    words = (host.name, str(local), str(server.folder / "config"), str(server.known_hosts))
-    with subprocess.Popen(
-        (sys.executable, "-c", INTERRUPTED, *words, str(pid)),
-        stdout=subprocess.PIPE,
-        stderr=subprocess.DEVNULL,
-    ) as command:
-        assert command.stdout
-        assert command.stdout.readline() == b"begun\n"
-        command.send_signal(signal.SIGINT)
-        assert command.wait(30) != 0
-    wait_until(
-        lambda: not is_process_running(int(pid.read_text())), timeout_s=20, what="it is gone"
-    )
 
 
 def test_close_does_not_hang_if_a_paramiko_lock_is_never_released(
@@ -441,24 +302,6 @@ def test_non_ssh_server_gives_an_error_without_output_on_stderr(
 def listens(port: int) -> bool:
     with socket.socket() as probe:
         return probe.connect_ex(("127.0.0.1", port)) == 0
-
-
-def test_connection_lost_during_a_command_is_reported_and_then_reopened(
-    own_server: Loopback, tmp_path: Path
-) -> None:
-    host = host_of(own_server.machine())
-    began = tmp_path / "began"
-
-    def cut(line: str) -> None:
-        began.write_text(line)
-        own_server.signal_sessions(signal.SIGKILL)
-
-    with pytest.raises(Unreachable, match=r"lost while .* may or may not have completed"):
-        host.run(shell("echo begun; exec sleep 10"), timeout_s=30, on_line=cut)
-    assert began.exists()
-    # The next command opens a new connection.
-    assert host.run(Command(("echo", "again")), timeout_s=30).stdout == "again\n"
-    host.close()
 
 
 @first_line

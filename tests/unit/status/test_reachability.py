@@ -4,7 +4,10 @@ from dataclasses import replace
 from itertools import product
 from pathlib import Path
 
-from pgha.layout import LOCAL_HOST
+import pytest
+
+from pgha.checks.verdict import check_lost_hosts
+from pgha.layout import LOCAL_HOST, Rights
 from pgha.status import connectivity
 from tests.unit import builders
 from tests.unit.builders import cluster, primary, silent, standby, unknown, with_agents, witness
@@ -52,3 +55,26 @@ def table_rows():
 
 def test_reachability_of_every_case_matches_the_recorded_table():
     assert table_rows() == TABLE.read_text().splitlines()
+
+
+def test_a_host_on_which_the_login_is_under_way_is_busy_and_not_lost():
+    state = cluster(primary("node-0"), standby("node-1"), unknown("node-2"))
+    state = replace(state, topology=replace(state.topology, swarm=True))
+    slow = state.with_nodes(replace(state.node("node-2"), late=True, logging_in=True))
+    assert [problem.code for problem in check_lost_hosts(state)] == ["host-lost"]
+    assert ([*check_lost_hosts(slow)], connectivity.busy_nodes(slow)) == ([], ("node-2",))
+
+
+@pytest.mark.parametrize(
+    ("rights", "shell", "line", "typed"),
+    [
+        (Rights.ROOT, "ssh db1", "dmesg", "ssh db1 dmesg"),
+        (Rights.DOCKER, "ssh db1", "docker info", "ssh db1 'docker info'"),
+        (Rights.DOCKER, "ssh db1", "dmesg", "ssh -t db1 'sudo dmesg'"),
+        (Rights.NONE, "ssh -p 2 db1", "docker info", "ssh -t -p 2 db1 'sudo docker info'"),
+        (Rights.DOCKER, "", "dmesg", "sudo dmesg"),
+    ],
+)
+def test_advice_for_a_host_has_sudo_if_the_operator_needs_it(rights, shell, line, typed):
+    node = cluster(primary("node-0"), standby("node-1")).node("node-0")
+    assert replace(node, rights=rights, shell=shell).typed(line) == typed

@@ -4,15 +4,20 @@ from __future__ import annotations
 
 import io
 import re
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
 
+from pgha.commands.base import Command
+from pgha.errors import Unreachable
+from pgha.hosts.local import LocalHost
 from pgha.operations.execute import StepDone
 from pgha.operations.plan import Run, unchecked_step
 from pgha.tasks.progress import Progress
 from pgha.tasks.terminal import PROMPT, rich_console
-from pgha.waiting import wait_until
+from pgha.waiting import IdleDeadline, wait_until
 
 STEP = unchecked_step("Load the image on node-1", "node-1", Run(()))
 
@@ -41,6 +46,21 @@ def test_a_wait_between_steps_is_reported_without_the_last_steps_transfer():
         progress.moved("node-1", 1 << 20, None)
         progress.finished(StepDone(STEP, 1.0))
         await_text(log, r"✓.*\n(  … Still working +[\d.]+ s\n){2}")
+
+
+def test_a_wait_between_steps_names_the_command_that_it_waits_for():
+    def run():
+        with pytest.raises(Unreachable):
+            LocalHost().run(Command(("sleep", "600")), timeout_s=IdleDeadline(600, 600, over))
+
+    over = threading.Event()
+    with closing(Progress(log := io.StringIO(), busy=True)), ThreadPoolExecutor(1) as pool:
+        running = pool.submit(run)
+        try:
+            await_text(log, r"  … Waiting for localhost to run `sleep 600` +[\d.]+ s\n")
+        finally:
+            over.set()
+    running.result()
 
 
 def test_nothing_is_reported_into_a_prompt_or_by_a_command_that_waits_for_its_user():

@@ -33,9 +33,10 @@ def run_status(observations, err, patiently=()):
     def observe(patient=False):
         return next(again if patient else seen)
 
+    settings = SimpleNamespace(ssh_connect_timeout=1.0)
     caller = SimpleNamespace(as_json=True, typed=str)
     session = SimpleNamespace(
-        observed_cluster=lambda: nullcontext(SimpleNamespace(status=observe)),
+        observed_cluster=lambda: nullcontext(SimpleNamespace(status=observe, settings=settings)),
         printer=Printer(caller, out=out, err=err),
     )
     return status._show_once(session).exit_code, out.getvalue()

@@ -22,6 +22,8 @@ from pgha.status.notices import password_mismatch_problems, unapplied_settings_p
 def status(context: Context, *, patient: bool) -> Status:
     """Observe every node once, and assess the cluster's health."""
     access, settings = context.access, context.settings
+    if not patient:
+        access.open_without_waiting()
     state = access.whole(patient=patient)
     seen = status_with_hosts(access.reach, state)
     if seen.problems and seen.problems[0].code == "not-initialised":

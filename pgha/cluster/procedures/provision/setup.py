@@ -69,7 +69,7 @@ from pgha.settings.topology import LOCAL_HOST
 from pgha.status.document import status_of
 from pgha.status.source_server import followed_source_server
 from pgha.status.state import ClusterState
-from pgha.waiting import Deadline, at_once
+from pgha.waiting import Deadline, at_once, waiting_for
 
 CommandPhase = Callable[[], Outcome]
 _NEXT_STEP_NOTE = "Next, create a database for your application: inv db.create NAME"
@@ -477,6 +477,7 @@ def install_missing_units(context: Context, systems: Sequence[System], *, dry_ru
     return change_units(context, _hosts_accepting_units(systems), remove=False, dry_run=dry_run)
 
 
+@waiting_for("the cluster to become healthy")
 def _await_healthy(access: ClusterAccess, *, standbys: bool = False) -> ClusterState:
     """Wait until `status` reports a healthy cluster.
 
