@@ -10,13 +10,14 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import TypeVar
 
 from pgha.errors import Failed, PghaError, TimedOut, Unreachable
+from pgha.time_scale import scaled
 
 T = TypeVar("T")
 
 
 K = TypeVar("K")
 # How long cancelled jobs get to clean up on remote machines.
-_STOP_S = 4.0
+_STOP_S = scaled(4.0)
 
 
 class Deadline:

@@ -8,9 +8,10 @@ from collections.abc import Sequence
 from pgha.errors import PghaError, Unreachable
 from pgha.provision.container import Provision
 from pgha.settings.topology import ANYWHERE, Node
+from pgha.time_scale import scaled
 from pgha.waiting import at_once
 
-CONNECT_TIMEOUT_S = 3.0
+CONNECT_TIMEOUT_S = scaled(3.0)
 
 
 def published_endpoints(provision: Provision, node: Node) -> tuple[tuple[str, int], ...]:

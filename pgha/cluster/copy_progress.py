@@ -16,8 +16,9 @@ from pgha.hosts.reach import Reach
 from pgha.operations.execute import Listener
 from pgha.operations.plan import Plan, Verb
 from pgha.protocol import verbs
+from pgha.time_scale import scaled
 
-POLL_INTERVAL_S, PROBE_TIMEOUT_S = 2.0, 5.0
+POLL_INTERVAL_S, PROBE_TIMEOUT_S = 2.0, scaled(5.0)
 _DUMPS = (verbs.TakeDatabase.verb, verbs.Subscribe.verb)
 
 

@@ -24,9 +24,10 @@ from pgha.provision.local_proxy import PROXY_LABEL
 from pgha.provision.trusted import without_gateway
 from pgha.settings.proxy import application_hosts
 from pgha.status.state import ClusterState, ContainerStatus
+from pgha.time_scale import scaled
 from pgha.waiting import Deadline, at_once
 
-LOOK_S = 20.0
+LOOK_S = scaled(20.0)
 
 
 def read_lockouts(

@@ -10,9 +10,10 @@ from pgha.cluster.held_locks import find_held_lock
 from pgha.hosts.locking import describe_lock_holder
 from pgha.problem import Problem
 from pgha.status.state import ContainerStatus
+from pgha.time_scale import scaled
 from pgha.waiting import at_once
 
-READ_NOTE_TIMEOUT_S = 2.0
+READ_NOTE_TIMEOUT_S = scaled(2.0)
 
 
 def running_command(access: ClusterAccess) -> Iterator[Problem]:

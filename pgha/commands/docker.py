@@ -13,6 +13,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from pgha.commands.base import Command, Stdin
+from pgha.time_scale import scale_variables
 
 # A template that names a key fails if the engine omits that key: since Docker 29, images without
 # labels have no `Labels`. So request the whole JSON document, and parse it in Python.
@@ -224,6 +225,7 @@ def container_create(spec: ContainerSpec) -> Command:
         *("--init=false", "--restart", "no"),
         *_log_rotation_options(spec.log_max_mb),
         *_repeat_option("--sysctl", [f"{name}={value}" for name, value in spec.sysctls.items()]),
+        *_time_scale_options(),
         spec.image,
     )
 
@@ -262,6 +264,7 @@ def run_service(spec: ServiceSpec) -> Command:
         *(*_mount_options(spec.mounts), "--restart", "unless-stopped"),
         *(*_log_rotation_options(spec.log_max_mb), "--stop-signal", "SIGQUIT"),
         *_repeat_option("--sysctl", [f"{name}={value}" for name, value in spec.sysctls.items()]),
+        *_time_scale_options(),
         *("--entrypoint", program, spec.image, *words),
     )
 
@@ -483,6 +486,7 @@ def run_helper(
             *(("--cpu-shares", "256", "--log-driver", "none") if bulk else ()),
             *(*_label_options(labels), "--network", network, "--user", user),
             *_repeat_option("--cap-add", capabilities),
+            *_time_scale_options(),
             # Run tini as process 1, because a program that is process 1 itself ignores SIGTERM.
             *(*_mount_options(mounts), "--init=false", "--entrypoint", "/usr/bin/tini"),
             *(image, "--", *arguments),
@@ -551,6 +555,11 @@ def _repeat_option(option: str, values: Sequence[str]) -> tuple[str, ...]:
 
 def _label_options(labels: Mapping[str, str]) -> tuple[str, ...]:
     return _repeat_option("--label", [f"{key}={value}" for key, value in labels.items()])
+
+
+def _time_scale_options() -> tuple[str, ...]:
+    variables = scale_variables().items()
+    return _repeat_option("--env", [f"{name}={value}" for name, value in variables])
 
 
 def _mount_options(mounts: Sequence[Mount]) -> tuple[str, ...]:

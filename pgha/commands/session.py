@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from pgha.commands.postgres import quote_literal
+from pgha.time_scale import scale_variables
 
 _ALWAYS = {
     # pg_temp is searched first unless it is listed explicitly.
@@ -125,4 +126,4 @@ def environment(extra: Mapping[str, str] | None = None) -> dict[str, str]:
         "LC_ALL": "C.UTF-8",
         "TZ": "UTC",
     }
-    return {**base, **(extra or {})}
+    return {**base, **scale_variables(), **(extra or {})}

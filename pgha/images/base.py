@@ -23,6 +23,7 @@ from pgha.program_output import error_lines
 from pgha.programs.sending import program
 from pgha.provision.templating import read_template
 from pgha.settings.topology import LOCAL_HOST
+from pgha.time_scale import scaled
 from pgha.waiting import Deadline, IdleDeadline
 
 # Debian suites whose Release files expire, which a lagging mirror may serve too late.
@@ -32,7 +33,7 @@ TESTING = {"forky"}
 _LINUX_ARCHITECTURES = {"amd64": "x86_64", "arm64": "aarch64", "armhf": "armv7l"}
 
 # The timeout is generous because the speed of the package downloads is unknown.
-BASE_S = 1800.0
+BASE_S = scaled(1800.0)
 # The interval of progress messages; a single build step can take minutes.
 PROGRESS_S = 20.0
 

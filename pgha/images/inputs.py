@@ -271,7 +271,7 @@ def node_files() -> dict[str, bytes]:
     splitter = ("load/__init__", "load/job", "load/splitter")
     programs = (f"programs/{name}" for name in (*names, *splitter))
     texts = ("advice", "causes", "plain_text", "program_output", "shown")
-    shared = ("errors", "layout", "problem", *texts, *programs)
+    shared = ("errors", "layout", "problem", "time_scale", *texts, *programs)
     others = ("node/undo/undo.sql", "programs/versions.sh")
     below = (package / name for name in (*(f"{name}.py" for name in shared), *others))
     found = {p.relative_to(package).as_posix(): p.read_bytes() for p in (*folders, *rules, *below)}

@@ -16,8 +16,9 @@ from dataclasses import asdict, dataclass, replace
 from pgha.node.errors import Failed, VerbError
 from pgha.node.state import read_assignment
 from pgha.protocol import paths
+from pgha.time_scale import scaled
 
-LEASE_S = 5.0
+LEASE_S = scaled(5.0)
 # Every write has this size, so that a reader needs no lock.
 _RECORD_BYTES = 256
 

@@ -14,8 +14,9 @@ from pgha.node.errors import Failed, Refused
 from pgha.node.state import now
 from pgha.node.supervision import progress
 from pgha.protocol import paths
+from pgha.time_scale import scaled
 
-LOCK_S = 10.0
+LOCK_S = scaled(10.0)
 
 
 @contextlib.contextmanager

@@ -27,10 +27,11 @@ from pgha.protocol import paths
 from pgha.provision.container import CLUSTER_LABEL, Provision, unit_name
 from pgha.provision.templating import render
 from pgha.settings.topology import LOCAL_HOST, Node, Topology
+from pgha.time_scale import scaled
 from pgha.waiting import run_all_or_raise
 
 DIRECTORY = "/etc/systemd/system"
-UNIT_S = 60.0
+UNIT_S = scaled(60.0)
 _STALE = ("systemctl", "show", "--property=NeedDaemonReload", "--value")
 _WANTS = ("systemctl", "show", "--property=WantedBy", "--value")
 _WANTED_BY = {"multi-user.target", "docker.service"}

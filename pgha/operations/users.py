@@ -24,10 +24,11 @@ from pgha.provision.files import File, password_files
 from pgha.settings.load import Settings
 from pgha.settings.topology import Node
 from pgha.status.state import ClusterState, ContainerStatus, NodeState
+from pgha.time_scale import scaled
 
 # The time allowed per password. Computing or checking a verifier takes 4096 rounds of a hash: 0.03
 # s if ten programs share two cores.
-EACH_PASSWORD_S = 0.2
+EACH_PASSWORD_S = scaled(0.2)
 
 Operation = Callable[[ClusterState], Plan]
 

@@ -10,6 +10,7 @@ import re
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
+from pgha import time_scale
 from pgha.errors import Usage
 from pgha.plain_text import InvalidText, decode_text
 from pgha.settings.consistency import find_conflicts
@@ -153,6 +154,7 @@ def load_with_environment(
     env: str | None, environ: Mapping[str, str], cwd: Path, warn: Callable[[str], None] | None
 ) -> tuple[Settings, Mapping[str, str]]:
     """Return the same settings as `load`, and the environment with SECRETS_COMMAND's output."""
+    time_scale.parse_factor(environ)
     path, shown = find(env, environ=environ, cwd=cwd)
     text = file_text(path, shown, details=_env_file_hints(cwd))
     environ = with_secrets(text, source=shown, environ=environ, cwd=project_directory(path, cwd))

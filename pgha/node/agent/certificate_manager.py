@@ -26,8 +26,9 @@ from pgha.node.state import Node, write_durably
 from pgha.node.verbs import proxies, verbs
 from pgha.protocol import paths
 from pgha.protocol.report import CLOCK_SKEW_S, Certificate, parse_json, read_json, to_json
+from pgha.time_scale import scaled
 
-RENEWAL_EVERY_S, RENEWAL_TIMEOUT_S = 3600.0, 60.0
+RENEWAL_EVERY_S, RENEWAL_TIMEOUT_S = 3600.0, scaled(60.0)
 # If Pgpool-II's certificate expires within this time, restart it even if it has clients.
 FORCE_RESTART_S = 7 * 86400.0
 _ROOT = str(Path(__file__).parents[3])

@@ -12,10 +12,11 @@ from pgha.commands import pgpool
 from pgha.node import process
 from pgha.node.state import write_durably
 from pgha.protocol import paths
+from pgha.time_scale import scaled
 
 # These files are identical on all nodes.
 FILES = (str(paths.PGPASS), str(pgpool.PCP_FILE), str(pgpool.PCPPASS_FILE))
-CIPHER_TIMEOUT_S = 10.0
+CIPHER_TIMEOUT_S = scaled(10.0)
 
 
 def _run_openssl(text: str, *more: str) -> str:

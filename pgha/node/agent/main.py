@@ -44,6 +44,7 @@ from pgha.node.supervision.records import Incidents, log_line, record_probes
 from pgha.protocol import paths
 from pgha.protocol.container_limits import insufficient_limits
 from pgha.protocol.report import to_json
+from pgha.time_scale import scale_variables
 
 SSHD = ("/usr/sbin/sshd", "-D", "-e", "-f", "/etc/ssh/pgha/sshd_config")
 VERB = "/usr/bin/pgha-node"
@@ -74,7 +75,9 @@ class Main:
                 "pgha-log", partial(ForkedChild, "pgha-log", log.forward_log), incidents
             ),
             SupervisedChild(
-                "sshd", lambda: _start_at_normal_priority(SSHD, stdin=subprocess.DEVNULL), incidents
+                "sshd",
+                lambda: _start_at_normal_priority(sshd_command(), stdin=subprocess.DEVNULL),
+                incidents,
             ),
         ]
         self._keepalive, (self._duties_pipe, pipe) = Keepalive(), os.pipe()
@@ -204,6 +207,15 @@ class Main:
             self.agent.child.kill()
         for child in reversed((*self.kept, *self._watched)):
             child.end()
+
+
+def sshd_command() -> tuple[str, ...]:
+    """Return sshd's command line, which passes PGHA_TIMEOUT_SCALE on to the sessions' verbs.
+
+    sshd uses only the first SetEnv, so this one repeats that of its configuration file.
+    """
+    variables = scale_variables().items()
+    return (*SSHD, *(f"-oSetEnv=LANG=C.UTF-8 {name}={value}" for name, value in variables))
 
 
 def _start_at_normal_priority(command: Sequence[str], **options: Any) -> subprocess.Popen[bytes]:

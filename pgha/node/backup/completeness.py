@@ -17,8 +17,9 @@ from pgha.node.postgres import sql
 from pgha.node.postgres.transfer import upstream
 from pgha.node.state import Node
 from pgha.protocol.contents import MissingFile, describe_missing_files
+from pgha.time_scale import scaled
 
-ASK_S, REPLAY_S = 60.0, 60.0
+ASK_S, REPLAY_S = scaled(60.0), scaled(60.0)
 PATHS_PER_QUERY = 5000
 
 

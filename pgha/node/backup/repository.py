@@ -16,8 +16,9 @@ from pgha.node.errors import Failed
 from pgha.node.state import Node
 from pgha.program_output import ERROR
 from pgha.programs.inspection import extract_s3_error
+from pgha.time_scale import scaled
 
-ASK_S, PUSH_S, DELETE_S = 120.0, 300.0, 6 * 3600.0
+ASK_S, PUSH_S, DELETE_S = scaled(120.0), scaled(300.0), 6 * 3600.0
 PUT_ATTEMPTS = 3
 # pgBackRest's exit codes: repo-get found no such file; CryptoError (src/build/error/error.yaml).
 MISSING, GARBLED = 1, 95

@@ -14,8 +14,9 @@ from pgha.node import process
 from pgha.node.backup.route import Record
 from pgha.node.errors import Failed
 from pgha.node.postgres.disk import data
+from pgha.time_scale import scaled
 
-READ_S = 120.0
+READ_S = scaled(120.0)
 
 # PostgreSQL 17, src/backend/access/rmgrdesc/xactdesc.c and xlogdesc.c.
 _RECORD = re.compile(

@@ -26,6 +26,7 @@ from pgha.programs import contents
 from pgha.protocol import paths
 from pgha.protocol.contents import MissingFile, describe_missing_files
 from pgha.protocol.report import to_json
+from pgha.time_scale import scaled
 
 # PostgreSQL 17, "Database File Layout": a relation continues in PATH.1, PATH.2 and so on.
 SEGMENT_BYTES, SEGMENT_PAGES = 1024**3, 131072
@@ -33,7 +34,7 @@ SEGMENT_BYTES, SEGMENT_PAGES = 1024**3, 131072
 MAX_FILES = 20
 LOCK_S = 10.0
 # Before a switchover, databases that are locked or slow are skipped after this time.
-BEFORE_SWITCHOVER_S = 10.0
+BEFORE_SWITCHOVER_S = scaled(10.0)
 LOST_PAGES = "has lost its pages"
 NEEDED_AT_START = "is needed to start as a primary"
 # undefined_file, data_corrupted, index_corrupted

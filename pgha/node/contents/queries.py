@@ -15,8 +15,9 @@ from pgha.node.postgres import shared_session, sql
 from pgha.node.state import Node
 from pgha.node.supervision import progress
 from pgha.programs import contents
+from pgha.time_scale import scaled
 
-QUERY_S, LOW_PRIORITY = 20.0, 10
+QUERY_S, LOW_PRIORITY = scaled(20.0), 10
 # Sessions must be short, because DROP DATABASE waits only 5 s for them to end.
 REUSE_S = 0.5
 

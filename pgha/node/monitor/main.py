@@ -39,9 +39,10 @@ from pgha.protocol import paths
 from pgha.protocol.monitoring import read_monitoring
 from pgha.protocol.report import Endpoint, Monitor, Report, to_json
 from pgha.status.verdict import Verdict
+from pgha.time_scale import scaled
 
 # The container's main process restarts a monitor that is idle and has missed this deadline.
-OBSERVE_WITHIN_S = 75.0
+OBSERVE_WITHIN_S = scaled(75.0)
 # The monitor observes after each periodic report, and every BUSY_S for BUSY_FOR_S after the agent's
 # report has changed. It probes only if the last report is older than QUIET_S.
 BUSY_S, BUSY_FOR_S = 2.0, 30.0

@@ -19,8 +19,9 @@ from pgha.node.supervision import threads
 from pgha.node.verbs import probe
 from pgha.protocol import paths
 from pgha.protocol.report import Assignment, Report, parse_json, read_json
+from pgha.time_scale import scaled
 
-CONNECT_S, ANSWER_S = 2.0, 6.0
+CONNECT_S, ANSWER_S = scaled(2.0), scaled(6.0)
 # A node is probed at most this often, however many monitors ask.
 MIN_PROBE_INTERVAL_S = 1.0
 MOST_BYTES = 4 * 1024 * 1024

@@ -21,9 +21,10 @@ from pgha.node.errors import Failed, Refused
 from pgha.node.pgpool import process as pgpool_process
 from pgha.node.state import write_durably
 from pgha.protocol import paths
+from pgha.time_scale import scaled
 
-ENCRYPT_TIMEOUT_S, LOCK_TIMEOUT_S = 5.0, 5.0
-PER_PASSWORD_S = 0.05
+ENCRYPT_TIMEOUT_S, LOCK_TIMEOUT_S = scaled(5.0), scaled(5.0)
+PER_PASSWORD_S = scaled(0.05)
 # A command changes all nodes together, but busy nodes may be seconds apart. Until the change has
 # reached the other nodes, their files are older, whatever their version numbers.
 PROPAGATION_S = 15.0

@@ -27,17 +27,18 @@ from pgha.node.passfile import password_of
 from pgha.node.pgpool import passwords, suspension
 from pgha.node.pgpool import process as pgpool_process
 from pgha.protocol.report import Assignment, Door, Role
+from pgha.time_scale import scaled
 
 # In seconds. A pcp command normally takes 0.006. One that hangs (the PCP process is replaced a
 # second after each change) is killed and retried with twice the timeout, in case it was only slow.
-PCP_TIMEOUT_S = 0.4
-PCP_RETRY_FOR_S = 1.0
+PCP_TIMEOUT_S = scaled(0.4)
+PCP_RETRY_FOR_S = scaled(1.0)
 # If Pgpool-II's route was already correct, it may be unresponsive this long before it is restarted.
-UNRESPONSIVE_S = 4.0
+UNRESPONSIVE_S = scaled(4.0)
 # Pgpool-II normally starts in 0.1 s. With a load of 10 per core, or a stalled disk, 5 s were not
 # enough. If it exits, the wait ends early.
-START_S = 25.0
-STEER_S = 10.0
+START_S = scaled(25.0)
+STEER_S = scaled(10.0)
 # After attaching a node, keep waking stalled sessions for this long, while Pgpool-II asks all
 # attached nodes which one is the primary.
 SETTLE_S = 0.15

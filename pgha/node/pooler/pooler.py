@@ -16,8 +16,9 @@ from pgha.node.pooler import databases
 from pgha.node.socket_client import Rows, Server, Session, query_once
 from pgha.node.state import Node, write_atomically, write_durably
 from pgha.protocol import paths
+from pgha.time_scale import scaled
 
-ASK_S, PROBE_S, CONSOLE_S = 2.0, 0.5, 5.0
+ASK_S, PROBE_S, CONSOLE_S = scaled(2.0), scaled(0.5), scaled(5.0)
 DATABASES, USERS = paths.POOLER / "databases.ini", paths.POOLER_USERS
 CONFIG, RULES = paths.POOLER / "pgbouncer.ini", paths.POOLER / "hba.conf"
 # The list of the primary's databases; and the port and key of the agents' login service.

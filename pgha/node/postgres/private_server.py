@@ -16,8 +16,9 @@ from pgha.node import process
 from pgha.node.postgres import sql
 from pgha.node.postgres.disk import data
 from pgha.node.supervision import procfs
+from pgha.time_scale import scaled
 
-PORT, SQL_S, POLL_S = "5434", 600.0, 0.05
+PORT, SQL_S, POLL_S = "5434", scaled(600.0), 0.05
 _PRIVATE = {
     "listen_addresses": "",
     "port": PORT,

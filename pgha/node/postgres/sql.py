@@ -15,8 +15,9 @@ from pgha.node.postgres.disk.data import bindir, has_standby_signal, postmaster_
 from pgha.node.process import ProcessResult
 from pgha.node.state import Node
 from pgha.protocol import paths
+from pgha.time_scale import scaled
 
-SQL_S = 10.0
+SQL_S = scaled(10.0)
 # Bulk transfers survive a pause this long, as when a virtual machine is migrated to another host.
 TOLERATED_PAUSE_S = 60
 # The database that pgha's sessions connect to, and the fallback if that is unavailable. template1
@@ -191,7 +192,7 @@ def in_recovery(node: Node) -> bool:
 
     Raises SqlFailed.
     """
-    return sql(node, "SELECT pg_is_in_recovery();", timeout_s=2.0) == ["t"]
+    return sql(node, "SELECT pg_is_in_recovery();", timeout_s=scaled(2.0)) == ["t"]
 
 
 def runs_as_primary(node: Node) -> bool:

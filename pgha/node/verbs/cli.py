@@ -22,8 +22,9 @@ from pgha.node.backup import remote_access
 from pgha.node.errors import Failed, Refused, VerbError
 from pgha.node.verbs import handlers, verbs
 from pgha.protocol.verbs import Steer
+from pgha.time_scale import scaled
 
-STDIN_TIMEOUT_S = 3.0
+STDIN_TIMEOUT_S = scaled(3.0)
 
 
 def main(argv: Sequence[str] | None = None) -> int:

@@ -73,17 +73,18 @@ from pgha.protocol.report import (
     read_json,
 )
 from pgha.protocol.versions import VERSIONS_FILE, parse_programs
+from pgha.time_scale import scaled
 
-SQL_TIMEOUT_S = 0.9
+SQL_TIMEOUT_S = scaled(0.9)
 # A replay backlog of one WAL segment or less takes under a second, so its rate is not measured.
 SMALL_BACKLOG_BYTES = 16 * 1024 * 1024
-PART_TIMEOUT_S = 1.2
+PART_TIMEOUT_S = scaled(1.2)
 # The timeout for a stopped node is longer: no user is waiting for a status table, and the report
 # may decide which node becomes the primary.
-OFFLINE_TIMEOUT_S = 5.0
+OFFLINE_TIMEOUT_S = scaled(5.0)
 # A periodic report runs at low priority, so it may have to wait on a busy machine. It starts a
 # program only if that program's input has changed, or its last result is older than REUSE_S.
-PERIODIC_TIMEOUT_S, REUSE_S = 4.0, 3600.0
+PERIODIC_TIMEOUT_S, REUSE_S = scaled(4.0), 3600.0
 # What IDENTIFY_SYSTEM returns, for an ordinary session. A standby has a row only while it streams.
 _IDENTITY = """SELECT 0, received_tli, flushed_lsn FROM pg_stat_wal_receiver
 WHERE status = 'streaming'
@@ -159,6 +160,8 @@ def probe(
     limit_s: the timeout of each part.
     periodic: use the shared session, and results that are still valid.
     """
+    # The caller's PGHA_TIMEOUT_SCALE may be smaller than this container's.
+    limit_s = max(limit_s, PART_TIMEOUT_S)
     try:
         node = read_node()
         mark = upgrade_mark.mark_for_report(node)

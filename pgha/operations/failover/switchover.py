@@ -65,12 +65,13 @@ from pgha.status.outcomes import (
 from pgha.status.problems import quorum_shortage
 from pgha.status.reverted_data import describe_reverted_data
 from pgha.status.state import LOCKED_OUT_REMEDY, ClusterState, NodeState
+from pgha.time_scale import scaled
 
 # The most that the candidate may lag. A fast shutdown waits until every standby has all the WAL,
 # and a promotion until the WAL is replayed, so any lag becomes downtime for clients.
 MAX_SWITCHOVER_LAG_S = 2.0
 # How long the candidate may take to replay its WAL, once the sessions that block it are terminated.
-REPLAY_S = 10.0
+REPLAY_S = scaled(10.0)
 # The most WAL that a standby without a stream may lack, if writes would stop only for its sake.
 MAX_FETCH_BYTES = 256 * 1024 * 1024
 

@@ -15,6 +15,7 @@ from pgha.status.verdict import Verdict, is_state_unknown
 from pgha.tasks.interrupts import Interrupted
 from pgha.tasks.session import Session, TaskResult, Work
 from pgha.tasks.task import Group, cluster_task
+from pgha.time_scale import scaled
 from pgha.waiting import Deadline
 
 if TYPE_CHECKING:
@@ -23,9 +24,9 @@ if TYPE_CHECKING:
 REFRESH_S = 1.0
 # How long to retry while no node responds. A busy machine may need this long, and each attempt ends
 # after 3 s.
-FIRST_RESPONSE_S = 12.0
+FIRST_RESPONSE_S = scaled(12.0)
 # How long to retry while nodes are running but respond too slowly.
-BUSY_S = 10.0
+BUSY_S = scaled(10.0)
 
 
 @cluster_task(

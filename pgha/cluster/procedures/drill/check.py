@@ -14,9 +14,10 @@ from collections.abc import Iterator
 from pgha.errors import Refused
 from pgha.operations.drill.measures import PASSES_IN_A_ROW, CheckRun, check_passed_at
 from pgha.program_output import error_lines
+from pgha.time_scale import scaled
 from pgha.waiting import Deadline
 
-FIRST_RUN_S, LEAST_LIMIT_S, PAUSE_S, POLL_S = 120.0, 10.0, 0.2, 0.02
+FIRST_RUN_S, LEAST_LIMIT_S, PAUSE_S, POLL_S = scaled(120.0), scaled(10.0), 0.2, 0.02
 # A pool may still have broken connections from an earlier failover.
 FIRST_FAILURES = 10
 

@@ -26,10 +26,11 @@ from pgha.operations.local_proxies import Proxies
 from pgha.operations.plan import Plan
 from pgha.protocol import verbs
 from pgha.status.state import ClusterState
+from pgha.time_scale import scaled
 from pgha.waiting import Deadline
 
 # How long the cluster may stay unhealthy after a fault, apart from a rewind or a replay.
-RECOVERY_S, POLL_S = 60.0, 0.25
+RECOVERY_S, POLL_S = scaled(60.0), 0.25
 
 
 def run_plan(context: Context, plan: Plan, state: ClusterState) -> None:

@@ -14,11 +14,12 @@ from pgha.node.errors import Failed, Refused
 from pgha.node.postgres.disk import commit_log
 from pgha.node.state import read_node, sync_directory, write_durably
 from pgha.protocol import paths
+from pgha.time_scale import scaled
 
 LIBRARY = Path("/usr/lib/postgresql")
 SEGMENT_BYTES = lsn.SEGMENT_BYTES
 # Timeouts, in seconds.
-CONTROLDATA_S = 5.0
+CONTROLDATA_S = scaled(5.0)
 _WAL_LEVEL_MINIMAL = 0
 # The offset of wal_level in pg_control, by PG_CONTROL_VERSION (src/include/catalog/pg_control.h).
 _WAL_LEVEL_AT = {1700: 172, 1800: 172, 1905: 180}

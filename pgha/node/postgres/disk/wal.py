@@ -21,6 +21,7 @@ from pgha.node.postgres.disk import data
 from pgha.node.state import Node, read_assignment, read_node, sync_directory
 from pgha.program_output import error_text
 from pgha.protocol import paths
+from pgha.time_scale import scaled
 
 SEGMENT_BYTES = data.SEGMENT_BYTES
 _CHUNK_PAGES = 8
@@ -437,7 +438,7 @@ def running_state(node: Node) -> tuple[int, int, bool]:
         "SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn()"
         " ELSE pg_current_wal_flush_lsn() END, pg_is_in_recovery();\n",
         replication=True,
-        timeout_s=3.0,
+        timeout_s=scaled(3.0),
     )
     lsn, in_recovery = lines[1].split("|")
     return int(lines[0].split("|")[1]), parse_lsn(lsn), in_recovery == "t"

@@ -21,6 +21,7 @@ from pgha.node.errors import Failed
 from pgha.node.postgres.disk import data, wal
 from pgha.node.state import Node
 from pgha.protocol.report import TIMED_OUT_ERROR, Wal, WalFault
+from pgha.time_scale import scaled
 
 # xlp_magic, xlp_pageaddr, xlp_rem_len.
 _HEADER = struct.Struct("<H6xQI")
@@ -29,7 +30,7 @@ _MAJORS = {0xD110: "15", 0xD113: "16", 0xD116: "17", 0xD118: "18", 0xD122: "19"}
 # Read at most this many segments: a record may fill many, and a probe must stay fast.
 MAX_SEGMENTS_READ = 2
 TRIES = 3
-VERSION_S = 5.0
+VERSION_S = scaled(5.0)
 
 
 @dataclass(frozen=True)

@@ -22,11 +22,12 @@ from pgha.node.postgres.transfer import fetch, upstream
 from pgha.node.state import Node, change, read_assignment
 from pgha.protocol import paths
 from pgha.protocol.report import Assignment, Role
+from pgha.time_scale import scaled
 
-STREAM_S = 60.0
+STREAM_S = scaled(60.0)
 # How long a command waits for a busy primary to accept this node's connection. The agent calls
 # `follow` with a shorter timeout, which disables this wait, because the agent must be free to vote.
-BUSY_S = 15.0
+BUSY_S = scaled(15.0)
 # Terminate the sessions that block replay after this long. A standby whose replay is not blocked
 # usually streams sooner.
 UNBLOCK_AFTER_S = 0.5

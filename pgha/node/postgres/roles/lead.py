@@ -24,11 +24,12 @@ from pgha.node.state import Node, change, read_assignment, sync_directory, try_u
 from pgha.protocol import paths
 from pgha.protocol.durability import remove_durably
 from pgha.protocol.report import Assignment, Role
+from pgha.time_scale import scaled
 
-PROMOTE_S, HALT_S = 60.0, 60.0
+PROMOTE_S, HALT_S = scaled(60.0), scaled(60.0)
 MAX_CHECKPOINTS = 3
 # How long pg_control may take to report a consistent state once all WAL has been read.
-CONSISTENT_S = 10.0
+CONSISTENT_S = scaled(10.0)
 # How long an urgent fence waits for state.json to reach the disk before it signals PostgreSQL. The
 # other nodes vote and promote in little more than twice this time.
 FENCE_WRITE_S = 0.2
@@ -174,7 +175,7 @@ def confirm(node: Node, term: int, wait_s: float = 0.5) -> str:
         f"SELECT pg_logical_emit_message(true, 'pgha', 'term {term}');\n"
         "SELECT pg_current_wal_flush_lsn(), pg_is_in_recovery();\n"
     )
-    lines = sql.sql(node, text, timeout_s=5.0)
+    lines = sql.sql(node, text, timeout_s=scaled(5.0))
     lsn, recovery = lines[-1].split("|")
     if recovery != "f":
         raise Refused("not-primary", "Cannot accept writes: this node is running as a standby.")

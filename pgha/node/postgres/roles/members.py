@@ -24,10 +24,11 @@ from pgha.node.postgres.server import server as postgres
 from pgha.node.state import Member, Node, read_assignment, write_durably
 from pgha.protocol import paths
 from pgha.protocol.report import Role
+from pgha.time_scale import scaled
 
 # On a busy machine, the container's main process may take a while to restart the agent.
-AGENT_S = 30.0
-RELOAD_S = 10.0
+AGENT_S = scaled(30.0)
+RELOAD_S = scaled(10.0)
 
 
 def members_from_json(text: str) -> tuple[Member, ...]:

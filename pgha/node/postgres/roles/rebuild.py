@@ -22,8 +22,9 @@ from pgha.node.state import Node, change, read_assignment, sync_directory
 from pgha.protocol import disk_space, paths
 from pgha.protocol.durability import remove_durably
 from pgha.protocol.report import Role
+from pgha.time_scale import scaled
 
-INITDB_S = 600.0
+INITDB_S = scaled(600.0)
 # Abort a copy that makes no progress for this long.
 # pg_basebackup is idle during the primary's checkpoint.
 NO_PROGRESS_S = 3600.0

@@ -20,6 +20,7 @@ from pgha.node.postgres.transfer import upstream
 from pgha.node.state import Node, sync_directory
 from pgha.protocol import paths
 from pgha.protocol.report import WalFault
+from pgha.time_scale import scaled
 
 PROGRAM = "pg_receivewal"
 
@@ -27,7 +28,7 @@ PROGRAM = "pg_receivewal"
 # from the primary, which never comes if that is unreachable. Killing it is safe: the WAL that it
 # has acknowledged is already on disk.
 INTERRUPT_S, STOP_S = 0.1, 5.0
-STREAM_S = 15.0
+STREAM_S = scaled(15.0)
 # The minimum time between two starts of a receiver that exits at once.
 RESTART_INTERVAL_S = 0.2
 

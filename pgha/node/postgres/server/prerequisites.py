@@ -23,9 +23,10 @@ from pgha.node.pgpool import passwords as door_roles
 from pgha.node.postgres import sql
 from pgha.node.postgres.server import users as roles
 from pgha.node.state import Node
+from pgha.time_scale import scaled
 
 HOME = sql.HOME_DATABASE
-SQL_S = 30.0
+SQL_S = scaled(30.0)
 # Report at most this many roles that Pgpool-II does not know.
 MAX_UNKNOWN_ROLES = 20
 MAX_EXPIRED_ROLES = 50

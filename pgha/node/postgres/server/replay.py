@@ -18,11 +18,12 @@ from pgha.node.postgres.disk.wal import SEGMENT_BYTES, WalEnd
 from pgha.node.postgres.server import readers
 from pgha.node.postgres.server import server as postgres
 from pgha.node.state import Node
+from pgha.time_scale import scaled
 
 # How long replay may make no progress: one record can drop a large table.
-NO_PROGRESS_S = 60.0
+NO_PROGRESS_S = scaled(60.0)
 # A shorter limit applies before a switchover, which can simply be retried.
-BEFORE_SWITCHOVER_S = 10.0
+BEFORE_SWITCHOVER_S = scaled(10.0)
 POLL_S = 1.0
 PAUSE_S = 0.02
 # How long the replay rate is sampled; a probe cannot spend more time on it.
@@ -92,7 +93,7 @@ def measure_rate(node: Node) -> float:
         "SELECT (pg_last_wal_replay_lsn() - '0/0')::bigint, extract(epoch FROM clock_timestamp())"
     )
     text = f"{look};\n{look} FROM pg_sleep({RATE_S});\n"
-    first, last = (line.split("|") for line in sql.sql(node, text, timeout_s=1.0))
+    first, last = (line.split("|") for line in sql.sql(node, text, timeout_s=scaled(1.0)))
     return (int(last[0]) - int(first[0])) / max(RATE_S, float(last[1]) - float(first[1]))
 
 

@@ -37,11 +37,12 @@ from pgha.node.process import ProcessResult
 from pgha.node.role_feed import new_connections_waiting
 from pgha.node.state import Node, read_node, write_durably
 from pgha.protocol import paths
+from pgha.time_scale import scaled
 
-FAST_STOP_S = 20.0
+FAST_STOP_S = scaled(20.0)
 IMMEDIATE_STOP_S = 10.0
-START_S = 120.0
-READY_S = 3.0
+START_S = scaled(120.0)
+READY_S = scaled(3.0)
 # How long a killed postmaster's children get to exit by themselves, and to die once killed.
 ORPHANS_S, DIES_S = 2.0, 10.0
 # How long a logical consumer has to confirm the last WAL, and the interval at which its walsender

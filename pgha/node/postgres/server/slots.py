@@ -15,12 +15,13 @@ from pgha.node.postgres.disk import data
 from pgha.node.state import Node
 from pgha.protocol import paths
 from pgha.protocol.durability import remove_durably
+from pgha.time_scale import scaled
 
 # The title of the process that synchronizes slots on a standby.
 _WORKER = re.compile(r"postgres: (\S+: )?slotsync worker\b")
 _WALSENDER = re.compile(r"postgres: (\S+: )?walsender\b")
 _SENDERS = "SELECT active_pid FROM pg_replication_slots WHERE slot_type = 'logical' AND active;\n"
-ASK_S = 2.0
+ASK_S = scaled(2.0)
 
 
 def logical_slots_enabled() -> bool:

@@ -14,9 +14,10 @@ from pgha.node.errors import Failed, Refused
 from pgha.node.postgres import sql
 from pgha.node.postgres.sql import SqlFailed
 from pgha.node.state import Node
+from pgha.time_scale import scaled
 
 MAX_OBJECTS = 20
-SQL_S = 30.0
+SQL_S = scaled(30.0)
 
 
 # PostgreSQL 17, "PostgreSQL Error Codes".

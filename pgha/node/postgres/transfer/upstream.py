@@ -18,11 +18,12 @@ from pgha.node.postgres.disk.wal import SEGMENT_BYTES, WalEnd
 from pgha.node.postgres.sql import SqlFailed
 from pgha.node.state import Node
 from pgha.node.supervision import schedule
+from pgha.time_scale import scaled
 
 # The application_name under which a node connects to its source during a copy.
 COPY_APPLICATION_NAME = "pgha copy"
 # Timeout for measuring a server's size, which may stat a hundred thousand files.
-COUNT_S = 120.0
+COUNT_S = scaled(120.0)
 
 
 @dataclass(frozen=True)
