@@ -14,7 +14,7 @@ from pgha.protocol.disk_space import Inodes
 class Disk:
     """The file system that holds, or will hold, a directory.
 
-    kind: the file system type, as stat(1) names it.
+    kind: the file system type, as stat(1) names it; ext2, ext3 and ext4 as they are mounted.
     """
 
     path: str

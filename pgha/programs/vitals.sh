@@ -11,5 +11,8 @@ sed -n 's/^\(MemTotal\|MemAvailable\|SwapTotal\): *\([0-9]*\) kB$/\1 \2/p' /proc
 for path do
     above=$path
     while [ ! -e "$above" ]; do above=$(dirname "$above"); done
-    echo "disk $(stat -f -c '%S|%a|%b|%c|%d|%T' "$above")|$path"
+    kind=$(stat -f -c %T "$above")
+    # ext2, ext3 and ext4 share a magic number, so only the table of mounts tells them apart.
+    case $kind in ext*) kind=$(df -PT "$above" | sed -n '2s/^[^ ]* *\(ext[234]\) .*/\1/p') ;; esac
+    echo "disk $(stat -f -c '%S|%a|%b|%c|%d' "$above")|${kind:-ext2/ext3/ext4}|$path"
 done

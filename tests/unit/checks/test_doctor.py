@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import io
 import json
+import os
+import subprocess
 from dataclasses import replace
 
 import pytest
@@ -19,7 +21,7 @@ from pgha.checks.drift import (
 )
 from pgha.checks.facts import Facts, HostFacts, NodeFacts
 from pgha.checks.findings import Checkup, fine, warning
-from pgha.checks.vitals import Disk, Vitals, parse_vitals
+from pgha.checks.vitals import Disk, Vitals, parse_vitals, vitals_command
 from pgha.commands.docker_output import EngineInfo
 from pgha.errors import Failed
 from pgha.images.inputs import image_name
@@ -44,7 +46,7 @@ ENGINE = EngineInfo(
     storage_driver="overlay2",
     root_dir="/var/lib/docker",
 )
-DISK = Disk("/data", "ext2/ext3", 50 * GIGABYTE, 100 * GIGABYTE)
+DISK = Disk("/data", "ext4", 50 * GIGABYTE, 100 * GIGABYTE)
 VITALS = Vitals(NOW_S, "ops", True, False, 0, 60, 8 * GIGABYTE, 4 * GIGABYTE, 0, (DISK,))
 HOSTS = tuple(
     HostFacts(name, vitals=VITALS, engine=ENGINE, image_id="sha256:aaa")
@@ -275,6 +277,23 @@ def test_host_vitals_output_is_parsed_and_a_missing_field_is_an_error() -> None:
     assert vitals.disks == (Disk("/a path/with | signs", "UNKNOWN (0xabc)", 40_960, 81_920),)
     with pytest.raises(ValueError, match="MemTotal"):
         parse_vitals(text.replace("MemTotal", "Total"))
+
+
+@pytest.mark.parametrize(
+    ("by_stat", "mounted", "shown"),
+    [("ext2/ext3", "ext4", "ext4"), ("ext2/ext3", "ext3", "ext3"), ("nfs", "nfs4", "nfs")],
+)
+def test_ext4_is_named_as_it_is_mounted(tmp_path, by_stat, mounted, shown) -> None:
+    programs = {
+        "stat": f"""echo "$3" | sed 's,%T,{by_stat},; s/%./1/g'""",
+        "df": f"echo Filesystem Type 1024-blocks; echo '/dev/vda1     {mounted}  100 50 50 50% /'",
+    }
+    for name, script in programs.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
+        (tmp_path / name).chmod(0o755)
+    environ = {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
+    said = subprocess.check_output(vitals_command(["/data"]).words, env=environ, text=True)
+    assert said.endswith(f"disk 1|1|1|1|1|{shown}|/data\n")
 
 
 def test_changing_a_setting_changes_the_digest_of_its_config_file() -> None:
