@@ -57,7 +57,7 @@ def pytest_runtest_call(item: pytest.Item):
     COMPLETED.clear()
     yield
     for marker in item.iter_markers("completes"):
-        assert not (missing := set(uses(" ".join(marker.args).split())) - COMPLETED), missing
+        assert not (missing := set(uses(marker.args[0].split())) - COMPLETED), missing
 
 
 def _runs_by_default(item: pytest.Item) -> bool:

@@ -20,7 +20,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from tests.completion import PIPE_IN, record_command
+from tests.completion import record_command
 
 # A command imports its procedure only when it runs, which costs up to half a second.
 _ROOT = Path(__file__).parents[2]
@@ -95,7 +95,7 @@ def inv(
             code = process.exitcode
         assert code is not None
         if not script:
-            record_command([*words, *[PIPE_IN] * bool(stdin)], code, env)
+            record_command(words, code, env)
         return Done(
             code if code >= 0 else 128 - code,
             Path(place, "stdout").read_bytes().decode(),

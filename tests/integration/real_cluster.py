@@ -78,6 +78,8 @@ class RealCluster:
     """One test cluster, with its own name, subnet and directory."""
 
     _opened: Cluster | None = None
+    # What a user types to name the first host; nothing for this machine.
+    ssh_destination = ""
 
     def __init__(self, name: str, directory: Path, **settings: str) -> None:
         self.name = f"{PREFIX}-{name}"

@@ -56,6 +56,7 @@ class BaseLabCluster(RealCluster):
     """A `RealCluster` whose nodes run on lab hosts instead of on this machine."""
 
     lab: Lab
+    ssh_destination = NODES[0]
 
     def __init__(self, lab: Lab, name: str, directory: Path, **settings: str) -> None:
         self.lab = lab

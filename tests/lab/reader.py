@@ -2,35 +2,29 @@
 
 from __future__ import annotations
 
-import os
 import re
-import subprocess
 from pathlib import Path
 
 from lab import Lab
 from lab.image import DOCKER_SUITE
 from lab.layout import USER
 from pgha.settings.load import load
-from tests.completion import record_command
 from tests.integration.cli.manual import INSTALL_COMMANDS, TUTORIAL, blocks
+from tests.integration.cli.operator_shell import run_in_shell
 from tests.integration.image import IMAGE, SOURCE
-from tests.integration.real_cluster import LIMIT_S, environment
 
 # Emulates the reader's machine: it knows the hosts by name, has psql (here from the image), and
 # confirms every prompt.
 READERS_MACHINE = f"""
-set -eu -o pipefail
 ssh() {{ command ssh -F "$SSH_CONFIG" "$@"; }}
 pgha() {{
     case $1 in setup | grow | destroy) set -- "$@" --yes ;; esac
-    command pgha "$@" || return
-    echo "$*" >> "$SSH_CONFIG.completed"
+    recorded_pgha "$@"
 }}
 psql() {{
     docker run --rm --network host --volume "$PWD:$PWD:ro" --workdir "$PWD" \\
         --env PGPASSWORD --entrypoint psql {IMAGE} "$@"
 }}
-trap 'echo "failed: $BASH_COMMAND" >&2' ERR
 """
 
 
@@ -46,31 +40,15 @@ def run_as_reader(
     lab: Lab, folder: Path, programs: Path, commands: str, memory_mb: str = "512"
 ) -> str:
     (folder / "ssh_config").write_text(ssh_config(lab))
-    (completed := folder / "ssh_config.completed").write_text("")
     script = READERS_MACHINE + commands.replace("pgha/postgres-cluster:built-17", IMAGE)
     machine = {
         **SOURCE,
-        "PATH": f"{programs}{os.pathsep}{os.environ['PATH']}",
         "SSH_CONFIG": str(folder / "ssh_config"),
         "MACHINE_STORAGE_PATH": str(folder / "no-machines"),
         # Three hosts share this machine's memory.
         "MEMORY_MB": memory_mb,
     }
-    done = subprocess.run(
-        ("bash", "-c", script),
-        cwd=folder,
-        env=environment(machine),
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        text=True,
-        timeout=2 * LIMIT_S,
-    )
-    print(done.stdout)
-    assert done.returncode == 0
-    for line in completed.read_text().splitlines():
-        record_command(line.split(), 0)
-    return done.stdout
+    return run_in_shell(folder, script, machine, programs)
 
 
 def run_tutorial(lab: Lab, folder: Path, programs: Path) -> None:

@@ -28,7 +28,7 @@ def made(fresh: Hosts) -> Iterator[Hosts]:
 
 
 @first_line
-@completes("build replace units")
+@completes("init build replace units --remove")
 def test_empty_host_with_the_same_name_replaces_a_lost_one(made: Hosts) -> None:
     inv, image = made.cluster.inv, image_name(made.cluster.settings)
     made.sql("node-0", "CREATE TABLE kept AS SELECT 1 AS n")
@@ -53,3 +53,7 @@ def test_empty_host_with_the_same_name_replaces_a_lost_one(made: Hosts) -> None:
     inv("units")
     inv("failover", "--to", NEW)
     assert made.sql(NEW, "SELECT n FROM kept") == "1"
+    unit = f"/etc/systemd/system/pgha-{made.cluster.container(NEW)}.service"
+    assert made.cluster.text_of(NEW, unit)
+    inv("units", "--remove")
+    assert made.cluster.text_of(NEW, unit) is None

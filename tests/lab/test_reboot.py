@@ -6,6 +6,7 @@ import subprocess
 from contextlib import contextmanager
 
 from tests.client.sessions import CLIENTS, LIMIT_S, PROGRAM, pooler_conninfo
+from tests.completion import completes
 from tests.lab.cluster import NODES
 from tests.lab.reboots import recording_reboots
 
@@ -29,6 +30,7 @@ def moving_clients(cluster):
             run.kill()
 
 
+@completes("reboot")
 def test_each_host_reboots_once_and_only_the_sessions_of_its_pooler_end(cluster):
     term = cluster.wait_until_healthy().term
     assert "node-1, then node-2, then node-0" in cluster.inv("reboot", "--dry-run").stdout

@@ -63,6 +63,8 @@ pgha backup -e prod
 """
 
 
+@first_line
+@completes("recover-env --from setup --to")
 def test_two_commands_recover_from_losing_hosts_env_file_and_first_repository(fresh, folder):
     run = partial(run_as_reader, fresh.lab, folder, Path(sys.executable).parent)
     run(BEFORE_THE_DISASTER)

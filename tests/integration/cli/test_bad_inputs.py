@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 
 from tests.client.client import docker
-from tests.extent import first_line
+from tests.extent import first_line, local_mode
 from tests.integration import forked
 from tests.integration.cli.clear_errors import Case, assert_clear_error
 from tests.integration.forked import Done
@@ -378,6 +378,7 @@ class Runner:
 
 
 @first_line
+@local_mode
 @pytest.mark.parametrize("case", CASES_WITHOUT_SETUP, ids=lambda case: case.what)
 def test_bad_input_gives_a_clear_error_and_creates_no_volumes(case: Case, tmp_path: Path) -> None:
     assert_clear_error(case, Runner(tmp_path)(case))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import gzip
 import os
-import pickle
 import signal
 import stat
 import subprocess
@@ -23,7 +22,6 @@ from tests.integration.databases.urls import (
     sql_as_superuser,
     url_of,
 )
-from tests.integration.hosts import loopback
 from tests.integration.real_cluster import INVOKE, ONE_NODE, ROOT, environment
 from tests.integration.terminal import at_a_terminal, read_until
 
@@ -172,14 +170,10 @@ def test_interrupted_db_load_changes_nothing_and_can_be_run_again(db, by):
     assert not any(each.startswith("pgha_load") for each in database_names(db))
 
 
-# Runs the real command with its streams going through a real SSH server, as with MODE=ha.
-OVER_SSH = """
-import pickle, sys
+# Runs the real command, and prints its peak memory in kB.
+MEASURED = """
+import sys
 from invoke.main import program
-from pgha.hosts.local import LocalHost
-from pgha.hosts.ssh.connect import host_of
-remote = host_of(pickle.load(sys.stdin.buffer))
-LocalHost.stream = lambda self, command, deadline: remote.stream(command, deadline)
 try:
     program.run(["inv", *sys.argv[1:]])
 finally:
@@ -195,17 +189,15 @@ SELECT encode(gen_random_bytes(1024), 'base64') AS v FROM generate_series(1, {})
 def test_a_large_database_is_dumped_and_loaded_in_less_than_100_mb(db, tmp_path, rows):
     source, target = f"big{rows}", f"bigger{rows}"
     create_database(db, source)
-    url, file, server = create_database(db, target), tmp_path / "dump", loopback.start(tmp_path)
+    url, file = create_database(db, target), tmp_path / "dump"
     sql_as_superuser(db, source, KILOBYTES.format(rows))
     try:
         for words in (("db.dump", source), ("db.load", target)):
-            argv = (sys.executable, "-c", OVER_SSH, *words, str(file), "-e", str(db.env))
-            machine = pickle.dumps(server.machine())
-            peak_kb = int(subprocess.check_output(argv, input=machine, cwd=ROOT, env=environment()))
+            argv = (sys.executable, "-c", MEASURED, *words, str(file), "-e", str(db.env))
+            peak_kb = int(subprocess.check_output(argv, cwd=ROOT, env=environment()))
             print(words[0], f"{file.stat().st_size} bytes, peak RSS {peak_kb} kB")
             assert file.stat().st_size > rows * 1024
             assert peak_kb * 1024 < 100e6
     finally:
-        server.stop()
         file.unlink(missing_ok=True)
     assert psql(db, url, "SELECT count(*) FROM big") == str(rows)

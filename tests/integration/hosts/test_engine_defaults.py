@@ -6,8 +6,10 @@ import shutil
 
 import pytest
 
+from pgha.hosts.ssh.machines import TEST_SSH_CONFIG
 from tests.client.engine import docker
 from tests.extent import SOAK
+from tests.integration.hosts import loopback
 from tests.integration.image import IMAGE, PREFIX
 from tests.integration.problems import wait_for_problems
 from tests.integration.real_cluster import ONE_NODE, RealCluster
@@ -49,8 +51,21 @@ def running(tmp_path_factory):
         made.tear_down()
 
 
-def engine_with(directory, options):
-    """Return the environment for a `docker` wrapper that adds these options to every container."""
+@pytest.fixture
+def engine_with(tmp_path_factory):
+    """Yield a function for an environment whose host adds some options to every container."""
+    directory = tmp_path_factory.mktemp("engine")
+    server = loopback.start(directory, f"SetEnv PATH={directory}:{os.environ['PATH']}")
+
+    def environment_for(options):
+        wrap_docker(directory, options)
+        return {TEST_SSH_CONFIG: str(server.config)}
+
+    yield environment_for
+    server.stop()
+
+
+def wrap_docker(directory, options):
     real, shim = shutil.which("docker"), directory / "docker"
     shim.write_text(
         f"""#!/bin/sh
@@ -60,7 +75,6 @@ exec {real} $verb {options} "$@"
 """
     )
     shim.chmod(0o755)
-    return {"PATH": f"{directory}:{os.environ['PATH']}"}
 
 
 def open_files_limit(container, program):
@@ -68,8 +82,10 @@ def open_files_limit(container, program):
     return int(docker("exec", container, "sh", "-c", line).split()[3])
 
 
-def test_low_hard_limit_on_open_files_is_reported_and_caps_the_poolers_clients(cluster):
-    engine = engine_with(cluster.directory, "--ulimit nofile=1024:1024")
+def test_low_hard_limit_on_open_files_is_reported_and_caps_the_poolers_clients(
+    cluster, engine_with
+):
+    engine = engine_with("--ulimit nofile=1024:1024")
     cluster.inv("init", environ=engine)
     assert "only 1024 files" in wait_for_problems(cluster, "limit-low")[0]["message"]
     assert "only 1024 files" in cluster.inv("doctor", environ=engine, check=None).stdout
@@ -78,9 +94,11 @@ def test_low_hard_limit_on_open_files_is_reported_and_caps_the_poolers_clients(c
     assert "max_client_conn|512|" in docker(*words, "-XAtc", "SHOW CONFIG")
 
 
-def test_blocked_signals_stop_setup_before_it_builds_and_are_reported_by_doctor(cluster):
+def test_blocked_signals_stop_setup_before_it_builds_and_are_reported_by_doctor(
+    cluster, engine_with
+):
     (profile := cluster.directory / "seccomp.json").write_text(json.dumps(NO_SIGNALS))
-    engine = engine_with(cluster.directory, f"--security-opt seccomp={profile}")
+    engine = engine_with(f"--security-opt seccomp={profile}")
     assert "cannot signal" in cluster.inv("doctor", environ=engine, check=3).stdout
     cluster.change(DOCKER_HUB_IMAGE_NAME=f"{PREFIX}/never-built")
     said = cluster.inv("setup", "--yes", environ=engine, check=None)

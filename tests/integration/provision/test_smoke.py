@@ -4,7 +4,7 @@ from tests.completion import completes
 from tests.integration.real_cluster import RealCluster
 
 
-@completes("init psql failover backup restore")
+@completes("init psql failover backup restore --in-place")
 def test_rows_survive_a_failover_and_a_restore_undoes_their_deletion(tmp_path):
     cluster = RealCluster("smoke", tmp_path, BACKUP_REPO=str(tmp_path / "repository"))
 

@@ -1,0 +1,102 @@
+"""Runs the commands on hosts that share no engine, and no files but the backup repository.
+
+A loopback server cannot show that a command reads a file on the right machine. The commands for
+whole hosts are in test_tutorial.py, test_new_host.py and test_reboot.py.
+"""
+
+import contextlib
+import signal
+
+import pytest
+
+from lab.layout import SHARED
+from pgha.images.inputs import image_name
+from tests.client.engine import copy_image
+from tests.completion import completes
+from tests.integration import forked
+from tests.integration.cli.test_routine_commands import *  # noqa: F403
+from tests.integration.cli.test_routine_commands import open_shop
+from tests.integration.cli.tour import BACKUP_KEY, Project, webhook
+from tests.integration.image import SOURCE
+from tests.integration.maintenance.test_upgrade_one_node import (  # noqa: F401
+    test_the_rows_survive_an_upgrade_and_the_way_back,
+)
+from tests.integration.maintenance.upgrades import version
+from tests.integration.migration.test_ways_in import (  # noqa: F401
+    source,
+    test_a_trial_copy_is_replaced_by_a_move,
+    test_a_trial_copy_is_replaced_by_standbys_that_take_over,
+)
+from tests.integration.real_cluster import LIMIT_S, ROOT, environment
+from tests.lab.cluster import NODES, LabCluster, engine_of
+
+REPOSITORY = f"{SHARED}/every-command"
+
+
+@contextlib.contextmanager
+def on_lab(lab, name, folder, **settings):
+    cluster = LabCluster(lab, name, folder, **settings)
+    try:
+        yield cluster
+    finally:
+        cluster.inv("destroy", "--data", "--yes")
+        cluster.release()
+
+
+@pytest.fixture(scope="module")
+def project(fresh, tmp_path_factory):
+    """A cluster whose first host needs sudo with a password; the others have the docker group."""
+    lab, folder = fresh.lab, tmp_path_factory.mktemp("every")
+    settings = {"PUBLISH": "eth0", "MONITOR_PUBLISH": "on", "SUDO_PASSWORD": "of the lab"}
+    settings |= {"BACKUP_REPO": REPOSITORY, "BACKUP_KEY": BACKUP_KEY}
+    try:
+        with (
+            webhook() as (url, alerts),
+            fresh.sudo_required(NODES[0], settings["SUDO_PASSWORD"]),
+            on_lab(lab, "every", folder, NOTIFY_URL=url, **settings) as cluster,
+        ):
+            made = Project(cluster, alerts)
+            made.sh("pgha init")
+            yield open_shop(made)
+    finally:
+        fresh.wipe()
+        lab.on(NODES[0], "rm", "-rf", REPOSITORY)
+
+
+@pytest.fixture
+def second(project, tmp_path):
+    """Another cluster for the same hosts, which does not exist yet."""
+    lab, password = project.cluster.lab, project.cluster.settings.sudo_password.reveal()
+    with on_lab(lab, "second", tmp_path, SUDO_PASSWORD=password) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def empty(second):
+    return Project(second, [])
+
+
+@pytest.fixture
+def upgradable(second):
+    for major in (18, 17):
+        second.change(**version(major))
+        # Building the image here and copying it is faster than building it on a host.
+        here = environment({**SOURCE, **version(major)})
+        assert forked.inv(("build", "-e", "default"), cwd=ROOT, limit_s=LIMIT_S, env=here).code == 0
+        copy_image(image_name(second.settings), engine_of(second.lab, NODES[0]))
+        second.inv("build")
+    return second
+
+
+@completes("reboot --cancel")
+def test_an_interrupted_reboot_can_be_cancelled_before_any_host_reboots(project):
+    cluster = project.cluster.reset_to_healthy()
+    project.sh("pgha units")
+
+    def is_pending():
+        return "rebooting" in {problem["code"] for problem in cluster.status()["problems"]}
+
+    cluster.interrupt_with_signal("reboot", "--yes", at="pgha-node halt", by=signal.SIGKILL)
+    assert is_pending()
+    project.sh("pgha reboot --cancel")
+    assert not is_pending()
