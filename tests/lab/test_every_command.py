@@ -15,7 +15,6 @@ from tests.client.engine import copy_image
 from tests.completion import completes
 from tests.integration import forked
 from tests.integration.cli.test_routine_commands import *  # noqa: F403
-from tests.integration.cli.test_routine_commands import open_shop
 from tests.integration.cli.tour import BACKUP_KEY, Project, webhook
 from tests.integration.image import SOURCE
 from tests.integration.maintenance.test_upgrade_one_node import (  # noqa: F401
@@ -23,7 +22,6 @@ from tests.integration.maintenance.test_upgrade_one_node import (  # noqa: F401
 )
 from tests.integration.maintenance.upgrades import version
 from tests.integration.migration.test_ways_in import (  # noqa: F401
-    source,
     test_a_trial_copy_is_replaced_by_a_move,
     test_a_trial_copy_is_replaced_by_standbys_that_take_over,
 )
@@ -55,9 +53,7 @@ def project(fresh, tmp_path_factory):
             fresh.sudo_required(NODES[0], settings["SUDO_PASSWORD"]),
             on_lab(lab, "every", folder, NOTIFY_URL=url, **settings) as cluster,
         ):
-            made = Project(cluster, alerts)
-            made.sh("pgha init")
-            yield open_shop(made)
+            yield Project(cluster, alerts).with_shop()
     finally:
         fresh.wipe()
         lab.on(NODES[0], "rm", "-rf", REPOSITORY)

@@ -22,17 +22,8 @@ from tests.integration.cli.tour import BACKUP_KEY, Project, webhook
 from tests.integration.ports import free_base_port
 from tests.integration.real_cluster import ROOT, RealCluster
 
-SHOP = """CREATE TABLE orders (id int PRIMARY KEY);
-CREATE TABLE order_items (id serial PRIMARY KEY, order_id int REFERENCES orders ON DELETE CASCADE);
-CREATE INDEX ON order_items (order_id); INSERT INTO orders SELECT generate_series(1, 1203);
-INSERT INTO order_items (order_id) SELECT n % 1203 + 1 FROM generate_series(1, 3110) n"""
 ROWS = "SELECT count(*), (SELECT count(*) FROM order_items) FROM orders"
 ALL_ROWS = "1203\t3110"
-
-
-def open_shop(project):
-    project.sh('pgha db.create shop; pgha psql shop --user shop -c "$SHOP"; pgha backup', SHOP=SHOP)
-    return project
 
 
 @pytest.fixture(scope="module")
@@ -44,9 +35,7 @@ def project(tmp_path_factory):
     with webhook() as (url, alerts):
         cluster = RealCluster("routine", folder, NOTIFY_URL=url, **published, **backups)
         try:
-            made = Project(cluster, alerts)
-            made.sh("pgha init")
-            yield open_shop(made)
+            yield Project(cluster, alerts).with_shop()
         finally:
             cluster.tear_down()
 

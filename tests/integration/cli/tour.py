@@ -21,6 +21,10 @@ from tests.integration.networks import own_address
 from tests.integration.real_cluster import RealCluster, environment
 
 BACKUP_KEY = "a-key-of-the-tour"
+SHOP = """CREATE TABLE orders (id int PRIMARY KEY);
+CREATE TABLE order_items (id serial PRIMARY KEY, order_id int REFERENCES orders ON DELETE CASCADE);
+CREATE INDEX ON order_items (order_id); INSERT INTO orders SELECT generate_series(1, 1203);
+INSERT INTO order_items (order_id) SELECT n % 1203 + 1 FROM generate_series(1, 3110) n"""
 
 
 class Project:
@@ -34,6 +38,12 @@ class Project:
         (self.folder / "env").mkdir()
         cluster.env = cluster.env.rename(self.folder / "env/prod.env")
         cluster.change()
+
+    def with_shop(self) -> Project:
+        """Create the cluster, with a database `shop` that has rows and a backup."""
+        script = 'pgha init; pgha db.create shop; pgha psql shop --user shop -c "$SQL"; pgha backup'
+        self.sh(script, SQL=SHOP)
+        return self
 
     def sh(self, script: str, **variables: str) -> str:
         return run_in_shell(self.folder, script, {"PGHA_ENV": "prod", **variables})

@@ -25,13 +25,6 @@ def empty(tmp_path):
         cluster.tear_down()
 
 
-@pytest.fixture
-def source():
-    with plain_server() as server:
-        server.sql(SHOP)
-        yield server
-
-
 def run(project, source, words):
     """Run pgha with the source's URL as $URL, and pipe the source's password to it."""
     script = f'echo "$PASSWORD" | pgha {words} --password-file -'
@@ -44,24 +37,28 @@ def add_order(source):
 
 @first_line
 @completes("init --from --trial --force --follow --take-over <pipe")
-def test_a_trial_copy_is_replaced_by_standbys_that_take_over(empty, source):
-    run(empty, source, 'init --from "$URL" --trial')
-    assert empty.value(ORDERS) == "1"
-    empty.sh("pgha stop --yes")
-    run(empty, source, 'init --from "$URL" --follow --force --yes')
-    add_order(source)
-    run(empty, source, 'init --from "$URL" --take-over --yes')
-    assert empty.value(ORDERS) == "2"
+def test_a_trial_copy_is_replaced_by_standbys_that_take_over(empty):
+    with plain_server() as source:
+        source.sql(SHOP)
+        run(empty, source, 'init --from "$URL" --trial')
+        assert empty.value(ORDERS) == "1"
+        empty.sh("pgha stop --yes")
+        run(empty, source, 'init --from "$URL" --follow --force --yes')
+        add_order(source)
+        run(empty, source, 'init --from "$URL" --take-over --yes')
+        assert empty.value(ORDERS) == "2"
 
 
 @completes("setup --from move.start move.cancel move.finish")
-def test_a_trial_copy_is_replaced_by_a_move(empty, source):
-    run(empty, source, 'setup --from "$URL" --trial --yes')
-    assert empty.value(ORDERS) == "1"
-    run(empty, source, 'move.start "$URL"shop --yes')
-    run(empty, source, "move.cancel --yes")
-    assert source.sql(LEFT_ON_SOURCE, "shop") == ""
-    run(empty, source, 'move.start "$URL"shop --yes')
-    add_order(source)
-    run(empty, source, "move.finish --yes")
-    assert empty.value(ORDERS) == "2"
+def test_a_trial_copy_is_replaced_by_a_move(empty):
+    with plain_server() as source:
+        source.sql(SHOP)
+        run(empty, source, 'setup --from "$URL" --trial --yes')
+        assert empty.value(ORDERS) == "1"
+        run(empty, source, 'move.start "$URL"shop --yes')
+        run(empty, source, "move.cancel --yes")
+        assert source.sql(LEFT_ON_SOURCE, "shop") == ""
+        run(empty, source, 'move.start "$URL"shop --yes')
+        add_order(source)
+        run(empty, source, "move.finish --yes")
+        assert empty.value(ORDERS) == "2"
