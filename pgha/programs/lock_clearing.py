@@ -35,7 +35,7 @@ def replace_lock_file(path: str, expected_id: str, user: int, group: int) -> str
     if f"{found.st_dev}:{found.st_ino}" != expected_id:
         return "elsewhere"
     with _try_lock(path, found) as locked:
-        if not locked and held_by_operator(found):
+        if not locked and held_by_operator(found, user):
             return "held"
         aside = f"{path}.{secrets.token_hex(4)}"
         fresh = f"{aside}.new"
@@ -46,7 +46,7 @@ def replace_lock_file(path: str, expected_id: str, user: int, group: int) -> str
         os.rename(path, aside)
         os.rename(fresh, path)
         time.sleep(OPEN_TO_LOCK_S)
-        if not locked and held_by_operator(found):
+        if not locked and held_by_operator(found, user):
             # In the meantime, the non-operator released the lock and an operator acquired it.
             os.rename(aside, path)
             return "held"
@@ -74,15 +74,17 @@ def _try_lock(path: str, found: os.stat_result) -> Iterator[bool]:
         os.close(descriptor)
 
 
-def held_by_operator(found: os.stat_result) -> bool:
+def held_by_operator(found: os.stat_result, operator: int) -> bool:
     """Tell whether a user who may use Docker holds a lock on this file.
 
     A process that cannot be inspected is assumed to. PID 1 is skipped: it runs no user's command,
     but services hand it file descriptors to keep.
+
+    operator: the user who started this container, and so may use Docker whatever sudo lists.
     """
     for pid in (each for each in os.listdir("/proc") if each.isdigit() and each != "1"):
         try:
-            if _holds_lock(pid, found) and may_use_docker(pid):
+            if _holds_lock(pid, found) and may_use_docker(pid, operator):
                 return True
         except PermissionError:
             return True
@@ -102,13 +104,13 @@ def _holds_lock(pid: str, found: os.stat_result) -> bool:
     return False
 
 
-def may_use_docker(pid: str) -> bool:
-    """Tell whether a process's user is root, is in Docker's group, or may run `sudo docker`."""
+def may_use_docker(pid: str, operator: int) -> bool:
+    """Tell whether a process's user is root or `operator`, or has Docker's group or sudo."""
     with open(f"/proc/{pid}/status") as status:
         fields = dict(line.rstrip("\n").split(":\t", 1) for line in status if ":\t" in line)
     # Use the real IDs, so that a setuid-root program counts as the user who started it.
     user, group = fields["Uid"].split()[0], fields["Gid"].split()[0]
-    if user == "0":
+    if int(user) in (0, operator):
         return True
     with contextlib.suppress(FileNotFoundError):
         if str(os.stat(SOCKET).st_gid) in (group, *fields["Groups"].split()):
