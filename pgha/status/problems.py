@@ -54,6 +54,11 @@ def all_node_problems(state: ClusterState) -> Iterator[Problem]:
             yield from _agent_problems(state, node)
 
 
+def unpause_remedy(state: ClusterState, node: NodeState) -> str:
+    """Return the command line that resumes a paused container, which `inv start` does not."""
+    return node.typed(f"docker unpause {state.topology.node(node.name).container}")
+
+
 def _container_problems(state: ClusterState, node: NodeState) -> Iterator[Problem]:
     status, name = node.container, node.name
     if status is ContainerStatus.UNKNOWN:
@@ -67,8 +72,7 @@ def _container_problems(state: ClusterState, node: NodeState) -> Iterator[Proble
         yield Problem("container-stopped", name, f"{name}'s container is stopped.", remedy)
     elif status is ContainerStatus.PAUSED:
         message = f"{name}'s container is paused on host {node.host}."
-        remedy = node.typed(f"docker unpause {state.topology.node(name).container}")
-        yield Problem("container-paused", name, message, remedy)
+        yield Problem("container-paused", name, message, unpause_remedy(state, node))
     elif node.report is None:
         message = f"{name} is not responding to status checks: {node.error or 'reason unknown'}"
         # The host is merely busy if other nodes receive the node's heartbeats, and may be busy if

@@ -34,6 +34,7 @@ from pgha.status.problems import (
     image_problems,
     no_primary_remedy,
     quorum_shortage,
+    unpause_remedy,
 )
 from pgha.status.reverted_data import describe_reverted_data
 from pgha.status.source_server import followed_source_server, source_server_problems
@@ -180,7 +181,11 @@ def _no_primary_problems(state: ClusterState) -> Iterator[Problem]:
         message = "No node is running as the primary."
         if error := common_start_error(state):
             message += f" PostgreSQL fails to start on every data node{error_suffix(error)}."
-        remedy = full_candidate_disks_advice(state) or common_start_remedy(state) or "inv start"
+        paused = (
+            unpause_remedy(state, n) for n in state.nodes if n.container is ContainerStatus.PAUSED
+        )
+        remedy = full_candidate_disks_advice(state) or common_start_remedy(state)
+        remedy = remedy or next(paused, "inv start")
         yield Problem("no-primary", None, message, remedy)
 
 
