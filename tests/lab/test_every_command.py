@@ -6,11 +6,14 @@ whole hosts are in test_tutorial.py, test_new_host.py and test_reboot.py.
 
 import contextlib
 import signal
+from functools import partial
 
 import pytest
 
 from lab.layout import SHARED
+from pgha.hosts.locking import lock_file_path
 from pgha.images.inputs import image_name
+from pgha.waiting import wait_until
 from tests.client.engine import copy_image
 from tests.completion import completes
 from tests.integration import forked
@@ -82,6 +85,19 @@ def upgradable(second):
         copy_image(image_name(second.settings), engine_of(second.lab, NODES[0]))
         second.inv("build")
     return second
+
+
+def test_the_lock_of_a_colleague_who_needs_sudo_is_respected(project):
+    on, file = partial(project.cluster.lab.on, NODES[0]), lock_file_path(project.cluster.name)
+    on("useradd", "--groups", "sudo", "colleague")
+    on("systemd-run", "--unit=colleague", "--uid=colleague", "flock", file, "sleep", "600")
+    try:
+        is_held = lambda: on("flock", "-n", file, "true", check=False).status  # noqa: E731
+        wait_until(is_held, timeout_s=30, what="the colleague has the lock")
+        assert "is locked by" in project.cluster.inv("stop", "--yes", check=6).stderr
+    finally:
+        on("systemctl", "stop", "colleague")
+        on("userdel", "colleague")
 
 
 @completes("reboot --cancel")

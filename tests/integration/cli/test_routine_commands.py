@@ -8,7 +8,6 @@ import json
 import re
 import shlex
 import socket
-import tarfile
 from concurrent.futures import ThreadPoolExecutor
 from urllib.request import ProxyHandler, build_opener
 
@@ -74,8 +73,7 @@ def test_the_commands_that_diagnose_a_cluster_reach_every_node(project):
     assert "shop" in project.sh("pgha db.list")
     assert "postgresql://shop@" in project.sh("pgha dsn shop --user shop")
     project.sh("mkdir reports; pgha report --to reports")
-    with tarfile.open(next(project.folder.glob("reports/*"))) as report:
-        assert any("node-2" in name for name in report.getnames())
+    assert "agent started on node-2" in next(project.folder.glob("reports/*")).read_text()
 
 
 @first_line

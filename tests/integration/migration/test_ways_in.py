@@ -12,6 +12,8 @@ from tests.integration.real_cluster import ONE_NODE, RealCluster
 SHOP = """CREATE DATABASE shop;
 \\connect shop
 CREATE TABLE orders (id serial PRIMARY KEY); INSERT INTO orders DEFAULT VALUES;"""
+ALLOW_REPLICATION = """COPY (SELECT 'host replication all all md5') TO PROGRAM 'cat >> pg_hba.conf';
+SELECT pg_reload_conf()"""
 ORDERS = "SELECT count(*) FROM orders"
 
 
@@ -40,6 +42,8 @@ def add_order(source):
 def test_a_trial_copy_is_replaced_by_standbys_that_take_over(empty):
     with plain_server() as source:
         source.sql(SHOP)
+        source.sql(ALLOW_REPLICATION)
+        empty.cluster.change(POSTGRES_USER="boss")
         run(empty, source, 'init --from "$URL" --trial')
         assert empty.value(ORDERS) == "1"
         empty.sh("pgha stop --yes")
