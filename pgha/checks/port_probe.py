@@ -6,7 +6,7 @@ import json
 from dataclasses import replace
 from functools import partial
 
-from pgha.checks.ports import ProbeTarget, probe_targets
+from pgha.checks.ports import ProbeTarget, probe_request, probe_targets
 from pgha.checks.site import PortFacts, Site
 from pgha.commands.base import Command
 from pgha.errors import CommandFailed
@@ -52,16 +52,7 @@ def _run_port_probe(
     targets: tuple[ProbeTarget, ...],
     bare: bool,
 ) -> PortFacts:
-    request = {
-        "name": target.host,
-        "listen": target.ports if target.listens else (),
-        "peers": [
-            {"name": o.host, "address": o.address, "ports": o.ports, "listens": o.listens}
-            for o in targets
-            if o is not target
-        ],
-        "limit_s": PORTS_S,
-    }
+    request = {**probe_request(target, targets), "limit_s": PORTS_S}
     cluster = provision.topology.cluster
     command = provision.run_helper(
         program("ports.py"),

@@ -5,11 +5,13 @@ No I/O.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from itertools import combinations
 
 from pgha.checks.site import HostFacts, Site
 from pgha.checks.swarm import SWARM_PORT, swarm_obstacles, swarm_plan
+from pgha.programs.ports import ESP
 from pgha.provision.container import Provision
 
 # See Docker's manual, "Getting started with Swarm mode", "Open protocols and ports between the
@@ -26,12 +28,14 @@ class ProbeTarget:
     ports: the ports to probe, such as `7946/udp`.
     listens: whether pgha's helper listens on them during the probe. Otherwise Docker does, and UDP
         ports cannot be tested.
+    esp: whether IP protocol 50 is probed too.
     """
 
     host: str
     address: str
     ports: tuple[str, ...]
     listens: bool
+    esp: bool = False
 
 
 def probe_targets(site: Site, provision: Provision) -> tuple[ProbeTarget, ...]:
@@ -58,22 +62,77 @@ def probe_targets(site: Site, provision: Provision) -> tuple[ProbeTarget, ...]:
         manage = (f"{SWARM_PORT}/tcp",) if joins is None or joins.manager else ()
         address = joins.address if joins else plan.address
         found.append(ProbeTarget(facts.name, address, (*manage, *GOSSIP, data), True))
-    return tuple(found)
+    return tuple(replace(each, esp=_must_probe_esp(site, provision)) for each in found)
+
+
+def _must_probe_esp(site: Site, provision: Provision) -> bool:
+    """Tell whether a node is about to join an encrypted network.
+
+    Between existing nodes, their heartbeats already show whether ESP passes.
+    """
+    existing = {name for host in site.hosts for name, _ in host.containers}
+    is_new = any(node.container not in existing for node in provision.topology.nodes)
+    return provision.settings.backend_encryption and is_new
+
+
+def probe_request(target: ProbeTarget, targets: Sequence[ProbeTarget]) -> dict[str, object]:
+    """Return the arguments of programs/ports.py on one host. It probes ESP on the later hosts."""
+    esp, at = (ESP,) * target.esp, targets.index(target)
+    return {
+        "name": target.host,
+        "listen": (*(target.ports if target.listens else ()), *esp),
+        "peers": [
+            {
+                "name": other.host,
+                "address": other.address,
+                "ports": (*other.ports, *(esp if index > at else ())),
+                "listens": other.listens,
+            }
+            for index, other in enumerate(targets)
+            if index != at
+        ],
+    }
 
 
 def port_obstacles(site: Site, provision: Provision) -> Iterator[str]:
     """Yield a sentence for each port conflict and each host that cannot reach another's ports."""
     facts = {h.name: h for h in site.hosts if h.ports is not None}
     targets = [target for target in probe_targets(site, provision) if target.host in facts]
+    is_filtered = False
     for target in targets:
         yield from _ports_in_use(facts[target.host], target)
         for other in targets:
             missing = _unreachable_ports(facts[other.host], facts[target.host], target)
             if other is not target and missing:
+                is_filtered = True
                 yield (
                     f"{other.host} cannot reach {' and '.join(missing)} on {target.host} "
                     f"({target.address}). Allow this traffic in the firewalls between them."
                 )
+    yield from _esp_obstacles(facts, [each for each in targets if each.esp], is_filtered)
+
+
+def _esp_obstacles(
+    facts: Mapping[str, HostFacts], targets: Sequence[ProbeTarget], is_filtered: bool
+) -> Iterator[str]:
+    """Yield a sentence for each pair of hosts between which IP protocol 50 does not pass.
+
+    is_filtered: a firewall blocks some port. Then a pair that could not be probed gets one too.
+    """
+    for first, second in combinations(targets, 2):
+        sender, receiver = facts[first.host].ports, facts[second.host].ports
+        assert sender is not None
+        assert receiver is not None
+        is_untested = ESP in (*sender.taken, *receiver.taken)
+        if (second.host, ESP) in sender.answered or (is_untested and not is_filtered):
+            continue
+        yield (
+            f"BACKEND_ENCRYPTION=on needs IP protocol 50 (ESP), which "
+            f"{'may also be' if is_untested else 'is'} blocked between {first.host} and "
+            f"{second.host}. Allow it in both directions. With ufw, run as root on {first.host}: "
+            f"ufw allow proto esp from {second.address}, and on {second.host}: "
+            f"ufw allow proto esp from {first.address}"
+        )
 
 
 def _ports_in_use(host: HostFacts, target: ProbeTarget) -> Iterator[str]:

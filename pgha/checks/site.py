@@ -36,8 +36,8 @@ class VolumeFacts:
 class PortFacts:
     """One host's results of the port probe.
 
-    Ports are written like `2377/tcp`.
-    taken: the ports that another process already uses on this host.
+    Ports are written like `2377/tcp`, and IP protocol 50 as `esp`.
+    taken: the ports that another process already uses on this host; `esp` if it needs root.
     answered: the (peer, port) pairs that replied to this host's probes.
     heard: the (peer, port) pairs whose probes arrived at this host.
     """

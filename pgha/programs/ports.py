@@ -2,6 +2,9 @@
 
 One instance runs on each host at the same time, in a helper container on the host's network. It
 exits once all its probes were answered and every peer's probes have arrived, or at a timeout.
+
+The pseudo-port `esp` is IP protocol 50. Of two hosts only one probes it, and the other replies: a
+stateful firewall would take each one's probe for the reply to its own.
 """
 
 from __future__ import annotations
@@ -20,6 +23,10 @@ ANSWER = b"pgha answers\n"
 # missed its reply.
 TRY_S = 0.5
 LINGER_S = 0.5
+ESP = "esp"
+# The SPI and sequence number (RFC 4303) of a probe and of its reply. No security association has
+# that SPI, so only raw sockets receive these packets.
+_ESP_PROBE, _ESP_REPLY = b"pgha\0\0\0\1", b"pgha\0\0\0\2"
 
 
 @dataclass(frozen=True)
@@ -68,8 +75,9 @@ def ports(
     name: this host's name, which is sent to the peers.
     listen: the local ports, each of which every peer probes.
 
-    In the result, `taken` lists the local ports that are already in use. `answered` lists the
-    (peer, port) pairs that replied, and `heard` the pairs whose probes arrived here.
+    In the result, `taken` lists the local ports that are already in use, and `esp` if this user may
+    not open a raw socket. `answered` lists the (peer, port) pairs that replied, and `heard` the
+    pairs whose probes arrived here.
     """
     others = [Peer.of(document) for document in peers]
     seen, over, end = _ProbeResults(), threading.Event(), time.monotonic() + limit_s
@@ -78,17 +86,18 @@ def ports(
         threading.Thread(target=_serve_probes, args=(port, each, seen, over), daemon=True)
         for port, each in bound
     ]
-    for peer in others:
-        threads += [
-            threading.Thread(
-                target=_probe_until_answered, args=(name, peer, port, seen, over), daemon=True
-            )
-            for port in peer.ports
-        ]
+    probes = [(peer, p) for peer in others for p in peer.ports if p != ESP or ESP not in taken]
+    threads += [
+        threading.Thread(
+            target=_probe_until_answered, args=(name, peer, port, seen, over), daemon=True
+        )
+        for peer, port in probes
+    ]
     for thread in threads:
         thread.start()
-    awaited = {(peer.name, port) for peer in others for port in peer.ports}
+    awaited = {(peer.name, port) for peer, port in probes}
     visits = {(peer.name, port) for peer in others for port, _ in bound}
+    visits -= {(peer, port) for peer, port in awaited if port == ESP}
     with seen.change:
         done = seen.change.wait_for(
             lambda: awaited <= seen.answered and visits <= seen.heard, end - time.monotonic()
@@ -112,21 +121,46 @@ def _parse_port(port: str) -> tuple[int, bool]:
 def _bind_ports(listen: Sequence[str]) -> tuple[list[tuple[str, socket.socket]], list[str]]:
     bound, taken = [], []
     for port in listen:
-        number, tcp = _parse_port(port)
-        each = socket.socket(socket.AF_INET, socket.SOCK_STREAM if tcp else socket.SOCK_DGRAM)
         try:
-            if tcp:
-                each.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            each.bind(("", number))
-            if tcp:
-                each.listen()
+            each = _esp_socket() if port == ESP else _listen(*_parse_port(port))
         except OSError:
-            each.close()
             taken.append(port)
             continue
         each.settimeout(TRY_S)
         bound.append((port, each))
     return bound, taken
+
+
+def _listen(number: int, tcp: bool) -> socket.socket:
+    listener = socket.socket(socket.AF_INET, socket.SOCK_STREAM if tcp else socket.SOCK_DGRAM)
+    try:
+        if tcp:
+            listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        listener.bind(("", number))
+        if tcp:
+            listener.listen()
+    except OSError:
+        listener.close()
+        raise
+    return listener
+
+
+def _esp_socket() -> socket.socket:
+    return socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_ESP)
+
+
+def _receive_esp(raw: socket.socket, header: bytes) -> tuple[bytes, str]:
+    """Return the text and the sender of the next packet with this header. Raises TimeoutError.
+
+    A raw socket also receives the traffic of encrypted networks, and each packet's IP header.
+    """
+    end = time.monotonic() + TRY_S
+    while time.monotonic() < end:
+        packet, (sender, _) = raw.recvfrom(256)
+        payload = packet[4 * (packet[0] & 0x0F) :]
+        if payload.startswith(header):
+            return payload[len(header) :], sender
+    raise TimeoutError
 
 
 def _serve_probes(
@@ -142,7 +176,10 @@ def _serve_probes(
 def _receive_probes(port: str, listener: socket.socket, stop: threading.Event) -> Iterator[str]:
     while not stop.is_set():
         try:
-            if _parse_port(port)[1]:
+            if port == ESP:
+                said, sender = _receive_esp(listener, _ESP_PROBE)
+                listener.sendto(_ESP_REPLY + ANSWER, (sender, 0))
+            elif _parse_port(port)[1]:
                 link, _ = listener.accept()
                 with link:
                     link.settimeout(TRY_S)
@@ -174,8 +211,14 @@ def _probe_until_answered(
 
 
 def _probe_once(name: str, peer: Peer, port: str) -> bool:
-    number, tcp = _parse_port(port)
     greeting = f"{name}\n".encode()
+    if port == ESP:
+        with _esp_socket() as raw:
+            raw.settimeout(TRY_S)
+            raw.connect((peer.address, 0))
+            raw.send(_ESP_PROBE + greeting)
+            return _receive_esp(raw, _ESP_REPLY)[0] == ANSWER
+    number, tcp = _parse_port(port)
     if tcp:
         with socket.create_connection((peer.address, number), timeout=TRY_S) as link:
             if not peer.listens:

@@ -5,10 +5,13 @@ from __future__ import annotations
 import json
 import subprocess
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from pgha.checks.ports import ProbeTarget, probe_request
 from pgha.commands.lsn import format_lsn, parse_lsn
+from pgha.programs.sending import program
 from tests.extent import in_soak
 from tests.integration.containers import PASSWORD, Nodes, eventually, run
 from tests.integration.image import IMAGE
@@ -412,3 +415,31 @@ def test_standby_stopped_soon_after_a_promotion_reports_the_new_timeline(
     promoted = cluster.done("b", "promote", term=3, lsn=format_lsn(acknowledged), report=8)
     assert promoted.report["postgres"]["timeline"] == 3
     assert cluster.sql("b", "SELECT count(*) FROM t;") == "3"
+
+
+def test_the_port_check_finds_a_stateful_firewall_that_blocks_esp(nodes: Nodes) -> None:
+    targets = [ProbeTarget(n, nodes.address(n), ("7946/udp",), True, esp=True) for n in "abw"]
+
+    def beside(name: str, *words: str, stdin: str, options: tuple[str, ...] = ()) -> str:
+        network = ("--network", f"container:{nodes.prefix}-{name}")
+        helper = ("docker", "run", "--rm", "-i", *options, *network, "--entrypoint", "env", IMAGE)
+        return run(*helper, *words, stdin=stdin)
+
+    def answered(target: ProbeTarget) -> set[str]:
+        request = json.dumps({**probe_request(target, targets), "limit_s": 8})
+        found = json.loads(beside(target.host, *program("ports.py"), stdin=request))
+        assert found["taken"] == []
+        return {f"{peer} {port}" for peer, port in found["answered"]}
+
+    like_ufw = """table ip firewall { chain input {
+        type filter hook input priority 0; policy drop;
+        ct state established,related accept; udp dport 7946 accept;
+    }; }
+    """
+    beside("w", "nft", "--file", "-", stdin=like_ufw, options=("--cap-add", "NET_ADMIN"))
+    with ThreadPoolExecutor() as at_once:
+        assert list(at_once.map(answered, targets)) == [
+            {"b 7946/udp", "w 7946/udp", "b esp"},
+            {"a 7946/udp", "w 7946/udp"},
+            {"a 7946/udp", "b 7946/udp"},
+        ]

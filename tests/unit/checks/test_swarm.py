@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from pgha.checks.networks import network_obstacles
-from pgha.checks.ports import probe_targets
+from pgha.checks.ports import probe_request, probe_targets
 from pgha.checks.site import HostFacts, PortFacts, Site
 from pgha.checks.swarm import free_pool, managers_to_add, swarm_obstacles, swarm_plan, swarm_problem
 from pgha.commands import swarm
@@ -482,6 +482,44 @@ def test_swarm_port_already_in_use_is_reported_with_a_remedy(
         replace(host("node-2"), ports=busy),
     )
     assert network_obstacles(of, provision()) == (said,)
+
+
+ENCRYPTED = provision("BACKEND_ENCRYPTION=on\n")
+
+
+def with_esp(name: str, *peers: str, **more: Any) -> HostFacts:
+    """Return a probed host whose ESP probes were answered by these hosts."""
+    found = probe_results(name, **more)
+    replies = tuple((peer, "esp") for peer in peers)
+    return host(name, ports=replace(found, answered=(*found.answered, *replies)))
+
+
+def test_esp_is_probed_one_way_and_only_for_a_new_node_with_encryption() -> None:
+    targets = probe_targets(site(), ENCRYPTED)
+    request: Any = probe_request(targets[1], targets)
+    assert request["listen"] == (*ALL_PORTS, "esp")
+    assert [peer["ports"] for peer in request["peers"]] == [ALL_PORTS, (*ALL_PORTS, "esp")]
+    made = (host(n.name, containers=((n.container, ""),)) for n in ENCRYPTED.topology.nodes)
+    for of, by in ((site(), provision()), (site(*made), ENCRYPTED)):
+        assert [each.esp for each in probe_targets(of, by)] == [False] * 3
+
+
+def test_blocked_esp_is_reported_with_the_commands_that_open_it() -> None:
+    of = site(with_esp("node-0", "node-1"), with_esp("node-1", "node-2"), with_esp("node-2"))
+    assert network_obstacles(of, ENCRYPTED) == (
+        "BACKEND_ENCRYPTION=on needs IP protocol 50 (ESP), which is blocked between node-0 and "
+        "node-2. Allow it in both directions. With ufw, run as root on node-0: ufw allow proto esp "
+        "from 192.168.56.12, and on node-2: ufw allow proto esp from 192.168.56.10",
+    )
+
+
+def test_esp_that_could_not_be_probed_is_named_only_together_with_blocked_ports() -> None:
+    hosts = [with_esp(name, taken=("esp",)) for name in NAMES]
+    assert network_obstacles(site(*hosts), ENCRYPTED) == ()
+    hosts[1] = with_esp("node-1", taken=("esp",), answered=("node-2",))
+    ports, *pairs = network_obstacles(site(*hosts), ENCRYPTED)
+    assert ports.startswith("node-1 cannot reach 2377/tcp")
+    assert ["protocol 50 (ESP), which may also be blocked" in each for each in pairs] == [True] * 3
 
 
 # ---- Commands and their output
