@@ -18,10 +18,10 @@ from pgha.hosts.host import Observer, Result, Session, null_observer
 from pgha.hosts.reach import Reach
 from pgha.limits import HOLD_S, KEEP_SLOW_SESSION_S, RENEW_LEASE_S
 from pgha.program_output import error_lines
-from pgha.protocol.calls import Call, Operation, R
+from pgha.protocol.calls import Call, Operation, R, is_unsupported
 from pgha.protocol.report import Report, from_json
 from pgha.protocol.verbs import GROW_WITH_DATA, Hold, Lease, Release
-from pgha.waiting import Deadline, at_once
+from pgha.waiting import Deadline, at_once, waiting_for
 
 # The program on a node that runs any verb, reading one request per line.
 SESSION_COMMAND = ("pgha-node", "session")
@@ -341,7 +341,10 @@ class VerbClient:
                 self._probe_through_agent(node, post, request, limit) if verb == "probe" else None
             )
             if line is None:
-                with _lock_channel(post.verbs, node, limit.left_s if verb == "probe" else None):
+                with (
+                    waiting_for(f"{node} to run `{verb}`"),
+                    _lock_channel(post.verbs, node, limit.left_s if verb == "probe" else None),
+                ):
                     line = self._send_through_session(post.verbs, request, timeout_s)
                     if line is None:
                         status, line = self._send_as_command(node, verb, args, secrets, timeout_s)
@@ -533,7 +536,6 @@ REMEDY_BY_CODE = {
     "voted": "inv status",
     "waiting": "inv status",
     "busy": "inv status",
-    "usage": "inv build",
     "missing": "inv user.list",
     "owns": "in each of those databases, run REASSIGN OWNED for the role, and only then DROP OWNED,"
     " which deletes what it still owns; for a database of its own that nobody needs, inv db.delete;"
@@ -562,6 +564,7 @@ class VerbError(Failed):
     """A verb refused or failed on a node.
 
     code: the verb's error code.
+    unsupported: the node's image does not know the verb, or one of its arguments.
     report: the node's current state, if the verb returned it.
     refused: the verb changed nothing. In the middle of a plan that still counts as a failure (exit
         1), since earlier steps did change something.
@@ -577,13 +580,13 @@ class VerbError(Failed):
     ) -> None:
         self.code = str(document.get("code") or "failed")
         self.sentence = sentence = str(document.get("error") or "failed without an error message")
-        # pgha's arguments are valid for an image of its own version, so the image must be older.
-        older = self.code == "usage"
+        self.unsupported = is_unsupported(document)
+        remedy = "inv build" if self.unsupported else REMEDY_BY_CODE.get(self.code, "")
         super().__init__(
             f"{node}: {sentence}",
-            next=REMEDY_BY_CODE.get(self.code, "").format(node=node),
+            next=remedy.format(node=node),
             details=(OLD_IMAGE_HINT.format(node=node),)
-            if older
+            if self.unsupported
             else (BAD_SETTING_HINT,) * (self.code == "start" and not find_cause(sentence)),
         )
         self.node = node

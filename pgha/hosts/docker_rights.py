@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from pgha.commands.base import Command, Secret
 from pgha.commands.docker import COMPRESSED, LOG_INTO
 from pgha.commands.swarm import ARGUMENT_FROM_STDIN
+from pgha.layout import Rights
 
 # The shell's exit code for a program that may not be executed (POSIX, "Exit Status for Commands").
 FORBIDDEN = 126
@@ -39,13 +40,14 @@ _SCRIPT_WITHOUT_PASSWORD = (
 )
 # `read` and `printf` are shell builtins, so the password appears in no process list, and `read`
 # consumes only the first line of stdin. `-k` makes sudo read the password even if it has cached
-# credentials.
+# credentials. `cat` runs in the background: the shell would otherwise wait for it, and the output
+# of a program that has exited would not end until its input did.
 _SCRIPT_WITH_PASSWORD = (
     f'IFS= read -r p; {_IF_DIRECT_ACCESS} exec "$@"; fi;'
     f' {_IF_PASSWORDLESS_SUDO} exec sudo -n "$@"; fi;'
     ' printf "%s\\n" "$p" | sudo -k -S -p "" true 2>/dev/null || { '
     f"{_FAIL_PASSWORD_REJECTED}; }}; "
-    '{ printf "%s\\n" "$p"; cat; } | sudo -k -S -p "" "$@"'
+    '{ printf "%s\\n" "$p"; cat <&3 2>/dev/null & } 3<&0 | sudo -k -S -p "" "$@"'
 )
 
 
@@ -81,13 +83,38 @@ class SudoFallbackCommand(Command):
         return Command((*self.before, *self.words), self.stdin, self.user).shown
 
     @property
+    def password_line(self) -> bytes:
+        """The line that precedes the command's own standard input; empty without a password."""
+        return self.password.reveal().encode() + b"\n" if self.password else b""
+
+    @property
     def stdin_bytes(self) -> bytes:
-        given = super().stdin_bytes
-        return self.password.reveal().encode() + b"\n" + given if self.password else given
+        return self.password_line + super().stdin_bytes
 
 
 # Exits with FORBIDDEN if Docker cannot be used without a valid sudo password, otherwise with 0.
 MAY_USE_DOCKER = SudoFallbackCommand(("true",))
+
+READ_RIGHTS = Command(
+    (
+        "sh",
+        "-c",
+        f'[ "$(id -u)" != 0 ] || exec echo {Rights.ROOT}; {_IF_DIRECT_ACCESS} echo {Rights.DOCKER};'
+        f" else echo {Rights.NONE}; fi",
+    )
+)
+
+
+def parse_rights(output: str) -> Rights:
+    """Parse the output of READ_RIGHTS. Without any, assume no rights: sudo suits every user."""
+    return next((each for each in Rights if each == output.strip()), Rights.NONE)
+
+
+def with_rights_of(original: Command, command: Command) -> Command:
+    """Wrap a command so that it uses sudo if `original` does, and so may signal its processes."""
+    if not isinstance(original, SudoFallbackCommand):
+        return command
+    return SudoFallbackCommand(command.words, command.stdin, password=original.password)
 
 
 def with_interactive_sudo(command: Command) -> Command:

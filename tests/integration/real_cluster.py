@@ -24,7 +24,10 @@ from tests.client.client import Client, Engine, docker
 from tests.integration import forked, networks
 from tests.integration.follower import AdviceFollower, NeedsAPerson
 from tests.integration.forked import Done
+from tests.integration.hosts.accounts import SUDO_PASSWORD
 from tests.integration.image import PREFIX, SOURCE
+from tests.integration.terminal import at_a_terminal, read_until
+from tests.over_ssh import operators_variables
 
 ONE_NODE = {"STANDBY_NODE": "", "WITNESS_NODE": ""}
 
@@ -50,9 +53,13 @@ INVOKE = (sys.executable, "-m", "invoke")
 
 
 def environment(more: Mapping[str, str] | None = None) -> dict[str, str]:
-    """Return this process's environment without pgha's variables, plus those in `more`."""
+    """Return this process's environment without pgha's variables, plus those in `more`.
+
+    It has the sudo password if the current test goes over SSH.
+    """
     ours = {variable.name for variable in VARIABLES} | {"PGHA_ENV"}
-    return {**{k: v for k, v in os.environ.items() if k not in ours}, **(more or {})}
+    inherited = {k: v for k, v in os.environ.items() if k not in ours}
+    return {**inherited, **operators_variables(), **(more or {})}
 
 
 def _remove_keys(document: Any, *names: str) -> None:
@@ -71,6 +78,8 @@ class RealCluster:
     """One test cluster, with its own name, subnet and directory."""
 
     _opened: Cluster | None = None
+    # What a user types to name the first host; nothing for this machine.
+    ssh_destination = ""
 
     def __init__(self, name: str, directory: Path, **settings: str) -> None:
         self.name = f"{PREFIX}-{name}"
@@ -90,6 +99,7 @@ class RealCluster:
             **{f"STANDBY_{i}_IP": f"10.{number}.0.{12 + i}" for i in range(2, 6)},
             "MEMORY_MB": "2048",
             **PASSWORDS,
+            **({} if settings.get("MODE") == "ha" else {"SUDO_PASSWORD": SUDO_PASSWORD}),
             **settings,
         }
         self.env.touch(mode=0o600)
@@ -345,6 +355,8 @@ class RealCluster:
         program, *words = shlex.split(line)
         if program == "inv":
             return forked.inv(words, cwd=ROOT, stdin="", limit_s=LIMIT_S, env=environment())
+        if program == "ssh" and words[0] == "-t":
+            return _run_with_sudo_prompt((program, *words))
         done = subprocess.run((program, *words), capture_output=True, text=True, timeout=LIMIT_S)
         return Done(done.returncode, done.stdout, done.stderr)
 
@@ -378,6 +390,16 @@ class RealCluster:
         if self.settings.local_proxy:
             engine("volume", "rm", "-f", f"{self.name}-proxy", f"{self.name}-gateway")
             engine("network", "rm", f"{self.name}-apps", check=False)
+
+
+def _run_with_sudo_prompt(words: tuple[str, ...]) -> Done:
+    """Run a command at a terminal, and type the password if sudo asks for it."""
+    with at_a_terminal(words, ROOT, environment()) as (terminal, process):
+        said = read_until(terminal, b"[sudo] password for", may_end=True)
+        if b"[sudo] password for" in said:
+            os.write(terminal, f"{SUDO_PASSWORD}\n".encode())
+            said += read_until(terminal, b"")
+        return Done(process.wait(LIMIT_S), "", said.decode())
 
 
 def relevant_problems(status: Mapping[str, Any]) -> list[Any]:

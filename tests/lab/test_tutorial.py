@@ -13,7 +13,8 @@ import pytest
 
 from lab import Lab
 from pgha.settings.load import load
-from tests.extent import completes, extent, first_line
+from tests.completion import completes
+from tests.extent import extent, first_line
 from tests.integration.cli.manual import TUTORIAL
 from tests.lab.cluster import BaseLabCluster
 from tests.lab.hosts import Hosts
@@ -62,6 +63,8 @@ pgha backup -e prod
 """
 
 
+@first_line
+@completes("recover-env --from setup --to")
 def test_two_commands_recover_from_losing_hosts_env_file_and_first_repository(fresh, folder):
     run = partial(run_as_reader, fresh.lab, folder, Path(sys.executable).parent)
     run(BEFORE_THE_DISASTER)
