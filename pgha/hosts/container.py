@@ -29,13 +29,14 @@ from pgha.hosts.local import LocalHost
 from pgha.hosts.local_agent import can_connect_directly, connect_local_agent
 from pgha.program_output import error_lines
 from pgha.protocol import paths
+from pgha.time_scale import scaled
 from pgha.waiting import Deadline, waiting_for
 
 POSTGRES = "postgres"
 
 # Connecting to the container's SSH server may take half of a command's timeout, but at most this
 # long, or SSH_CONNECT_TIMEOUT on a host that is reached over SSH. It usually takes 0.03 s.
-CONNECT_S = 3.0
+CONNECT_S = scaled(3.0)
 # After the SSH server fails to respond, use `docker exec` for this long before retrying SSH.
 _SSH_RETRY_S = 5.0
 # The timeout inside `docker exec` starts about 0.05 s after pgha's own, so it is shortened by this

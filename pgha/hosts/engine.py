@@ -6,9 +6,10 @@ from pgha.commands import docker
 from pgha.commands.docker_output import EngineInfo, ImageInfo, parse_images, parse_info
 from pgha.errors import Refused, Unreachable
 from pgha.hosts.host import NOT_FOUND, Host
+from pgha.time_scale import scaled
 
-ENGINE_S = 20.0
-INSPECT_S = 20.0
+ENGINE_S = scaled(20.0)
+INSPECT_S = scaled(20.0)
 
 
 class NoEngine(Unreachable):

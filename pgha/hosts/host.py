@@ -17,6 +17,7 @@ from pgha.hosts.locking import Note, note_reader_command
 from pgha.hosts.processes import OnLine
 from pgha.layout import Rights
 from pgha.program_output import error_lines
+from pgha.time_scale import scaled
 from pgha.waiting import Deadline, IdleDeadline, waiting_for
 
 # How much of a command line an error shows. Some command lines contain a long format string.
@@ -28,7 +29,7 @@ NOT_FOUND = 127
 
 # How long to wait for the exit code of a program that stopped reading its input. Such a program has
 # exited or is about to.
-EXIT_WAIT_S = 2.0
+EXIT_WAIT_S = scaled(2.0)
 
 _CONNECT_TIMEOUT_S = 5.0
 # An open connection is replaced if it does not respond within this share of the timeout for

@@ -34,10 +34,11 @@ from datetime import datetime
 from pgha.errors import Failed, Locked, Refused
 from pgha.programs.lock_clearing import SOCKET
 from pgha.programs.sending import program
+from pgha.time_scale import scaled
 
 # The remote lock holder exits after this long without a heartbeat. A partitioned host has no other
 # way to learn that the client's end of the connection is gone.
-SILENCE_S = 30
+SILENCE_S = round(scaled(30))
 HEARTBEAT_S = 5.0
 
 _NOTE_BYTES = 2000

@@ -22,12 +22,13 @@ from pgha.commands.base import Command
 from pgha.errors import Failed, PghaError, Unreachable
 from pgha.hosts.host import Host, Stream, raise_for_status
 from pgha.hosts.processes import POLL_INTERVAL_S
+from pgha.time_scale import scaled
 from pgha.waiting import at_once
 
 # Timeout for starting a remote program, which may include opening an SSH connection.
-_START_S = 15.0
+_START_S = scaled(15.0)
 # Timeout for terminating the programs on remote hosts.
-_STOP_S = 4.0
+_STOP_S = scaled(4.0)
 _PIECE_BYTES = 256 * 1024
 # The overall timeout of a transfer that keeps making progress.
 _TOTAL_TIMEOUT_S = 86_400.0

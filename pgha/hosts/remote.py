@@ -37,10 +37,11 @@ from pgha.hosts.locking import (
 )
 from pgha.hosts.processes import OnLine
 from pgha.layout import Rights
+from pgha.time_scale import scaled
 from pgha.waiting import Deadline
 
 # Timeout for acquiring the cluster lock, or for learning that it is already held.
-_LOCK_TIMEOUT_S = 10.0
+_LOCK_TIMEOUT_S = scaled(10.0)
 
 
 class SshHost(Host):

@@ -32,11 +32,12 @@ from pgha.hosts.ssh.raw_channel import (
     close_with_timeout,
 )
 from pgha.program_output import condensed, error_lines
+from pgha.time_scale import scaled
 from pgha.waiting import Deadline
 
 _PIECE_BYTES = 256 * 1024
 # How long a session's program may take to exit after its input is closed.
-_EXIT_GRACE_S = 1.0
+_EXIT_GRACE_S = scaled(1.0)
 
 
 class SshChannel:

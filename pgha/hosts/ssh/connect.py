@@ -51,6 +51,7 @@ from pgha.hosts.ssh.machines import Machine, resolve_route
 from pgha.hosts.ssh.proxy_command import start_proxy_command
 from pgha.hosts.ssh.raw_channel import KillProcessGroup, close_with_timeout
 from pgha.limits import APPROVAL_S, FIRST_SESSION_S
+from pgha.time_scale import scaled
 from pgha.waiting import Deadline
 
 if TYPE_CHECKING:
@@ -66,9 +67,9 @@ _UNACKNOWLEDGED_MS = 20_000
 # Timeout for killing a command that exceeded its deadline. A busy host may need seconds just to
 # start the kill. The caller that abandoned the command does not wait this long (see
 # `close_with_timeout`).
-_KILL_S = 30.0
+_KILL_S = scaled(30.0)
 # Timeout for the server's shell to start a program, unless SSH_CONNECT_TIMEOUT is longer.
-_START_S = 10.0
+_START_S = scaled(10.0)
 # Opening a channel is what detects a dead connection, so an unused one is kept only this long.
 _SPARE_CHANNEL_S = 2.0
 

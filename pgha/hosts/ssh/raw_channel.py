@@ -12,10 +12,11 @@ from collections.abc import Callable
 from typing import Protocol
 
 from pgha.commands.base import Command
+from pgha.time_scale import scaled
 from pgha.waiting import Deadline, at_once
 
 # Timeout for killing the remote program and closing the channel.
-_CLOSE_TIMEOUT_S = 3.0
+_CLOSE_TIMEOUT_S = scaled(3.0)
 
 
 class _Transport(Protocol):
