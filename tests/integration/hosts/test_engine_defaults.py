@@ -143,13 +143,18 @@ def test_a_pooler_that_does_not_answer_is_not_reported_as_paused(running):
 
 
 def test_without_containers_the_advice_depends_on_the_volumes_and_the_repository(running):
-    def advice():
-        return running.status()["problems"][0]["remedy"]
+    def advice(**environ):
+        done = running.inv("status", "--json", check=None, environ=environ)
+        return done.json["problems"][0]["remedy"]
 
     running.inv("backup")
     running.remove_containers(docker)
     assert advice().startswith("inv start")
     assert "init" not in advice()
+    # As after a reinstallation of Docker: the data is intact, but no image can read it.
+    unreadable = advice(DOCKER_HUB_IMAGE_NAME="pgha/nosuch")
+    assert unreadable.startswith("inv build")
+    assert "restore" not in unreadable
     shutil.rmtree(running.directory / "volumes")
     assert advice().startswith("inv restore --to latest --in-place")
     if SOAK:
