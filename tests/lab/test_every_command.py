@@ -48,7 +48,8 @@ def on_lab(lab, name, folder, **settings):
 def project(fresh, tmp_path_factory):
     """A cluster whose first host needs sudo with a password; the others have the docker group."""
     lab, folder = fresh.lab, tmp_path_factory.mktemp("every")
-    settings = {"PUBLISH": "eth0", "MONITOR_PUBLISH": "on", "SUDO_PASSWORD": "of the lab"}
+    settings = {"PUBLISH": "eth0", "MONITOR_PUBLISH": "on", "MONITOR_PORT": "8008"}
+    settings |= {"SUDO_PASSWORD": "of the lab"}
     settings |= {"BACKUP_REPO": REPOSITORY, "BACKUP_KEY": BACKUP_KEY}
     try:
         with (
