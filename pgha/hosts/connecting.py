@@ -5,7 +5,11 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 
+from pgha.errors import TimedOut
 from pgha.waiting import Deadline, waiting_for
+
+# Long enough for a command to get from waiting for the logins to locking the hosts.
+_RECENT_S = 2.0
 
 
 class Attempt:
@@ -30,11 +34,16 @@ class Attempt:
         except BaseException as error:  # The callers that wait for this attempt raise it.
             self.error = error
         finally:
+            self._recent = Deadline(_RECENT_S)
             self._ended.set()
 
     @property
     def is_running(self) -> bool:
         return not self._ended.is_set()
+
+    @property
+    def has_just_timed_out(self) -> bool:
+        return not self.is_running and isinstance(self.error, TimedOut) and not self._recent.passed
 
     def wait(self, deadline: Deadline | None = None) -> bool:
         """Wait until the attempt has ended or the deadline has passed; tell whether it ended."""

@@ -222,6 +222,7 @@ class ConnectionPool:
 
         Raises Unreachable, or whatever the action raises.
         """
+        earlier = self._attempt
         if not self._lock.acquire(timeout=deadline.left_s):
             raise TimedOut(f"Timed out after {deadline} waiting for {self._name}.")
         try:
@@ -239,7 +240,7 @@ class ConnectionPool:
                     # commands, including the lock holder, can finish.
                     self._discard(wire)
                     self._abandoned.append(wire)
-            wire = self._await_connection(tried, deadline)
+            wire = self._await_connection(tried, earlier, deadline)
             try:
                 return action(wire, deadline)
             except ConnectionFull:
@@ -254,19 +255,36 @@ class ConnectionPool:
         with self._changing:
             self._connections = [each for each in self._connections if each is not wire]
 
-    def _await_connection(self, tried: Collection[object], deadline: Deadline) -> SshConnection:
-        """Return a connection that was not tried yet. Raises Unreachable."""
-        # The failure of an attempt that began before this call says nothing about the present.
-        earlier = self._attempt
+    def _await_connection(
+        self, tried: Collection[object], earlier: Attempt | None, deadline: Deadline
+    ) -> SshConnection:
+        """Return a connection that was not tried yet. Raises Unreachable.
+
+        earlier: the attempt that began before the caller asked. Its failure may be out of date. A
+            later one fails all that waited for it, because a server counts each rejected login.
+        """
         while not (new := [each for each in self._connections if each not in tried]):
+            if (latest := self._attempt) and latest is not earlier and latest.error:
+                raise latest.error
             attempt = self.attempt(additional=True)
             assert attempt is not None
             if not attempt.wait(deadline):
                 message = f"Timed out after {deadline} waiting for {self._name} to accept the"
                 raise TimedOut(f"{message} SSH connection.")
-            if attempt.error is not None and attempt is not earlier:
+            if attempt.error and attempt is not earlier:
                 raise attempt.error
         return new[0]
+
+    def connect(self) -> None:
+        """Wait until a connection is open, or the attempt has failed. Raises Unreachable.
+
+        An attempt that has only just timed out is not repeated, which would double the wait.
+        """
+        attempt = self._attempt
+        if self._connections or not (attempt and attempt.has_just_timed_out):
+            attempt = self.attempt()
+        if attempt and attempt.wait() and attempt.error:
+            raise attempt.error
 
     def channel(self, deadline: Deadline) -> Channel:
         """Open a new channel.

@@ -81,8 +81,7 @@ class SshHost(Host):
         return self.pool.is_connecting and self._has_responded()
 
     def connect(self) -> None:
-        if (attempt := self.pool.attempt()) and attempt.wait() and attempt.error:
-            raise attempt.error
+        self.pool.connect()
 
     def rights(self, timeout_s: float) -> Rights:
         """Ask the host only once, because only a new login has other groups."""

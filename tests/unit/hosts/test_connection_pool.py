@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 
-from pgha.errors import Unreachable
+from pgha.errors import TimedOut, Unreachable
 from pgha.hosts.host import Channel, ConnectionFull, ConnectionLost, ConnectionPool
 from pgha.waiting import Deadline
 
@@ -104,3 +107,44 @@ def test_server_that_refuses_all_sessions_raises_unreachable_each_time() -> None
             host.kept.use(Deadline(5), action)
         assert len(host.wires) == number
         assert host.wires[-1].closed
+
+
+def test_callers_that_waited_for_the_same_failed_login_do_not_each_try_again() -> None:
+    logins, rejecting = [], threading.Event()
+
+    def connect(deadline):
+        logins.append(deadline)
+        rejecting.wait(30)
+        raise Unreachable("The key was rejected.")
+
+    pool = ConnectionPool("node-0", connect)
+    with ThreadPoolExecutor(5) as threads:
+        callers = [threads.submit(pool.channel, Deadline(30)) for _ in range(5)]
+        with pytest.raises(TimedOut):
+            pool.channel(Deadline(0.5))
+        rejecting.set()
+        assert {str(each.exception()) for each in callers} == {"The key was rejected."}
+    assert len(logins) <= 2
+
+
+def test_a_connection_that_has_just_timed_out_is_not_awaited_a_second_time() -> None:
+    logins = []
+
+    def connect(deadline):
+        logins.append(deadline.timeout_s)
+        raise TimedOut("The connection timed out.")
+
+    pool = ConnectionPool("node-0", connect, 120)
+    for _ in range(2):
+        with pytest.raises(TimedOut):
+            pool.connect()
+    assert logins == [120]
+
+
+def test_a_connection_that_opens_after_the_pool_was_closed_is_closed_too() -> None:
+    wire, opening = FakeConnection(), threading.Event()
+    pool = ConnectionPool("node-0", lambda _: opening.wait(30) and wire)
+    attempt = pool.attempt()
+    pool.close()
+    opening.set()
+    assert (attempt.wait(), wire.closed, pool.is_connected) == (True, True, False)
