@@ -22,7 +22,6 @@ from pgha.limits import (
     ROUTE_S,
     START_RETRY_S,
     START_S,
-    SWARM_RETRY_S,
     VOTE_S,
 )
 from pgha.operations.conditions import (
@@ -399,7 +398,7 @@ def create_and_start_container(provision: Provision, node: Node, others: tuple[s
     if topology.swarm:
         up &= receives_heartbeats(node.name, others)
     # A host that has just joined its Swarm may not know the networks yet.
-    again_s = SWARM_RETRY_S if topology.swarm else 0.0
+    again_s = START_RETRY_S if topology.swarm else 0.0
     return Step(
         f"Create and start {node.name}'s container",
         node.name,

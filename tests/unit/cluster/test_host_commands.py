@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 
 import pytest
 
@@ -16,7 +17,9 @@ from pgha.hosts.host import Host, Result, Stream
 from pgha.hosts.locking import Note
 from pgha.hosts.processes import OnLine
 from pgha.operations.plan import Relay, Run
+from pgha.operations.steps import create_and_start_container
 from pgha.waiting import Deadline
+from tests.unit.builders import provision_of
 
 START = docker.start("pg-node-0")
 INFO = {
@@ -117,8 +120,9 @@ def test_slow_attempt_that_waited_for_the_swarm_extends_the_retry_period(monkeyp
         now_s += took_s
         return status, ""
 
-    host = ScriptedHost(answers)
-    hosting.run(host, Run((START,), again_s=90.0))
+    host, provision = ScriptedHost(answers), provision_of("MODE=ha")
+    first_start = create_and_start_container(provision, provision.topology.nodes[0], ())
+    hosting.run(host, replace(first_start.action, commands=(START,)))
     assert host.count(START) == 4
 
 
