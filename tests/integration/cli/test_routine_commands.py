@@ -12,6 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from urllib.request import ProxyHandler, build_opener
 
 import pytest
+from dotenv import dotenv_values
 
 from pgha.protocol import paths
 from pgha.waiting import wait_until
@@ -50,7 +51,10 @@ def test_import_env_converts_a_shell_file(project):
 @completes("recover-env")
 def test_recover_env_rebuilds_the_env_file_from_a_node(project):
     cluster = project.cluster
-    project.sh(f"pgha recover-env found {cluster.ssh_destination} --cluster {cluster.name}")
+    access = ("MACHINE_STORAGE_PATH", "SSH_KNOWN_HOSTS", "SUDO_PASSWORD")
+    known = {name: value for name, value in dotenv_values(cluster.env).items() if name in access}
+    host = cluster.ssh_destination
+    project.sh(f"pgha recover-env found {host} --cluster {cluster.name}", **known)
     assert project.settings("found").postgres_password == cluster.settings.postgres_password
 
 
