@@ -116,7 +116,9 @@ def may_use_docker(pid: str, operator: int) -> bool:
         if str(os.stat(SOCKET).st_gid) in (group, *fields["Groups"].split()):
             return True
     with contextlib.suppress(FileNotFoundError):
-        asked = ("sudo", "-n", "-l", "-U", f"#{user}", "docker")
+        # sudo takes only a name here, and only the host's own programs know the host's users.
+        name = subprocess.run(("id", "-nu", user), capture_output=True, text=True, timeout=5)
+        asked = ("sudo", "-n", "-l", "-U", name.stdout.strip(), "docker")
         return subprocess.run(asked, capture_output=True, timeout=5).returncode == 0
     return False
 
