@@ -53,6 +53,7 @@ def test_a_changed_test_or_helper_selects_the_tests_that_use_it():
     assert own in on_containers("tests/integration/failover/four_nodes.py")
     assert "tests/chaos/test_wrong_boot.py" in on_containers("tests/chaos/faults.py")
     assert on_containers("tests/suite/results.py") == set()
+    assert on_containers("tests/machines/guest.py") == set()
     assert on_containers("tests/chaos/conftest.py") == expand("chaos")
     assert on_containers("tests/applications/Dockerfile") == expand("applications")
 

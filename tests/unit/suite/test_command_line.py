@@ -28,6 +28,7 @@ def test_the_help_explains_each_tier_and_runs_nothing():
         ("--part chaos", "takes one of: simulation integration"),
         ("--changed --record", "--record goes with --all or --part alone"),
         ("--all --record -k backup", "--record goes with --all or --part alone"),
+        ("--all --part machines", "--part machines goes with no other tier"),
         ("--all --dry-run", "--dry-run goes with --changed"),
         ("--changed --dry-run --part hosts", "--dry-run goes with --changed"),
         ("--unit --chnged", "unrecognized arguments: --chnged"),
