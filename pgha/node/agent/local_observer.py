@@ -45,6 +45,8 @@ class LocalObserver:
     events: what the agent waits for, among them FILES. The exits of servers are added to it.
     crashed: the primary exited unexpectedly, as it does when one of its processes is killed, and
         the agent is about to restart it in the same term.
+    is_steady: the state can change only by one of the events, by a check's result, or by the end
+        of a hold, which is not urgent then.
     peers: the check of the other nodes, which the agent starts.
     """
 
@@ -64,14 +66,10 @@ class LocalObserver:
         # The primary has served, and pgha has not stopped it since.
         self._exit_is_unexpected = False
         self._cached: tuple[LocalState, object, float] | None = None
-
-    @property
-    def is_steady(self) -> bool:
-        """Whether the state can change only by one of the events, or by a check's result."""
-        return self._cached is not None
+        self.is_steady = False
 
     def note_change(self) -> None:
-        self._cached = None
+        self._cached, self.is_steady = None, False
 
     def observe(self, ending: bool = False) -> LocalState:
         """Return this node's current state.
@@ -101,13 +99,15 @@ class LocalObserver:
             and not self._receiver_is_idle(stream)
         ):
             return cached[0]
-        self._cached, pgpool = None, pgpool_process.main_pid()
+        self.note_change()
+        pgpool = pgpool_process.main_pid()
         local = self._read_state(ending, Outcomes(*outcomes), pgpool_running=pgpool is not None)
         self._events.watch_exits(self._postmaster, pgpool, self._stream[0])
-        # Cache the state only in normal operation: a hold can end, and a process can start, without
-        # a change to the watched files.
+        # Cache the state only if no process is about to start and no hold can end, since neither
+        # changes the watched files.
         works = (local.serving or self._stream[0] != 0) and local.pgpool_running
-        if works and not (local.held_by_command or local.inactive):
+        self.is_steady = local.is_dormant or (works and not local.inactive)
+        if self.is_steady and not local.held_by_command:
             self._cached = (
                 local,
                 inputs,

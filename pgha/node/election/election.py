@@ -179,12 +179,14 @@ class Election:
         """Return how long the agent may sleep, unless a message arrives or its node changes.
 
         In a steady state the next deadline is that of a heartbeat. A late one starts the ticks
-        long before any timeout can expire.
+        long before any timeout can expire. A dormant node has no timeouts.
         """
         works = local.serving if local.leads else local.receiving_wal
         is_steady = works and self.writable_primary(now, local) and not self._in_doubt
-        is_busy = self._running_verb or local.held_by_command or not local.pgpool_running
-        return TICK_S if is_busy or not is_steady else max(0.0, self._heartbeats.next_at - now)
+        is_idle = local.is_dormant or (is_steady and local.pgpool_running)
+        if self._running_verb or not is_idle:
+            return TICK_S
+        return max(0.0, self._heartbeats.next_at - now)
 
     @property
     def leader(self) -> Leader | None:

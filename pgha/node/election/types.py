@@ -249,6 +249,12 @@ class LocalState:
     def serving(self) -> bool:
         return self.leads and self.server is ServerState.PRIMARY
 
+    @property
+    def is_dormant(self) -> bool:
+        """Whether nothing runs on this node, and only an operator's command can change that."""
+        runs = self.server is not ServerState.NONE or self.pgpool_running
+        return (self.inactive or self.stopped) and not (runs or self.restart_abandoned)
+
     def follows(self, leader: str, term: int) -> bool:
         return (
             self.role in (Role.STANDBY, Role.WITNESS)

@@ -5,8 +5,11 @@ from __future__ import annotations
 import contextlib
 import json
 import subprocess
+import time
 from collections.abc import Iterator
+from pathlib import Path
 
+from tests.chaos import usage
 from tests.extent import soak
 from tests.integration.containers import Nodes, assert_never, eventually
 from tests.integration.verbs.verb_nodes import (
@@ -16,6 +19,7 @@ from tests.integration.verbs.verb_nodes import (
     is_streaming,
     postgres_is_stopped,
     reconnect,
+    three_nodes,
 )
 
 POSTMASTER = "head -1 /var/lib/pgha/volume/pgdata/postmaster.pid"
@@ -158,3 +162,16 @@ class TestAgents:
 def test_primary_stops_if_its_state_file_is_corrupt(attended: Nodes) -> None:
     attended.sh("a", f"echo nonsense > {STATE}")
     eventually(lambda: postgres_is_stopped(attended, "a"))
+
+
+def test_agents_that_wait_for_initdb_sleep_between_their_heartbeats(tmp_path: Path) -> None:
+    """With ticks, ten a second, each agent's loop would wake up more than twice as often."""
+    with three_nodes(tmp_path, agents=True) as nodes:
+        containers = [f"{nodes.prefix}-{name}" for name in "abw"]
+
+        def are_asleep() -> bool:
+            before = usage.sample(containers)
+            time.sleep(5.0)
+            return usage.sample(containers).per_second(before)["pgha-agent"] < 3 * 12
+
+        eventually(are_asleep, timeout_s=60.0)

@@ -1,5 +1,6 @@
 """Simulated stalls and overload cause no needless election, and a steady state is quiet."""
 
+from dataclasses import replace
 from random import Random
 
 import pytest
@@ -187,3 +188,19 @@ def test_heartbeats_are_slow_in_a_steady_state_and_fast_in_doubt():
     assert wakeups_per_s() < 6.5
     cluster.nodes["n2"].crash()
     assert wakeups_per_s() > 9
+
+
+@pytest.mark.parametrize("state", ["held", "stopped", "not initialised"])
+def test_an_agent_with_nothing_to_do_wakes_up_only_for_heartbeats(state):
+    cluster = calm_cluster(1)
+    for node in cluster.nodes.values():
+        node.held, node.idle = state == "held", state == "not initialised"
+        if state == "stopped":
+            node.write_assignment(replace(node.assignment, stopped=True))
+        if state != "held":
+            node.kill_postgres()
+            node.door = False
+    cluster.run(5.0)
+    before = cluster.nodes["n1"].wakeups
+    cluster.run(10.0)
+    assert (cluster.nodes["n1"].wakeups - before) / 10 < 6.5
