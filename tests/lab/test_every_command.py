@@ -6,16 +6,18 @@ whole hosts are in test_tutorial.py, test_new_host.py and test_reboot.py.
 
 import contextlib
 import signal
+from functools import partial
 
 import pytest
 
 from lab.layout import SHARED
+from pgha.hosts.locking import lock_file_path
 from pgha.images.inputs import image_name
+from pgha.waiting import wait_until
 from tests.client.engine import copy_image
 from tests.completion import completes
 from tests.integration import forked
 from tests.integration.cli.test_routine_commands import *  # noqa: F403
-from tests.integration.cli.test_routine_commands import open_shop
 from tests.integration.cli.tour import BACKUP_KEY, Project, webhook
 from tests.integration.image import SOURCE
 from tests.integration.maintenance.test_upgrade_one_node import (  # noqa: F401
@@ -23,7 +25,6 @@ from tests.integration.maintenance.test_upgrade_one_node import (  # noqa: F401
 )
 from tests.integration.maintenance.upgrades import version
 from tests.integration.migration.test_ways_in import (  # noqa: F401
-    source,
     test_a_trial_copy_is_replaced_by_a_move,
     test_a_trial_copy_is_replaced_by_standbys_that_take_over,
 )
@@ -47,7 +48,8 @@ def on_lab(lab, name, folder, **settings):
 def project(fresh, tmp_path_factory):
     """A cluster whose first host needs sudo with a password; the others have the docker group."""
     lab, folder = fresh.lab, tmp_path_factory.mktemp("every")
-    settings = {"PUBLISH": "eth0", "MONITOR_PUBLISH": "on", "SUDO_PASSWORD": "of the lab"}
+    settings = {"PUBLISH": "eth0", "MONITOR_PUBLISH": "on", "MONITOR_PORT": "8008"}
+    settings |= {"SUDO_PASSWORD": "of the lab"}
     settings |= {"BACKUP_REPO": REPOSITORY, "BACKUP_KEY": BACKUP_KEY}
     try:
         with (
@@ -55,9 +57,7 @@ def project(fresh, tmp_path_factory):
             fresh.sudo_required(NODES[0], settings["SUDO_PASSWORD"]),
             on_lab(lab, "every", folder, NOTIFY_URL=url, **settings) as cluster,
         ):
-            made = Project(cluster, alerts)
-            made.sh("pgha init")
-            yield open_shop(made)
+            yield Project(cluster, alerts).with_shop()
     finally:
         fresh.wipe()
         lab.on(NODES[0], "rm", "-rf", REPOSITORY)
@@ -86,6 +86,19 @@ def upgradable(second):
         copy_image(image_name(second.settings), engine_of(second.lab, NODES[0]))
         second.inv("build")
     return second
+
+
+def test_the_lock_of_a_colleague_who_needs_sudo_is_respected(project):
+    on, file = partial(project.cluster.lab.on, NODES[0]), lock_file_path(project.cluster.name)
+    on("useradd", "--groups", "sudo", "colleague")
+    on("systemd-run", "--unit=colleague", "--uid=colleague", "flock", file, "sleep", "600")
+    try:
+        is_held = lambda: on("flock", "-n", file, "true", check=False).status  # noqa: E731
+        wait_until(is_held, timeout_s=30, what="the colleague has the lock")
+        assert "is locked by" in project.cluster.inv("stop", "--yes", check=6).stderr
+    finally:
+        on("systemctl", "stop", "colleague")
+        on("userdel", "colleague")
 
 
 @completes("reboot --cancel")

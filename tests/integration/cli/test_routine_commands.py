@@ -8,11 +8,11 @@ import json
 import re
 import shlex
 import socket
-import tarfile
 from concurrent.futures import ThreadPoolExecutor
 from urllib.request import ProxyHandler, build_opener
 
 import pytest
+from dotenv import dotenv_values
 
 from pgha.protocol import paths
 from pgha.waiting import wait_until
@@ -22,17 +22,8 @@ from tests.integration.cli.tour import BACKUP_KEY, Project, webhook
 from tests.integration.ports import free_base_port
 from tests.integration.real_cluster import ROOT, RealCluster
 
-SHOP = """CREATE TABLE orders (id int PRIMARY KEY);
-CREATE TABLE order_items (id serial PRIMARY KEY, order_id int REFERENCES orders ON DELETE CASCADE);
-CREATE INDEX ON order_items (order_id); INSERT INTO orders SELECT generate_series(1, 1203);
-INSERT INTO order_items (order_id) SELECT n % 1203 + 1 FROM generate_series(1, 3110) n"""
 ROWS = "SELECT count(*), (SELECT count(*) FROM order_items) FROM orders"
 ALL_ROWS = "1203\t3110"
-
-
-def open_shop(project):
-    project.sh('pgha db.create shop; pgha psql shop --user shop -c "$SHOP"; pgha backup', SHOP=SHOP)
-    return project
 
 
 @pytest.fixture(scope="module")
@@ -44,9 +35,7 @@ def project(tmp_path_factory):
     with webhook() as (url, alerts):
         cluster = RealCluster("routine", folder, NOTIFY_URL=url, **published, **backups)
         try:
-            made = Project(cluster, alerts)
-            made.sh("pgha init")
-            yield open_shop(made)
+            yield Project(cluster, alerts).with_shop()
         finally:
             cluster.tear_down()
 
@@ -62,7 +51,10 @@ def test_import_env_converts_a_shell_file(project):
 @completes("recover-env")
 def test_recover_env_rebuilds_the_env_file_from_a_node(project):
     cluster = project.cluster
-    project.sh(f"pgha recover-env found {cluster.ssh_destination} --cluster {cluster.name}")
+    access = ("MACHINE_STORAGE_PATH", "SSH_KNOWN_HOSTS", "SUDO_PASSWORD")
+    known = {name: value for name, value in dotenv_values(cluster.env).items() if name in access}
+    host = cluster.ssh_destination
+    project.sh(f"pgha recover-env found {host} --cluster {cluster.name}", **known)
     assert project.settings("found").postgres_password == cluster.settings.postgres_password
 
 
@@ -85,8 +77,7 @@ def test_the_commands_that_diagnose_a_cluster_reach_every_node(project):
     assert "shop" in project.sh("pgha db.list")
     assert "postgresql://shop@" in project.sh("pgha dsn shop --user shop")
     project.sh("mkdir reports; pgha report --to reports")
-    with tarfile.open(next(project.folder.glob("reports/*"))) as report:
-        assert any("node-2" in name for name in report.getnames())
+    assert "agent started on node-2" in next(project.folder.glob("reports/*")).read_text()
 
 
 @first_line

@@ -12,6 +12,8 @@ from tests.integration.real_cluster import ONE_NODE, RealCluster
 SHOP = """CREATE DATABASE shop;
 \\connect shop
 CREATE TABLE orders (id serial PRIMARY KEY); INSERT INTO orders DEFAULT VALUES;"""
+ALLOW_REPLICATION = """COPY (SELECT 'host replication all all md5') TO PROGRAM 'cat >> pg_hba.conf';
+SELECT pg_reload_conf()"""
 ORDERS = "SELECT count(*) FROM orders"
 
 
@@ -23,13 +25,6 @@ def empty(tmp_path):
         yield Project(cluster, [])
     finally:
         cluster.tear_down()
-
-
-@pytest.fixture
-def source():
-    with plain_server() as server:
-        server.sql(SHOP)
-        yield server
 
 
 def run(project, source, words):
@@ -44,24 +39,30 @@ def add_order(source):
 
 @first_line
 @completes("init --from --trial --force --follow --take-over <pipe")
-def test_a_trial_copy_is_replaced_by_standbys_that_take_over(empty, source):
-    run(empty, source, 'init --from "$URL" --trial')
-    assert empty.value(ORDERS) == "1"
-    empty.sh("pgha stop --yes")
-    run(empty, source, 'init --from "$URL" --follow --force --yes')
-    add_order(source)
-    run(empty, source, 'init --from "$URL" --take-over --yes')
-    assert empty.value(ORDERS) == "2"
+def test_a_trial_copy_is_replaced_by_standbys_that_take_over(empty):
+    with plain_server() as source:
+        source.sql(SHOP)
+        source.sql(ALLOW_REPLICATION)
+        empty.cluster.change(POSTGRES_USER="boss")
+        run(empty, source, 'init --from "$URL" --trial')
+        assert empty.value(ORDERS) == "1"
+        empty.sh("pgha stop --yes")
+        run(empty, source, 'init --from "$URL" --follow --force --yes')
+        add_order(source)
+        run(empty, source, 'init --from "$URL" --take-over --yes')
+        assert empty.value(ORDERS) == "2"
 
 
 @completes("setup --from move.start move.cancel move.finish")
-def test_a_trial_copy_is_replaced_by_a_move(empty, source):
-    run(empty, source, 'setup --from "$URL" --trial --yes')
-    assert empty.value(ORDERS) == "1"
-    run(empty, source, 'move.start "$URL"shop --yes')
-    run(empty, source, "move.cancel --yes")
-    assert source.sql(LEFT_ON_SOURCE, "shop") == ""
-    run(empty, source, 'move.start "$URL"shop --yes')
-    add_order(source)
-    run(empty, source, "move.finish --yes")
-    assert empty.value(ORDERS) == "2"
+def test_a_trial_copy_is_replaced_by_a_move(empty):
+    with plain_server() as source:
+        source.sql(SHOP)
+        run(empty, source, 'setup --from "$URL" --trial --yes')
+        assert empty.value(ORDERS) == "1"
+        run(empty, source, 'move.start "$URL"shop --yes')
+        run(empty, source, "move.cancel --yes")
+        assert source.sql(LEFT_ON_SOURCE, "shop") == ""
+        run(empty, source, 'move.start "$URL"shop --yes')
+        add_order(source)
+        run(empty, source, "move.finish --yes")
+        assert empty.value(ORDERS) == "2"
