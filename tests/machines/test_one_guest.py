@@ -157,6 +157,7 @@ def test_a_drill_kills_postgresql_and_restores_the_backup(project, application):
     (kill,) = result["events"]
     assert (result["ok"], kill["event"], kill["lost_rows"]) == (True, "kill", 0)
     assert kill["acknowledged_rows"] > 0
+    assert kill["clients_back"] == ["shop-app-1 on db1 (role shop in shop)"]
     assert result["restore"]["backup"]
     assert_every_acknowledged_row_is_there(project, application)
 
@@ -184,6 +185,7 @@ def test_pghas_advice_brings_the_cluster_back_after_docker_is_reinstalled(
     application.up()
     assert_every_acknowledged_row_is_there(project, application)
     assert_apparmor_confines_every_container(guest)
+    assert guest.shell("systemctl is-active 'pgha-*-db1.service'") == "active"
     wait_until_healthy(project)
 
 
