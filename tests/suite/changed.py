@@ -119,7 +119,7 @@ def select(changed: set[str]) -> set[str]:
     helpers = {file for file in helpers if not file.startswith(RUNNER)}
     mapped = expand(" ".join(map(patterns_for, sources))) | (helpers and users_of(helpers))
     # Only `bin/test --part machines` runs these.
-    mapped -= expand("machines")
+    mapped = {file for file in mapped if not file.startswith("tests/machines/")}
     return changed and mapped | (expand("unit") - expand(SIMULATIONS))
 
 
