@@ -25,13 +25,17 @@ COMMAND_S = 3600.0
 
 @dataclass(frozen=True)
 class Project:
-    """An operator's project, with the cluster `prod`."""
+    """An operator's project, with the cluster `prod`.
+
+    folder: an empty one outside the checkout, which pgha would take for the project.
+    transcript: the file that gets every command with its output.
+    """
 
     folder: Path
+    transcript: Path
 
     def new(self, *guests: Guest, **settings: str) -> None:
         """Run `pgha new`, and edit the env file for these guests."""
-        self.folder.mkdir()
         (config := self.folder / "ssh_config").write_text(
             "".join(guest.ssh_config.read_text() for guest in guests)
         )
@@ -56,7 +60,7 @@ class Project:
     def pgha(
         self, *words: str, stdin: str = "", check: int | None = 0
     ) -> subprocess.CompletedProcess:
-        """Run a command, and add its output to the file `transcript` as well.
+        """Run a command, and return its result.
 
         check: the expected exit code; None accepts any.
         """
@@ -74,7 +78,7 @@ class Project:
         ending = f"[exit code {done.returncode} after {time.monotonic() - began:.0f} s]"
         said = f"$ pgha {shlex.join(words)}\n{done.stderr}{done.stdout}{ending}\n"
         print(said)
-        with (self.folder / "transcript").open("a") as transcript:
+        with self.transcript.open("a") as transcript:
             transcript.write(said)
         assert check in (None, done.returncode), said
         return done

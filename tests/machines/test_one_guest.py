@@ -38,8 +38,8 @@ def guest():
 
 
 @pytest.fixture(scope="module")
-def project(guest):
-    made = Project(RUN / "shop")
+def project(guest, tmp_path_factory):
+    made = Project(tmp_path_factory.mktemp("shop"), RUN / "transcript")
     made.new(guest, BACKUP_REPO="/srv/backups", BACKUP_KEY=secrets.token_hex(24))
     return made
 
