@@ -31,6 +31,7 @@ GLOBAL_FLAGS = ("--help", "--version", "--list", "--list-depth", "--dry", "-e", 
 FOREIGN_VARIABLES = {
     *("NODE_EXTRA_CA_CERTS", "PGHA_PROXY_BIND", "PGHA_PROXY_DNS"),
     "PGHA_ENV",
+    "PGHA_TIMEOUT_SCALE",
     "DATABASE_URL",
     "MINIO_BROWSER",
     "NO_COLOR",

@@ -96,7 +96,7 @@ def test_commands_on_a_locked_cluster_fail_immediately_and_name_the_holder(
     cluster: RealCluster,
 ) -> None:
     before = cluster.fingerprint()
-    lock = os.open(lock_file_path(cluster.name), os.O_RDWR | os.O_CREAT, 0o666)
+    lock = os.open(lock_file_path(cluster.name), os.O_RDWR)
     try:
         fcntl.flock(lock, fcntl.LOCK_EX)
         note = Note("anna@desk: recovery", "2026-01-02T03:04:05+00:00").to_json()

@@ -27,11 +27,11 @@ def test_a_restart_is_advised_and_repairs_the_node(shapes, shape, node):
         def advised():
             problems = cluster.look()["problems"]
             assert "files-missing" not in [each["code"] for each in problems]
-            return restart in [each["remedy"] for each in problems]
+            return [each["remedy"] for each in problems if restart in each["remedy"]]
 
-        wait_until(advised, timeout_s=60, what="status advises a restart", pause_s=1)
+        remedy, *_ = wait_until(advised, timeout_s=60, what="status advises a restart", pause_s=1)
         if shape is ONE_NODE:
             assert "→ inv status" in cluster.inv("recovery", check=3).stderr
-        assert cluster.typed(restart).code == 0
+        assert cluster.typed(remedy).code == 0
         cluster.wait_for_verdict("healthy")
         assert cluster.client.psql("TABLE t2500") == "1"
