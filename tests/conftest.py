@@ -31,7 +31,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.pluginmanager.register(OverSsh())
+    config.pluginmanager.register(OverSsh(), "over_ssh")
     if file := config.getoption("results"):
         config.pluginmanager.register(Results(config, file))
 
@@ -71,3 +71,9 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: Any) -> ByCluster | 
     """Use the default scheduler for unit tests, which share nothing; otherwise group by cluster."""
     only_unit_tests = all("unit" in Path(word).parts for word in config.args)
     return None if only_unit_tests else ByCluster(config, log)
+
+
+@pytest.fixture(scope="session")
+def accounts_server(pytestconfig):
+    """The SSH server through which this worker's tests go."""
+    return pytestconfig.pluginmanager.get_plugin("over_ssh").server

@@ -36,10 +36,6 @@ class OverSsh:
         self._folder = TemporaryDirectory(prefix="pgha-test-sshd-")
         return accounts.start(Path(self._folder.name))
 
-    @pytest.fixture(scope="session")
-    def accounts_server(self) -> Loopback:
-        return self.server
-
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_setup(self, item: pytest.Item) -> None:
         """Choose the test's path before its fixtures run, since they create its cluster."""

@@ -34,20 +34,34 @@ _FAIL_PASSWORD_REJECTED = (
     'echo "user $(id -un) cannot use Docker: not in the docker group, and sudo rejected the'
     f' password (SUDO_PASSWORD)" >&2; exit {FORBIDDEN}'
 )
-_SCRIPT_WITHOUT_PASSWORD = (
-    f'{_IF_DIRECT_ACCESS} exec "$@"; fi; {_IF_PASSWORDLESS_SUDO} exec sudo -n "$@"; fi;'
-    f" {_FAIL_PASSWORD_NEEDED}"
+_SUDO_WITH_PASSWORD = 'printf "%s\\n" "$p" | sudo -k -S -p ""'
+
+
+def _append_argument_unless(may_run_anything: str) -> str:
+    """Return a script that does the work of ARGUMENT_FROM_STDIN if sudo allows only Docker.
+
+    Otherwise `xargs` runs under sudo, so that sudo does not log the argument.
+    """
+    return (
+        f'[ "$1" != {ARGUMENT_FROM_STDIN[0]} ] || {may_run_anything} 2>/dev/null'
+        ' || { shift; set -- "$@" "$(cat)"; };'
+    )
+
+
+_TRY_WITHOUT_PASSWORD = (
+    f'{_IF_DIRECT_ACCESS} exec "$@"; fi; {_IF_PASSWORDLESS_SUDO}'
+    f' {_append_argument_unless("sudo -n true")} exec sudo -n "$@"; fi;'
 )
+_SCRIPT_WITHOUT_PASSWORD = f"{_TRY_WITHOUT_PASSWORD} {_FAIL_PASSWORD_NEEDED}"
 # `read` and `printf` are shell builtins, so the password appears in no process list, and `read`
 # consumes only the first line of stdin. `-k` makes sudo read the password even if it has cached
 # credentials. `cat` runs in the background: the shell would otherwise wait for it, and the output
 # of a program that has exited would not end until its input did.
 _SCRIPT_WITH_PASSWORD = (
-    f'IFS= read -r p; {_IF_DIRECT_ACCESS} exec "$@"; fi;'
-    f' {_IF_PASSWORDLESS_SUDO} exec sudo -n "$@"; fi;'
-    ' printf "%s\\n" "$p" | sudo -k -S -p "" true 2>/dev/null || { '
-    f"{_FAIL_PASSWORD_REJECTED}; }}; "
-    '{ printf "%s\\n" "$p"; cat <&3 2>/dev/null & } 3<&0 | sudo -k -S -p "" "$@"'
+    f"IFS= read -r p; {_TRY_WITHOUT_PASSWORD}"
+    f" {_SUDO_WITH_PASSWORD} -v 2>/dev/null || {{ {_FAIL_PASSWORD_REJECTED}; }};"
+    f" {_append_argument_unless(f'{_SUDO_WITH_PASSWORD} true')}"
+    ' { printf "%s\\n" "$p"; cat <&3 2>/dev/null & } 3<&0 | sudo -k -S -p "" "$@"'
 )
 
 
@@ -117,10 +131,31 @@ def with_rights_of(original: Command, command: Command) -> Command:
     return SudoFallbackCommand(command.words, command.stdin, password=original.password)
 
 
-def with_interactive_sudo(command: Command) -> Command:
-    """Wrap a Docker command for an interactive terminal, where sudo can prompt the user."""
-    script = f'{_IF_DIRECT_ACCESS} exec "$@"; fi; exec sudo "$@"'
-    return Command(("sh", "-c", script, "docker", *command.words))
+# Prints the path of a private named pipe, and writes the first line of stdin to whoever opens it.
+# The pipe is removed at the end of stdin.
+OFFER_PASSWORD = Command(
+    (
+        "sh",
+        "-c",
+        'IFS= read -r p; d=$(mktemp -d) && mkfifo "$d/password" || exit; echo "$d/password";'
+        ' printf "%s\\n" "$p" 2>/dev/null > "$d/password" & trap : TERM;'
+        ' read -r _; kill $! 2>/dev/null; rm -r "$d"',
+    ),
+    b"",
+)
+
+
+def with_interactive_sudo(command: Command, password_pipe: str) -> Command:
+    """Wrap a Docker command for an interactive terminal, where sudo can prompt the user.
+
+    password_pipe: the path that OFFER_PASSWORD printed; "" if the password is unknown. sudo then
+        prompts only if it is configured to cache no credentials.
+    """
+    script = (
+        f'{_IF_DIRECT_ACCESS} exec "$@"; fi;'
+        ' [ ! -p "$0" ] || sudo -S -p "" -v < "$0" 2>/dev/null; exec sudo "$@"'
+    )
+    return Command(("sh", "-c", script, password_pipe, *command.words))
 
 
 def with_sudo_fallback(command: Command, password: Secret) -> Command:

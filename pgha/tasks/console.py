@@ -237,7 +237,9 @@ class Printer:
         """Report an interruption: the finished steps, and the command that completes the work."""
         done = self._progress.done if self._progress else ()
         running = self._progress.running if self._progress else ()
-        error = PghaError("Interrupted.", unchanged=self.caller.task != "status")
+        # `status` never changes anything, and pgha cannot know what the other two have changed.
+        unchanged = self.caller.task not in ("status", "psql", "shell")
+        error = PghaError("Interrupted.", unchanged=unchanged)
         if done or running:
             error = PghaError(
                 "Interrupted: run the same command again to finish.",

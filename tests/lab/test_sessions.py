@@ -5,6 +5,7 @@ from __future__ import annotations
 from tests.integration.access.test_sessions import (  # noqa: F401
     test_a_connection_runs_commands_on_the_primarys_host,
     test_a_lock_keeps_other_operators_out_but_not_its_holder,
+    test_ctrl_c_ends_a_script_of_psql,
     test_lost_sql_session_reports_that_the_outcome_is_unknown,
     test_psql_has_a_prompt_at_a_terminal,
     test_psql_runs_a_command_or_standard_input_and_returns_its_exit_code,

@@ -162,7 +162,8 @@ def connection_error(
     if isinstance(error, TimeoutError) or limit.passed:
         # Include the hints, because the SSH agent may have caused the timeout.
         message = f"The connection to {name} timed out after {limit}."
-        return TimedOut(message, next=diagnose_command, details=_key_hints(error))
+        slow = "If the host is slow rather than down, raise SSH_CONNECT_TIMEOUT in the env file."
+        return TimedOut(message, next=diagnose_command, details=_key_hints(error) or (slow,))
     if isinstance(error, paramiko.AuthenticationException):
         return _authentication_error(error, name, dials, diagnose_command)
     if isinstance(error, OSError):

@@ -1,6 +1,6 @@
 """Tests of `dsn`, `psql`, `shell`, `tunnel` and `Cluster`'s deployment API, on a real cluster.
 
-tests/lab/test_sessions.py runs them again over SSH.
+tests/lab/test_sessions.py runs them again on separate hosts.
 """
 
 from __future__ import annotations
@@ -80,6 +80,32 @@ def test_special_characters_in_a_database_name_and_command_reach_psql_unchanged(
         opened.sql(f'DROP DATABASE "{name}"')
 
 
+@first_line
+def test_ctrl_c_ends_a_script_of_psql(cluster, opened, tmp_path):
+    sleeping = "SELECT count(*) FROM pg_stat_activity WHERE query = 'SELECT pg_sleep(600);'"
+    script = tmp_path / "script.sql"
+    script.write_text("\\set ON_ERROR_STOP off\nSELECT pg_sleep(600);\nCREATE TABLE too_late ();\n")
+    with (
+        script.open() as stdin,
+        subprocess.Popen(
+            (*INVOKE, "psql", "-e", str(cluster.env)),
+            cwd=ROOT,
+            env=environment(),
+            stdin=stdin,
+            stderr=subprocess.PIPE,
+            text=True,
+            start_new_session=True,
+        ) as process,
+    ):
+        wait_until(lambda: opened.sql(sleeping) == [(1,)], timeout_s=LIMIT_S, what="psql sleeps")
+        os.killpg(process.pid, signal.SIGINT)
+        said = process.communicate(timeout=LIMIT_S)[1]
+    assert (process.returncode, "Interrupted" in said, "Nothing was" in said) == (1, True, False)
+    wait_until(lambda: opened.sql(sleeping) == [(0,)], timeout_s=20, what="the session has ended")
+    assert opened.sql("SELECT to_regclass('too_late')") == [(None,)]
+
+
+@first_line
 def test_psql_has_a_prompt_at_a_terminal(cluster):
     words = (*INVOKE, "psql", "-e", str(cluster.env))
     with terminal.at_a_terminal(words, ROOT, environment({"TERM": "xterm"})) as (screen, process):

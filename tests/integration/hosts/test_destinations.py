@@ -16,9 +16,10 @@ from pgha.errors import Unreachable
 from pgha.hosts.credentials import Credentials
 from pgha.hosts.ssh.attached import run_attached
 from pgha.hosts.ssh.for_fabfiles import connection_to
-from pgha.hosts.ssh.machines import machine_for_host
+from pgha.hosts.ssh.machines import machine_for_host, ssh_argv
 from pgha.settings import parse
-from tests.integration.hosts import loopback
+from pgha.settings.destination import Destination
+from tests.integration.hosts import accounts, loopback
 
 ECHO = Command(("echo", "there"))
 
@@ -65,9 +66,18 @@ def test_hosts_in_a_new_env_file_are_reachable_by_paramiko_fabric_and_ssh(server
             assert subprocess.check_output(advice, shell=True, input=b"") == b"there\n"
             machine = machine_for_host(settings, name)
             seven = Command(("sh", "-c", "exit 7"))
-            assert run_attached(machine, seven, Credentials(), terminal=False) == 7
+            assert run_attached(machine, seven, Credentials(), pytest.fail) == 7
             with connection_to(machine, Credentials()) as connection:
                 assert connection.run("echo there", hide=True, in_stream=False).stdout == "there\n"
+
+
+def test_an_attached_command_prints_nothing_of_the_shells_startup_file(accounts_server, capfd):
+    way = Destination(loopback.ALIAS, user=accounts.NOISY)
+    machine = replace(accounts_server.machine(), destination=way)
+    plain = subprocess.check_output((*ssh_argv(machine), "true"), stdin=subprocess.DEVNULL)
+    assert plain == b"Welcome back\n"
+    assert run_attached(machine, ECHO, Credentials(), pytest.fail) == 0
+    assert capfd.readouterr().out == "there\n"
 
 
 def test_command_suggested_for_an_unknown_host_key_connects_to_that_host(server):

@@ -20,6 +20,7 @@ import pytest
 
 from pgha.commands import docker
 from pgha.commands.base import Command, Secret
+from pgha.commands.swarm import ARGUMENT_FROM_STDIN
 from pgha.errors import CommandFailed, Locked, TimedOut, Unreachable
 from pgha.hosts.credentials import Credentials
 from pgha.hosts.docker_rights import FORBIDDEN, SudoFallbackCommand
@@ -48,7 +49,11 @@ class Way:
 
     def __init__(self, name, server):
         self.name, self.server = name, server
-        self.needs_password = name in (accounts.SUDO_WITH_PASSWORD, JUMP)
+        self.needs_password = name in (
+            accounts.SUDO_WITH_PASSWORD,
+            accounts.DOCKER_ONLY_WITH_PASSWORD,
+            JUMP,
+        )
         self.password = Secret(accounts.SUDO_PASSWORD * self.needs_password)
         self.host = self.new_host(self.password)
 
@@ -134,6 +139,21 @@ def test_arguments_with_shell_characters_arrive_unchanged(way):
     words = ("it's", 'a "b"', "$HOME `id`", "new\nline", "ü*?", "")
     result = way.host.run(way.command("printf", "[%s]", *words), timeout_s=LIMIT_S)
     assert result.stdout == "".join(f"[{word}]" for word in words)
+
+
+@pytest.mark.parametrize(
+    "way",
+    [
+        LOCAL,
+        *accounts.ACCOUNTS,
+        accounts.DOCKER_ONLY_WITH_PASSWORD,
+        accounts.DOCKER_ONLY_WITHOUT_PASSWORD,
+    ],
+    indirect=True,
+)
+def test_docker_gets_an_argument_from_standard_input(way):
+    command = Command((*ARGUMENT_FROM_STDIN, "version", "--format"), b"{{.Server.Os}}\n")
+    assert way.host.run(command, timeout_s=LIMIT_S).stdout == "linux\n"
 
 
 @each_input

@@ -284,6 +284,7 @@ def test_server_that_accepts_tcp_but_stays_silent_is_reported_as_a_timeout(
     with socket.create_server(("127.0.0.1", own_server.port)):
         error = connection_error(own_server.machine(connect_timeout_s=3))
     assert error.message == "The connection to box timed out after 3 s."
+    assert "raise SSH_CONNECT_TIMEOUT" in error.details[0]
     assert capfd.readouterr().err == ""
 
 

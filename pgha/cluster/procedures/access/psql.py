@@ -3,17 +3,25 @@
 from __future__ import annotations
 
 import os
+import uuid
 
 from pgha.cluster.context import Context
 from pgha.cluster.node_selection import select_data_node, select_running_node
 from pgha.cluster.procedures.access.sql import login_name
 from pgha.commands import docker
+from pgha.commands.base import Command
 from pgha.errors import Refused
-from pgha.hosts.ssh.attached import run_attached
+from pgha.hosts.ssh.attached import run_at_terminal, run_attached
 from pgha.hosts.ssh.machines import machine_for_host
+from pgha.programs.sending import program
 from pgha.protocol import paths
 from pgha.settings.topology import Node
 from pgha.status.database import postgres_activity
+from pgha.time_scale import scaled
+
+# The environment variable by which the program is found in the container.
+_MARKER = "PGHA_ATTACHED"
+_INTERRUPT_S = scaled(15.0)
 
 
 def psql(
@@ -65,6 +73,15 @@ def _run_in_container(
     if not all(word.isascii() for word in words):
         # Without a terminal, psql assumes the database's encoding. Arguments are sent as UTF-8.
         environment["PGCLIENTENCODING"] = "UTF8"
+    environment[_MARKER] = uuid.uuid4().hex
     command = docker.exec_attached(node.container, words, environment, terminal=terminal)
-    machine = machine_for_host(settings, node.host)
-    return run_attached(machine, command, context.access.credentials, terminal=terminal)
+    machine, reach = machine_for_host(settings, node.host), context.access.reach
+    if terminal:
+        return run_at_terminal(reach.host(node.name), machine, command, context.access.credentials)
+    interrupt = Command((*program("interrupt.sh"), f"{_MARKER}={environment[_MARKER]}"))
+    return run_attached(
+        machine,
+        command,
+        context.access.credentials,
+        lambda: reach.container(node.name).run(interrupt, timeout_s=_INTERRUPT_S),
+    )
