@@ -19,9 +19,8 @@ KEEPS_LAYERS = extent(False, True, False)
 
 
 @pytest.fixture
-def made(fresh: Hosts) -> Iterator[Hosts]:
+def hosts(fresh: Hosts) -> Iterator[Hosts]:
     try:
-        fresh.cluster.inv("init")
         yield fresh
     finally:
         fresh.wipe()
@@ -29,31 +28,32 @@ def made(fresh: Hosts) -> Iterator[Hosts]:
 
 @first_line
 @completes("init build replace units --remove")
-def test_empty_host_with_the_same_name_replaces_a_lost_one(made: Hosts) -> None:
-    inv, image = made.cluster.inv, image_name(made.cluster.settings)
-    made.sql("node-0", "CREATE TABLE kept AS SELECT 1 AS n")
-    made.wipe_host(next(node for node in made.nodes if node.host == NEW))
+def test_empty_host_with_the_same_name_replaces_a_lost_one(hosts: Hosts) -> None:
+    inv, image = hosts.cluster.inv, image_name(hosts.cluster.settings)
+    inv("init")
+    hosts.sql("node-0", "CREATE TABLE kept AS SELECT 1 AS n")
+    hosts.wipe_host(next(node for node in hosts.nodes if node.host == NEW))
     if KEEPS_LAYERS:
-        made.docker(NEW, "tag", image, "pgha/layers")
-    made.docker(NEW, "rmi", "-f", image)
+        hosts.docker(NEW, "tag", image, "pgha/layers")
+    hosts.docker(NEW, "rmi", "-f", image)
     replace = ("recovery", "--node", NEW, "--force")
     assert "inv build" in inv(*replace, check=3).stderr
     inv("build")
     listed = ("node", "ls", "--format", "{{.Status}}")
     wait_until(
-        lambda: "Down" in made.docker("node-0", *listed).split(),
+        lambda: "Down" in hosts.docker("node-0", *listed).split(),
         timeout_s=SOON_S,
         what="the Swarm knows that the old machine is gone",
     )
     inv("replace", NEW, NEW)
-    assert made.docker("node-0", *listed).split() == ["Ready"] * 3
+    assert hosts.docker("node-0", *listed).split() == ["Ready"] * 3
     wait_until(
-        lambda: made.cluster.status()["verdict"] == "healthy", timeout_s=SOON_S, what="all is well"
+        lambda: hosts.cluster.status()["verdict"] == "healthy", timeout_s=SOON_S, what="all is well"
     )
     inv("units")
     inv("failover", "--to", NEW)
-    assert made.sql(NEW, "SELECT n FROM kept") == "1"
-    unit = f"/etc/systemd/system/pgha-{made.cluster.container(NEW)}.service"
-    assert made.cluster.text_of(NEW, unit)
+    assert hosts.sql(NEW, "SELECT n FROM kept") == "1"
+    unit = f"/etc/systemd/system/pgha-{hosts.cluster.container(NEW)}.service"
+    assert hosts.cluster.text_of(NEW, unit)
     inv("units", "--remove")
-    assert made.cluster.text_of(NEW, unit) is None
+    assert hosts.cluster.text_of(NEW, unit) is None

@@ -31,6 +31,7 @@ OWN_SETTINGS = re.compile(
 # Modules that mention a client program without using the shared session settings, and why that is
 # safe.
 EXEMPT = {
+    "tasks/console.py": "only names the command psql",
     "cluster/procedures/databases/dump.py": "through Psql.program",
     "cluster/procedures/databases/dump_file.py": "only names a command",
     "cluster/procedures/access/psql.py": "the user's own SQL",
