@@ -225,7 +225,7 @@ def build_inputs(settings: Settings, node_files: Mapping[str, bytes]) -> Build:
         *pgpool_files,
         *pgvector_files,
         *_source_files("pgbouncer", _PGBOUNCER_SOURCES),
-        *_source_files("pgha_commit", ("build.sh", "pgha_commit.c")),
+        *_source_files("pgha_commit", ("build.sh", "pgha_commit.c", "prove.sh")),
         *_source_files("compile", _COMPILE_SOURCES),
         *(_launcher_script(path, module) for path, module in _LAUNCHER_MODULES.items()),
         File("rootfs/usr/local/bin/pgbackrest", read_template("pgbackrest.sh").encode(), 0o755),

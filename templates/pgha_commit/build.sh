@@ -4,7 +4,7 @@
 set -eu
 
 # The release that last fixed the module, for pgha/status/advisories.py.
-version=0.6.0
+version=0.7.0
 ours=$(dirname "$0")
 . "$ours/../compile/shared.sh"
 mkdir -p /pgha_commit
@@ -45,6 +45,11 @@ if ! gcc -shared -fPIC -O2 -s -Wall -Wextra -Wno-unused-parameter -std=gnu17 -fw
     2> /pgha_commit/warnings; then
     cat /pgha_commit/warnings >&2
     fail "it does not compile with PostgreSQL $server_version" \
+        "upgrade pgha, or set COMMIT_MODULE=off (docs/reference/guarantees.md); then inv build"
+fi
+# The module relies on PostgreSQL's internals, and would still compile if they changed.
+if ! runuser -u postgres -- sh -s "$major" /pgha_commit/pgha_commit.so < "$ours/prove.sh" >&2; then
+    fail "it does not protect a cancelled commit in PostgreSQL $server_version" \
         "upgrade pgha, or set COMMIT_MODULE=off (docs/reference/guarantees.md); then inv build"
 fi
 echo "$version" > /pgha_commit/source-version

@@ -173,8 +173,11 @@ static int on_message(char type, const char *body, size_t length)
 		length <= sizeof(held.body);
 
 	after_notice = type == PqMsg_NoticeResponse;
-	/* A result and then a closed connection could pass for success. The second field is the severity. */
-	if (type == PqMsg_ErrorResponse && !strcmp(body + strlen(body) + 1, "VFATAL"))
+	/*
+	 * A result and then a closed connection could pass for success. The second field is the severity,
+	 * and both FATAL and PANIC close the connection.
+	 */
+	if (type == PqMsg_ErrorResponse && strcmp(body + strlen(body) + 1, "VERROR"))
 		held.type = held.copy_done = 0;
 	/* The result of a COPY joins the end of its output. */
 	if (!after_notice && !(holds && is_result && !held.type) && release_result())

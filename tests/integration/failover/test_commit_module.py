@@ -192,6 +192,8 @@ def test_a_fast_shutdown_ends_a_commit_whose_two_signals_were_merged():
     assert session.returncode != 0
 
 
+CURRENT_SEGMENT = "SELECT pg_walfile_name(pg_current_wal_lsn())"
+BLOCK_THE_SEGMENT = 'cd /tmp/data/pg_wal; mv "$0" ..; mkdir "$0"'
 # Sends a statement by the extended protocol, and prints all that the server answers.
 RAW_CLIENT = r"""
 import socket, sys
@@ -216,6 +218,20 @@ def test_a_shutdown_sends_the_waiting_statements_result_only_without_the_module(
         docker("exec", NAME, "pg_ctl", "restart", "-m", mode, "-l", "/tmp/log")
         received = client.communicate(timeout=30)[0]
     assert "server_version" in received
+    assert ("INSERT 0 1" in received) == (not library)
+
+
+@pytest.mark.parametrize("library", [COMMIT_MODULE, ""])
+def test_a_panic_during_the_commit_sends_the_result_only_without_the_module(library):
+    """The commit has to open a WAL segment, and finds a directory in its place."""
+    restart(library)
+    set_quorum("")
+    sql("INSERT INTO orders VALUES (2)")
+    docker("exec", NAME, "sh", "-c", BLOCK_THE_SEGMENT, sql(CURRENT_SEGMENT))
+    received = docker("exec", NAME, "python3", "-c", RAW_CLIENT, INSERT)
+    docker("exec", NAME, "sh", "-c", "cd /tmp/data/pg_wal; rmdir 0*0* 2> /dev/null; mv ../0* .")
+    restart()
+    assert "PANIC" in received
     assert ("INSERT 0 1" in received) == (not library)
 
 

@@ -125,6 +125,13 @@ def test_a_commit_module_that_does_not_compile_fails_the_build(altered):
     assert "another API" in " ".join(failure.value.details)
 
 
+def test_a_commit_module_that_compiles_but_protects_nothing_fails_the_build(altered):
+    _, build = altered
+    with pytest.raises(Failed, match="does not protect a cancelled commit") as failure:
+        build(("pgha_commit/pgha_commit.c", '"SyncRepWaitForLSN"', '"RenamedByPostgreSQL"'))
+    assert "A cancelled commit became visible" in " ".join(failure.value.details)
+
+
 def test_a_build_goes_on_without_pgbouncers_source_and_without_an_unwanted_module(altered):
     cluster, build = altered
     cluster.change(COMMIT_MODULE="off")
