@@ -16,6 +16,8 @@ HEARTBEAT_S = 1.0
 NAME_EVERY_S = 10.0
 # The gateway's port in its container.
 GATEWAY_PORT = 7439
+# HAProxy's name for the server that leads back to its own port. No node can have this name.
+QUEUE_SERVER = "_queue"
 
 VOLUME, RUN = Path("/var/lib/pgha"), Path("/run/pgha")
 # Takes one line, a `ProxyConfig` or nothing, and replies with the `ProxyState`.

@@ -93,5 +93,6 @@ def _render(
         gateway=gateway,
         clients=sorted({each.fingerprint for each in clients}),
         gateway_port=proxy.GATEWAY_PORT,
+        queue_server=proxy.QUEUE_SERVER,
         role_port=proxy.ROLE_PORT,
     )

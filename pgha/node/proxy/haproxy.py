@@ -13,7 +13,7 @@ from ipaddress import IPv4Address, IPv6Address
 from pathlib import Path
 
 from pgha.node.proxy.routing import Routes
-from pgha.protocol.proxy import RUN, ProxyConfig
+from pgha.protocol.proxy import QUEUE_SERVER, RUN, ProxyConfig
 
 PROGRAM, CONFIG, TRUSTED = "/usr/sbin/haproxy", RUN / "haproxy.cfg", RUN / "trusted.pem"
 _MASTER, _SOURCES = RUN / "master.sock", RUN / "sources"
@@ -133,8 +133,12 @@ def route_commands(
     waits: a new connection without a target stays in the kernel's queue. Otherwise it is closed.
     """
     names = [each.name for each in config.nodes]
-    # The last primary stays, so that a connection that is being retried has a server.
-    targets = {"primary": (routes.primary,) * (routes.is_open or waits), "reads": routes.readers}
+    # The order matters: a connection that is being retried must always have a server, and must not
+    # come back from the queue to an open port without one.
+    if waits and not routes.is_open:
+        yield "set maxconn frontend primary 0"
+    yield f"set server primary/{QUEUE_SERVER} state {'ready' if waits else 'maint'}"
+    targets = {"primary": (routes.primary,) * routes.is_open, "reads": routes.readers}
     for backend in targets:
         yield from (f"set server {backend}/{n} addr {at}" for n, at in addresses.items())
     if config.has_poolers:

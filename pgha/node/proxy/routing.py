@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
-from pgha.protocol.proxy import HEARTBEAT_S, Peer, RoleReport
+from pgha.protocol.proxy import HEARTBEAT_S, QUEUE_SERVER, Peer, RoleReport
 
 SILENT_S = 3 * HEARTBEAT_S
 # Docker engines exchange their containers' addresses every 30 s.
@@ -49,7 +49,9 @@ class Routes:
     lost: tuple[str, ...] = ()
 
     def closes(self, backend: str, node: str) -> bool:
-        return self.primary not in ("", node) if backend == "primary" else node in self.lost
+        if backend == "primary":
+            return node != QUEUE_SERVER and self.primary not in ("", node)
+        return node in self.lost
 
 
 def choose_routes(before: Routes, contacts: Mapping[str, Contact], now: float) -> Routes:

@@ -1,7 +1,7 @@
 """Where a proxy sends connections, and which sessions it closes."""
 
 from pgha.node.proxy.routing import Contact, Routes, choose_routes, needs_new_address
-from pgha.protocol.proxy import RoleReport
+from pgha.protocol.proxy import QUEUE_SERVER, RoleReport
 
 NOW, ON_A = 100.0, Routes("a", 1, is_open=True)
 
@@ -23,6 +23,14 @@ def test_the_higher_term_wins_at_once_and_closes_the_old_primarys_sessions():
 
 def test_connections_wait_once_the_primary_says_so_although_its_follower_does_not_know_yet():
     assert not after(ON_A, node("a", 1, ""), node("b", 1, "a")).is_open
+
+
+def test_a_session_that_came_through_the_queue_is_closed_only_at_its_node():
+    assert [ON_A.closes("primary", name) for name in ("a", "b", QUEUE_SERVER)] == [
+        False,
+        True,
+        False,
+    ]
 
 
 def test_silence_alone_closes_no_session():
