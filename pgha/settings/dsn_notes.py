@@ -91,6 +91,8 @@ def usage_notes(endpoint: ClientEndpoint, form: str, ca_file: str) -> Iterator[s
         yield "This has one database. For the four of a Rails 8 application, use --for rails8."
     elif form == "asyncpg":
         yield "With SQLAlchemy, as in FastAPI, use --for sqlalchemy-asyncpg instead."
+    if endpoint.proxy is None and not (endpoint.fail_fast or endpoint.topology.has_one_node):
+        yield _describe_hang(endpoint)
     if endpoint.fail_fast:
         yield (
             "The short timeouts of --fail-fast can disconnect healthy sessions, for example "
@@ -103,6 +105,20 @@ def usage_notes(endpoint: ClientEndpoint, form: str, ca_file: str) -> Iterator[s
         )
     elif endpoint.proxy is None and form in _IN_CODE:
         yield _IN_CODE[form]
+
+
+def _describe_hang(endpoint: ClientEndpoint) -> str:
+    """Return the warning for an address that leads to the nodes themselves, with its remedy."""
+    if endpoint.is_outside:
+        remedy = "run inv proxy --write proxy, and add --proxy here"
+    elif endpoint.settings.local_proxy:
+        remedy = "leave out --direct"
+    else:
+        remedy = "set LOCAL_PROXY=on in the env file, run inv apply, and get the new address here"
+    return (
+        "A client of this URL can hang for a minute or longer if the node that it is connected to "
+        f"is lost. To prevent that, {remedy}."
+    )
 
 
 def _describe_local_proxy(endpoint: ClientEndpoint, host: str) -> str:
