@@ -13,7 +13,7 @@ EFFECTS = {
 _SECTIONS = {
     "guides/failures.md#status-cannot-reach-the-cluster": "unknown unreachable primary-unseen",
     "guides/failures.md#the-cluster-is-stopped": "stopped not-initialised",
-    "guides/failures.md#the-primary-is-down": "no-primary overtaken set-back",
+    "guides/failures.md#the-primary-is-down": "no-primary overtaken set-back wal-hole",
     "guides/failures.md#two-nodes-run-as-the-primary": "split-brain promoted-by-hand",
     "guides/failures.md#a-node-is-down": (
         "host-unreachable host-lost container-missing container-stopped container-paused "
@@ -93,6 +93,7 @@ DOWN = """
 not-initialised | No node has a container. | `pgha setup`, or `pgha start` if the data still exists
 stopped | The cluster is stopped. | `pgha start`
 no-primary | No node is the primary. | `pgha failover` or `pgha start`
+wal-hole | Commits may lie behind missing or damaged WAL. | `pgha failover --force`
 no-quorum | Commits are waiting until more nodes are back. | `pgha recovery`
 primary-failing | The primary runs, but commits or logins fail. | `pgha failover`, if advised
 drained-needed | A drained node would restore the majority. | `pgha drain NODE --end`

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from pgha.operations.apply.rolling import Phase, Rollback
     from pgha.operations.execute import CountingListener, Listener, Outcome
     from pgha.operations.plan import Plan
-    from pgha.status.state import ClusterState
+    from pgha.status.state import ClusterState, NodeState
 
 Confirm = Callable[["Plan"], bool]
 Operation = Callable[["ClusterState"], "Plan"]
@@ -385,11 +385,11 @@ class ChangeRunner:
         Raises Refused if a precondition does not hold.
         """
         from pgha.cluster.repository_mounts import require_responsive_directories
-        from pgha.cluster.settling import await_promotion
         from pgha.operations import membership
+        from pgha.operations.failover.under_way import ending_stalled_promotions
         from pgha.status.state import ContainerStatus
 
-        state, settings = await_promotion(self._observations(rest=rest)), self._access.settings
+        state, settings = self._await_promotion(rest), self._access.settings
         membership.require_reachable_host(state)
         if command not in ("init", "stop") and not self._moves_members:
             membership.require_own_directories(state)
@@ -398,17 +398,31 @@ class ChangeRunner:
         if command in COMMANDS_NEEDING_ALL_NODES:
             membership.require_undrained(state)
         if command in ("init", "stop", "upgrade"):
-            return state, operation(state).within(settings.compose_http_timeout)
+            plan = ending_stalled_promotions(operation(state), state)
+            return state, plan.within(settings.compose_http_timeout)
         membership.require_no_upgrade(state)
         # If no container exists, all nodes were read with the image that the settings name.
         if command == "restore" or all(n.container is ContainerStatus.MISSING for n in state.nodes):
             membership.require_version(state, settings.postgres_version)
-        plan = operation(state)
+        plan = ending_stalled_promotions(operation(state), state)
         if any(docker.is_container_create(each) for step in plan.steps for each in step.commands()):
             membership.require_version(state, settings.postgres_version)
         if settings.backup_repo:
             require_responsive_directories(self._access, plan)
         return state, plan.within(settings.compose_http_timeout)
+
+    def _await_promotion(self, rest: bool) -> ClusterState:
+        """Observe the cluster once no promotion is making progress."""
+        from pgha.cluster.settling import PromotionDisplay, await_promotion
+
+        display = PromotionDisplay(self.guarded())
+
+        def report(state: ClusterState, node: NodeState) -> None:
+            display.show(state, node)
+            # Probes do not renew the hold, and the agent must not begin a step after the wait.
+            self._access.world.nodes.renew_hold()
+
+        return await_promotion(self._observations(rest=rest), report)
 
     def _execute_plan(self, command: str, plan: Plan, state: ClusterState) -> Outcome:
         from pgha.cluster.copy_progress import report_copy_progress

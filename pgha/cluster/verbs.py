@@ -100,13 +100,16 @@ class _Channel:
             raise
         return session
 
-    def hold(self, reason: str) -> None:
+    def hold(self, reason: str, *, again: bool = False) -> None:
         """Hold the agent for a command, or release it if `reason` is "".
 
         A broken session holds nothing.
+
+        again: renew a hold that the session already has.
         """
         with self.lock:
             if self._session is not None:
+                self._held_for = "" if again else self._held_for
                 self._hold(reason, HOLD_S)
 
     def _hold(self, reason: str, limit_s: float) -> None:
@@ -215,6 +218,11 @@ class VerbClient:
             self._lease = self._expiry = None
             self._hold_all("")
 
+    def renew_hold(self) -> None:
+        """Keep the agents held, if they are, although this command runs no verb for a while."""
+        if self._holding:
+            self._hold_all(self._holding, again=True)
+
     def require_lease(self) -> None:
         """Raise VerbError if a node has continued without this command."""
         if self._expiry is not None:
@@ -274,7 +282,7 @@ class VerbClient:
                     self._expiry = node, json.loads(line)
                 return
 
-    def _hold_all(self, reason: str) -> None:
+    def _hold_all(self, reason: str, *, again: bool = False) -> None:
         """Hold or release the agents on all open channels, each in its own thread.
 
         A signal may have interrupted the calling thread inside Paramiko and left one of Paramiko's
@@ -287,7 +295,7 @@ class VerbClient:
             for which, line in (("agent", post.agent), ("verbs", post.verbs))
             if line.is_open
         }
-        jobs = {key: (lambda line=line: line.hold(reason)) for key, line in lines.items()}
+        jobs = {key: partial(line.hold, reason, again=again) for key, line in lines.items()}
         at_once(jobs, timeout_s=HOLD_S + 1.0)
 
     def call(self, node: str, call: Operation, timeout_s: float) -> VerbResponse:
@@ -530,6 +538,7 @@ REMEDY_BY_CODE = {
     "no-room": "inv recovery --node {node} --force",
     "rewind": "inv recovery --node {node} --force",
     "behind": "inv status",
+    "wal-hole": "inv status",
     "not-streaming": "inv status --watch",
     "passed-over": "inv recovery --node {node}",
     "old-term": "inv status",
@@ -552,6 +561,7 @@ TRANSIENT_CODES = (
     "old-term",
     "voted",
     "waiting",
+    "wal-hole",
 )
 BAD_SETTING_HINT = (
     "If that is caused by one of your settings, correct it and run inv apply. A line that somebody "

@@ -314,16 +314,20 @@ class WalRecord:
     lsn: the LSN at which the record starts.
     total_bytes: the record's size, without page headers and alignment.
     switch: the record switches to a new segment.
+    previous: the LSN at which the record before it starts.
+    manager: its resource manager, which is `Transaction` for every kind of commit.
     """
 
     lsn: int
     total_bytes: int
     switch: bool
+    previous: int = 0
+    manager: str = ""
 
 
 _RECORD = re.compile(
     r"^rmgr: (\S+)\s+len \(rec/tot\):\s*\d+/\s*(\d+), tx:\s*\d+, lsn: ([0-9A-F]+/[0-9A-F]+), "
-    r"prev [0-9A-F]+/[0-9A-F]+, desc: (\S*)"
+    r"prev ([0-9A-F]+/[0-9A-F]+), desc: (\S*)"
 )
 
 
@@ -332,8 +336,20 @@ def parse_waldump_line(line: str) -> WalRecord | None:
     match = _RECORD.match(line)
     if match is None:
         return None
-    manager, total, lsn, what = match.groups()
-    return WalRecord(parse_lsn(lsn), int(total), manager == "XLOG" and what == "SWITCH")
+    manager, total, lsn, previous, what = match.groups()
+    switch = manager == "XLOG" and what == "SWITCH"
+    return WalRecord(parse_lsn(lsn), int(total), switch, parse_lsn(previous), manager)
+
+
+def record_start(lsn: int, segment_bytes: int) -> int:
+    """Return the LSN at which the record starts that follows one which ends at `lsn`.
+
+    >>> [hex(record_start(lsn, 0x1000000)) for lsn in (0x3000000, 0x3002000, 0x3002100)]
+    ['0x3000028', '0x3002018', '0x3002100']
+    """
+    if lsn % PAGE_BYTES:
+        return lsn
+    return lsn + (SHORT_HEADER_BYTES if lsn % segment_bytes else LONG_HEADER_BYTES)
 
 
 def record_end(record: WalRecord, segment_bytes: int) -> int:

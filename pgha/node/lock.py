@@ -9,7 +9,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from pgha.node import process
+from pgha.node import activity, process
 from pgha.node.errors import Failed, Refused
 from pgha.node.state import now
 from pgha.node.supervision import progress
@@ -50,7 +50,8 @@ def locked(verb: str, timeout_s: float = LOCK_S, file: Path = paths.LOCK) -> Ite
             os.ftruncate(lock, 0)
             os.pwrite(lock, f"{verb} since {now()}".encode(), 0)
         process.held_locks.handles.append(lock)
-        yield
+        with activity.noting_progress_in(lock):
+            yield
     finally:
         if lock in process.held_locks.handles:
             process.held_locks.handles.remove(lock)
@@ -68,6 +69,11 @@ def describe_holder(file: Path = paths.LOCK) -> str:
     except OSError:
         return ""
     return ""
+
+
+def seconds_without_progress() -> float | None:
+    """Return how long the holder of the node's lock has made no progress; None if it is free."""
+    return max(0.0, time.monotonic() - paths.LOCK.stat().st_mtime) if describe_holder() else None
 
 
 def lock_directories(*directories: Path) -> Path | None:

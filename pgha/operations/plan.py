@@ -18,7 +18,7 @@ from pgha.operations.conditions import Condition, always_true, container_runs
 from pgha.operations.effects import Effect, Impact
 from pgha.protocol.calls import Operation
 from pgha.protocol.verbs import GROW_WITH_DATA, Promote, UpgradeStop
-from pgha.status.state import ClusterState
+from pgha.status.state import ClusterState, NodeState
 
 
 @dataclass(frozen=True)
@@ -27,19 +27,31 @@ class PositionOf:
 
     It is the highest end of WAL that any of `nodes` reports. A witness that has kept no WAL yet
     reports none.
+
+    skipped: how many of the highest ends do not count.
     """
 
     nodes: tuple[str, ...]
+    skipped: int = 0
 
     def resolve(self, state: ClusterState) -> str | None:
-        positions = [state.node(name).position for name in self.nodes]
-        known = [p for p in positions if p is not None]
-        return format_lsn(max(known)) if known else None
+        positions = [_known_position(state.node(name)) for name in self.nodes]
+        known = sorted(p for p in positions if p is not None)
+        # An unknown position might be the highest, so it uses up one of the skipped places.
+        skipped = max(0, self.skipped - positions.count(None))
+        return format_lsn(known[-1 - skipped]) if known else None
 
     @property
     def words(self) -> str:
         """The placeholder that a dry run shows instead of the LSN."""
         return f"<the last LSN of {' and '.join(self.nodes)}>"
+
+
+def _known_position(node: NodeState) -> int | None:
+    """Return the node's position, or that of its vote if PostgreSQL accepts no connections."""
+    if node.position is None and node.report is not None and node.postgres is not None:
+        return node.report.assignment.position
+    return node.position
 
 
 Argument = str | int | PositionOf

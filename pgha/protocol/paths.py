@@ -156,6 +156,8 @@ SUBSCRIBER_CONF = RUN / "subscriber.conf"
 STARTUP_CONF = Path("/dev/shm/pgha-startup.conf")
 COMMIT_MODULE = Path("/usr/lib/pgha_commit/pgha_commit.so")
 AGENT = RUN / "agent.json"
+# The holes that a candidate has found in the WAL that it must replay.
+WAL_HOLES = RUN / "wal-holes.json"
 # Has a file for each segment that `archive_command` no longer needs to copy. postgresql.conf refers
 # to this directory.
 ARCHIVED = RUN / "archived"

@@ -348,6 +348,8 @@ class Postgres:
 
 # The error that a part of the probe reports if it timed out.
 TIMED_OUT_ERROR = "it did not answer in time"
+# The error that the probe reports for a PostgreSQL that is starting or recovering.
+NOT_ACCEPTING_ERROR = "it is not accepting connections yet"
 
 
 class WalFault(StrEnum):
@@ -381,6 +383,26 @@ class Wal:
     error: str = ""
     unreadable: str = ""
     fault: str = ""
+
+
+# The error code of a verb whose replay has stopped at a hole.
+WAL_HOLE = "wal-hole"
+
+
+@dataclass(frozen=True)
+class WalHole:
+    """Missing or damaged WAL that keeps a candidate from replaying the rest.
+
+    node: the node whose WAL has the hole.
+    timeline: the timeline on which that node's WAL ends.
+    at: the LSN up to which the WAL can be replayed.
+    end: the LSN at which that node's WAL ends.
+    """
+
+    node: str
+    timeline: int
+    at: int
+    end: int
 
 
 @dataclass(frozen=True)
@@ -987,6 +1009,9 @@ class Report:
     programs: the versions of the image's programs; None in a light report, and from an older image.
     rejected_logins: the applications' logins that this node's servers keep rejecting.
     trusted_extensions: the extensions of EXTENSIONS that a database's owner may create.
+    wal_holes: the holes that this node has found as a candidate, since it last followed or led.
+    stalled_s: for how long the verb in `busy` has made no progress; None if no verb is running, and
+        from an older image.
     """
 
     node: str
@@ -1042,6 +1067,8 @@ class Report:
     trusted_extensions: tuple[str, ...] = ()
     rejected_logins: tuple[RejectedLogin, ...] = ()
     drills: bool = False
+    wal_holes: tuple[WalHole, ...] = ()
+    stalled_s: float | None = field(default=None, compare=False)
 
     def for_repository(self, number: int) -> Report:
         """Return the report with that repository in `backups`, and the other in `backups_2`."""

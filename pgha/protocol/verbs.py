@@ -209,9 +209,11 @@ class Fetch(Operation):
     """Copy the WAL that another node has on disk and this node is missing.
 
     source: the node to copy from.
+    up_to_hole: if that WAL has a hole, keep what lies before it, and succeed.
     """
 
     source: str
+    up_to_hole: bool = False
 
 
 class HandOut(Call[str]):

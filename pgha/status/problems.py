@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pgha.causes import lasting_remedy, lost_shared_memory
 from pgha.layout import Kind
 from pgha.problem import Problem, on_host
-from pgha.protocol.report import TIMED_OUT_ERROR, Disk, Role, WalFault
+from pgha.protocol.report import NOT_ACCEPTING_ERROR, TIMED_OUT_ERROR, Disk, Role, WalFault
 from pgha.shown import format_size
 from pgha.status import connectivity
 from pgha.status.disks import (
@@ -112,7 +112,7 @@ def _role_problems(state: ClusterState, node: NodeState) -> Iterator[Problem]:
         )
     elif node.role is Role.UNKNOWN:
         error = report.postgres.error if report.postgres else ""
-        why = " yet" if error == "it is not accepting connections yet" else error_suffix(error)
+        why = " yet" if error == NOT_ACCEPTING_ERROR else error_suffix(error)
         message = f"PostgreSQL on {name} is not accepting connections{why}."
         role = node.locked_out
         if name == connectivity.serving_primary_missed_by_probe(state) and not role:
@@ -224,7 +224,14 @@ def _replication_problems(state: ClusterState, node: NodeState) -> Iterator[Prob
         return
     follower = state.follower(name)
     error = node.postgres.error if node.postgres else ""
-    if name in state.late_standbys or (state.streams(name) and lost_shared_memory(error)):
+    if error == NOT_ACCEPTING_ERROR and follower is not None and follower.state == "streaming":
+        message = (
+            f"{name} is streaming, but accepts no connections yet, so it serves no reads. After a "
+            f"restart, it waits for any transaction on {primary.name} that has more than 64 "
+            "subtransactions."
+        )
+        yield Problem("not-accepting", name, message, "inv top")
+    elif name in state.late_standbys or (state.streams(name) and lost_shared_memory(error)):
         message = f"The status check of {name} timed out, but it is streaming from {primary.name}."
         if "FATAL: " in error:
             message = f"{name} is streaming, but new connections fail{error_suffix(error)}."

@@ -12,7 +12,7 @@ from enum import StrEnum
 from functools import cached_property
 
 from pgha.layout import LOCAL_HOST, Kind, Rights, Topology
-from pgha.protocol.report import Door, Follower, Postgres, Report, Role
+from pgha.protocol.report import NOT_ACCEPTING_ERROR, Door, Follower, Postgres, Report, Role
 
 
 class ContainerStatus(StrEnum):
@@ -337,10 +337,12 @@ class ClusterState:
 
     topology: the configured layout of the cluster.
     nodes: the observed state of each node, in the topology's order.
+    promoted: the node whose promotion a command has waited for before this observation; else "".
     """
 
     topology: Topology
     nodes: tuple[NodeState, ...]
+    promoted: str = ""
 
     def node(self, name: str) -> NodeState:
         """Return the state of one node.
@@ -506,7 +508,9 @@ class ClusterState:
         """The names of the nodes that every Pgpool-II should have attached as backends now."""
         if self.primary is None:
             return ()
-        standbys = (n.name for n in self.topology.data_nodes if self.streams(n.name))
+        streaming = (n for n in self.nodes if n.kind is Kind.DATA and self.streams(n.name))
+        errors = ((n.name, n.postgres.error if n.postgres else "") for n in streaming)
+        standbys = (name for name, error in errors if error != NOT_ACCEPTING_ERROR)
         return self.to_attach(self.primary.name, standbys)
 
     def misplaced(self, door: Door, attached: Iterable[str]) -> tuple[str, ...]:

@@ -40,6 +40,7 @@ from pgha.status.reverted_data import describe_reverted_data
 from pgha.status.source_server import followed_source_server, source_server_problems
 from pgha.status.state import NOT_RUNNING, TIMED_OUT, ClusterState, ContainerStatus, NodeState
 from pgha.status.upgrade import upgrade_problems, upgrade_progress
+from pgha.status.wal_holes import wal_hole_problems
 
 
 class Verdict(StrEnum):
@@ -129,6 +130,7 @@ def _assess_nodes(state: ClusterState) -> tuple[Verdict, tuple[Problem, ...]]:
         *_unfinished_init_problems(state),
         *_unfinished_failover_problems(state),
         *_reverted_data_problems(state),
+        *wal_hole_problems(state),
         *down,
         *(p for p in skip_drained_node_problems(state, of_nodes) if p.node not in coming),
     )

@@ -1,8 +1,8 @@
 """Runs a random schedule of faults for a given time: `bin/chaos --minutes 60 --seed 7`.
 
 Prints each fault when it is injected and undone, waits for recovery after each round, and checks
-the whole history at the end. Exits with 0 if no rule was violated and the cluster recovered
-automatically every time; otherwise with 1.
+the whole history at the end. Exits with 0 if no rule was violated, the cluster recovered
+automatically every time, and no gap at the proxy exceeded the manual's bound; otherwise with 1.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ import heapq
 import random
 import signal
 import statistics
+import subprocess
 import sys
 import time
 from collections import Counter, defaultdict
@@ -24,10 +25,12 @@ from pathlib import Path
 from rich.console import Console
 from rich.table import Table
 
+from pgha.node.election.patience import PATIENT_S, REPLACED_S, STARVED_S
 from tests.chaos import grey
 from tests.chaos.chaos_cluster import WAKES_S, WRITES_RESUME_S, ChaosCluster, Roles
 from tests.chaos.checker import LOST, StaleReadWindow, Violation, check, summary
 from tests.chaos.faults import Fault
+from tests.chaos.gaps import PlayedRound, excessive_gaps
 from tests.chaos.history import History, Outage, outages
 from tests.chaos.new_cluster import NewCluster
 from tests.chaos.power import POWER_KINDS, PoweredCluster
@@ -37,6 +40,8 @@ from tests.lab.cluster import on_four_hosts
 from tests.lab.host_faults import HOST_KINDS
 
 CLIENT_KINDS = ("proxy", "direct", "pool", "proxy-long", "direct-long", "pool-long")
+# The clients to which the manual's bounds apply.
+BOUNDED = ("proxy", "proxy-long")
 OUTAGE_S = 0.2
 CHECKED_EVERY = 10  # rounds
 
@@ -48,6 +53,7 @@ class Result:
     by_kind: for each kind of fault, the longest outage of each round that had only that fault.
     stuck: why the cluster did not recover; "" if it did.
     past: the periods in which a node was allowed to serve stale reads.
+    too_long: the gaps that exceeded their bounds.
     """
 
     rounds: int = 0
@@ -56,12 +62,13 @@ class Result:
     terms: int = 0
     stuck: str = ""
     past: list[StaleReadWindow] = field(default_factory=list)
+    too_long: list[str] = field(default_factory=list)
     violations: tuple[Violation, ...] = ()
     history: History = field(default_factory=History)
 
     @property
     def good(self) -> bool:
-        return not self.violations and not self.stuck
+        return not (self.violations or self.stuck or self.too_long)
 
 
 class Run:
@@ -74,6 +81,7 @@ class Run:
         self.begun = time.monotonic()
         self.result = Result()
         self.ends = False
+        self._busy_at = float("-inf")
 
     def end(self, *_: object) -> None:
         """Handle Ctrl-C: finish the current round, then check.
@@ -98,11 +106,12 @@ class Run:
             begun = time.monotonic()
             try:
                 self.round(each, roles)
+                undone = time.monotonic()
                 roles = self.heal()
             except AssertionError as error:
                 self.result.stuck = f"round {each.number}: {error}"
                 break
-            self.record_round(each, begun)
+            self.record_round(each, begun, undone)
             if each.number % CHECKED_EVERY == 0 and self.judge():
                 break
         self.result.terms = roles.term - first.term
@@ -173,14 +182,36 @@ class Run:
         )
         return roles
 
-    def record_round(self, each: Round, begun: float) -> None:
+    def record_round(self, each: Round, begun: float, undone: float) -> None:
         self.result.rounds += 1
+        history = self.watch.history()
+        played = PlayedRound(each, begun, undone, time.monotonic(), self.were_patient(each, begun))
+        gaps = (o for d in BOUNDED for o in outages(history, f"{self.watch.run}/{d}", OUTAGE_S))
+        for line in excessive_gaps(played, gaps, self.cluster.settings.election_timeout):
+            self.result.too_long.append(line)
+            self.say(f"    too long: {line}")
         single = each.single
         if single is None:
             return
         name = f"{self.watch.run}/direct"
-        found = [o.length_s for o in outages(self.watch.history(), name, 0.0) if o.begun >= begun]
+        found = [o.length_s for o in outages(history, name, 0.0) if o.begun >= begun]
         self.result.by_kind[f"{single.kind.name}, {single.role}"].append(max(found, default=0.0))
+
+    def were_patient(self, each: Round, begun: float) -> bool:
+        """Tell whether the nodes had a reason for patience: an overload, or a replaced primary."""
+        since = f"{time.monotonic() - begun + REPLACED_S + PATIENT_S:.0f}s"
+        logs = (self.recent_log(name, since) for name in self.cluster.names)
+        if any(p.kind.name == "busy CPUs" for p in each.faults):
+            self._busy_at = time.monotonic()
+        signs = ("were patient", "out of contact", "cannot reach a majority", "was suspended")
+        is_busy = begun - self._busy_at < STARVED_S + PATIENT_S
+        return is_busy or any(sign in log for log in logs for sign in signs)
+
+    def recent_log(self, node: str, since: str) -> str:
+        words = self.cluster.engine(node).words(
+            "logs", "--since", since, self.cluster.container(node)
+        )
+        return subprocess.check_output(words, stderr=subprocess.STDOUT, errors="replace")
 
     def judge(self) -> tuple[Violation, ...]:
         """Check the history recorded so far, while the clients keep running."""
@@ -215,6 +246,7 @@ def print_summary(console: Console, title: str, result: Result, run: str) -> Non
         ("reads", f"{len(history.reads):,}"),
         ("acknowledged writes lost", str(lost)),
         ("violations", str(len(result.violations))),
+        ("gaps beyond their bound", str(len(result.too_long))),
         *(
             (f"outages, {d}", _format_outages(outages(history, f"{run}/{d}", OUTAGE_S)))
             for d in CLIENT_KINDS
@@ -232,6 +264,8 @@ def print_summary(console: Console, title: str, result: Result, run: str) -> Non
         console.print(table)
     if result.violations:
         console.print(summary(result.violations), markup=False)
+    for line in result.too_long:
+        console.print(f"Too long: {line}", markup=False)
     if result.stuck:
         console.print(f"It did not come back: {result.stuck}", markup=False)
 
@@ -303,7 +337,7 @@ def run_and_check(
     found = check(result.history, rows, result.past)
     result.violations = tuple(v for v in found if rows or v.rule != LOST)
     if not result.good:
-        why = result.stuck or summary(result.violations)
+        why = result.stuck or "\n".join((summary(result.violations), *result.too_long))
         cluster.keep_evidence(watch.directory, why)
         console.print(f"Logs of all nodes and the history: {watch.directory}")
     return result

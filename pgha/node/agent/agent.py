@@ -260,6 +260,7 @@ class Agent:
         now = self._now()
         primary, beats = self._election.writable_primary(now, local), self._election.live_beats(now)
         reads = local.server is ServerState.STANDBY and local.receiving_wal and local.gate_open
+        reads = reads and not local.rejects_logins
         hears = tuple((name, beat.frontend) for name, beat in beats.items())
         role = self._node.node, local.term, primary or "", reads and bool(primary), hears
         self._roles.publish(

@@ -146,6 +146,7 @@ class LocalObserver:
             streaming_standbys=self._login_check.commits.streaming,
             wal_stream_closed=closed,
             receiving_wal=streams,
+            rejects_logins=server is ServerState.STANDBY and not data.accepts_connections(),
             pgpool_running=pgpool_running,
             held_by_command=held,
             hold_yields=leased is not None and not leased.firm,

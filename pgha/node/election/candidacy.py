@@ -17,6 +17,7 @@ from pgha.node.election.retry_delays import RetryDelays
 from pgha.node.election.types import (
     BACKOFF_MAX_S,
     BACKOFF_S,
+    MORE_VOTES_TIMEOUT,
     NEVER,
     PREFERENCE_DELAY,
     RESEND_S,
@@ -33,7 +34,7 @@ from pgha.node.election.types import (
 )
 from pgha.node.election.votes import Votes
 from pgha.protocol import verbs
-from pgha.protocol.report import Role
+from pgha.protocol.report import WAL_HOLE, Role
 
 
 class Phase(Enum):
@@ -80,6 +81,8 @@ class Candidacy:
         self._denied: set[str] = set()
         self._contested_term = 0
         self._steps: list[RunVerb] = []  # the remaining verbs that promote the winner
+        self._has_met_hole = False  # whether a promotion has failed at a hole in the WAL
+        self._connected_peers = frozenset[str]()
         self._jitter_s = 0.0
         self._draw_jitter()
 
@@ -178,6 +181,7 @@ class Candidacy:
 
         resumable: this node can resume as the primary of its own term, and needs no election.
         """
+        self._note_peers(now, local)
         if self._phase is Phase.ELECTED:
             # The winner may have gigabytes to fetch and replay. If another node has become the
             # primary meanwhile, give up.
@@ -192,15 +196,29 @@ class Candidacy:
             return
         self._advance_pre_vote(now, local)
         won = len(self._grants) >= self._majority and self.config.own_name in self._grants
-        if self._phase is Phase.CANDIDATE and won:
+        if self._phase is Phase.CANDIDATE and won and not self._awaits_more_votes(now):
             self._since = now
             self._plan_promotion(local, out)
         elif self._round_has_failed(now):
+            head_start_s = self._head_start_of_rivals_s()
             self.give_up()
             self.leader_lost = False
-            self.restart_timer(now - self.config.election_timeout_s)
+            self.restart_timer(now - self.config.election_timeout_s + head_start_s)
         else:
             self._send_requests(now, out)
+
+    def _note_peers(self, now: float, local: LocalState) -> None:
+        """Forget the failures that a primary has made obsolete, or that another node may cure."""
+        before, self._connected_peers = self._connected_peers, self._tracker.connected_peers(now)
+        if local.leads or self._tracker.leader_is_alive(now, local):
+            self._has_met_hole = False
+        if self._connected_peers - before:
+            self._retries.forget("stand")
+
+    def _awaits_more_votes(self, now: float) -> bool:
+        """Tell whether to wait for votes beyond a majority, which may lead around a hole."""
+        is_early = now - self._since < MORE_VOTES_TIMEOUT * self._votes.adaptive_timeout_s
+        return self._has_met_hole and is_early and not self._connected_peers <= self._grants.keys()
 
     def _advance_pre_vote(self, now: float, local: LocalState) -> None:
         """Start the PreVote, and become a candidate once a majority would vote for this node."""
@@ -221,6 +239,9 @@ class Candidacy:
     def _round_has_failed(self, now: float) -> bool:
         """Tell whether this round has timed out or can no longer be won."""
         left = len(self.config.names) - len(self._denied)
+        if self._rivals:
+            # The votes are split, and a silent node is unlikely to decide between the candidates.
+            left = len({self.config.own_name, *self._connected_peers, *self._grants} - self._denied)
         no_hope = self._tracker.latest_term > self._term or left < self._majority
         # PostgreSQL may have to stop before this node's own vote is written. A new round meanwhile
         # would waste a term, and the other nodes' votes in that term.
@@ -229,6 +250,19 @@ class Candidacy:
             now - self._since > VOTE_TIMEOUT * self._votes.adaptive_timeout_s and not votes_itself
         )
         return timed_out or (self._phase is Phase.CANDIDATE and no_hope)
+
+    @property
+    def _rivals(self) -> list[str]:
+        """The data nodes that have refused their vote because they have cast it in this term."""
+        beats = ((name, self._tracker.peers[name].last_beat) for name in self._denied)
+        return [n for n, beat in beats if beat and beat.able and beat.term == self._term]
+
+    def _head_start_of_rivals_s(self) -> float:
+        """Return how long to leave the next round to the rivals that are listed earlier."""
+        order = (*self.config.prefer, *self.config.names).index
+        rivals = self._rivals if self._phase is Phase.CANDIDATE else ()
+        earlier = sum(order(name) < order(self.config.own_name) for name in rivals)
+        return earlier * PREFERENCE_DELAY * self.config.slot_s
 
     def _send_requests(self, now: float, out: list[Action]) -> None:
         if now - self._sent_at < RESEND_S:
@@ -349,16 +383,11 @@ class Candidacy:
     def _plan_promotion(self, local: LocalState, out: list[Action]) -> None:
         """Plan the promotion: fetch any WAL that a voter has beyond this node's, then promote."""
         self._phase = Phase.ELECTED
-        mine = self._grants[self.config.own_name]
-        best = max(
-            self._grants, key=lambda name: (self._grants[name], name == self.config.own_name)
-        )
-        end = self._grants[best]
+        end = self._needed_end()
         steps = []
         if local.server is ServerState.NONE:
             steps.append(RunVerb(verbs.StandBy(), "it won the election"))
-        if end > mine:
-            steps.append(RunVerb(verbs.Fetch(best), f"{best} has more WAL"))
+        steps += self._fetch_steps(end)
         lsn = end[1] if end[1] else None
         steps.append(RunVerb(verbs.Promote(self._term, lsn), "it won the election"))
         self._steps = steps
@@ -369,6 +398,34 @@ class Candidacy:
         )
         details = self._outage.record_win(timeline=end[0], lsn=format_lsn(end[1]))
         out.append(LogEvent("elected", text, {"term": self._term, "voters": voters, **details}))
+
+    def _needed_end(self) -> tuple[int, int]:
+        """Return the (timeline, LSN) that the winner must reach.
+
+        Any majority of the voters has all acknowledged writes. So after a hole, the longest logs
+        beyond a majority need not be reached. One on the newest timeline must be, because the LSNs
+        of different timelines cannot be compared.
+        """
+        ends = sorted(self._grants.values())
+        if not self._has_met_hole:
+            return ends[-1]
+        return next(end for end in ends[self._majority - 1 :] if end[0] == ends[-1][0])
+
+    def _fetch_steps(self, end: tuple[int, int]) -> list[RunVerb]:
+        """Return the verbs that fetch the WAL up to `end`.
+
+        After a hole, every voter is asked for as much as it has, except one on an earlier timeline:
+        `promote` compares only LSNs, and would take that voter's WAL for what is needed.
+        """
+        own, grants = self.config.own_name, self._grants
+        others = sorted(grants.keys() - {own}, key=lambda name: (grants[name], name), reverse=True)
+        if self._has_met_hole:
+            sources = (name for name in others if grants[name][0] >= end[0])
+            why = "the WAL has a hole"
+            return [RunVerb(verbs.Fetch(name, up_to_hole=True), why) for name in sources]
+        if end > grants[own]:
+            return [RunVerb(verbs.Fetch(others[0]), f"{others[0]} has more WAL")]
+        return []
 
     def is_current_step(self, finished: RunVerb) -> bool:
         """Tell whether a finished verb is the promotion step that the winner is waiting for."""
@@ -391,4 +448,5 @@ class Candidacy:
         self._problem.reason = text
         self.give_up()
         self.restart_timer(now)
+        self._has_met_hole |= result.code == WAL_HOLE
         self._retries.later("stand", now, BACKOFF_S, BACKOFF_MAX_S)

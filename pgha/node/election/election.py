@@ -405,6 +405,7 @@ class Election:
             starved=self._tracker.patience.is_starved(now),
             replaced=self._tracker.patience.was_replaced(now),
             roles_serial=local.roles_serial,
+            rejects_logins=local.rejects_logins,
         )
 
     def _send_heartbeats(self, now: float, local: LocalState, out: list[Action]) -> None:

@@ -13,6 +13,7 @@ from pgha.node.election.types import (
     FENCE_GRACE_S,
     KILL_AFTER_S,
     NEVER,
+    PATIENCE,
     RESUME_GRACE,
     RETRY_S,
     Action,
@@ -59,6 +60,7 @@ class Leadership:
         self._spent_term = 0
         self._reverted_term = 0  # the term in which other nodes have more WAL than this one
         self._resumed_at, self._frozen, self.doubted_term = NEVER, False, 0
+        self._frozen_grace = RESUME_GRACE  # in election timeouts: how long it may stay frozen
         self._term = 0  # in which it leads, or led last
 
     def note_leading(self, now: float, local: LocalState) -> None:
@@ -96,6 +98,8 @@ class Leadership:
         if why == NO_MAJORITY and self._tracker.patience.is_patient and not self._frozen:
             # Patient nodes have not voted yet. Frozen, it is as silent as if it were fenced.
             self.note_suspension(now, 0.0)
+            # One timeout has passed, and the others wait for no more than PATIENCE in all.
+            self._frozen_grace = PATIENCE - 1.0
             out.append(FreezePrimary())
             return None
         if why and self._retries.is_ready("fence", now):
@@ -130,9 +134,8 @@ class Leadership:
                     self.doubted_term = local.term
                     return f"{name} has seen a newer election (number {peer.last_beat.term})"
         # A primary that is frozen after a suspension answers no client, so it may wait longer.
-        woke_at = (
-            self._resumed_at + (RESUME_GRACE - 1.0) * self.config.election_timeout_s * self._frozen
-        )
+        extra_s = (self._frozen_grace - 1.0) * self.config.election_timeout_s * self._frozen
+        woke_at = self._resumed_at + extra_s
         since = max(now if self._leading_since is None else self._leading_since, woke_at)
         limit_s = self.config.election_timeout_s
         silent = [name for name in others if now - max(peers[name].acked_at, since) > limit_s]
@@ -144,7 +147,7 @@ class Leadership:
 
     def note_suspension(self, now: float, suspended_s: float) -> None:
         """Record a suspension of this node, which makes its view of the other nodes stale."""
-        self._resumed_at, self._frozen = now, True
+        self._resumed_at, self._frozen, self._frozen_grace = now, True, RESUME_GRACE
         self.doubted_term = self.doubted_term if self._leading_since is None else self._term
         self._served_at = min(now, self._served_at + suspended_s)
 

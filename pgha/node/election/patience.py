@@ -6,7 +6,7 @@ would probably have been back soon.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection
 
 from pgha.node.election.messages import Beat
 from pgha.node.election.types import NEVER
@@ -20,11 +20,14 @@ PATIENT_S = 120.0
 class Patience:
     """Times this node's reasons for patience, and combines them with the other nodes'.
 
+    least_peers: how many other nodes must report starvation. One node alone cannot tell that all
+        are starved.
     is_overloaded: all nodes were starved recently.
     is_patient: that, or a running primary was replaced recently.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, least_peers: int) -> None:
+        self._least_peers = least_peers
         self.starved_at = self.replaced_at = NEVER
         self._late_at = self._overloaded_at = self._reason_at = NEVER
         self.is_overloaded = self.is_patient = False
@@ -40,9 +43,10 @@ class Patience:
     def was_replaced(self, now: float) -> bool:
         return now - self.replaced_at < REPLACED_S
 
-    def observe(self, now: float, beats: Iterable[Beat]) -> None:
+    def observe(self, now: float, beats: Collection[Beat]) -> None:
         """Update the state from the live nodes' heartbeats."""
-        starved, replaced = self.is_starved(now), self.was_replaced(now)
+        starved = self.is_starved(now) and len(beats) >= self._least_peers
+        replaced = self.was_replaced(now)
         for each in beats:
             starved, replaced = starved and each.starved, replaced or each.replaced
         self._overloaded_at = now if starved else self._overloaded_at

@@ -31,6 +31,7 @@ class Peer:
     acked_at: when this node sent the latest message that the peer has acknowledged.
     beat_acked_at: the value of `acked_at` when the peer's latest heartbeat arrived.
     step_began_at: when the peer, as an election's winner, last began a promotion step.
+    is_excused: a suspension of this node has been discounted since the peer's latest message.
     """
 
     last_beat: Beat | None = None
@@ -38,6 +39,7 @@ class Peer:
     acked_at: float = NEVER
     beat_acked_at: float = NEVER
     step_began_at: float = NEVER
+    is_excused: bool = False
 
 
 @dataclass(frozen=True)
@@ -86,7 +88,7 @@ class PeerTracker:
         self.leader: Leader | None = None
         self.latest_term = 0
         self.stopped_by_operator = False
-        self.patience = Patience()
+        self.patience = Patience(len(config.names) // 2)
         self._stream_was_closed, self._stream_closed_at = False, NEVER
 
     @property
@@ -101,7 +103,7 @@ class PeerTracker:
         peer = self.peers.get(sender)
         if peer is None:
             return False
-        peer.received_at = now
+        peer.received_at, peer.is_excused = now, False
         if acked_sent_at is not None:
             peer.acked_at = max(peer.acked_at, acked_sent_at)
         return True
@@ -109,14 +111,17 @@ class PeerTracker:
     def note_suspension(self, now: float, suspended_s: float) -> None:
         """Discount this node's own suspension from the time without messages from its peers.
 
-        The times of acknowledgements remain unchanged.
+        Only the first suspension after a peer's message is discounted. Otherwise a node that keeps
+        stalling would hardly ever notice a lost primary. The times of acknowledgements remain
+        unchanged.
         """
         self._resumed_at = now
-        for peer in self.peers.values():
-            peer.received_at = min(now, peer.received_at + suspended_s)
-        if self.leader is not None:
-            alive_at = min(now, self.leader.alive_at + suspended_s)
-            self.leader = replace(self.leader, alive_at=alive_at)
+        for name, peer in self.peers.items():
+            if suspended_s and not peer.is_excused:
+                peer.received_at, peer.is_excused = min(now, peer.received_at + suspended_s), True
+                if self.leader is not None and self.leader.name == name:
+                    alive_at = min(now, self.leader.alive_at + suspended_s)
+                    self.leader = replace(self.leader, alive_at=alive_at)
 
     def record_stream(self, now: float, is_closed: bool) -> None:
         """Record whether the WAL stream has closed. After a silence, it has merely timed out."""
@@ -146,7 +151,7 @@ class PeerTracker:
         leader = self.leader
         from_leader = leader is not None and leader.name == sender
         if beat.leads and not local.leads and beat.term >= (leader.term if leader else 0):
-            if not beat.serving and beat.out_s > RECOVERY_GRACE * self.timeout_s:
+            if not beat.serving and beat.out_s > self._recovery_limit_s(beat):
                 return LeaderNews.RECOVERING_TOO_LONG if from_leader else LeaderNews.NONE
             same = leader is not None and (leader.name, leader.term) == (sender, beat.term)
             self.leader = Leader(sender, beat.term, now, beat)
@@ -157,6 +162,14 @@ class PeerTracker:
             self.stopped_by_operator = beat.stopped
             return LeaderNews.UNAVAILABLE
         return LeaderNews.NONE
+
+    def _recovery_limit_s(self, beat: Beat) -> float:
+        """Return how long a primary whose agent responds may be out of service.
+
+        Patience applies only if the overload may be the cause.
+        """
+        is_starved = self.patience.is_overloaded and beat.starved
+        return RECOVERY_GRACE * (self.timeout_s if is_starved else self.config.election_timeout_s)
 
     def mark_leader_lost(self, now: float, why: str) -> LogEvent | None:
         """Mark the primary as lost, and return the event to log; None if it was lost already."""
@@ -237,6 +250,13 @@ class PeerTracker:
         """Return the nodes from which a message arrived within the election timeout."""
         limit_s = self.config.election_timeout_s
         return tuple(n for n, p in self.peers.items() if now - p.received_at <= limit_s)
+
+    def connected_peers(self, now: float) -> frozenset[str]:
+        """Return the live nodes that also receive this node's messages."""
+        beats = ((name, self.peers[name].last_beat) for name in self.live_peers(now))
+        return frozenset(
+            name for name, beat in beats if beat and self.config.own_name in beat.hears
+        )
 
     def is_late(self, now: float, name: str) -> bool:
         """Tell whether a node's next heartbeat should have arrived by now."""

@@ -97,11 +97,14 @@ class PgpoolRouter:
         )
 
     def up(self, local: LocalState) -> tuple[str, ...]:
-        """Return the nodes to attach to each Pgpool-II while this node leads, itself first."""
-        return (
-            self.config.own_name,
-            *(n for n in local.streaming_standbys if n != self.config.own_name),
-        )
+        """Return the nodes to attach to each Pgpool-II while this node leads, itself first.
+
+        A session logs in to every attached node, so one that rejects logins would fail them all.
+        """
+        own = self.config.own_name
+        beats = ((name, peer.last_beat) for name, peer in self._tracker.peers.items())
+        left_out = {own, *(name for name, beat in beats if beat and beat.rejects_logins)}
+        return (own, *(name for name in local.streaming_standbys if name not in left_out))
 
     def on_verb_finished(self, now: float, finished: RunVerb, result: VerbResult) -> None:
         """Record the result of a verb that acted on Pgpool-II."""

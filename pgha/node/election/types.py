@@ -22,6 +22,9 @@ NEVER = float("-inf")
 # In election timeouts: how long a primary may be in crash recovery before other nodes become
 # candidates; how long a candidate waits for votes.
 RECOVERY_GRACE, VOTE_TIMEOUT = 5.0, 2.0
+# In election timeouts: how long a candidate that has met a hole waits for every live node's vote.
+# A node that has just started refuses for one timeout.
+MORE_VOTES_TIMEOUT = 1.5
 # Patient nodes wait this many times as long for their primary (see the module `patience`).
 PATIENCE = 3.0
 # A node whose own vote was slow waits longer for other nodes, by at most this factor.
@@ -196,6 +199,7 @@ class LocalState:
     pgpool_running: Pgpool-II is running.
     wal_stream_closed: its WAL stream from the primary existed, and has closed.
     receiving_wal: it streams WAL from its upstream, or is not supposed to stream.
+    rejects_logins: it runs as a standby, but accepts no connections yet.
     held_by_command: an operator's command holds the agent, or the container is stopping.
     inactive: it takes no part in elections, because it is not initialised or is being upgraded.
     disk_usable: its disk accepts writes, and has enough space for a primary.
@@ -238,6 +242,7 @@ class LocalState:
     overloaded: bool = False
     in_drill: bool = False
     roles_serial: int = 0
+    rejects_logins: bool = False
 
     @property
     def leads(self) -> bool:

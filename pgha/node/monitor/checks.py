@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from pgha.node.monitor.view import View
-from pgha.protocol.report import Agent, Role
+from pgha.protocol.report import NOT_ACCEPTING_ERROR, Agent, Role
 
 _REPLICA_PROBLEM_CODES = (
     "replay-lag",
@@ -50,6 +50,14 @@ def health_checks(live: LiveState, me: str, view: View | None) -> dict[str, bool
 
 
 def is_keeping_up(view: View, node: str) -> bool:
+    """Tell whether a follower is current, and accepts logins if it is a standby."""
+    postgres = view.status.state.node(node).postgres
+    error = postgres.error if postgres else ""
+    # A probe that merely timed out says nothing about other logins.
+    if error == NOT_ACCEPTING_ERROR or (
+        "FATAL: " in error and not (postgres and postgres.locked_out)
+    ):
+        return False
     return not any(
         p.node == node and p.code in _REPLICA_PROBLEM_CODES for p in view.status.problems
     )

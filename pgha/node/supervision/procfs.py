@@ -76,6 +76,11 @@ def sample(pid: int, *, waits_for_children: bool = False) -> Sample:
     return Sample(busy, sum(map(int, _stat_fields(str(pid))[11:13])) / os.sysconf("SC_CLK_TCK"))
 
 
+def count_child_faults(pid: int) -> int:
+    """Return the minor page faults of a process's children that have exited."""
+    return sum(map(int, _stat_fields(str(pid))[8:9]))
+
+
 def count_wakeups(pid: int) -> int:
     """Return how often the process has gone to sleep. An event loop with a timer keeps doing so."""
     found = re.search(r"^voluntary_ctxt_switches:\s*(\d+)", read(f"{pid}/status"), re.MULTILINE)

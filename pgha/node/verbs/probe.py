@@ -38,7 +38,7 @@ from pgha.node.errors import VerbError
 from pgha.node.pgpool import process as pgpool_process
 from pgha.node.pooler import pooler, program
 from pgha.node.postgres import connection_probe, shared_session, sql
-from pgha.node.postgres.disk import checksums, data, tablespaces, wal, wal_check
+from pgha.node.postgres.disk import checksums, data, tablespaces, wal, wal_check, wal_holes
 from pgha.node.postgres.disk.usage import usage
 from pgha.node.postgres.migrate import follow_server
 from pgha.node.postgres.roles import witness
@@ -50,6 +50,7 @@ from pgha.protocol import paths
 from pgha.protocol.container_limits import ContainerLimits
 from pgha.protocol.disk_space import FILLING_SHARE, GIB
 from pgha.protocol.report import (
+    NOT_ACCEPTING_ERROR,
     TIMED_OUT_ERROR,
     Agent,
     Assignment,
@@ -216,6 +217,8 @@ def probe(
         disks=found.get("disks") or (),
         image=node.image,
         busy=str(found.get("data error", "")) or ("" if offline else lock.describe_holder()),
+        stalled_s=None if offline else lock.seconds_without_progress(),
+        wal_holes=wal_holes.recorded(),
         members=tuple(member.name for member in node.nodes),
         initialising=paths.INITIALISING.exists(),
         rewinding=paths.REWINDING.exists(),
@@ -452,7 +455,7 @@ def _postgres_status(node: Node, limit_s: float, light: bool, periodic: bool) ->
         return Postgres(
             running=True,
             in_recovery=_in_recovery_by_file(),
-            error="it is not accepting connections yet",
+            error=NOT_ACCEPTING_ERROR,
             recovers_at=server.replaying_segment(),
             recovery_mb=sum(process_usage(p).disk_bytes for p in server.disk_workers()) // 1024**2,
         )

@@ -13,6 +13,7 @@ from pgha.errors import Refused
 from pgha.protocol.report import Role
 from pgha.settings.topology import Kind
 from pgha.status.state import ClusterState, ContainerStatus, NodeState
+from pgha.status.wal_holes import describe_loss, known_holes
 
 
 @dataclass(frozen=True)
@@ -94,7 +95,7 @@ def choose_voters(state: ClusterState, candidate: NodeState, force: bool) -> tup
 
     With quorum commit, every majority has each acknowledged write (rule 2). So ask the nodes that
     can certainly vote, and add others only to reach a majority. Without quorum commit, only the old
-    primary has all writes, so ask every node.
+    primary has all writes, so ask every node. So does an election that has met a hole in the WAL.
 
     force: use only responding nodes, and start no stopped container.
     """
@@ -108,10 +109,13 @@ def choose_voters(state: ClusterState, candidate: NodeState, force: bool) -> tup
     uncertain = [n for n in responding if n not in ready and not (force and _is_wal_unreadable(n))]
     if not state.topology.quorum_commit:
         return _in_topology_order(state, (*ready, *uncertain, *(() if force else stopped)))
+    if known_holes(state) and not force:
+        ready += [n for n in (*uncertain, *stopped) if n.log_end is not None]
     majority = state.topology.majority
     for reserve in (uncertain, () if force else stopped):
         if len(ready) < majority:
-            ready.extend(sorted(reserve, key=_voter_sort_key)[: majority - len(ready)])
+            unasked = sorted((n for n in reserve if n not in ready), key=_voter_sort_key)
+            ready.extend(unasked[: majority - len(ready)])
     return _in_topology_order(state, ready)
 
 
@@ -120,9 +124,11 @@ def spare_voters(
 ) -> frozenset[str]:
     """Return the names of the voters beyond a majority, those least likely to vote.
 
-    With quorum commit any majority is enough. Without it, every voter is needed.
+    With quorum commit any majority is enough. Without it, or to get around a hole in the WAL, every
+    voter is needed.
     """
-    if not state.topology.quorum_commit:
+    avoids_hole = known_holes(state) and not describe_loss(state, candidate, voters)
+    if not state.topology.quorum_commit or avoids_hole:
         return frozenset()
     others = sorted((n for n in voters if n.name != candidate.name), key=_voter_sort_key)
     return frozenset(n.name for n in others[max(0, state.topology.majority - 1) :])
@@ -208,6 +214,10 @@ def data_loss_warning(state: ClusterState, election: Election, force: bool) -> s
             f"Acknowledged writes may be lost: {newer.name} has WAL on timeline {newer.timeline}, "
             f"but {candidate.name} has none beyond timeline {candidate.timeline}."
         )
+    if hole := describe_loss(state, candidate, election.voters):
+        if not force:
+            raise Refused(hole, next=f"inv failover --to {candidate.name} --force")
+        return f"Acknowledged writes may be lost. {hole}"
     forced_primary = _absent_forced_primary(election)
     if forced_primary:
         why = (

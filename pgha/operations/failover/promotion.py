@@ -12,7 +12,14 @@ from dataclasses import replace
 from pgha.commands.lsn import is_prefix_of_history
 from pgha.errors import Refused
 from pgha.limits import FETCH_S, START_S
-from pgha.operations.conditions import Condition, caught_up, has_reached_term, has_role, is_primary
+from pgha.operations.conditions import (
+    Condition,
+    always_true,
+    caught_up,
+    has_reached_term,
+    has_role,
+    is_primary,
+)
 from pgha.operations.failover.election import (
     Election,
     choose_voters,
@@ -34,7 +41,7 @@ from pgha.operations.steps import (
 from pgha.protocol import verbs
 from pgha.protocol.report import Role
 from pgha.settings.topology import Kind
-from pgha.status import connectivity
+from pgha.status import connectivity, wal_holes
 from pgha.status.state import ClusterState, NodeState
 
 # A forced promotion jumps to the next block of FORCED_TERM_BLOCK terms, in which each possible
@@ -161,6 +168,10 @@ def never_primary_refusal(name: str) -> Refused:
 def _best_candidate(state: ClusterState, eligible: list[NodeState]) -> NodeState:
     newest = max(n.timeline or 0 for n in eligible)
     latest = [n for n in eligible if n.timeline == newest] or eligible
+    if wal_holes.known_holes(state):
+        voters = wal_holes.possible_voters(state) or latest
+        reached = {n.name: wal_holes.reachable_lsn(state, n, voters) for n in latest}
+        latest = [n for n in latest if reached[n.name] == max(reached.values())]
     return max(latest, key=lambda n: _candidate_rank(n, state.topology.priority(n.name)))
 
 
@@ -241,9 +252,9 @@ def _required_acknowledgements(state: ClusterState, election: Election) -> int:
 
 def _candidate_stages(state: ClusterState, election: Election) -> tuple[Stage, ...]:
     """Return the stages that start the candidate, fetch its missing WAL and promote it."""
-    candidate, term, sources = election.candidate, election.term, election.sources
+    candidate, term = election.candidate, election.term
     voters = tuple(n.name for n in election.voters) if _shrinks_voter_list(state, election) else ()
-    end = PositionOf((candidate.name, *(n.name for n in sources if n.name not in election.spare)))
+    fetches, end = _fetch_around_holes(state, election) or _fetch_missing_wal(election)
     promote = Step(
         f"Promote {candidate.name}",
         candidate.name,
@@ -254,11 +265,47 @@ def _candidate_stages(state: ClusterState, election: Election) -> tuple[Stage, .
     stand_by = (
         _start_as_standby(candidate.name, term) if candidate.role is not Role.STANDBY else None
     )
-    fetches = (
-        replace(_fetch_step(candidate.name, n.name, term), may_fail=n.name in election.spare)
-        for n in sources
-    )
     return stages(stand_by, *fetches, promote)
+
+
+def _fetch_missing_wal(election: Election) -> tuple[list[Step], PositionOf | None]:
+    """Return the steps that fetch the candidate's missing WAL, and the LSN that it must reach."""
+    name, sources = election.candidate.name, election.sources
+    fetches = [
+        replace(_fetch_step(name, n.name, election.term), may_fail=n.name in election.spare)
+        for n in sources
+    ]
+    return fetches, PositionOf((name, *(n.name for n in sources if n.name not in election.spare)))
+
+
+def _fetch_around_holes(
+    state: ClusterState, election: Election
+) -> tuple[list[Step], PositionOf | None] | None:
+    """Do the same as the agents do once they have met a hole; None if there is no hole.
+
+    The candidate takes from each voter as much as it can replay. If the operator has accepted the
+    loss, it is promoted wherever that ends.
+    """
+    if not wal_holes.known_holes(state):
+        return None
+    candidate, term = election.candidate, election.term
+    voters = [n for n in election.voters if n not in election.given_up]
+    newest = wal_holes.on_newest_timeline(state, voters)
+    fetches = [
+        replace(
+            _fetch_step(candidate.name, source.name, term),
+            action=verb(verbs.Fetch(source.name, up_to_hole=True), FETCH_S),
+            ensures=always_true(),
+            if_needed=False,
+            may_fail=source.name in election.spare,
+        )
+        for source in newest
+        if source.name != candidate.name
+    ]
+    if wal_holes.describe_loss(state, candidate, election.voters):
+        return fetches, None
+    skipped = wal_holes.dispensable_claims(state, voters)
+    return fetches, PositionOf(tuple(n.name for n in newest), skipped)
 
 
 def _runs_in_assigned_role(name: str) -> Condition:

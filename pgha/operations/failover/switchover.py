@@ -65,6 +65,7 @@ from pgha.status.outcomes import (
 from pgha.status.problems import quorum_shortage
 from pgha.status.reverted_data import describe_reverted_data
 from pgha.status.state import LOCKED_OUT_REMEDY, ClusterState, NodeState
+from pgha.status.wal_holes import known_holes
 from pgha.time_scale import scaled
 
 # The most that the candidate may lag. A fast shutdown waits until every standby has all the WAL,
@@ -91,6 +92,7 @@ def failover(
     Raises Refused if no node may be promoted.
     """
     _require_promotable(state, to, force)
+    to = to or _node_just_promoted(state)
     state = _participating_nodes(state)
     _require_at_most_one_primary(state)
     primary = state.primary
@@ -110,6 +112,15 @@ def failover(
     if to == primary.name:
         return Plan(f"{to} is already the primary.")
     return _plan_move_to_standby(state, primary, to, force=force, elects=elects)
+
+
+def _node_just_promoted(state: ClusterState) -> str | None:
+    """Return the node whose promotion this command has waited for, unless that has failed."""
+    if not state.promoted or known_holes(state):
+        return None
+    return (
+        state.promoted if state.node(state.promoted).role in (Role.PRIMARY, Role.STANDBY) else None
+    )
 
 
 def _require_promotable(state: ClusterState, to: str | None, force: bool) -> None:

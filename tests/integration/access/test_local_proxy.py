@@ -13,6 +13,7 @@ from tests.client.engine import pause_container
 from tests.extent import first_line
 from tests.integration.access.proxied_cluster import ProxiedCluster
 from tests.integration.ports import free_base_port
+from tests.integration.queries import sql
 
 IS_READY = """set -e
 for family in v4 v6; do pg_isready -t 30 -h "$(getent ahosts$family db | sed 's/ .*//;q')"; done
@@ -51,6 +52,33 @@ def test_reads_go_to_the_standby_and_the_other_urls_to_the_primary(cluster):
     code = 'print(one(connect(), "SELECT pg_is_in_recovery()"))'
     found = [cluster.python(code, flag) for flag in ("--read", "--pooler", "--direct")]
     assert found == ["True", "False", "False"]
+
+
+def test_reads_go_to_the_primary_while_the_standby_accepts_no_logins(cluster):
+    """After a restart, a standby waits for a transaction with more than 64 subtransactions."""
+    standby = cluster.container("node-1")
+    savepoints = "SAVEPOINT s; INSERT INTO migrated VALUES (1); RELEASE s;" * 100
+    migration = f"BEGIN; CREATE TABLE migrated (n int); {savepoints} SELECT pg_sleep(600)"
+    sleeping = "FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND query LIKE 'BEGIN%'"
+    words = ("psql", "-p", str(cluster.settings.pgport), "-c", migration)
+    docker("exec", "--detach", "--user", "postgres", cluster.container("node-0"), *words)
+    wait_until(
+        lambda: sql(cluster, "node-0", f"SELECT pid {sleeping}"), timeout_s=30, what="it runs"
+    )
+    sql(cluster, "node-0", "CHECKPOINT")
+    sql(cluster, "node-1", "SELECT pg_sleep(1); CHECKPOINT")
+    docker("restart", standby)
+    wait_until(
+        lambda: "accepts no connections yet" in str(cluster.look()["problems"]),
+        timeout_s=60,
+        what="status reports the standby",
+    )
+    code = 'print(one(connect(), "SELECT pg_is_in_recovery()"))'
+    assert cluster.python(code, "--read") == "False"
+    sql(cluster, "node-0", f"SELECT pg_terminate_backend(pid) {sleeping}")
+    wait_until(
+        lambda: cluster.python(code, "--read") == "True", timeout_s=90, what="it serves reads"
+    )
 
 
 def test_the_server_limits_the_sessions_and_gives_its_own_error(cluster):

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from pgha.cluster.settling import await_promotion, await_settled_state
-from pgha.limits import SETTLES_S
+from pgha.limits import SETTLES_S, STALLED_PROMOTION_S
 from pgha.protocol.report import Agent, Assignment, Role
 from tests.unit.builders import LSN, cluster, fenced, primary, silent, standby, witness
 
@@ -89,15 +89,25 @@ def without_a_primary(**reported):
     ("reported", "lasts_s", "waits_s"),
     [
         ({"busy": "promote since 12:00"}, 3, 3),
-        ({"busy": "promote since 12:00"}, HOUR, SETTLES_S),
+        ({"busy": "promote since 12:00"}, HOUR, STALLED_PROMOTION_S),
+        ({"busy": "fetch since 12:00", "stalled_s": 2.0}, HOUR - 9, HOUR - 9),
+        ({"busy": "fetch since 12:00", "stalled_s": 80.0}, HOUR, 0),
         ({"assignment": Assignment(role=Role.PRIMARY)}, HOUR, 1),
         ({"busy": "rewind since 12:00"}, HOUR, 0),
         ({}, HOUR, 0),
     ],
-    ids=["running", "hung", "just ended or failed", "another verb", "none"],
+    ids=[
+        "running",
+        "hung, old image",
+        "slow",
+        "hung",
+        "just ended or failed",
+        "another verb",
+        "none",
+    ],
 )
 def test_planning_waits_only_for_a_promotion(reported, lasts_s, waits_s):
     during, after = without_a_primary(**reported), beside_the_primary(standby("node-0"))
     looks = ((now, during if now < lasts_s else after) for now in range(HOUR))
-    assert await_promotion(looks) is (during if waits_s < lasts_s else after)
+    assert await_promotion(looks).nodes == (during if waits_s < lasts_s else after).nodes
     assert next(looks)[0] == waits_s + 1

@@ -168,7 +168,7 @@ LINE = (
 
 def test_pg_waldump_line_is_parsed_into_a_record() -> None:
     record = pg.parse_waldump_line(LINE)
-    assert record == pg.WalRecord(0x40000A0, 114, False)
+    assert record == pg.WalRecord(0x40000A0, 114, False, previous=0x4000028, manager="XLOG")
     assert pg.record_end(record, SEGMENT) == 0x40000A0 + 120
     assert pg.parse_waldump_line("pg_waldump: error: x") is None
 

@@ -41,3 +41,18 @@ def test_a_program_whose_child_does_the_io_is_not_killed():
 def test_a_program_that_reads_late_gets_all_of_its_input():
     done = process.run(("sh", "-c", "sleep 1.2; wc -c"), timeout_s=60.0, stdin="x" * 500_000)
     assert done.stdout == "500000\n"
+
+
+def test_restoring_the_same_segments_again_and_again_is_no_progress(monkeypatch):
+    now = 0
+
+    def restoring(pid):
+        segment = min(now, 100) + now % 2  # At a hole, the startup process asks for two in turn.
+        return Usage(now, now * 10**8, segment=f"{segment:016X}", child_faults=now)
+
+    monkeypatch.setattr(activity, "time", SimpleNamespace(monotonic=lambda: now))
+    monkeypatch.setattr(activity, "process_usage", restoring)
+    limit = ProgressTimeout(60, lambda: [1])
+    while not limit.has_expired(restoring(1).segment):
+        now += 1
+    assert now == 161

@@ -23,7 +23,7 @@ def failover(
 
     def plan(state: ClusterState) -> Plan:
         # Without a primary, even a cluster's only node may need to be promoted.
-        if to is None and state.primary is not None and not state.overtaken:
+        if to is None and state.primary is not None and not (state.overtaken or state.promoted):
             require_standby(state.topology, "fail over")
         return switchover.failover(
             state,

@@ -8,8 +8,9 @@ from __future__ import annotations
 import os
 import re
 import subprocess
-from collections.abc import Iterable
-from dataclasses import dataclass
+from collections import deque
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from pgha.commands import postgres as commands
@@ -39,6 +40,12 @@ class WalEnd:
     timeline: int
     lsn: int
     history: commands.History = ()
+
+    def prefix_up_to(self, lsn: int) -> WalEnd:
+        """Return the end of the prefix of this WAL that stops at `lsn`."""
+        before = tuple((timeline, left) for timeline, left in self.history if left <= lsn)
+        timeline = next((t for t, left in self.history if lsn < left), self.timeline)
+        return WalEnd(timeline, lsn, before)
 
 
 def wal_directory(node: Node) -> Path:
@@ -129,7 +136,7 @@ def end_of_segments(directory: Path, timeline: int) -> int | None:
         back = 2
         while pages:
             first = max(0, pages - back)
-            end = _last_record_end(log, start + first * commands.PAGE_BYTES)
+            end = last_record_end(log, start + first * commands.PAGE_BYTES)
             if end is not None:
                 return end
             if first == 0:
@@ -161,7 +168,7 @@ def can_read_record(log: TimelineSegments, lsn: int) -> bool:
     return _last_record(log, lsn, limit=1) is not None
 
 
-def _last_record_end(log: TimelineSegments, start: int) -> int | None:
+def last_record_end(log: TimelineSegments, start: int) -> int | None:
     """Return the end of the last record that begins at or after `start`, or None."""
     last = _last_record(log, start)
     return commands.record_end(last, SEGMENT_BYTES) if last else None
@@ -178,6 +185,19 @@ def _last_record(
     """Return the last record that begins at or after `start`, or None.
 
     With `limit`, only that many records are read.
+    """
+    last = deque(_dump_records(log, start, limit), maxlen=1)
+    return commands.parse_waldump_line(last[0].decode("utf-8", "replace")) if last else None
+
+
+def read_records(log: TimelineSegments, start: int, limit: int) -> Iterator[commands.WalRecord]:
+    """Yield the first records that begin at or after `start`. Raises Failed("wal")."""
+    lines = (line.decode("utf-8", "replace") for line in _dump_records(log, start, limit))
+    return filter(None, map(commands.parse_waldump_line, lines))
+
+
+def _dump_records(log: TimelineSegments, start: int, limit: int | None) -> Iterator[bytes]:
+    """Yield pg_waldump's line for each record that begins at or after `start`.
 
     pg_waldump does not accept `.partial` names, so it reads from a directory of links. That
     directory has only the segments that were written to: a segment preallocated by PostgreSQL or
@@ -195,11 +215,10 @@ def _last_record(
         used[begin] = log.files[begin]
         begin += SEGMENT_BYTES
     if not used:
-        return None
-    kept = b""
+        return
     with tempfile.TemporaryDirectory(prefix="pgha-wal-") as links:
-        for file in used.values():
-            _link_or_pad_segment(file, Path(links) / file.name[:24])
+        for at, file in used.items():
+            _link_or_pad_segment(file, Path(links) / segment_name(log.timeline, at, SEGMENT_BYTES))
         # If the WAL continues at the start of the next segment, pg_waldump waits five seconds for
         # that file. So supply one with another segment's header: it has the right segment size, but
         # the wrong address.
@@ -216,14 +235,11 @@ def _last_record(
         ) as dump:
             assert dump.stdout is not None
             assert dump.stderr is not None
-            for line in dump.stdout:
-                if line.startswith(b"rmgr:"):
-                    kept = line
+            yield from (line for line in dump.stdout if line.startswith(b"rmgr:"))
             stderr = dump.stderr.read()
     if dump.returncode != 0 and not _END_OF_WAL_ERRORS.search(stderr):
         message = error_text(stderr.decode("utf-8", "replace")) or f"status {dump.returncode}"
         raise Failed("wal", f"pg_waldump cannot read this node's WAL: {message}")
-    return commands.parse_waldump_line(kept.decode("utf-8", "replace"))
 
 
 def _link_or_pad_segment(file: Path, target: Path) -> None:
@@ -315,8 +331,20 @@ def readable_up_to(end: WalEnd) -> int:
     `end` was found by searching backwards, so it does not reveal damage earlier in the segment.
     """
     begin = max(0, end.lsn - 1) // SEGMENT_BYTES * SEGMENT_BYTES
-    found = _last_record_end(timeline_segments(paths.DATA / "pg_wal", end.timeline), begin)
+    found = last_record_end(timeline_segments(paths.DATA / "pg_wal", end.timeline), begin)
     return end.lsn if found is None else min(end.lsn, found)
+
+
+def end_behind_hole(replayed: WalEnd) -> WalEnd:
+    """Return the end of the WAL of a standby whose replay is idle at `replayed`.
+
+    That is `replayed`, unless later segments have records. The standby may have acknowledged them.
+    """
+    log = timeline_segments(paths.DATA / "pg_wal", replayed.timeline)
+    if not any(log.is_segment_written(start) for start in log.files if start >= replayed.lsn):
+        return replayed
+    end = end_of_segments(paths.DATA / "pg_wal", replayed.timeline)
+    return replace(replayed, lsn=max(replayed.lsn, end or 0))
 
 
 def end_of_data(control: commands.ControlData) -> WalEnd:
@@ -367,11 +395,13 @@ def end_of_witness(node: Node) -> WalEnd | None:
     return end_of_newest_timeline(directory, timelines(directory)) if directory.is_dir() else None
 
 
-def segment_chain(directory: Path, end: WalEnd, start: int) -> list[tuple[str, Path]]:
+def segment_chain(
+    directory: Path, end: WalEnd, start: int, *, up_to_hole: bool = False
+) -> list[tuple[str, Path]]:
     """Return the files that hold the WAL from `start` to `end`, as (name, file), in order.
 
-    Each segment is taken from the newest timeline in `end`'s history that has it. Raises
-    Failed("wal-gone") if a segment is missing.
+    Each segment is taken from the newest timeline in `end`'s history that has it. If a segment is
+    missing, raise Failed("wal-gone"), or with `up_to_hole` return those before it.
     """
     allowed = [end.timeline, *(timeline for timeline, _ in reversed(end.history))]
     by_timeline: dict[int, dict[int, Path]] = {timeline: {} for timeline in allowed}
@@ -384,6 +414,8 @@ def segment_chain(directory: Path, end: WalEnd, start: int) -> list[tuple[str, P
     begin = start - start % SEGMENT_BYTES
     for at in range(begin, end.lsn + (1 if end.lsn % SEGMENT_BYTES else 0), SEGMENT_BYTES):
         there = next((by_timeline[t][at] for t in allowed if at in by_timeline[t]), None)
+        if there is None and up_to_hole:
+            break
         if there is None:
             raise Failed("wal-gone", "Cannot read this node's WAL: a needed segment was removed.")
         found.append((there.name[:24], there))

@@ -12,7 +12,7 @@ from pgha.node import process
 from pgha.node.activity import if_caller_waits
 from pgha.node.errors import Failed, Refused
 from pgha.node.postgres import sql
-from pgha.node.postgres.disk import archive, data, placeholders, wal, wal_check
+from pgha.node.postgres.disk import archive, data, placeholders, wal, wal_check, wal_holes
 from pgha.node.postgres.roles import incomplete_record, lead, members, witness
 from pgha.node.postgres.server import gate, readers, standby_slots
 from pgha.node.postgres.server import server as postgres
@@ -65,7 +65,8 @@ def vote(node: Node, term: int, candidate: str) -> str:
         witness.stop()
         witness.sync_files(wal.wal_directory(node))
     else:
-        end = disconnect(node)
+        replayed = disconnect(node)
+        end = replayed and wal.end_behind_hole(replayed)
 
     def granted(a: Assignment) -> Assignment:
         # A primary whose PostgreSQL has died gives up the role by voting.
@@ -172,6 +173,7 @@ def follow(
         fetch.fetch(node, source)
     archive.drop_incoming(Path(node.archive))
     change(follower)
+    wal_holes.forget()
     data.write_standby_signal()
     gate.open_to_readers(node)
     if data.postmaster_pid() is not None:

@@ -14,7 +14,7 @@ from pgha.node import process
 from pgha.node.activity import if_caller_waits
 from pgha.node.errors import Failed, Refused
 from pgha.node.postgres import sql
-from pgha.node.postgres.disk import archive, data, placeholders, wal
+from pgha.node.postgres.disk import archive, data, placeholders, wal, wal_holes
 from pgha.node.postgres.roles import witness
 from pgha.node.postgres.roles.reverted_data import require_not_reverted
 from pgha.node.postgres.server import gate, prerequisites, replay, senders, slots, standby_slots
@@ -86,6 +86,7 @@ def serve(node: Node, term: int, voters: tuple[str, ...] = ()) -> str:
             position=None,
         )
     )
+    wal_holes.forget()
     changed = postgres.write_role_conf(node, None, read_assignment().voters)
     if running and changed:
         postgres.reload()
@@ -224,7 +225,8 @@ def promote(node: Node, term: int, lsn: int | None, voters: tuple[str, ...] = ()
     old primary lost, it may never accept any.
 
     Raises Refused: "old-term", "voted", "not-standby", "behind" (it is missing WAL up to `lsn`),
-    "inconsistent", "timeline-taken" (a history file of that number exists: use a later term).
+    "inconsistent", "timeline-taken" (a history file of that number exists: use a later term);
+    Failed("wal-hole").
     """
     require_data_node(node)
     assignment = read_assignment()
@@ -236,7 +238,7 @@ def promote(node: Node, term: int, lsn: int | None, voters: tuple[str, ...] = ()
     if data.postmaster_pid() is None:
         _start_standby(assignment)
     if _is_standby_not_accepting():
-        timeline = _replay_without_connection(lsn)
+        timeline = _replay_without_connection(node, lsn)
     elif assignment.led == term and not data.accepts_connections():
         # An earlier call has requested the promotion, which is still in progress.
         replay.wait_for_end_of_recovery()
@@ -276,6 +278,7 @@ def promote(node: Node, term: int, lsn: int | None, voters: tuple[str, ...] = ()
             left_out_in=0,
         )
     )
+    wal_holes.forget()
     postgres.write_role_conf(node, None, after.voters)
     # The postmaster reloads the gate before it acts on the promotion that is requested below.
     gate.close()
@@ -313,10 +316,12 @@ def _require_wal(end_lsn: int, lsn: int | None) -> None:
 def _replay_up_to(node: Node, lsn: int) -> None:
     """Wait until PostgreSQL has replayed up to `lsn`.
 
-    Raises Refused("behind") if this node does not have that WAL; Failed("replay").
+    Raises Refused("behind") if this node does not have that WAL; Failed("replay"),
+    Failed("wal-hole").
     """
-    _require_wal(wal.end_of_stopped_server(data.require_control()).lsn, lsn)
-    replay.wait_for_lsn(node, lsn)
+    end = wal.end_of_stopped_server(data.require_control())
+    _require_wal(end.lsn, lsn)
+    replay.wait_for_lsn(node, lsn, claim=wal_holes.Claim(node, node.node, end, lsn))
 
 
 def _is_standby_not_accepting() -> bool:
@@ -324,18 +329,21 @@ def _is_standby_not_accepting() -> bool:
     return data.has_standby_signal() and not data.accepts_connections()
 
 
-def _replay_without_connection(lsn: int | None) -> int:
+def _replay_without_connection(node: Node, lsn: int | None) -> int:
     """Wait until a standby that accepts no connections has replayed enough to be promoted.
 
     Return the timeline on which its WAL ends. The WAL files show whether it has everything up to
     `lsn`. The promotion replays the rest of the last segment, which is checked to be readable that
     far.
 
-    Raises Refused("behind"), Refused("inconsistent"), Failed("replay").
+    Raises Refused("behind"), Refused("inconsistent"), Failed("replay"), Failed("wal-hole").
     """
     end = wal.end_of_stopped_server(data.require_control())
-    _require_wal(wal.readable_up_to(end), lsn)
-    replay.wait_for_last_segment(end)
+    _require_wal(end.lsn, lsn)
+    claim = wal_holes.Claim(node, node.node, end, lsn)
+    replay.wait_for_last_segment(claim)
+    if lsn is not None and (readable := wal.readable_up_to(end)) < lsn:
+        raise claim.proven_hole(readable)
 
     def consistent() -> bool:
         control = data.require_control()

@@ -14,7 +14,8 @@ from pgha.node.activity import ProgressTimeout
 from pgha.node.errors import Failed
 from pgha.node.postgres import sql
 from pgha.node.postgres.disk import data
-from pgha.node.postgres.disk.wal import SEGMENT_BYTES, WalEnd
+from pgha.node.postgres.disk.wal import SEGMENT_BYTES
+from pgha.node.postgres.disk.wal_holes import Claim
 from pgha.node.postgres.server import readers
 from pgha.node.postgres.server import server as postgres
 from pgha.node.state import Node
@@ -28,6 +29,24 @@ POLL_S = 1.0
 PAUSE_S = 0.02
 # How long the replay rate is sampled; a probe cannot spend more time on it.
 RATE_S = 0.15
+
+
+class _Stall:
+    """Detects that replay stays at one position, and reports each such position once."""
+
+    def __init__(self, after_s: float) -> None:
+        self._after_s, self._since = after_s, 0.0
+        self._position: int | None = None
+        self._reported: int | None = None
+
+    def begins_at(self, position: int) -> bool:
+        if position != self._position:
+            self._position, self._since = position, time.monotonic()
+            return False
+        if position == self._reported or time.monotonic() - self._since < self._after_s:
+            return False
+        self._reported = position
+        return True
 
 
 def catch_up(node: Node) -> str:
@@ -45,22 +64,25 @@ def wait_for_lsn(
     lsn: int,
     passed: Callable[[int], None] = lambda lsn: None,
     silent_s: float = NO_PROGRESS_S,
-) -> None:
+    claim: Claim | None = None,
+) -> int:
     """Wait until a server that accepts connections has replayed up to `lsn`.
 
     Paused replay is resumed, and sessions that block it are terminated.
 
     passed: called periodically with the replayed LSN.
     silent_s: how long replay may make no progress.
+    claim: the WAL to examine for a hole if replay stalls.
 
-    Raises Failed("replay").
+    Return the replayed LSN. It is below `lsn` only at a hole that hides nothing which is needed.
+    Raises Failed("replay"), Failed("wal-hole").
     """
-    patience = ProgressTimeout(silent_s, postgres.disk_workers)
+    patience, stall = ProgressTimeout(silent_s, postgres.disk_workers), _Stall(0.0)
     while True:
         replayed = _poll_replayed_lsn(node, lsn)
         passed(replayed)
-        if replayed >= lsn:
-            return
+        if replayed >= lsn or (claim and stall.begins_at(replayed) and claim.ends_at(replayed)):
+            return replayed
         if patience.has_expired(replayed):
             raise Failed(
                 "replay",
@@ -97,17 +119,22 @@ def measure_rate(node: Node) -> float:
     return (int(last[0]) - int(first[0])) / max(RATE_S, float(last[1]) - float(first[1]))
 
 
-def wait_for_last_segment(end: WalEnd) -> None:
+def wait_for_last_segment(claim: Claim) -> None:
     """Wait until replay reaches the last segment of the WAL, or the server accepts connections.
 
-    Raises Failed("replay"), Failed("start").
+    The wait also ends at a hole that hides nothing which is needed.
+
+    Raises Failed("replay"), Failed("start"), Failed("wal-hole").
     """
-    last = max(0, end.lsn - 1) // SEGMENT_BYTES * SEGMENT_BYTES
-    patience = ProgressTimeout(NO_PROGRESS_S, postgres.disk_workers)
+    last = max(0, claim.end.lsn - 1) // SEGMENT_BYTES * SEGMENT_BYTES
+    patience, stall = ProgressTimeout(NO_PROGRESS_S, postgres.disk_workers), _Stall(POLL_S)
+    reads: int | None = None
     while not data.accepts_connections():
-        reads = postgres.replaying_segment()
-        if reads is not None and reads >= last:
-            return
+        if (named := postgres.replaying_segment()) is not None:
+            # At a hole, the title alternates between the segments of the record that it cuts.
+            reads = max(named, reads or 0)
+            if reads >= last or (stall.begins_at(reads) and claim.ends_in_segment(reads)):
+                return
         if data.postmaster_pid() is None:
             raise postgres.exit_error()
         if patience.has_expired(reads):

@@ -3,7 +3,7 @@
 The stream is one line of JSON, {"timeline", "lsn", "history", "up_to", "files": [{"name",
 "bytes"}]}, followed by the files' bytes in that order. The last segment is sent only up to the end
 of the WAL, and the receiver pads it with zeros, so that no old pages of a recycled file are
-transferred. `wait_for_lsn` is the LSN at which the files end: a node that is gigabytes behind
+transferred. `up_to` is the LSN at which the files end: a node that is gigabytes behind
 fetches them in parts, so that neither disk has to hold all of them twice.
 """
 
@@ -21,16 +21,18 @@ from typing import IO
 from pgha.commands import postgres as commands
 from pgha.commands.lsn import format_lsn, is_prefix_of_history, segment_start
 from pgha.node import process
+from pgha.node.activity import note_progress
 from pgha.node.errors import Failed, Refused, VerbError
 from pgha.node.postgres import sql
-from pgha.node.postgres.disk import archive, data, placeholders, wal
+from pgha.node.postgres.disk import archive, data, placeholders, wal, wal_holes
 from pgha.node.postgres.disk.wal import SEGMENT_BYTES, WalEnd
 from pgha.node.postgres.server import replay
 from pgha.node.postgres.server import server as postgres
 from pgha.node.postgres.server.receiving import disconnect
-from pgha.node.state import Node, change, sync_directory, write_durably
+from pgha.node.state import Node, change, read_assignment, read_node, sync_directory, write_durably
 from pgha.program_output import error_text
 from pgha.protocol import paths
+from pgha.protocol.report import WAL_HOLE
 
 CHUNK_BYTES = 1024 * 1024
 # Segments per request (half a gigabyte). PostgreSQL replays one part while the next one arrives.
@@ -66,12 +68,21 @@ class WalPart:
         return WalEnd(next(left, self.theirs.timeline), self.up_to)
 
 
+class WalGone(Failed):
+    """The source has later WAL, which ends at `theirs`, but not the segment that is needed next."""
+
+    def __init__(self, source: str, theirs: WalEnd) -> None:
+        super().__init__("wal-gone", f"{source} no longer has the WAL that this node needs.")
+        self.theirs = theirs
+
+
 def hand_out(
     node: Node, timeline: int, lsn: int, out: IO[bytes], most: int = 0, line: int = 0
 ) -> None:
     """Write this node's WAL after (timeline, lsn) to `out`.
 
-    No files are sent unless that position lies on this node's history.
+    No files are sent unless that position lies on this node's history, and none from a missing
+    segment on.
 
     most: the maximum number of segments; 0 for all.
     line: the maximum size of the header line in bytes, for a node with an older image.
@@ -88,10 +99,10 @@ def hand_out(
             history = directory / commands.history_file_name(number)
             if number > timeline and history.exists():
                 histories.append((history.name, history, history.stat().st_size))
-        for name, file in wal.segment_chain(directory, end, lsn):
+        for name, file in wal.segment_chain(directory, end, lsn, up_to_hole=True):
             start = segment_start(name, SEGMENT_BYTES)[1]
             segments.append((name, file, min(SEGMENT_BYTES, end.lsn - start)))
-    files = histories + (segments[:most] if most else segments)
+    files = histories + (segments[:most] if most else segments) if segments else []
     header = _stream_header(end, files)
     if line and len(header) > line:
         files, header = _fit_into_header(end, histories, segments, line)
@@ -137,33 +148,70 @@ def _fit_into_header(
     return files, _stream_header(end, files)
 
 
-def fetch(node: Node, source: str) -> str:
+def fetch(node: Node, source: str, *, up_to_hole: bool = False) -> str:
     """Fetch the WAL that `source` has beyond this node's, and wait until it is replayed.
 
     A standby that accepts no connections yet only gets the WAL into pg_wal, and replays it before
     its promotion. The WAL receiver is stopped, because WAL that grows from two sources could not be
     compared. Return a description of what was done.
 
+    up_to_hole: succeed although the source's WAL has a hole.
+
     Raises Refused("diverged") if this node's WAL is not a prefix of the source's, by timeline
-    history or by content.
+    history or by content; Failed("wal-hole").
     """
     if not data.has_standby_signal() or sql.runs_as_primary(node):
         raise Refused("not-standby", "Cannot fetch WAL: this node is not a standby.")
     mine = disconnect(node) or wal.end_on_disk(node)
     if mine is None:
         raise Refused("no-data", "Cannot fetch newer WAL: this node's own WAL is missing.")
-    if data.accepts_connections():
-        theirs = _fetch_parts(node, mine, source, lambda part: _replay_part(node, part))
-        how = "replayed"
-    else:
-        theirs = _fetch_parts(node, mine, source, lambda part: _install_part(node, part))
-        how = "kept"
-        record_wal_end(theirs or mine)
-        postgres.start_standby()
-    archive.drop_incoming(Path(node.archive))
+    if (hole := wal_holes.own(node)) and hole.at < mine.lsn:
+        mine = mine.prefix_up_to(hole.at)
+    try:
+        if data.accepts_connections():
+            theirs, how = _fetch_and_replay(node, mine, source), "replayed"
+        else:
+            theirs, how = _fetch_and_install(node, mine, source), "kept"
+    except Failed as error:
+        if error.code == WAL_HOLE and up_to_hole:
+            return f"fetched WAL up to a hole: {error.message}"
+        raise
+    finally:
+        archive.drop_incoming(Path(node.archive))
     if theirs is None:
         return f"{source} has no WAL beyond {format_lsn(mine.lsn)}"
     return f"fetched WAL from {source} and {how} it up to {format_lsn(theirs.lsn)}"
+
+
+def _fetch_and_replay(node: Node, mine: WalEnd, source: str) -> WalEnd | None:
+    """Fetch WAL for a server that accepts connections; return the end of the source's, if later."""
+    voted_lsn = read_assignment().position
+    try:
+        return _fetch_parts(node, mine, source, lambda part: _replay_part(node, source, part))
+    except Failed as error:
+        found = (hole for hole in wal_holes.recorded() if hole.node == source)
+        hole = next(found, None) if error.code == WAL_HOLE else None
+        if hole and voted_lsn is not None and voted_lsn <= hole.at:
+            # PostgreSQL has copied the damaged segment. This node has acknowledged nothing behind
+            # the hole, so its next vote must not claim that.
+            archive.drop_incoming(Path(node.archive))
+            for timeline in wal.timelines(paths.DATA / "pg_wal"):
+                if timeline >= mine.timeline:
+                    truncate_wal(timeline, hole.at)
+        raise
+
+
+def _fetch_and_install(node: Node, mine: WalEnd, source: str) -> WalEnd | None:
+    """Do the same for a server that accepts none. `promote` finds a hole within the files."""
+    theirs = _fetch_parts(node, mine, source, lambda part: _install_part(node, part))
+    end = wal.end_on_disk(node) or mine
+    record_wal_end(end)
+    postgres.start_standby()
+    if theirs and (end.timeline, end.lsn) < (theirs.timeline, theirs.lsn):
+        raise wal_holes.Claim(node, source, theirs, theirs.lsn).proven_hole(end.lsn)
+    if theirs:
+        wal_holes.forget(theirs.lsn)
+    return theirs
 
 
 def _fetch_parts(
@@ -180,6 +228,9 @@ def _fetch_parts(
     while theirs is None or begin.lsn < theirs.lsn:
         try:
             part = request_part(node, begin, source, incoming)
+        except WalGone as gone:
+            # An empty last part: what has arrived is still to be replayed, and ends at a hole.
+            part = WalPart(gone.theirs, gone.theirs.lsn, ())
         except (VerbError, OSError):
             archive.drop_incoming(Path(node.archive))
             raise
@@ -190,15 +241,19 @@ def _fetch_parts(
     return theirs
 
 
-def _replay_part(node: Node, part: WalPart) -> None:
+def _replay_part(node: Node, source: str, part: WalPart) -> None:
     """Wait until PostgreSQL has replayed enough from `incoming`, which it reads by itself.
 
     Before the next part is fetched, all but about one part must be replayed; after the last part,
     everything.
+
+    Raises Failed("wal-hole"), Failed("replay").
     """
+    incoming = archive.incoming_directory(Path(node.archive))
 
     def passed(lsn: int) -> None:
-        for file in archive.incoming_directory(Path(node.archive)).iterdir():
+        wal_holes.forget(lsn)
+        for file in incoming.iterdir():
             if commands.is_segment(file.name):
                 start = segment_start(file.name, SEGMENT_BYTES)[1]
                 if start + SEGMENT_BYTES <= lsn:
@@ -207,7 +262,13 @@ def _replay_part(node: Node, part: WalPart) -> None:
     # The reload wakes the startup process, which would otherwise look for WAL again only after
     # wal_retrieve_retry_interval.
     postgres.reload()
-    replay.wait_for_lsn(node, part.up_to if part.is_last else part.up_to - PART_BYTES, passed)
+    target = part.up_to if part.is_last else max(0, part.up_to - PART_BYTES)
+    claim = wal_holes.Claim(node, source, part.theirs, part.theirs.lsn)
+    if replay.wait_for_lsn(node, target, passed, claim=claim) < target:
+        # No commit lies behind the hole. `promote` proves that again from this node's own files.
+        for file in incoming.iterdir():
+            write_durably(paths.DATA / "pg_wal" / file.name, file.read_bytes())
+        record_wal_end(part.theirs)
 
 
 def _install_part(node: Node, part: WalPart) -> None:
@@ -254,7 +315,7 @@ def fetch_until_consistent(node: Node, sources: Iterable[str]) -> None:
 
 
 def truncate_wal(timeline: int, lsn: int) -> None:
-    """Truncate a stopped server's WAL of `timeline` at `lsn`.
+    """Truncate the WAL of `timeline` at `lsn`. No process may be writing it.
 
     WAL that was copied while being written may have holes, and may yet be lost on the node that it
     came from.
@@ -334,7 +395,7 @@ def _receive_part(
     if not is_prefix_of_history(local_end.timeline, local_end.lsn, theirs.history, theirs.timeline):
         raise Refused("diverged", f"This node's WAL has diverged from {source}'s.")
     if not files:
-        raise Failed("wal-gone", f"{source} no longer has the WAL that this node needs.")
+        raise WalGone(source, theirs)
     if up_to < theirs.lsn and up_to <= local_end.lsn:
         raise Failed("source", f"{source} sent none of the WAL that this node needs.")
     segments: list[Path] = []
@@ -345,6 +406,7 @@ def _receive_part(
         with beside.open("wb") as target:
             _copy_bytes(stream, target, size)
             if commands.is_segment(name):
+                target.write(_own_wal_beyond(name, size))
                 target.truncate(SEGMENT_BYTES)
                 segments.append(beside)
             target.flush()
@@ -358,6 +420,18 @@ def _receive_part(
         local_end.timeline, theirs.timeline, {name for name, _ in files}
     )
     return WalPart(theirs, up_to, tuple(name for name, _ in files))
+
+
+def _own_wal_beyond(name: str, size: int) -> bytes:
+    """Return what this node has of a segment beyond `size`, if that lies behind its own hole.
+
+    The received segment will replace this node's, which may have more acknowledged WAL.
+    """
+    own, lsn = paths.DATA / "pg_wal" / name, segment_start(name, SEGMENT_BYTES)[1] + size
+    hole = wal_holes.own(read_node()) if wal_holes.recorded() else None
+    if hole is None or hole.end <= lsn or not own.exists():
+        return b""
+    return own.read_bytes()[size : size + hole.end - lsn]
 
 
 def _write_skipped_timeline_histories(
@@ -408,3 +482,4 @@ def _copy_bytes(source: IO[bytes], target: IO[bytes], size: int) -> None:
             raise Failed("source", "A WAL transfer between nodes ended in the middle of a file.")
         target.write(part)
         left -= len(part)
+        note_progress()

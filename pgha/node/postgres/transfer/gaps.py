@@ -38,7 +38,7 @@ def fill(node: Node, begin: int, wal_end: WalEnd, sources: Collection[str]) -> N
         archive.drop_incoming(Path(node.archive))
         incoming.mkdir(mode=0o700, parents=True)
         part = _fetch_from_any_source(
-            node, _prefix_up_to(wal_end, gap), sources if gap != last else (), incoming
+            node, wal_end.prefix_up_to(gap), sources if gap != last else (), incoming
         )
         for name in part.names:
             target = paths.DATA / "pg_wal" / name
@@ -62,13 +62,6 @@ def _present_segments(directories: Iterable[Path], wal_end: WalEnd) -> set[int]:
     whole = (n for n in names if commands.is_segment(n) and len(n) == SEGMENT_NAME_LENGTH)
     begun = (segment_start(name, SEGMENT_BYTES) for name in whole)
     return {start for timeline, start in begun if timeline in timelines}
-
-
-def _prefix_up_to(wal_end: WalEnd, lsn: int) -> WalEnd:
-    """Return the end of the prefix of this WAL that stops at `lsn`."""
-    before = tuple((timeline, left) for timeline, left in wal_end.history if left <= lsn)
-    timeline = next((t for t, left in wal_end.history if lsn < left), wal_end.timeline)
-    return WalEnd(timeline, lsn, before)
 
 
 def _fetch_from_any_source(

@@ -236,7 +236,7 @@ class Cluster:
         They must be a majority that can vote, and a data node must have their latest WAL or be able
         to fetch it.
         """
-        voters = [n for n in self.running_nodes() if not n.rewinding]
+        voters = [n for n in self.running_nodes() if not n.rewinding and n.hole is None]
         if len(voters) < self.rules.majority:
             return False
         best = max(voters, key=lambda n: n.position())

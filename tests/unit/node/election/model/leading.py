@@ -16,6 +16,7 @@ from tests.unit.node.election.model.verbs import (
     fetch,
     follow,
     locked,
+    meet_hole,
     primary_runs,
     rewind,
     stand_aside,
@@ -50,6 +51,13 @@ def promote(node: Node, term: int, lsn: int | None = None, voters: tuple[str, ..
         raise Refused("not-standby")
     if lsn is not None and node.synced < lsn:
         raise Refused("behind")
+    if node.hole is not None:
+        if lsn is not None and node.hole < lsn and not node.mutated("a promotion ignores a hole"):
+            node.hole_is_proven = True
+            yield from meet_hole(succeeds=False)
+        del node.log[node.hole :]
+        node.synced, node.hole, node.hole_is_proven = len(node.log), None, False
+        timeline = timeline_of(node.log)
     while node.cluster.world.now < node.replays_until:
         yield 0.1
         if node.server is not ServerState.STANDBY:

@@ -81,6 +81,9 @@ class Node:
         self.assignment = self._synced_assignment = Assignment()
         self.log: list[Entry] = []
         self.synced = 0
+        # The index of an entry that is damaged on this disk, and that it has not replayed.
+        self.hole: int | None = None
+        self.hole_is_proven = False
         self.histories: set[int] = set()
         self.source: str | None = None
         self.signal = self.rewinding = False
@@ -92,7 +95,7 @@ class Node:
         self.paused_until = self.agent_paused_until = 0.0
         self.server = ServerState.NONE
         self.connection: Connection | None = None
-        self.stream_closed = self.overloaded = False
+        self.stream_closed = self.overloaded = self.receives_no_wal = False
         self.connections: dict[str, Connection] = {}
         self.pending: list[PendingCommit] = []
         self.locked = self.held = self.door = False

@@ -33,6 +33,7 @@ class Rules:
         self._writers: dict[int, str] = {}
         self._entries: dict[tuple[int, int], tuple[Entry, Entry | None]] = {}
         self.acknowledged = 0
+        self.last_acknowledged_began_at = 0.0
 
     # --- durable state ---------------------------------------------------------------------------
 
@@ -93,6 +94,7 @@ class Rules:
         """Record that a client's write, which began at `began_at`, was acknowledged."""
         self._check_commit(node, term, upto, began_at, "acknowledges")
         self.acknowledged += 1
+        self.last_acknowledged_began_at = began_at
 
     def goes_on(self, node: Node, woke_at: float) -> None:
         """Check that a primary that resumes after a suspension was not replaced during it."""

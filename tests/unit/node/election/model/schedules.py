@@ -10,13 +10,15 @@ from random import Random
 
 from pgha.node.election.election import Election
 from pgha.node.election.types import ServerState
+from tests import bounds
 from tests.unit.node.election.model import leading, server, verbs
 from tests.unit.node.election.model.cluster import SHAPES, Cluster, ElectionFactory, Shape
 from tests.unit.node.election.model.node import Node
 from tests.unit.node.election.model.verbs import Verb
 from tests.unit.node.election.model.world import Broken
 
-RECOVERY_LIMIT_S = 90.0
+# By then all nodes must follow. Writes must resume sooner, within the manual's bound.
+RECOVERY_LIMIT_S = 120.0
 
 
 @dataclass(frozen=True)
@@ -130,6 +132,23 @@ class Faults:
         self.cluster.note(f"{node.name} stands still for {seconds:.1f} s")
         node.paused_until = self.cluster.world.now + seconds
 
+    def stalls_repeatedly(self) -> None:
+        node, stall_s = self.any(), self.random.uniform(0.3, 0.9) * self.cluster.timeout_s
+        self.cluster.note(f"{node.name} stands still three times for {stall_s:.1f} s")
+
+        def stall() -> None:
+            node.paused_until = max(node.paused_until, self.cluster.world.now + stall_s)
+
+        for number in range(3):
+            self.cluster.world.after(number * (stall_s + 0.25), stall)
+
+    def wal_is_damaged(self) -> None:
+        """Damage one of a follower's latest entries, which it may have acknowledged."""
+        node = self.random.choice(self.nodes)
+        if node.connection is not None and node.hole is None and node.synced > 2:
+            node.hole = self.random.randint(max(1, node.synced - 5), node.synced - 2)
+            self.cluster.note(f"{node.name} has a hole at {node.hole}")
+
     def pause_agent(self) -> None:
         node, seconds = self.any(), self.random.uniform(0.1, 4.0)
         self.cluster.note(f"{node.name}: its agent stands still for {seconds:.1f} s")
@@ -198,6 +217,8 @@ KINDS: Sequence[tuple[str, int]] = (
     ("restarts_in_place", 1),
     ("cut", 6),
     ("pause", 2),
+    ("stalls_repeatedly", 1),
+    ("wal_is_damaged", 2),
     ("pause_agent", 2),
     ("bad_network", 2),
     ("hold", 1),
@@ -292,10 +313,17 @@ def require_recovery(cluster: Cluster, random: Random) -> None:
         for node in minority:
             node.crash()
     cluster.note(f"quiet; gone for good: {[n.name for n in nodes if not n.up]}")
-    end = cluster.world.now + RECOVERY_LIMIT_S
-    able = cluster.can_recover()
+    began, end = cluster.world.now, cluster.world.now + RECOVERY_LIMIT_S
+    able, calm_at = cluster.can_recover(), cluster.world.now
+    is_patient = any(n.election and n.election._tracker.patience.is_patient for n in nodes)
     while cluster.world.now < end:
         cluster.run(0.5)
+        is_patient |= any(n.election and n.election._tracker.patience.is_patient for n in nodes)
+        calm_at = max(calm_at, *(max(n.paused_until, n.agent_paused_until) for n in nodes))
+        limit_s = bounds.bound_s(bounds.ANY_HISTORY, cluster.timeout_s, patient=is_patient)
+        is_late = cluster.world.now > calm_at + limit_s
+        if is_late and cluster.rules.last_acknowledged_began_at < began and cluster.can_recover():
+            raise cluster.broken(f"no write within the bound of {limit_s:g} s")
         for node in nodes:
             if node.assignment.stopped:  # a `halt` was still running
                 clear_stopped(node)

@@ -127,6 +127,8 @@ def _connect(node: Node, source: Node) -> None:
         if node.data or node.log == source.log[:count]:
             node.connection = Connection(node.name, source.pg_run, node.synced)
             source.connections[node.name], node.stream_closed = node.connection, False
+            if node.data:  # A standby asks for the WAL at which its replay has stopped.
+                node.hole, node.hole_is_proven = None, False
             return
     if node.server is ServerState.RECEIVING:
         node.server = ServerState.NONE
@@ -136,7 +138,7 @@ def _receive(node: Node, source: Node, connection: Connection) -> None:
     cluster, random = node.cluster, node.cluster.world.random
     if source.name in cluster.network.blocked or source.name in cluster.network.sends_no_wal:
         return
-    behind = source.synced - len(node.log)
+    behind = 0 if node.receives_no_wal else source.synced - len(node.log)
     if behind > 0 and source.is_running and cluster.network.passes(source.name, node.name):
         first = len(node.log)
         node.log += source.log[first : first + random.randint(1, behind)]

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 
 Verb = Generator[float, None, str]
 LOCK_S = 10.0
+HOLE_PROOF_S = 2.0
 
 
 class Refused(Exception):
@@ -238,6 +239,7 @@ def _follow_as_witness(node: Node, source: Node, after: Assignment) -> Verb:
         )
         del node.log[keep:]
         node.synced = min(node.synced, keep)
+        node.hole = node.hole if node.hole is not None and node.hole < keep else None
         server.sync(node)
     yield node.random_duration(0.001, 0.01)
     node.source, node.server = source.name, ServerState.RECEIVING
@@ -261,7 +263,7 @@ def stand_by(node: Node) -> Verb:
     return "stands by"
 
 
-def fetch(node: Node, source: str) -> Verb:
+def fetch(node: Node, source: str, up_to_hole: bool = False) -> Verb:
     yield node.random_duration(0.001, 0.01)
     if node.server is not ServerState.STANDBY:
         raise Refused("not-standby")
@@ -277,18 +279,39 @@ def fetch(node: Node, source: str) -> Verb:
     if not node.data or node.server is not ServerState.STANDBY:
         raise Refused("not-standby")
     theirs = list(other.log)  # read from the files, so unsynced entries are included
-    mine = (timeline_of(node.log), len(node.log))
-    if (timeline_of(theirs), len(theirs)) <= mine:
+    mine = node.log[: node.hole] if node.hole_is_proven else node.log
+    if (timeline_of(theirs), len(theirs)) <= (timeline_of(mine), len(mine)):
         return "nothing beyond"
-    if not _is_prefix(node.log, theirs) or _common_prefix_length(node.log, theirs) < len(node.log):
+    if not _is_prefix(mine, theirs) or _common_prefix_length(mine, theirs) < len(mine):
         raise Refused("diverged")
     yield node.random_duration(0.01, 0.2)
     if node.server is not ServerState.STANDBY:
         raise Refused("replay")
+    if node.hole is not None and node.hole < len(mine):
+        node.hole_is_proven = True
+        yield from meet_hole(succeeds=up_to_hole)
+        return "stopped at its own hole"
+    is_cut = other.hole is not None and other.hole >= len(mine)
+    theirs = theirs[: other.hole] if is_cut else theirs
+    if node.hole is not None and len(theirs) > node.hole:
+        # The source's entries replace the damaged one, and whatever has diverged behind it.
+        common = _common_prefix_length(node.log, theirs)
+        del node.log[common if common < len(theirs) else len(node.log) :]
+        node.synced, node.hole, node.hole_is_proven = min(node.synced, len(node.log)), None, False
     node.log += theirs[len(node.log) :]
     server.sync(node)
     yield node.random_duration(0.001, 0.01)
+    if is_cut:
+        yield from meet_hole(succeeds=up_to_hole)
     return f"fetched from {source}"
+
+
+def meet_hole(*, succeeds: bool) -> Verb:
+    """Model replay that stalls until the hole is proven."""
+    yield HOLE_PROOF_S
+    if not succeeds:
+        raise Refused("wal-hole")
+    return ""
 
 
 def tend(node: Node) -> Verb:
@@ -322,7 +345,7 @@ def rewind(node: Node, upstream: str) -> Verb:
     # The source's pg_wal files are copied as they are at some arbitrary moment.
     common = _common_prefix_length(node.log, source.log)
     upto = node.cluster.world.random.randint(common, max(common, source.synced))
-    node.log[:] = source.log[:upto]
+    node.log[:], node.hole, node.hole_is_proven = source.log[:upto], None, False
     node.synced = min(node.synced, common)
     server.sync(node)
     node.histories |= source.histories

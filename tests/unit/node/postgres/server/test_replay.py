@@ -14,14 +14,18 @@ from pgha.node import activity
 from pgha.node.errors import VerbError
 from pgha.node.postgres.disk import data, wal
 from pgha.node.postgres.disk.wal import SEGMENT_BYTES, WalEnd
+from pgha.node.postgres.disk.wal_holes import Claim
 from pgha.node.postgres.roles import lead
 from pgha.node.postgres.server import replay
 from pgha.node.postgres.server import server as postgres
 from pgha.operations.failover.switchover import failover
+from pgha.protocol import paths
 from pgha.status.state import ClusterState
 from tests.unit.builders import LSN, cluster, idle_witness, missing, standby
 
 END = WalEnd(3, 5 * SEGMENT_BYTES + 0x100)
+NODE = SimpleNamespace(node="node-1")
+CLAIM = Claim(NODE, "node-1", END, END.lsn)
 CONTROL = ControlData(
     system_identifier="7",
     state="in archive recovery",
@@ -35,7 +39,7 @@ CONTROL = ControlData(
 
 
 @pytest.fixture
-def recovering(monkeypatch: pytest.MonkeyPatch) -> Callable[..., None]:
+def recovering(monkeypatch: pytest.MonkeyPatch, tmp_path) -> Callable[..., None]:
     """A server that accepts no connections, and is replaying the last segment of its WAL."""
 
     def put(**seen: Any) -> None:
@@ -46,17 +50,18 @@ def recovering(monkeypatch: pytest.MonkeyPatch) -> Callable[..., None]:
     put(require_control=CONTROL, end_of_stopped_server=END, readable_up_to=END.lsn)
     put(accepts_connections=False, postmaster_pid=1, replaying_segment=5 * SEGMENT_BYTES)
     monkeypatch.setattr(lead, "CONSISTENT_S", 0.0)
+    monkeypatch.setattr(paths, "WAL_HOLES", tmp_path / "holes.json")
     return put
 
 
 def promotion_error_code(lsn: int) -> str:
     with pytest.raises(VerbError) as found:
-        lead._replay_without_connection(lsn)
+        lead._replay_without_connection(NODE, lsn)
     return found.value.code
 
 
 def test_standby_with_all_required_wal_can_be_promoted(recovering: Callable[..., None]) -> None:
-    assert lead._replay_without_connection(END.lsn) == END.timeline
+    assert lead._replay_without_connection(NODE, END.lsn) == END.timeline
 
 
 def test_standby_whose_files_lack_required_wal_is_not_promoted(
@@ -65,7 +70,7 @@ def test_standby_whose_files_lack_required_wal_is_not_promoted(
     assert promotion_error_code(END.lsn + 8) == "behind"
     # WAL in a segment that is not readable to its end does not count.
     recovering(readable_up_to=END.lsn - 0x80)
-    assert promotion_error_code(END.lsn) == "behind"
+    assert promotion_error_code(END.lsn) == "wal-hole"
 
 
 def test_inconsistent_data_is_not_promoted(recovering: Callable[..., None]) -> None:
@@ -83,16 +88,16 @@ def test_wait_for_replay_times_out_only_without_progress(
     monkeypatch.setattr(postgres, "disk_workers", list)
     at = iter(range(5))
     monkeypatch.setattr(postgres, "replaying_segment", lambda: next(at, 5) * SEGMENT_BYTES)
-    replay.wait_for_last_segment(END)  # Each segment takes 50 s, so this takes minutes in total.
+    replay.wait_for_last_segment(CLAIM)  # Each segment takes 50 s, so this takes minutes in total.
     recovering(replaying_segment=SEGMENT_BYTES)
     with pytest.raises(VerbError, match="stuck for 60 s"):
-        replay.wait_for_last_segment(END)
+        replay.wait_for_last_segment(CLAIM)
 
 
 def test_wait_for_replay_fails_if_the_server_has_exited(recovering: Callable[..., None]) -> None:
     recovering(replaying_segment=None, postmaster_pid=None)
     with pytest.raises(VerbError, match="exited during startup"):
-        replay.wait_for_last_segment(END)
+        replay.wait_for_last_segment(CLAIM)
 
 
 @pytest.mark.parametrize(
