@@ -175,3 +175,17 @@ def test_unreachable_host_is_omitted_from_the_url_with_a_warning():
     assert "@10.1.0.2:5433/" in short.uri()
     (warning,) = missing_host_warnings(short, "uri")
     assert "node-0 is missing from the URL's host list, so it depends on one host." in warning
+
+
+@pytest.mark.parametrize(
+    ("changes", "remedy"),
+    [
+        ({}, "set LOCAL_PROXY=on"),
+        ({"authority": "ca.crt"}, "run inv proxy --write proxy"),
+        ({"proxy": ("db", 6000)}, None),
+        ({"fail_fast": True}, None),
+    ],
+)
+def test_a_url_that_can_hang_says_so_and_names_the_remedy(changes, remedy):
+    notes = usage_notes(replace(make_endpoint(), **changes), "libpq", "")
+    assert [remedy in note for note in notes if "can hang" in note] == [True] * bool(remedy)
