@@ -71,6 +71,8 @@ def await_promotion(
         elif halfway := "" if seen_halfway else _promoted_halfway(state):
             promoted, seen_halfway = halfway, True
         else:
+            if promoted and state.primary is not None and not state.overtaken:
+                promoted = state.primary.name  # Another node may have overtaken the winner.
             return replace(state, promoted=promoted) if promoted else state
         now, state = next(observations)
 

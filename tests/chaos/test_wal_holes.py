@@ -77,6 +77,20 @@ def lose_primary_with_a_hole_on_the_witness(cluster, damage):
         cluster.kill(PRIMARY)
 
 
+def lose_primary_with_a_hole_on_the_standby(cluster):
+    """The standby alone has row 4, which it has acknowledged."""
+    sql(cluster, STANDBY, "SELECT pg_wal_replay_pause()")
+    _, second, _ = write_segments(cluster, 1, 2, 3)
+    with net.cut_pair(cluster, PRIMARY, WITNESS):
+        sql(cluster, PRIMARY, "INSERT INTO kept VALUES (4)")
+        segment_of(cluster, STANDBY, second).unlink()
+        for archived in Path(cluster.topology.node(STANDBY).volumes.postgres_archive).glob("0*"):
+            archived.unlink()
+        cluster.kill(PRIMARY)
+    # The old primary has all the WAL, and `failover` would start it.
+    docker("rm", cluster.container(PRIMARY))
+
+
 @first_line
 def test_a_hole_that_hides_only_a_segment_switch_does_not_keep_the_standby_from_leading(cluster):
     """A primary whose pg_wal was emptied sends such WAL when it shuts down."""
@@ -125,16 +139,51 @@ def test_without_automatic_failover_the_second_command_gets_around_the_hole(clus
 
 @pytest.mark.parametrize("restarts", [False, True])
 def test_the_witness_bridges_a_hole_in_the_standbys_own_wal(cluster, restarts):
-    """The standby alone has row 4, which it has acknowledged."""
-    sql(cluster, STANDBY, "SELECT pg_wal_replay_pause()")
-    _, second, _ = write_segments(cluster, 1, 2, 3)
-    with net.cut_pair(cluster, PRIMARY, WITNESS):
-        sql(cluster, PRIMARY, "INSERT INTO kept VALUES (4)")
-        segment_of(cluster, STANDBY, second).unlink()
-        for archived in Path(cluster.topology.node(STANDBY).volumes.postgres_archive).glob("0*"):
-            archived.unlink()
-        cluster.kill(PRIMARY)
+    lose_primary_with_a_hole_on_the_standby(cluster)
     if restarts:
         cluster.kill(STANDBY)
         docker("start", cluster.container(STANDBY))
+    assert rows_on_the_primary(cluster) == "{1,2,3,4}"
+
+
+def test_damage_in_the_segment_in_which_the_standby_ends_is_a_hole_too(cluster):
+    (first,) = write_segments(cluster, 1)
+    until(lambda: sql(cluster, STANDBY, "TABLE kept") == "1", timeout_s=30, what="it is replayed")
+    with net.cut_pair(cluster, PRIMARY, STANDBY):
+        write_segments(cluster, 2, 3)
+        zero_from(segment_of(cluster, WITNESS, first), 64)
+        cluster.kill(PRIMARY)
+    docker("rm", cluster.container(PRIMARY))
+    await_hole(cluster)
+    cluster.inv("failover", "--force", "--yes")
+    assert rows_on_the_primary(cluster) == "{1}"
+
+
+def test_force_leads_out_if_the_standby_accepts_no_connections(cluster):
+    """After a restart, it waits for a transaction with more than 64 subtransactions."""
+    savepoints = "SAVEPOINT s; INSERT INTO kept VALUES (0); RELEASE s;" * 100
+    words = ("psql", "-p", str(cluster.settings.pgport), "-c")
+    migration = f"BEGIN; {savepoints} SELECT pg_sleep(600)"
+    docker("exec", "--detach", "--user", "postgres", cluster.container(PRIMARY), *words, migration)
+    sql(cluster, PRIMARY, "SELECT pg_sleep(1); CHECKPOINT")
+    sql(cluster, STANDBY, "SELECT pg_sleep(1); CHECKPOINT")
+    docker("restart", cluster.container(STANDBY))
+    until(
+        lambda: "accepts no connections yet" in str(cluster.status()["problems"]),
+        timeout_s=60,
+        what="status reports the standby",
+    )
+    lose_primary_with_a_hole_on_the_witness(cluster, "zeroed")
+    docker("rm", cluster.container(PRIMARY))
+    await_hole(cluster)
+    cluster.inv("failover", "--force", "--yes")
+    assert rows_on_the_primary(cluster) == "{1}"
+
+
+@pytest.mark.parametrize("cluster", [NO_AUTOMATION], indirect=True)
+def test_a_stopped_standby_is_not_promoted_without_what_lies_behind_its_own_hole(cluster):
+    lose_primary_with_a_hole_on_the_standby(cluster)
+    cluster.inv("shell", STANDBY, "-c", "pgha-node halt services=all")
+    assert "missing or damaged" in cluster.inv("failover", "--to", STANDBY, check=1).stderr
+    cluster.inv("failover", "--to", STANDBY)
     assert rows_on_the_primary(cluster) == "{1,2,3,4}"

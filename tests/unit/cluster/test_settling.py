@@ -8,6 +8,7 @@ import pytest
 
 from pgha.cluster.settling import await_promotion, await_settled_state
 from pgha.limits import SETTLES_S, STALLED_PROMOTION_S
+from pgha.operations.failover.switchover import failover
 from pgha.protocol.report import Agent, Assignment, Role
 from tests.unit.builders import LSN, cluster, fenced, primary, silent, standby, witness
 
@@ -111,3 +112,11 @@ def test_planning_waits_only_for_a_promotion(reported, lasts_s, waits_s):
     looks = ((now, during if now < lasts_s else after) for now in range(HOUR))
     assert await_promotion(looks).nodes == (during if waits_s < lasts_s else after).nodes
     assert next(looks)[0] == waits_s + 1
+
+
+def test_failover_deposes_neither_the_winner_nor_a_node_that_has_overtaken_it():
+    during = without_a_primary(busy="promote since 12:00")
+    for winner, other in (("node-0", "node-1"), ("node-1", "node-0")):
+        after = cluster(primary(winner), standby(other), witness("node-2"))
+        plan = failover(await_promotion(enumerate((during, after))))
+        assert plan.title == f"{winner} is already the primary."

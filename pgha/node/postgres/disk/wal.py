@@ -331,17 +331,39 @@ def readable_up_to(end: WalEnd) -> int:
     `end` was found by searching backwards, so it does not reveal damage earlier in the segment.
     """
     begin = max(0, end.lsn - 1) // SEGMENT_BYTES * SEGMENT_BYTES
-    found = last_record_end(timeline_segments(paths.DATA / "pg_wal", end.timeline), begin)
-    return end.lsn if found is None else min(end.lsn, found)
+    log = timeline_segments(paths.DATA / "pg_wal", end.timeline)
+    found = last_record_end(log, begin)
+    if found is None:
+        # That is no damage if the segment has only the rest of a record that began before it.
+        return end.lsn if _first_record_start(log, begin) >= end.lsn else begin
+    return min(end.lsn, found)
+
+
+def _first_record_start(log: TimelineSegments, begin: int) -> int:
+    """Return where a segment's first own record starts, by its header (xlp_rem_len)."""
+    continued_bytes = int.from_bytes(_read_page(log, begin)[16:20], "little")
+    rest = commands.WalRecord(begin + commands.LONG_HEADER_BYTES, continued_bytes, False)
+    return commands.record_end(rest, SEGMENT_BYTES)
+
+
+def _read_page(log: TimelineSegments, lsn: int) -> bytes:
+    """Return the page that starts at `lsn`; b"" if its segment is missing."""
+    if (file := log.files.get(lsn - lsn % SEGMENT_BYTES)) is None:
+        return b""
+    with file.open("rb") as opened:
+        return os.pread(opened.fileno(), commands.PAGE_BYTES, lsn % SEGMENT_BYTES)
 
 
 def end_behind_hole(replayed: WalEnd) -> WalEnd:
     """Return the end of the WAL of a standby whose replay is idle at `replayed`.
 
-    That is `replayed`, unless later segments have records. The standby may have acknowledged them.
+    That is `replayed`, unless later pages have records. The standby may have acknowledged them.
     """
     log = timeline_segments(paths.DATA / "pg_wal", replayed.timeline)
-    if not any(log.is_segment_written(start) for start in log.files if start >= replayed.lsn):
+    page = (replayed.lsn // commands.PAGE_BYTES + 1) * commands.PAGE_BYTES
+    later = (start for start in log.files if start >= replayed.lsn)
+    has_next_page = commands.count_valid_pages(_read_page(log, page), page)
+    if not has_next_page and not any(map(log.is_segment_written, later)):
         return replayed
     end = end_of_segments(paths.DATA / "pg_wal", replayed.timeline)
     return replace(replayed, lsn=max(replayed.lsn, end or 0))

@@ -17,7 +17,7 @@ from pgha.commands.lsn import format_lsn
 from pgha.node.errors import Failed
 from pgha.node.postgres.disk import archive, wal
 from pgha.node.postgres.disk.wal import SEGMENT_BYTES, TimelineSegments, WalEnd
-from pgha.node.state import Node, write_atomically
+from pgha.node.state import Node, read_assignment, write_atomically
 from pgha.protocol import paths
 from pgha.protocol.report import WAL_HOLE, WalHole, read_json, to_json
 
@@ -60,12 +60,14 @@ class Claim:
     owner: the node that the WAL came from.
     end: where that node's WAL ends.
     needed_lsn: how far replay must get; None if any position will do.
+    begins_at: the LSN before which the WAL is this node's own.
     """
 
     node: Node
     owner: str
     end: WalEnd
     needed_lsn: int | None
+    begins_at: int = 0
 
     def ends_at(self, lsn: int) -> bool:
         """Tell whether replay, which is stalled at `lsn`, cannot continue and need not.
@@ -92,6 +94,9 @@ class Claim:
     def proven_hole(self, lsn: int) -> Failed:
         """Record a hole at `lsn`, and return the error that reports it."""
         hole = WalHole(self.owner, self.end.timeline, lsn, self.end.lsn)
+        if lsn < self.begins_at:
+            own_end = max(self.begins_at, read_assignment().position or 0)
+            hole = replace(hole, node=self.node.node, end=own_end)
         _write((*(each for each in recorded() if each.node != hole.node), hole))
         return Failed(
             WAL_HOLE,

@@ -271,7 +271,14 @@ def stand_by(node: Node) -> str:
     data.require_no_interrupted_rewind()
     data.require_control()
     disconnect(node)
-    change(lambda a: replace(a, role=Role.STANDBY, upstream=None, stopped=False, position=None))
+
+    def standby(a: Assignment) -> Assignment:
+        # A winner must reach the position of its own vote, which may lie behind a hole.
+        has_won = a.voted_for == node.node and a.led < a.term and a.upstream is None
+        position = a.position if has_won else None
+        return replace(a, role=Role.STANDBY, upstream=None, stopped=False, position=position)
+
+    change(standby)
     data.write_standby_signal()
     if data.postmaster_pid() is None:
         fetch.fetch_until_consistent(node, (other.name for other in node.others))

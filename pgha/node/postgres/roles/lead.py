@@ -340,10 +340,7 @@ def _replay_without_connection(node: Node, lsn: int | None) -> int:
     """
     end = wal.end_of_stopped_server(data.require_control())
     _require_wal(end.lsn, lsn)
-    claim = wal_holes.Claim(node, node.node, end, lsn)
-    replay.wait_for_last_segment(claim)
-    if lsn is not None and (readable := wal.readable_up_to(end)) < lsn:
-        raise claim.proven_hole(readable)
+    replay.require_readable(wal_holes.Claim(node, node.node, end, lsn))
 
     def consistent() -> bool:
         control = data.require_control()

@@ -13,7 +13,7 @@ from pgha.commands.lsn import format_lsn, parse_lsn
 from pgha.node.activity import ProgressTimeout
 from pgha.node.errors import Failed
 from pgha.node.postgres import sql
-from pgha.node.postgres.disk import data
+from pgha.node.postgres.disk import data, wal
 from pgha.node.postgres.disk.wal import SEGMENT_BYTES
 from pgha.node.postgres.disk.wal_holes import Claim
 from pgha.node.postgres.server import readers
@@ -143,6 +143,16 @@ def wait_for_last_segment(claim: Claim) -> None:
                 f"WAL replay has been stuck for {NO_PROGRESS_S:g} s. See the container's log.",
             )
         time.sleep(PAUSE_S)
+
+
+def require_readable(claim: Claim) -> None:
+    """Wait as `wait_for_last_segment` does, and check the segment that is still to replay."""
+    wait_for_last_segment(claim)
+    if (
+        claim.needed_lsn is not None
+        and (readable := wal.readable_up_to(claim.end)) < claim.needed_lsn
+    ):
+        raise claim.proven_hole(readable)
 
 
 def wait_for_end_of_recovery() -> None:

@@ -15,6 +15,7 @@ import os
 import subprocess
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import IO
 
@@ -29,7 +30,7 @@ from pgha.node.postgres.disk.wal import SEGMENT_BYTES, WalEnd
 from pgha.node.postgres.server import replay
 from pgha.node.postgres.server import server as postgres
 from pgha.node.postgres.server.receiving import disconnect
-from pgha.node.state import Node, change, read_assignment, read_node, sync_directory, write_durably
+from pgha.node.state import Node, change, read_assignment, sync_directory, write_durably
 from pgha.program_output import error_text
 from pgha.protocol import paths
 from pgha.protocol.report import WAL_HOLE
@@ -167,49 +168,53 @@ def fetch(node: Node, source: str, *, up_to_hole: bool = False) -> str:
         raise Refused("no-data", "Cannot fetch newer WAL: this node's own WAL is missing.")
     if (hole := wal_holes.own(node)) and hole.at < mine.lsn:
         mine = mine.prefix_up_to(hole.at)
+    voted_lsn, replays = read_assignment().position, data.accepts_connections()
     try:
-        if data.accepts_connections():
-            theirs, how = _fetch_and_replay(node, mine, source), "replayed"
+        if replays:
+            theirs = _fetch_parts(node, mine, source, partial(_replay_part, node, source, mine))
         else:
-            theirs, how = _fetch_and_install(node, mine, source), "kept"
+            theirs = _fetch_and_install(node, mine, source)
     except Failed as error:
-        if error.code == WAL_HOLE and up_to_hole:
-            return f"fetched WAL up to a hole: {error.message}"
-        raise
+        if error.code != WAL_HOLE:
+            raise
+        _discard_fetched_hole(node, source, mine.timeline, voted_lsn)
+        if not up_to_hole:
+            raise
+        return f"fetched WAL up to a hole: {error.message}"
     finally:
         archive.drop_incoming(Path(node.archive))
     if theirs is None:
         return f"{source} has no WAL beyond {format_lsn(mine.lsn)}"
+    how = "replayed" if replays else "kept"
     return f"fetched WAL from {source} and {how} it up to {format_lsn(theirs.lsn)}"
 
 
-def _fetch_and_replay(node: Node, mine: WalEnd, source: str) -> WalEnd | None:
-    """Fetch WAL for a server that accepts connections; return the end of the source's, if later."""
-    voted_lsn = read_assignment().position
-    try:
-        return _fetch_parts(node, mine, source, lambda part: _replay_part(node, source, part))
-    except Failed as error:
-        found = (hole for hole in wal_holes.recorded() if hole.node == source)
-        hole = next(found, None) if error.code == WAL_HOLE else None
-        if hole and voted_lsn is not None and voted_lsn <= hole.at:
-            # PostgreSQL has copied the damaged segment. This node has acknowledged nothing behind
-            # the hole, so its next vote must not claim that.
-            archive.drop_incoming(Path(node.archive))
-            for timeline in wal.timelines(paths.DATA / "pg_wal"):
-                if timeline >= mine.timeline:
-                    truncate_wal(timeline, hole.at)
-        raise
+def _discard_fetched_hole(node: Node, source: str, timeline: int, voted_lsn: int | None) -> None:
+    """Remove the source's WAL from its hole on, unless this node has voted with WAL beyond it.
+
+    This node has then acknowledged nothing behind the hole, and its next vote must not claim that.
+    """
+    hole = next((each for each in wal_holes.recorded() if each.node == source), None)
+    if hole is None or voted_lsn is None or voted_lsn > hole.at:
+        return
+    archive.drop_incoming(Path(node.archive))  # PostgreSQL would copy the damaged segment again.
+    for each in wal.timelines(paths.DATA / "pg_wal"):
+        if each >= timeline:
+            truncate_wal(each, hole.at)
+    record_wal_end(wal.end_on_disk(node))
 
 
 def _fetch_and_install(node: Node, mine: WalEnd, source: str) -> WalEnd | None:
-    """Do the same for a server that accepts none. `promote` finds a hole within the files."""
+    """Fetch WAL for a server that accepts no connections; return the source's end, if later."""
     theirs = _fetch_parts(node, mine, source, lambda part: _install_part(node, part))
     end = wal.end_on_disk(node) or mine
     record_wal_end(end)
     postgres.start_standby()
-    if theirs and (end.timeline, end.lsn) < (theirs.timeline, theirs.lsn):
-        raise wal_holes.Claim(node, source, theirs, theirs.lsn).proven_hole(end.lsn)
-    if theirs:
+    if theirs is not None:
+        claim = wal_holes.Claim(node, source, theirs, theirs.lsn, mine.lsn)
+        if (end.timeline, end.lsn) < (theirs.timeline, theirs.lsn):
+            raise claim.proven_hole(end.lsn)
+        replay.require_readable(claim)
         wal_holes.forget(theirs.lsn)
     return theirs
 
@@ -241,7 +246,7 @@ def _fetch_parts(
     return theirs
 
 
-def _replay_part(node: Node, source: str, part: WalPart) -> None:
+def _replay_part(node: Node, source: str, mine: WalEnd, part: WalPart) -> None:
     """Wait until PostgreSQL has replayed enough from `incoming`, which it reads by itself.
 
     Before the next part is fetched, all but about one part must be replayed; after the last part,
@@ -263,7 +268,7 @@ def _replay_part(node: Node, source: str, part: WalPart) -> None:
     # wal_retrieve_retry_interval.
     postgres.reload()
     target = part.up_to if part.is_last else max(0, part.up_to - PART_BYTES)
-    claim = wal_holes.Claim(node, source, part.theirs, part.theirs.lsn)
+    claim = wal_holes.Claim(node, source, part.theirs, part.theirs.lsn, mine.lsn)
     if replay.wait_for_lsn(node, target, passed, claim=claim) < target:
         # No commit lies behind the hole. `promote` proves that again from this node's own files.
         for file in incoming.iterdir():
@@ -363,13 +368,13 @@ def request_part(node: Node, local_end: WalEnd, source: str, incoming: Path) -> 
         assert ssh.stderr is not None
         try:
             return _receive_part(local_end, source, incoming, ssh.stdout, lambda: None)
+        except (Refused, WalGone):
+            ssh.kill()
+            raise
         except Failed as error:
             ssh.kill()
             said = error_text(ssh.stderr.read().decode("utf-8", "replace"))
             raise Failed(error.code, f"{error.message} {said}".strip()) from error
-        except Refused:
-            ssh.kill()
-            raise
 
 
 def _receive_part(
@@ -423,15 +428,14 @@ def _receive_part(
 
 
 def _own_wal_beyond(name: str, size: int) -> bytes:
-    """Return what this node has of a segment beyond `size`, if that lies behind its own hole.
+    """Return what this node has voted with in a segment, beyond the `size` bytes that arrived.
 
-    The received segment will replace this node's, which may have more acknowledged WAL.
+    A node with a hole fetches from one that has less WAL, whose segment will replace its own.
     """
-    own, lsn = paths.DATA / "pg_wal" / name, segment_start(name, SEGMENT_BYTES)[1] + size
-    hole = wal_holes.own(read_node()) if wal_holes.recorded() else None
-    if hole is None or hole.end <= lsn or not own.exists():
-        return b""
-    return own.read_bytes()[size : size + hole.end - lsn]
+    (timeline, start), voted = segment_start(name, SEGMENT_BYTES), read_assignment()
+    own, end = paths.DATA / "pg_wal" / name, (voted.position or 0) - start
+    is_current = voted.upstream is None and voted.ended_on == timeline
+    return own.read_bytes()[size:end] if is_current and size < end and own.exists() else b""
 
 
 def _write_skipped_timeline_histories(
@@ -451,16 +455,22 @@ def _write_skipped_timeline_histories(
 def _require_same_bytes(local_end: WalEnd, source: str, segments: list[Path]) -> None:
     """Raise Refused("diverged") unless the received WAL equals the local WAL up to `local_end`.
 
-    Matching timelines and LSNs alone do not prove that.
+    Matching timelines and LSNs alone do not prove that. If the received WAL is unreadable there,
+    the local bytes replace it. Replay then shows whether the rest continues them.
     """
     own = dict(_read_last_segment(local_end))
     for file in segments:
-        start = segment_start(file.name[:24], SEGMENT_BYTES)[1]
+        timeline, start = segment_start(file.name[:24], SEGMENT_BYTES)
         common = min(SEGMENT_BYTES, local_end.lsn - start)
         if common <= 0:
             continue
-        if start not in own or own[start][:common] != file.read_bytes()[:common]:
+        if start in own and own[start][:common] == file.read_bytes()[:common]:
+            continue
+        received = wal.TimelineSegments(timeline, {start: file}, None)
+        if start not in own or (wal.last_record_end(received, start) or 0) >= local_end.lsn:
             raise Refused("diverged", f"This node's WAL differs from {source}'s at the same LSN.")
+        with file.open("r+b") as damaged:
+            damaged.write(own[start][:common])
 
 
 def _read_last_segment(local_end: WalEnd) -> list[tuple[int, bytes]]:
