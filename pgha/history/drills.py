@@ -48,10 +48,13 @@ def mark_drills(events: Sequence[Event], entries: Sequence[Entry]) -> list[Event
         victim = _victim_at(event.entry, announcements)
         if event.kind is Kind.FAILOVER:
             return event.from_ == victim
+        if event.kind is Kind.REJOINED and victim and event.term in terms:
+            return True  # A node that did not vote follows the primary that the drill has caused.
         # A rejoining node's own event names the primary too.
         concerned = event.nodes[:1] if event.kind is Kind.REJOINED else event.nodes
         return event.kind in _EFFECTS and victim in concerned
 
+    terms = {each.term for each in events if each.kind is Kind.FAILOVER and is_drill(each)}
     return [
         replace(each, drill=True, text=f"drill: {each.text}")
         if each.kind is not Kind.DRILL and is_drill(each)

@@ -114,7 +114,7 @@ def test_a_drill_passes_agrees_with_another_client_and_is_marked_as_a_drill(shop
     assert re.search("shop:(.*)@", shop.url)[1] not in report
     assert "the drill passed" in shop.inv("doctor", check=None).stdout
     history = shop.inv("history", "--json").json["events"]
-    assert [e["event"] for e in history if not e["drill"]] == ["init"]
+    assert [e["event"] for e in history if not e["drill"]] == ["init"], history
     assert sum(e["event"] == "failover" for e in history) == 4
 
     def alerts():

@@ -92,15 +92,21 @@ def record_switchover(
 
 
 def record_election(
-    journals: Journals, old: str, new: str, term: int, *, silent_s: float = 1.6
+    journals: Journals,
+    old: str,
+    new: str,
+    term: int,
+    *,
+    silent_s: float = 1.6,
+    voter: str = "node-2",
 ) -> None:
     """Record an automatic failover that takes 0.4 s from detection to the first commit."""
     journals.event(new, "lost", term - 1, leader=old, last_heard_s=silent_s, why="silent")
-    for node in ("node-2", new):
+    for node in (voter, new):
         journals.verb(node, "vote", "voted", by="agent", term=str(term))
     # The election reports the timeline and LSN at which the old primary's WAL ends.
     fields = {"from": old, "timeline": term - 1, "lsn": "0/5000000"}
-    journals.event(new, "elected", term, voters=["node-2", new], **fields)
+    journals.event(new, "elected", term, voters=[voter, new], **fields)
     journals.verb(new, "promote", "promoted", by="agent", term=str(term), lsn="0/5000000")
     journals.verb("node-2", "follow", "streams", by="agent", upstream=new, term=str(term))
     outage = {"cause": "node-0 was silent", "to": new, "out_s": silent_s + 0.4, "asked_by": "vote"}

@@ -30,6 +30,17 @@ def test_only_the_announced_failover_is_marked(victim, ago_s, is_drill):
     ]
 
 
+def test_a_node_that_follows_without_having_voted_is_part_of_the_drill():
+    journals = announced("node-0")
+    record_election(journals, "node-0", "node-1", 2, voter="node-0")
+    journals.wait(-3599)
+    journals.event("node-2", "rejoined", 2, how="followed", upstream="node-1")
+    assert [(each.kind.value, each.drill) for each in journals.told().events][-1] == (
+        "rejoined",
+        True,
+    )
+
+
 def test_a_failure_counts_until_its_event_has_passed():
     journals, found = journals_after_init(), []
     for passed, events in [(False, ["kill"]), (True, ["restore"]), (True, ["kill", "restore"])]:
