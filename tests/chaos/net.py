@@ -89,7 +89,8 @@ def disconnect(cluster: ChaosCluster, node: str, network: str = "backend") -> Fa
     words: list[str] = []
 
     def do() -> None:
-        place = _networks(container)[name]
+        place = _networks(container).get(name)
+        assert place, f"{container} is not connected to {name}"
         address = (place["IPAMConfig"] or {}).get("IPv4Address")
         words.extend(("--ip", address) if address else ())
         for alias in place["Aliases"]:
