@@ -4,34 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
-from enum import IntEnum
 
-
-class Cost(IntEnum):
-    """How much a change disturbs clients.
-
-    If a node has several changes, the highest applies.
-    """
-
-    NOTHING = 0
-    RELOAD = 1
-    PGPOOL = 2
-    RESTART = 3
-    STOP = 4
-    # The replacement of a pooler, which has a container of its own.
-    POOLER = 5
-
-    @property
-    def words(self) -> str:
-        """The cost as it is shown to the user."""
-        return {
-            Cost.NOTHING: "nothing",
-            Cost.RELOAD: "a reload",
-            Cost.PGPOOL: "a rolling restart of Pgpool-II",
-            Cost.RESTART: "a rolling restart, one switchover",
-            Cost.STOP: "a full cluster shutdown",
-            Cost.POOLER: "poolers stop one at a time; clients finish, then reconnect",
-        }[self]
+from pgha.settings.consequences import Cost as Cost
 
 
 @dataclass(frozen=True)

@@ -28,6 +28,7 @@ from pgha.provision.certificates import certificate_names
 from pgha.provision.container import Provision
 from pgha.provision.keys import ClusterSecrets
 from pgha.provision.monitoring.monitor import OFF, monitor_file
+from pgha.provision.node_keys import node_document
 from pgha.provision.pooler import CA, pooler_files
 from pgha.provision.server_limits import MAX_WAL_SENDERS, reserved_connections
 from pgha.provision.sizing import Sizing, sizing
@@ -219,8 +220,7 @@ def _agent_files(
     provision: Provision, cluster_secrets: ClusterSecrets, node: Node, tls: Tls
 ) -> Iterator[File]:
     settings, topology = provision.settings, provision.topology
-    percent = settings.temp_file_limit_percent
-    document = {
+    derived = {
         "cluster": topology.cluster,
         "node": node.name,
         "kind": node.kind.value,
@@ -228,23 +228,10 @@ def _agent_files(
             {"name": n.name, "kind": n.kind.value, "address": n.address, "slot": n.slot}
             for n in topology.nodes
         ],
-        "pgport": settings.pgport,
-        "pgpool_port": settings.pgpool_port,
-        "postgres_user": settings.postgres_user,
-        "replication_user": settings.replication_user,
-        "pcp_user": settings.pcp_user,
         "quorum_commit": topology.quorum_commit,
-        "election_timeout_s": settings.election_timeout,
-        "auto_failover": settings.auto_failover,
-        "auto_recovery": settings.auto_recovery,
-        "read_balance": settings.read_balance,
         "archive_max_bytes": settings.archive_max_mb * MEGABYTE,
         "wal_keep_max_bytes": (settings.wal_keep_max_mb or disk_space.BASE_MB) * MEGABYTE,
         "wal_fits_disk": not settings.wal_keep_max_mb,
-        "locale_provider": settings.postgres_locale_provider.value,
-        "locale": settings.postgres_locale,
-        "pgdata": settings.pgdata,
-        "archive": settings.cluster_archive,
         "image": provision.image,
         "settings": provision.fingerprint,
         **backup_values(settings),
@@ -255,10 +242,8 @@ def _agent_files(
         **({"pooler_port": settings.pooler_port} if node.pooler else {}),
         **({"prefer": ",".join(topology.prefer)} if topology.prefer else {}),
         **({"never_primary": ",".join(topology.never_primary)} if topology.never_primary else {}),
-        **({} if settings.synchronous_subscriptions else {"synchronous_subscriptions": False}),
-        **({} if settings.commit_module else {"commit_module": False}),
-        **({"temp_file_limit_percent": percent} if percent else {}),
     }
+    document = node_document(settings, derived)
     yield File(f"{PGHA_DIR}/node.json", Secret(json.dumps(document, indent=2) + "\n"))
     yield File(f"{PGHA_DIR}/agent.key", cluster_secrets.agents)
     if (monitoring := monitor_file(provision)).reveal() != OFF:

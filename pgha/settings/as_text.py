@@ -8,19 +8,14 @@ from pgha.settings.locales import Locale
 from pgha.settings.resolution import default_of, parse_value
 from pgha.settings.variables import VARIABLES, Settings, Variable
 
-# These describe the operator's machine, and may differ among colleagues. An env file that is
-# rebuilt from a host must never get a command from it.
-LOCAL_VARIABLES = (
-    *("DEBUG", "COMPOSE_HTTP_TIMEOUT", "MACHINE_STORAGE_PATH", "POSTGRESQL_CONF"),
-    *("SSH_CONFIG", "SSH_KNOWN_HOSTS", "SSH_CONNECT_TIMEOUT", "SSH_PASSPHRASE", "SUDO_PASSWORD"),
-    *("SECRETS_COMMAND", "LEAVING_SSH", "INSPECT_ONLY"),
-)
+
+def has_default(settings: Settings, variable: Variable) -> bool:
+    default = variable.kind.read(default_of(variable, settings.volume_root))
+    return variable.value_in(settings) == default
 
 
 def _is_set(settings: Settings, variable: Variable) -> bool:
-    default = variable.kind.read(default_of(variable, settings.volume_root))
-    value = getattr(settings, variable.name.lower())
-    return variable.name not in LOCAL_VARIABLES and bool(value != default)
+    return not variable.local and not has_default(settings, variable)
 
 
 def public_variables(settings: Settings) -> dict[str, str]:

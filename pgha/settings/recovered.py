@@ -7,7 +7,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from pgha.settings.as_text import LOCAL_VARIABLES
 from pgha.settings.destination import Destination
 from pgha.settings.envfile import quote_value
 from pgha.settings.new_file import PASSWORDS, render_env_file
@@ -27,7 +26,7 @@ class Recovered:
 def _public_variables(description: Mapping[str, Any]) -> dict[str, str]:
     """Return the description's variables. A stolen host may have written it, so filter them."""
     found = description["variables"].items()
-    kept = {n: str(v) for n, v in found if n in BY_NAME and n not in LOCAL_VARIABLES}
+    kept = {n: str(v) for n, v in found if n in BY_NAME and not BY_NAME[n].local}
     # After `upgrade`, the node's programs are newer than its copy of the variables.
     return kept | {"POSTGRES_VERSION": str(int(description["major"]))}
 
@@ -39,7 +38,7 @@ def from_node(description: Mapping[str, Any], given: Mapping[str, str]) -> Recov
     """
     names = [name for name in description["secrets"] if name in BY_NAME and BY_NAME[name].masked]
     found = {n: str(v) for n, v in description["values"].items() if n in names}
-    known = {n: v for n, v in found.items() if n not in LOCAL_VARIABLES}
+    known = {n: v for n, v in found.items() if not BY_NAME[n].local}
     return _complete({**_public_variables(description), **known, **given}, names, "inv apply")
 
 

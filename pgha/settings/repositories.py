@@ -13,6 +13,11 @@ _SECOND = {
 }
 
 
+def repository_of(variable: str) -> int:
+    """Return the number of the repository that a `BACKUP_…` variable is about."""
+    return 2 if variable.lower() in _SECOND.values() else 1
+
+
 def repository_settings(settings: Settings, number: int) -> Settings:
     """Return the settings with the `BACKUP_…` variables of repository 1 or 2."""
     if number == 1:

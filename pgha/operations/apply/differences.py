@@ -22,6 +22,8 @@ from pgha.protocol import paths
 from pgha.provision.actual import ActualNode
 from pgha.provision.certificate_updates import CERTIFICATE
 from pgha.provision.files import ETC, PGHA_DIR, SSH
+from pgha.provision.node_keys import value_if_absent
+from pgha.settings.variables import VARIABLES
 from pgha.status.problems import short_image_id
 
 POSTGRESQL = str(paths.POSTGRESQL_CONF)
@@ -51,59 +53,21 @@ _NEW_NAMES_WARNING = (
     "certificate until you run inv restart."
 )
 
-# Keys of node.json → the variables that they come from. The agents read these keys at startup.
-_AGENT_VARIABLES = {
-    "pgpool_port": "PGPOOL_PORT",
-    "pcp_user": "PCP_USER",
-    "election_timeout_s": "ELECTION_TIMEOUT",
-    "auto_failover": "AUTO_FAILOVER",
-    "prefer": "PREFER",
-    "never_primary": "NEVER_PRIMARY",
-    "auto_recovery": "AUTO_RECOVERY",
-    "read_balance": "READ_BALANCE",
-    "backups": "backups",
-    "backup_schedule": "BACKUP_SCHEDULE",
-    "backup_rehearse_days": "BACKUP_REHEARSE",
-    "tls": "TLS",
-    "peer_tls": "TLS between nodes",
-    "pooler_port": "POOLER_PORT",
-    "synchronous_subscriptions": "SYNCHRONOUS_SUBSCRIPTIONS",
-    "commit_module": "COMMIT_MODULE",
-    "temp_file_limit_percent": "TEMP_FILE_LIMIT_PERCENT",
-}
 _PGPOOL_VARIABLES = {"num_init_children": "PGPOOL_CLIENTS"}
 CERTIFICATE_NAMES_KEY = "certificate_names"
-_COSTS = {"pgpool_port": Cost.RESTART, "commit_module": Cost.RESTART, "tls": Cost.PGPOOL}
-# The default values of keys that node.json omits.
-_NODE_JSON_DEFAULTS = {
-    "tls": "off",
-    "peer_tls": False,
-    "pooler_port": 0,
-    "backup_rehearse_days": 0,
-    "backup_schedule": "",
-    "synchronous_subscriptions": True,
-    "commit_module": True,
-    "temp_file_limit_percent": 0,
-}
+_PEER_TLS_KEY = "peer_tls"
+# The agents read the keys of node.json that have these costs at startup.
+_AGENT_COSTS = (Cost.RELOAD, Cost.PGPOOL, Cost.RESTART)
+_AGENT_KEYS = (
+    *(each.key.name for each in VARIABLES if each.key and each.key.cost in _AGENT_COSTS),
+    _PEER_TLS_KEY,
+    CERTIFICATE_NAMES_KEY,
+)
 # Settings derived from TLS. They are not listed separately if TLS itself changes.
 _TLS_SETTING = re.compile(r"ssl(_ca_cert|_cert|_key|_cert_file|_key_file)?")
-# Values on which all nodes must agree at all times. They change only while no node runs.
-_CLUSTER_WIDE_VARIABLES = {
-    "pgport": "PGPORT",
-    "quorum_commit": "SYNCHRONOUS_MODE",
-    "pgdata": "PGDATA",
-    "archive": "CLUSTER_ARCHIVE",
-}
 _SUBNETS = {
     f"{PGHA_DIR}/pg_hba.conf": "POSTGRES_BACKEND_SUBNET",
     f"{PGHA_DIR}/clients_hba.conf": "POSTGRES_FRONTEND_SUBNET",
-}
-# Values that are stored in the data directory, and so are fixed by `init`.
-_IMMUTABLE_VARIABLES = {
-    "postgres_user": "POSTGRES_USER",
-    "replication_user": "REPLICATION_USER",
-    "locale_provider": "POSTGRES_LOCALE_PROVIDER",
-    "locale": "POSTGRES_LOCALE",
 }
 
 
@@ -312,11 +276,23 @@ def _node_json_changes(actual: ActualNode, wanted: DesiredNode) -> Iterator[Chan
     if had != wants:
         count = f"{len(wants)}, edited" if len(had) == len(wants) else len(wants)
         yield _build_change(actual, "restore checks", len(had), count, Cost.RELOAD)
-    for key, variable in _AGENT_VARIABLES.items():
-        was, will_be = (each.get(key, _NODE_JSON_DEFAULTS.get(key)) for each in (now, after))
-        follows_tls = key == "peer_tls" and now.get("tls") != after.get("tls")
-        if was != will_be and not follows_tls:
-            yield _build_change(actual, variable, was, will_be, _COSTS.get(key, Cost.RELOAD))
+    for cost in _AGENT_COSTS:
+        for name, was, will_be in _changed_keys(now, after, cost):
+            yield _build_change(actual, name, was, will_be, cost)
+    was, will_be = (each.get(_PEER_TLS_KEY, False) for each in (now, after))
+    if was != will_be and now.get("tls") == after.get("tls"):
+        yield _build_change(actual, "TLS between nodes", was, will_be, Cost.RELOAD)
+
+
+def _changed_keys(
+    now: Mapping[str, object], after: Mapping[str, object], cost: Cost | None
+) -> Iterator[tuple[str, object, object]]:
+    """Yield the name and both values of each variable with this cost that differs in node.json."""
+    for variable in VARIABLES:
+        if (key := variable.key) and key.cost is cost:
+            was, will_be = (each.get(key.name, value_if_absent(variable)) for each in (now, after))
+            if was != will_be:
+                yield key.label or variable.name, was, will_be
 
 
 def certificate_names(node: Mapping[str, object]) -> list[object]:
@@ -333,7 +309,7 @@ def _is_implied_by_tls_change(actual: ActualNode, wanted: DesiredNode, name: str
 def agent_needs_restart(actual: ActualNode, wanted: DesiredNode) -> bool:
     """Tell whether a setting differs that the agent reads only at startup."""
     now, after = node_values(actual.files), node_values(wanted.files)
-    return any(now.get(key) != after.get(key) for key in (*_AGENT_VARIABLES, CERTIFICATE_NAMES_KEY))
+    return any(now.get(key) != after.get(key) for key in _AGENT_KEYS)
 
 
 def cluster_wide_changes(actual: ActualNode, wanted: DesiredNode) -> Iterator[Change]:
@@ -344,9 +320,8 @@ def cluster_wide_changes(actual: ActualNode, wanted: DesiredNode) -> Iterator[Ch
     now, after = node_values(actual.files), node_values(wanted.files)
     if not now:
         return
-    for key, variable in _CLUSTER_WIDE_VARIABLES.items():
-        if now.get(key) != after.get(key):
-            yield _build_change(actual, variable, now.get(key), after.get(key), Cost.STOP)
+    for name, was, will_be in _changed_keys(now, after, Cost.STOP):
+        yield _build_change(actual, name, was, will_be, Cost.STOP)
     for path, variable in _SUBNETS.items():
         before, then = (_subnets(each.files.get(path, "")) for each in (actual, wanted))
         if before and before != then:
@@ -399,9 +374,5 @@ def immutable_setting_errors(
     if has != str(version):
         yield f"POSTGRES_VERSION is {has} in this cluster, but {version} in the env file."
     now, after = node_values(actual.files), node_values(wanted.files)
-    for key, variable in _IMMUTABLE_VARIABLES.items():
-        if now and now.get(key) != after.get(key):
-            yield (
-                f"{variable} is {now.get(key)} in this cluster, but {after.get(key)} in your new "
-                "settings."
-            )
+    for name, was, will_be in _changed_keys(now, after, None) if now else ():
+        yield f"{name} is {was} in this cluster, but {will_be} in your new settings."

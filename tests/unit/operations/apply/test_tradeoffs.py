@@ -13,7 +13,7 @@ from pgha.operations.apply.changes import all_changes
 from pgha.operations.apply.differences import SETTINGS
 from pgha.operations.apply.members import membership_changes
 from pgha.operations.apply.rounds import node_diffs
-from pgha.operations.apply.tradeoffs import TRADEOFFS, tradeoffs
+from pgha.operations.apply.tradeoffs import tradeoffs
 from pgha.protocol import paths
 from pgha.protocol.expiry import DAY_S, Retention
 from pgha.protocol.recovery import Backup
@@ -72,7 +72,7 @@ def test_every_variable_is_judged_exactly_once() -> None:
     def first(names):
         return {re.sub(r"^(STANDBY|BACKUP)_\d", r"\1", n) for n in names if n.isupper()}
 
-    table = first(n for rows in TRADEOFFS.values() for names in rows for n in names.split())
+    table = first(name for name, variable in BY_NAME.items() if variable.tradeoff)
     listed = " ".join((REFUSED, NAMED_ELSEWHERE, *GIVES_UP_NOTHING.values())).split()
     assert sorted((*table, *listed)) == sorted(first(BY_NAME))
 
