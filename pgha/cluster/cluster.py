@@ -1028,7 +1028,7 @@ class Cluster:
         dry_run: return the plan without changing anything.
 
         Raises Usage for an invalid duration or reason, Refused if unreachable nodes could still
-        elect a primary or an image is too old, Locked if another command is changing the cluster,
+        elect a primary or an image is outdated, Locked if another command is changing the cluster,
         and Failed if a step fails.
         """
         from pgha.cluster.procedures.maintenance.pause import pause

@@ -16,7 +16,8 @@ from pgha.commands.lsn import SEGMENT_BYTES
 from pgha.errors import CommandFailed, Failed, Refused, Unreachable
 from pgha.images.earlier import ensure_earlier_image
 from pgha.limits import BACKUP_S, BACKUPS_S, SQL_S, UNKNOWN_ROLE_S
-from pgha.protocol import lineage, paths, verbs
+from pgha.protocol import lineage, old_images, paths, verbs
+from pgha.protocol.old_images import OldImage
 from pgha.protocol.recovery import RecoveryTarget
 from pgha.protocol.report import Backups, Role, from_json
 from pgha.provision.backups import backup_config, backup_directory, sftp_login_key
@@ -37,10 +38,6 @@ POLL_INTERVAL_S = 1.0
 # of a new backup history.
 MAX_UPLOAD_ATTEMPTS = 3
 OTHER_REPOSITORY_HINT = "Each repository has its own labels. Choose with --repo 1 or --repo 2."
-
-
-class OldImage(Refused):
-    """The hosts' image is too old to read a repository that has several backup histories."""
 
 
 def is_cluster_lost(state: ClusterState) -> bool:
@@ -192,7 +189,7 @@ def query_repository(
 
     A recovery target before a major upgrade is looked up with the image of that version, and the
     result's `found` then includes its `major`.
-    Raises OldImage if the image is too old, Refused if the earlier image is missing, and Failed if
+    Raises OldImage without the verb, Refused if the earlier image is missing, and Failed if
     the repository cannot be read.
     """
     node = min(state.nodes, key=lambda n: (not n.running, n.container is ContainerStatus.UNKNOWN))
@@ -269,8 +266,9 @@ def _verify_and_repair_wal(access: ClusterAccess, state: ClusterState, row: Back
     """Have one node verify the archived WAL, then have each node repair the faults that it can."""
     if row is None:
         raise Refused("--verify needs a running node, but none is responding.", next="inv status")
-    if row.life is None:
-        raise Refused("The nodes' image is too old to verify archived WAL.", next="inv apply")
+    if old_images.predates_backup_histories(row):
+        why = old_images.describe("The nodes' image", "to verify archived WAL")
+        raise OldImage(why, next="inv apply")
     first, *others = archiving_nodes(state)
     archive_wal(access, first, verify=True)
     for name in (*others, first):
@@ -291,7 +289,7 @@ def _translate_verb_errors(node: str, repository: int) -> Iterator[None]:
         raise Failed(why, next=remedy, details=error.details) from error
     except VerbError as error:
         if error.unsupported:
-            why = "The Docker image on the hosts is too old for this backup operation."
+            why = old_images.describe("The Docker image on the hosts", "for this backup operation")
             raise OldImage(why, next="inv build") from error
         why = error.message if node else f"{error.sentence.rstrip('.')}."
         raise Failed(for_repository(why, repository), next=remedy) from error

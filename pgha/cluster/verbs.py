@@ -18,7 +18,8 @@ from pgha.hosts.host import Observer, Result, Session, null_observer
 from pgha.hosts.reach import Reach
 from pgha.limits import HOLD_S, KEEP_SLOW_SESSION_S, RENEW_LEASE_S
 from pgha.program_output import error_lines
-from pgha.protocol.calls import Call, Operation, R, is_unsupported
+from pgha.protocol import old_images
+from pgha.protocol.calls import Call, Operation, R
 from pgha.protocol.report import Report, from_json
 from pgha.protocol.verbs import GROW_WITH_DATA, Hold, Lease, Release
 from pgha.waiting import Deadline, at_once, waiting_for
@@ -264,8 +265,7 @@ class VerbClient:
         for answer in map(json.loads, lines):
             if answer.get("code") == LEASE_EXPIRED:
                 self._expiry = node, answer
-            # An image without leases ("usage") takes every hold as firm.
-            if not answer.get("ok") and answer.get("code") != "usage":
+            if not answer.get("ok") and not old_images.predates_leases(answer):
                 raise VerbError(node, answer, None)
 
     def _renew_lease(self, node: str) -> None:
@@ -590,7 +590,7 @@ class VerbError(Failed):
     ) -> None:
         self.code = str(document.get("code") or "failed")
         self.sentence = sentence = str(document.get("error") or "failed without an error message")
-        self.unsupported = is_unsupported(document)
+        self.unsupported = old_images.is_unsupported(document)
         remedy = "inv build" if self.unsupported else REMEDY_BY_CODE.get(self.code, "")
         super().__init__(
             f"{node}: {sentence}",

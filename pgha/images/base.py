@@ -71,7 +71,7 @@ def remote_base_builder(host: Host, sudo: Secret) -> RootAccess | None:
     return find_root_access(host, sudo) if found.status == 0 else None
 
 
-# Debian's public archive keys. Ubuntu 22.04's copies are too old to verify Debian 13.
+# Debian's public archive keys. Ubuntu 22.04's copies lack those of Debian 13.
 KEYS = "debian-archive-keys.asc"
 
 

@@ -14,9 +14,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from pgha import __version__
 from pgha.errors import Refused, Usage
 from pgha.hosts.account import expand_home
 from pgha.plain_text import InvalidText, decode_text
+from pgha.protocol import paths
 from pgha.protocol.paths import POOLER_RESOLVER
 from pgha.provision.templating import read_template, render
 from pgha.settings import extensions
@@ -230,6 +232,7 @@ def build_inputs(settings: Settings, node_files: Mapping[str, bytes]) -> Build:
         *(_launcher_script(path, module) for path, module in _LAUNCHER_MODULES.items()),
         File("rootfs/usr/local/bin/pgbackrest", read_template("pgbackrest.sh").encode(), 0o755),
         File("rootfs/usr/lib/pgha/pooler-resolv.conf", resolver.encode()),
+        File(f"rootfs{paths.RELEASE}", f"{__version__}\n".encode()),
         *(File(f"rootfs/usr/lib/pgha/pgha/{path}", package[path]) for path in sorted(package)),
     )
     return Build(image_name(settings), base, dockerfile, files, _build_tar_archive(files))
@@ -285,7 +288,7 @@ def _source_files(folder: str, names: tuple[str, ...]) -> tuple[File, ...]:
 
 
 def _pgvector(settings: Settings) -> tuple[str, tuple[File, ...]]:
-    """Return pgvector's package, and the files that compile a newer version if it is too old.
+    """Return pgvector's package, and the files that compile a newer version if that is needed.
 
     Both are empty if EXTRA_PACKAGES names a version, to which apt would refuse to downgrade.
     """

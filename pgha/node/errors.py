@@ -29,3 +29,13 @@ class Failed(VerbError):
 
     The node's report shows the resulting state.
     """
+
+
+class Unsupported(Failed):
+    """The image does not know a verb, or one of its arguments.
+
+    Earlier versions of pgha recognize that by the code and the wording, so both must stay.
+    """
+
+    def __init__(self, message: str) -> None:
+        super().__init__("usage", message)

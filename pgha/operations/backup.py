@@ -14,7 +14,8 @@ from pgha.limits import BACKUP_S
 from pgha.operations.conditions import Condition
 from pgha.operations.plan import Plan, Run, Step, stages, step_on_running_node, unchecked_step, verb
 from pgha.operations.restore.staging import repository_helper_command
-from pgha.protocol import paths, verbs
+from pgha.protocol import old_images, paths, verbs
+from pgha.protocol.old_images import OldImage
 from pgha.protocol.report import BackupRun, Role
 from pgha.provision.container import Provision
 from pgha.settings.topology import Kind
@@ -64,7 +65,7 @@ def backup(
 def cancel(state: ClusterState) -> Plan:
     """Plan to cancel the running backup.
 
-    Raises Refused if its node's image is too old.
+    Raises OldImage.
     """
     steps = tuple(_cancel_step(node) for node, _ in running_backups(state))
     return Plan("Cancel the backup" if steps else "No backup is running", stages(steps))
@@ -72,10 +73,11 @@ def cancel(state: ClusterState) -> Plan:
 
 def _cancel_step(node: NodeState) -> Step:
     name = node.name
-    # Both the contents check and cancelling are new in 0.4.0.
-    if node.report is None or not node.report.checks_contents:
-        message = f"The image of {name} is too old to cancel a backup. A restart ends it too."
-        raise Refused(message, next=f"inv restart --node {name}", unchanged=True)
+    if not old_images.knows(node.report, verbs.CancelBackup):
+        why = old_images.describe(f"The image of {name}", "to cancel a backup")
+        raise OldImage(
+            f"{why} A restart ends it too.", next=f"inv restart --node {name}", unchanged=True
+        )
 
     def has_ended(state: ClusterState) -> bool:
         return all(each.name != name for each, _ in running_backups(state))

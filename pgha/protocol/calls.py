@@ -15,6 +15,7 @@ from pgha.commands.base import Command, Secret
 from pgha.commands.lsn import format_lsn, parse_lsn
 from pgha.commands.selection import Selection
 from pgha.protocol.recovery import RecoveryTarget
+from pgha.protocol.releases import Release
 from pgha.protocol.report import Upgrade, from_json, to_json
 
 R = TypeVar("R")
@@ -31,28 +32,10 @@ _RECOVERY_TARGET_ARGUMENTS = {
     "chosen": "str",
     "accepts_loss": "bool",
 }
-# How the images of all releases word a verb, an argument or a kind of backup that they do not know.
-_UNSUPPORTED = (
-    "There is no verb",
-    "does not support the operation",
-    "nknown arguments:",
-    "kind= is `due`",
-    "unknown backup type",
-)
 
 
-def is_unsupported(reply: Mapping[str, object]) -> bool:
-    """Tell whether a verb's reply says that the node's image is too old for the call.
-
-    The code `usage` alone does not: a node also sends it for a call that arrived damaged.
-
-    >>> is_unsupported({"code": "usage", "error": "There is no verb undo."})
-    True
-    >>> is_unsupported({"code": "usage", "error": "Standard input holds no JSON."})
-    False
-    """
-    said = str(reply.get("error"))
-    return reply.get("code") == "usage" and any(words in said for words in _UNSUPPORTED)
+class UnknownArguments(ValueError):
+    """A call has arguments that its verb does not declare in this release."""
 
 
 def _require_valid(value: R, is_valid: bool) -> R:
@@ -99,9 +82,12 @@ class Call(Generic[R]):
     """
 
     verb: ClassVar[str]
+    first_release: ClassVar[Release]
 
-    def __init_subclass__(cls) -> None:
+    def __init_subclass__(cls, since: Release | None = None) -> None:
         super().__init_subclass__()
+        if since is not None:
+            cls.first_release = since
         cls.verb = re.sub(r"\B(?=[A-Z])", "_", cls.__name__).lower()
 
     def __init__(self, *values: object, **named: object) -> None:
@@ -168,7 +154,7 @@ class Call(Generic[R]):
             elif name.removesuffix("_") in left or not hasattr(cls, name):
                 found[name] = take(name.removesuffix("_"), kind)
         if unknown := sorted(left.keys() - _ENVELOPE_KEYS):
-            raise ValueError(f"Internal error: unknown arguments: {', '.join(unknown)}.")
+            raise UnknownArguments(f"Internal error: unknown arguments: {', '.join(unknown)}.")
         return cls(**found)
 
     def result(self, document: Any) -> R:

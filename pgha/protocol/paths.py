@@ -154,6 +154,8 @@ TEMP_FILES_CONF = RUN / "temp-files.conf"
 SUBSCRIBER_CONF = RUN / "subscriber.conf"
 # The settings that depend on this container's image; role.conf includes this file.
 STARTUP_CONF = Path("/dev/shm/pgha-startup.conf")
+# The version of pgha that built the image.
+RELEASE = Path("/etc/pgha-release")
 COMMIT_MODULE = Path("/usr/lib/pgha_commit/pgha_commit.so")
 AGENT = RUN / "agent.json"
 # The holes that a candidate has found in the WAL that it must replay.

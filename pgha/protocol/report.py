@@ -1012,6 +1012,8 @@ class Report:
     wal_holes: the holes that this node has found as a candidate, since it last followed or led.
     stalled_s: for how long the verb in `busy` has made no progress; None if no verb is running, and
         from an older image.
+    release: the version of pgha in the image; "" before 0.7.0. Ask `protocol/old_images.py` what
+        an image can do.
     """
 
     node: str
@@ -1069,6 +1071,7 @@ class Report:
     drills: bool = False
     wal_holes: tuple[WalHole, ...] = ()
     stalled_s: float | None = field(default=None, compare=False)
+    release: str = ""
 
     def for_repository(self, number: int) -> Report:
         """Return the report with that repository in `backups`, and the other in `backups_2`."""

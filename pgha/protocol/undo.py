@@ -142,8 +142,8 @@ class Transaction:
     committed: the commit time, in seconds since 1970.
     before: the recovery target just before the transaction, such as `before:812`.
     changes: what the transaction did to each table.
-    undoable: True if the WAL shows something to undo and no obstacle; None if the image is too old
-        to report this.
+    undoable: True if the WAL shows something to undo and no obstacle; None if the image does not
+        report this.
     rows: the first rows that meet the condition `where`, if one was given. `changes` then counts
         only such rows.
     obstacle: why `undo` would refuse the transaction; "" if the WAL shows no reason.

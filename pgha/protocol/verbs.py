@@ -1,6 +1,7 @@
 """Every verb of a node, with its arguments and its result.
 
 Names and defaults are part of the wire format: older images and older versions of pgha use them.
+`since` is the first release whose image has the verb.
 """
 
 from __future__ import annotations
@@ -12,13 +13,14 @@ from pgha.commands.selection import EVERYTHING, Selection
 from pgha.protocol import results
 from pgha.protocol.calls import Call, Job, Json, Lsn, Names, Operation, Term
 from pgha.protocol.recovery import LATEST, RecoveryTarget
+from pgha.protocol.releases import FIRST, V0_1, V0_2, V0_3, V0_4, V0_5, V0_6
 from pgha.protocol.report import Upgrade, from_json
 from pgha.protocol.undo import Changes
 from pgha.protocol.upgrade import Facts
 
 
 # Observing a node, and suspending its agent
-class Probe(Operation):
+class Probe(Operation, since=FIRST):
     """Report the node's state, without changing anything.
 
     offline: read the volumes of a stopped node from a helper container.
@@ -29,7 +31,7 @@ class Probe(Operation):
     report: str = ""
 
 
-class Hold(Operation):
+class Hold(Operation, since=FIRST):
     """Suspend the agent's part in elections for the rest of this session.
 
     reason: why the agent is suspended, for messages.
@@ -38,7 +40,7 @@ class Hold(Operation):
     reason: str = ""
 
 
-class Lease(Operation):
+class Lease(Operation, since=V0_5):
     """Limit this session's hold to a few seconds from now, or renew that limit.
 
     token: identifies the hold, in all of the command's sessions.
@@ -49,28 +51,28 @@ class Lease(Operation):
     firm: bool = False
 
 
-class Release(Operation):
+class Release(Operation, since=FIRST):
     """End this session's hold on the agent."""
 
 
-class Journal(Call[str]):
+class Journal(Call[str], since=FIRST):
     """Write the node's journal to standard output."""
 
 
-class Notify(Call[results.AlertTest]):
+class Notify(Call[results.AlertTest], since=V0_2):
     """Make the monitor send a test alert and a heartbeat."""
 
 
-class Verify(Operation):
+class Verify(Operation, since=V0_3):
     """Compare the data files with the catalog, and verify all page checksums."""
 
 
-class CheckFiles(Operation):
+class CheckFiles(Operation, since=V0_4):
     """Refuse if a database has lost a file. Nothing is changed."""
 
 
 # Hosts and new nodes
-class Survey(Call[results.HostSurvey]):
+class Survey(Call[results.HostSurvey], since=FIRST):
     """Inspect a Docker host from a helper container before `init`.
 
     root: the path at which the host's root directory is mounted.
@@ -85,7 +87,7 @@ class Survey(Call[results.HostSurvey]):
     doors: Json = ()
 
 
-class Ports(Call[results.PortCheck]):
+class Ports(Call[results.PortCheck], since=FIRST):
     """Test which ports are reachable between this host and its peers.
 
     name: the name by which the peers know this host.
@@ -100,7 +102,7 @@ class Ports(Call[results.PortCheck]):
     peers: Json = ()
 
 
-class Prepare(Job):
+class Prepare(Job, since=FIRST):
     """Create a node's directories and files, with their owners and modes.
 
     stamp: if set, first move the directories' contents to `aside/<stamp>`.
@@ -113,7 +115,7 @@ class Prepare(Job):
     files: Json = ()
 
 
-class Initdb(Operation):
+class Initdb(Operation, since=FIRST):
     """Create a new database cluster in an empty data directory.
 
     superuser: the superuser's password.
@@ -126,12 +128,12 @@ class Initdb(Operation):
     past_xid: int = 0
 
 
-class Complete(Operation):
+class Complete(Operation, since=FIRST):
     """Remove the mark of an unfinished `init`."""
 
 
 # Roles of nodes
-class Serve(Operation):
+class Serve(Operation, since=FIRST):
     """Run PostgreSQL as the primary, with the gate closed.
 
     term: the term of which this node is the primary.
@@ -142,7 +144,7 @@ class Serve(Operation):
     voters: Names = ()
 
 
-class Revive(Operation):
+class Revive(Operation, since=FIRST):
     """Restart a primary that exited because one of its processes died, with the gate closed.
 
     term: the term of which this node is the primary.
@@ -151,7 +153,7 @@ class Revive(Operation):
     term: Term
 
 
-class Confirm(Operation):
+class Confirm(Operation, since=FIRST):
     """Open the gate once a majority has a commit from the primary's own term.
 
     term: the primary's term.
@@ -162,7 +164,7 @@ class Confirm(Operation):
     wait_s: float = 0.5
 
 
-class Fence(Operation):
+class Fence(Operation, since=FIRST):
     """Stop PostgreSQL so that it can start only as a standby.
 
     to: in a switchover, the node that will be the new primary.
@@ -179,7 +181,7 @@ class Fence(Operation):
     written: bool = False
 
 
-class Vote(Operation):
+class Vote(Operation, since=FIRST):
     """Record this node's vote durably, and stop receiving WAL from older terms.
 
     term: the term of the election.
@@ -190,7 +192,7 @@ class Vote(Operation):
     for_: str
 
 
-class StandAside(Operation):
+class StandAside(Operation, since=FIRST):
     """Exclude this node from elections after a forced promotion, or end that exclusion.
 
     term: the term of the forced promotion.
@@ -201,11 +203,11 @@ class StandAside(Operation):
     primary: str = ""
 
 
-class StandBy(Operation):
+class StandBy(Operation, since=FIRST):
     """Start a stopped node as a standby that follows no primary."""
 
 
-class Fetch(Operation):
+class Fetch(Operation, since=FIRST):
     """Copy the WAL that another node has on disk and this node is missing.
 
     source: the node to copy from.
@@ -216,7 +218,7 @@ class Fetch(Operation):
     up_to_hole: bool = False
 
 
-class HandOut(Call[str]):
+class HandOut(Call[str], since=FIRST):
     """Write WAL segments to standard output, for another node's `fetch`.
 
     timeline: the timeline of the requested WAL.
@@ -227,11 +229,11 @@ class HandOut(Call[str]):
     from_: Lsn = None
 
 
-class Replay(Operation):
+class Replay(Operation, since=V0_4):
     """Make a standby replay all received WAL, terminating sessions that block the replay."""
 
 
-class Promote(Operation):
+class Promote(Operation, since=FIRST):
     """Promote a standby to primary, with the gate closed.
 
     term: the new term, which is also the new timeline.
@@ -244,7 +246,7 @@ class Promote(Operation):
     voters: Names = ()
 
 
-class Follow(Operation):
+class Follow(Operation, since=FIRST):
     """Make a standby or the witness stream WAL from the primary.
 
     upstream: the primary to follow.
@@ -261,7 +263,7 @@ class Follow(Operation):
     anew: bool = False
 
 
-class Rewind(Operation):
+class Rewind(Operation, since=FIRST):
     """Rewind a fenced node's data so that it can follow the primary.
 
     upstream: the primary whose history the data must match.
@@ -272,7 +274,7 @@ class Rewind(Operation):
     check: bool = False
 
 
-class Copy(Operation):
+class Copy(Operation, since=FIRST):
     """Replace the data directory with a new base backup, and move the old one aside.
 
     upstream: the node to copy from.
@@ -281,7 +283,7 @@ class Copy(Operation):
     upstream: str
 
 
-class Admit(Operation):
+class Admit(Operation, since=FIRST):
     """On the primary, give a node its replication slot.
 
     node: the node's name.
@@ -292,7 +294,7 @@ class Admit(Operation):
     voice: bool = True
 
 
-class Expect(Operation):
+class Expect(Operation, since=V0_1):
     """On the primary, retain WAL for a new node that is not a voter yet.
 
     node: the new member, as JSON.
@@ -301,7 +303,7 @@ class Expect(Operation):
     node: str
 
 
-class Members(Operation):
+class Members(Operation, since=V0_1):
     """Change the cluster's member list on this node, by at most one member.
 
     nodes: the new member list, as JSON.
@@ -315,7 +317,7 @@ class Members(Operation):
 
 
 # Services and maintenance
-class Steer(Operation):
+class Steer(Operation, since=FIRST):
     """Make this node's Pgpool-II run with exactly the given backends attached.
 
     primary: the node to route writes to.
@@ -326,7 +328,7 @@ class Steer(Operation):
     up: Names = ()
 
 
-class Close(Operation):
+class Close(Operation, since=FIRST):
     """Stop Pgpool-II until `steer` is called, or the agent finds a primary.
 
     queue: keep its port open, so that new connections wait. Open sessions continue.
@@ -339,7 +341,7 @@ class Close(Operation):
 RESTART_REASON = "new settings"
 
 
-class Halt(Operation):
+class Halt(Operation, since=FIRST):
     """Stop services, and keep them stopped even if the container restarts.
 
     services: `doors` for Pgpool-II only; `all` for PostgreSQL or pg_receivewal too.
@@ -350,15 +352,15 @@ class Halt(Operation):
     reason: str = "stopped by an operator"
 
 
-class Tend(Operation):
+class Tend(Operation, since=FIRST):
     """Restart the node's processes that have died."""
 
 
-class Shutdown(Operation):
+class Shutdown(Operation, since=FIRST):
     """Stop all of the node's processes."""
 
 
-class Checkpoint(Operation):
+class Checkpoint(Operation, since=V0_1):
     """Run a checkpoint, so that the following shutdown is quicker.
 
     timeout_s: the time limit for the checkpoint.
@@ -369,7 +371,7 @@ class Checkpoint(Operation):
     standby: bool = False
 
 
-class PauseClients(Operation):
+class PauseClients(Operation, since=V0_1):
     """Make the pooler's clients wait before their next transaction.
 
     wait_s: how long to wait for running transactions to end.
@@ -380,7 +382,7 @@ class PauseClients(Operation):
     leaves: str = ""
 
 
-class Pause(Operation):
+class Pause(Operation, since=V0_2):
     """Pause automatic failover: the agent neither votes nor becomes a candidate.
 
     for_s: the duration of the pause.
@@ -393,11 +395,11 @@ class Pause(Operation):
     reason: str = ""
 
 
-class Resume(Operation):
+class Resume(Operation, since=V0_2):
     """End a pause of automatic failover."""
 
 
-class Drill(Operation):
+class Drill(Operation, since=V0_6):
     """Record that a drill begins a fault, has finished one, or has ended.
 
     victim: the node that is about to be broken; "" if none is.
@@ -410,11 +412,11 @@ class Drill(Operation):
     reason: str = ""
 
 
-class Crash(Operation):
+class Crash(Operation, since=V0_6):
     """Kill all of PostgreSQL's processes, for a drill."""
 
 
-class Drains(Operation):
+class Drains(Operation, since=V0_2):
     """Store the list of drained nodes, unless the node already has a newer one.
 
     document: a `report.Drains`, as JSON.
@@ -423,11 +425,11 @@ class Drains(Operation):
     document: str
 
 
-class Wake(Operation):
+class Wake(Operation, since=V0_2):
     """Resume the agent after a `halt`, even without a primary to follow."""
 
 
-class Keep(Operation):
+class Keep(Operation, since=V0_1):
     """Change the node's WAL limits without a restart.
 
     wal_keep_max_mb: the most WAL to retain; 0 for as much as fits on the disk.
@@ -438,12 +440,12 @@ class Keep(Operation):
     archive_max_mb: int
 
 
-class PutRight(Operation):
+class PutRight(Operation, since=V0_1):
     """On the primary, repair the replication role and the database `postgres`."""
 
 
 # Database roles
-class SqlUserCreate(Operation):
+class SqlUserCreate(Operation, since=FIRST):
     """On the primary, create a role.
 
     name: the role's name.
@@ -454,7 +456,7 @@ class SqlUserCreate(Operation):
     password: Secret
 
 
-class SqlUserPassword(Operation):
+class SqlUserPassword(Operation, since=FIRST):
     """On the primary, change a role's password.
 
     name: the role's name.
@@ -465,7 +467,7 @@ class SqlUserPassword(Operation):
     password: Secret
 
 
-class SqlUserPasswords(Operation):
+class SqlUserPasswords(Operation, since=V0_1):
     """On the primary, change the passwords of several roles.
 
     roles: a JSON object of role names and passwords.
@@ -474,7 +476,7 @@ class SqlUserPasswords(Operation):
     roles: Secret
 
 
-class SqlUserCheck(Operation):
+class SqlUserCheck(Operation, since=FIRST):
     """Check that a role could be created or dropped, without changing anything.
 
     name: the role's name.
@@ -485,7 +487,7 @@ class SqlUserCheck(Operation):
     expect: str
 
 
-class SqlUserDelete(Operation):
+class SqlUserDelete(Operation, since=FIRST):
     """On the primary, drop a role.
 
     name: the role's name.
@@ -494,7 +496,7 @@ class SqlUserDelete(Operation):
     name: str
 
 
-class DoorUserSet(Operation):
+class DoorUserSet(Operation, since=FIRST):
     """Store a role's password in this node's Pgpool-II.
 
     name: the role's name.
@@ -505,7 +507,7 @@ class DoorUserSet(Operation):
     password: Secret
 
 
-class DoorUsersSet(Operation):
+class DoorUsersSet(Operation, since=V0_1):
     """Store the passwords of several roles in this node's Pgpool-II.
 
     roles: a JSON object of role names and passwords.
@@ -514,7 +516,7 @@ class DoorUsersSet(Operation):
     roles: Secret
 
 
-class DoorUserDrop(Operation):
+class DoorUserDrop(Operation, since=FIRST):
     """Remove a role's password from this node's Pgpool-II.
 
     name: the role's name.
@@ -524,7 +526,7 @@ class DoorUserDrop(Operation):
 
 
 # Backups and restores
-class Backup(Operation):
+class Backup(Operation, since=V0_1):
     """Ask this node's backup worker to take a backup.
 
     request: an ID by which the caller recognises the run in later reports.
@@ -542,7 +544,7 @@ class Backup(Operation):
     confirm: str = ""
 
 
-class CancelBackup(Operation):
+class CancelBackup(Operation, since=V0_4):
     """Make the backup worker cancel its running backup.
 
     repository: the number of the repository.
@@ -551,7 +553,7 @@ class CancelBackup(Operation):
     repository: int = 1
 
 
-class FinishSegment(Operation):
+class FinishSegment(Operation, since=V0_1):
     """On the primary, switch to a new WAL segment, so that all WAL so far can be archived.
 
     report: as for `Probe`.
@@ -560,7 +562,7 @@ class FinishSegment(Operation):
     report: str = ""
 
 
-class ShipLast(Operation):
+class ShipLast(Operation, since=V0_1):
     """Upload the last, incomplete WAL segment while there is no primary.
 
     repository: the number of the repository.
@@ -569,7 +571,7 @@ class ShipLast(Operation):
     repository: int = 1
 
 
-class Backups(Call[results.WalUploadResult]):
+class Backups(Call[results.WalUploadResult], since=V0_1):
     """Upload this node's completed WAL to the repository, and repair known damage there.
 
     verify: also read back all WAL that a restore could need.
@@ -580,7 +582,7 @@ class Backups(Call[results.WalUploadResult]):
     repository: int = 1
 
 
-class Repository(Call[results.RepositoryResult]):
+class Repository(Call[results.RepositoryResult], since=V0_2):
     """List the repository's backups, or locate a recovery target, from a helper container.
 
     cluster: the name of the cluster whose backups to read.
@@ -611,7 +613,7 @@ class Repository(Call[results.RepositoryResult]):
     describes: bool = False
 
 
-class Rehearse(Job):
+class Rehearse(Job, since=V0_3):
     """Restore the newest backup as a test, and check the result.
 
     stanza: the stanza that has the backup.
@@ -622,7 +624,7 @@ class Rehearse(Job):
     repository: int = 1
 
 
-class Stage(Job):
+class Stage(Job, since=V0_2):
     """Restore a backup into `restoring/`, as the data of a primary that is shut down.
 
     stanza: the stanza to restore from.
@@ -647,7 +649,7 @@ class Stage(Job):
     repository: int = 1
 
 
-class Swap(Job):
+class Swap(Job, since=V0_2):
     """Put the staged data in place and start a new life.
 
     The old data is moved aside.
@@ -665,7 +667,7 @@ class Swap(Job):
     unmarked: bool = False
 
 
-class Retire(Job):
+class Retire(Job, since=V0_2):
     """Move the WAL archive aside, because its file names could clash with the new life's.
 
     deletes: also delete the data directory, to free disk space.
@@ -674,16 +676,16 @@ class Retire(Job):
     deletes: bool = False
 
 
-class Describe(Call[results.JsonObject]):
+class Describe(Call[results.JsonObject], since=V0_4):
     """Return the variables and secrets from which `recover-env` rebuilds the env file."""
 
 
-class ShipRest(Job):
+class ShipRest(Job, since=V0_2):
     """Upload a stopped primary's remaining WAL before a restore."""
 
 
 # Copying from a source server, for `init --from`
-class LookAt(Call[results.SourceServer]):
+class LookAt(Call[results.SourceServer], since=V0_1):
     """Describe the source server's contents, and what this image is missing to hold them.
 
     server: the source server's connection URI.
@@ -698,7 +700,7 @@ class LookAt(Call[results.SourceServer]):
     direct: bool = False
 
 
-class TakeRoles(Operation):
+class TakeRoles(Operation, since=V0_1):
     """Copy the source server's roles.
 
     server: the source server's connection URI.
@@ -711,7 +713,7 @@ class TakeRoles(Operation):
     selection: Selection = EVERYTHING
 
 
-class TakeDatabase(Operation):
+class TakeDatabase(Operation, since=V0_1):
     """Copy one database from the source server.
 
     server: the source server's connection URI.
@@ -728,11 +730,11 @@ class TakeDatabase(Operation):
     trial: bool = False
 
 
-class CopyProgress(Call[results.CopyProgress]):
+class CopyProgress(Call[results.CopyProgress], since=V0_4):
     """Report how far the running copy of a database has come."""
 
 
-class Subscribe(Operation):
+class Subscribe(Operation, since=V0_4):
     """Copy one database from the source server, and follow it by logical replication.
 
     server, name, selection, jobs: as for `take_database`.
@@ -744,7 +746,7 @@ class Subscribe(Operation):
     jobs: int = 0
 
 
-class RehearseMove(Operation):
+class RehearseMove(Operation, since=V0_5):
     """Go through a take-over without closing the source, and record its downtime.
 
     server: the source server's connection URI.
@@ -753,7 +755,7 @@ class RehearseMove(Operation):
     server: Secret
 
 
-class PrepareMove(Operation):
+class PrepareMove(Operation, since=V0_4):
     """Compare the followed databases with the source.
 
     server: the source server's connection URI.
@@ -762,7 +764,7 @@ class PrepareMove(Operation):
     server: Secret
 
 
-class SwitchMove(Operation):
+class SwitchMove(Operation, since=V0_4):
     """Close the source's databases, wait for the last change, copy the rest, and admit clients.
 
     server: the source server's connection URI.
@@ -771,7 +773,7 @@ class SwitchMove(Operation):
     server: Secret
 
 
-class FinishMove(Operation):
+class FinishMove(Operation, since=V0_4):
     """Remove what a `switch_move` that was interrupted after it had admitted clients has left.
 
     server: the source server's connection URI.
@@ -780,7 +782,7 @@ class FinishMove(Operation):
     server: Secret
 
 
-class AbandonMove(Operation):
+class AbandonMove(Operation, since=V0_4):
     """Stop following the source server, and remove the publications and slots there.
 
     server: the source server's connection URI.
@@ -789,7 +791,7 @@ class AbandonMove(Operation):
     server: Secret
 
 
-class CleanSource(Job):
+class CleanSource(Job, since=V0_4):
     """Remove a cluster's publications and slots from the source server; needs no local server.
 
     server: the source server's connection URI.
@@ -800,7 +802,7 @@ class CleanSource(Job):
     cluster: str
 
 
-class Rows(Call[results.RowCounts]):
+class Rows(Call[results.RowCounts], since=V0_1):
     """Count the rows of databases on this node and on the source server.
 
     server: the source server's connection URI.
@@ -811,7 +813,7 @@ class Rows(Call[results.RowCounts]):
     names: list[str]
 
 
-class Compare(Call[results.Comparison]):
+class Compare(Call[results.Comparison], since=V0_2):
     """Compare the copied contents, definitions and roles with the source server's.
 
     server: the source server's connection URI.
@@ -824,7 +826,7 @@ class Compare(Call[results.Comparison]):
     selection: Selection = EVERYTHING
 
 
-class Mirror(Operation):
+class Mirror(Operation, since=V0_1):
     """Make this node a standby of the source server.
 
     server: the source server's connection URI.
@@ -833,7 +835,7 @@ class Mirror(Operation):
     server: Secret
 
 
-class LeaveMirror(Operation):
+class LeaveMirror(Operation, since=V0_1):
     """Receive the source server's last WAL, then stop PostgreSQL.
 
     server: the source server's connection URI.
@@ -842,7 +844,7 @@ class LeaveMirror(Operation):
     server: Secret
 
 
-class TakeOver(Operation):
+class TakeOver(Operation, since=V0_1):
     """Turn the data of a standby of the source server into a primary's data.
 
     term: the new term, which is also the new timeline.
@@ -854,14 +856,14 @@ class TakeOver(Operation):
 
 
 # Major upgrades. docs/internals/upgrade.md describes the order of these verbs.
-class UpgradeFacts(Call[Facts]):
+class UpgradeFacts(Call[Facts], since=V0_2):
     """On the primary, report the properties that affect a major upgrade."""
 
     def result(self, document: Any) -> Facts:
         return cast(Facts, from_json(document, Facts))
 
 
-class UpgradeExport(Operation):
+class UpgradeExport(Operation, since=V0_2):
     """On the primary, copy the old programs and the schema into `upgrading/`.
 
     dump: export all data too, for an upgrade by dump.
@@ -870,7 +872,7 @@ class UpgradeExport(Operation):
     dump: bool = False
 
 
-class UpgradeRehearse(Job):
+class UpgradeRehearse(Job, since=V0_2):
     """Upgrade the exported copy as a test, and record the duration or the error.
 
     old: the current major version.
@@ -883,7 +885,7 @@ class UpgradeRehearse(Job):
     dump: bool = False
 
 
-class UpgradeStop(Operation):
+class UpgradeStop(Operation, since=V0_2):
     """Record the upgrade on this node, and stop all services.
 
     mark: the upgrade mark to store.
@@ -894,15 +896,15 @@ class UpgradeStop(Operation):
     lsn: Lsn = None
 
 
-class UpgradeConvert(Job):
+class UpgradeConvert(Job, since=V0_2):
     """Create the upgraded data in `upgrading/next`."""
 
 
-class UpgradePack(Call[results.UpgradeSeed]):
+class UpgradePack(Call[results.UpgradeSeed], since=V0_2):
     """On the primary, return the input that standbys need for `upgrade_unpack`."""
 
 
-class UpgradeUnpack(Job):
+class UpgradeUnpack(Job, since=V0_2):
     """Build a stopped standby's new data from the primary's upgraded data.
 
     seed: the result of `upgrade_pack`.
@@ -911,7 +913,7 @@ class UpgradeUnpack(Job):
     seed: Json = None
 
 
-class UpgradeSwap(Operation):
+class UpgradeSwap(Operation, since=V0_2):
     """Move the old data and WAL aside, and put any new data in place.
 
     image: the name of the new image.
@@ -920,27 +922,27 @@ class UpgradeSwap(Operation):
     image: str
 
 
-class UpgradeOpen(Operation):
+class UpgradeOpen(Operation, since=V0_2):
     """Let the node take part in the cluster with the new version."""
 
 
-class UpgradeAnalyze(Operation):
+class UpgradeAnalyze(Operation, since=V0_2):
     """On the primary, collect planner statistics for the upgraded tables."""
 
 
-class UpgradeExtensions(Call[results.Notes]):
+class UpgradeExtensions(Call[results.Notes], since=V0_2):
     """On the primary, list the extensions that should be updated."""
 
 
-class UpgradeDone(Operation):
+class UpgradeDone(Operation, since=V0_2):
     """Mark the upgrade as complete on this node."""
 
 
-class UpgradeTidy(Operation):
+class UpgradeTidy(Operation, since=V0_2):
     """Remove the upgrade's working directory."""
 
 
-class UpgradeBack(Operation):
+class UpgradeBack(Operation, since=V0_2):
     """Start rolling back the upgrade on this node.
 
     mark: the upgrade mark of the rollback.
@@ -949,7 +951,7 @@ class UpgradeBack(Operation):
     mark: Upgrade
 
 
-class UpgradeUndo(Job):
+class UpgradeUndo(Job, since=V0_2):
     """Put the node's old data back in place.
 
     mark: the upgrade mark of the rollback.
@@ -958,7 +960,7 @@ class UpgradeUndo(Job):
     mark: Upgrade
 
 
-class UpgradePledge(Operation):
+class UpgradePledge(Operation, since=V0_2):
     """During a rollback, vote for the node whose old data becomes the primary's.
 
     term: the new term.
@@ -969,7 +971,7 @@ class UpgradePledge(Operation):
     heir: str
 
 
-class UpgradeLead(Job):
+class UpgradeLead(Job, since=V0_2):
     """During a rollback, turn this node's old data into a primary's data.
 
     term: the new term.
@@ -978,12 +980,12 @@ class UpgradeLead(Job):
     term: Term
 
 
-class UpgradeRelease(Operation):
+class UpgradeRelease(Operation, since=V0_2):
     """Remove the node's upgrade mark."""
 
 
 # Reading past data from the repository, in a helper container
-class DumpAt(Call[results.Notes]):
+class DumpAt(Call[results.Notes], since=V0_3):
     """Dump a database as it was at an earlier point.
 
     backups: a `pgha.protocol.undo.Backups`, as JSON.
@@ -1000,7 +1002,7 @@ class DumpAt(Call[results.Notes]):
     plain: bool
 
 
-class ListChanges(Call[Changes]):
+class ListChanges(Call[Changes], since=V0_3):
     """List the transactions that changed a database in a time range.
 
     backups: a `pgha.protocol.undo.Backups`, as JSON.
@@ -1024,7 +1026,7 @@ class ListChanges(Call[Changes]):
         return cast(Changes, from_json(document, Changes))
 
 
-class FindRows(Call[Changes]):
+class FindRows(Call[Changes], since=V0_4):
     """Find the changes to the rows that match a condition.
 
     backups: a `pgha.protocol.undo.Backups`, as JSON.
@@ -1042,7 +1044,7 @@ class FindRows(Call[Changes]):
         return cast(Changes, from_json(document, Changes))
 
 
-class UndoChanges(Call[results.UndoSummary]):
+class UndoChanges(Call[results.UndoSummary], since=V0_4):
     """Write the SQL file that undoes the selected changes.
 
     backups: a `pgha.protocol.undo.Backups`, as JSON.
@@ -1058,7 +1060,7 @@ class UndoChanges(Call[results.UndoSummary]):
     triggers: str
 
 
-class Undo(Call[results.UndoSummary]):
+class Undo(Call[results.UndoSummary], since=V0_3):
     """Write the SQL file that undoes one transaction, on an image without `UndoChanges`.
 
     backups: a `pgha.protocol.undo.Backups`, as JSON.
@@ -1080,3 +1082,10 @@ GROW_WITH_DATA = (
     *(CheckFiles, Checkpoint, Fence, Follow, Halt, Members),
     *(Promote, Replay, Serve, ShipLast, StandBy),
 )
+
+
+BY_NAME: dict[str, type[Call[Any]]] = {
+    each.verb: each
+    for each in tuple(globals().values())
+    if isinstance(each, type) and issubclass(each, Call) and each.__module__ == __name__
+}

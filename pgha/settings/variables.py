@@ -16,7 +16,7 @@ from enum import Enum
 from ipaddress import IPv4Address, IPv4Network
 
 from pgha.commands.base import Secret
-from pgha.protocol.releases import FIRST, V0_1, V0_2, V0_3, V0_4, Release
+from pgha.protocol.releases import FIRST, V0_1, V0_2, V0_4, V0_5, Release
 from pgha.settings import backups, kinds
 from pgha.settings.allow import ALLOW, Allowed
 from pgha.settings.consequences import (
@@ -252,7 +252,7 @@ class Settings:
         "Docker network, COMPOSE_PROJECT_NAME plus `-apps`.",
         counted=Counted.NEVER,
         tradeoff=when_off("Applications can no longer connect through their host's proxy."),
-        since=V0_4,
+        since=V0_5,
     )
     local_proxy_network: str = variable(
         kinds.pattern(r"([A-Za-z0-9][A-Za-z0-9_.-]*)?", "a Docker network, or an empty value"),
@@ -592,7 +592,7 @@ class Settings:
         tradeoff=Tradeoff(
             {When.TIGHTENED: "Queries whose temporary files exceed {new}% of the disk fail."}
         ),
-        since=V0_3,
+        since=V0_4,
     )
     postgresql_conf: str = variable(
         kinds.MAYBE_FILE,
@@ -638,7 +638,7 @@ class Settings:
         "Also keep the first full backup of this many months, without the WAL in between.",
         needs="BACKUP_REPO",
         tradeoff=FEWER_BACKUPS_STAY,
-        since=V0_3,
+        since=V0_4,
     )
     backup_keep_yearly: int = variable(
         backups.YEARS,
@@ -646,7 +646,7 @@ class Settings:
         "Also keep the first full backup of this many years.",
         needs="BACKUP_REPO",
         tradeoff=FEWER_BACKUPS_STAY,
-        since=V0_3,
+        since=V0_4,
     )
     backup_expire_lives: bool = variable(
         kinds.ON_OFF,
@@ -657,7 +657,7 @@ class Settings:
             {When.EXTENDED: "Times before the last init, restore or upgrade will expire too."},
             BEFORE_EXPIRY,
         ),
-        since=V0_3,
+        since=V0_4,
     )
     backup_schedule: str = variable(
         backups.SCHEDULE,
@@ -745,7 +745,7 @@ class Settings:
         tradeoff=repository_tradeoff(
             "BACKUP_2_", "inv backup --repo 2", "Backups to BACKUP_2_REPO will stop."
         ),
-        since=V0_3,
+        since=V0_4,
     )
     backup_2_keep: int = of_second_repository(backup_keep, Counted.ALWAYS)
     backup_2_keep_monthly: int = of_second_repository(backup_keep_monthly, Counted.ALWAYS)

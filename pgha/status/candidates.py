@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 
 from pgha.problem import Problem
+from pgha.protocol import old_images, verbs
 from pgha.protocol.report import Pause
 from pgha.status.state import ClusterState
 
@@ -25,8 +26,9 @@ def failover_candidate_problems(state: ClusterState) -> Iterator[Problem]:
         message = f"{primary.name} is the primary, although it is listed in NEVER_PRIMARY."
         yield Problem("never-primary", primary.name, message, "inv failover")
     for node in state.answering if topology.prefer or topology.never_primary else ():
-        if node.report and not node.report.knows_maintenance:
-            message = f"{node.name}'s image is too old to support PREFER and NEVER_PRIMARY."
+        if node.report and not old_images.knows(node.report, verbs.Pause):
+            purpose = "to support PREFER and NEVER_PRIMARY"  # They came with `pause`.
+            message = old_images.describe(f"{node.name}'s image", purpose)
             yield Problem("image", node.name, message, "inv build, then inv apply")
 
 

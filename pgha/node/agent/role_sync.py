@@ -39,7 +39,7 @@ class RoleSync:
         seen = beat.roles_serial, beat.leads, pgpool_roles.read_versioned()
         # A node with an older image does not tell its version.
         if seen != self._asked.get(other) or not beat.roles_serial:
-            # The node is down, or too old to know this request.
+            # The node is down, or its image does not know this request.
             with contextlib.suppress(VerbError, OSError, ValueError, TypeError):
                 if self._copy_roles_from(other, beat.leads):
                     self._log(f"copied Pgpool-II's roles from {other}")

@@ -93,7 +93,7 @@ class Controller:
     def _fetch_access(self, pairs: Sequence[logins.Pair]) -> logins.Access:
         """Fetch the logins from the primary's agent.
 
-        The other agents are asked next, because a standby answers for a primary that is too old.
+        The other agents are asked next, because a standby answers for a primary of an older image.
         """
         port, key = pooler.KEY.read_text().split()
         for host in sorted(pooler.known_nodes().hosts, key=(self.primary or "").__ne__):

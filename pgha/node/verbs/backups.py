@@ -16,7 +16,7 @@ from pgha.node.backup import (
     watchdog,
 )
 from pgha.node.backup.shipping import Shipping
-from pgha.node.errors import Failed, Refused
+from pgha.node.errors import Refused, Unsupported
 from pgha.node.state import read_node
 from pgha.node.verbs.handlers import on
 from pgha.protocol import lineage, results, verbs
@@ -39,7 +39,7 @@ def _request_backup(c: verbs.Backup) -> str:
     if c.kind == "rehearsal":
         return rehearsing.request_rehearsal(read_node(), c.request)
     if c.kind not in ("due", "full", "incr", "keep", "release"):
-        raise Failed("usage", f"Internal error: unknown backup type {c.kind!r}.")
+        raise Unsupported(f"Internal error: unknown backup type {c.kind!r}.")
     full = {"full": True, "keep": True, "incr": False}.get(c.kind)
     wanted = backup_job.Request(
         c.request, full, keep=c.kind == "keep", release=c.label, confirm=c.confirm

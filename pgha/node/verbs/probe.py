@@ -241,6 +241,7 @@ def probe(
         checks_contents=True,
         queues_clients=True,
         drills=True,
+        release=_image_file(paths.RELEASE).strip(),
         findings=None if light else findings(),
         limits=None if light else read_json(paths.LIMITS, ContainerLimits),
         timings=None if light else read_json(paths.TIMINGS, Timings),

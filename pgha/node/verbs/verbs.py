@@ -14,11 +14,11 @@ from functools import partial
 from typing import Any
 
 from pgha.node import activity, hold, lease, state, upgrade_mark
-from pgha.node.errors import Failed, VerbError
+from pgha.node.errors import Failed, Unsupported, VerbError
 from pgha.node.lock import LOCK_S, locked
 from pgha.node.verbs import probe, roles  # noqa: F401 (a fence must not wait for an import)
 from pgha.node.verbs.handlers import Handler, find
-from pgha.protocol.calls import Call, Job, Operation
+from pgha.protocol.calls import Call, Job, Operation, UnknownArguments
 from pgha.protocol.report import to_json
 
 FENCE_LOCK_WAIT_S = 0.5
@@ -71,7 +71,7 @@ def run(
     """
     handler = find(name)
     if handler is None or not issubclass(handler.declared, Operation):
-        return failure(Failed("usage", f"This node does not support the operation '{name}'."))
+        return failure(Unsupported(f"This node does not support the operation '{name}'."))
     offline, reported = values.get("offline") in (True, "true"), str(values.get("report", ""))
     light = not handler.full and reported != "full"
     make_report = partial(
@@ -130,6 +130,8 @@ def run_any(name: str, values: Mapping[str, Any]) -> tuple[int, object]:
 def _parse_call(handler: Handler, values: Mapping[str, Any]) -> Call[Any]:
     try:
         return handler.declared.parse(values)
+    except UnknownArguments as error:
+        raise Unsupported(str(error)) from error
     except ValueError as error:
         raise Failed("usage", str(error)) from error
 
@@ -142,7 +144,10 @@ def failure(error: VerbError | OSError) -> tuple[int, dict[str, Any]]:
     if isinstance(error, OSError):
         where = f"{error.filename}: " if error.filename else ""
         error = Failed("system", f"{where}{error.strerror}")
-    return error.exit_code, {"ok": False, "code": error.code, "error": error.message}
+    result = {"ok": False, "code": error.code, "error": error.message}
+    if error.code == "usage":
+        result["unsupported"] = isinstance(error, Unsupported)
+    return error.exit_code, result
 
 
 def _report_timeout_s(reported: str) -> float:

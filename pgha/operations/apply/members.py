@@ -48,7 +48,8 @@ from pgha.operations.steps import (
     route_pgpool,
 )
 from pgha.problem import on_host
-from pgha.protocol import verbs
+from pgha.protocol import old_images, verbs
+from pgha.protocol.old_images import OldImage
 from pgha.protocol.report import Report, Role
 from pgha.provision.container import Provision
 from pgha.provision.shared import SharedConfig
@@ -176,10 +177,10 @@ def require_ready(state: ClusterState, now: MemberList, wanted: MemberList) -> N
             next="revert the node list in the env file, then inv recovery",
             unchanged=True,
         )
-    old = [n.name for n in stay if n.report and n.report.agent and not n.report.agent.members]
+    old = [n.name for n in stay if n.report and not old_images.knows(n.report, verbs.Members)]
     if old:
-        raise Refused(
-            f"The image of {old[0]} is too old to support adding or removing nodes.",
+        raise OldImage(
+            old_images.describe(f"The image of {old[0]}", "to support adding or removing nodes"),
             next="revert the node list in the env file, then inv build, then inv apply",
             unchanged=True,
         )

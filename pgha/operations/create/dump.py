@@ -18,8 +18,9 @@ from pgha.operations.conditions import is_serving
 from pgha.operations.create import omissions
 from pgha.operations.effects import Effect, Impact, effects
 from pgha.operations.plan import Plan, Step, stages, verb
-from pgha.protocol import verbs
+from pgha.protocol import old_images, verbs
 from pgha.protocol.calls import Operation
+from pgha.protocol.old_images import OldImage
 from pgha.shown import format_list, format_seconds, format_size
 from pgha.status.state import ClusterState
 
@@ -62,13 +63,11 @@ def parse_source_contents(
     selection: what the user has chosen to copy.
     follows: the source's files will be replicated (--follow), rather than its rows dumped.
 
-    Raises Refused if the image is too old.
+    Raises OldImage.
     """
-    if not follows and "prepared" not in document:
-        raise Refused(
-            "The node image is too old to copy the source server completely. Nothing was copied.",
-            next="inv build",
-        )
+    if not follows and old_images.predates_complete_copies(document):
+        why = old_images.describe("The node image", "to copy the source server completely")
+        raise OldImage(f"{why} Nothing was copied.", next="inv build")
     found = [each for each in document["databases"] if omissions.can_be_dumped(each)]
     if document.get("provider"):  # It may have the roles of other customers.
         selection = replace(selection, databases=tuple(each["name"] for each in found))

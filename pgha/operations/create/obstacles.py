@@ -15,6 +15,7 @@ from pgha.commands.source_inspection import OLDEST_PUBLISHER
 from pgha.errors import Refused
 from pgha.operations.create.omissions import format_names, why_not_dumped
 from pgha.operations.owner_code import require_no_owner_code
+from pgha.protocol import old_images
 from pgha.provision.container import Provision
 from pgha.settings.extensions import KNOWN, extensions_line
 
@@ -144,8 +145,8 @@ def _replication_obstacles(document: SourceServer, provision: Provision) -> Iter
     if document["version"] < OLDEST_PUBLISHER:
         yield f"A move needs PostgreSQL {OLDEST_PUBLISHER} or later there. {_DUMP_INSTEAD}"
         return
-    if "replication" not in document:
-        yield "The image is too old for logical replication. Run inv build."
+    if old_images.predates_moves(document):
+        yield f"{old_images.describe('The image', 'for logical replication')} Run inv build."
         return
     provider, facts = providers.named(document["provider"]), document["replication"]
     if not provider.enable:

@@ -13,7 +13,8 @@ from pgha.operations.drill.result import KILL, RESTORE, SWITCHBACK, SWITCHOVER, 
 from pgha.operations.effects import Impact
 from pgha.operations.failover import switchover
 from pgha.operations.plan import Action, Plan, Run, Step, stages, unchecked_step, verb
-from pgha.protocol import verbs
+from pgha.protocol import old_images, verbs
+from pgha.protocol.old_images import OldImage
 from pgha.provision.container import HELPER_LABEL
 from pgha.settings.variables import Settings
 from pgha.status.backups import repository_status, repository_views
@@ -116,9 +117,9 @@ def require_ready(status: Status, *, for_faults: bool) -> None:
         first = next(each for each in status.problems if not each.is_news)
         message = f"The cluster is {status.verdict.value}: {first.message}"
         raise Refused(message, next=first.remedy or "inv status")
-    for node in (each for each in state.nodes if not (each.report and each.report.drills)):
-        message = f"The image of {node.name} is too old for a drill."
-        raise Refused(message, next="inv build, then inv apply")
+    for node in (each for each in state.nodes if not old_images.knows(each.report, verbs.Drill)):
+        message = old_images.describe(f"The image of {node.name}", "for a drill")
+        raise OldImage(message, next="inv build, then inv apply")
     for problem in (each for each in status.problems if each.code in _UNREADY_CODES):
         raise Refused(problem.message, next=problem.remedy)
     if _has_running_backup(state):

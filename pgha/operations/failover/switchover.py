@@ -47,7 +47,7 @@ from pgha.operations.steps import (
     suspend_pgpool,
     vote,
 )
-from pgha.protocol import verbs
+from pgha.protocol import old_images, verbs
 from pgha.protocol.contents import describe_missing_files
 from pgha.protocol.report import Role, Symptom
 from pgha.settings.topology import Kind
@@ -466,11 +466,11 @@ def _urgent_on_slow_disk(state: ClusterState, step: Step) -> Step:
 
 
 def _check_files_step(candidate: NodeState) -> Step | None:
-    """Return the step that checks the candidate's data files; None if its image is too old.
+    """Return the step that checks the candidate's data files; None if its image cannot.
 
     The node's own last check may be minutes old.
     """
-    if candidate.report is None or not candidate.report.checks_contents:
+    if not old_images.knows(candidate.report, verbs.CheckFiles):
         return None
     action = verb(verbs.CheckFiles(), PROMOTE_S)
     return step_on_running_node(f"Check the data files on {candidate.name}", candidate.name, action)
@@ -485,9 +485,8 @@ def _replay_pending_wal_step(candidate: NodeState) -> Step | None:
     name, report, postgres = candidate.name, candidate.report, candidate.postgres
     if report is None or postgres is None or postgres.replay_lsn is None:
         return None
-    if not report.checks_contents and (
-        postgres.replay_paused or not replay_lag(postgres).left_bytes
-    ):
+    can_replay = old_images.knows(report, verbs.Replay)
+    if not can_replay and (postgres.replay_paused or not replay_lag(postgres).left_bytes):
         return None
 
     def replayed(state: ClusterState) -> int:
@@ -498,7 +497,7 @@ def _replay_pending_wal_step(candidate: NodeState) -> Step | None:
     done = Condition(
         description, (name,), lambda s: replayed(s) >= (postgres.lsn or 0), progress=replayed
     )
-    action = verb(verbs.Replay() if report.checks_contents else verbs.Probe(), PROMOTE_S)
+    action = verb(verbs.Replay() if can_replay else verbs.Probe(), PROMOTE_S)
     return replace(
         step_on_running_node(f"Replay pending WAL on {name}", name, action, done),
         timeout_s=REPLAY_S,
@@ -514,10 +513,10 @@ def _plan_switchover(
     """
     _require_low_lag(state, candidate)
     old, new, term = primary.name, candidate.name, state.term + 1
-    checkpointed = primary.report is not None and primary.report.checkpoints
+    checkpointed = old_images.knows(primary.report, verbs.Checkpoint)
     # A suspended Pgpool-II cannot be resumed if it has standbys attached.
     queued = not state.topology.read_balance and all(
-        n.report is not None and n.report.queues_clients for n in state.answering
+        old_images.can_queue_clients(node.report) for node in state.answering
     )
     # The old primary's last LSN is known only after the fence. It is passed to the verb `promote`,
     # which refuses if the candidate is missing WAL up to that LSN (rule 2 in docs/safety.md).

@@ -25,7 +25,7 @@ from pgha.operations.primary import require_primary
 from pgha.operations.recovery.rejoin import recovery
 from pgha.operations.startstop import halt
 from pgha.operations.steps import start_container
-from pgha.protocol import verbs
+from pgha.protocol import old_images, verbs
 from pgha.protocol.report import Drain, Drains, Role, to_json
 from pgha.provision.container import Provision
 from pgha.status.drains import (
@@ -200,7 +200,7 @@ def broadcast_drains(state: ClusterState, drains: Drains, what: str, *started: s
     what: the news, for the steps' titles.
     started: further nodes that will have been started by then.
     """
-    able = (n.name for n in state.answering if n.report and n.report.knows_maintenance)
+    able = (n.name for n in state.answering if old_images.knows(n.report, verbs.Drains))
     return tuple(_send_drains_step(name, drains, what) for name in dict.fromkeys((*able, *started)))
 
 

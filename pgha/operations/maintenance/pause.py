@@ -14,7 +14,8 @@ from pgha.errors import Refused, Usage
 from pgha.operations.conditions import Condition, always_true
 from pgha.operations.plan import Plan, Step, stages, step_on_running_node, verb
 from pgha.operations.restore.times import duration_s
-from pgha.protocol import verbs
+from pgha.protocol import old_images, verbs
+from pgha.protocol.old_images import OldImage
 from pgha.status.candidates import failover_pauses
 from pgha.status.state import SILENT_ON_LIVE_HOST, TIMED_OUT, ClusterState
 
@@ -54,10 +55,11 @@ def normalize_reason(reason: str) -> str:
 
 
 def require_maintenance_support(state: ClusterState, purpose: str) -> None:
-    """Raise Refused if a node's image is too old to support `pause` and `drain`."""
-    if old := [n.name for n in state.answering if n.report and not n.report.knows_maintenance]:
-        raise Refused(
-            f"The image on {' and '.join(old)} is too old to support {purpose}.",
+    """Raise OldImage unless every node's image supports `pause` and `drain`."""
+    reporting = (node for node in state.answering if node.report)
+    if old := [n.name for n in reporting if not old_images.knows(n.report, verbs.Pause)]:
+        raise OldImage(
+            old_images.describe(f"The image on {' and '.join(old)}", f"to support {purpose}"),
             next="inv build, then inv apply",
             unchanged=True,
         )

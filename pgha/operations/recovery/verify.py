@@ -9,7 +9,8 @@ from pgha.errors import Refused
 from pgha.layout import Kind
 from pgha.limits import COPY_S
 from pgha.operations.plan import Plan, stages, step_on_running_node, verb
-from pgha.protocol import verbs
+from pgha.protocol import old_images, verbs
+from pgha.protocol.old_images import OldImage
 from pgha.protocol.report import Role
 from pgha.status.state import ClusterState
 
@@ -22,9 +23,11 @@ def plan_verification(state: ClusterState, name: str | None) -> Plan:
         raise Refused(f"{name} is the witness and has no database to verify.", next="inv verify")
     if not nodes or nodes[0] not in running:
         raise Refused(f"PostgreSQL is not running on {name or 'any node'}.", next="inv status")
-    for node in (node for node in nodes if node.report and node.report.health is None):
-        raise Refused(
-            f"The image of {node.name} is too old to verify checksums.",
+    for node in (
+        node for node in nodes if node.report and not old_images.knows(node.report, verbs.Verify)
+    ):
+        raise OldImage(
+            old_images.describe(f"The image of {node.name}", "to verify checksums"),
             next="inv build, then inv apply",
         )
     names, action = [node.name for node in nodes], verb(verbs.Verify(), COPY_S)

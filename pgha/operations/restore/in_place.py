@@ -23,8 +23,9 @@ from pgha.operations.restore.staging import (
 )
 from pgha.operations.startstop import halt
 from pgha.operations.steps import confirm, first_copy, follow, route_pgpool, serve
-from pgha.protocol import paths, verbs
+from pgha.protocol import old_images, paths, verbs
 from pgha.protocol.disk_space import SPARE_BYTES
+from pgha.protocol.old_images import OldImage
 from pgha.protocol.report import Role
 from pgha.provision.container import Provision
 from pgha.shown import format_size
@@ -99,7 +100,8 @@ def _require_restorable(state: ClusterState, source: Origin) -> None:
     if silent := [node.name for node in state.nodes if not node.answers]:
         raise Refused(f"All nodes must be reachable, but {silent[0]} is not.", next="inv status")
     if _predates_backup_histories(state) and source.stanza != state.topology.cluster:
-        raise Refused("The nodes' image is too old to restore this backup.", next="inv apply")
+        why = old_images.describe("The nodes' image", "to restore this backup")
+        raise OldImage(why, next="inv apply")
     if state.term >= source.term:
         raise Refused(
             f"The restore was aborted after {SPARE_TERMS} or more failover attempts. The nodes' "
@@ -110,7 +112,7 @@ def _require_restorable(state: ClusterState, source: Origin) -> None:
 
 def _predates_backup_histories(state: ClusterState) -> bool:
     reported = (node.report.backups for node in state.nodes if node.report)
-    return any(each is None or each.life is None for each in reported)
+    return any(map(old_images.predates_backup_histories, reported))
 
 
 def _loss_warning(source: Origin) -> str:

@@ -17,8 +17,9 @@ from pgha.errors import PghaError, Refused
 from pgha.limits import RESTORE_S
 from pgha.operations.conditions import Condition, has_data
 from pgha.operations.plan import Run, Step, step_on_running_node
-from pgha.protocol import paths, verbs
+from pgha.protocol import old_images, paths, verbs
 from pgha.protocol.calls import Job
+from pgha.protocol.old_images import OldImage
 from pgha.protocol.recovery import RecoveryTarget, missing_wal_message
 from pgha.provision.backups import backup_directory
 from pgha.provision.container import Provision
@@ -158,8 +159,9 @@ def repository_refusal(
         others = any(life.first is not None for life in listing.lives)
         return Refused(refused["error"], next="" if others else "inv backup", details=details)
     message = refused["error"]
-    if until.is_before and until.value in message:
-        return Refused("The Docker image is too old for `before:XID` targets.", next="inv build")
+    if old_images.predates_before_targets(until, message):
+        why = old_images.describe("The Docker image", "for `before:XID` targets")
+        return OldImage(why, next="inv build")
     if code == "outside" and row.restores_from is not None and row.shipped_to is not None:
         span = f"{format_utc_time(row.restores_from)} to {format_utc_time(row.shipped_to)}"
         message = f"Cannot restore to {until}. The recovery window is {span}."

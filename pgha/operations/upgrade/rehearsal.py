@@ -24,8 +24,9 @@ from pgha.operations.upgrade.steps import (
     remove_helper_command,
     upgrade_verb_step,
 )
-from pgha.protocol import paths, verbs
+from pgha.protocol import old_images, paths, verbs
 from pgha.protocol.disk_space import SPARE_BYTES
+from pgha.protocol.old_images import OldImage
 from pgha.protocol.upgrade import Facts, UpgradeRehearsalResult
 from pgha.provision.container import Provision
 from pgha.settings.topology import Kind
@@ -79,9 +80,11 @@ def current_major(state: ClusterState, version: int) -> int:
     Raises Refused if unknown or newer than `version`.
     """
     majors = major_versions(state)
-    if old := [node.name for node in state.answering if node.name not in majors]:
-        raise Refused(
-            f"The image of {' and '.join(old)} is too old for an upgrade.",
+    if old := [
+        n.name for n in state.answering if not old_images.knows(n.report, verbs.UpgradeConvert)
+    ]:
+        raise OldImage(
+            old_images.describe(f"The image of {' and '.join(old)}", "for an upgrade"),
             details=("First rebuild the image with the PostgreSQL version that is running now.",),
             next="set POSTGRES_VERSION back in the env file, then inv build, then inv apply",
             unchanged=True,

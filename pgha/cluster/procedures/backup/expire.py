@@ -16,7 +16,9 @@ from pgha.errors import Refused, declined
 from pgha.limits import DOCKER_S
 from pgha.operations.apply.image_release import GUARDED_RETENTION
 from pgha.operations.execute import Outcome
+from pgha.protocol import old_images
 from pgha.protocol.expiry import Retention, plan_expiry
+from pgha.protocol.old_images import OldImage
 from pgha.protocol.report import CLOCK_SKEW_S
 from pgha.provision.backups import repository
 from pgha.status.listing import Listing, describe_backups
@@ -59,8 +61,8 @@ def _describe_deletions(found: Listing, cluster: str, wanted: Retention, now: fl
 def _require_able_node(access: ClusterAccess, name: str) -> None:
     """Raise Refused unless the node would delete the backups that this machine lists."""
     if image_release(access, name) < GUARDED_RETENTION:
-        message = f"The image of {name} is too old for --expire."
-        raise Refused(message, next="inv build, then inv apply", unchanged=True)
+        message = old_images.describe(f"The image of {name}", "for --expire")
+        raise OldImage(message, next="inv build, then inv apply", unchanged=True)
     clock = access.reach.container(name).run(Command(("date", "+%s")), timeout_s=DOCKER_S)
     if (difference_s := abs(int(clock.stdout) - time.time())) > CLOCK_SKEW_S:
         message = f"The clocks of {name} and this machine differ by {difference_s:.0f} s."

@@ -36,7 +36,7 @@ from pgha.settings.placing import create_file
 from pgha.settings.server_settings import NO_SERVER_SETTINGS
 from pgha.settings.variables import BY_NAME
 
-_TOO_OLD = "It is written by the first `apply` or `setup` with pgha 0.4.0 or later."
+_WRITTEN_SINCE = "It is written by the first `apply` or `setup` with pgha 0.4.0 or later."
 
 
 @dataclass(frozen=True)
@@ -152,7 +152,7 @@ def _read_from_node(context: Context, cluster: str | None) -> Mapping[str, Any]:
     except VerbError as error:
         if not error.unsupported and error.code != "no-description":
             raise
-        message = f"{container} has no copy of the env file. {_TOO_OLD}"
+        message = f"{container} has no copy of the env file. {_WRITTEN_SINCE}"
         raise Refused(message, unchanged=True) from error
 
 
@@ -187,7 +187,7 @@ def _read_from_repository(context: Context, cluster: str | None) -> tuple[str, M
     described = [each for each in lives if "variables" in each]
     if not described:
         raise Refused(
-            f"{where} has backups of {name}, but no copy of its env file. {_TOO_OLD}",
+            f"{where} has backups of {name}, but no copy of its env file. {_WRITTEN_SINCE}",
             next=f"inv new, then add COMPOSE_PROJECT_NAME={name} and the BACKUP_ variables",
             unchanged=True,
         )

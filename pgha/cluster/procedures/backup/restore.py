@@ -32,6 +32,7 @@ from pgha.operations.restore.recovery_target import (
 )
 from pgha.operations.restore.staging import Origin
 from pgha.protocol import lineage, paths, verbs
+from pgha.protocol.old_images import OldImage
 from pgha.protocol.recovery import RecoveryTarget, format_exact_time
 from pgha.provision.container import Provision
 from pgha.provision.keys import ClusterSecrets, with_recovered_keys
@@ -87,7 +88,7 @@ def keys_of_lost_cluster(access: ClusterAccess, origin: Origin) -> Mapping[str, 
         return None
     try:
         lives = read_descriptions(access, access.topology.cluster).get("descriptions", {})
-    except repository.OldImage:
+    except OldImage:
         return None
     # Clients have the CA file of the last life, even if the target is in an earlier one.
     described = (lives.get(each, {}).get("keys") for each in (origin.before, origin.stanza))

@@ -16,9 +16,11 @@ from pgha.images.inputs import added_packages, is_pulled
 from pgha.limits import DOCKER_S
 from pgha.operations.apply import image_contents
 from pgha.operations.apply.image_contents import ImageContents
-from pgha.operations.apply.image_release import MARKERS, ignored_variables, release_with
+from pgha.operations.apply.image_release import ignored_variables
 from pgha.programs.sending import program
+from pgha.protocol import old_images, paths
 from pgha.protocol.contents import Inventory
+from pgha.protocol.releases import FIRST, Release
 from pgha.protocol.report import parse_json
 from pgha.provision.actual import ActualNode
 from pgha.provision.contents import read_inventory
@@ -82,10 +84,10 @@ def _run_in_image(
     return access.reach.host(name).run(command, timeout_s=DOCKER_S).stdout
 
 
-def image_release(access: ClusterAccess, name: str, image: str = "") -> int:
+def image_release(access: ClusterAccess, name: str, image: str = "") -> Release:
     """Return the release of an image on the node's host, or else of its running container."""
-    words = (*program("existing_paths.sh"), *MARKERS)
-    return release_with(_run_in_image(access, name, image, words).split())
+    words = (*program("image_release.sh"), str(paths.RELEASE), *old_images.MARKERS)
+    return old_images.release_of(_run_in_image(access, name, image, words).split())
 
 
 def require_supported_settings(access: ClusterAccess, now: Mapping[str, ActualNode]) -> None:
@@ -94,7 +96,7 @@ def require_supported_settings(access: ClusterAccess, now: Mapping[str, ActualNo
     ignored_by = partial(ignored_variables, settings, has_checks=has_checks)
     for image, node in {each.newest: each for each in now.values() if each.newest}.items():
         other = "" if node.runs and node.image == image else image
-        ignored = ignored_by(0) and ignored_by(image_release(access, node.name, other))
+        ignored = ignored_by(FIRST) and ignored_by(image_release(access, node.name, other))
         # Otherwise the packages are part of the image's name, or of somebody else's image.
         if settings.docker_hub_image and not is_pulled(settings) and added_packages(settings):
             query = ("dpkg-query", "--show", "--showformat=${Package} ${Provides} ")

@@ -13,7 +13,7 @@ from pgha.cluster.procedures.access.tunnel import Tunnel, forward_port
 from pgha.commands.receivers import PLAIN, Receiver, parse_receivers
 from pgha.errors import Failed, Refused
 from pgha.limits import DOCKER_S
-from pgha.protocol import verbs
+from pgha.protocol import old_images, verbs
 from pgha.protocol.results import AlertTest
 from pgha.provision.monitoring.grafana import dashboard_file
 from pgha.provision.monitoring.prometheus import alerts_file, scrape_file
@@ -97,9 +97,10 @@ def notify(context: Context, *, dry_run: bool) -> tuple[Delivery, ...]:
     command = verbs.Notify().command()
     said = context.access.reach.container(name).run(command, timeout_s=DOCKER_S, check=False)
     answer: AlertTest = json.loads(said.stdout)
-    if "deliveries" not in answer:
+    if old_images.predates_several_receivers(answer):
         if answer["ok"]:
-            return (Delivery(name, "URL 1", True, "accepted; the image is too old to test others"),)
+            limit = old_images.describe("the image", "to test others").removesuffix(".")
+            return (Delivery(name, "URL 1", True, f"accepted; {limit}"),)
         then = {"unset": "inv apply", "monitor": "inv status"}.get(answer["code"], "")
         raise Failed(f"{name} could not send to NOTIFY_URL: {answer['error']}.", next=then)
     results = answer["deliveries"]

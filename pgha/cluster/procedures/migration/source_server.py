@@ -16,7 +16,8 @@ from pgha.limits import BACKUPS_S
 from pgha.operations.create.logins import superuser_obstacles
 from pgha.operations.create.obstacles import needs_logical_replication, require_no_obstacles
 from pgha.operations.create.omissions import BUILT_IN
-from pgha.protocol import verbs
+from pgha.protocol import old_images, verbs
+from pgha.protocol.old_images import OldImage
 from pgha.protocol.results import SourceServer
 
 MAX_JOBS = 64
@@ -118,8 +119,8 @@ def look_from_container(access: ClusterAccess, call: verbs.LookAt) -> SourceServ
         return parse_verb_result(call, home, answer)
     except VerbError as error:
         if error.unsupported:
-            message = "The image is too old to inspect the source server safely."
-            raise Refused(message, next="inv build", unchanged=True) from error
+            message = old_images.describe("The image", "to inspect the source server safely")
+            raise OldImage(message, next="inv build", unchanged=True) from error
         raise Refused(error.sentence, unchanged=True) from error
     except CommandFailed as error:
         message = f"{home} cannot inspect the source server: {answer.stderr.strip()}"

@@ -26,8 +26,9 @@ from pgha.operations.execute import StepDone
 from pgha.operations.plan import Plan, Run, stages, unchecked_step
 from pgha.operations.restore.staging import Origin
 from pgha.program_output import error_lines
-from pgha.protocol import paths
-from pgha.protocol.calls import Call, is_unsupported
+from pgha.protocol import old_images, paths
+from pgha.protocol.calls import Call
+from pgha.protocol.old_images import OldImage
 from pgha.protocol.recovery import RecoveryTarget
 from pgha.protocol.report import to_json
 from pgha.protocol.undo import Backups
@@ -46,10 +47,6 @@ _REMEDY_BY_CODE = {
     "no-room": "free up disk space on at least one node, then run the command again",
     **dict.fromkeys(("gap", "loss", "lost"), "inv backups --verify"),
 }
-
-
-class OldImage(Refused):
-    """The image is too old to know the verb, or one of the verb's arguments."""
 
 
 def locate_target(
@@ -112,9 +109,9 @@ def run(context: Context, title: str, origin: Origin, call: Call[R], write: Writ
         if answer["code"] != "no-room":
             break
         context.listener.said(f"{node.name} has too little disk space.")
-    if is_unsupported(answer):
+    if old_images.is_unsupported(answer):
         remedy = "inv restore --to TIME --into NAME" if origin.major else "inv build"
-        message = f"The image {image} is too old for this command."
+        message = old_images.describe(f"The image {image}", "for this command")
         raise OldImage(message, next=remedy, details=(answer["error"],))
     if answer["code"] in _REMEDY_BY_CODE:
         raise Refused(answer["error"], next=_REMEDY_BY_CODE[answer["code"]])

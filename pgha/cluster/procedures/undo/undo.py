@@ -30,6 +30,7 @@ from pgha.operations.execute import StepDone
 from pgha.operations.restore.recovery_target import parse_target
 from pgha.program_output import error_lines
 from pgha.protocol import verbs
+from pgha.protocol.old_images import OldImage
 from pgha.protocol.recovery import LATEST
 from pgha.protocol.report import to_json
 from pgha.protocol.results import UndoSummary
@@ -51,7 +52,7 @@ class UndoFile:
         SQL was written to a stream.
     count: how many transactions the file undoes.
     commits: each transaction's ID and commit time, in seconds since 1970. If there are more than
-        ten, only the first and the last. Empty if the image is too old to report them.
+        ten, only the first and the last. Empty if the image does not report them.
     """
 
     database: str
@@ -217,7 +218,7 @@ def _generate_script(
     title = f"Prepare to undo {request.xids if request.xids.isdecimal() else 'the transactions'}"
     try:
         return helper.run(context, title, origin, call, write)
-    except helper.OldImage:
+    except OldImage:
         if not request.xids.isdecimal() or wanted != Selection(wanted.ranges):
             raise
     origin = helper.locate_target(context, parse_target(f"xid:{request.xids}"))

@@ -1,47 +1,35 @@
-"""The files by which `apply` recognizes the image of an earlier release."""
-
-import subprocess
+"""The variables that the image of each release would ignore."""
 
 import pytest
 
-from pgha.operations.apply.image_release import ignored_variables, release_with
+from pgha.operations.apply.image_release import ignored_variables
+from pgha.protocol.releases import FIRST, V0_1, V0_2, V0_4, V0_5, V0_6
 from pgha.settings.load import parse
 
-COMMITS = (
-    "721147317fbf",
-    "d96b176f1f16",
-    "6c21e23b49cc",
-    "6a4403becb51",
-    "25e1cd2087b7",
-    "1931ff4513e5",
-    "b1b3b1cb90e4",
-)
+
+def ignored(text, release, **more):
+    return ignored_variables(parse(text, source="a test", environ={}), release, **more)
 
 
-@pytest.mark.parametrize(
-    ("commit", "count"), list(zip(COMMITS, (3, 2, 1, 1, 0, 0, 0), strict=True))
-)
-def test_a_releases_image_ignores_the_variables_that_came_later(commit, count):
-    files = subprocess.check_output(("git", "ls-tree", "-r", "--name-only", commit), text=True)
-    release = release_with([f"/usr/lib/pgha/{each}" for each in files.split()])
+@pytest.mark.parametrize(("release", "count"), [(FIRST, 3), (V0_1, 2), (V0_2, 1), (V0_4, 0)])
+def test_a_releases_image_ignores_the_variables_that_came_later(release, count):
     text = "BACKUP_REPO=/backups\nMONITOR_PORT=8008\nBACKUP_KEEP_YEARLY=7\n"
-    ignored = ignored_variables(parse(text, source="a test", environ={}), release)
-    assert ignored == ["BACKUP_REPO", "MONITOR_PORT", "BACKUP_KEEP_YEARLY"][3 - count :]
+    assert (
+        ignored(text, release) == ["BACKUP_REPO", "MONITOR_PORT", "BACKUP_KEEP_YEARLY"][3 - count :]
+    )
 
 
-@pytest.mark.parametrize(
-    ("tree", "ignored"),
-    [("1931ff4513e5", ["email in NOTIFY_URL"]), ("b1b3b1cb90e4", []), (None, [])],
-)
-def test_images_send_email_from_release_0_6_on(tree, ignored):
-    listing = ("ls-tree", "-r", "--name-only", tree) if tree else ("ls-files",)
-    files = subprocess.check_output(("git", *listing), text=True)
-    release = release_with([f"/usr/lib/pgha/{each}" for each in files.split()])
+def test_images_send_email_from_release_0_6_on():
     text = "NOTIFY_URL=https://h/a smtp://h?to=a@x.org&from=a@x.org\n"
-    assert ignored_variables(parse(text, source="a test", environ={}), release) == ignored
+    assert (ignored(text, V0_5), ignored(text, V0_6)) == (["email in NOTIFY_URL"], [])
 
 
 def test_an_image_of_release_0_5_would_ignore_the_sql_checks():
-    settings = parse("", source="a test", environ={})
-    assert ignored_variables(settings, 4, has_checks=True) == ["the SQL checks of a test restore"]
-    assert ignored_variables(settings, 5, has_checks=True) == []
+    assert ignored("", V0_5, has_checks=True) == ["the SQL checks of a test restore"]
+    assert ignored("", V0_6, has_checks=True) == []
+
+
+def test_a_test_restore_without_a_witness_needs_release_0_4():
+    text = "BACKUP_REPO=/backups\nBACKUP_REHEARSE=7\n"
+    assert (ignored(text, V0_2), ignored(text, V0_4)) == (["BACKUP_REHEARSE"], [])
+    assert ignored(f"{text}WITNESS_NODE=node-2", V0_2) == []
