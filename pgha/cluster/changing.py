@@ -24,14 +24,13 @@ if TYPE_CHECKING:
     from pgha.operations.apply.rolling import Phase, Rollback
     from pgha.operations.execute import CountingListener, Listener, Outcome
     from pgha.operations.plan import Plan
+    from pgha.operations.policies import Policy
     from pgha.status.state import ClusterState, NodeState
 
 Confirm = Callable[["Plan"], bool]
 Operation = Callable[["ClusterState"], "Plan"]
 # Takes the cluster's state, and returns the title and the work of a rolling change.
 Prepare = Callable[["ClusterState"], "tuple[str, ChangeSet]"]
-# These commands change every node, and would start one that is drained.
-COMMANDS_NEEDING_ALL_NODES = ("apply", "restart", "restore", "passwords")
 
 
 def _matches_confirmed_plan(
@@ -88,7 +87,7 @@ class ChangeRunner:
 
     def change(
         self,
-        command: str,
+        command: Policy | str,
         operation: Operation,
         *,
         rest: bool = False,
@@ -98,6 +97,7 @@ class ChangeRunner:
     ) -> Outcome:
         """Plan an operation and execute the plan, under the cluster's lock unless it is a dry run.
 
+        command: the command's policy; a name stands for the usual one.
         rest: also read the nodes whose container is stopped, from their volumes.
         hold: keep the nodes' agents from changing the cluster meanwhile. They are released while a
             confirmation prompt waits for its answer, so that a failover can still happen then. That
@@ -106,26 +106,27 @@ class ChangeRunner:
         from pgha.cluster.plan_effects import announce_effects, with_effects
         from pgha.operations.execute import Outcome
 
-        with self.locked(command, dry_run=dry_run) as hosts:
+        policy = self._policy(command)
+        with self.locked(policy.name, dry_run=dry_run) as hosts:
             self._access.ensure_docker_access(hosts)
-            with self._hold_agents(command, hold and not dry_run):
-                state, plan = self._observe_and_plan(command, operation, rest)
+            with self._hold_agents(policy, hold and not dry_run):
+                state, plan = self._observe_and_plan(policy, operation, rest)
                 if not plan.stages:
                     return Outcome(plan, (), state, 0.0)
                 if not (dry_run or plan.loses or plan.impact):
                     # Effects that concern only a copy need no confirmation.
                     announce_effects(self._listener, plan)
-                    return self._execute_plan(command, plan, state)
+                    return self._execute_plan(policy, plan, state)
             plan = with_effects(self._access, state, plan)
             if dry_run:
                 return Outcome(plan, (), state, 0.0)
             announce_effects(self._listener, plan)
             while not plan.loses or (confirm and confirm(plan)):
-                with self._hold_agents(command, hold):
-                    before, (state, now) = state, self._observe_and_plan(command, operation, rest)
+                with self._hold_agents(policy, hold):
+                    before, (state, now) = state, self._observe_and_plan(policy, operation, rest)
                     now = replace(now, effects=plan.effects)
                     if _matches_confirmed_plan(before, plan, state, now):
-                        return self._execute_plan(command, now, state)
+                        return self._execute_plan(policy, now, state)
                 if not now.loses:
                     raise Refused(
                         "The cluster changed while waiting for confirmation. Nothing was done.",
@@ -135,7 +136,12 @@ class ChangeRunner:
             raise declined(plan.loses)
 
     def in_turn(
-        self, command: str, prepare: Prepare, *, dry_run: bool, confirm: Confirm | None = None
+        self,
+        command: Policy | str,
+        prepare: Prepare,
+        *,
+        dry_run: bool,
+        confirm: Confirm | None = None,
     ) -> Outcome:
         """Execute a series of plans under one lock, computing each from the state just before it.
 
@@ -146,16 +152,17 @@ class ChangeRunner:
         from pgha.operations.execute import Outcome, StepDone, after_steps
         from pgha.operations.holding import Overtaken
 
-        with self.locked(command, dry_run=dry_run) as hosts:
+        policy = self._policy(command)
+        with self.locked(policy.name, dry_run=dry_run) as hosts:
             self._access.ensure_docker_access(hosts)
             begun, done = time.monotonic(), list[StepDone]()
             for is_last in (False, True):
                 with after_steps(done):
-                    state, work, whole = self._plan_turns(command, prepare, dry_run, confirm)
+                    state, work, whole = self._plan_turns(policy, prepare, dry_run, confirm)
                 try:
                     for turn in () if dry_run else work.turns:
                         with after_steps(done):
-                            outcome = self._execute_turn(command, turn)
+                            outcome = self._execute_turn(policy, turn)
                         done, state = [*done, *outcome.done], outcome.state
                     break
                 except Overtaken as error:
@@ -163,26 +170,25 @@ class ChangeRunner:
                         raise
                     self.guarded().said(f"{error.message} Planning again.")
             if done and state.primary is not None:
-                self.remember(command, state.primary.name, whole)
+                self.remember(policy.name, state.primary.name, whole)
             return Outcome(whole, tuple(done), state, time.monotonic() - begun)
 
+    def _policy(self, command: Policy | str) -> Policy:
+        from pgha.operations.policies import Check, Policy
+
+        policy = Policy(command) if isinstance(command, str) else command
+        return policy.without(Check.SAME_MEMBERS) if self._moves_members else policy
+
     def _plan_turns(
-        self, command: str, prepare: Prepare, dry_run: bool, confirm: Confirm | None
+        self, policy: Policy, prepare: Prepare, dry_run: bool, confirm: Confirm | None
     ) -> tuple[ClusterState, ChangeSet, Plan]:
         """Observe, plan, show and confirm a series of plans; return them also as a single plan."""
         from pgha.cluster.plan_effects import announce_effects, with_effects
-        from pgha.operations import membership
         from pgha.operations.plan import Plan
+        from pgha.operations.policies import require_preconditions
 
         state = self.settled()
-        membership.require_reachable_host(state)
-        membership.require_own_directories(state)
-        membership.require_not_following_source(state)
-        membership.require_no_upgrade(state)
-        if not self._moves_members:
-            membership.require_matching_members(state)
-        if command in COMMANDS_NEEDING_ALL_NODES:
-            membership.require_undrained(state)
+        require_preconditions(policy, state, self._access.settings.postgres_version)
         title, work = prepare(state)
         plans = [turn.operation(state) for turn in work.turns if not turn.later]
         found = tuple(stage for plan in plans for stage in plan.stages)
@@ -241,7 +247,7 @@ class ChangeRunner:
         note = append_event_command(f"{self._by}: {command}", "applied", text)
         self._access.reach.container(node).run(note, timeout_s=DOCKER_S, check=False)
 
-    def _execute_turn(self, command: str, turn: Phase) -> Outcome:
+    def _execute_turn(self, policy: Policy, turn: Phase) -> Outcome:
         """Execute one plan of a rolling change.
 
         If it fails, roll the node back and re-raise.
@@ -249,21 +255,21 @@ class ChangeRunner:
         from pgha.operations.apply.rolling import require_same_primary
         from pgha.operations.execute import Outcome
 
-        with self._hold_agents(command, turn.hold):
-            state, plan = self._observe_and_plan(command, turn.operation, False)
+        with self._hold_agents(policy, turn.hold):
+            state, plan = self._observe_and_plan(policy, turn.operation, False)
             require_same_primary(state, turn)
             if not plan.stages:
                 return Outcome(plan, (), state, 0.0)
             try:
-                return self._execute_plan(command, plan, state)
+                return self._execute_plan(policy, plan, state)
             except PghaError as error:
                 if turn.back is not None:
-                    self._roll_back_node(command, turn.back, error)
+                    self._roll_back_node(policy, turn.back, error)
                 if turn.undo is not None:
-                    self._undo(command, turn, state.term, error)
+                    self._undo(policy, turn, state.term, error)
                 raise
 
-    def _undo(self, command: str, turn: Phase, term: int, error: PghaError) -> None:
+    def _undo(self, policy: Policy, turn: Phase, term: int, error: PghaError) -> None:
         """Undo a failed part of a rolling change, and add the result to `error`.
 
         term: the cluster's term when the part began.
@@ -276,8 +282,8 @@ class ChangeRunner:
             return  # The step that would have changed something did not begin.
         now = None
         try:
-            now, plan = self._observe_and_plan(command, turn.undo, False)
-            self._execute_plan(command, plan, now)
+            now, plan = self._observe_and_plan(policy, turn.undo, False)
+            self._execute_plan(policy, plan, now)
         except PghaError as other:
             error.details += (f"Restoring the previous settings also failed: {other.message}",)
         else:
@@ -286,7 +292,7 @@ class ChangeRunner:
             message = "The nodes elected another primary during the restart."
             raise Overtaken(message, next=AGAIN) from error
 
-    def _roll_back_node(self, command: str, back: Rollback, error: PghaError) -> None:
+    def _roll_back_node(self, policy: Policy, back: Rollback, error: PghaError) -> None:
         """Restore a node's previous files and container, and add the result to `error`."""
         from pgha.operations.apply.rolling import plan_node_rollback
         from pgha.provision.actual import container_log_tail, read_node
@@ -304,7 +310,7 @@ class ChangeRunner:
                 self._access.settings.compose_http_timeout
             )
             if plan.stages:
-                self._execute_plan(command, plan, state)
+                self._execute_plan(policy, plan, state)
         except PghaError as other:
             error.details += (f"Could not roll back {name}: {other.message}",)
             return
@@ -369,16 +375,14 @@ class ChangeRunner:
                     next="inv status",
                 )
 
-    def _hold_agents(self, command: str, hold: bool) -> AbstractContextManager[None]:
+    def _hold_agents(self, policy: Policy, hold: bool) -> AbstractContextManager[None]:
         """Return a context that keeps the agents from changing the cluster, if `hold` is set."""
-        from pgha.operations.holding import COMMANDS_WITHOUT_LEASE
-
-        reason = f"{self._by}: {command}"
-        leased = () if command in COMMANDS_WITHOUT_LEASE else self._access.topology.names
+        reason = f"{self._by}: {policy.name}"
+        leased = self._access.topology.names if policy.is_leased else ()
         return self._access.world.nodes.held(reason, leased) if hold else contextlib.nullcontext()
 
     def _observe_and_plan(
-        self, command: str, operation: Operation, rest: bool
+        self, policy: Policy, operation: Operation, rest: bool
     ) -> tuple[ClusterState, Plan]:
         """Observe the cluster, check preconditions, and return the state and the plan.
 
@@ -387,27 +391,21 @@ class ChangeRunner:
         from pgha.cluster.repository_mounts import require_responsive_directories
         from pgha.operations import membership
         from pgha.operations.failover.under_way import ending_stalled_promotions
+        from pgha.operations.policies import Check, require_preconditions
         from pgha.status.state import ContainerStatus
 
         state, settings = self._await_promotion(rest), self._access.settings
-        membership.require_reachable_host(state)
-        if command not in ("init", "stop") and not self._moves_members:
-            membership.require_own_directories(state)
-            membership.require_not_following_source(state)
-            membership.require_matching_members(state)
-        if command in COMMANDS_NEEDING_ALL_NODES:
-            membership.require_undrained(state)
-        if command in ("init", "stop", "upgrade"):
-            plan = ending_stalled_promotions(operation(state), state)
-            return state, plan.within(settings.compose_http_timeout)
-        membership.require_no_upgrade(state)
+        require_preconditions(policy, state, settings.postgres_version)
+        guards_containers = Check.CONTAINERS_CAN_START in policy.checks
         # If no container exists, all nodes were read with the image that the settings name.
-        if command == "restore" or all(n.container is ContainerStatus.MISSING for n in state.nodes):
+        if guards_containers and all(n.container is ContainerStatus.MISSING for n in state.nodes):
             membership.require_version(state, settings.postgres_version)
         plan = ending_stalled_promotions(operation(state), state)
-        if any(docker.is_container_create(each) for step in plan.steps for each in step.commands()):
+        if not any(map(docker.is_container_create, (c for s in plan.steps for c in s.commands()))):
+            membership.require_known_verbs(state, plan)
+        elif guards_containers:
             membership.require_version(state, settings.postgres_version)
-        if settings.backup_repo:
+        if guards_containers and settings.backup_repo:
             require_responsive_directories(self._access, plan)
         return state, plan.within(settings.compose_http_timeout)
 
@@ -424,14 +422,14 @@ class ChangeRunner:
 
         return await_promotion(self._observations(rest=rest), report)
 
-    def _execute_plan(self, command: str, plan: Plan, state: ClusterState) -> Outcome:
+    def _execute_plan(self, policy: Policy, plan: Plan, state: ClusterState) -> Outcome:
         from pgha.cluster.copy_progress import report_copy_progress
         from pgha.cluster.verbs import TRANSIENT_CODES, UPSTREAM_UNREACHABLE, VerbError
         from pgha.operations.execute import Outcome, execute
         from pgha.operations.holding import firmly_held_steps
 
         world, listener = self._access.world, self.guarded()
-        world.by, world.firmly_held = f"{self._by}: {command}", firmly_held_steps(plan, state)
+        world.by, world.firmly_held = f"{self._by}: {policy.name}", firmly_held_steps(plan, state)
         try:
             with report_copy_progress(plan, self._access.reach, listener):
                 outcome = execute(plan, state, world, listener)

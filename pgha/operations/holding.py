@@ -11,9 +11,6 @@ from pgha.protocol import verbs
 from pgha.protocol.calls import Operation
 from pgha.status.state import NOT_RUNNING, ClusterState
 
-# The nodes can neither finish nor undo these commands, so their holds have no lease.
-COMMANDS_WITHOUT_LEASE = ("init", "stop", "upgrade", "restore")
-
 
 class HoldFailed(Failed):
     """The agents were not held, so the failure says nothing about what the plan was to change."""

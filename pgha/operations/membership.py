@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from pgha.errors import Refused
 from pgha.layout import Topology
+from pgha.operations.plan import Plan, Verb
+from pgha.protocol import old_images, verbs
 from pgha.status.drains import describe_drain, drained_nodes, end_drain_command
 from pgha.status.source_server import FOLLOW, followed_source_server
 from pgha.status.state import ClusterState, ContainerStatus
@@ -98,6 +100,16 @@ def require_version(state: ClusterState, version: int) -> None:
             next=f"set POSTGRES_VERSION={max(others)} in the env file, then inv build",
             unchanged=True,
         )
+
+
+def require_known_verbs(state: ClusterState, plan: Plan) -> None:
+    """Raise OldImage if a plan that replaces no container needs a verb that a node lacks."""
+    reports = {node.name: node.report for node in state.answering if node.report}
+    old_images.require_verbs(
+        (reports[step.node], verbs.BY_NAME[step.action.name])
+        for step in plan.steps
+        if isinstance(step.action, Verb) and step.node in reports
+    )
 
 
 def require_reachable_host(state: ClusterState) -> None:

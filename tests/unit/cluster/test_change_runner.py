@@ -5,6 +5,7 @@ from types import SimpleNamespace
 
 from pgha.cluster.changing import ChangeRunner
 from pgha.operations.failover.switchover import failover
+from pgha.operations.policies import FAILOVER
 from tests.unit.builders import provision_of
 from tests.unit.model import Model
 
@@ -25,5 +26,5 @@ def test_outcome_includes_the_new_primary_even_if_it_responds_slowly():
     access = SimpleNamespace(world=world, reach=SimpleNamespace(hosts=tuple))
     state = world.whole(patient=True)
     plan = failover(state, "node-1")
-    outcome = ChangeRunner(access, None, "ann")._execute_plan("failover", plan, state)
+    outcome = ChangeRunner(access, None, "ann")._execute_plan(FAILOVER, plan, state)
     assert outcome.state.primary.name == "node-1"

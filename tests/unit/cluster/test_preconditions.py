@@ -7,6 +7,7 @@ import pytest
 
 from pgha.cluster.changing import ChangeRunner
 from pgha.errors import Refused
+from pgha.operations import policies
 from pgha.operations.startstop import start
 from pgha.protocol.report import Role
 from tests.unit.builders import cluster, provision_of, stopped
@@ -34,11 +35,11 @@ def runner_for(state, directory_status=0):
 
 
 def plan_start(runner):
-    return runner._observe_and_plan("start", lambda state: start(state, PROVISION), True)
+    return runner._observe_and_plan(policies.START, lambda state: start(state, PROVISION), True)
 
 
 def plan_apply(runner):
-    return runner._plan_turns("apply", lambda _: pytest.fail("it was planned"), True, None)
+    return runner._plan_turns(policies.APPLY, lambda _: pytest.fail("it was planned"), True, None)
 
 
 @pytest.mark.parametrize("plan", [plan_start, plan_apply])

@@ -23,6 +23,7 @@ from pgha.cluster.repository import (
 )
 from pgha.errors import Failed, PghaError, Refused, Usage
 from pgha.limits import BACKUP_S, BACKUPS_S, JOB_RESUMES_S
+from pgha.operations import policies
 from pgha.operations.backup import (
     backup,
     cancel,
@@ -120,7 +121,7 @@ def take_backup(context: Context, kind: str, *, dry_run: bool, confirm: str = ""
     access, changing, listener = context.access, context.changing, context.listener
     request, configured = secrets.token_hex(8), bool(access.settings.backup_repo)
     begun = changing.change(
-        "backup",
+        policies.BACKUP,
         lambda state: backup(state, request, kind, configured=configured, confirm=confirm),
         dry_run=dry_run,
         hold=False,
@@ -168,7 +169,7 @@ def release_backup(context: Context, label: str, *, dry_run: bool) -> Outcome:
             return Plan(f"The backup {label} is not kept by --keep: nothing to do.")
         return backup(state, request, "release", configured=True, label=found[0].label)
 
-    begun = context.changing.change("backup", plan, dry_run=dry_run, hold=False)
+    begun = context.changing.change(policies.BACKUP, plan, dry_run=dry_run, hold=False)
     if not begun.done:
         return begun
     outcome, _ = _await_backup_run(access, context.listener, begun, request, "Release it on {}")
@@ -177,7 +178,7 @@ def release_backup(context: Context, label: str, *, dry_run: bool) -> Outcome:
 
 def cancel_backup(context: Context, *, dry_run: bool) -> Outcome:
     """End the running backup, if there is one."""
-    change = partial(context.changing.change, "backup", cancel, dry_run=dry_run, hold=False)
+    change = partial(context.changing.change, policies.BACKUP, cancel, dry_run=dry_run, hold=False)
     return in_each_repository(context, change)
 
 
@@ -215,7 +216,7 @@ def _rehearse_backup(context: Context, *, dry_run: bool) -> Outcome:
         what, is_idle = "the other test restore has ended", lambda: not _is_witness_busy(access)
         wait_until(is_idle, timeout_s=BACKUP_S, what=what, pause_s=POLL_INTERVAL_S)
     begun = changing.change(
-        "rehearse", lambda state: rehearsal(state, request), dry_run=dry_run, hold=False
+        policies.REHEARSE, lambda state: rehearsal(state, request), dry_run=dry_run, hold=False
     )
     if dry_run:
         return begun

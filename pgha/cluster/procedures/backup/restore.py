@@ -20,6 +20,7 @@ from pgha.cluster.verbs import VerbError
 from pgha.commands.base import Command
 from pgha.errors import Failed, PghaError, Refused, Unreachable
 from pgha.limits import DOCKER_S
+from pgha.operations import policies
 from pgha.operations.create.init import init
 from pgha.operations.execute import Outcome, after_steps, combine_outcomes, with_notes
 from pgha.operations.plan import Plan
@@ -350,9 +351,11 @@ def in_place(
     swap = partial(plans.plan_swap, provision=access.provision, source=source, where=where)
     tidied = partial(_unstage_on_error, access, "" if dry_run else where.node)
     with advise_on_replay_errors(nodes_run=True), tidied(KeyboardInterrupt):
-        made = changing.change("restore", prepare, dry_run=dry_run, confirm=confirm, hold=False)
+        made = changing.change(
+            policies.RESTORE, prepare, dry_run=dry_run, confirm=confirm, hold=False
+        )
     with after_steps(made.done), tidied(Refused):
-        whole = combine_outcomes(made, changing.change("restore", swap, dry_run=dry_run))
+        whole = combine_outcomes(made, changing.change(policies.RESTORE, swap, dry_run=dry_run))
     return replace(whole, plan=replace(whole.plan, loses=made.plan.loses, changes=None))
 
 

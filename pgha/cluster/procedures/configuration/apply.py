@@ -25,7 +25,7 @@ from pgha.cluster.proxy_survey import survey_proxies
 from pgha.cluster.repository_guard import retention_warnings, with_repository_checks
 from pgha.errors import Failed, Refused
 from pgha.layout import Node
-from pgha.operations import lockouts
+from pgha.operations import lockouts, policies
 from pgha.operations.apply import risks
 from pgha.operations.apply.changes import ChangeSet
 from pgha.operations.apply.differences import changes_subnets, node_values
@@ -159,7 +159,7 @@ class ApplyRun:
         with contextlib.closing(others.access):
             moving = changing.among(others.access)
             moved = moving.in_turn(
-                "apply",
+                policies.APPLY,
                 with_repository_checks(access, partial(self._prepare_members, others)),
                 dry_run=dry_run,
                 confirm=confirm,
@@ -201,7 +201,7 @@ class ApplyRun:
 
     def _apply_settings(self, dry_run: bool, confirm: Confirm | None) -> Outcome:
         prepare = with_repository_checks(self._access, self._prepare_round)
-        first = self._changing.in_turn("apply", prepare, dry_run=dry_run, confirm=confirm)
+        first = self._changing.in_turn(policies.APPLY, prepare, dry_run=dry_run, confirm=confirm)
         if dry_run and (self._needs_another_round or self._resumes_restart):
             return with_notes(first, FIRST_ROUND_ONLY_NOTE, *first.plan.notes)
         if self._resumes_restart:
@@ -222,7 +222,7 @@ class ApplyRun:
     def _next_round(self) -> Outcome:
         """Run a further round without confirmation: the first round listed and confirmed it all."""
         done = self._changing.in_turn(
-            "apply", self._prepare_round, dry_run=False, confirm=lambda _: True
+            policies.APPLY, self._prepare_round, dry_run=False, confirm=lambda _: True
         )
         return replace(done, plan=replace(done.plan, changes=()))
 

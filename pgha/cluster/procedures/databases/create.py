@@ -23,6 +23,7 @@ from pgha.commands import scram
 from pgha.commands.base import Secret
 from pgha.errors import Failed, PghaError, Refused
 from pgha.limits import SQL_S
+from pgha.operations import policies
 from pgha.operations.databases.catalog import Catalog
 from pgha.operations.databases.create import (
     DatabaseRequest,
@@ -140,7 +141,7 @@ def create(
         return replace(planned, notes=(*planned.notes, note))
 
     with nullcontext() if dry_run else context.changing.locked_for_all("db.create"):
-        outcome = context.changing.change("db.create", plan, dry_run=dry_run, hold=False)
+        outcome = context.changing.change(policies.DB_CREATE, plan, dry_run=dry_run, hold=False)
         psql, catalog = seen[-1]
         made = CreatedDatabase(name, wanted.owner, None, None, outcome)
         is_new = not dry_run and wanted.sets_password(catalog)

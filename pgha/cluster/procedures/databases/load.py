@@ -23,6 +23,7 @@ from pgha.commands.postgres import quote_identifier
 from pgha.errors import CommandFailed, Failed
 from pgha.hosts.host import raise_for_status
 from pgha.limits import DATABASE_S
+from pgha.operations import policies
 from pgha.operations.databases import load as plans
 from pgha.operations.databases.catalog import DatabaseEntry, check_name, locale_options, unused_name
 from pgha.operations.databases.psql import Psql
@@ -96,7 +97,7 @@ def _load(
         it = target(state)
         return plans.plan_database_swap(it.found, it.aside, it.psql, state)
 
-    first = changing.change("db.load", prepare, dry_run=dry_run, confirm=confirm, hold=False)
+    first = changing.change(policies.DB_LOAD, prepare, dry_run=dry_run, confirm=confirm, hold=False)
     psql, feed = seen[-1].psql, plans.load_dump_step(seen[-1].found, seen[-1].psql)
     job = plans.preamble(
         seen[-1].found, psql, dump.format, dump.tail, accepts_no_footer=accept_no_footer
@@ -110,7 +111,7 @@ def _load(
             done, notes = _stream_dump(context, feed, job, dump, name)
             fed = (done,)
             with after_steps((*first.done, *fed)):
-                last = changing.change("db.load", switch, dry_run=False, hold=False)
+                last = changing.change(policies.DB_LOAD, switch, dry_run=False, hold=False)
     plan = replace(
         first.plan,
         stages=(*first.plan.stages, *stages(feed), *last.plan.stages),

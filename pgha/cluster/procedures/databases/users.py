@@ -11,7 +11,7 @@ from pgha.commands import scram
 from pgha.commands.base import Secret, secret
 from pgha.commands.postgres import quote_literal
 from pgha.errors import Refused, Usage
-from pgha.operations import users
+from pgha.operations import policies, users
 from pgha.operations.databases.catalog import TEMPLATES, Right, check_name
 from pgha.operations.databases.rights import user_with_rights
 from pgha.operations.execute import Outcome
@@ -53,14 +53,14 @@ def create_role(
         return user_with_rights(name, given, rights, psql, catalog, state, has_password=fits)
 
     plan = with_rights if rights else plain
-    return context.changing.change("user.create", plan, dry_run=dry_run, hold=False)
+    return context.changing.change(policies.USER_CREATE, plan, dry_run=dry_run, hold=False)
 
 
 def set_password(context: Context, name: str, password: Secret | str, *, dry_run: bool) -> Outcome:
     """Change a role's password."""
     plain = users.user_password(context.settings, name, secret(password))
     plan = _noting_expiry(context, plain, (name,))
-    return context.changing.change("user.password", plan, dry_run=dry_run, hold=False)
+    return context.changing.change(policies.USER_PASSWORD, plan, dry_run=dry_run, hold=False)
 
 
 def set_passwords(
@@ -69,7 +69,7 @@ def set_passwords(
     """Change the passwords of several roles at once."""
     plain = users.user_passwords(context.settings, {n: secret(p) for n, p in passwords.items()})
     plan = _noting_expiry(context, plain, tuple(passwords))
-    return context.changing.change("user.passwords", plan, dry_run=dry_run, hold=False)
+    return context.changing.change(policies.USER_PASSWORDS, plan, dry_run=dry_run, hold=False)
 
 
 def _noting_expiry(
@@ -93,7 +93,7 @@ def _noting_expiry(
 def delete_role(context: Context, name: str, *, dry_run: bool) -> Outcome:
     """Drop a role."""
     plan = users.user_delete(context.settings, name)
-    return context.changing.change("user.delete", plan, dry_run=dry_run, hold=False)
+    return context.changing.change(policies.USER_DELETE, plan, dry_run=dry_run, hold=False)
 
 
 def renew_cluster_passwords(context: Context, *, dry_run: bool) -> Outcome:
@@ -117,4 +117,4 @@ def renew_cluster_passwords(context: Context, *, dry_run: bool) -> Outcome:
             source.write(values)
         return replace(plan, notes=(*plan.notes, source.told(values, dry_run=dry_run)))
 
-    return context.changing.change("passwords", operation, dry_run=dry_run)
+    return context.changing.change(policies.PASSWORDS, operation, dry_run=dry_run)

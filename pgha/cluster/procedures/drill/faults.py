@@ -15,6 +15,7 @@ from pgha.cluster.procedures.drill.sessions import read_exit_codes, read_session
 from pgha.cluster.procedures.drill.writers import Writers
 from pgha.errors import Failed, PghaError, Refused
 from pgha.limits import REJOIN_S, SETTLES_PAUSE_S
+from pgha.operations import policies
 from pgha.operations.drill import clients, measures
 from pgha.operations.drill import plan as planning
 from pgha.operations.drill.measures import CheckRun, Reading
@@ -139,7 +140,7 @@ class Faults:
         context, victim = self._context, state.primary.name
         if name not in (KILL, UNREACHABLE):
             plan = partial(switchover.failover, to=to)
-            context.changing.change("drill", plan, dry_run=False, confirm=lambda _: True)
+            context.changing.change(policies.DRILL, plan, dry_run=False, confirm=lambda _: True)
             yield
             return
         context.changing.require_locks()

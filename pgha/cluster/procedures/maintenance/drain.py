@@ -9,6 +9,7 @@ from functools import partial
 from pgha.cluster.changing import Confirm
 from pgha.cluster.context import Context
 from pgha.cluster.lockouts import read_lockouts
+from pgha.operations import policies
 from pgha.operations.apply.changes import ChangeSet
 from pgha.operations.execute import Outcome
 from pgha.operations.lockouts import absence_barriers
@@ -34,11 +35,11 @@ def drain(
         found = read_lockouts(access, state, barriers) if work.turns else ()
         return title, replace(work, effects=found)
 
-    return context.changing.in_turn("drain", prepare, dry_run=dry_run, confirm=confirm)
+    return context.changing.in_turn(policies.DRAIN, prepare, dry_run=dry_run, confirm=confirm)
 
 
 def end_drain(context: Context, node: str, *, dry_run: bool) -> Outcome:
     """Return a drained node to service."""
     context.access.topology.node(node)
     plan = partial(planning.plan_drain_end, provision=context.provision_with_addresses(), name=node)
-    return context.changing.change("drain --end", plan, rest=True, dry_run=dry_run)
+    return context.changing.change(policies.END_DRAIN, plan, rest=True, dry_run=dry_run)

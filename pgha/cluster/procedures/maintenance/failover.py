@@ -7,6 +7,7 @@ from functools import partial
 from pgha.cluster.attempts import escalate_on_failure
 from pgha.cluster.changing import Confirm, Operation
 from pgha.cluster.context import Context
+from pgha.operations import policies
 from pgha.operations.execute import Outcome
 from pgha.operations.failover import switchover
 from pgha.operations.membership import require_standby
@@ -34,21 +35,26 @@ def failover(
 
     command = f"inv failover{f' --to {to}' if to else ''}{' --force' if force else ''}"
     with escalate_on_failure(context.access, command, dry_run=dry_run):
-        return _move_primary(context, "failover", plan, dry_run=dry_run, confirm=confirm)
+        return _move_primary(context, policies.FAILOVER, plan, dry_run=dry_run, confirm=confirm)
 
 
 def failback(context: Context, *, force: bool, dry_run: bool, confirm: Confirm | None) -> Outcome:
     """Move the primary to MASTER_NODE."""
     plan = partial(switchover.failback, force=force)
-    return _move_primary(context, "failback", plan, dry_run=dry_run, confirm=confirm)
+    return _move_primary(context, policies.FAILBACK, plan, dry_run=dry_run, confirm=confirm)
 
 
 def _move_primary(
-    context: Context, command: str, plan: Operation, *, dry_run: bool, confirm: Confirm | None
+    context: Context,
+    policy: policies.Policy,
+    plan: Operation,
+    *,
+    dry_run: bool,
+    confirm: Confirm | None,
 ) -> Outcome:
     """Lock and observe the cluster, then plan the move and execute it."""
     return context.changing.change(
-        command,
+        policy,
         plan,
         rest=True,  # Also read stopped nodes from their volumes, to learn their term and WAL.
         dry_run=dry_run,

@@ -13,7 +13,7 @@ from pgha.cluster.local_proxies import with_proxies
 from pgha.cluster.procedures.maintenance.recovery import survey_if_volumes_unreadable
 from pgha.cluster.procedures.provision.swarm import firewall_plan, survey_after_swarm_election
 from pgha.hosts.engine import find_image
-from pgha.operations import startstop
+from pgha.operations import policies, startstop
 from pgha.operations.execute import (
     Outcome,
     after_steps,
@@ -96,7 +96,7 @@ def _start(context: Context, dry_run: bool) -> Outcome:
         lost = lost_nodes(state, volumes)
         return startstop.start(state, provision, gone, lost=lost, loose=loose)
 
-    change = partial(context.changing.change, "start", operation, rest=True, dry_run=dry_run)
+    change = partial(context.changing.change, policies.START, operation, rest=True, dry_run=dry_run)
     started = change()
     if rejoins and not dry_run:
         with after_steps(started.done):
@@ -106,5 +106,5 @@ def _start(context: Context, dry_run: bool) -> Outcome:
 
 def stop(context: Context, *, dry_run: bool) -> Outcome:
     """Stop all nodes in the safe order."""
-    outcome = context.changing.change("stop", startstop.stop, dry_run=dry_run)
+    outcome = context.changing.change(policies.STOP, startstop.stop, dry_run=dry_run)
     return require_complete(outcome, dry_run=dry_run)

@@ -25,6 +25,7 @@ from pgha.commands.base import Command
 from pgha.errors import Failed, Refused, Unreachable
 from pgha.hosts.root import RootAccess, find_root_access
 from pgha.limits import DOCKER_S, REBOOT_PAUSE_S, REBOOT_S
+from pgha.operations import policies
 from pgha.operations.execute import Outcome, after_steps, combine_outcomes
 from pgha.operations.maintenance import reboot as planning
 from pgha.operations.plan import Plan
@@ -54,7 +55,9 @@ def reboot(context: Context, *, dry_run: bool, confirm: Confirm | None) -> Outco
     # After an interrupted run a host may be down right now, so prefer the recorded boot IDs.
     boots = planning.pending_reboots(state) or _check_hosts_and_read_boot_ids(access)
     plan = partial(planning.plan_reboot_start, boots=boots, neighbours=find_neighbours(access))
-    whole = context.changing.change("reboot", plan, dry_run=dry_run, confirm=confirm, hold=False)
+    whole = context.changing.change(
+        policies.REBOOT, plan, dry_run=dry_run, confirm=confirm, hold=False
+    )
     if dry_run:
         return whole
     left = dict(boots)
@@ -69,7 +72,7 @@ def reboot(context: Context, *, dry_run: bool, confirm: Confirm | None) -> Outco
 
 def cancel_reboot(context: Context, *, dry_run: bool) -> Outcome:
     """Cancel the reboots that an interrupted run left pending."""
-    return context.changing.change("reboot", planning.cancel, dry_run=dry_run, hold=False)
+    return context.changing.change(policies.REBOOT, planning.cancel, dry_run=dry_run, hold=False)
 
 
 def _require_rolling_reboot_possible(access: ClusterAccess) -> None:
@@ -167,7 +170,7 @@ def _return_node(context: Context, name: str) -> Outcome:
 
     while True:
         try:
-            return context.changing.change("reboot", plan, rest=True, dry_run=False)
+            return context.changing.change(policies.REBOOT, plan, rest=True, dry_run=False)
         except _StillBooting:
             _await_node(context.access, name)
 

@@ -15,6 +15,7 @@ from pgha.cluster.local_proxies import with_proxies
 from pgha.cluster.procedures.provision.swarm import firewall_plan
 from pgha.cluster.repository_guard import check_repository_before_rebuild
 from pgha.cluster.verbs import VerbError
+from pgha.operations import policies
 from pgha.operations.execute import Outcome, execute
 from pgha.operations.membership import require_undrained
 from pgha.operations.plan import Plan
@@ -55,7 +56,7 @@ def recover(
     command = f"inv recovery{f' --node {node}' if node else ''}{' --force' if force else ''}"
     with escalate_on_failure(access, command, dry_run=dry_run):
         done = context.changing.change(
-            "recovery", operation, rest=True, dry_run=dry_run, confirm=confirm
+            policies.RECOVERY, operation, rest=True, dry_run=dry_run, confirm=confirm
         )
     return with_proxies(context, done, dry_run=dry_run, required=node is None)
 

@@ -7,6 +7,7 @@ from dataclasses import replace
 from pgha.cluster.attempts import escalate_on_failure
 from pgha.cluster.changing import Confirm
 from pgha.cluster.context import Context
+from pgha.operations import policies
 from pgha.operations.apply import changes
 from pgha.operations.apply.risks import switchover_slot_warning
 from pgha.operations.change import RESTART_DOWNTIME
@@ -34,4 +35,4 @@ def restart(
 
     command = f"inv restart --node {node}" if node else "inv restart"
     with escalate_on_failure(context.access, command, dry_run=dry_run):
-        return context.changing.in_turn("restart", prepare, dry_run=dry_run, confirm=confirm)
+        return context.changing.in_turn(policies.RESTART, prepare, dry_run=dry_run, confirm=confirm)

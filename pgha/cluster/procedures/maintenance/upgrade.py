@@ -27,6 +27,7 @@ from pgha.errors import ALREADY_DONE, Failed, PghaError, Refused
 from pgha.images.earlier import ensure_earlier_image
 from pgha.images.inputs import source_warnings
 from pgha.limits import BACKUP_S, DATABASE_S, SETTLES_PAUSE_S, SQL_S
+from pgha.operations import policies
 from pgha.operations.backup import latest_backup_run
 from pgha.operations.effects import Effect, Impact
 from pgha.operations.execute import Outcome, after_steps, combine_outcomes, with_notes
@@ -161,7 +162,7 @@ def _start_upgrade(
                 forward.plan_switch, provision=provision, mark=replace(mark, stamp=timestamp_name())
             )
             whole = _join_keeping_last_notes(
-                whole, context.changing.change("upgrade", switch, dry_run=False)
+                whole, context.changing.change(policies.UPGRADE, switch, dry_run=False)
             )
     except (Failed, KeyboardInterrupt) as error:
         failure = error
@@ -293,7 +294,7 @@ def _execute_until_done(
 
     A dry run returns the first plan.
     """
-    turn = partial(context.changing.change, "upgrade", plan, rest=True, confirm=confirm)
+    turn = partial(context.changing.change, policies.UPGRADE, plan, rest=True, confirm=confirm)
     if dry_run:
         return turn(dry_run=True)
     with context.changing.locked_for_all("upgrade"):
@@ -309,7 +310,7 @@ def _execute_until_done(
 
 def _finish_upgrade(context: Context, progress: UpgradeProgress, *, dry_run: bool) -> Outcome:
     """Finish an upgrade whose gate has opened: rebuild standbys, analyze, and take a backup."""
-    mark, change = progress.mark, partial(context.changing.change, "upgrade", hold=False)
+    mark, change = progress.mark, partial(context.changing.change, policies.UPGRADE, hold=False)
     if context.settings.postgres_version != mark.new:
         raise Refused(
             f"{progress.unfinished_message} Set POSTGRES_VERSION={mark.new} to finish it, or "

@@ -14,6 +14,7 @@ from pgha.commands.owner_code import OWNER_CODE
 from pgha.errors import PghaError, Refused
 from pgha.hosts.engine import find_image
 from pgha.limits import DATABASE_S, DOCKER_S
+from pgha.operations import policies
 from pgha.operations.execute import Outcome, with_notes
 from pgha.operations.upgrade import rehearsal as planning
 from pgha.operations.upgrade.steps import remove_helper_command
@@ -91,7 +92,7 @@ def _run_rehearsal(
 ) -> tuple[Outcome, UpgradeRehearsalResult]:
     provision = context.access.provision
     plan = partial(planning.rehearsal, provision=provision, old=old, by_dump=by_dump)
-    outcome = context.changing.change("upgrade", plan, dry_run=False, hold=False)
+    outcome = context.changing.change(policies.UPGRADE, plan, dry_run=False, hold=False)
     read = Command(("cat", str(paths.UPGRADE_REHEARSED)), user="postgres")
     said = context.access.reach.container(primary).run(read, timeout_s=DOCKER_S).stdout
     result = parse_json(said, UpgradeRehearsalResult)

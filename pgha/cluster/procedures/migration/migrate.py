@@ -26,6 +26,7 @@ from pgha.commands.scram import matches_verifier
 from pgha.commands.source import parse_source
 from pgha.errors import Failed, Refused, Usage
 from pgha.limits import COPY_S
+from pgha.operations import policies
 from pgha.operations.create import dump, follow_server
 from pgha.operations.create.dump import SourceContents
 from pgha.operations.create.follow_server import (
@@ -67,7 +68,9 @@ def init_from(
         found, server, jobs=request.jobs, trial=request.trial, trial_copies=trials
     )
     began = time.monotonic()
-    taken = context.changing.change("init", planner, dry_run=dry_run, confirm=confirm, hold=False)
+    taken = context.changing.change(
+        policies.INIT, planner, dry_run=dry_run, confirm=confirm, hold=False
+    )
     if taken.done:  # A prompt does not count as downtime.
         began = time.monotonic() - taken.seconds
     taken = _with_effects(combine_outcomes(begun, taken) if begun else taken, found)
@@ -170,7 +173,9 @@ def follow_physically(
         provision=context.provision_with_addresses(),
         theirs=theirs,
     )
-    return _with_effects(context.changing.change("init", plan, rest=True, dry_run=dry_run), found)
+    return _with_effects(
+        context.changing.change(policies.INIT, plan, rest=True, dry_run=dry_run), found
+    )
 
 
 def take_over_physically(

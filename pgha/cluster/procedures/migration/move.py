@@ -21,6 +21,7 @@ from pgha.commands.selection import MOVE, Selection
 from pgha.commands.source import parse_source
 from pgha.errors import Failed, Refused
 from pgha.limits import DATABASE_S
+from pgha.operations import policies
 from pgha.operations.create import dump
 from pgha.operations.create import move as plans
 from pgha.operations.create.logins import login_notes
@@ -110,7 +111,9 @@ def follow(
         jobs=request.jobs,
         trial_copies=() if begun else migrate.trial_copies(context),
     )
-    outcome = context.changing.change("init", planner, dry_run=dry_run, confirm=confirm, hold=False)
+    outcome = context.changing.change(
+        policies.INIT, planner, dry_run=dry_run, confirm=confirm, hold=False
+    )
     outcome = combine_outcomes(begun, outcome) if begun else outcome
     outcome = replace(outcome, plan=replace(outcome.plan, effects=found.effects))
     if dry_run:
@@ -125,7 +128,7 @@ def follow(
     if all(each.copied for each in move.databases):
         rehearsal = partial(plans.plan_rehearsal, server=request.server)
         with after_steps(outcome.done):
-            rehearsed = context.changing.change("init", rehearsal, dry_run=False, hold=False)
+            rehearsed = context.changing.change(policies.INIT, rehearsal, dry_run=False, hold=False)
         outcome, move = combine_outcomes(outcome, rehearsed), _required(migrate.read_move(context))
     last = plans.following_notes(move, _roles_without_password(context, move))
     return with_notes(outcome, *outcome.plan.notes, *last)
@@ -159,11 +162,11 @@ def take_over(
             bare = _roles_without_password(context, move)
             planner = partial(plans.plan_preparation, move=move, server=server, bare=bare)
             prepared = changing.change(
-                "init", planner, dry_run=dry_run, confirm=confirm, hold=False
+                policies.INIT, planner, dry_run=dry_run, confirm=confirm, hold=False
             )
         with after_steps(prepared.done if prepared else ()):
             planner = partial(plans.plan_switch, move=move, server=server)
-            outcome = changing.change("init", planner, dry_run=dry_run, hold=False)
+            outcome = changing.change(policies.INIT, planner, dry_run=dry_run, hold=False)
     if prepared:
         outcome = combine_outcomes(prepared, outcome)
         outcome = replace(outcome, plan=replace(outcome.plan, loses=prepared.plan.loses))
@@ -206,7 +209,7 @@ def abandon(context: Context, request: CopyRequest, *, dry_run: bool) -> Outcome
             )
         return _plan_cleaning_source(context, request.server)
 
-    return context.changing.change("init", plan, dry_run=dry_run, hold=False)
+    return context.changing.change(policies.INIT, plan, dry_run=dry_run, hold=False)
 
 
 def _plan_cleaning_source(context: Context, server: Secret) -> Plan:

@@ -25,6 +25,7 @@ from pgha.cluster.repository import is_cluster_lost, list_repository
 from pgha.cluster.repository_guard import check_repository_before_init
 from pgha.errors import Failed, Refused
 from pgha.hosts.engine import find_image
+from pgha.operations import policies
 from pgha.operations.create.init import init
 from pgha.operations.effects import Effect
 from pgha.operations.execute import Outcome
@@ -112,7 +113,7 @@ def create_with_planner(
         closing = firewall_plan(access, site).stages if plan.stages else ()
         return replace(plan, stages=(*closing, *plan.stages), notes=notes)
 
-    made = context.changing.change("init", operation, dry_run=dry_run, confirm=confirm)
+    made = context.changing.change(policies.INIT, operation, dry_run=dry_run, confirm=confirm)
     if not dry_run and context.source is not None:
         refresh_local_ca_file(access, context.source)
     return with_proxies(context, made, dry_run=dry_run)

@@ -21,6 +21,7 @@ from pgha.cluster.repository import archive_newest_wal
 from pgha.errors import Failed, PghaError, Refused, declined
 from pgha.hosts.container_keys import cache_directory
 from pgha.limits import REMOVAL_DELAY_S, SETTLES_PAUSE_S
+from pgha.operations import policies
 from pgha.operations.cleanup.destroy import Removal, archiving_primary, plan_stop_and_archive
 from pgha.operations.execute import Outcome, StepDone, after_steps, execute, unobserved_state
 from pgha.operations.packages import combine_refusals
@@ -130,7 +131,7 @@ def _destroy_phases(
         _archive_final_wal(context, state, primary)
     yield partial(_remove_units, context, removal, dry_run=False)
     if _needs_orderly_stop(removal, state):
-        yield partial(context.changing.change, "stop", plan_stop_and_archive, dry_run=False)
+        yield partial(context.changing.change, policies.STOP, plan_stop_and_archive, dry_run=False)
     yield partial(proxies.after, Outcome(Plan(""), (), state, 0.0), dry_run=False)
     yield partial(_remove_resources, context, removal, unobserved_state(state.topology))
     yield partial(run_on_hosts, context, _plan_firewall_removal(context, removal))

@@ -8,6 +8,7 @@ import pytest
 from pgha.cluster.changing import ChangeRunner
 from pgha.cluster.procedures.maintenance import upgrade as procedure
 from pgha.errors import Failed, Refused
+from pgha.operations import policies
 from pgha.operations.execute import Listener, Outcome
 from pgha.operations.plan import Plan
 from pgha.status.upgrade import BACK, upgrade_progress
@@ -71,7 +72,7 @@ def test_rerunning_a_killed_upgrade_rolls_back_and_then_upgrades(context, monkey
 def test_start_is_refused_during_an_unfinished_upgrade(context):
     with pytest.raises(Refused) as refusal:
         ChangeRunner(context.access, None, "ann")._observe_and_plan(
-            "start", lambda _: Plan("Start"), True
+            policies.START, lambda _: Plan("Start"), True
         )
     assert refusal.value.next == BACK
 
