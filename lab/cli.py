@@ -13,8 +13,8 @@ from collections.abc import Callable, Sequence
 
 from lab.lab import HostStatus, Lab
 from lab.layout import MAX_HOSTS, MIN_HOSTS
-from pgha.errors import PghaError
-from pgha.shown import format_seconds
+from pgha.messages.errors import PghaError
+from pgha.messages.shown import format_seconds
 from pgha.tasks.interrupts import Interrupted, handle_signals, unwrap_interrupts
 from pgha.tasks.terminal import rich_console
 

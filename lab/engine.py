@@ -24,8 +24,8 @@ from pgha.commands.base import Command
 from pgha.commands.docker_json import get_text, parse_json_lines
 from pgha.commands.docker_output import parse_info, parse_network_list, parse_networks
 from pgha.commands.swarm import MTU_OPTION
-from pgha.errors import Refused
 from pgha.hosts.host import Host
+from pgha.messages.errors import Refused
 
 # Timeouts for a query to the engine, and for starting or removing hosts.
 QUERY_TIMEOUT_S = 30.0

@@ -28,12 +28,12 @@ from lab.layout import (
 from lab.up import await_hosts, bring_up, connect_to_host, require_this_checkout, run_in_parallel
 from pgha.commands import docker
 from pgha.commands.base import Command
-from pgha.errors import CommandFailed, Refused, Unreachable, Usage
 from pgha.hosts.account import user_name
 from pgha.hosts.host import Host, Result
 from pgha.hosts.local import LocalHost
 from pgha.hosts.locking import hold_local_lock, note_now
 from pgha.images.base import Report
+from pgha.messages.errors import CommandFailed, Refused, Unreachable, Usage
 from pgha.settings.topology import LOCAL_HOST
 from pgha.waiting import wait_until
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
 
-from pgha.errors import Refused, Usage
+from pgha.messages.errors import Refused, Usage
 
 # The largest lab has a primary, a standby, a witness, and STANDBY_2 to STANDBY_5.
 MIN_HOSTS, MAX_HOSTS = 2, 7

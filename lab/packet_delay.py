@@ -14,7 +14,7 @@ from ipaddress import IPv4Network
 from pathlib import Path
 
 from pgha.commands.base import Command
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 
 MAX_DELAY_MS = 10_000
 _HOLDER = Path(__file__).with_name("holder.py")

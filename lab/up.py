@@ -15,11 +15,11 @@ from lab.keys import create_missing_keys, public_key_file
 from lab.layout import REGISTRY, STRANGER, Files, LabHost, Layout, free_subnet
 from pgha.commands import docker
 from pgha.commands.docker_output import parse_info
-from pgha.errors import CommandFailed, Failed, PghaError, Refused, Unreachable
 from pgha.hosts.host import NOT_FOUND, Host
 from pgha.hosts.ssh.connect import host_of
 from pgha.hosts.ssh.machines import Machine
 from pgha.images.base import Report
+from pgha.messages.errors import CommandFailed, Failed, PghaError, Refused, Unreachable
 from pgha.waiting import at_once, wait_until
 
 # The time from a host's start until its Docker responds over SSH, on a busy machine.

@@ -6,6 +6,7 @@ returns, and the errors that it raises. Invoke and Fabric use `from pgha.tasks i
 
 from __future__ import annotations
 
+from importlib import import_module
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
@@ -32,4 +33,7 @@ else:
             names = [each for each in vars(api) if each[0].isupper()]
             if name in (*names, "__all__"):
                 return getattr(api, name, names)
+        # `pgha.errors.Refused` works after a mere `import pgha`.
+        if f"{__name__}.{name}" in released.RENAMED:
+            return import_module(f"{__name__}.{name}")
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -15,6 +15,18 @@ from importlib.util import find_spec
 from types import ModuleType
 from typing import Any
 
+# Whole modules that have another path now. Both paths give the same module, without a warning.
+RENAMED = {
+    "pgha.layout": "pgha.protocol.topology",
+    **{
+        f"pgha.{name}": f"pgha.messages.{name}"
+        for name in (
+            *("advice", "causes", "errors", "plain_text", "problem", "problem_codes"),
+            *("program_output", "shown"),
+        )
+    },
+}
+
 MOVED: dict[str, tuple[str, ...]] = {
     "pgha.changing": ("pgha.cluster.changing",),
     "pgha.cluster": ("pgha.cluster.cluster",),
@@ -142,15 +154,20 @@ def moved_names_getattr(module: str) -> Callable[[str], Any]:
 
 
 class _MovedModuleFinder(MetaPathFinder, Loader):
-    """Provides the modules in `MOVED` that no longer exist; the last finder that Python asks."""
+    """Provides the modules in `MOVED` and `RENAMED`; the last finder that Python asks."""
 
     def find_spec(
         self, fullname: str, path: Sequence[str] | None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
-        return ModuleSpec(fullname, self, is_package=True) if fullname in MOVED else None
+        is_known = fullname in MOVED or fullname in RENAMED
+        return ModuleSpec(fullname, self, is_package=True) if is_known else None
 
     def exec_module(self, module: ModuleType) -> None:
-        setattr(module, "__getattr__", moved_names_getattr(module.__name__))  # noqa: B010
+        if module.__name__ in RENAMED:
+            # The import returns what is in `sys.modules` afterwards.
+            sys.modules[module.__name__] = importlib.import_module(RENAMED[module.__name__])
+        else:
+            setattr(module, "__getattr__", moved_names_getattr(module.__name__))  # noqa: B010
 
 
 def install_import_hook() -> None:

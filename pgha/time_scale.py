@@ -11,7 +11,7 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping
 
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 
 VARIABLE = "PGHA_TIMEOUT_SCALE"
 MAX_FACTOR = 100

@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from typing import TypeVar
 
-from pgha.errors import Failed, PghaError, TimedOut, Unreachable
+from pgha.messages.errors import Failed, PghaError, TimedOut, Unreachable
 from pgha.time_scale import scaled
 
 T = TypeVar("T")

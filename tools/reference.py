@@ -6,9 +6,9 @@ import re
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from pgha import problem_codes
-from pgha.advice import AGAIN
-from pgha.causes import CAUSES
+from pgha.messages import problem_codes
+from pgha.messages.advice import AGAIN
+from pgha.messages.causes import CAUSES
 from pgha.node.monitor import metrics
 from pgha.operations.effects import CONTENTS, Impact
 from pgha.settings.variables import VARIABLES
@@ -45,7 +45,9 @@ def _with_causes(guide: str) -> str:
         for cause in CAUSES
     )
     table = _table(("error", "SQLSTATE", "what to do", "more"), rows)
-    return re.sub(r"(pgha/causes.py.*-->\n\n)(\|.*\n)*", lambda it: f"{it[1]}{table}\n", guide)
+    return re.sub(
+        r"(pgha/messages/causes.py.*-->\n\n)(\|.*\n)*", lambda it: f"{it[1]}{table}\n", guide
+    )
 
 
 def _as_instruction(remedy: str) -> str:
@@ -106,7 +108,7 @@ def _variables_page() -> Iterator[str]:
 
 
 def _problems_page() -> Iterator[str]:
-    yield from ("# Problem codes", GENERATED.format("pgha/problem_codes.py"))
+    yield from ("# Problem codes", GENERATED.format("pgha/messages/problem_codes.py"))
     yield (
         "`pgha status` prints each problem with its code and exact remedy, and `pgha help CODE` "
         "prints its row. *Down* and *degraded* are "

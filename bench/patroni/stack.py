@@ -14,8 +14,8 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from pgha.errors import Unreachable
 from pgha.images.inputs import image_name
+from pgha.messages.errors import Unreachable
 from pgha.provision.proxy import PRIMARY_CHECKS
 from pgha.settings.load import Settings
 from pgha.settings.variables import Tls

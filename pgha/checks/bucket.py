@@ -11,7 +11,7 @@ from typing import Any
 
 from pgha.checks.findings import fine, warning
 from pgha.hosts.bucket import Protection, Version
-from pgha.problem import Problem
+from pgha.messages.problem import Problem
 from pgha.settings.backups import parse_repository
 from pgha.settings.variables import Settings
 

@@ -41,14 +41,14 @@ from pgha.checks.verdict import status_with_hosts
 from pgha.checks.vitals import Vitals, parse_vitals, vitals_command
 from pgha.commands.base import Command, Secret
 from pgha.commands.docker_output import EngineInfo, canonical_image_ids
-from pgha.errors import Failed, PghaError
 from pgha.hosts.bucket import read_protection
 from pgha.hosts.engine import fetch_engine_info, find_image
 from pgha.hosts.host import Host
 from pgha.hosts.reach import Reach
 from pgha.hosts.root import NO_PASSWORD
 from pgha.limits import DOCKER_S, DOCTOR_S, MIRROR_S
-from pgha.problem import Problem
+from pgha.messages.errors import Failed, PghaError
+from pgha.messages.problem import Problem
 from pgha.programs.sending import program
 from pgha.provision.backups import backup_directory
 from pgha.provision.collations import collations_command, mismatched_databases, parse_collations

@@ -7,9 +7,9 @@ from functools import partial
 
 from pgha.commands import docker
 from pgha.commands.base import Command
-from pgha.errors import Failed
 from pgha.hosts.host import Host, Result
 from pgha.limits import DOCKER_S
+from pgha.messages.errors import Failed
 from pgha.programs.sending import program
 from pgha.protocol.container_limits import ContainerLimits
 

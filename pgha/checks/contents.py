@@ -11,8 +11,8 @@ from dataclasses import replace
 from pgha.checks.findings import fine, warning
 from pgha.commands.postgres import quote_identifier
 from pgha.commands.synchronous_commit import bypasses_quorum
-from pgha.errors import PghaError
-from pgha.problem import Problem
+from pgha.messages.errors import PghaError
+from pgha.messages.problem import Problem
 from pgha.protocol.contents import Inventory, RoleSetting
 from pgha.provision.container import Provision
 from pgha.status.contents import psql_command_line, sequence_problem

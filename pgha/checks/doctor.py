@@ -16,8 +16,8 @@ from pgha.checks.managers import CODE as MANAGERS
 from pgha.checks.vitals import Disk, Vitals
 from pgha.commands.docker_output import EngineInfo
 from pgha.commands.pgpool import is_pgha_build
-from pgha.errors import PghaError
-from pgha.problem import Level, Problem
+from pgha.messages.errors import PghaError
+from pgha.messages.problem import Level, Problem
 from pgha.protocol.container_limits import insufficient_limits
 from pgha.protocol.disk_space import FILLING_SHARE
 from pgha.status.disks import DISK_WARNING_BYTES, DISK_WARNING_SHARE, inode_advice

@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from pgha.checks.drift import NodeFileDigests
 from pgha.checks.vitals import Vitals
 from pgha.commands.docker_output import EngineInfo, ImageInfo
-from pgha.errors import PghaError
-from pgha.problem import Problem
+from pgha.messages.errors import PghaError
+from pgha.messages.problem import Problem
 from pgha.protocol.container_limits import ContainerLimits
 
 Failure = PghaError  # The name in version 0.1.

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from pgha.problem import Level, Problem
+from pgha.messages.problem import Level, Problem
 
 Finding = Problem  # The name in version 0.1.
 fine = partial(Problem, level=Level.FINE)

@@ -18,7 +18,7 @@ from pgha.hosts.host import Host
 from pgha.hosts.reach import Reach
 from pgha.hosts.root import RootAccess, find_root_access
 from pgha.limits import DOCKER_S
-from pgha.problem import Problem
+from pgha.messages.problem import Problem
 from pgha.provision.container import Provision
 from pgha.provision.templating import render
 from pgha.waiting import run_all_or_raise

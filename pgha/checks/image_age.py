@@ -9,11 +9,11 @@ from functools import partial
 
 from pgha.commands.base import Command
 from pgha.commands.docker_output import ImageInfo, canonical_image_ids
-from pgha.errors import PghaError
 from pgha.hosts.engine import find_image
 from pgha.hosts.reach import Reach
 from pgha.limits import ENGINE_S, PATIENT_S
-from pgha.problem import Problem
+from pgha.messages.errors import PghaError
+from pgha.messages.problem import Problem
 from pgha.programs.sending import program
 from pgha.protocol.versions import parse_programs
 from pgha.status.state import ClusterState

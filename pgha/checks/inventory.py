@@ -14,11 +14,11 @@ from pgha.commands import docker, swarm
 from pgha.commands.base import Command
 from pgha.commands.docker_output import ContainerInfo, EngineInfo, NetworkInfo
 from pgha.commands.swarm_output import parse_labels
-from pgha.errors import PghaError, Unreachable
 from pgha.hosts.engine import fetch_engine_info, find_image
 from pgha.hosts.host import Host
 from pgha.hosts.reach import Reach
 from pgha.limits import DOCKER_S, SURVEY_S
+from pgha.messages.errors import PghaError, Unreachable
 from pgha.programs import directory_program
 from pgha.programs.sending import program
 from pgha.provision.backups import backup_directories

@@ -6,7 +6,7 @@ import math
 from collections.abc import Iterator, Mapping
 
 from pgha.checks.findings import fine, warning
-from pgha.problem import Problem
+from pgha.messages.problem import Problem
 
 # The longest round trip at which tests/lab/test_host_faults.py runs a failover.
 MAX_ROUND_TRIP_S = 0.2

@@ -7,11 +7,11 @@ from functools import partial
 
 from pgha.commands import swarm
 from pgha.commands.swarm_output import SwarmInfo, SwarmNode, parse_swarm_nodes
-from pgha.errors import PghaError, Unreachable
 from pgha.hosts.engine import fetch_engine_info
 from pgha.hosts.reach import Reach
 from pgha.limits import MANAGERS_S, PATIENT_S
-from pgha.problem import Problem
+from pgha.messages.errors import PghaError, Unreachable
+from pgha.messages.problem import Problem
 from pgha.status.state import ClusterState, ContainerStatus
 from pgha.waiting import Deadline, at_once
 

@@ -9,9 +9,9 @@ from functools import partial
 from pgha.checks.survey import all_containers
 from pgha.commands.base import Command
 from pgha.commands.docker_output import ContainerInfo
-from pgha.errors import PghaError
 from pgha.hosts.host import Host
 from pgha.limits import DOCKER_S
+from pgha.messages.errors import PghaError
 from pgha.provision.container import CLUSTER_LABEL, Provision
 from pgha.provision.local_proxy import PROXY, container_name
 from pgha.settings.proxy import HOST, local_ports

@@ -13,7 +13,7 @@ from pgha.checks.ports import port_obstacles
 from pgha.checks.site import HostFacts, Site
 from pgha.checks.swarm import swarm_obstacles
 from pgha.commands.docker_output import NetworkInfo
-from pgha.problem import Problem
+from pgha.messages.problem import Problem
 from pgha.provision.container import Provision
 from pgha.settings.new_file import POOL
 

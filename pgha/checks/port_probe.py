@@ -9,10 +9,10 @@ from functools import partial
 from pgha.checks.ports import ProbeTarget, probe_request, probe_targets
 from pgha.checks.site import PortFacts, Site
 from pgha.commands.base import Command
-from pgha.errors import CommandFailed
 from pgha.hosts.host import Host
 from pgha.hosts.reach import Reach
 from pgha.limits import HELPER_S, PORTS_S
+from pgha.messages.errors import CommandFailed
 from pgha.programs.sending import program
 from pgha.provision.container import Provision
 from pgha.waiting import at_once

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pgha.checks.networks import network_obstacles
 from pgha.checks.publishing import publish_obstacles, unresolved_interface_obstacles
 from pgha.checks.site import HostFacts, Site
-from pgha.problem import on_host
+from pgha.messages.problem import on_host
 from pgha.protocol import paths
 from pgha.provision.container import Provision
 from pgha.settings.topology import Node

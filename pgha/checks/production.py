@@ -7,11 +7,11 @@ from functools import partial
 
 from pgha.checks.findings import warning
 from pgha.checks.site import Site
-from pgha.layout import Kind
-from pgha.problem import Problem
+from pgha.messages.problem import Problem
+from pgha.messages.shown import format_size
 from pgha.protocol import paths
+from pgha.protocol.topology import Kind
 from pgha.settings.variables import RECOMMENDED_ELECTION_TIMEOUT, Settings, Tls
-from pgha.shown import format_size
 from pgha.status.backups import REHEARSE, repository_status
 from pgha.status.disks import copy_inode_shortage
 from pgha.status.state import ClusterState

@@ -9,8 +9,8 @@ from collections.abc import Iterator, Mapping
 
 from pgha.checks.findings import fine, warning, wrong
 from pgha.checks.site import Site
-from pgha.layout import Kind
-from pgha.problem import Problem
+from pgha.messages.problem import Problem
+from pgha.protocol.topology import Kind
 from pgha.status.state import ClusterState, NodeState
 
 _REMEDY = (

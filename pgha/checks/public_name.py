@@ -8,9 +8,9 @@ from functools import partial
 from ipaddress import ip_address
 
 from pgha.checks.findings import fine, warning, wrong
-from pgha.errors import PghaError, Unreachable
 from pgha.limits import DOCTOR_S
-from pgha.problem import Problem
+from pgha.messages.errors import PghaError, Unreachable
+from pgha.messages.problem import Problem
 from pgha.provision.container import Provision
 from pgha.waiting import at_once
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import socket
 from collections.abc import Sequence
 
-from pgha.errors import PghaError, Unreachable
+from pgha.messages.errors import PghaError, Unreachable
 from pgha.provision.container import Provision
 from pgha.settings.topology import ANYWHERE, Node
 from pgha.time_scale import scaled

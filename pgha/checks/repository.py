@@ -9,8 +9,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from pgha.checks.findings import fine, warning, wrong
-from pgha.errors import Refused
-from pgha.problem import Level, Problem
+from pgha.messages.errors import Refused
+from pgha.messages.problem import Level, Problem
 from pgha.protocol import paths
 from pgha.provision.backups import backup_config, backup_directory
 from pgha.provision.container import Provision

@@ -12,11 +12,11 @@ from typing import Any
 from pgha.checks.repository import DirectoryView, KeyTrial, SharingTest
 from pgha.commands import docker
 from pgha.commands.base import Command, Secret
-from pgha.errors import PghaError
 from pgha.hosts.host import Host, Result, Stream
 from pgha.hosts.reach import Reach
 from pgha.limits import HELPER_S, REPOSITORY_S
-from pgha.program_output import error_text
+from pgha.messages.errors import PghaError
+from pgha.messages.program_output import error_text
 from pgha.programs.sending import program
 from pgha.protocol import paths
 from pgha.provision.backups import backup_config, backup_directory, sftp_login_key

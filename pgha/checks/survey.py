@@ -19,12 +19,12 @@ from pgha.commands.docker_output import (
     parse_networks,
 )
 from pgha.commands.swarm_output import SwarmNode, parse_swarm_nodes, with_details
-from pgha.errors import CommandFailed, PghaError
 from pgha.hosts.engine import fetch_engine_info
 from pgha.hosts.host import Host
 from pgha.hosts.links import fetch_links
 from pgha.hosts.reach import Reach
 from pgha.limits import DOCKER_S, SURVEY_S
+from pgha.messages.errors import CommandFailed, PghaError
 from pgha.programs.sending import program
 from pgha.protocol import verbs
 from pgha.protocol.paths import CONFIG, NODE

@@ -11,7 +11,7 @@ from pgha.checks.findings import fine, warning
 from pgha.commands import docker
 from pgha.commands.base import Command
 from pgha.limits import MIRROR_S
-from pgha.problem import Problem
+from pgha.messages.problem import Problem
 from pgha.provision.templating import read_template
 from pgha.status.advisories import REVIEWED
 from pgha.status.updates import UPDATE_REMEDY

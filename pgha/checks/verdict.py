@@ -8,7 +8,7 @@ from dataclasses import replace
 from pgha.checks.image_age import with_common_image_ids
 from pgha.checks.managers import check_detached_nodes, check_managers
 from pgha.hosts.reach import Reach
-from pgha.problem import Problem
+from pgha.messages.problem import Problem
 from pgha.status.connectivity import is_isolated_in_swarm, sends_heartbeats
 from pgha.status.document import Status
 from pgha.status.drains import drained_nodes

@@ -9,7 +9,7 @@ from rich.table import Table
 from rich.text import Text
 
 from pgha.checks.findings import Checkup
-from pgha.problem import Level
+from pgha.messages.problem import Level
 
 MARKS = {Level.FINE: ("✓", "green"), Level.WARNING: ("!", "yellow"), Level.WRONG: ("✗", "bold red")}
 # Clearer labels for some check names in the table. The JSON output keeps the original names.

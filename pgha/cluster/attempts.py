@@ -11,8 +11,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from pgha.cluster.connections import ClusterAccess
-from pgha.errors import PghaError
 from pgha.hosts.container_keys import cache_directory
+from pgha.messages.errors import PghaError
 from pgha.protocol.report import read_json, to_json
 from pgha.status import escalation
 from pgha.status.document import Status

@@ -9,12 +9,12 @@ from contextlib import AbstractContextManager
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from pgha.advice import AGAIN
 from pgha.cluster.connections import ClusterAccess
 from pgha.cluster.held_locks import HeldLock, find_held_lock, in_a_task, register_held_lock
 from pgha.commands import docker
-from pgha.errors import Failed, PghaError, Refused, declined
 from pgha.limits import DOCKER_S, SETTLES_PAUSE_S
+from pgha.messages.advice import AGAIN
+from pgha.messages.errors import Failed, PghaError, Refused, declined
 from pgha.waiting import waiting_for
 
 if TYPE_CHECKING:

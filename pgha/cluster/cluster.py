@@ -2,7 +2,7 @@
 
 A method consists of its signature, its docstring and one call into `procedures/`. That module is
 imported only then, so a command loads only its own code. Nothing prints or exits: methods return
-results and raise the errors of `pgha.errors`.
+results and raise the errors of `pgha.messages.errors`.
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ from pgha.cluster.context import Context, read_config_files
 from pgha.cluster.env_source import Source
 from pgha.cluster.running_command import running_command
 from pgha.commands.base import Secret
-from pgha.errors import Refused
 from pgha.hosts.credentials import Ask
+from pgha.messages.errors import Refused
 from pgha.settings.load import Settings
 from pgha.settings.server_settings import NO_SERVER_SETTINGS, ServerSettings
 

@@ -11,8 +11,8 @@ import threading
 from collections.abc import Iterator
 
 from pgha.cluster.verbs import VerbClient
-from pgha.errors import PghaError
 from pgha.hosts.reach import Reach
+from pgha.messages.errors import PghaError
 from pgha.operations.execute import Listener
 from pgha.operations.plan import Plan, Verb
 from pgha.protocol import verbs

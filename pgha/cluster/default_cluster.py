@@ -7,8 +7,8 @@ from collections.abc import Callable
 
 from pgha.cluster.env_source import Source
 from pgha.commands import docker
-from pgha.errors import Unreachable, Usage
 from pgha.limits import LOCAL_DOCKER_S
+from pgha.messages.errors import Unreachable, Usage
 from pgha.settings.variables import Mode, Settings
 
 

@@ -15,10 +15,10 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from pgha.errors import Refused, Usage
 from pgha.hosts.account import expand_home
-from pgha.plain_text import decode_text
-from pgha.problem import Problem
+from pgha.messages.errors import Refused, Usage
+from pgha.messages.plain_text import decode_text
+from pgha.messages.problem import Problem
 from pgha.settings.env_edit import set_variables
 from pgha.settings.env_warnings import default_password_warning, public_passwords
 from pgha.settings.envfile import Assignment, parse_assignments

@@ -19,9 +19,9 @@ from pgha.commands.base import Command, Secret
 from pgha.commands.docker_output import parse_info
 from pgha.commands.swarm import own_state
 from pgha.commands.swarm_output import SwarmInfo, parse_own_state
-from pgha.errors import CommandFailed, Failed, Unreachable
 from pgha.hosts.host import Host, raise_for_status
 from pgha.limits import RETRY_PAUSE_S, SWARM_READY_RETRY_S, SWARM_S
+from pgha.messages.errors import CommandFailed, Failed, Unreachable
 from pgha.operations.plan import Relay, Run
 from pgha.waiting import Deadline
 

@@ -14,11 +14,11 @@ from pgha.cluster.context import Context
 from pgha.cluster.neighbours import require_no_conflicts
 from pgha.cluster.proxy_survey import survey_proxies
 from pgha.commands import docker
-from pgha.errors import Failed, PghaError, Refused, declined
 from pgha.hosts.engine import find_image
 from pgha.hosts.relay import relay
 from pgha.images.on_host import require_image, transfer_timeouts
 from pgha.limits import DOCKER_S, IMAGE_S, PROXIES_CONNECT_S, SETTLES_PAUSE_S
+from pgha.messages.errors import Failed, PghaError, Refused, declined
 from pgha.operations.execute import Outcome, StepDone, after_steps
 from pgha.operations.local_proxies import Proxies, ProxyHost, ProxyStep, Use
 from pgha.operations.packages import HostRequirements, plan_installation

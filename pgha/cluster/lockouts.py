@@ -13,10 +13,10 @@ from pgha.cluster.connections import ClusterAccess
 from pgha.commands import docker, session
 from pgha.commands.base import Command
 from pgha.commands.docker_output import ContainerInfo
-from pgha.errors import Failed, PghaError
+from pgha.messages.errors import Failed, PghaError
+from pgha.messages.program_output import error_text
 from pgha.operations.effects import Effect
 from pgha.operations.lockouts import Barrier, Client, lockouts, unchecked_warning
-from pgha.program_output import error_text
 from pgha.programs.sending import program
 from pgha.protocol import paths
 from pgha.provision.container import CLUSTER_LABEL, Provision

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING
 
 from pgha.commands import docker
 from pgha.commands.base import Command
-from pgha.errors import Locked, PghaError, Refused, Unreachable
 from pgha.hosts.locking import Note, UnusableLockFile, lock_file_path, note_now
 from pgha.limits import DOCKER_S
+from pgha.messages.errors import Locked, PghaError, Refused, Unreachable
 from pgha.programs.sending import program
 
 if TYPE_CHECKING:

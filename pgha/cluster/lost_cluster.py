@@ -8,7 +8,7 @@ from typing import Any
 
 from pgha.cluster.connections import ClusterAccess
 from pgha.cluster.repository import query_repository
-from pgha.errors import Failed
+from pgha.messages.errors import Failed
 from pgha.protocol import verbs
 from pgha.protocol.report import CLOCK_SKEW_S
 from pgha.settings.repositories import repositories

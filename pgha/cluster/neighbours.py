@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from pgha.advice import AGAIN
 from pgha.checks.neighbours import conflicts, describe_neighbours, fetch_tenants
 from pgha.cluster.connections import ClusterAccess
-from pgha.errors import Refused
+from pgha.messages.advice import AGAIN
+from pgha.messages.errors import Refused
 from pgha.settings.proxy import application_hosts
 
 

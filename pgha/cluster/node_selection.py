@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pgha.cluster.connections import ClusterAccess
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.operations.primary import require_primary
 from pgha.settings.topology import Node
 from pgha.status.state import NOT_RUNNING

@@ -12,14 +12,14 @@ from functools import partial
 from pgha.cluster.verbs import VerbClient
 from pgha.commands import docker
 from pgha.commands.docker_output import ContainerInfo, ContainerLine, parse_inspect, parse_ps
-from pgha.errors import CommandFailed, PghaError, TimedOut, Unreachable
 from pgha.hosts.container import CONNECT_S, PendingInspect
 from pgha.hosts.host import NOT_FOUND
 from pgha.hosts.reach import Reach
-from pgha.layout import Rights
 from pgha.limits import ENGINE_S, OBSERVE_S, ROUND_TRIP_S, SPARE_S, STOPPED_NODE_S
+from pgha.messages.errors import CommandFailed, PghaError, TimedOut, Unreachable
 from pgha.protocol import verbs
 from pgha.protocol.report import Report, WalFault, from_json
+from pgha.protocol.topology import Rights
 from pgha.provision.container import CLUSTER_LABEL, Provision
 from pgha.settings.topology import Node, Topology
 from pgha.status.state import ContainerStatus, NodeState

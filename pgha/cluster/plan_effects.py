@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from pgha.cluster.connections import ClusterAccess
-from pgha.errors import Failed
+from pgha.messages.errors import Failed
 from pgha.operations.effects import (
     Effect,
     Impact,

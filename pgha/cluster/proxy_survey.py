@@ -12,9 +12,9 @@ from pgha.cluster.connections import ClusterAccess
 from pgha.commands import docker
 from pgha.commands.base import Command
 from pgha.commands.docker_output import parse_inspect
-from pgha.errors import PghaError, Unreachable
 from pgha.hosts.engine import NoEngine, fetch_engine_info
 from pgha.limits import DOCKER_S, PATIENT_S
+from pgha.messages.errors import PghaError, Unreachable
 from pgha.operations.local_proxies import Proxies, ProxyHost, Use
 from pgha.protocol.proxy import ProxyState
 from pgha.protocol.report import parse_json

@@ -8,14 +8,14 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
-from pgha.advice import for_repository
 from pgha.cluster.verbs import VerbError, parse_verb_result
 from pgha.commands import docker
 from pgha.commands.base import Secret
 from pgha.commands.lsn import SEGMENT_BYTES
-from pgha.errors import CommandFailed, Failed, Refused, Unreachable
 from pgha.images.earlier import ensure_earlier_image
 from pgha.limits import BACKUP_S, BACKUPS_S, SQL_S, UNKNOWN_ROLE_S
+from pgha.messages.advice import for_repository
+from pgha.messages.errors import CommandFailed, Failed, Refused, Unreachable
 from pgha.protocol import lineage, old_images, paths, verbs
 from pgha.protocol.old_images import OldImage
 from pgha.protocol.recovery import RecoveryTarget

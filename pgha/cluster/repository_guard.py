@@ -8,7 +8,6 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
-from pgha.advice import for_repository
 from pgha.checks.repository import (
     NodeConfig,
     check_sharing,
@@ -19,8 +18,9 @@ from pgha.checks.repository import (
 from pgha.checks.repository_survey import probe_sharing, try_backup_key
 from pgha.cluster.procedures.configuration.image_check import image_release
 from pgha.cluster.repository import list_repository
-from pgha.errors import PghaError, Refused
 from pgha.limits import DOCKER_S
+from pgha.messages.advice import for_repository
+from pgha.messages.errors import PghaError, Refused
 from pgha.operations.apply.backups import describe_lower_retention, lowered_retention
 from pgha.operations.apply.differences import repository_config
 from pgha.operations.apply.image_release import GUARDED_RETENTION
@@ -38,8 +38,8 @@ if TYPE_CHECKING:
     from pgha.checks.site import Site
     from pgha.cluster.changing import Prepare
     from pgha.cluster.connections import ClusterAccess
+    from pgha.messages.problem import Problem
     from pgha.operations.apply.changes import ChangeSet
-    from pgha.problem import Problem
     from pgha.status.state import ClusterState
 
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import shlex
 
-from pgha.advice import AGAIN
 from pgha.cluster.connections import ClusterAccess
 from pgha.commands import docker
 from pgha.commands.base import Command
-from pgha.errors import Refused
 from pgha.limits import DOCKER_S
+from pgha.messages.advice import AGAIN
+from pgha.messages.errors import Refused
 from pgha.operations.plan import Plan
 from pgha.programs.sending import program
 from pgha.provision.backups import backup_directories

@@ -8,7 +8,7 @@ from functools import partial
 from pgha.cluster.connections import ClusterAccess
 from pgha.cluster.held_locks import find_held_lock
 from pgha.hosts.locking import describe_lock_holder
-from pgha.problem import Problem
+from pgha.messages.problem import Problem
 from pgha.status.state import ContainerStatus
 from pgha.time_scale import scaled
 from pgha.waiting import at_once

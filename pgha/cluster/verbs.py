@@ -10,14 +10,14 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
 
-from pgha.advice import AGAIN
-from pgha.causes import CORRECT_AND_REPEAT, find_cause
 from pgha.commands.base import Command, Secret
-from pgha.errors import CommandFailed, Failed, Refused, Unreachable
 from pgha.hosts.host import Observer, Result, Session, null_observer
 from pgha.hosts.reach import Reach
 from pgha.limits import HOLD_S, KEEP_SLOW_SESSION_S, RENEW_LEASE_S
-from pgha.program_output import error_lines
+from pgha.messages.advice import AGAIN
+from pgha.messages.causes import CORRECT_AND_REPEAT, find_cause
+from pgha.messages.errors import CommandFailed, Failed, Refused, Unreachable
+from pgha.messages.program_output import error_lines
 from pgha.protocol import old_images
 from pgha.protocol.calls import Call, Operation, R
 from pgha.protocol.report import Report, from_json

@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING
 
 from pgha.cluster.observe import observe, read_stopped_node
 from pgha.cluster.verbs import VerbClient
-from pgha.errors import PghaError, Unreachable
 from pgha.hosts.host import Observer, null_observer
 from pgha.hosts.reach import Reach
 from pgha.limits import FINAL_OBSERVE_S, OBSERVE_S, PATIENT_S, STOPPED_NODE_S, VERIFY_PAUSE_S
+from pgha.messages.errors import PghaError, Unreachable
 from pgha.provision.container import Provision
 from pgha.status.connectivity import needs_missing_reports, slow_nodes, unresponsive_live_nodes
 from pgha.status.reverted_data import primary_that_seems_reverted

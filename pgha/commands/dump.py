@@ -9,7 +9,7 @@ from itertools import accumulate
 
 from pgha.commands.postgres import quote_identifier, quote_literal
 from pgha.commands.providers import Provider
-from pgha.program_output import error_text
+from pgha.messages.program_output import error_text
 from pgha.programs.load.splitter import Splitter, parse_statement
 
 # The most transaction IDs that a running cluster will consume to catch up with a source server.

@@ -13,11 +13,11 @@ from functools import partial
 from typing import Any
 
 from pgha.commands.base import Command
-from pgha.errors import PghaError, Refused, Unreachable
 from pgha.history.history import Record
 from pgha.hosts.host import Result
 from pgha.hosts.reach import Reach
 from pgha.limits import RECORD_S, STOPPED_NODE_S
+from pgha.messages.errors import PghaError, Refused, Unreachable
 from pgha.protocol import verbs
 from pgha.provision.container import Provision
 from pgha.settings.topology import Node

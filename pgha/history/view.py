@@ -12,7 +12,7 @@ from pgha.commands.lsn import format_lsn
 from pgha.history.events import Event, Kind
 from pgha.history.history import History
 from pgha.history.journal import Who
-from pgha.shown import format_seconds
+from pgha.messages.shown import format_seconds
 
 STYLES = {
     Kind.FAILOVER: "bold",

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from pgha.errors import Failed
+from pgha.messages.errors import Failed
 from pgha.settings.backups import RepositoryLocation, parse_repository, s3_region
 from pgha.settings.variables import Settings
 

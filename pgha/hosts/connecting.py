@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 
-from pgha.errors import TimedOut
+from pgha.messages.errors import TimedOut
 from pgha.waiting import Deadline, waiting_for
 
 # Long enough for a command to get from waiting for the logins to locking the hosts.

@@ -11,7 +11,6 @@ from dataclasses import dataclass, replace
 from pgha.commands import docker
 from pgha.commands.base import Command
 from pgha.commands.docker_output import ContainerInfo, parse_inspect
-from pgha.errors import Unreachable
 from pgha.hosts.container_keys import READ_KEYS, ContainerKeys, KeyCache, parse_keys
 from pgha.hosts.host import (
     Channel,
@@ -27,7 +26,8 @@ from pgha.hosts.host import (
 )
 from pgha.hosts.local import LocalHost
 from pgha.hosts.local_agent import can_connect_directly, connect_local_agent
-from pgha.program_output import error_lines
+from pgha.messages.errors import Unreachable
+from pgha.messages.program_output import error_lines
 from pgha.protocol import paths
 from pgha.time_scale import scaled
 from pgha.waiting import Deadline, waiting_for

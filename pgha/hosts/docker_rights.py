@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from pgha.commands.base import Command, Secret
 from pgha.commands.docker import COMPRESSED, LOG_INTO
 from pgha.commands.swarm import ARGUMENT_FROM_STDIN
-from pgha.layout import Rights
+from pgha.protocol.topology import Rights
 
 # The shell's exit code for a program that may not be executed (POSIX, "Exit Status for Commands").
 FORBIDDEN = 126

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pgha.commands import docker
 from pgha.commands.docker_output import EngineInfo, ImageInfo, parse_images, parse_info
-from pgha.errors import Refused, Unreachable
 from pgha.hosts.host import NOT_FOUND, Host
+from pgha.messages.errors import Refused, Unreachable
 from pgha.time_scale import scaled
 
 ENGINE_S = scaled(20.0)

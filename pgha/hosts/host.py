@@ -11,12 +11,12 @@ from dataclasses import dataclass
 from typing import Protocol, TypeVar
 
 from pgha.commands.base import Command
-from pgha.errors import CommandFailed, TimedOut, Unreachable
 from pgha.hosts.connecting import Attempt
 from pgha.hosts.locking import Note, note_reader_command
 from pgha.hosts.processes import OnLine
-from pgha.layout import Rights
-from pgha.program_output import error_lines
+from pgha.messages.errors import CommandFailed, TimedOut, Unreachable
+from pgha.messages.program_output import error_lines
+from pgha.protocol.topology import Rights
 from pgha.time_scale import scaled
 from pgha.waiting import Deadline, IdleDeadline, waiting_for
 

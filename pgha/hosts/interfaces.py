@@ -6,9 +6,9 @@ import re
 from dataclasses import replace
 
 from pgha.commands.base import Command
-from pgha.errors import PghaError
 from pgha.hosts.reach import Reach
 from pgha.limits import PATIENT_S, SURVEY_S
+from pgha.messages.errors import PghaError
 from pgha.settings.topology import Node, Topology
 from pgha.waiting import at_once
 

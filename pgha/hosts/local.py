@@ -11,7 +11,6 @@ import time
 from contextlib import AbstractContextManager
 
 from pgha.commands.base import Command
-from pgha.errors import Unreachable
 from pgha.hosts.host import (
     EXIT_WAIT_S,
     NOT_FOUND,
@@ -33,7 +32,8 @@ from pgha.hosts.processes import (
     run_locally,
     terminate_process_group,
 )
-from pgha.program_output import condensed
+from pgha.messages.errors import Unreachable
+from pgha.messages.program_output import condensed
 from pgha.settings.topology import LOCAL_HOST
 from pgha.waiting import Deadline
 

@@ -11,7 +11,7 @@ import socket
 from pathlib import Path
 
 from pgha.commands.docker_output import ContainerInfo
-from pgha.errors import Unreachable
+from pgha.messages.errors import Unreachable
 from pgha.waiting import Deadline
 
 CHUNK_BYTES = 65536

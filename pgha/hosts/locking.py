@@ -31,7 +31,7 @@ from collections.abc import Iterator
 from dataclasses import asdict, dataclass
 from datetime import datetime
 
-from pgha.errors import Failed, Locked, Refused
+from pgha.messages.errors import Failed, Locked, Refused
 from pgha.programs.lock_clearing import SOCKET
 from pgha.programs.sending import program
 from pgha.time_scale import scaled

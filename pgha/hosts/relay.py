@@ -19,9 +19,9 @@ from pathlib import Path
 from typing import BinaryIO
 
 from pgha.commands.base import Command
-from pgha.errors import Failed, PghaError, Unreachable
 from pgha.hosts.host import Host, Stream, raise_for_status
 from pgha.hosts.processes import POLL_INTERVAL_S
+from pgha.messages.errors import Failed, PghaError, Unreachable
 from pgha.time_scale import scaled
 from pgha.waiting import at_once
 

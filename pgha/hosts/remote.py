@@ -8,7 +8,6 @@ import time
 from collections.abc import Callable, Iterator
 
 from pgha.commands.base import Command
-from pgha.errors import Failed, TimedOut, Unreachable
 from pgha.hosts.credentials import Credentials
 from pgha.hosts.docker_rights import (
     FORBIDDEN,
@@ -36,7 +35,8 @@ from pgha.hosts.locking import (
     unusable_lock_file_error,
 )
 from pgha.hosts.processes import OnLine
-from pgha.layout import Rights
+from pgha.messages.errors import Failed, TimedOut, Unreachable
+from pgha.protocol.topology import Rights
 from pgha.time_scale import scaled
 from pgha.waiting import Deadline
 

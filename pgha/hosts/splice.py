@@ -6,8 +6,8 @@ import contextlib
 import socket
 import threading
 
-from pgha.errors import PghaError
 from pgha.hosts.host import Stream
+from pgha.messages.errors import PghaError
 
 _CHUNK_BYTES = 65_536
 

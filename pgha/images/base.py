@@ -14,12 +14,12 @@ from pathlib import Path
 
 from pgha.commands import docker
 from pgha.commands.base import Command, Secret
-from pgha.errors import CommandFailed, Failed, PghaError, Refused
 from pgha.hosts.host import Host
 from pgha.hosts.relay import OnProgress, StallTimeouts, relay
 from pgha.hosts.root import RootAccess, find_root_access
 from pgha.limits import DOCKER_S
-from pgha.program_output import error_lines
+from pgha.messages.errors import CommandFailed, Failed, PghaError, Refused
+from pgha.messages.program_output import error_lines
 from pgha.programs.sending import program
 from pgha.provision.templating import read_template
 from pgha.settings.topology import LOCAL_HOST

@@ -11,7 +11,6 @@ from functools import partial
 from pgha.commands import docker
 from pgha.commands.base import Command, Secret
 from pgha.commands.docker_output import EngineInfo, ImageInfo, canonical_image_ids
-from pgha.errors import Failed, PghaError, Refused
 from pgha.hosts.engine import find_image, require_engine
 from pgha.hosts.host import Host
 from pgha.hosts.reach import Reach
@@ -44,6 +43,7 @@ from pgha.images.plan import (
 )
 from pgha.images.review import image_warnings, versions_command
 from pgha.limits import DOCKER_S, IMAGE_S, INSPECT_IMAGES_S
+from pgha.messages.errors import Failed, PghaError, Refused
 from pgha.operations.execute import Listener, Outcome, StepDone, unobserved_state
 from pgha.operations.plan import Plan, Stage, Step
 from pgha.protocol.versions import parse_programs

@@ -9,11 +9,11 @@ from __future__ import annotations
 from functools import partial
 
 from pgha.commands import docker
-from pgha.errors import PghaError
 from pgha.hosts.engine import find_image
 from pgha.hosts.host import Host
 from pgha.hosts.reach import Reach
 from pgha.limits import DOCKER_S, IMAGE_S
+from pgha.messages.errors import PghaError
 from pgha.settings.topology import Topology
 from pgha.waiting import at_once
 

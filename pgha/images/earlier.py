@@ -6,8 +6,8 @@ from pgha.commands import docker
 from pgha.commands.docker_output import parse_inspect
 from pgha.hosts.engine import find_image
 from pgha.hosts.host import Host
-from pgha.layout import Node
 from pgha.limits import DOCKER_S
+from pgha.protocol.topology import Node
 from pgha.provision.container import Provision
 from pgha.provision.pre_upgrade import ROLLBACK_MAJOR_LABEL, holder_name, pre_upgrade_image
 

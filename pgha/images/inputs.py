@@ -15,9 +15,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from pgha import __version__
-from pgha.errors import Refused, Usage
 from pgha.hosts.account import expand_home
-from pgha.plain_text import InvalidText, decode_text
+from pgha.messages.errors import Refused, Usage
+from pgha.messages.plain_text import InvalidText, decode_text
 from pgha.protocol import paths
 from pgha.protocol.paths import POOLER_RESOLVER
 from pgha.provision.templating import read_template, render
@@ -267,14 +267,13 @@ def _launcher_script(path: str, module: str) -> File:
 def node_files() -> dict[str, bytes]:
     """Return pgha's files that run in a container, including the monitor's `status` rules."""
     package = Path(__file__).parents[1]
-    parts = ("node", "protocol", "commands")
+    parts = ("node", "protocol", "commands", "messages")
     folders = (path for part in parts for path in (package / part).rglob("*.py"))
     rules = (p for p in package.glob("status/*.py") if p.stem not in _NOT_ON_NODES)
     names = ("__init__", "contents", "inspection", "ports", "requirements")
     splitter = ("load/__init__", "load/job", "load/splitter")
     programs = (f"programs/{name}" for name in (*names, *splitter))
-    texts = ("advice", "causes", "plain_text", "program_output", "shown")
-    shared = ("errors", "layout", "problem", "time_scale", *texts, *programs)
+    shared = ("time_scale", *programs)
     others = ("node/undo/undo.sql", "programs/versions.sh")
     below = (package / name for name in (*(f"{name}.py" for name in shared), *others))
     found = {p.relative_to(package).as_posix(): p.read_bytes() for p in (*folders, *rules, *below)}

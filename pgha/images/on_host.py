@@ -9,7 +9,6 @@ from dataclasses import dataclass
 from pgha.commands import docker
 from pgha.commands.base import Command
 from pgha.commands.docker_output import ImageInfo
-from pgha.errors import Failed, Unreachable
 from pgha.hosts.engine import find_image, require_engine
 from pgha.hosts.host import Host
 from pgha.hosts.local import LocalHost
@@ -38,6 +37,7 @@ from pgha.images.inputs import (
     node_files,
 )
 from pgha.limits import IMAGE_S, STALLED_S
+from pgha.messages.errors import Failed, Unreachable
 from pgha.settings.load import Settings
 from pgha.waiting import IdleDeadline
 

@@ -11,8 +11,8 @@ from dataclasses import dataclass, replace
 from pgha.commands import docker
 from pgha.commands.base import Command
 from pgha.commands.docker_output import EngineInfo, ImageInfo
-from pgha.errors import PghaError, Refused
 from pgha.images.inputs import BASE_LABEL, BUILD_LABEL, image_name
+from pgha.messages.errors import PghaError, Refused
 from pgha.operations.plan import Plan, Run, Stage, Step, stages, unchecked_step
 from pgha.settings.topology import LOCAL_HOST
 from pgha.settings.variables import ImageDistribution, Settings

@@ -15,7 +15,6 @@ from datetime import UTC, datetime
 from pgha.commands import docker
 from pgha.commands.base import Command
 from pgha.commands.docker_output import parse_ps
-from pgha.errors import CommandFailed, PghaError
 from pgha.hosts.host import Host
 from pgha.limits import LOG_POLL_S, LOG_S, RECORD_S
 from pgha.logs.archive import POOLER_PREFIX, archive_command, source_name
@@ -27,6 +26,7 @@ from pgha.logs.messages import (
     parse_messages,
     parse_timestamped_lines,
 )
+from pgha.messages.errors import CommandFailed, PghaError
 from pgha.provision.actual import previous_container_name
 from pgha.provision.container import CLUSTER_LABEL, Provision
 from pgha.settings.topology import Node

@@ -22,10 +22,10 @@ from pathlib import Path
 from typing import BinaryIO, TypeVar
 
 from pgha.commands.session import environment as environment
+from pgha.messages.program_output import ERROR, error_text
 from pgha.node.activity import SAMPLE_S, Pids, ProgressTimeout
 from pgha.node.errors import Failed
 from pgha.node.supervision import procfs
-from pgha.program_output import ERROR, error_text
 from pgha.protocol import paths
 
 T = TypeVar("T")

@@ -11,9 +11,9 @@ import ssl
 from urllib.parse import unquote, urlsplit
 
 from pgha.commands.receivers import Receiver, Request, is_delivered
-from pgha.layout import PEER_PORT
 from pgha.node.errors import Failed
 from pgha.node.state import Node
+from pgha.protocol.topology import PEER_PORT
 
 CALL_S, TEST_S = 10.0, 40.0
 READ_BYTES, SHOWN_CHARACTERS = 4096, 160

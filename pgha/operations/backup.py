@@ -7,10 +7,10 @@ A backup may take hours, so these plans only start it on a node and do not wait 
 
 from __future__ import annotations
 
-from pgha.advice import AGAIN
 from pgha.commands import docker
-from pgha.errors import Refused
 from pgha.limits import BACKUP_S
+from pgha.messages.advice import AGAIN
+from pgha.messages.errors import Refused
 from pgha.operations.conditions import Condition
 from pgha.operations.plan import Plan, Run, Step, stages, step_on_running_node, unchecked_step, verb
 from pgha.operations.restore.staging import repository_helper_command

@@ -12,8 +12,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from enum import Enum
 
+from pgha.messages.shown import format_list
 from pgha.protocol.contents import DatabaseContents, Inventory
-from pgha.shown import format_list
 
 # A message names at most this many objects, and only counts the rest.
 MAX_NAMES = 20

@@ -12,12 +12,12 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Protocol
 
-from pgha.errors import Failed, PghaError, Refused
 from pgha.limits import DATA_S, FRESH_S, PRECONDITION_S, UNKNOWN_ROLE_S
+from pgha.messages.errors import Failed, PghaError, Refused
+from pgha.messages.shown import format_seconds
 from pgha.operations.conditions import Condition
 from pgha.operations.plan import Plan, Stage, Step, Verb
 from pgha.settings.topology import Topology
-from pgha.shown import format_seconds
 from pgha.status.connectivity import may_still_respond
 from pgha.status.state import ClusterState, ContainerStatus, NodeState
 

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from pgha.advice import AGAIN
 from pgha.checks.addresses import swarm_address
 from pgha.checks.firewall import (
     NFT,
@@ -19,8 +18,9 @@ from pgha.checks.firewall import (
 )
 from pgha.checks.site import Site
 from pgha.commands.base import SYNC_ETC, Command, write_file
-from pgha.errors import Refused
 from pgha.limits import DOCKER_S
+from pgha.messages.advice import AGAIN
+from pgha.messages.errors import Refused
 from pgha.operations.plan import Plan, Run, Step, stages, unchecked_step
 from pgha.provision.container import Provision
 

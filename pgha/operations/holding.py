@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from pgha.advice import AGAIN
-from pgha.errors import Failed
+from pgha.messages.advice import AGAIN
+from pgha.messages.errors import Failed
 from pgha.operations.plan import Plan, Step, Verb
 from pgha.protocol import verbs
 from pgha.protocol.calls import Operation

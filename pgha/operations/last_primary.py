@@ -5,8 +5,8 @@ Does no I/O.
 
 from __future__ import annotations
 
-from pgha.advice import AGAIN
-from pgha.errors import Refused
+from pgha.messages.advice import AGAIN
+from pgha.messages.errors import Refused
 from pgha.operations.primary import timeout_message
 from pgha.protocol.report import Role
 from pgha.settings.topology import Kind

@@ -10,9 +10,9 @@ from functools import cached_property
 from pgha.commands import docker
 from pgha.commands.base import Command
 from pgha.commands.docker_output import ContainerInfo, EngineInfo
-from pgha.errors import PghaError
+from pgha.messages.errors import PghaError
+from pgha.messages.problem import Problem
 from pgha.operations.plan import Run, Step, unchecked_step
-from pgha.problem import Problem
 from pgha.protocol.proxy import Peer, ProxyConfig, ProxyState
 from pgha.provision import local_proxy
 from pgha.provision.container import Provision

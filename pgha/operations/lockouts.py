@@ -8,12 +8,13 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from ipaddress import IPv4Address, IPv4Network
 
+from pgha.messages.plain_text import visible
+from pgha.messages.shown import format_list
 from pgha.operations.apply.differences import POOL_RULES, certificate_names, node_values
 from pgha.operations.apply.pair import NodeDiff
 from pgha.operations.change import Change
 from pgha.operations.effects import MAX_NAMES, Effect
 from pgha.operations.local_proxies import Proxies, Use
-from pgha.plain_text import visible
 from pgha.protocol import paths
 from pgha.protocol.gateway import fill_in_gateway
 from pgha.provision import pooler
@@ -23,7 +24,6 @@ from pgha.settings.allow import quote_role
 from pgha.settings.destination import Destination
 from pgha.settings.topology import ANYWHERE, Node
 from pgha.settings.variables import Settings, Tls
-from pgha.shown import format_list
 
 # Each server's login rules, and the key of its port in node.json.
 _SERVERS = {

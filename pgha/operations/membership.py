@@ -5,10 +5,10 @@ Does no I/O.
 
 from __future__ import annotations
 
-from pgha.errors import Refused
-from pgha.layout import Topology
+from pgha.messages.errors import Refused
 from pgha.operations.plan import Plan, Verb
 from pgha.protocol import old_images, verbs
+from pgha.protocol.topology import Topology
 from pgha.status.drains import describe_drain, drained_nodes, end_drain_command
 from pgha.status.source_server import FOLLOW, followed_source_server
 from pgha.status.state import ClusterState, ContainerStatus

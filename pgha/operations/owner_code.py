@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 
 FLAG = "--trust-owners"
 

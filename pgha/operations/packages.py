@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from pgha.advice import AGAIN
 from pgha.checks.system import System
 from pgha.commands.base import Command
-from pgha.errors import Refused
 from pgha.limits import APT_LOCK_S, INSTALL_S
+from pgha.messages.advice import AGAIN
+from pgha.messages.errors import Refused
 from pgha.operations.plan import Plan, Run, Step, stages, unchecked_step
 from pgha.settings.topology import LOCAL_HOST, Node, Topology
 

@@ -11,8 +11,8 @@ from dataclasses import dataclass, replace
 
 from pgha.commands.base import Command, Secret
 from pgha.commands.lsn import format_lsn
-from pgha.errors import Failed
 from pgha.limits import COMPOSE_HTTP_TIMEOUT_S
+from pgha.messages.errors import Failed
 from pgha.operations.change import Change
 from pgha.operations.conditions import Condition, always_true, container_runs
 from pgha.operations.effects import Effect, Impact

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pgha.advice import AGAIN
-from pgha.errors import Refused
+from pgha.messages.advice import AGAIN
+from pgha.messages.errors import Refused
 from pgha.settings.topology import Kind
 from pgha.status import connectivity
 from pgha.status.problems import common_start_error, error_suffix

@@ -9,8 +9,9 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from pgha.commands import docker
-from pgha.errors import Refused
 from pgha.limits import HALT_S
+from pgha.messages.errors import Refused
+from pgha.messages.problem import on_host
 from pgha.operations.conditions import (
     always_true,
     container_stopped,
@@ -42,7 +43,6 @@ from pgha.operations.steps import (
     start_container,
     was_following,
 )
-from pgha.problem import on_host
 from pgha.protocol import verbs
 from pgha.protocol.report import Role
 from pgha.provision.container import Provision

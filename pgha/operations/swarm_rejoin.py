@@ -10,8 +10,8 @@ from pgha.checks.networks import network_obstacles
 from pgha.checks.site import Site
 from pgha.checks.swarm import dead_members, swarm_plan
 from pgha.commands import docker
-from pgha.errors import Refused
 from pgha.limits import HALT_S
+from pgha.messages.errors import Refused
 from pgha.operations.networks import network_stages
 from pgha.operations.plan import Plan, Run, Step, stages, unchecked_step
 from pgha.operations.swarm_managers import eviction_step

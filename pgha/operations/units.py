@@ -15,11 +15,11 @@ from functools import partial
 from pgha.commands import docker
 from pgha.commands.base import SYNC_ETC, Command, Secret, write_file
 from pgha.commands.docker_output import parse_ps
-from pgha.errors import Failed, Refused
 from pgha.hosts.host import Host
 from pgha.hosts.reach import Reach
 from pgha.hosts.root import NO_PASSWORD, RootAccess, find_root_access
 from pgha.limits import DOCKER_S, SURVEY_S
+from pgha.messages.errors import Failed, Refused
 from pgha.operations.execute import Listener, Outcome, World, execute, unobserved_state
 from pgha.operations.plan import Plan, Run, Step, stages, unchecked_step
 from pgha.programs.sending import program

@@ -12,8 +12,8 @@ from collections.abc import Callable, Mapping
 
 from pgha.commands import docker, pgpool
 from pgha.commands.base import Command, Secret
-from pgha.errors import Refused, Usage
 from pgha.limits import SQL_S
+from pgha.messages.errors import Refused, Usage
 from pgha.operations.conditions import is_serving
 from pgha.operations.plan import Plan, Run, Stage, Step, Verb, stages, step_on_running_node, verb
 from pgha.operations.poolers import wait_for_login_steps

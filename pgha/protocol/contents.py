@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
+from pgha.messages.shown import format_list
 from pgha.protocol.move import MoveStatus
-from pgha.shown import format_list
 
 
 @dataclass(frozen=True)

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from enum import Enum
 
-from pgha.shown import format_list
+from pgha.messages.shown import format_list
 
 # The record is a setting of template0. So it is replicated and transactional, and one query reads
 # it; no session loads it, and no dump contains it.

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any
 
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.protocol import verbs
 from pgha.protocol.calls import Call
 from pgha.protocol.recovery import RecoveryTarget

@@ -20,12 +20,12 @@ from pgha.commands.docker_json import (
     parse_json_lines,
 )
 from pgha.commands.docker_json import get_text as text
-from pgha.errors import Failed
 from pgha.hosts.engine import fetch_engine_info, find_image
 from pgha.hosts.host import Host
 from pgha.hosts.reach import Reach
 from pgha.limits import DOCKER_S
-from pgha.program_output import error_text
+from pgha.messages.errors import Failed
+from pgha.messages.program_output import error_text
 from pgha.programs.sending import program
 from pgha.protocol import paths
 from pgha.provision.backups import backup_directories

@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.types import PublicKeyTypes
 
 from pgha.commands.base import Secret
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 from pgha.protocol.certificates import chain, handshake, pem
 from pgha.protocol.certificates.issuing import IssuedCertificate
 

@@ -12,9 +12,9 @@ from dataclasses import dataclass
 
 from pgha.commands import session
 from pgha.commands.base import Command
-from pgha.errors import Refused
 from pgha.hosts.reach import Reach
 from pgha.limits import DOCKER_S
+from pgha.messages.errors import Refused
 from pgha.programs.sending import program
 from pgha.provision.container import Provision
 from pgha.settings.load import Settings

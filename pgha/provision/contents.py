@@ -9,10 +9,10 @@ from dataclasses import replace
 
 from pgha.commands import docker, session
 from pgha.commands.base import Command
-from pgha.errors import Failed
 from pgha.hosts.reach import Reach
 from pgha.limits import DOCKER_S, INVENTORY_S
-from pgha.program_output import error_text
+from pgha.messages.errors import Failed
+from pgha.messages.program_output import error_text
 from pgha.programs.sending import program
 from pgha.protocol import paths
 from pgha.protocol.contents import Inventory

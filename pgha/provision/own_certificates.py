@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from pgha.commands.base import Secret
-from pgha.errors import Usage
 from pgha.hosts.account import expand_home
+from pgha.messages.errors import Usage
 from pgha.protocol.certificates import pem
 from pgha.protocol.certificates.issuing import IssuedCertificate
 from pgha.provision.certificates import certificate_names

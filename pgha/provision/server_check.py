@@ -17,12 +17,12 @@ from pgha.commands.base import Command, Secret
 from pgha.commands.docker_output import ContainerInfo, parse_inspect
 from pgha.commands.postgres import quote_setting
 from pgha.commands.session import environment
-from pgha.errors import CommandFailed
 from pgha.hosts.engine import find_image, require_engine
 from pgha.hosts.host import Host
 from pgha.hosts.reach import Reach
 from pgha.limits import DOCKER_S, INITDB_S
-from pgha.program_output import error_lines
+from pgha.messages.errors import CommandFailed
+from pgha.messages.program_output import error_lines
 from pgha.programs.sending import program
 from pgha.protocol import paths
 from pgha.protocol.certificates.issuing import create_authority

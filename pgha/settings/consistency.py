@@ -10,9 +10,9 @@ from dataclasses import dataclass
 from ipaddress import IPv4Address
 from itertools import combinations
 
-from pgha.advice import for_repository
 from pgha.commands.pgpool import MAX_PASSWORD_BYTES, password_problem
-from pgha.layout import PEER_PORT
+from pgha.messages.advice import for_repository
+from pgha.protocol.topology import PEER_PORT
 from pgha.settings import backups
 from pgha.settings.kinds import paths_overlap
 from pgha.settings.repositories import repositories

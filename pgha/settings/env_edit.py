@@ -9,7 +9,7 @@ import io
 import re
 from collections.abc import Mapping
 
-from pgha.plain_text import decode_text, encode_like
+from pgha.messages.plain_text import decode_text, encode_like
 from pgha.settings.envfile import parse_assignments, quote_value
 
 _LINE_END = re.compile(r"\r\n|\n|\r")

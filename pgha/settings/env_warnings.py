@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping
 
-from pgha.plain_text import describe_stray_characters
+from pgha.messages.plain_text import describe_stray_characters
 from pgha.settings.envfile import parse_assignments
 from pgha.settings.mistakes import COMMAND, SECRETS_COMMAND_LINE, Mask, format_location
 from pgha.settings.resolution import (

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 from pgha.settings.destination import Destination
 from pgha.settings.new_file import host_count_warnings
 from pgha.settings.replace_node import new_node_name

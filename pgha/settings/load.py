@@ -11,8 +11,8 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from pgha import time_scale
-from pgha.errors import Usage
-from pgha.plain_text import InvalidText, decode_text
+from pgha.messages.errors import Usage
+from pgha.messages.plain_text import InvalidText, decode_text
 from pgha.settings.consistency import find_conflicts
 from pgha.settings.env_warnings import env_file_warnings, public_passwords
 from pgha.settings.envfile import AmbiguousValue, Assignment, BadLine, Undefined, parse_assignments

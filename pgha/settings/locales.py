@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
-from pgha.errors import Refused, Usage
+from pgha.messages.errors import Refused, Usage
 from pgha.settings.kinds import InvalidValue, Kind
 
 # The locale that most dumps use.

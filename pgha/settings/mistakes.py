@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 from pgha.settings.fields import EXTRA_STANDBYS
 from pgha.settings.variables import BY_NAME, VARIABLES
 

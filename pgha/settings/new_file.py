@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from ipaddress import IPv4Network
 from random import Random
 
-from pgha.errors import Refused, Usage
+from pgha.messages.errors import Refused, Usage
 from pgha.settings.destination import Destination, parse_destination
 from pgha.settings.envfile import quote_value
 from pgha.settings.kinds import HOST_NAME, InvalidValue

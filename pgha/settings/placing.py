@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.protocol.durability import sync_directory_if_supported
 
 

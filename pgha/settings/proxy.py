@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from itertools import count
 
-from pgha.errors import Refused, Usage
+from pgha.messages.errors import Refused, Usage
 from pgha.settings.destination import Destination
 from pgha.settings.topology import topology
 from pgha.settings.variables import Mode, Settings, Tls, ssh_destinations

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import count
 
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 from pgha.settings.destination import Destination
 from pgha.settings.new_file import is_valid_node_name
 from pgha.settings.resolution import default_address

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 
 from pgha.commands.base import Secret
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 
 MAX_REPORTED_ERRORS = 10
 

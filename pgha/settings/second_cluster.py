@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from ipaddress import IPv4Address, IPv4Network
 from pathlib import PurePosixPath
 
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.settings.consistency import node_addresses
 from pgha.settings.resolution import default_of
 from pgha.settings.variables import BY_NAME, Settings, node_prefixes, used_volumes

@@ -13,8 +13,8 @@ import subprocess
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from pgha.errors import Usage
-from pgha.plain_text import InvalidText, decode_text
+from pgha.messages.errors import Usage
+from pgha.messages.plain_text import InvalidText, decode_text
 from pgha.settings.envfile import parse_assignments
 from pgha.settings.mistakes import COMMAND, ENVIRONMENT, differs_by_one_typo
 from pgha.settings.resolution import Overrides, process_environment, resolve_variables

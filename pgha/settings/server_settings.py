@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 from pgha.protocol.restore_checks import RestoreCheck
 from pgha.protocol.server_guards import INTEGER_SETTINGS, parse_integer, rejection_reason
 from pgha.settings.extensions import KNOWN

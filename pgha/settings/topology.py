@@ -10,14 +10,14 @@ import zlib
 from collections.abc import Iterator
 from dataclasses import replace
 
-from pgha.layout import ANYWHERE as ANYWHERE
-from pgha.layout import LOCAL_HOST as LOCAL_HOST
-from pgha.layout import PORT_OFFSET as PORT_OFFSET
-from pgha.layout import Kind as Kind
-from pgha.layout import Node as Node
-from pgha.layout import Outside as Outside
-from pgha.layout import Topology as Topology
-from pgha.layout import Volumes as Volumes
+from pgha.protocol.topology import ANYWHERE as ANYWHERE
+from pgha.protocol.topology import LOCAL_HOST as LOCAL_HOST
+from pgha.protocol.topology import PORT_OFFSET as PORT_OFFSET
+from pgha.protocol.topology import Kind as Kind
+from pgha.protocol.topology import Node as Node
+from pgha.protocol.topology import Outside as Outside
+from pgha.protocol.topology import Topology as Topology
+from pgha.protocol.topology import Volumes as Volumes
 from pgha.settings.variables import (
     Mode,
     Settings,

@@ -12,11 +12,11 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 
-from pgha.advice import for_repository
-from pgha.layout import Kind
-from pgha.problem import Problem
+from pgha.messages.advice import for_repository
+from pgha.messages.problem import Problem
+from pgha.messages.shown import format_size
 from pgha.protocol.report import BackupRun, Backups, Rehearsal
-from pgha.shown import format_size
+from pgha.protocol.topology import Kind
 from pgha.status.state import ClusterState, NodeState
 
 DAY_S = 86_400.0

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import UTC, datetime
 
-from pgha.problem import Problem
+from pgha.messages.problem import Problem
 from pgha.protocol import old_images, verbs
 from pgha.protocol.report import Pause
 from pgha.status.state import ClusterState

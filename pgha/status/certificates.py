@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
-from pgha.problem import Problem
+from pgha.messages.problem import Problem
 from pgha.protocol.report import Certificate
 from pgha.status.backups import format_utc_time
 from pgha.status.state import ClusterState, NodeState

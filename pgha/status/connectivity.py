@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
-from pgha.layout import Kind
 from pgha.protocol.report import Agent, Role
+from pgha.protocol.topology import Kind
 from pgha.status.state import (
     NO_REPORT,
     ROLE_PENDING,

@@ -6,9 +6,9 @@ import shlex
 from collections.abc import Iterator
 
 from pgha.commands.selection import MOVE
-from pgha.problem import Problem
+from pgha.messages.problem import Problem
+from pgha.messages.shown import format_list, format_size
 from pgha.protocol.contents import ExhaustedSequence, FailingSubscription, Findings
-from pgha.shown import format_list, format_size
 from pgha.status.state import ClusterState
 
 INSTALL_PACKAGE_REMEDY = "add it to EXTENSIONS or EXTRA_PACKAGES, then inv build, then inv apply"

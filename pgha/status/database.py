@@ -9,10 +9,10 @@ import re
 import shlex
 from collections.abc import Iterator
 
-from pgha.problem import Problem
+from pgha.messages.problem import Problem
+from pgha.messages.shown import format_size
 from pgha.protocol.report import Activity, Role, XidHolder
 from pgha.protocol.server_guards import SPARE_SENDERS
-from pgha.shown import format_size
 from pgha.status.state import ClusterState, NodeState
 
 # Thresholds for the transaction ID age. Autovacuum starts freezing rows at 200 million, and

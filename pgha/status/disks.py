@@ -9,12 +9,12 @@ import shlex
 from collections import Counter
 from collections.abc import Iterator
 
-from pgha.layout import Kind
-from pgha.problem import Problem
+from pgha.messages.problem import Problem
+from pgha.messages.shown import format_size
 from pgha.protocol import paths
 from pgha.protocol.disk_space import FILLING_SHARE, Usage
 from pgha.protocol.report import Disk, Role
-from pgha.shown import format_size
+from pgha.protocol.topology import Kind
 from pgha.status.database import postgres_activity
 from pgha.status.state import ClusterState, NodeState
 

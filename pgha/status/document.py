@@ -9,7 +9,7 @@ from dataclasses import asdict, dataclass, replace
 from typing import Any
 
 from pgha.commands.lsn import format_lsn
-from pgha.problem import Problem
+from pgha.messages.problem import Problem
 from pgha.status import backups
 from pgha.status.fault_tolerance import failures_tolerated, needs_operator
 from pgha.status.state import ClusterState, NodeState

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from datetime import UTC, datetime
 
-from pgha.problem import Problem
+from pgha.messages.problem import Problem
 from pgha.protocol.report import Drain, Drains, Role
 from pgha.status.problems import quorum_shortage
 from pgha.status.state import ClusterState, ContainerStatus, NodeState

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
-from pgha.advice import AGAIN
-from pgha.errors import PghaError, Refused, Unreachable
-from pgha.problem import Problem
+from pgha.messages.advice import AGAIN
+from pgha.messages.errors import PghaError, Refused, Unreachable
+from pgha.messages.problem import Problem
 from pgha.protocol.report import Role
 from pgha.status.backups import NEW_REHEARSAL, REHEARSE
 from pgha.status.state import ClusterState

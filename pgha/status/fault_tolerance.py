@@ -5,8 +5,8 @@ Pure.
 
 from __future__ import annotations
 
-from pgha.layout import Kind
-from pgha.problem import Problem
+from pgha.messages.problem import Problem
+from pgha.protocol.topology import Kind
 from pgha.status.candidates import failover_pauses
 from pgha.status.database import free_slots_problem
 from pgha.status.health import has_corrupt_data, primary_rejects_clients

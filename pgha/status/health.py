@@ -10,11 +10,11 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
 
-from pgha.layout import Kind
-from pgha.problem import Problem
+from pgha.messages.problem import Problem
 from pgha.protocol.container_limits import ContainerLimits, insufficient_limits
 from pgha.protocol.contents import MissingFile, describe_missing_files
 from pgha.protocol.report import STALE_CHECK_S, Endpoint, Incident, Role
+from pgha.protocol.topology import Kind
 from pgha.status.backups import format_utc_time
 from pgha.status.certificates import has_expired_certificate
 from pgha.status.outcomes import clients_are_failed, failing_primary

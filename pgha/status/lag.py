@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from pgha.messages.shown import format_size
 from pgha.protocol.report import Follower, Postgres
-from pgha.shown import format_size
 
 MEGABYTE = 1024 * 1024
 # Up to one WAL segment can be in transit at any time, so that much never counts as lag, whatever

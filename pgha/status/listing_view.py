@@ -7,8 +7,8 @@ from functools import partial
 from rich.console import Console
 from rich.table import Table
 
+from pgha.messages.shown import format_seconds, format_size
 from pgha.protocol.recovery import Backup, Summary
-from pgha.shown import format_seconds, format_size
 from pgha.status.backups import format_backup_summary, format_utc_time
 from pgha.status.listing import Listing
 

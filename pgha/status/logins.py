@@ -9,8 +9,8 @@ import shlex
 from collections.abc import Iterator, Sequence
 
 from pgha.commands.pgpool import is_pgha_build
-from pgha.plain_text import visible
-from pgha.problem import Problem
+from pgha.messages.plain_text import visible
+from pgha.messages.problem import Problem
 from pgha.protocol.report import Postgres, RejectedLogin
 from pgha.status.contents import psql_command_line
 from pgha.status.state import ClusterState

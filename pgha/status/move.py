@@ -8,10 +8,10 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from pgha.commands.selection import MOVE
 from pgha.commands.source import parse_source
-from pgha.problem import Problem
+from pgha.messages.problem import Problem
+from pgha.messages.shown import format_size
 from pgha.protocol.contents import FailingSubscription, Findings
 from pgha.protocol.move import FollowedDatabase, Move, MoveStatus, Phase, describe_drift
-from pgha.shown import format_size
 from pgha.status.state import ClusterState
 
 # More retained WAL than this threatens the disk of a small source server.

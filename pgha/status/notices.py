@@ -9,9 +9,9 @@ from collections.abc import Iterable, Iterator
 
 from pgha.commands import scram
 from pgha.commands.base import Secret
-from pgha.layout import Kind
-from pgha.problem import Problem
+from pgha.messages.problem import Problem
 from pgha.protocol import paths
+from pgha.protocol.topology import Kind
 from pgha.status.backups import backup_problems
 from pgha.status.candidates import failover_candidate_problems
 from pgha.status.contents import database_content_problems

@@ -8,8 +8,8 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from pgha.causes import lasting_remedy, lost_shared_memory
-from pgha.problem import Problem
+from pgha.messages.causes import lasting_remedy, lost_shared_memory
+from pgha.messages.problem import Problem
 from pgha.protocol.report import Agent, Role, Symptom, Timings
 from pgha.status.state import ClusterState, NodeState
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pgha.problem import Problem
+from pgha.messages.problem import Problem
 from pgha.status.state import ClusterState
 
 

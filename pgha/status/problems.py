@@ -10,11 +10,11 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from pgha.causes import lasting_remedy, lost_shared_memory
-from pgha.layout import Kind
-from pgha.problem import Problem, on_host
+from pgha.messages.causes import lasting_remedy, lost_shared_memory
+from pgha.messages.problem import Problem, on_host
+from pgha.messages.shown import format_size
 from pgha.protocol.report import NOT_ACCEPTING_ERROR, TIMED_OUT_ERROR, Disk, Role, WalFault
-from pgha.shown import format_size
+from pgha.protocol.topology import Kind
 from pgha.status import connectivity
 from pgha.status.disks import (
     count_low_space_thresholds,

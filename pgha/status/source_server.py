@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pgha.problem import Problem
+from pgha.messages.problem import Problem
+from pgha.messages.shown import format_size
 from pgha.protocol.report import Mirror
-from pgha.shown import format_size
 from pgha.status.state import ClusterState, NodeState
 
 FOLLOW, TAKE_OVER = "inv init --from URI --follow", "inv init --from URI --take-over"

@@ -11,8 +11,8 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import cached_property
 
-from pgha.layout import LOCAL_HOST, Kind, Rights, Topology
 from pgha.protocol.report import NOT_ACCEPTING_ERROR, Door, Follower, Postgres, Report, Role
+from pgha.protocol.topology import LOCAL_HOST, Kind, Rights, Topology
 
 
 class ContainerStatus(StrEnum):

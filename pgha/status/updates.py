@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from pgha.problem import Problem
+from pgha.messages.problem import Problem
 from pgha.protocol.report import PoolerProgram, Report
 from pgha.protocol.versions import Program
 from pgha.status.advisories import Advisory, describe_vulnerable, unfixed

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from pgha.problem import Problem
+from pgha.messages.problem import Problem
 from pgha.protocol.report import Phase, Upgrade
 from pgha.status.state import ClusterState
 

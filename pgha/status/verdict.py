@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from enum import StrEnum
 
-from pgha.problem import Problem
+from pgha.messages.problem import Problem
 from pgha.protocol.report import Role
 from pgha.status import connectivity
 from pgha.status.certificates import expired_certificate_problems

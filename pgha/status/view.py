@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from pgha.commands.lsn import format_lsn
-from pgha.plain_text import wrap_message
+from pgha.messages.plain_text import wrap_message
 from pgha.protocol.report import Door, Role
 from pgha.status import backups
 from pgha.status.document import ProxyStatus, Status

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from pgha.commands.lsn import format_lsn
-from pgha.layout import Kind
-from pgha.problem import Problem
+from pgha.messages.problem import Problem
 from pgha.protocol.report import WalHole
+from pgha.protocol.topology import Kind
 from pgha.status.state import ClusterState, NodeState
 
 

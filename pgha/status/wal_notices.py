@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pgha.problem import Problem
+from pgha.messages.problem import Problem
+from pgha.messages.shown import format_size
 from pgha.protocol.disk_space import MIN_RETENTION_BYTES
 from pgha.protocol.report import Keeper
-from pgha.shown import format_size
 from pgha.status.state import ClusterState
 
 SEGMENT_MB = 16

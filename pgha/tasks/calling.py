@@ -15,7 +15,7 @@ from invoke.context import Context
 from invoke.executor import Executor
 from invoke.parser.context import ParserContext
 
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 from pgha.tasks.arguments import pgha_task_name
 from pgha.tasks.invocation import Invocation
 from pgha.tasks.project import read_project

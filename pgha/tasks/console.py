@@ -16,11 +16,11 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Protocol, TextIO
 
-from pgha.advice import AGAIN
-from pgha.causes import CORRECT_AND_REPEAT
-from pgha.errors import NOTHING_CHANGED, PghaError, Refused
-from pgha.plain_text import visible, visible_json
-from pgha.shown import format_seconds
+from pgha.messages.advice import AGAIN
+from pgha.messages.causes import CORRECT_AND_REPEAT
+from pgha.messages.errors import NOTHING_CHANGED, PghaError, Refused
+from pgha.messages.plain_text import visible, visible_json
+from pgha.messages.shown import format_seconds
 from pgha.tasks.terminal import (
     BOLD,
     GREEN,

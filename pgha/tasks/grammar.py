@@ -7,7 +7,7 @@ from functools import cache
 from invoke.collection import Collection
 from invoke.parser.context import to_flag
 
-from pgha.advice import Grammar
+from pgha.messages.advice import Grammar
 
 _declared: list[Collection] = []
 

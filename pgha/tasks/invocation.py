@@ -9,7 +9,7 @@ import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
-from pgha.advice import Advice, rewrite_advice
+from pgha.messages.advice import Advice, rewrite_advice
 from pgha.tasks.grammar import grammar
 
 PROGRAMS = ("inv", "invoke", "fab", "pgha")

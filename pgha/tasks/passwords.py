@@ -5,8 +5,8 @@ from __future__ import annotations
 import sys
 
 from pgha.commands.base import Secret
-from pgha.errors import Usage
-from pgha.plain_text import InvalidText, decode_text, describe_stray_characters
+from pgha.messages.errors import Usage
+from pgha.messages.plain_text import InvalidText, decode_text, describe_stray_characters
 from pgha.settings.role_list import parse_roles
 from pgha.tasks.terminal import PROMPT
 

@@ -14,10 +14,10 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, TextIO
 
 from pgha.commands.base import Command
+from pgha.messages.plain_text import visible
+from pgha.messages.shown import format_seconds, format_size
 from pgha.operations.execute import Listener, StepDone
 from pgha.operations.plan import Plan, Step
-from pgha.plain_text import visible
-from pgha.shown import format_seconds, format_size
 from pgha.tasks.terminal import (
     BOLD,
     GREEN,

@@ -10,7 +10,7 @@ from typing import Any
 from invoke.config import Config
 from invoke.util import yaml  # type: ignore[attr-defined]
 
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 
 _FILES = tuple(f"{name}.{end}" for name in ("invoke", "fabric") for end in ("yaml", "yml", "json"))
 _KEYS = {"env": str, "require_env": bool}

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from pgha.messages.shown import format_size
 from pgha.operations.databases.catalog import Database, User
 from pgha.operations.databases.extensions import Extensions
-from pgha.shown import format_size
 from pgha.tasks.console import Printer
 from pgha.tasks.terminal import print_table, rich_console
 

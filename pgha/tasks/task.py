@@ -18,7 +18,7 @@ from invoke.parser.argument import Argument
 from invoke.tasks import Task
 
 from pgha.cluster.held_locks import as_a_task
-from pgha.errors import PghaError
+from pgha.messages.errors import PghaError
 from pgha.tasks.arguments import ClusterArgument
 from pgha.tasks.calling import create_session
 from pgha.tasks.interrupts import Interrupted, handle_signals, unwrap_interrupts

@@ -9,7 +9,7 @@ import threading
 from collections.abc import Iterable, Iterator, Sequence
 from typing import IO, TYPE_CHECKING, Any, TextIO, cast
 
-from pgha.plain_text import visible, wrap_message
+from pgha.messages.plain_text import visible, wrap_message
 
 if TYPE_CHECKING:
     from rich.console import Console

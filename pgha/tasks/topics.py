@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from difflib import get_close_matches
 from textwrap import TextWrapper
 
-from pgha import problem_codes
+from pgha.messages import problem_codes
 from pgha.settings.variables import BY_NAME
 
 

@@ -20,7 +20,7 @@ from pathlib import Path
 
 import pytest
 
-from pgha.errors import Failed
+from pgha.messages.errors import Failed
 from pgha.waiting import wait_until
 from tests.applications.writers import (
     DRIVERS,

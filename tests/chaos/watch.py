@@ -18,7 +18,7 @@ from functools import partial
 from pathlib import Path
 from typing import IO, TypeVar
 
-from pgha.errors import Failed
+from pgha.messages.errors import Failed
 from pgha.waiting import wait_until
 from tests.chaos.history import History, Record, Write, parse_record
 from tests.client import client as client_module

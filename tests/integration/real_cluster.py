@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, Self
 
 from pgha.cluster.cluster import Cluster
-from pgha.errors import Failed, Unreachable
+from pgha.messages.errors import Failed, Unreachable
 from pgha.protocol import paths
 from pgha.settings.load import VARIABLES, Settings, load
 from pgha.settings.topology import topology

@@ -3,7 +3,7 @@
 import contextlib
 import threading
 
-from pgha.errors import PghaError
+from pgha.messages.errors import PghaError
 from tests.client.engine import docker
 
 INTERFACE, MTU, LOSS = "vpn0", 1280, 0.01

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from lab import Lab
-from pgha.errors import PghaError
+from pgha.messages.errors import PghaError
 from tests.chaos import faults
 from tests.chaos.chaos_cluster import ChaosCluster
 from tests.chaos.faults import Fault

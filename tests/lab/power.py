@@ -5,7 +5,7 @@ import subprocess
 from contextlib import contextmanager
 from pathlib import Path
 
-from pgha.errors import Failed
+from pgha.messages.errors import Failed
 from tests.chaos.power import DISK_MB, PowerDisk
 from tests.client.engine import docker
 

@@ -11,7 +11,7 @@ import pytest
 
 from lab import Lab
 from pgha.commands.base import Command
-from pgha.errors import Refused, Unreachable, Usage
+from pgha.messages.errors import Refused, Unreachable, Usage
 from pgha.waiting import wait_until
 from tests.client.client import docker
 from tests.integration.image import IMAGE, PREFIX

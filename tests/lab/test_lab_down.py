@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from lab import Lab
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from tests.client.client import docker
 from tests.integration.image import PREFIX
 

@@ -11,8 +11,8 @@ from typing import Any
 from urllib.parse import urlencode
 
 from lab import Lab
-from pgha.errors import Unreachable
 from pgha.images.inputs import base_name
+from pgha.messages.errors import Unreachable
 from pgha.settings.load import Settings
 from tests.applications.writers import blocks
 from tests.client.engine import docker

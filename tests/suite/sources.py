@@ -74,6 +74,7 @@ FOLDERS = {
     "pgha/hosts/ssh": "i/hosts i/access/test_sessions.py lab/test_bad_hosts.py lab/test_secrets.py",
     "pgha/images": "i/images lab/test_image*.py lab/test_rented.py",
     "pgha/logs": "i/diagnostics/test_logs.py i/diagnostics/test_monitor.py",
+    "pgha/messages": f"{_COMMANDS} i/cli/test_refusals.py i/diagnostics/test_errors.py i/hosts",
     "pgha/node": f"{_NODE} i/diagnostics/test_errors.py i/backup/test_backup_trouble.py",
     "pgha/node/agent": _ELECTIONS,
     "pgha/node/backup": f"unit/node/backup {_BACKUPS}",

@@ -9,10 +9,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 from pgha.commands.base import Command
-from pgha.errors import Unreachable
 from pgha.hosts.host import Host, Result, null_observer
 from pgha.hosts.locking import Note
 from pgha.hosts.processes import OnLine
+from pgha.messages.errors import Unreachable
 from pgha.waiting import Deadline
 
 # The chunks that `docker save` outputs for any image.

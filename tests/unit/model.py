@@ -20,7 +20,7 @@ from itertools import pairwise
 
 from pgha.commands.lsn import is_prefix_of_history, parse_lsn
 from pgha.commands.pgpool import Backend
-from pgha.errors import Failed, PghaError, Unreachable
+from pgha.messages.errors import Failed, PghaError, Unreachable
 from pgha.operations.plan import Run, Step, Verb
 from pgha.protocol.report import Assignment, Data, Door, Follower, Postgres, Report, Role, Slot, Wal
 from pgha.settings.topology import Kind, Topology

@@ -6,7 +6,7 @@ import copy
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from pgha.errors import PghaError, Refused, Usage
+from pgha.messages.errors import PghaError, Refused, Usage
 from pgha.operations.execute import Listener, StepDone, execute
 from pgha.operations.failover.switchover import failback, failover
 from pgha.operations.plan import Plan, Verb

@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from pgha.errors import Failed, PghaError, Refused, Unreachable
+from pgha.messages.errors import Failed, PghaError, Refused, Unreachable
 from pgha.waiting import at_once, wait_until
 
 

@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-from pgha.released import MOVED
+from pgha.released import MOVED, RENAMED
 from pgha.tasks import lifecycle, namespace
 
 # That version's types by module: the arguments and results of `Cluster`, and their components.
@@ -107,6 +107,24 @@ def test_importing_a_moved_name_warns_with_its_new_location() -> None:
     from pgha import Outcome as ours
 
     assert Outcome is ours
+
+
+@pytest.mark.parametrize("old", RENAMED)
+def test_a_renamed_module_is_the_same_under_both_paths(old: str) -> None:
+    assert importlib.import_module(old) is importlib.import_module(RENAMED[old])
+
+
+@pytest.mark.parametrize(
+    "program",
+    [
+        "import pgha; pgha.errors.Refused",
+        "import pgha.errors; pgha.errors.Refused",
+        "from pgha import errors; errors.Refused",
+        "from pgha.errors import *; Refused",
+    ],
+)
+def test_the_errors_are_importable_as_before_without_a_warning(program: str) -> None:
+    subprocess.run((sys.executable, "-W", "error", "-c", program), check=True)
 
 
 def test_a_program_of_version_0_1_runs_unchanged() -> None:

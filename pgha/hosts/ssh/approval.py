@@ -6,12 +6,12 @@ import os
 import threading
 from collections.abc import Iterable
 
-from pgha.errors import Unreachable
 from pgha.hosts.credentials import Approvals
 from pgha.hosts.host import Host
 from pgha.hosts.remote import SshHost
 from pgha.hosts.ssh.machines import machine_for_host, resolve_route
 from pgha.limits import VERIFY_PAUSE_S
+from pgha.messages.errors import Unreachable
 from pgha.settings.load import Settings
 from pgha.waiting import Deadline
 

@@ -12,13 +12,13 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from pgha.commands.base import Command, Secret
-from pgha.errors import Refused
 from pgha.hosts.credentials import Credentials
 from pgha.hosts.docker_rights import OFFER_PASSWORD, with_interactive_sudo, with_sudo_fallback
 from pgha.hosts.host import Host
 from pgha.hosts.processes import CHUNK_BYTES
 from pgha.hosts.ssh.machines import Machine, ssh_argv
 from pgha.hosts.ssh.raw_channel import PidHeader, wrap_for_any_shell
+from pgha.messages.errors import Refused
 
 # The SSH_ASKPASS helper (ssh(1)). It gets the passphrase from the environment, which only the same
 # user can read.

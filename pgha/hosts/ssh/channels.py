@@ -12,7 +12,6 @@ import threading
 import time
 
 from pgha.commands.base import Command
-from pgha.errors import Unreachable
 from pgha.hosts.host import (
     EXIT_WAIT_S,
     Result,
@@ -31,7 +30,8 @@ from pgha.hosts.ssh.raw_channel import (
     StartCommand,
     close_with_timeout,
 )
-from pgha.program_output import condensed, error_lines
+from pgha.messages.errors import Unreachable
+from pgha.messages.program_output import condensed, error_lines
 from pgha.time_scale import scaled
 from pgha.waiting import Deadline
 

@@ -19,7 +19,6 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any
 
 from pgha.commands.base import Command
-from pgha.errors import Unreachable
 from pgha.hosts.container import Container, SshAccess
 from pgha.hosts.container_keys import ContainerKeys, KeyCache, cache_directory
 from pgha.hosts.credentials import Credentials
@@ -51,6 +50,7 @@ from pgha.hosts.ssh.machines import Machine, resolve_route
 from pgha.hosts.ssh.proxy_command import start_proxy_command
 from pgha.hosts.ssh.raw_channel import KillProcessGroup, close_with_timeout
 from pgha.limits import APPROVAL_S, FIRST_SESSION_S
+from pgha.messages.errors import Unreachable
 from pgha.time_scale import scaled
 from pgha.waiting import Deadline
 

@@ -8,10 +8,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from pgha.errors import TimedOut, Unreachable
 from pgha.hosts.ssh.known_hosts import KnownHostEntry, entries_for_host, parse_known_hosts
 from pgha.hosts.ssh.openssh import Hop
 from pgha.hosts.ssh.public_keys import CERTIFICATE_SUFFIX
+from pgha.messages.errors import TimedOut, Unreachable
 from pgha.waiting import Deadline
 
 if TYPE_CHECKING:

@@ -11,12 +11,12 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from pgha.commands.base import Command
-from pgha.errors import Unreachable
 from pgha.hosts.account import expand_home, home, user_name
 from pgha.hosts.processes import ProcessTimeout, run_locally
 from pgha.hosts.ssh import docker_machine, openssh
 from pgha.hosts.ssh.openssh import Hop, Jump, LocalEnvironment, ResolvedConfig
-from pgha.program_output import error_lines
+from pgha.messages.errors import Unreachable
+from pgha.messages.program_output import error_lines
 from pgha.settings.destination import Destination
 from pgha.settings.load import Mode, Settings
 from pgha.settings.topology import LOCAL_HOST

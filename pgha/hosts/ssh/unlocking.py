@@ -9,10 +9,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from pgha.commands.base import secret
-from pgha.errors import Unreachable
 from pgha.hosts.credentials import Ask, Credentials
 from pgha.hosts.docker_rights import MAY_USE_DOCKER
 from pgha.hosts.ssh.machines import machine_for_host, resolve_route
+from pgha.messages.errors import Unreachable
 from pgha.settings.load import Mode, Settings
 from pgha.settings.topology import Topology
 from pgha.waiting import Deadline, at_once

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import paramiko
 
-from pgha.errors import Unreachable
 from pgha.hosts.ssh import openssh
 from pgha.hosts.ssh.openssh import Jump, ResolvedConfig
+from pgha.messages.errors import Unreachable
 
 
 def load_config_lookup(file: Path) -> Callable[[Jump, tuple[Jump, ...]], ResolvedConfig]:

@@ -17,6 +17,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from pgha.commands import session
+from pgha.messages.shown import format_list
 from pgha.node import process
 from pgha.node.backup import (
     audit,
@@ -40,7 +41,6 @@ from pgha.protocol import paths
 from pgha.protocol.recovery import LATEST, Backup
 from pgha.protocol.report import Rehearsal, read_json, to_json
 from pgha.protocol.restore_checks import RestoreCheck
-from pgha.shown import format_list
 
 # How long a check may make no progress. It runs at low priority, so a busy host can starve it.
 LIMIT_S = 86_400.0

@@ -8,13 +8,13 @@ import subprocess
 import tempfile
 from pathlib import Path
 
+from pgha.messages.program_output import ERROR
 from pgha.node import process
 from pgha.node.backup import catalog, commands
 from pgha.node.backup.catalog import Catalog
 from pgha.node.backup.commands import Server
 from pgha.node.errors import Failed
 from pgha.node.state import Node
-from pgha.program_output import ERROR
 from pgha.programs.inspection import extract_s3_error
 from pgha.time_scale import scaled
 

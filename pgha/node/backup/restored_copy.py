@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+from pgha.messages.shown import format_list
 from pgha.node.backup.databases import (
     Database,
     Sql,
@@ -21,7 +22,6 @@ from pgha.node.backup.databases import (
 )
 from pgha.node.contents.libraries import unloadable_libraries
 from pgha.protocol.contents import DatabaseContents, Inventory
-from pgha.shown import format_list
 
 __all__ = ["Sql", "disable_background_activity", "restore_warnings"]
 

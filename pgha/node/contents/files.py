@@ -14,7 +14,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import takewhile
 
-from pgha.causes import lost_shared_memory
+from pgha.messages.causes import lost_shared_memory
 from pgha.node import socket_client
 from pgha.node.contents import lost_pages, multixacts, queries
 from pgha.node.contents.findings import missing_files

@@ -16,13 +16,13 @@ from collections import Counter
 from collections.abc import Mapping
 from pathlib import Path
 
+from pgha.messages.shown import format_size
 from pgha.node import process, state
 from pgha.node.errors import VerbError
 from pgha.node.postgres.disk import temp_limit
 from pgha.node.postgres.server import server as postgres
 from pgha.node.supervision import records, schedule
 from pgha.protocol import paths
-from pgha.shown import format_size
 
 MEGABYTE = 1024 * 1024
 # The next check comes before the disk could reach its reserve at this write speed.

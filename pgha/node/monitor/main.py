@@ -15,7 +15,6 @@ from dataclasses import replace
 from functools import partial
 from ipaddress import IPv4Address, IPv4Network
 
-from pgha.layout import PEER_PORT
 from pgha.node import drill, gateway
 from pgha.node.monitor import failovers
 from pgha.node.monitor.balancers import Balancers
@@ -38,6 +37,7 @@ from pgha.node.verbs import probe
 from pgha.protocol import paths
 from pgha.protocol.monitoring import read_monitoring
 from pgha.protocol.report import Endpoint, Monitor, Report, to_json
+from pgha.protocol.topology import PEER_PORT
 from pgha.status.verdict import Verdict
 from pgha.time_scale import scaled
 

@@ -8,10 +8,10 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from itertools import takewhile
 
+from pgha.messages.problem import Problem
 from pgha.node.monitor.failovers import Failover
 from pgha.node.monitor.ledger import Ledger, Message, open_topics
 from pgha.node.monitor.view import View, as_user_command
-from pgha.problem import Problem
 from pgha.status.fault_tolerance import describe_fault_tolerance, failures_tolerated, needs_operator
 from pgha.status.verdict import Verdict
 

@@ -9,10 +9,10 @@ from datetime import UTC, datetime
 from html import escape
 from itertools import groupby
 
+from pgha.messages.shown import format_size
 from pgha.node.monitor.failovers import Failover
 from pgha.node.monitor.time_series import Sample
 from pgha.node.monitor.view import View
-from pgha.shown import format_size
 from pgha.status import backups
 from pgha.status.fault_tolerance import describe_fault_tolerance
 from pgha.status.lag import format_lag

@@ -11,7 +11,6 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from pgha.layout import PEER_PORT
 from pgha.node.monitor.failovers import Failover, parse_failovers
 from pgha.node.monitor.ledger import Message
 from pgha.node.state import Member, file_stamp
@@ -19,6 +18,7 @@ from pgha.node.supervision import threads
 from pgha.node.verbs import probe
 from pgha.protocol import paths
 from pgha.protocol.report import Assignment, Report, parse_json, read_json
+from pgha.protocol.topology import PEER_PORT
 from pgha.time_scale import scaled
 
 CONNECT_S, ANSWER_S = scaled(2.0), scaled(6.0)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 
-from pgha.layout import Kind
-from pgha.problem import Problem
+from pgha.messages.problem import Problem
+from pgha.protocol.topology import Kind
 from pgha.status.drains import drained_nodes
 from pgha.status.state import ClusterState
 

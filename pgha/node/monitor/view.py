@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 
-from pgha.advice import with_env_flag
-from pgha.layout import Kind, Topology, Volumes
-from pgha.layout import Node as Placed
+from pgha.messages.advice import with_env_flag
+from pgha.messages.problem import Problem
 from pgha.node.monitor.failovers import Failover
 from pgha.node.state import Member, Node
-from pgha.problem import Problem
 from pgha.protocol.monitoring import Monitoring, NodeLocation
 from pgha.protocol.report import Report
+from pgha.protocol.topology import Kind, Topology, Volumes
+from pgha.protocol.topology import Node as Placed
 from pgha.status.certificates import expiring_certificate_problems
 from pgha.status.document import Status, status_of, with_proxy_faults
 from pgha.status.drains import drained_nodes

@@ -9,11 +9,11 @@ from collections.abc import Iterator, Sequence
 from pgha.commands import session
 from pgha.commands.dump import dump_options
 from pgha.commands.postgres import quote_literal
+from pgha.messages.program_output import error_text
 from pgha.node.errors import Failed, Refused
 from pgha.node.postgres.private_server import PrivateServer
 from pgha.node.undo.reader import LOCK_TIMEOUT, client_environment, release_locks
 from pgha.node.undo.workspace import FRAME_BYTES
-from pgha.program_output import error_text
 from pgha.programs import contents
 
 

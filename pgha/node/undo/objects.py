@@ -16,6 +16,7 @@ from typing import Any, BinaryIO
 
 from pgha.commands import session
 from pgha.commands.postgres import quote_literal
+from pgha.messages.program_output import error_text
 from pgha.node.errors import Failed
 from pgha.node.undo import archive_list, columns
 from pgha.node.undo.columns import Column, Values
@@ -23,7 +24,6 @@ from pgha.node.undo.commits import Inexact
 from pgha.node.undo.reader import LOCK_TIMEOUT, client_environment
 from pgha.node.undo.restored import RestoredDatabase
 from pgha.node.undo.tables import Table
-from pgha.program_output import error_text
 
 _PG_TYPE, _PG_CLASS, _PG_ATTRDEF, _PG_CONSTRAINT, _PG_NAMESPACE = 1247, 1259, 2604, 2606, 2615
 _TABLES_PER_DUMP, _MOST_NAMED = 500, 10

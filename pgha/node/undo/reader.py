@@ -13,9 +13,9 @@ from pathlib import Path
 from typing import Any
 
 from pgha.commands import session
+from pgha.messages.program_output import error_text
 from pgha.node.errors import Failed
 from pgha.node.postgres.private_server import PORT, PrivateServer
-from pgha.program_output import error_text
 
 LOCK_TIMEOUT = "30s"
 # Parallel workers exchange rows through /dev/shm, which Docker limits to 64 MB in this container.

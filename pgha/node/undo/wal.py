@@ -17,10 +17,10 @@ from pgha.commands import postgres as commands
 from pgha.commands.lsn import SEGMENT_BYTES, format_lsn, segment_name
 from pgha.commands.postgres import PAGE_BYTES
 from pgha.commands.session import environment
+from pgha.messages.program_output import error_text
 from pgha.node.backup.waldump import is_full
 from pgha.node.errors import Failed
 from pgha.node.postgres.disk import data
-from pgha.program_output import error_text
 from pgha.protocol.lineage import segment_floor
 from pgha.protocol.undo import XID_MODULUS
 

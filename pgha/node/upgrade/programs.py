@@ -17,10 +17,10 @@ from pathlib import Path
 
 from pgha.commands import postgres as commands
 from pgha.commands import session
+from pgha.messages.program_output import ERROR, error_text
 from pgha.node import process
 from pgha.node.errors import Failed
 from pgha.node.postgres.disk import data
-from pgha.program_output import ERROR, error_text
 from pgha.protocol import paths
 
 # Very long, because a restore builds a large table's index in one statement without output.

@@ -16,10 +16,10 @@ from functools import partial
 from pathlib import Path
 from typing import Any, cast
 
-from pgha.causes import lost_shared_memory
 from pgha.commands.lsn import parse_lsn
 from pgha.commands.pgpool import STATUS_FILE
 from pgha.commands.postgres import parse_copy_progress
+from pgha.messages.causes import lost_shared_memory
 from pgha.node import (
     drains,
     free_space,

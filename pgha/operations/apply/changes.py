@@ -13,7 +13,7 @@ from functools import partial
 from pgha.commands import scram
 from pgha.commands.base import Secret
 from pgha.commands.standby_limits import STANDBY_MINIMUM_SETTINGS
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.operations.apply import pooler_changes
 from pgha.operations.apply.differences import (
     LOGIN_RULES,

@@ -11,8 +11,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import cast
 
-from pgha.advice import for_repository
 from pgha.commands.config_file import values_of as values_of
+from pgha.messages.advice import for_repository
 from pgha.operations.apply import monitoring
 from pgha.operations.apply.allow import allow_change
 from pgha.operations.apply.backups import changed_variables

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
+from pgha.messages.shown import format_list
 from pgha.protocol.contents import Extension, Inventory
-from pgha.shown import format_list
 from pgha.status.contents import psql_command_line
 from pgha.status.extensions import (
     EXTENSION,

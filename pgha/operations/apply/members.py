@@ -16,8 +16,9 @@ from pgha.checks.preflight import (
     non_empty_volumes,
 )
 from pgha.checks.site import Site
-from pgha.errors import Refused
 from pgha.limits import CHANGE_VOTERS_S
+from pgha.messages.errors import Refused
+from pgha.messages.problem import on_host
 from pgha.operations.apply.electorate import (
     JoinMove,
     MemberList,
@@ -47,7 +48,6 @@ from pgha.operations.steps import (
     mark_initialized,
     route_pgpool,
 )
-from pgha.problem import on_host
 from pgha.protocol import old_images, verbs
 from pgha.protocol.old_images import OldImage
 from pgha.protocol.report import Report, Role

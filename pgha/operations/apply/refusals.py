@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 
 from pgha.checks.publishing import publish_obstacles, unresolved_interface_obstacles
 from pgha.commands import logical
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.operations.apply.differences import (
     DIRECTORY_LABEL,
     cluster_wide_changes,

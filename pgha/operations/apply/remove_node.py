@@ -9,15 +9,15 @@ from dataclasses import replace
 
 from pgha.commands import docker
 from pgha.commands.base import Command
-from pgha.errors import Refused
 from pgha.limits import HALT_S
+from pgha.messages.errors import Refused
+from pgha.messages.problem import on_host
 from pgha.operations.apply.electorate import MemberList
 from pgha.operations.conditions import has_role, services_stopped
 from pgha.operations.failover.switchover import failover
 from pgha.operations.plan import Plan, Run, Stage, stages, step_on_running_node, verb
 from pgha.operations.recovery.rejoin import primary_to_follow
 from pgha.operations.startstop import stop_container
-from pgha.problem import on_host
 from pgha.programs.sending import program
 from pgha.protocol import verbs
 from pgha.protocol.report import Role

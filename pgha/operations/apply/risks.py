@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.operations.apply.changes import ChangeSet, password_changes
 from pgha.operations.apply.differences import PCP_LOGIN
 from pgha.operations.apply.pair import NodeDiff

@@ -10,11 +10,11 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 
-from pgha.advice import AGAIN
 from pgha.commands import docker
 from pgha.commands.base import Command, Secret
-from pgha.errors import Failed, Refused
 from pgha.limits import HALT_S, REJOIN_S, SINGLE_NODE_RESTART_S, START_RETRY_S
+from pgha.messages.advice import AGAIN
+from pgha.messages.errors import Failed, Refused
 from pgha.operations.conditions import (
     Condition,
     always_true,

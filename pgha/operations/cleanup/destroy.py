@@ -13,8 +13,8 @@ from pgha.checks.preflight import format_directories
 from pgha.checks.swarm import CLUSTER_ROLE_LABEL, ROLE_LABEL, swarm_problem
 from pgha.commands import docker, swarm
 from pgha.commands.base import Command
-from pgha.errors import Refused
 from pgha.limits import BACKUPS_S, DIRECTORIES_S, REMOVAL_DELAY_S
+from pgha.messages.errors import Refused
 from pgha.operations import startstop
 from pgha.operations.cleanup import ownership
 from pgha.operations.cleanup.ownership import (

@@ -14,6 +14,7 @@ from pgha.checks.inventory import Inventory, directory_command
 from pgha.commands import docker
 from pgha.commands.docker_output import ImageInfo
 from pgha.limits import DIRECTORIES_S
+from pgha.messages.shown import format_size
 from pgha.operations.cleanup.ownership import (
     deletion_obstacles,
     is_within,
@@ -28,7 +29,6 @@ from pgha.protocol.report import Role
 from pgha.provision.container import Provision
 from pgha.provision.pre_upgrade import ROLLBACK_STAMP_LABEL
 from pgha.settings.topology import Node
-from pgha.shown import format_size
 
 ASIDE, IMAGE = "aside", "image"
 # For each volume, its entries as (path, size in bytes, time of the last inode change).

@@ -12,8 +12,9 @@ from typing import Any
 from pgha.commands.base import Secret
 from pgha.commands.selection import EVERYTHING, Selection
 from pgha.commands.source_facts import SourceServer
-from pgha.errors import Failed, Refused
 from pgha.limits import COPY_S, SQL_S
+from pgha.messages.errors import Failed, Refused
+from pgha.messages.shown import format_list, format_seconds, format_size
 from pgha.operations.conditions import is_serving
 from pgha.operations.create import omissions
 from pgha.operations.effects import Effect, Impact, effects
@@ -21,7 +22,6 @@ from pgha.operations.plan import Plan, Step, stages, verb
 from pgha.protocol import old_images, verbs
 from pgha.protocol.calls import Operation
 from pgha.protocol.old_images import OldImage
-from pgha.shown import format_list, format_seconds, format_size
 from pgha.status.state import ClusterState
 
 START_OVER_HINT = (

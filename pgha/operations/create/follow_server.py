@@ -17,8 +17,8 @@ from pgha.commands.base import Secret
 from pgha.commands.lsn import SEGMENT_BYTES
 from pgha.commands.postgres import PAGE_BYTES
 from pgha.commands.source_facts import SourceServer
-from pgha.errors import Refused
 from pgha.limits import COPY_S
+from pgha.messages.errors import Refused
 from pgha.operations.conditions import Condition, has_role
 from pgha.operations.create import init, omissions
 from pgha.operations.plan import Plan, Stage, Step, stages, step_on_running_node, verb

@@ -24,8 +24,8 @@ from pgha.checks.preflight import (
 from pgha.checks.site import Site
 from pgha.commands import docker
 from pgha.commands.base import Command, Secret
-from pgha.errors import Refused
 from pgha.limits import INITDB_S
+from pgha.messages.errors import Refused
 from pgha.operations.conditions import container_runs, has_data
 from pgha.operations.last_primary import last_primary
 from pgha.operations.membership import require_not_following_source

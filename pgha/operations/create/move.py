@@ -14,8 +14,9 @@ from pgha.commands.dump import is_harmless
 from pgha.commands.postgres import quote_identifier
 from pgha.commands.source import Source, parse_source
 from pgha.commands.source_facts import DatabaseFacts, SourceServer
-from pgha.errors import Refused
 from pgha.limits import COPY_S, DATABASE_S
+from pgha.messages.errors import Refused
+from pgha.messages.shown import format_seconds, format_size
 from pgha.operations.create.dump import (
     SourceContents,
     copy_roles_step,
@@ -27,7 +28,6 @@ from pgha.operations.create.omissions import BUILT_IN, MAX_NAMED, format_names
 from pgha.operations.plan import Plan, stages
 from pgha.protocol import verbs
 from pgha.protocol.move import QUIET_S, Move, Phase
-from pgha.shown import format_seconds, format_size
 from pgha.status.move import CANCEL, FINISH, follow_command
 from pgha.status.state import ClusterState
 

@@ -12,7 +12,7 @@ from pgha.commands.postgres import quote_identifier
 from pgha.commands.selection import Selection
 from pgha.commands.source_facts import DatabaseFacts, SourceServer
 from pgha.commands.source_inspection import OLDEST_PUBLISHER
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.operations.create.omissions import format_names, why_not_dumped
 from pgha.operations.owner_code import require_no_owner_code
 from pgha.protocol import old_images

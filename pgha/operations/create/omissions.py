@@ -15,6 +15,7 @@ from typing import Any
 
 from pgha.commands.dump import is_harmless
 from pgha.commands.source_facts import DatabaseFacts, SourceServer
+from pgha.messages.shown import format_list
 from pgha.operations.effects import Impact, effects
 from pgha.protocol.contents import (
     DatabaseContents,
@@ -25,7 +26,6 @@ from pgha.protocol.contents import (
     UnloggedRelation,
 )
 from pgha.protocol.report import from_json
-from pgha.shown import format_list
 
 # Every server has these databases, and they are usually empty.
 BUILT_IN = ("postgres", "template1")

@@ -14,7 +14,7 @@ from typing import Any
 
 from pgha.commands.postgres import valid_name
 from pgha.commands.probing import HEALTH_CHECK
-from pgha.errors import Refused, Usage
+from pgha.messages.errors import Refused, Usage
 
 TEMPLATES = ("template0", "template1")
 SYSTEM = ("postgres", *TEMPLATES)

@@ -11,11 +11,11 @@ from __future__ import annotations
 import shlex
 from dataclasses import dataclass
 
-from pgha.advice import AGAIN
 from pgha.commands.base import Command, Secret
 from pgha.commands.postgres import quote_identifier, quote_literal
 from pgha.commands.session import NO_LOGGING_SQL
-from pgha.errors import Refused, Usage
+from pgha.messages.advice import AGAIN
+from pgha.messages.errors import Refused, Usage
 from pgha.operations import users
 from pgha.operations.databases.catalog import (
     PASSWORD_NOT_SHOWN_MARK,

@@ -8,7 +8,7 @@ from __future__ import annotations
 import shlex
 
 from pgha.commands.postgres import quote_identifier
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.operations.databases.catalog import IS_GROUP, Catalog, DatabaseEntry
 from pgha.operations.databases.load import drop_staging, staging_name
 from pgha.operations.databases.psql import Psql, do_block

@@ -13,14 +13,14 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from pgha.commands.postgres import quote_identifier
-from pgha.errors import Refused, Usage
+from pgha.messages.errors import Refused, Usage
+from pgha.messages.shown import format_list
 from pgha.operations.databases.psql import Psql
 from pgha.operations.owner_code import FLAG
 from pgha.operations.plan import Step
 from pgha.protocol.contents import Inventory
 from pgha.settings.extensions import KNOWN, extensions_line, similar_names
 from pgha.settings.variables import Settings
-from pgha.shown import format_list
 from pgha.status.contents import psql_command_line
 from pgha.status.extensions import pending_extension_updates
 

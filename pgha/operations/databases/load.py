@@ -17,7 +17,7 @@ from pgha.commands import session
 from pgha.commands.base import Command
 from pgha.commands.postgres import quote_identifier, quote_literal
 from pgha.commands.synchronous_commit import NOT_WAITING_FOR_QUORUM
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.operations.databases.catalog import DatabaseEntry
 from pgha.operations.databases.psql import PSQL, Psql, do_block
 from pgha.operations.databases.rights import grant_sql

@@ -14,7 +14,7 @@ from dataclasses import replace
 
 from pgha.commands.base import Secret
 from pgha.commands.postgres import quote_identifier, quote_literal
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.operations import users
 from pgha.operations.databases.catalog import Catalog, Right, unused_name
 from pgha.operations.databases.psql import Psql, do_block

@@ -7,8 +7,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
+from pgha.messages.plain_text import visible
 from pgha.operations.drill.plan import CLIENTS_S, DATABASE
-from pgha.plain_text import visible
 
 # A client is active if it runs a statement in each of two periods of this length.
 ACTIVE_S = 10.0

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from pgha.commands import docker
 from pgha.commands.base import Command
-from pgha.errors import Refused, Usage
+from pgha.messages.errors import Refused, Usage
 from pgha.operations.backup import latest_backup_run
 from pgha.operations.drill.result import KILL, RESTORE, SWITCHBACK, SWITCHOVER, UNREACHABLE
 from pgha.operations.effects import Impact

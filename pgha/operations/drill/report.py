@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Sequence
 
+from pgha.messages.shown import format_list, format_seconds
 from pgha.operations.drill.clients import ACTIVE_S
 from pgha.operations.drill.plan import CLIENTS_S, DATABASE
 from pgha.operations.drill.result import KILL, UNREACHABLE, Drill, DrillEvent, DrillRestore
-from pgha.shown import format_list, format_seconds
 
 _LABELS = {KILL: "primary killed", UNREACHABLE: "primary unreachable"}
 _FAULTS_METHOD = f"""\

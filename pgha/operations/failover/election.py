@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from pgha.commands.lsn import is_prefix_of_history
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.protocol.report import Role
 from pgha.settings.topology import Kind
 from pgha.status.state import ClusterState, ContainerStatus, NodeState

@@ -10,8 +10,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from pgha.commands.lsn import is_prefix_of_history
-from pgha.errors import Refused
 from pgha.limits import FETCH_S, START_S
+from pgha.messages.errors import Refused
 from pgha.operations.conditions import (
     Condition,
     always_true,

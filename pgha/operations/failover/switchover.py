@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from pgha.advice import AGAIN
-from pgha.errors import Refused
 from pgha.limits import FENCE_S, PROMOTE_S
+from pgha.messages.advice import AGAIN
+from pgha.messages.errors import Refused
 from pgha.operations.conditions import (
     Condition,
     fenced_at_known_lsn,

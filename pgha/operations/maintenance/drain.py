@@ -12,7 +12,7 @@ import json
 from dataclasses import replace
 from functools import partial
 
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.operations.apply.changes import ChangeSet
 from pgha.operations.apply.rolling import Phase
 from pgha.operations.conditions import Condition, report_satisfies, services_stopped

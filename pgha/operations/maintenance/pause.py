@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from datetime import timedelta
 
-from pgha.errors import Refused, Usage
+from pgha.messages.errors import Refused, Usage
 from pgha.operations.conditions import Condition, always_true
 from pgha.operations.plan import Plan, Step, stages, step_on_running_node, verb
 from pgha.operations.restore.times import duration_s

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.operations.effects import Impact
 from pgha.operations.failover.switchover import failover, lost_slots_warning
 from pgha.operations.maintenance.drain import (

@@ -7,8 +7,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from pgha.errors import Refused
 from pgha.limits import COPY_S, FOLLOW_S, HALT_S
+from pgha.messages.errors import Refused
+from pgha.messages.problem import on_host
 from pgha.operations.conditions import Condition, container_runs, has_role, is_primary
 from pgha.operations.last_primary import has_last_primary
 from pgha.operations.plan import Plan, Shortfall, Stage, Step, stages, verb
@@ -27,7 +28,6 @@ from pgha.operations.steps import (
     start_container,
 )
 from pgha.operations.wal_retention import TITLE, RetentionLimits, retention_steps
-from pgha.problem import on_host
 from pgha.protocol import verbs
 from pgha.protocol.report import Role, WalFault
 from pgha.settings.topology import Kind

@@ -19,7 +19,8 @@ from pgha.checks.preflight import (
 from pgha.checks.site import Site
 from pgha.commands import docker
 from pgha.commands.base import Command, Secret
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
+from pgha.messages.problem import on_host
 from pgha.operations.apply.backups import lowered_retention
 from pgha.operations.apply.refusals import RESTORE_DIRECTORIES_HINT
 from pgha.operations.networks import network_stages
@@ -40,7 +41,6 @@ from pgha.operations.steps import (
     follow,
     mark_initialized,
 )
-from pgha.problem import on_host
 from pgha.programs.sending import program
 from pgha.protocol import paths
 from pgha.provision.certificates import certificate_names

@@ -5,13 +5,13 @@ Does no I/O.
 
 from __future__ import annotations
 
-from pgha.errors import Refused
-from pgha.layout import Kind
 from pgha.limits import COPY_S
+from pgha.messages.errors import Refused
 from pgha.operations.plan import Plan, stages, step_on_running_node, verb
 from pgha.protocol import old_images, verbs
 from pgha.protocol.old_images import OldImage
 from pgha.protocol.report import Role
+from pgha.protocol.topology import Kind
 from pgha.status.state import ClusterState
 
 

@@ -11,7 +11,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
+from pgha.messages.shown import format_size
 from pgha.operations.conditions import container_runs, is_primary, services_stopped
 from pgha.operations.effects import Impact
 from pgha.operations.plan import Plan, Step, stages
@@ -28,7 +29,6 @@ from pgha.protocol.disk_space import SPARE_BYTES
 from pgha.protocol.old_images import OldImage
 from pgha.protocol.report import Role
 from pgha.provision.container import Provision
-from pgha.shown import format_size
 from pgha.status.disks import copy_inode_shortage
 from pgha.status.state import ClusterState
 

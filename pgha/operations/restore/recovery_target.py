@@ -6,7 +6,7 @@ import re
 from datetime import UTC, datetime
 
 from pgha.commands.lsn import format_lsn, parse_lsn
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 from pgha.operations.restore.times import EXAMPLES, is_relative, parse_time
 from pgha.protocol.recovery import (
     BACKUP_LABEL_PREFIX,

@@ -21,12 +21,12 @@ from pgha.checks.preflight import (
     non_empty_volumes,
 )
 from pgha.checks.site import Site
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
+from pgha.messages.problem import on_host
 from pgha.operations.create.init import init
 from pgha.operations.plan import Plan, stages
 from pgha.operations.restore.staging import Origin
 from pgha.operations.startstop import stop
-from pgha.problem import on_host
 from pgha.provision.container import Provision
 from pgha.provision.keys import ClusterSecrets
 from pgha.settings.topology import Node, Topology

@@ -13,8 +13,8 @@ from typing import Any
 from pgha.commands import docker
 from pgha.commands.base import Command, Secret
 from pgha.commands.lsn import format_lsn
-from pgha.errors import PghaError, Refused
 from pgha.limits import RESTORE_S
+from pgha.messages.errors import PghaError, Refused
 from pgha.operations.conditions import Condition, has_data
 from pgha.operations.plan import Run, Step, step_on_running_node
 from pgha.protocol import old_images, paths, verbs

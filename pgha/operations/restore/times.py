@@ -12,7 +12,7 @@ from datetime import UTC, datetime, timedelta, timezone
 from functools import cache
 from zoneinfo import ZoneInfo, available_timezones
 
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 
 EXAMPLES = "'2026-12-21 10:30:00Z', '2026-12-21 11:30:00+01:00' or '10 minutes ago'"
 

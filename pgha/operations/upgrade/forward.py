@@ -8,8 +8,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from pgha.commands import docker
-from pgha.errors import Refused
 from pgha.limits import BACKUPS_S, COPY_S, FENCE_S, START_RETRY_S, START_S
+from pgha.messages.errors import Refused
 from pgha.operations.conditions import (
     Condition,
     always_true,

@@ -10,7 +10,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from pgha.commands import docker
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
+from pgha.messages.shown import format_list, format_size
 from pgha.operations.apply.refusals import (
     require_no_data_in_containers,
     require_replicating_cluster,
@@ -30,7 +31,6 @@ from pgha.protocol.old_images import OldImage
 from pgha.protocol.upgrade import Facts, UpgradeRehearsalResult
 from pgha.provision.container import Provision
 from pgha.settings.topology import Kind
-from pgha.shown import format_list, format_size
 from pgha.status.disks import copy_inode_shortage
 from pgha.status.move import FINISH, unfinished_move
 from pgha.status.notices import unapplied_settings_problems

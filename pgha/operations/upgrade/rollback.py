@@ -9,8 +9,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from pgha.commands import docker
-from pgha.errors import Refused
 from pgha.limits import COPY_S, START_RETRY_S, START_S
+from pgha.messages.errors import Refused
 from pgha.operations.conditions import Condition, always_true, container_runs, report_satisfies
 from pgha.operations.effects import Impact
 from pgha.operations.plan import Plan, Run, Step, stages, unchecked_step, verb

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from pgha.advice import with_env_flag
+from pgha.messages.advice import with_env_flag
 from pgha.provision.templating import render
 from pgha.settings.topology import Topology
 

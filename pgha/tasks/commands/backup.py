@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from invoke.context import Context
 
-from pgha.errors import Failed, Usage
+from pgha.messages.errors import Failed, Usage
 from pgha.tasks.session import RunOptions, Session, TaskResult, Work, run_operation
 from pgha.tasks.task import Group, cluster_task
 

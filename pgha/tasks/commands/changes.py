@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from invoke.context import Context
 
-from pgha.errors import Failed
+from pgha.messages.errors import Failed
 from pgha.tasks.session import Session, TaskResult, Work
 from pgha.tasks.task import Group, cluster_task
 

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 from invoke.context import Context
 
-from pgha.errors import NOTHING_CHANGED
-from pgha.shown import format_size
+from pgha.messages.errors import NOTHING_CHANGED
+from pgha.messages.shown import format_size
 from pgha.tasks.session import Session, TaskResult, Work, run_operation
 from pgha.tasks.task import Group, cluster_task
 from pgha.tasks.terminal import print_table, rich_console

@@ -7,7 +7,7 @@ from urllib.parse import quote
 
 from invoke.context import Context
 
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 from pgha.tasks.interrupts import Interrupted
 from pgha.tasks.session import Session, TaskResult, Work
 from pgha.tasks.task import Group, cluster_task

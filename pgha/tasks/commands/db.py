@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, BinaryIO, TextIO
 
 from invoke.context import Context
 
-from pgha.errors import Failed, Usage
-from pgha.shown import format_seconds, format_size
+from pgha.messages.errors import Failed, Usage
+from pgha.messages.shown import format_seconds, format_size
 from pgha.tasks.commands.dsn import URL_HELP, print_notes
 from pgha.tasks.passwords import validate_name
 from pgha.tasks.session import Session, Work, run_operation

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from invoke.context import Context
 
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 from pgha.tasks.session import Work, run_operation
 from pgha.tasks.task import Group, cluster_task
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from invoke.context import Context
 
-from pgha.plain_text import visible
+from pgha.messages.plain_text import visible
 from pgha.tasks.session import Session, TaskResult, Work
 from pgha.tasks.task import Group, cluster_task
 

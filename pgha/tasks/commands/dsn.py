@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from invoke.context import Context
 
-from pgha.plain_text import visible
+from pgha.messages.plain_text import visible
 from pgha.tasks.session import Session, Work
 from pgha.tasks.task import Group, cluster_task
 

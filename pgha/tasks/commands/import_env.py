@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 from invoke.context import Context
 
-from pgha.errors import NOTHING_CHANGED, Usage
-from pgha.plain_text import visible
+from pgha.messages.errors import NOTHING_CHANGED, Usage
+from pgha.messages.plain_text import visible
 from pgha.tasks.session import Session, Work
 from pgha.tasks.task import Group, cluster_task
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from invoke.context import Context
 
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 from pgha.tasks.passwords import read_password
 from pgha.tasks.session import RunOptions, Work, run_operation
 from pgha.tasks.task import Group, cluster_task

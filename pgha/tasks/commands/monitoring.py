@@ -7,7 +7,7 @@ from dataclasses import asdict
 
 from invoke.context import Context
 
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 from pgha.tasks.interrupts import Interrupted
 from pgha.tasks.session import Session, Work
 from pgha.tasks.task import Group, cluster_task

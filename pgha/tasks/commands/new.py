@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from invoke.context import Context
 
-from pgha.errors import NOTHING_CHANGED
+from pgha.messages.errors import NOTHING_CHANGED
 from pgha.tasks.session import Session, Work
 from pgha.tasks.task import Group, cluster_task
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from invoke.context import Context
 
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 from pgha.tasks.commands.dsn import URL_HELP
 from pgha.tasks.session import Session, Work
 from pgha.tasks.task import Group, cluster_task

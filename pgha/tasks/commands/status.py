@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 
 from invoke.context import Context
 
-from pgha.errors import Usage
 from pgha.limits import PATIENT_S
+from pgha.messages.errors import Usage
 from pgha.status.connectivity import busy_nodes
 from pgha.status.verdict import Verdict, is_state_unknown
 from pgha.tasks.interrupts import Interrupted

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from invoke.context import Context
 
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 from pgha.tasks.session import Session, Work
 from pgha.tasks.task import Group, cluster_task
 from pgha.tasks.terminal import rich_console

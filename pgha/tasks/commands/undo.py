@@ -7,7 +7,7 @@ import sys
 
 from invoke.context import Context
 
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 from pgha.tasks.session import Session, Work
 from pgha.tasks.task import Group, cluster_task
 

@@ -6,7 +6,7 @@ import csv
 
 from invoke.context import Context
 
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 from pgha.tasks.passwords import read_password, read_role_passwords, validate_name
 from pgha.tasks.session import Session, Work, run_operation
 from pgha.tasks.task import Group, cluster_task

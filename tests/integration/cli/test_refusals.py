@@ -9,8 +9,8 @@ import os
 import pytest
 
 from pgha import Cluster
-from pgha.errors import Refused
 from pgha.hosts.locking import Note, lock_file_path
+from pgha.messages.errors import Refused
 from pgha.operations.plan import Plan
 from tests.client.client import docker
 from tests.client.engine import pause_container

@@ -40,7 +40,7 @@ SCRIPT = """
 import sys
 from pgha import Cluster
 from pgha.commands.base import Secret
-from pgha.errors import Locked, PghaError, Refused, Usage
+from pgha.messages.errors import Locked, PghaError, Refused, Usage
 
 def error_of(call):
     try:

@@ -24,7 +24,7 @@ from tests.integration.real_cluster import LIMIT_S, ROOT, RealCluster, environme
 
 FIRST = """
 from pgha import Cluster
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.state import ClusterState
 
 with Cluster.load("prod") as cluster:

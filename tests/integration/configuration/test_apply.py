@@ -14,8 +14,8 @@ from functools import partial
 import pytest
 
 from pgha import Cluster
-from pgha.errors import Failed
 from pgha.images.inputs import image_name
+from pgha.messages.errors import Failed
 from pgha.operations.execute import Listener
 from pgha.waiting import wait_until
 from tests.client.client import docker

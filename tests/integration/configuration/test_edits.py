@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 from pgha.protocol import paths
 from tests.client.client import docker
 from tests.extent import repetitions, soak

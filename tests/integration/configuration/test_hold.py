@@ -13,10 +13,10 @@ import time
 import pytest
 
 from pgha import Cluster
-from pgha.advice import AGAIN
 from pgha.cluster.verbs import VerbClient
-from pgha.errors import Failed, Unreachable
 from pgha.hosts.container import Container
+from pgha.messages.advice import AGAIN
+from pgha.messages.errors import Failed, Unreachable
 from pgha.operations.execute import Listener
 from pgha.waiting import wait_until
 from tests.extent import repetitions

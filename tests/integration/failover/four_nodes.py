@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pgha.errors import Unreachable
+from pgha.messages.errors import Unreachable
 from pgha.waiting import wait_until
 from tests.integration.real_cluster import VERDICT_WAIT_S, RealCluster
 

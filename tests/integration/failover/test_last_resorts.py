@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from pgha.errors import Unreachable
+from pgha.messages.errors import Unreachable
 from pgha.protocol import paths
 from pgha.waiting import wait_until
 from tests.client.client import docker

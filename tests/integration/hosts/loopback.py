@@ -13,10 +13,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from pgha.commands.base import Command
-from pgha.errors import Unreachable
 from pgha.hosts.host import Host
 from pgha.hosts.ssh.machines import Machine
-from pgha.layout import LOCAL_HOST
+from pgha.messages.errors import Unreachable
+from pgha.protocol.topology import LOCAL_HOST
 from pgha.waiting import Deadline, wait_until
 
 ALIAS = "box"

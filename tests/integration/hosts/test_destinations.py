@@ -12,11 +12,11 @@ import pytest
 from pgha import Cluster
 from pgha.cluster.connections import ClusterAccess
 from pgha.commands.base import Command
-from pgha.errors import Unreachable
 from pgha.hosts.credentials import Credentials
 from pgha.hosts.ssh.attached import run_attached
 from pgha.hosts.ssh.for_fabfiles import connection_to
 from pgha.hosts.ssh.machines import machine_for_host, ssh_argv
+from pgha.messages.errors import Unreachable
 from pgha.settings import parse
 from pgha.settings.destination import Destination
 from tests.integration.hosts import accounts, loopback

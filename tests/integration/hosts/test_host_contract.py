@@ -21,14 +21,14 @@ import pytest
 from pgha.commands import docker
 from pgha.commands.base import Command, Secret
 from pgha.commands.swarm import ARGUMENT_FROM_STDIN
-from pgha.errors import CommandFailed, Locked, TimedOut, Unreachable
 from pgha.hosts.credentials import Credentials
 from pgha.hosts.docker_rights import FORBIDDEN, SudoFallbackCommand
 from pgha.hosts.host import Host
 from pgha.hosts.local import LocalHost
 from pgha.hosts.locking import lock_file_path, note_now
 from pgha.hosts.ssh.connect import host_of
-from pgha.layout import Rights
+from pgha.messages.errors import CommandFailed, Locked, TimedOut, Unreachable
+from pgha.protocol.topology import Rights
 from pgha.settings.destination import Destination
 from pgha.waiting import Deadline, IdleDeadline, wait_until
 from tests.extent import first_line, in_soak

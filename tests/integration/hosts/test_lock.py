@@ -16,11 +16,11 @@ from pathlib import Path
 import pytest
 
 from pgha.cluster.locks import lock_all
-from pgha.errors import Locked
 from pgha.hosts.host import Host
 from pgha.hosts.local import LocalHost
 from pgha.hosts.locking import lock_file_path, note_now
 from pgha.hosts.ssh.connect import host_of
+from pgha.messages.errors import Locked
 from pgha.programs.lock_clearing import SOCKET
 from tests.extent import first_line
 from tests.integration.hosts import loopback

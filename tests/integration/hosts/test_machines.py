@@ -14,13 +14,13 @@ import pytest
 
 from pgha import Cluster
 from pgha.commands.base import Command, Secret
-from pgha.errors import Unreachable
 from pgha.hosts.credentials import Credentials
 from pgha.hosts.ssh import machines
 from pgha.hosts.ssh.authentication import files_needing_passphrase
 from pgha.hosts.ssh.connect import host_of
 from pgha.hosts.ssh.machines import Machine
 from pgha.hosts.ssh.openssh import Hop
+from pgha.messages.errors import Unreachable
 from pgha.settings.load import parse
 from pgha.waiting import Deadline, wait_until
 from tests.extent import first_line

@@ -14,11 +14,11 @@ import pytest
 
 from pgha.commands.base import Command
 from pgha.commands.docker import save
-from pgha.errors import CommandFailed, PghaError, Unreachable
 from pgha.hosts.host import Host
 from pgha.hosts.local import LocalHost
 from pgha.hosts.relay import Spool, StallTimeouts, relay
 from pgha.hosts.ssh.connect import host_of
+from pgha.messages.errors import CommandFailed, PghaError, Unreachable
 from pgha.waiting import wait_until
 from tests.extent import first_line
 from tests.integration.hosts import loopback

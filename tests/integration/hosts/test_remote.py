@@ -15,7 +15,6 @@ import pytest
 
 from pgha.cluster.locks import lock_all
 from pgha.commands.base import Command
-from pgha.errors import Failed, Locked, Refused, Unreachable
 from pgha.hosts import remote as ssh_host
 from pgha.hosts.host import Host
 from pgha.hosts.local import LocalHost
@@ -23,6 +22,7 @@ from pgha.hosts.locking import lock_holder_command, note_now
 from pgha.hosts.remote import SshHost
 from pgha.hosts.ssh.connect import host_of
 from pgha.hosts.ssh.machines import Machine
+from pgha.messages.errors import Failed, Locked, Refused, Unreachable
 from pgha.waiting import Deadline, wait_until
 from tests.extent import first_line, in_soak
 from tests.integration.hosts import loopback

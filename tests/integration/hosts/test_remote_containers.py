@@ -16,13 +16,13 @@ import pytest
 
 from pgha.cluster.connections import build_reach
 from pgha.commands.base import Command, Secret
-from pgha.errors import CommandFailed, Unreachable
 from pgha.hosts import container as containers
 from pgha.hosts.container import Container, NotRunning
 from pgha.hosts.host import Host
 from pgha.hosts.local import LocalHost
 from pgha.hosts.remote import SshHost
 from pgha.hosts.ssh.connect import create_container_handle, host_of
+from pgha.messages.errors import CommandFailed, Unreachable
 from pgha.settings.load import parse
 from pgha.settings.topology import topology
 from pgha.waiting import Deadline, at_once, wait_until

@@ -8,10 +8,10 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from pgha.commands.base import Command
-from pgha.errors import TimedOut
 from pgha.hosts.logins import await_logins
 from pgha.hosts.ssh.connect import host_of
 from pgha.hosts.ssh.machines import TEST_SSH_CONFIG
+from pgha.messages.errors import TimedOut
 from pgha.waiting import longest_wait, wait_until
 from tests.extent import first_line
 from tests.integration.hosts import loopback

@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 
 from pgha.commands.base import Command
-from pgha.errors import Unreachable
 from pgha.hosts.locking import note_now
 from pgha.hosts.ssh.connect import host_of
 from pgha.hosts.ssh.machines import Machine
+from pgha.messages.errors import Unreachable
 from pgha.waiting import at_once, wait_until
 from tests.extent import SOAK, first_line
 from tests.integration.hosts import loopback

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from pgha.errors import Failed
 from pgha.hosts.local import LocalHost
 from pgha.images import inputs, on_host
+from pgha.messages.errors import Failed
 from pgha.node.pooler.program import PATCHED
 from pgha.protocol.versions import parse_programs
 from pgha.provision.templating import read_template

@@ -12,13 +12,13 @@ import pytest
 from pgha.commands import docker, docker_output
 from pgha.commands.base import Command
 from pgha.commands.docker import Attachment, ContainerSpec, Mount
-from pgha.errors import Failed, Refused
 from pgha.hosts import engine
 from pgha.hosts.local import LocalHost
 from pgha.hosts.relay import ignore_progress
 from pgha.images import base as base_image
 from pgha.images import on_host as image
 from pgha.images.inputs import image_name
+from pgha.messages.errors import Failed, Refused
 from pgha.settings.load import Settings, parse
 from tests.extent import first_line
 from tests.integration.image import PREFIX, SOURCE

@@ -7,11 +7,11 @@ import subprocess
 from lab.engine import PRIVILEGE_OPTIONS
 from lab.image import IMAGE, ensure_image
 from pgha.commands.base import Command
-from pgha.errors import Unreachable
 from pgha.hosts.host import Result
 from pgha.hosts.local import LocalHost
 from pgha.hosts.processes import OnLine
 from pgha.images.inputs import base_name
+from pgha.messages.errors import Unreachable
 from pgha.settings.load import parse
 from pgha.waiting import Deadline, wait_until
 from tests.client.client import docker

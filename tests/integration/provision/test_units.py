@@ -9,9 +9,9 @@ import pytest
 
 from pgha.cluster.world import RealWorld
 from pgha.commands.base import Command
-from pgha.errors import Refused, Unreachable
 from pgha.hosts.reach import NodeLocation, Reach
 from pgha.hosts.ssh.connect import create_container_handle
+from pgha.messages.errors import Refused, Unreachable
 from pgha.operations.execute import Listener, Outcome
 from pgha.operations.units import units
 from pgha.provision.container import CLUSTER_LABEL, Provision, unit_name

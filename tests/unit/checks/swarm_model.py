@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pgha.commands.base import Command, Secret
 from pgha.commands.swarm_output import SwarmInfo, SwarmNode
-from pgha.errors import CommandFailed
+from pgha.messages.errors import CommandFailed
 
 ADDRESSES = {"node-0": "192.168.56.10", "node-1": "192.168.56.11", "node-2": "192.168.56.12"}
 

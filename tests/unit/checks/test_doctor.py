@@ -23,9 +23,9 @@ from pgha.checks.facts import Facts, HostFacts, NodeFacts
 from pgha.checks.findings import Checkup, fine, warning
 from pgha.checks.vitals import Disk, Vitals, parse_vitals, vitals_command
 from pgha.commands.docker_output import EngineInfo
-from pgha.errors import Failed
 from pgha.images.inputs import image_name
-from pgha.problem import Level, Problem
+from pgha.messages.errors import Failed
+from pgha.messages.problem import Level, Problem
 from pgha.provision.container import Provision
 from pgha.settings.load import parse
 from pgha.settings.topology import LOCAL_HOST, topology

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from pgha.problem import Problem
+from pgha.messages.problem import Problem
 from pgha.status.state import ClusterState
 from pgha.status.verdict import Verdict, assess_cluster
 from tests.unit.builders import cluster, primary, standby, witness

@@ -5,7 +5,7 @@ import math
 import pytest
 
 from pgha.checks.latency import check_latency
-from pgha.problem import Level
+from pgha.messages.problem import Level
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ import pytest
 from pgha.checks.preflight import init_obstacles, node_rebuild_obstacles
 from pgha.checks.site import Site
 from pgha.commands.base import Secret
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.operations.create.init import init
 from pgha.provision.keys import generate_cluster_secrets
 from pgha.settings.topology import topology

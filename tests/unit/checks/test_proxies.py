@@ -6,8 +6,8 @@ import pytest
 
 from pgha.checks.proxies import check_proxies
 from pgha.checks.site import HostFacts, Site
+from pgha.messages.problem import Level
 from pgha.node.monitor.balancers import Balancers
-from pgha.problem import Level
 from pgha.protocol.report import Monitor
 from tests.unit.builders import cluster, primary, standby, three_hosts, witness
 

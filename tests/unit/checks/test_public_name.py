@@ -3,7 +3,7 @@
 import pytest
 
 from pgha.checks.public_name import check_public_name, check_records
-from pgha.problem import Level
+from pgha.messages.problem import Level
 from pgha.provision.container import Provision
 from pgha.settings.load import parse
 from pgha.settings.topology import topology

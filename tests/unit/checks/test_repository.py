@@ -13,8 +13,8 @@ from pgha.checks.repository import (
     require_key,
     require_shared,
 )
-from pgha.errors import Refused
-from pgha.problem import Level
+from pgha.messages.errors import Refused
+from pgha.messages.problem import Level
 from pgha.programs.inspection import is_stanza_of
 from pgha.protocol import paths
 from pgha.provision.backups import backup_config

@@ -14,12 +14,12 @@ from pgha.cluster.env_source import Source
 from pgha.cluster.verbs import UPSTREAM_UNREACHABLE, VerbError
 from pgha.cluster.world import RealWorld
 from pgha.commands.base import Command, Secret
-from pgha.errors import Failed, Refused, Unreachable
 from pgha.hosts.docker_rights import FORBIDDEN
 from pgha.hosts.host import Host, Result, Stream, null_observer
 from pgha.hosts.locking import Note
 from pgha.hosts.processes import OnLine
 from pgha.hosts.reach import Reach
+from pgha.messages.errors import Failed, Refused, Unreachable
 from pgha.operations.conditions import always_true
 from pgha.operations.execute import Listener
 from pgha.operations.plan import Plan, Step, verb

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from pgha.cluster.env_source import Source, password_exposure_problems
-from pgha.errors import Refused
 from pgha.hosts.processes import run_locally
+from pgha.messages.errors import Refused
 from pgha.node.state import write_durably
 from pgha.operations.users import cluster_passwords
 from pgha.programs.sending import program

@@ -12,10 +12,10 @@ import pytest
 from pgha.cluster import host_commands as hosting
 from pgha.commands import docker, swarm
 from pgha.commands.base import Command, Secret
-from pgha.errors import CommandFailed, Failed
 from pgha.hosts.host import Host, Result, Stream
 from pgha.hosts.locking import Note
 from pgha.hosts.processes import OnLine
+from pgha.messages.errors import CommandFailed, Failed
 from pgha.operations.plan import Relay, Run
 from pgha.operations.steps import create_and_start_container
 from pgha.waiting import Deadline

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from pgha.cluster.world import RealWorld
-from pgha.errors import PghaError
+from pgha.messages.errors import PghaError
 from pgha.operations import startstop, steps
 from pgha.operations.failover.switchover import failover
 from tests.unit.builders import provision_of

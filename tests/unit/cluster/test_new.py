@@ -11,7 +11,7 @@ from random import Random
 import pytest
 
 from pgha import Cluster
-from pgha.errors import Refused, Usage
+from pgha.messages.errors import Refused, Usage
 from pgha.settings import new_file, server_settings
 from pgha.settings.env_warnings import public_passwords
 from pgha.settings.gitignore import GITIGNORE, ignores

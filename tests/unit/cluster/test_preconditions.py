@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from pgha.cluster.changing import ChangeRunner
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.operations import policies
 from pgha.operations.startstop import start
 from pgha.protocol.report import Role

@@ -7,7 +7,7 @@ import pytest
 from pgha.cluster import repository
 from pgha.cluster.repository import archive_wal
 from pgha.commands.lsn import SEGMENT_BYTES
-from pgha.errors import PghaError, Unreachable
+from pgha.messages.errors import PghaError, Unreachable
 from pgha.protocol.report import Backups, to_json
 from tests.unit.builders import provision_of
 from tests.unit.node.monitor.views import HEALTHY, with_report

@@ -12,8 +12,8 @@ import pytest
 
 from pgha.cluster import verbs as nodes
 from pgha.cluster.verbs import VerbClient, VerbError, _Channel
-from pgha.errors import Unreachable
 from pgha.hosts.reach import Reach
+from pgha.messages.errors import Unreachable
 from pgha.protocol.verbs import Lease
 from pgha.waiting import at_once, wait_until
 

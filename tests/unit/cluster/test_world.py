@@ -3,7 +3,7 @@
 import pytest
 
 from pgha.cluster.world import RealWorld
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.operations.recovery.rejoin import recovery
 from pgha.status.verdict import assess_cluster
 from tests.unit.builders import LSN, cluster, down, primary, provision, witness

@@ -9,8 +9,8 @@ import pytest
 from pgha.cluster.procedures.diagnostics.report import _secret_values
 from pgha.commands.receivers import parse_receivers
 from pgha.commands.smtp_url import parse_smtp_url
-from pgha.errors import PghaError
 from pgha.logs.redaction import Redactor
+from pgha.messages.errors import PghaError
 from pgha.operations.apply.monitoring import changed_monitor_variables
 from pgha.protocol.monitoring import Monitoring
 from pgha.protocol.report import parse_json

@@ -7,8 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from pgha.errors import TimedOut, Unreachable
 from pgha.hosts.host import Channel, ConnectionFull, ConnectionLost, ConnectionPool
+from pgha.messages.errors import TimedOut, Unreachable
 from pgha.waiting import Deadline
 
 

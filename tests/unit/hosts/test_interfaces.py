@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from pgha.checks.publishing import unresolved_interface_obstacles
-from pgha.errors import Unreachable, Usage
 from pgha.hosts.interfaces import resolve_interface
+from pgha.messages.errors import Unreachable, Usage
 from pgha.provision.certificates import certificate_names
 from tests.unit.builders import provision_of
 

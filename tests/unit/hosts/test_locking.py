@@ -12,13 +12,13 @@ from pathlib import Path
 import pytest
 
 from pgha.commands.base import Command
-from pgha.errors import Failed, Unreachable
 from pgha.hosts import locking
 from pgha.hosts import remote as ssh_host
 from pgha.hosts.host import Channel, Result, Session, Stream
 from pgha.hosts.locking import hold_local_lock, note_now
 from pgha.hosts.processes import OnLine
 from pgha.hosts.remote import SshHost
+from pgha.messages.errors import Failed, Unreachable
 from pgha.waiting import Deadline, wait_until
 
 SILENCE_S = 3.0

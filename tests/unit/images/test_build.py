@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from pgha.errors import Failed, PghaError, Refused
 from pgha.images import on_host as image
 from pgha.images.base import require_same_architecture
 from pgha.images.build import build
 from pgha.images.inputs import BASE_LABEL, BUILD_LABEL, build_inputs, node_files
+from pgha.messages.errors import Failed, PghaError, Refused
 from pgha.operations.execute import Listener, Outcome, StepDone
 from pgha.operations.plan import Step
 from pgha.settings.load import Settings, parse

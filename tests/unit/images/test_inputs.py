@@ -11,7 +11,6 @@ from pathlib import Path
 
 import pytest
 
-from pgha.errors import Refused, Usage
 from pgha.images import inputs
 from pgha.images.inputs import (
     Build,
@@ -21,6 +20,7 @@ from pgha.images.inputs import (
     node_files,
     source_warnings,
 )
+from pgha.messages.errors import Refused, Usage
 from pgha.settings.kinds import PACKAGES, InvalidValue
 from pgha.settings.load import parse
 from pgha.settings.locales import LOCALES, Locale

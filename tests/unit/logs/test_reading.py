@@ -6,10 +6,10 @@ import pytest
 
 from pgha import Usage
 from pgha.cluster.procedures.diagnostics.logs import parse_since
-from pgha.errors import Unreachable
 from pgha.hosts.local import LocalHost
 from pgha.logs.messages import Logs
 from pgha.logs.reading import NodeLog, ReorderBuffer, read_all
+from pgha.messages.errors import Unreachable
 from pgha.provision.container import Provision
 from pgha.settings import parse
 from pgha.settings.topology import topology

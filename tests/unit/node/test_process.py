@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
+from pgha.messages.program_output import error_lines
 from pgha.node.errors import Failed
 from pgha.node.postgres.roles import rebuild
 from pgha.node.postgres.transfer import upstream
 from pgha.node.process import TIMED_OUT, ProcessResult, run
-from pgha.program_output import error_lines
 from pgha.protocol import paths
 
 BACKUP = """pg_basebackup: initiating base backup, waiting for checkpoint to complete

@@ -7,8 +7,8 @@ from dataclasses import replace
 
 import pytest
 
-from pgha.errors import Failed, PghaError, Refused, Unreachable, Usage
 from pgha.limits import FRESH_S, PRECONDITION_S, UNKNOWN_ROLE_S
+from pgha.messages.errors import Failed, PghaError, Refused, Unreachable, Usage
 from pgha.operations.conditions import Condition, always_true, has_role
 from pgha.operations.execute import Listener, StepDone, after_steps, execute
 from pgha.operations.failover.switchover import failover

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.operations.last_primary import last_primary
 from pgha.operations.primary import require_primary
 from pgha.operations.recovery.rejoin import primary_to_follow

@@ -1,6 +1,6 @@
 """What `status` and `apply` conclude about application hosts that they cannot read."""
 
-from pgha.errors import Unreachable
+from pgha.messages.errors import Unreachable
 from pgha.operations.local_proxies import Proxies, ProxyHost, Use
 from pgha.protocol.proxy import Peer, ProxyConfig, ProxyState
 from pgha.provision.container import Provision

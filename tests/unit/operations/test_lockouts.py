@@ -7,7 +7,7 @@ import pytest
 
 from pgha.cluster.lockouts import find_clients, read_lockouts
 from pgha.commands.base import Secret
-from pgha.errors import Unreachable
+from pgha.messages.errors import Unreachable
 from pgha.operations import lockouts
 from pgha.operations.apply.rounds import node_diffs
 from pgha.operations.local_proxies import Proxies, ProxyHost, Use

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.node.lock import lock_directories
 from pgha.operations.membership import require_own_directories
 from tests.unit.builders import cluster, stopped

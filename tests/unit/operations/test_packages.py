@@ -10,8 +10,8 @@ import pytest
 from pgha.checks.system import System
 from pgha.commands.base import Secret
 from pgha.commands.docker_output import EngineInfo
-from pgha.errors import Refused
 from pgha.hosts.root import RootAccess
+from pgha.messages.errors import Refused
 from pgha.operations.packages import HostRequirements, missing_packages, plan_installation
 from pgha.settings.load import parse
 from pgha.settings.topology import topology

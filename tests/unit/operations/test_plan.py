@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pgha.commands.base import Command, Secret
-from pgha.errors import Failed
+from pgha.messages.errors import Failed
 from pgha.operations.conditions import Condition, always_true, has_role
 from pgha.operations.plan import Plan, PositionOf, Run, Step, Verb, stages, verb, verb_at
 from pgha.protocol import verbs

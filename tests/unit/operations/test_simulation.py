@@ -13,7 +13,7 @@ import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.operations import startstop as startstop_module
 from pgha.operations.conditions import always_true
 from pgha.operations.failover import promotion

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from pgha.errors import Failed, Refused
+from pgha.messages.errors import Failed, Refused
 from pgha.operations.conditions import always_true
 from pgha.operations.execute import Outcome, StepDone, require_complete
 from pgha.operations.plan import Plan, Run, Step

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.operations.swarm_rejoin import plan_rejoin
 from tests.unit.builders import cluster, primary, standby, witness
 from tests.unit.checks.test_swarm import host, member, provision, site

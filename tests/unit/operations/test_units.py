@@ -15,11 +15,11 @@ import pytest
 
 from pgha.cluster.world import RealWorld
 from pgha.commands.base import Command, write_file
-from pgha.errors import CommandFailed, Failed, Refused
 from pgha.hosts.host import Result
 from pgha.hosts.local import LocalHost
 from pgha.hosts.processes import OnLine
 from pgha.hosts.reach import Reach
+from pgha.messages.errors import CommandFailed, Failed, Refused
 from pgha.operations.execute import Listener, Outcome
 from pgha.operations.plan import Plan
 from pgha.operations.units import HostUnits, Unit, plan_units, unit_text, units

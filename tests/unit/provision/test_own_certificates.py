@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 from pgha.provision.certificate_updates import FILES, new_certificates
 from pgha.provision.keys import generate_cluster_secrets, with_new_keys
 from tests.certificate_kinds import REFUSED, REPAIRED, WELL_FORMED, CertificateFactory, write_files

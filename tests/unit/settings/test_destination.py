@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from pgha.cluster.procedures.configuration.members import require_ssh_to_departing_nodes
-from pgha.errors import Refused, Usage
 from pgha.hosts.ssh.machines import machine_for_host, ssh_prefix
+from pgha.messages.errors import Refused, Usage
 from pgha.provision.certificates import certificate_names
 from pgha.provision.fingerprint import fingerprint
 from pgha.settings import parse

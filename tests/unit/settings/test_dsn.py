@@ -10,8 +10,8 @@ import pytest
 
 from pgha import Cluster
 from pgha.commands.base import Secret
-from pgha.errors import Unreachable, Usage
 from pgha.hosts.interfaces import resolve_interface
+from pgha.messages.errors import Unreachable, Usage
 from pgha.settings.dsn import VERIFYING, ClientEndpoint, connection_strings
 from pgha.settings.dsn_notes import missing_host_warnings, usage_notes
 from pgha.settings.load import parse

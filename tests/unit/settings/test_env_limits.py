@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 from pgha.settings.envfile import MAX_DEPTH, MAX_LENGTH
 from pgha.settings.load import parse
 

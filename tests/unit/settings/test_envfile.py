@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pgha.commands.base import Secret
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 from pgha.settings.env_warnings import default_password_warning, env_file_warnings
 from pgha.settings.envfile import quote_value
 from pgha.settings.load import load, parse

@@ -2,8 +2,8 @@
 
 import pytest
 
-from pgha.errors import Usage
 from pgha.images.inputs import build_inputs, image_name
+from pgha.messages.errors import Usage
 from pgha.settings import server_settings
 from pgha.settings.load import parse
 from pgha.settings.server_settings import with_extension_settings

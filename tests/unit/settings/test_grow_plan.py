@@ -1,6 +1,6 @@
 import pytest
 
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 from pgha.settings.grow_plan import grow_edits
 from pgha.settings.load import parse
 from pgha.settings.new_file import read_hosts

@@ -16,7 +16,7 @@ from invoke.exceptions import Exit
 
 from pgha.commands.base import Secret
 from pgha.commands.pgpool import password_problem
-from pgha.errors import Refused, Usage
+from pgha.messages.errors import Refused, Usage
 from pgha.settings.import_env import Imported, convert_env_sh, parse_exports
 from pgha.settings.load import Mode, parse
 from pgha.settings.placing import TargetExists, write_private_file

@@ -14,7 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pgha.commands.base import Secret
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 from pgha.settings.envfile import example_file
 from pgha.settings.load import (
     VARIABLES,

@@ -3,7 +3,7 @@
 import pytest
 
 from pgha import Cluster
-from pgha.errors import Refused, Usage
+from pgha.messages.errors import Refused, Usage
 from pgha.settings.load import parse
 from pgha.settings.proxy import parse_address, require_settings
 

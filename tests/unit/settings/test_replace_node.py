@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 from pgha.settings.destination import parse_destination
 from pgha.settings.load import parse
 from pgha.settings.replace_node import follow_up_steps, replace_edits

@@ -2,7 +2,7 @@
 
 import pytest
 
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 from pgha.settings.restore_checks import parse
 
 FILE = """-- Checks of the shop.

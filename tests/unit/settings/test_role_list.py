@@ -6,7 +6,7 @@ import pytest
 
 from pgha.commands import pgpool, scram
 from pgha.commands.base import Secret
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 from pgha.operations.users import user_passwords
 from pgha.settings.load import parse
 from pgha.settings.role_list import parse_roles

@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 from pgha.provision.backups import backup_config
 from pgha.settings.load import parse
 

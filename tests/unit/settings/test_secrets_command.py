@@ -10,7 +10,7 @@ import sys
 import pytest
 
 from pgha import Cluster, Setting
-from pgha.errors import Refused, Usage
+from pgha.messages.errors import Refused, Usage
 
 ALL = "POSTGRES_PASSWORD=hunter2\nREPLICATION_PASSWORD=hunter3\nPCP_PASSWORD=hunter4\n"
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from pgha.cluster.cluster import Cluster
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 from pgha.protocol.server_guards import GUARDS, is_off, is_on, parse_integer, rejection_reason
 from pgha.provision.container import Provision
 from pgha.provision.files import node_files, node_sizing

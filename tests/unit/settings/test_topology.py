@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 from pgha.settings.load import parse
 from pgha.settings.topology import LOCAL_HOST, Kind, Topology, slot_name, topology
 

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.operations.backup import backup, rehearsal, temporary_server_nodes
 from pgha.protocol.report import BackupRun, Backups, Rehearsal
 from pgha.status.backups import (

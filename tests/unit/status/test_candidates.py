@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from pgha.errors import Refused, Usage
+from pgha.messages.errors import Refused, Usage
 from pgha.operations.failover.switchover import failover
 from pgha.provision.fingerprint import fingerprint
 from pgha.settings.load import parse

@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from pgha.advice import AGAIN
-from pgha.errors import Failed, Refused, Unreachable
-from pgha.problem import Problem
+from pgha.messages.advice import AGAIN
+from pgha.messages.errors import Failed, Refused, Unreachable
+from pgha.messages.problem import Problem
 from pgha.status.escalation import (
     Attempt,
     attempt_from_error,

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.operations.failover.switchover import failover
 from pgha.operations.holding import firmly_held_steps
 from pgha.operations.recovery.rejoin import recovery

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from pgha.problem import Problem
-from pgha.problem_codes import guide, rows
+from pgha.messages.problem import Problem
+from pgha.messages.problem_codes import guide, rows
 from pgha.status.fault_tolerance import needs_operator
 from pgha.tasks.topics import explain, wrapped
 

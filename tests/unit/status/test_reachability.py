@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from pgha.checks.verdict import check_lost_hosts
-from pgha.layout import LOCAL_HOST, Rights
+from pgha.protocol.topology import LOCAL_HOST, Rights
 from pgha.status import connectivity
 from tests.unit import builders
 from tests.unit.builders import cluster, primary, silent, standby, unknown, with_agents, witness

@@ -6,10 +6,10 @@ from dataclasses import replace
 
 import pytest
 
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
+from pgha.messages.problem import Problem
 from pgha.operations.membership import require_matching_members
 from pgha.operations.recovery.rejoin import primary_to_follow
-from pgha.problem import Problem
 from pgha.protocol import paths
 from pgha.protocol.report import Agent, Disk, Door, Role
 from pgha.settings.topology import LOCAL_HOST

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.operations.failover.switchover import failover
 from pgha.protocol.report import WalHole
 from pgha.status.verdict import assess_cluster

@@ -14,18 +14,18 @@ from rich.table import Table
 from pgha.checks.findings import Checkup
 from pgha.commands.base import Command, Secret
 from pgha.commands.pgpool import Backend
-from pgha.errors import Failed, Locked, PghaError, Refused
+from pgha.messages.errors import Failed, Locked, PghaError, Refused
+from pgha.messages.problem import Level, Problem
+from pgha.messages.shown import format_seconds, format_size
 from pgha.operations.change import Change, Cost
 from pgha.operations.conditions import always_true
 from pgha.operations.effects import Effect
 from pgha.operations.execute import Outcome, StepDone
 from pgha.operations.plan import Plan, Run, Step, Verb, stages, verb
-from pgha.problem import Level, Problem
 from pgha.protocol import verbs
 from pgha.protocol.report import Assignment, Door, Follower, Postgres, Report, Role, Wal
 from pgha.settings.load import parse
 from pgha.settings.topology import LOCAL_HOST, Kind, topology
-from pgha.shown import format_seconds, format_size
 from pgha.status.document import Status, status_of
 from pgha.status.state import ClusterState, ContainerStatus, NodeState
 from pgha.status.verdict import Verdict

@@ -4,8 +4,8 @@ import io
 
 import pytest
 
+from pgha.messages.plain_text import wrap_message
 from pgha.operations.change import Change, Cost
-from pgha.plain_text import wrap_message
 from pgha.tasks.changes import print_changes
 from pgha.tasks.terminal import rich_console
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 from pgha.settings.load import load
 from pgha.tasks.passwords import prompt_secret, read_password
 

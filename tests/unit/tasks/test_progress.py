@@ -11,8 +11,8 @@ from contextlib import closing
 import pytest
 
 from pgha.commands.base import Command
-from pgha.errors import Unreachable
 from pgha.hosts.local import LocalHost
+from pgha.messages.errors import Unreachable
 from pgha.operations.execute import StepDone
 from pgha.operations.plan import Run, unchecked_step
 from pgha.tasks.progress import Progress

@@ -14,7 +14,7 @@ from invoke.parser.argument import Argument
 from invoke.parser.context import ParserContext
 from invoke.tasks import task
 
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 from pgha.tasks import namespace
 from pgha.tasks.arguments import pgha_task_name
 from pgha.tasks.invocation import Invocation

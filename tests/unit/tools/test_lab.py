@@ -27,9 +27,9 @@ from lab.layout import (
     validate_size,
 )
 from lab.up import find_obstacle
-from pgha.errors import Refused, Usage
 from pgha.hosts.ssh.docker_machine import MachineConfig
 from pgha.hosts.ssh.docker_machine import parse_config as parse_machine
+from pgha.messages.errors import Refused, Usage
 from pgha.settings.load import Mode, parse
 from pgha.settings.topology import topology
 

@@ -11,7 +11,7 @@ from pgha.checks.publishing import unresolved_interface_obstacles
 from pgha.cluster.context import Context
 from pgha.cluster.procedures.configuration.certificates import authority_file, ensure_local_ca_file
 from pgha.commands.base import Secret
-from pgha.errors import Refused, Usage
+from pgha.messages.errors import Refused, Usage
 from pgha.settings.dsn import FORMS, VERIFYING, ClientEndpoint, connection_strings
 from pgha.settings.dsn_compose import (
     COMPOSE_HEADING,

@@ -10,7 +10,7 @@ from pgha.checks.publishing import unresolved_interface_obstacles
 from pgha.cluster.context import Context
 from pgha.cluster.procedures.configuration.certificates import authority_file, ensure_local_ca_file
 from pgha.cluster.procedures.diagnostics.status import status
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.provision.proxy import is_local, proxy_files
 from pgha.settings.dsn import ClientEndpoint
 from pgha.settings.placing import write_public_file

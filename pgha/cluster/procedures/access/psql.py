@@ -10,9 +10,9 @@ from pgha.cluster.node_selection import select_data_node, select_running_node
 from pgha.cluster.procedures.access.sql import login_name
 from pgha.commands import docker
 from pgha.commands.base import Command
-from pgha.errors import Refused
 from pgha.hosts.ssh.attached import run_at_terminal, run_attached
 from pgha.hosts.ssh.machines import machine_for_host
+from pgha.messages.errors import Refused
 from pgha.programs.sending import program
 from pgha.protocol import paths
 from pgha.settings.topology import Node

@@ -16,9 +16,9 @@ from pgha.commands import docker
 from pgha.commands.base import Command, Secret
 from pgha.commands.postgres import find_blocked_login, valid_name
 from pgha.commands.session import options
-from pgha.errors import Refused, SqlError, Unreachable, Usage
 from pgha.hosts.splice import shutdown_socket, splice
 from pgha.limits import DOCKER_S
+from pgha.messages.errors import Refused, SqlError, Unreachable, Usage
 from pgha.operations.restore.recovery_target import parse_target
 from pgha.protocol import paths
 from pgha.waiting import Deadline

@@ -15,10 +15,10 @@ from pgha.cluster.context import Context
 from pgha.cluster.node_selection import select_data_node
 from pgha.commands import docker
 from pgha.commands.base import Command
-from pgha.errors import PghaError, Refused, Usage
 from pgha.hosts.host import Stream
 from pgha.hosts.splice import shutdown_socket, splice
 from pgha.limits import DOCKER_S
+from pgha.messages.errors import PghaError, Refused, Usage
 from pgha.settings.topology import Node
 
 LOOPBACK = "127.0.0.1"

@@ -10,7 +10,6 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
-from pgha.advice import AGAIN, for_repository
 from pgha.cluster.attempts import escalate_on_failure
 from pgha.cluster.connections import ClusterAccess
 from pgha.cluster.repository import (
@@ -21,8 +20,10 @@ from pgha.cluster.repository import (
     list_repository,
     read_archive_state,
 )
-from pgha.errors import Failed, PghaError, Refused, Usage
 from pgha.limits import BACKUP_S, BACKUPS_S, JOB_RESUMES_S
+from pgha.messages.advice import AGAIN, for_repository
+from pgha.messages.errors import Failed, PghaError, Refused, Usage
+from pgha.messages.shown import format_size
 from pgha.operations import policies
 from pgha.operations.backup import (
     backup,
@@ -39,7 +40,6 @@ from pgha.protocol import verbs
 from pgha.protocol.report import BackupRun
 from pgha.provision.backups import authorized_keys_text, sftp_login_key
 from pgha.settings.repositories import repositories
-from pgha.shown import format_size
 from pgha.status.backups import (
     LOST_METADATA_REMEDY,
     REHEARSE,

@@ -7,7 +7,6 @@ import time
 from dataclasses import replace
 from datetime import datetime
 
-from pgha.advice import for_repository
 from pgha.cluster.changing import Confirm
 from pgha.cluster.connections import ClusterAccess
 from pgha.cluster.context import Context
@@ -17,8 +16,9 @@ from pgha.cluster.procedures.backup.backups import take_backup
 from pgha.cluster.procedures.provision.setup import setup
 from pgha.cluster.repository import list_repository
 from pgha.commands.base import Command
-from pgha.errors import Failed, Refused, Usage
 from pgha.limits import DOCKER_S
+from pgha.messages.advice import for_repository
+from pgha.messages.errors import Failed, Refused, Usage
 from pgha.operations.execute import Outcome, combine_outcomes, with_notes
 from pgha.operations.restore.recovery_target import target_as_text
 from pgha.operations.restore.staging import require_same_major

@@ -5,15 +5,15 @@ from __future__ import annotations
 import time
 from dataclasses import replace
 
-from pgha.advice import AGAIN, for_repository
 from pgha.cluster.changing import Confirm
 from pgha.cluster.connections import ClusterAccess
 from pgha.cluster.context import Context
 from pgha.cluster.procedures.backup.backups import in_each_repository, list_backups, take_backup
 from pgha.cluster.procedures.configuration.image_check import image_release
 from pgha.commands.base import Command
-from pgha.errors import Refused, declined
 from pgha.limits import DOCKER_S
+from pgha.messages.advice import AGAIN, for_repository
+from pgha.messages.errors import Refused, declined
 from pgha.operations.apply.image_release import GUARDED_RETENTION
 from pgha.operations.execute import Outcome
 from pgha.protocol import old_images

@@ -12,7 +12,6 @@ from pathlib import Path
 from random import SystemRandom
 from typing import Any
 
-from pgha.advice import AGAIN, with_env_flag
 from pgha.cluster.changing import Confirm
 from pgha.cluster.context import Context
 from pgha.cluster.lost_cluster import is_still_running, read_descriptions
@@ -21,11 +20,12 @@ from pgha.cluster.procedures.provision import setup
 from pgha.cluster.verbs import VerbError, parse_verb_result
 from pgha.commands import docker
 from pgha.commands.docker_json import get_object, get_text, get_text_map, parse_json_lines
-from pgha.errors import Failed, Refused, declined
 from pgha.hosts.credentials import Ask
 from pgha.images.inputs import POSTGRES_UID
 from pgha.images.plan import join_names
 from pgha.limits import DOCKER_S
+from pgha.messages.advice import AGAIN, with_env_flag
+from pgha.messages.errors import Failed, Refused, declined
 from pgha.operations.execute import Listener, Outcome, unobserved_state
 from pgha.operations.plan import Plan
 from pgha.protocol import verbs

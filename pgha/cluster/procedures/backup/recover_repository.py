@@ -12,17 +12,17 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
 from functools import partial
 
-from pgha.advice import AGAIN, for_repository
 from pgha.checks.bucket import deletions_by_minute, files_at
 from pgha.cluster.context import Context
-from pgha.errors import Refused, Usage
 from pgha.hosts.bucket import CONNECTIONS, Storage, StorageError, Version
+from pgha.messages.advice import AGAIN, for_repository
+from pgha.messages.errors import Refused, Usage
+from pgha.messages.shown import format_size
 from pgha.operations.execute import Outcome, StepDone, unobserved_state
 from pgha.operations.plan import Plan, Run, stages, unchecked_step
 from pgha.operations.restore.recovery_target import parse_target, target_as_text
 from pgha.settings.backups import RepositoryLocation, parse_repository
 from pgha.settings.kinds import InvalidValue
-from pgha.shown import format_size
 from pgha.status.backups import format_utc_time
 
 LISTED_MINUTES = 10

@@ -10,7 +10,6 @@ from datetime import datetime
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from pgha.advice import for_repository
 from pgha.checks.site import Site
 from pgha.cluster import repository
 from pgha.cluster.lost_cluster import is_still_running, read_descriptions
@@ -18,8 +17,9 @@ from pgha.cluster.procedures.provision.create import CreationPlanner, create_wit
 from pgha.cluster.repository import is_cluster_lost
 from pgha.cluster.verbs import VerbError
 from pgha.commands.base import Command
-from pgha.errors import Failed, PghaError, Refused, Unreachable
 from pgha.limits import DOCKER_S
+from pgha.messages.advice import for_repository
+from pgha.messages.errors import Failed, PghaError, Refused, Unreachable
 from pgha.operations import policies
 from pgha.operations.create.init import init
 from pgha.operations.execute import Outcome, after_steps, combine_outcomes, with_notes

@@ -10,7 +10,6 @@ from datetime import datetime
 from ipaddress import IPv4Network
 from typing import TYPE_CHECKING
 
-from pgha.advice import with_env_flag
 from pgha.checks.survey import survey_networks
 from pgha.cluster.plan_effects import read_effects
 from pgha.cluster.procedures.backup.restore import (
@@ -18,7 +17,9 @@ from pgha.cluster.procedures.backup.restore import (
     find_own_backup,
     parse_recovery_target,
 )
-from pgha.errors import Failed, PghaError, Refused, Usage
+from pgha.messages.advice import with_env_flag
+from pgha.messages.errors import Failed, PghaError, Refused, Usage
+from pgha.messages.plain_text import decode_text
 from pgha.operations.effects import Impact
 from pgha.operations.restore.recovery_target import target_as_text
 from pgha.operations.restore.restore_into import (
@@ -29,7 +30,6 @@ from pgha.operations.restore.restore_into import (
     require_no_conflicts,
     restore_copy,
 )
-from pgha.plain_text import decode_text
 from pgha.provision.pre_upgrade import pre_upgrade_variables
 from pgha.settings.kinds import PREFIX, InvalidValue
 from pgha.settings.load import Settings, exists, file_text

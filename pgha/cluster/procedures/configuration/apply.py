@@ -23,8 +23,7 @@ from pgha.cluster.procedures.provision.hosts import update_installed_units
 from pgha.cluster.procedures.provision.swarm import update_swarm
 from pgha.cluster.proxy_survey import survey_proxies
 from pgha.cluster.repository_guard import retention_warnings, with_repository_checks
-from pgha.errors import Failed, Refused
-from pgha.layout import Node
+from pgha.messages.errors import Failed, Refused
 from pgha.operations import lockouts, policies
 from pgha.operations.apply import risks
 from pgha.operations.apply.changes import ChangeSet
@@ -37,6 +36,7 @@ from pgha.operations.apply.tradeoffs import tradeoffs
 from pgha.operations.apply.wanted import FILES_TO_READ
 from pgha.operations.effects import Effect
 from pgha.operations.execute import Outcome, after_steps, combine_outcomes, with_notes
+from pgha.protocol.topology import Node
 from pgha.provision.actual import read_actual
 from pgha.provision.backup_support import check_backup_support
 from pgha.provision.certificate_updates import new_certificates

@@ -10,8 +10,8 @@ from pgha.cluster.context import Context
 from pgha.cluster.env_source import Source
 from pgha.commands import docker
 from pgha.commands.base import Command
-from pgha.errors import Refused
 from pgha.limits import DOCKER_S
+from pgha.messages.errors import Refused
 from pgha.protocol import paths
 from pgha.protocol.certificates.issuing import parse_certificate
 from pgha.protocol.report import Certificate

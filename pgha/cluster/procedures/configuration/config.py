@@ -6,7 +6,7 @@ import re
 from dataclasses import dataclass
 
 from pgha.cluster.context import Context
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 from pgha.settings.envfile import Assignment, parse_assignments
 from pgha.settings.load import file_text
 from pgha.settings.mistakes import format_location

@@ -11,9 +11,9 @@ from functools import partial
 from pgha.cluster.connections import ClusterAccess
 from pgha.commands import docker
 from pgha.commands.base import Command
-from pgha.errors import Refused
 from pgha.images.inputs import added_packages, is_pulled
 from pgha.limits import DOCKER_S
+from pgha.messages.errors import Refused
 from pgha.operations.apply import image_contents
 from pgha.operations.apply.image_contents import ImageContents
 from pgha.operations.apply.image_release import ignored_variables

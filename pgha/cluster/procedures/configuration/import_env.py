@@ -10,7 +10,7 @@ import re
 from dataclasses import dataclass
 from pathlib import Path
 
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 from pgha.settings.envfile import parse_assignments
 from pgha.settings.import_env import Imported, convert_env_sh
 from pgha.settings.load import file_text

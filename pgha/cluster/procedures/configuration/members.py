@@ -14,8 +14,8 @@ from pgha.cluster.procedures.configuration.image_check import check_image
 from pgha.commands import docker
 from pgha.commands.base import Command
 from pgha.commands.docker_json import get_objects, get_text, parse_json_lines
-from pgha.errors import Failed, Refused
 from pgha.limits import DOCKER_S
+from pgha.messages.errors import Failed, Refused
 from pgha.operations.apply.changes import ChangeSet, changes_on_remaining_nodes
 from pgha.operations.apply.electorate import JoinMove, MemberList, Move, plan_member_moves
 from pgha.operations.apply.members import (

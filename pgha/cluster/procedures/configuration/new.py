@@ -18,9 +18,9 @@ from random import SystemRandom
 
 from pgha.commands import docker
 from pgha.commands.docker_output import parse_network_list, parse_networks
-from pgha.errors import PghaError, Refused, Usage
 from pgha.hosts.local import LocalHost
 from pgha.limits import LOCAL_DOCKER_S
+from pgha.messages.errors import PghaError, Refused, Usage
 from pgha.settings import new_file, recommended
 from pgha.settings.destination import Destination
 from pgha.settings.envfile import parse_assignments

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from pgha.cluster.context import Context
-from pgha.errors import Failed
 from pgha.limits import SQL_S
+from pgha.messages.errors import Failed
+from pgha.messages.program_output import error_lines
 from pgha.operations.databases.catalog import Catalog, Database, User, parse, query
 from pgha.operations.databases.psql import Psql
 from pgha.operations.primary import require_primary
-from pgha.program_output import error_lines
 from pgha.status.state import ClusterState
 from pgha.waiting import Deadline
 

@@ -10,7 +10,6 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from urllib.parse import unquote
 
-from pgha.causes import CORRECT_AND_REPEAT
 from pgha.cluster.context import Context
 from pgha.cluster.procedures.access.dsn import ConnectionStrings, build_connection_strings
 from pgha.cluster.procedures.access.dsn import UrlOptions as UrlOptions
@@ -21,8 +20,9 @@ from pgha.cluster.procedures.databases.dotenv_file import KEY, DotenvFile, passw
 from pgha.cluster.procedures.databases.extensions import plan_extensions
 from pgha.commands import scram
 from pgha.commands.base import Secret
-from pgha.errors import Failed, PghaError, Refused
 from pgha.limits import SQL_S
+from pgha.messages.causes import CORRECT_AND_REPEAT
+from pgha.messages.errors import Failed, PghaError, Refused
 from pgha.operations import policies
 from pgha.operations.databases.catalog import Catalog
 from pgha.operations.databases.create import (

@@ -17,7 +17,7 @@ from urllib.parse import parse_qsl, quote, unquote, urlsplit
 from dotenv.parser import parse_stream
 
 from pgha.commands.base import Secret
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.protocol.durability import sync_directory_if_supported
 
 KEY = "DATABASE_URL"

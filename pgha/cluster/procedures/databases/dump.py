@@ -12,7 +12,6 @@ from datetime import datetime
 from pathlib import Path
 from typing import BinaryIO
 
-from pgha.advice import AGAIN
 from pgha.cluster.context import Context
 from pgha.cluster.plan_effects import announce_effects, read_effects
 from pgha.cluster.procedures.backup.restore import parse_recovery_target
@@ -24,17 +23,18 @@ from pgha.cluster.procedures.databases.transfer import (
 )
 from pgha.cluster.procedures.undo import helper
 from pgha.commands.dump import dump_options
-from pgha.errors import Failed, Refused, Usage
+from pgha.messages.advice import AGAIN
+from pgha.messages.errors import Failed, Refused, Usage
+from pgha.messages.program_output import error_lines
+from pgha.messages.shown import format_size
 from pgha.operations.databases.catalog import check_name
 from pgha.operations.effects import Effect, Impact
 from pgha.operations.execute import Listener, StepDone
 from pgha.operations.plan import Plan, stages
 from pgha.operations.restore.recovery_target import target_as_text
-from pgha.program_output import error_lines
 from pgha.protocol import verbs
 from pgha.protocol.durability import sync_directory_if_supported
 from pgha.protocol.recovery import missing_wal_message
-from pgha.shown import format_size
 
 _ONLY_TABLES = (
     "The dump omits views and incoming foreign keys of the selected tables. To load it into an "

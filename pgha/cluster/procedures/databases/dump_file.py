@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
-from pgha.errors import Failed, Usage
+from pgha.messages.errors import Failed, Usage
 from pgha.operations.databases.load import Format
 
 _PIECE_BYTES = 256 * 1024

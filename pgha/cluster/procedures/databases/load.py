@@ -20,16 +20,16 @@ from pgha.cluster.procedures.databases.transfer import (
     open_step_stream,
 )
 from pgha.commands.postgres import quote_identifier
-from pgha.errors import CommandFailed, Failed
 from pgha.hosts.host import raise_for_status
 from pgha.limits import DATABASE_S
+from pgha.messages.errors import CommandFailed, Failed
+from pgha.messages.program_output import error_lines
 from pgha.operations import policies
 from pgha.operations.databases import load as plans
 from pgha.operations.databases.catalog import DatabaseEntry, check_name, locale_options, unused_name
 from pgha.operations.databases.psql import Psql
 from pgha.operations.execute import Outcome, StepDone, after_steps
 from pgha.operations.plan import Plan, Step, stages
-from pgha.program_output import error_lines
 from pgha.programs.load.job import ACCEPT_FLAG, NEXT
 from pgha.settings.locales import database_locale
 from pgha.status.state import ClusterState

@@ -9,9 +9,9 @@ from contextlib import contextmanager
 
 from pgha.cluster.context import Context
 from pgha.commands.base import Command
-from pgha.errors import PghaError, Unreachable
 from pgha.hosts.host import Host, Stream
 from pgha.limits import DOCKER_S, HOST_CHECK_INTERVAL_S
+from pgha.messages.errors import PghaError, Unreachable
 from pgha.operations.execute import Listener
 from pgha.operations.plan import Step
 

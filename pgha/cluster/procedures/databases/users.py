@@ -10,7 +10,7 @@ from pgha.cluster.procedures.databases.catalog import psql_on_primary, query_val
 from pgha.commands import scram
 from pgha.commands.base import Secret, secret
 from pgha.commands.postgres import quote_literal
-from pgha.errors import Refused, Usage
+from pgha.messages.errors import Refused, Usage
 from pgha.operations import policies, users
 from pgha.operations.databases.catalog import TEMPLATES, Right, check_name
 from pgha.operations.databases.rights import user_with_rights

@@ -14,12 +14,12 @@ from pgha.cluster.context import Context
 from pgha.cluster.env_source import password_exposure_problems
 from pgha.cluster.procedures.diagnostics.history import read_history
 from pgha.cluster.proxy_survey import with_proxy_problems
-from pgha.errors import PghaError
 from pgha.history.drills import PASSED, decisive_result
 from pgha.images.inputs import debian_testing_warning
 from pgha.limits import DOCTOR_S
+from pgha.messages.errors import PghaError
+from pgha.messages.problem import Problem
 from pgha.operations.databases.psql import Psql
-from pgha.problem import Problem
 from pgha.status.document import Status
 from pgha.status.state import ClusterState
 

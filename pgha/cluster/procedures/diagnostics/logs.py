@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 
 from pgha.cluster.context import Context
-from pgha.errors import Usage
 from pgha.logs.messages import Logs
 from pgha.logs.reading import NodeLog, follow, read_all
+from pgha.messages.errors import Usage
 from pgha.operations.restore.times import parse_time
 
 _EPOCH = datetime(1970, 1, 2, tzinfo=UTC)

@@ -11,8 +11,8 @@ from pgha.cluster.context import Context
 from pgha.cluster.procedures.access.dsn import published_topology
 from pgha.cluster.procedures.access.tunnel import Tunnel, forward_port
 from pgha.commands.receivers import PLAIN, Receiver, parse_receivers
-from pgha.errors import Failed, Refused
 from pgha.limits import DOCKER_S
+from pgha.messages.errors import Failed, Refused
 from pgha.protocol import old_images, verbs
 from pgha.protocol.results import AlertTest
 from pgha.provision.monitoring.grafana import dashboard_file

@@ -22,12 +22,12 @@ from pgha.cluster.procedures.diagnostics.status import status
 from pgha.commands.base import Secret
 from pgha.commands.receivers import parse_receivers
 from pgha.commands.smtp_url import parse_smtp_url
-from pgha.errors import PghaError, Refused
 from pgha.limits import REPORT_PART_S
 from pgha.logs.own_messages import MessageAllowlist
 from pgha.logs.redaction import Redactor, possible_tokens_in
 from pgha.logs.server_messages import HIDDEN
-from pgha.plain_text import visible
+from pgha.messages.errors import PghaError, Refused
+from pgha.messages.plain_text import visible
 from pgha.settings.placing import create_file
 from pgha.settings.variables import VARIABLES
 from pgha.waiting import at_once

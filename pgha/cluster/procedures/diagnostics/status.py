@@ -12,8 +12,8 @@ from pgha.cluster.connections import ClusterAccess
 from pgha.cluster.context import Context
 from pgha.cluster.env_source import password_exposure_problems
 from pgha.cluster.running_command import running_command
-from pgha.errors import PghaError
 from pgha.hosts.engine import find_image
+from pgha.messages.errors import PghaError
 from pgha.status.certificates import expiring_certificate_problems
 from pgha.status.document import Status
 from pgha.status.escalation import RESTORE

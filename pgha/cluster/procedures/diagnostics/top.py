@@ -8,7 +8,7 @@ from functools import partial
 from pgha.cluster.context import Context
 from pgha.cluster.procedures.access.sql import run_privileged
 from pgha.commands.synchronous_commit import NOT_WAITING_FOR_QUORUM
-from pgha.errors import Refused, SqlError
+from pgha.messages.errors import Refused, SqlError
 from pgha.status.sessions import SESSIONS_QUERY, STATEMENTS_QUERY, Session, Statement, mask_password
 
 # PostgreSQL 17, "PostgreSQL Error Codes": object_not_in_prerequisite_state.

@@ -11,9 +11,9 @@ import threading
 import time
 from collections.abc import Iterator
 
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
+from pgha.messages.program_output import error_lines
 from pgha.operations.drill.measures import PASSES_IN_A_ROW, CheckRun, check_passed_at
-from pgha.program_output import error_lines
 from pgha.time_scale import scaled
 from pgha.waiting import Deadline
 

@@ -24,7 +24,7 @@ from pgha.cluster.procedures.drill.restore import restore_and_check
 from pgha.cluster.procedures.drill.writers import writing
 from pgha.cluster.proxy_survey import survey_proxies
 from pgha.commands.base import Secret
-from pgha.errors import PghaError, Refused, Usage, declined
+from pgha.messages.errors import PghaError, Refused, Usage, declined
 from pgha.operations.drill import plan as planning
 from pgha.operations.drill.plan import DATABASE
 from pgha.operations.drill.result import (

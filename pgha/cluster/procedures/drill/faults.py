@@ -13,8 +13,8 @@ from pgha.cluster.procedures.diagnostics.status import status
 from pgha.cluster.procedures.drill.check import Check
 from pgha.cluster.procedures.drill.sessions import read_exit_codes, read_sessions
 from pgha.cluster.procedures.drill.writers import Writers
-from pgha.errors import Failed, PghaError, Refused
 from pgha.limits import REJOIN_S, SETTLES_PAUSE_S
+from pgha.messages.errors import Failed, PghaError, Refused
 from pgha.operations import policies
 from pgha.operations.drill import clients, measures
 from pgha.operations.drill import plan as planning

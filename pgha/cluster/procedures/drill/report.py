@@ -10,14 +10,14 @@ from itertools import count
 from pathlib import Path
 
 import pgha
-from pgha.advice import with_env_flag
 from pgha.checks.collect import measure_round_trips
 from pgha.cluster.context import Context
 from pgha.cluster.procedures.drill.faults import run_plan
-from pgha.errors import PghaError, Refused
 from pgha.history.drills import result_text
 from pgha.hosts.engine import fetch_engine_info
 from pgha.limits import DOCKER_S
+from pgha.messages.advice import with_env_flag
+from pgha.messages.errors import PghaError, Refused
 from pgha.operations.drill import plan as planning
 from pgha.operations.drill.report import label, markdown
 from pgha.operations.drill.result import (

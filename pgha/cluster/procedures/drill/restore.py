@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pgha.cluster.context import Context
 from pgha.cluster.procedures.backup.backups import rehearse_backup
-from pgha.errors import PghaError
 from pgha.limits import HEALTHY_S
+from pgha.messages.errors import PghaError
 from pgha.operations.drill.result import (
     RESTORE,
     DrillFailure,

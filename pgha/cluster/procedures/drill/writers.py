@@ -12,12 +12,12 @@ from typing import Any
 from pgha.cluster.connections import ClusterAccess
 from pgha.commands import docker
 from pgha.commands.base import Secret
-from pgha.errors import Failed, PghaError, Refused
 from pgha.hosts.host import Stream
 from pgha.limits import DOCKER_S
+from pgha.messages.errors import Failed, PghaError, Refused
+from pgha.messages.program_output import error_text
 from pgha.operations.drill.measures import Reading
 from pgha.operations.local_proxies import Proxies
-from pgha.program_output import error_text
 from pgha.programs.sending import program
 from pgha.provision.container import HELPER_LABEL
 from pgha.provision.local_proxy import PROXY

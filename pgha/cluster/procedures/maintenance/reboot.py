@@ -11,7 +11,6 @@ import time
 from dataclasses import replace
 from functools import partial
 
-from pgha.advice import AGAIN
 from pgha.checks.survey import survey_networks
 from pgha.cluster.changing import Confirm
 from pgha.cluster.connections import ClusterAccess
@@ -22,9 +21,10 @@ from pgha.cluster.procedures.maintenance.drain import drain
 from pgha.cluster.procedures.maintenance.lifecycle import start
 from pgha.cluster.procedures.provision.swarm import survey_after_swarm_election
 from pgha.commands.base import Command
-from pgha.errors import Failed, Refused, Unreachable
 from pgha.hosts.root import RootAccess, find_root_access
 from pgha.limits import DOCKER_S, REBOOT_PAUSE_S, REBOOT_S
+from pgha.messages.advice import AGAIN
+from pgha.messages.errors import Failed, Refused, Unreachable
 from pgha.operations import policies
 from pgha.operations.execute import Outcome, after_steps, combine_outcomes
 from pgha.operations.maintenance import reboot as planning

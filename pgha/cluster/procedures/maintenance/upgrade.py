@@ -23,10 +23,10 @@ from pgha.commands import scram
 from pgha.commands.base import Secret
 from pgha.commands.postgres import quote_literal
 from pgha.commands.session import NO_LOGGING_SQL
-from pgha.errors import ALREADY_DONE, Failed, PghaError, Refused
 from pgha.images.earlier import ensure_earlier_image
 from pgha.images.inputs import source_warnings
 from pgha.limits import BACKUP_S, DATABASE_S, SETTLES_PAUSE_S, SQL_S
+from pgha.messages.errors import ALREADY_DONE, Failed, PghaError, Refused
 from pgha.operations import policies
 from pgha.operations.backup import latest_backup_run
 from pgha.operations.effects import Effect, Impact

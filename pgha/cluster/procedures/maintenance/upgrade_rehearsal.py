@@ -11,9 +11,9 @@ from pgha.cluster.context import Context
 from pgha.cluster.procedures.databases.catalog import psql_on_primary, query_value
 from pgha.commands.base import Command
 from pgha.commands.owner_code import OWNER_CODE
-from pgha.errors import PghaError, Refused
 from pgha.hosts.engine import find_image
 from pgha.limits import DATABASE_S, DOCKER_S
+from pgha.messages.errors import PghaError, Refused
 from pgha.operations import policies
 from pgha.operations.execute import Outcome, with_notes
 from pgha.operations.upgrade import rehearsal as planning

@@ -24,8 +24,8 @@ from pgha.commands.base import Secret
 from pgha.commands.dump import MAX_CATCH_UP_XIDS
 from pgha.commands.scram import matches_verifier
 from pgha.commands.source import parse_source
-from pgha.errors import Failed, Refused, Usage
 from pgha.limits import COPY_S
+from pgha.messages.errors import Failed, Refused, Usage
 from pgha.operations import policies
 from pgha.operations.create import dump, follow_server
 from pgha.operations.create.dump import SourceContents

@@ -19,8 +19,8 @@ from pgha.cluster.procedures.migration.source_server import (
 from pgha.commands.base import Secret
 from pgha.commands.selection import MOVE, Selection
 from pgha.commands.source import parse_source
-from pgha.errors import Failed, Refused
 from pgha.limits import DATABASE_S
+from pgha.messages.errors import Failed, Refused
 from pgha.operations import policies
 from pgha.operations.create import dump
 from pgha.operations.create import move as plans

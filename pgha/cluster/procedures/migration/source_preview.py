@@ -32,9 +32,9 @@ from pgha.commands.source import (
     with_hint,
 )
 from pgha.commands.source_inspection import APPLICATION, DatabaseClosed, inspect_server
-from pgha.errors import Refused
 from pgha.hosts.splice import shutdown_socket, splice
 from pgha.limits import DOCKER_S, SQL_S
+from pgha.messages.errors import Refused
 from pgha.operations.create import dump, move
 from pgha.operations.execute import unobserved_state
 from pgha.operations.plan import Plan, Run, stages, unchecked_step

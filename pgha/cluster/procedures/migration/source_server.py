@@ -11,8 +11,8 @@ from pgha.cluster.verbs import VerbError, parse_verb_result
 from pgha.commands.base import Secret, secret
 from pgha.commands.selection import EVERYTHING, Selection
 from pgha.commands.source import for_libpq, parse_source
-from pgha.errors import CommandFailed, Failed, Refused, Usage
 from pgha.limits import BACKUPS_S
+from pgha.messages.errors import CommandFailed, Failed, Refused, Usage
 from pgha.operations.create.logins import superuser_obstacles
 from pgha.operations.create.obstacles import needs_logical_replication, require_no_obstacles
 from pgha.operations.create.omissions import BUILT_IN

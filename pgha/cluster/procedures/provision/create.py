@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from functools import partial
 
-from pgha.advice import for_repository
 from pgha.checks.preflight import is_init_interrupted
 from pgha.checks.publishing import internet_exposure_warnings
 from pgha.checks.site import Site
@@ -23,8 +22,9 @@ from pgha.cluster.procedures.configuration.certificates import refresh_local_ca_
 from pgha.cluster.procedures.provision.swarm import firewall_plan
 from pgha.cluster.repository import is_cluster_lost, list_repository
 from pgha.cluster.repository_guard import check_repository_before_init
-from pgha.errors import Failed, Refused
 from pgha.hosts.engine import find_image
+from pgha.messages.advice import for_repository
+from pgha.messages.errors import Failed, Refused
 from pgha.operations import policies
 from pgha.operations.create.init import init
 from pgha.operations.effects import Effect

@@ -15,14 +15,14 @@ from pgha.cluster.connections import ClusterAccess
 from pgha.cluster.context import Context
 from pgha.cluster.procedures.provision.swarm import firewall_removal, run_on_hosts
 from pgha.commands import docker
-from pgha.errors import Unreachable
 from pgha.hosts.engine import fetch_engine_info
-from pgha.layout import Node
 from pgha.limits import DOCKER_S, HALT_S
+from pgha.messages.errors import Unreachable
 from pgha.operations import swarm_managers
 from pgha.operations.execute import Outcome, execute, unobserved_state
 from pgha.operations.plan import Plan, Run, stages, unchecked_step
 from pgha.operations.units import inspect_units, plan_units
+from pgha.protocol.topology import Node
 from pgha.provision.container import CLUSTER_LABEL
 
 

@@ -9,7 +9,6 @@ from contextlib import nullcontext
 from dataclasses import replace
 from functools import partial
 
-from pgha.advice import AGAIN
 from pgha.checks.inventory import take_inventory
 from pgha.cluster.changing import Confirm
 from pgha.cluster.context import Context
@@ -18,9 +17,10 @@ from pgha.cluster.procedures.configuration.certificates import authority_file
 from pgha.cluster.procedures.provision.hosts import change_units
 from pgha.cluster.procedures.provision.swarm import firewall_removal, run_on_hosts
 from pgha.cluster.repository import archive_newest_wal
-from pgha.errors import Failed, PghaError, Refused, declined
 from pgha.hosts.container_keys import cache_directory
 from pgha.limits import REMOVAL_DELAY_S, SETTLES_PAUSE_S
+from pgha.messages.advice import AGAIN
+from pgha.messages.errors import Failed, PghaError, Refused, declined
 from pgha.operations import policies
 from pgha.operations.cleanup.destroy import Removal, archiving_primary, plan_stop_and_archive
 from pgha.operations.execute import Outcome, StepDone, after_steps, execute, unobserved_state

@@ -12,12 +12,12 @@ from pgha.cluster.procedures.configuration.apply import apply_to_nodes
 from pgha.cluster.procedures.maintenance.failover import failover
 from pgha.cluster.procedures.provision.new_hosts import NewHosts, require_membership_changeable
 from pgha.cluster.procedures.provision.setup import CommandPhase
-from pgha.errors import Usage
-from pgha.layout import Topology
+from pgha.messages.errors import Usage
 from pgha.operations.apply.repair import stopped_primary
 from pgha.operations.effects import Impact
 from pgha.operations.execute import Outcome
 from pgha.operations.plan import Plan
+from pgha.protocol.topology import Topology
 from pgha.settings import grow_plan
 from pgha.settings.new_file import read_hosts
 from pgha.settings.replace_node import node_at

@@ -6,11 +6,11 @@ from collections.abc import Sequence
 from functools import partial
 
 from pgha.cluster.context import Context
-from pgha.errors import Failed
 from pgha.images.build import build
 from pgha.images.durability import sync_or_discard
 from pgha.images.inputs import image_name
 from pgha.images.plan import join_names
+from pgha.messages.errors import Failed
 from pgha.operations.execute import Outcome, StepDone
 from pgha.operations.units import inspect_units, units
 from pgha.provision.local_proxy import GATEWAY, container_name

@@ -27,7 +27,8 @@ from pgha.cluster.procedures.provision.setup import (
 )
 from pgha.cluster.procedures.provision.swarm import update_swarm
 from pgha.cluster.repository_guard import check_repository_before_new_hosts
-from pgha.errors import Refused, Usage, declined
+from pgha.messages.errors import Refused, Usage, declined
+from pgha.messages.plain_text import decode_text
 from pgha.operations.apply.electorate import MemberList
 from pgha.operations.apply.members import require_ready
 from pgha.operations.execute import Outcome, unobserved_state
@@ -39,7 +40,6 @@ from pgha.operations.membership import (
 )
 from pgha.operations.plan import Plan, Run, stages, unchecked_step
 from pgha.operations.swarm_managers import clusters_on_host
-from pgha.plain_text import decode_text
 from pgha.settings.placing import rewrite
 from pgha.settings.topology import ANYWHERE
 

@@ -9,16 +9,16 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from functools import partial
 
-from pgha.advice import AGAIN
 from pgha.checks.inventory import Inventory, directory_command, take_inventory
 from pgha.cluster.changing import Confirm
 from pgha.cluster.connections import ClusterAccess
 from pgha.cluster.context import Context
 from pgha.commands import docker
 from pgha.commands.docker_output import parse_images
-from pgha.errors import Failed, PghaError, Refused, Usage, declined
 from pgha.images.inputs import BUILD_LABEL
 from pgha.limits import DIRECTORIES_S, DOCKER_S
+from pgha.messages.advice import AGAIN
+from pgha.messages.errors import Failed, PghaError, Refused, Usage, declined
 from pgha.operations.cleanup import prune as planning
 from pgha.operations.cleanup.ownership import deletion_obstacles, nodes_on
 from pgha.operations.cleanup.prune import Leftover

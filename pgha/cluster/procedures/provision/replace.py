@@ -19,7 +19,7 @@ from pgha.cluster.procedures.provision.decommission import decommission_host
 from pgha.cluster.procedures.provision.new_hosts import NewHosts, require_membership_changeable
 from pgha.cluster.procedures.provision.setup import CommandPhase
 from pgha.cluster.procedures.provision.swarm import update_swarm
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 from pgha.operations.effects import Impact
 from pgha.operations.execute import Outcome, unobserved_state
 from pgha.operations.lockouts import absence_barriers

@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
-from pgha.advice import AGAIN
 from pgha.checks.addresses import is_public
 from pgha.checks.bare_hosts import early_obstacles, survey_before_setup
 from pgha.checks.container_limits import measure_container_limits
@@ -39,11 +38,12 @@ from pgha.cluster.procedures.provision.hosts import (
     discard_damaged_images,
 )
 from pgha.cluster.procedures.provision.swarm import survey_after_swarm_election, update_swarm
-from pgha.errors import Failed, PghaError, Refused, declined
 from pgha.images.base import local_bootstrap_tool
 from pgha.images.build import inspect_host_images, needs_base_image
 from pgha.images.plan import join_names
 from pgha.limits import DOCKER_S, HEALTHY_S, SETTLES_PAUSE_S
+from pgha.messages.advice import AGAIN
+from pgha.messages.errors import Failed, PghaError, Refused, declined
 from pgha.operations.execute import (
     Outcome,
     StepDone,

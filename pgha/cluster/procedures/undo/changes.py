@@ -13,7 +13,7 @@ from pgha.cluster.context import Context
 from pgha.cluster.procedures.databases.catalog import psql_on_primary, query_value, read_catalog
 from pgha.cluster.procedures.undo import helper, selection
 from pgha.cluster.verbs import VerbError
-from pgha.errors import Refused, Usage
+from pgha.messages.errors import Refused, Usage
 from pgha.operations.databases.catalog import check_name
 from pgha.protocol import verbs
 from pgha.protocol.recovery import LATEST

@@ -7,7 +7,6 @@ import secrets
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, TypeVar
 
-from pgha.advice import AGAIN
 from pgha.cluster.context import Context
 from pgha.cluster.procedures.backup.restore import find_own_backup
 from pgha.cluster.procedures.databases.transfer import (
@@ -18,14 +17,15 @@ from pgha.cluster.procedures.databases.transfer import (
 from pgha.cluster.verbs import VerbError
 from pgha.commands import docker
 from pgha.commands.base import Secret
-from pgha.errors import Failed, Refused
 from pgha.hosts.host import Stream
 from pgha.images.earlier import ensure_earlier_image
+from pgha.messages.advice import AGAIN
+from pgha.messages.errors import Failed, Refused
+from pgha.messages.program_output import error_lines
 from pgha.operations.backup import temporary_server_nodes
 from pgha.operations.execute import StepDone
 from pgha.operations.plan import Plan, Run, stages, unchecked_step
 from pgha.operations.restore.staging import Origin
-from pgha.program_output import error_lines
 from pgha.protocol import old_images, paths
 from pgha.protocol.calls import Call
 from pgha.protocol.old_images import OldImage

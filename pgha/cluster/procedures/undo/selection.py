@@ -15,7 +15,7 @@ from pgha.cluster.context import Context
 from pgha.cluster.procedures.databases.catalog import psql_on_primary, query_value
 from pgha.cluster.procedures.diagnostics.logs import parse_since
 from pgha.commands.postgres import quote_identifier, quote_literal
-from pgha.errors import Failed, Refused, Usage
+from pgha.messages.errors import Failed, Refused, Usage
 from pgha.operations.databases.psql import do_block
 from pgha.protocol.table_catalog import describe_tables_sql
 from pgha.protocol.undo import CATALOG, FIRST_USER_OID, XID_MODULUS, Selection, TableChange

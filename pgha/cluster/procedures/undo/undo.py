@@ -22,13 +22,13 @@ from pgha.cluster.procedures.databases.transfer import open_step_stream
 from pgha.cluster.procedures.undo import helper, selection
 from pgha.cluster.verbs import VerbError
 from pgha.commands import session
-from pgha.errors import CommandFailed, Failed, Refused, Unreachable, Usage
 from pgha.hosts.host import Stream
+from pgha.messages.errors import CommandFailed, Failed, Refused, Unreachable, Usage
+from pgha.messages.program_output import error_lines
 from pgha.operations.databases.catalog import check_name
 from pgha.operations.databases.psql import PSQL
 from pgha.operations.execute import StepDone
 from pgha.operations.restore.recovery_target import parse_target
-from pgha.program_output import error_lines
 from pgha.protocol import verbs
 from pgha.protocol.old_images import OldImage
 from pgha.protocol.recovery import LATEST

@@ -15,12 +15,12 @@ from pathlib import Path
 
 from pgha.commands import postgres as commands
 from pgha.commands.lsn import parse_lsn, segment_name, segment_start
+from pgha.messages.program_output import error_text
 from pgha.node import process
 from pgha.node.errors import Failed
 from pgha.node.postgres import sql
 from pgha.node.postgres.disk import data
 from pgha.node.state import Node, read_assignment, read_node, sync_directory
-from pgha.program_output import error_text
 from pgha.protocol import paths
 from pgha.time_scale import scaled
 

@@ -8,10 +8,10 @@ from pgha.commands.dump import setting_statement
 from pgha.commands.postgres import quote_identifier
 from pgha.commands.providers import Provider
 from pgha.commands.source_inspection import SETTINGS
+from pgha.messages.shown import format_list
 from pgha.node.postgres.move import publisher
 from pgha.node.postgres.move.database_pair import DatabasePair
 from pgha.protocol import paths
-from pgha.shown import format_list
 
 _OTHER_WRITERS = """ARRAY(SELECT 'prepared transaction ' || gid FROM pg_prepared_xacts
   WHERE database = current_database()

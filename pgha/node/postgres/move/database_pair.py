@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from pgha.commands.source import Source
 from pgha.commands.source_inspection import USER_RELATIONS, slot_name
+from pgha.messages.shown import format_size
 from pgha.node.errors import Failed, Refused
 from pgha.node.postgres.migrate.compare import TABLE_HASH_QUERY, UNIFORM_OUTPUT
 from pgha.node.postgres.migrate.programs import SILENT_S
@@ -19,7 +20,6 @@ from pgha.node.postgres.move.schemas import schema_drift
 from pgha.node.postgres.move.subscribe import OWN_SUBSCRIPTION
 from pgha.node.state import Node
 from pgha.protocol.move import Move, MovedDatabase, describe_drift
-from pgha.shown import format_size
 
 # The subscriber has caught up once it confirms a new marker within CAUGHT_UP_S. It gets as long as
 # it needs, provided that its lag shrinks within each STALLED_S.

@@ -9,11 +9,11 @@ from pgha.commands import dump
 from pgha.commands.postgres import quote_identifier, quote_literal
 from pgha.commands.selection import Selection
 from pgha.commands.source import Source
+from pgha.messages.shown import format_list
 from pgha.node.postgres.migrate import copy_record, source_server
 from pgha.node.postgres.migrate.programs import LocalServer, source_roles
 from pgha.node.state import Node
 from pgha.protocol.move import Move
-from pgha.shown import format_list
 
 # Changes with any role. `{}` is pg_authid, or pg_roles for a user who cannot read passwords.
 STAMP = """(SELECT md5(string_agg(entry, ' ' ORDER BY entry COLLATE "C")) FROM (

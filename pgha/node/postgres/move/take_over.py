@@ -18,6 +18,7 @@ from pgha.commands import source_inspection
 from pgha.commands.providers import Provider
 from pgha.commands.source import Source
 from pgha.commands.source_inspection import NEXT_XID, USER_RELATIONS, slot_name
+from pgha.messages.shown import format_list
 from pgha.node import process
 from pgha.node.errors import Failed, Refused, VerbError
 from pgha.node.lock import locked
@@ -38,7 +39,6 @@ from pgha.node.postgres.move.subscribe import drop_subscription
 from pgha.node.state import Node
 from pgha.protocol import paths
 from pgha.protocol.move import QUIET_S, FollowedDatabase, Move, MoveStatus, Phase
-from pgha.shown import format_list
 
 # The source is reopened after this long, plus a multiple of the rehearsal's duration.
 CLOSED_S, REHEARSALS = 20.0, 3

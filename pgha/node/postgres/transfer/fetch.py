@@ -21,6 +21,7 @@ from typing import IO
 
 from pgha.commands import postgres as commands
 from pgha.commands.lsn import format_lsn, is_prefix_of_history, segment_start
+from pgha.messages.program_output import error_text
 from pgha.node import process
 from pgha.node.activity import note_progress
 from pgha.node.errors import Failed, Refused, VerbError
@@ -31,7 +32,6 @@ from pgha.node.postgres.server import replay
 from pgha.node.postgres.server import server as postgres
 from pgha.node.postgres.server.receiving import disconnect
 from pgha.node.state import Node, change, read_assignment, sync_directory, write_durably
-from pgha.program_output import error_text
 from pgha.protocol import paths
 from pgha.protocol.report import WAL_HOLE
 

@@ -6,7 +6,7 @@ import pytest
 
 from pgha.cluster.procedures.backup import expire
 from pgha.cluster.procedures.configuration import apply
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from tests.unit.builders import provision_of
 from tests.unit.operations.apply.test_changes import HEALTHY, actual_nodes
 

@@ -6,7 +6,7 @@ import pytest
 
 from pgha import Cluster
 from pgha.cluster.procedures.maintenance import reboot
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.settings.load import parse
 from tests.unit.builders import cluster, primary, provision, standby, unknown, witness
 

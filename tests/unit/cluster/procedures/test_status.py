@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from pgha.cluster.procedures.diagnostics.status import _remedy_for_missing_containers
-from pgha.errors import Failed
+from pgha.messages.errors import Failed
 from tests.unit.builders import provision_of
 from tests.unit.engines import Engine, Image, Registry
 

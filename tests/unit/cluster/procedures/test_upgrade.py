@@ -7,7 +7,7 @@ import pytest
 
 from pgha.cluster.changing import ChangeRunner
 from pgha.cluster.procedures.maintenance import upgrade as procedure
-from pgha.errors import Failed, Refused
+from pgha.messages.errors import Failed, Refused
 from pgha.operations import policies
 from pgha.operations.execute import Listener, Outcome
 from pgha.operations.plan import Plan

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from pgha.commands.docker_output import parse_inspect
-from pgha.errors import Unreachable
 from pgha.hosts.local_agent import LocalAgentSession, connect_local_agent
+from pgha.messages.errors import Unreachable
 from pgha.node import hold
 from pgha.node.agent.probe_socket import ProbeSocket
 from pgha.protocol import paths

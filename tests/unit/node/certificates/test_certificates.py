@@ -9,7 +9,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from pgha.commands.base import Secret
-from pgha.errors import Refused, Usage
+from pgha.messages.errors import Refused, Usage
 from pgha.node.agent import renewal
 from pgha.operations.apply.changes import apply
 from pgha.operations.apply.pair import NodeDiff

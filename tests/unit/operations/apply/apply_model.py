@@ -13,7 +13,7 @@ from dataclasses import dataclass, field, replace
 from pgha.commands import pgpool, scram
 from pgha.commands.base import Command
 from pgha.commands.standby_limits import STANDBY_MINIMUM_SETTINGS
-from pgha.errors import CommandFailed, PghaError
+from pgha.messages.errors import CommandFailed, PghaError
 from pgha.operations.apply.differences import (
     LOGIN_RULES,
     PGPOOL,

@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from pgha.commands.scram import verifier
-from pgha.errors import Failed, Refused
+from pgha.messages.errors import Failed, Refused
 from pgha.operations.apply.changes import ChangeSet, apply, restart
 from pgha.operations.apply.pair import NodeDiff
 from pgha.operations.apply.rolling import (

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.operations.apply.electorate import (
     JoinMove,
     MemberList,

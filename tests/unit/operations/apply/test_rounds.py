@@ -8,7 +8,7 @@ import pytest
 
 from pgha.commands import scram
 from pgha.commands.base import Secret
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.operations.apply import risks
 from pgha.operations.apply.changes import apply
 from pgha.operations.apply.differences import SETTINGS

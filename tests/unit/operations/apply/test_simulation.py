@@ -10,7 +10,7 @@ import pytest
 
 from pgha.commands import scram
 from pgha.commands.base import Secret
-from pgha.errors import PghaError
+from pgha.messages.errors import PghaError
 from pgha.operations.apply.differences import OLDER_VERSION
 from pgha.operations.change import Cost
 from pgha.provision.actual import ActualPooler, desired_pooler_options

@@ -9,7 +9,7 @@ import pytest
 from pgha.checks.inventory import Inventory
 from pgha.cluster.procedures.provision.destroy import backups_note
 from pgha.commands.docker_output import NetworkInfo
-from pgha.errors import Refused, Unreachable
+from pgha.messages.errors import Refused, Unreachable
 from pgha.operations.cleanup.destroy import Removal
 from pgha.operations.execute import unobserved_state
 from pgha.settings.load import parse

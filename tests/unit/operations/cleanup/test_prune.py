@@ -10,7 +10,7 @@ import pytest
 from pgha.checks.inventory import Inventory
 from pgha.cluster.procedures.provision.prune import cutoff_time
 from pgha.commands.docker_output import ImageInfo
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 from pgha.operations.cleanup.prune import aside_leftovers, old_images, own_volumes, prune
 from tests.unit.operations.cleanup.inventories import (
     ARCHIVE,

@@ -7,7 +7,7 @@ import pytest
 from pgha.cluster.procedures.migration.migrate import source_uri_with_password
 from pgha.commands.base import Secret
 from pgha.commands.source import WalPosition, parse_source
-from pgha.errors import Failed, Refused, Usage
+from pgha.messages.errors import Failed, Refused, Usage
 from pgha.operations.create.dump import (
     copy_planner,
     parse_source_contents,

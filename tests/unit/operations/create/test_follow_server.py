@@ -8,7 +8,7 @@ import pytest
 
 from pgha.checks.site import Site
 from pgha.commands.base import Secret
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.operations.create.follow_server import (
     FollowedServer,
     parse_followed_server,

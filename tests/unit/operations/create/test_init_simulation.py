@@ -19,7 +19,7 @@ import pytest
 from pgha.checks.site import HostFacts, Site, VolumeFacts
 from pgha.commands.base import Command, Secret
 from pgha.commands.docker_output import EngineInfo, NetworkInfo
-from pgha.errors import PghaError, Refused, Unreachable
+from pgha.messages.errors import PghaError, Refused, Unreachable
 from pgha.operations.create.init import FIRST_TERM, init
 from pgha.operations.execute import Listener, execute
 from pgha.operations.plan import Plan, Relay, Run, Step

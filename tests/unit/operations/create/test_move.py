@@ -7,7 +7,7 @@ import pytest
 
 from pgha.commands.base import Secret
 from pgha.commands.source import parse_source
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.node.postgres.move import take_over
 from pgha.operations.create.move import plan_abandoning, plan_preparation
 from pgha.protocol.move import Move, MovedDatabase, Phase

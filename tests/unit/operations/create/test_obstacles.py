@@ -4,7 +4,7 @@ import pytest
 
 from pgha.commands import dump, providers
 from pgha.commands.selection import EVERYTHING, Selection
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.operations.create.obstacles import needs_logical_replication, require_no_obstacles
 from pgha.settings.locales import image_has_locale
 from tests.unit.builders import provision_of

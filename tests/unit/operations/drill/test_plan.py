@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from pgha.errors import Refused, Usage
+from pgha.messages.errors import Refused, Usage
 from pgha.operations.drill.measures import CheckRun, check_passed_at
 from pgha.operations.drill.plan import parse_events, require_ready, select_events
 from pgha.protocol.report import BackupRun, Backups

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.operations.failover.switchover import failover
 from tests.unit.node.monitor.views import HEALTHY, with_activity, with_report
 

@@ -9,7 +9,7 @@ import pytest
 
 from pgha.commands import logical
 from pgha.commands import postgres as pg
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.operations.failover.switchover import failover
 from pgha.settings.server_settings import parse
 from pgha.status.notices import all_notices

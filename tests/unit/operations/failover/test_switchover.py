@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from pgha.errors import Refused, Usage
+from pgha.messages.errors import Refused, Usage
 from pgha.operations.failover import promotion
 from pgha.operations.failover.switchover import failback, failover
 from pgha.operations.plan import Plan, PositionOf, Step, Verb

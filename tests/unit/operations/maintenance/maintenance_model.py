@@ -9,7 +9,7 @@ from types import SimpleNamespace
 from pgha.cluster.changing import ChangeRunner
 from pgha.cluster.procedures.maintenance.drain import drain, end_drain
 from pgha.cluster.procedures.maintenance.reboot import cancel_reboot, reboot
-from pgha.errors import PghaError
+from pgha.messages.errors import PghaError
 from pgha.operations.execute import Listener, execute
 from pgha.protocol.report import Drains, from_json
 from pgha.status.verdict import assess_cluster

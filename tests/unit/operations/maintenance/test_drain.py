@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.operations.failover.switchover import failover
 from pgha.operations.maintenance import reboot
 from pgha.operations.maintenance.drain import drain, plan_drain_end

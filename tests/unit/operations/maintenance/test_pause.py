@@ -3,7 +3,7 @@ from datetime import timedelta
 
 import pytest
 
-from pgha.errors import Refused, Usage
+from pgha.messages.errors import Refused, Usage
 from pgha.operations.maintenance.pause import normalize_reason, parse_pause_duration, pause, resume
 from pgha.protocol.report import Pause
 from pgha.status.document import status_of

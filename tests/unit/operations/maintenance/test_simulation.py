@@ -10,7 +10,7 @@ from dataclasses import replace
 import pytest
 
 from pgha.cluster.procedures.maintenance import reboot
-from pgha.errors import PghaError
+from pgha.messages.errors import PghaError
 from pgha.status.state import ContainerStatus
 from tests.extent import extent
 from tests.unit.builders import provision_of

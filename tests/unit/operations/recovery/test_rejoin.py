@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.operations.plan import Verb
 from pgha.operations.recovery.rejoin import recovery
 from pgha.protocol.report import Role

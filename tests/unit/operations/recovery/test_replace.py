@@ -13,7 +13,7 @@ import pytest
 from pgha.checks.site import HostFacts, Site, VolumeFacts
 from pgha.commands.base import Secret
 from pgha.commands.docker_output import EngineInfo
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.operations.plan import Plan, Run
 from pgha.operations.recovery.rejoin import recovery
 from pgha.operations.recovery.replace import lost_nodes, needs_rebuild, plan_replacement

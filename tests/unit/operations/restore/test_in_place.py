@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.operations.restore.in_place import Layout, choose_layout, plan_staging, plan_swap
 from pgha.operations.restore.recovery_target import parse_target
 from pgha.operations.restore.staging import Origin

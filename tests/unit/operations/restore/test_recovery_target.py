@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 from pgha.operations.restore import times
 from pgha.operations.restore.recovery_target import interpretation_note, parse_target
 from pgha.protocol.recovery import format_exact_time

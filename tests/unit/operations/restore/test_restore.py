@@ -11,7 +11,7 @@ import pytest
 from pgha.cluster import repository
 from pgha.cluster.procedures.backup.restore import is_cluster_lost
 from pgha.cluster.verbs import VerbResponse
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.operations.restore.recovery_target import time_target
 from pgha.operations.restore.staging import (
     Origin,

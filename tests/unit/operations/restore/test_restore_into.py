@@ -14,7 +14,7 @@ from pgha.cluster.connections import ClusterAccess
 from pgha.cluster.env_source import Source
 from pgha.cluster.procedures.backup.restore_into import retarget_commands
 from pgha.commands.base import Command
-from pgha.errors import Refused, Usage
+from pgha.messages.errors import Refused, Usage
 from pgha.operations.restore.restore_into import (
     CopyExists,
     CopyRequest,

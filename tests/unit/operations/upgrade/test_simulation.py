@@ -5,7 +5,7 @@ import itertools
 
 import pytest
 
-from pgha.errors import PghaError, Refused
+from pgha.messages.errors import PghaError, Refused
 from pgha.protocol.report import Phase
 from pgha.status.upgrade import upgrade_progress
 from tests.extent import extent

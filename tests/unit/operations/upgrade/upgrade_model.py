@@ -6,7 +6,7 @@ import json
 from dataclasses import dataclass, replace
 from functools import partial
 
-from pgha.errors import PghaError, Unreachable
+from pgha.messages.errors import PghaError, Unreachable
 from pgha.operations.execute import Listener, execute
 from pgha.operations.plan import Relay, Run
 from pgha.operations.upgrade import forward, rollback

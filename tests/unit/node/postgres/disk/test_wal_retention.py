@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pgha.cluster.copy_progress import progress_sources
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.node.postgres.server.wal_limits import node_json_with_limits, postgresql_conf_with_limit
 from pgha.node.state import node_from_json
 from pgha.operations.recovery.rejoin import recovery

@@ -10,7 +10,7 @@ import pytest
 
 from pgha.commands import scram
 from pgha.commands.postgres import pgpass_line
-from pgha.errors import Refused
+from pgha.messages.errors import Refused
 from pgha.node.postgres.server import prerequisites
 from pgha.node.state import Node
 from pgha.operations.failover.switchover import failover

@@ -1,6 +1,6 @@
 """The details of an error that passes through several layers."""
 
-from pgha.errors import Failed
+from pgha.messages.errors import Failed
 
 
 def test_finished_steps_stay_together_in_order_after_the_hint():

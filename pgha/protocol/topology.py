@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from enum import Enum, StrEnum
 
-from pgha.errors import Usage
+from pgha.messages.errors import Usage
 
 # The host of all nodes in single mode. No node can have this name.
 LOCAL_HOST = "localhost"

@@ -13,12 +13,12 @@ from pathlib import Path
 import pytest
 from invoke.parser import Parser
 
-from pgha.advice import Advice, rewrite_advice
+from pgha.messages.advice import Advice, rewrite_advice
 from pgha.tasks import namespace
 from pgha.tasks.grammar import grammar
 from pgha.tasks.invocation import Invocation
 
-SOURCE = Path(__file__).parents[2] / "pgha"
+SOURCE = Path(__file__).parents[3] / "pgha"
 NOT_REPEATED = ("dry_run", "show_commands", "yes", "json", "password")
 
 

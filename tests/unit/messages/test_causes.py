@@ -2,10 +2,10 @@
 
 import pytest
 
-from pgha.advice import AGAIN
-from pgha.causes import CAUSES, CORRECT_AND_REPEAT, find_cause
 from pgha.cluster.verbs import VerbError
-from pgha.errors import Failed
+from pgha.messages.advice import AGAIN
+from pgha.messages.causes import CAUSES, CORRECT_AND_REPEAT, find_cause
+from pgha.messages.errors import Failed
 from pgha.protocol.report import Postgres
 from pgha.status.verdict import assess_cluster
 from tests.unit.builders import cluster, crashed, down, primary, witness

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
-from pgha.advice import AGAIN
+from pgha.messages.advice import AGAIN
 
 STATUS = "inv status"
 CORRECT_AND_REPEAT = f"correct that, then {AGAIN}"

@@ -48,7 +48,7 @@ class PghaError(Exception):
 
         If the error quotes a program's error with a known remedy, that replaces general advice.
         """
-        from pgha.causes import remedy_for
+        from pgha.messages.causes import remedy_for
 
         return remedy_for("\n".join((self.message, *self.details)), self._next)
 
@@ -79,7 +79,7 @@ class PghaError(Exception):
     @property
     def cause(self) -> str:
         """The program's error in `details` as a single line, or else their last line."""
-        from pgha.program_output import error_text
+        from pgha.messages.program_output import error_text
 
         return error_text("\n".join(self.details))
 

@@ -7,12 +7,12 @@ from pathlib import Path
 import pytest
 
 from pgha.commands.base import Command
-from pgha.errors import CommandFailed
 from pgha.hosts.host import raise_for_status
 from pgha.hosts.local import LocalHost
+from pgha.messages.errors import CommandFailed
+from pgha.messages.program_output import KEPT_BYTES, condensed, error_lines, error_text
 from pgha.node import process
 from pgha.node.backup.repository import error_message
-from pgha.program_output import KEPT_BYTES, condensed, error_lines, error_text
 
 NAMES = ", ".join(f"t{number}.orders" for number in range(20_000))
 # By program: its error as it prints it, and the parts that the user needs.
