@@ -6,6 +6,7 @@ Pure.
 from __future__ import annotations
 
 from pgha.messages.problem import Problem
+from pgha.messages.problem_codes import NOTICE, declarations
 from pgha.protocol.topology import Kind
 from pgha.status.candidates import failover_pauses
 from pgha.status.database import free_slots_problem
@@ -13,15 +14,10 @@ from pgha.status.health import has_corrupt_data, primary_rejects_clients
 from pgha.status.outcomes import unreachable_network
 from pgha.status.state import ClusterState
 
-# Problem codes that need no operator: they resolve automatically, or describe a deliberate state.
-_CODES_NEEDING_NO_OPERATOR = frozenset(
-    {"copying", "image", "unapplied", "unknown-role", "slots-lacking", "archive-gap"}
-    | {"paused", "drained", "rebooting", "swarm-unknown", "command-running", "move-following"}
-)
-
 
 def needs_operator(problem: Problem) -> bool:
-    return problem.code not in _CODES_NEEDING_NO_OPERATOR
+    """Tell whether a problem neither resolves itself nor describes a deliberate state."""
+    return not any(each.severity is NOTICE for each in declarations(problem.code))
 
 
 def failures_tolerated(state: ClusterState) -> int | None:

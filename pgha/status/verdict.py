@@ -10,6 +10,7 @@ from dataclasses import replace
 from enum import StrEnum
 
 from pgha.messages.problem import Problem
+from pgha.messages.problem_codes import DEGRADED, DOWN, severity_of
 from pgha.protocol.report import Role
 from pgha.status import connectivity
 from pgha.status.certificates import expired_certificate_problems
@@ -136,14 +137,19 @@ def _assess_nodes(state: ClusterState) -> tuple[Verdict, tuple[Problem, ...]]:
     )
     if down and down[0].code == "stopped":
         return Verdict.DOWN, down  # Listing each stopped node would add nothing.
-    # Notices are no reason to page an operator, so they do not affect the verdict.
-    with_notices = (
-        *problems,
-        *(replace(p, is_news=True) for p in (*image_problems(state), *all_notices(state))),
-    )
-    if down or primary_rejects_clients(state):
-        return Verdict.DOWN, with_notices
-    return (Verdict.DEGRADED if problems else Verdict.HEALTHY), with_notices
+    notices = (replace(p, is_news=True) for p in (*image_problems(state), *all_notices(state)))
+    found = sorted(map(_with_declared_severity, (*problems, *notices)), key=lambda p: p.is_news)
+    if primary_rejects_clients(state) or any(severity_of(p.code) is DOWN for p in found):
+        return Verdict.DOWN, tuple(found)
+    return (Verdict.HEALTHY if all(p.is_news for p in found) else Verdict.DEGRADED), tuple(found)
+
+
+def _with_declared_severity(problem: Problem) -> Problem:
+    """Mark a problem as one that leaves the verdict alone, or not, as its code declares."""
+    severity = severity_of(problem.code)
+    if severity is None:
+        return problem
+    return replace(problem, is_news=severity not in (DOWN, DEGRADED))
 
 
 def _split_brain_problem(state: ClusterState, primaries: tuple[NodeState, ...]) -> Problem:

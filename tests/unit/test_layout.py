@@ -11,14 +11,14 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-# The layers, from the top. Modules in none of them (limits, time_scale, …) are below all.
+# The layers, from the top.
 PACKAGES = (
     *("api", "tasks", "cluster", "images", "operations", "history", "logs", "checks"),
     *("provision", "hosts.ssh", "hosts", "settings"),
     *("node.agent", "node.monitor", "node.health"),
     *("node.verbs", "node.undo", "node.upgrade", "node.backup", "node.election", "node.pooler"),
     *("node.proxy", "node.contents", "node.postgres", "node.pgpool", "node"),
-    *("status", "protocol", "commands", "waiting", "messages"),
+    *("status", "protocol", "commands", "waiting", "limits", "time_scale", "messages"),
 )
 MODULES = {
     ".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__"): path

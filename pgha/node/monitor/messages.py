@@ -9,6 +9,7 @@ from datetime import UTC, datetime
 from itertools import takewhile
 
 from pgha.messages.problem import Problem
+from pgha.messages.problem_codes import DECLARED
 from pgha.node.monitor.failovers import Failover
 from pgha.node.monitor.ledger import Ledger, Message, open_topics
 from pgha.node.monitor.view import View, as_user_command
@@ -31,15 +32,10 @@ MOST_FAILOVERS, MERGED_S = 3, 300.0
 # An operator's command may hold a node for this long before that counts as a problem.
 HELD_S = 900.0
 MAX_PROBLEMS_SHOWN = 3
-# A problem that has grown into a more severe one is not resolved. This maps each severe code to its
-# milder one.
-_MILDER = {"disk-low": "disk-filling", "wraparound-near": "wraparound"}
+# A problem that has grown into a more severe one is not resolved.
+_MILDER = {each.code: each.grows_from for each in DECLARED if each.grows_from}
 _NO_WRITES = (Verdict.DOWN, Verdict.SPLIT_BRAIN)
-# Warnings whose codes begin with one of these prefixes stop the heartbeat.
-_UNSAFE = (
-    *("backup-", "no-backup", "no-repository", "rehearsal-"),
-    *("check-", "crash-loop", "pooler-down", "notify-failing"),
-)
+_UNSAFE = frozenset(each.code for each in DECLARED if each.stops_heartbeat)
 
 
 @dataclass(frozen=True)
@@ -237,7 +233,7 @@ class Notifier:
 
 def should_send_heartbeat(view: View) -> bool:
     """Tell whether to send the heartbeat: clients are served, and backups and checks work."""
-    unsafe = any(problem.code.startswith(_UNSAFE) for problem in view.status.problems)
+    unsafe = any(problem.code in _UNSAFE for problem in view.status.problems)
     return view.status.verdict is Verdict.HEALTHY and not unsafe
 
 

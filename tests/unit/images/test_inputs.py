@@ -87,6 +87,7 @@ def test_build_context_contains_the_node_package_and_its_launchers() -> None:
     assert sorted(name for name in found if not name.startswith("build/")) == [
         "Dockerfile",
         "packages.sh",
+        "rootfs/etc/pgha-release",
         "rootfs/usr/bin/pgha-main",
         "rootfs/usr/bin/pgha-node",
         "rootfs/usr/bin/pgha-pooler",

@@ -8,7 +8,9 @@ import pytest
 from pgha.messages.problem import Problem
 from pgha.messages.problem_codes import guide, rows
 from pgha.status.fault_tolerance import needs_operator
+from pgha.status.verdict import assess_cluster
 from pgha.tasks.topics import explain, wrapped
+from tests.unit.builders import cluster, primary, standby, witness
 
 PACKAGE = Path(__file__).parents[3] / "pgha"
 DOCS = PACKAGE.parent / "docs"
@@ -35,6 +37,20 @@ def test_table_lists_exactly_the_problem_codes_in_the_source():
 def test_notices_are_the_codes_that_need_no_attention():
     for code, effect, _, _ in rows():
         assert needs_operator(Problem(code, None, "")) == (effect != "notice"), code
+
+
+@pytest.mark.parametrize(
+    ("code", "verdict"),
+    [("no-quorum", "down"), ("lagging", "degraded"), ("blocked", "healthy"), ("paused", "healthy")],
+)
+def test_the_declared_severity_decides_the_verdict_whichever_rule_reports_the_code(
+    monkeypatch, code, verdict
+):
+    state = cluster(primary("node-0"), standby("node-1"), witness("node-2"))
+    for rule in ("all_notices", "all_node_problems"):
+        with monkeypatch.context() as patch:
+            patch.setattr(f"pgha.status.verdict.{rule}", lambda _: [Problem(code, None, "")])
+            assert assess_cluster(state)[0] == verdict
 
 
 def test_problems_that_only_commands_find_promise_no_alert():

@@ -83,7 +83,11 @@ def test_a_second_run_repeats_only_the_failure_until_the_code_changes(project, w
 )
 def test_a_later_commit_keeps_only_the_results_that_it_cannot_affect(project, changed, kept):
     code, file = results.code_under_test(project), project / "build/results"
-    ran = ("tests/chaos/test_grey.py", "tests/lab/test_tutorial.py", "tests/unit/messages/test_causes.py")
+    ran = (
+        "tests/chaos/test_grey.py",
+        "tests/lab/test_tutorial.py",
+        "tests/unit/messages/test_causes.py",
+    )
     lines = [{"code": code, "test": f"{each}::a"} for each in ran]
     lines += [{"code": f"{code} PGHA_TEST_FILE_SYSTEM=xfs", "test": f"{e}::b"} for e in ran]
     lines += [{"code": "0" * 12 + code[12:], "test": f"{e}::c"} for e in ran]
