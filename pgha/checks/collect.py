@@ -47,6 +47,7 @@ from pgha.hosts.host import Host
 from pgha.hosts.reach import Reach
 from pgha.hosts.root import NO_PASSWORD
 from pgha.limits import DOCKER_S, DOCTOR_S, MIRROR_S
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import Failed, PghaError
 from pgha.messages.problem import Problem
 from pgha.programs.sending import program
@@ -259,7 +260,7 @@ def _check_exposure(
     """Yield the findings about ports open to the internet, the MTU and the firewall."""
     topology = provision.topology
     for message in internet_exposure_warnings(provision):
-        yield warning("publish", None, message, "edit the env file, then inv apply")
+        yield warning("publish", None, message, Remedy("edit the env file").then(inv("apply")))
     if not (topology.swarm and isinstance(site, Site)):
         return
     yield from check_mtu(site, provision)
@@ -268,7 +269,7 @@ def _check_exposure(
         lambda: fetch_firewall_states(reach, topology.cluster, hosts, sudo, wanted=True)
     )
     if isinstance(seen, PghaError):
-        yield warning("firewall", None, f"Cannot check nftables: {seen.message}", "inv doctor")
+        yield warning("firewall", None, f"Cannot check nftables: {seen.message}", inv("doctor"))
     else:
         yield from check_firewalls(site, provision, seen)
 

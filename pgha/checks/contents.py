@@ -11,6 +11,7 @@ from dataclasses import replace
 from pgha.checks.findings import fine, warning
 from pgha.commands.postgres import quote_identifier
 from pgha.commands.synchronous_commit import bypasses_quorum
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import PghaError
 from pgha.messages.problem import Problem
 from pgha.protocol.contents import Inventory, RoleSetting
@@ -22,7 +23,7 @@ from pgha.status.extensions import pending_extension_updates
 def check_contents(provision: Provision, found: Inventory | PghaError) -> tuple[Problem, ...]:
     """Return the problems in the inventory of the primary's databases."""
     if isinstance(found, PghaError):
-        return (warning("contents", None, found.message, "inv doctor"),)
+        return (warning("contents", None, found.message, inv("doctor")),)
     topology = provision.topology
     problems = (
         *(
@@ -71,7 +72,7 @@ def _check_databases(found: Inventory) -> Iterator[Problem]:
     for database in found.databases:
         if database.error:
             message = f"Could not inspect database {database.name}: {database.error}"
-            yield warning("contents", None, message, "inv status")
+            yield warning("contents", None, message, inv("status"))
         for sequence in database.sequences:
             yield replace(sequence_problem(database.name, sequence), code="sequences")
     for name, statements in pending_extension_updates(found, found.available):
@@ -83,5 +84,5 @@ def _check_temp_file_limit(provision: Provision) -> Iterator[Problem]:
     if provision.settings.temp_file_limit_percent or "temp_file_limit" in provision.server.values:
         return
     message = "Temporary files have no limit, so one query can use nearly all of the data disk."
-    remedy = "set TEMP_FILE_LIMIT_PERCENT=20 in the env file, then inv apply"
+    remedy = Remedy("set TEMP_FILE_LIMIT_PERCENT=20 in the env file").then(inv("apply"))
     yield warning("temp-files", None, message, remedy)

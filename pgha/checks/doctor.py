@@ -16,6 +16,7 @@ from pgha.checks.managers import CODE as MANAGERS
 from pgha.checks.vitals import Disk, Vitals
 from pgha.commands.docker_output import EngineInfo
 from pgha.commands.pgpool import is_pgha_build
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import PghaError
 from pgha.messages.problem import Level, Problem
 from pgha.protocol.container_limits import insufficient_limits
@@ -72,7 +73,7 @@ def run_checks(facts: Facts) -> Checkup:
 
 
 def _could_not_check(
-    check: str, where: str | None, error: PghaError, remedy: str = "inv doctor"
+    check: str, where: str | None, error: PghaError, remedy: str = inv("doctor")
 ) -> Problem:
     """Return the finding for a check that could not be run.
 
@@ -95,7 +96,7 @@ def _check_host(facts: Facts, host: HostFacts) -> Iterator[Problem]:
     yield from _check_docker(host)
     yield from _check_container_limits(host)
     if isinstance(host.engine, EngineInfo) and not host.image_id:
-        yield wrong("image", host.name, f"Image {facts.image} is missing.", "inv build")
+        yield wrong("image", host.name, f"Image {facts.image} is missing.", inv("build"))
 
 
 def _check_docker(host: HostFacts) -> Iterator[Problem]:
@@ -121,7 +122,7 @@ def _check_container_limits(host: HostFacts) -> Iterator[Problem]:
     if host.limits is None:
         return
     if isinstance(host.limits, PghaError):
-        yield warning("limits", host.name, host.limits.message, "inv build, then inv doctor")
+        yield warning("limits", host.name, host.limits.message, inv("build").then(inv("doctor")))
         return
     found = list(insufficient_limits(host.limits))
     for number, (message, remedy) in enumerate(found):
@@ -204,7 +205,7 @@ def _check_image_ids(facts: Facts) -> Iterator[Problem]:
     ids = {h.name: h.image_id for h in facts.hosts if h.image_id}
     if len(set(ids.values())) > 1:
         listed = ", ".join(f"{short_image_id(each)} on {name}" for name, each in ids.items())
-        yield wrong("image", None, f"Node image IDs differ between hosts: {listed}.", "inv build")
+        yield wrong("image", None, f"Node image IDs differ between hosts: {listed}.", inv("build"))
     elif ids:
         each = next(iter(ids.values()))
         where = "" if facts.single else " on every host that has it"
@@ -243,20 +244,22 @@ def _check_node(facts: Facts, node: NodeFacts) -> Iterator[Problem]:
         return
     if isinstance(host.vitals, Vitals) and host.vitals.systemd and node.name not in host.units:
         message = f"The node will not start automatically when {host.name} boots."
-        yield warning("units", node.name, message, "inv units")
+        yield warning("units", node.name, message, inv("units"))
     if node.name in host.units_off and node.held is not None:
         message = "The node's systemd unit is inactive, so its container will not be restarted."
-        yield warning("units", node.name, message, "inv units")
+        yield warning("units", node.name, message, inv("units"))
     if node.pgpool and not is_pgha_build(node.pgpool):
         message = f"Pgpool-II {node.pgpool} in the image has known bugs that affect applications."
         yield warning(
             "image",
             node.name,
             message,
-            "set PGPOOL_SUITE=auto in the env file and run inv build, then inv apply",
+            Remedy("set PGPOOL_SUITE=auto in the env file and run ", inv("build")).then(
+                inv("apply")
+            ),
         )
     if isinstance(node.held, PghaError):
-        yield _could_not_check("configuration", node.name, node.held, "inv status")
+        yield _could_not_check("configuration", node.name, node.held, inv("status"))
     elif node.held is not None:
         yield _check_configuration(node.name, node.held, node.wanted or {})
         yield from _check_keys(facts, node.name, node.held)
@@ -269,7 +272,7 @@ def _check_configuration(
     if not files:
         return fine("configuration", name, "The configuration files match the env file.")
     message = f"These configuration files do not match the env file: {', '.join(files)}."
-    return warning("configuration", name, message, "inv apply --dry-run")
+    return warning("configuration", name, message, inv("apply", dry_run=True))
 
 
 def _check_keys(facts: Facts, name: str, node_files: NodeFileDigests) -> Iterator[Problem]:
@@ -277,7 +280,7 @@ def _check_keys(facts: Facts, name: str, node_files: NodeFileDigests) -> Iterato
     missing = [path for path in KEY_FILES if path not in node_files.written_s]
     if missing:
         message = f"These key files are missing from the node's container: {', '.join(missing)}."
-        yield wrong("keys", name, message, "inv status")
+        yield wrong("keys", name, message, inv("status"))
     if not written:
         return
     days = int((facts.now_s - min(written)) // DAY_S)
@@ -292,7 +295,9 @@ def _check_published_ports(facts: Facts) -> Iterator[Problem]:
     for name, silent in facts.outside.items():
         if silent:
             message = f"Published ports are unreachable from this machine: {'; '.join(silent)}."
-            remedy = "inv apply if you just changed PUBLISH; otherwise open the firewall ports"
+            remedy = Remedy(
+                inv("apply"), " if you just changed PUBLISH; otherwise open the firewall ports"
+            )
             yield wrong("publish", name, message, remedy)
         else:
             yield fine("publish", name, "The published ports are reachable from this machine.")
@@ -324,14 +329,16 @@ def _check_server_settings(facts: Facts) -> Iterator[Problem]:
             "settings",
             None,
             f"Recommended PostgreSQL settings are not set: {lines}.",
-            f"Add these lines, or your own values, to {facts.settings_file} "
-            "(docs/guides/sizing.md), then run inv apply",
+            Remedy(
+                f"Add these lines, or your own values, to {facts.settings_file} "
+                "(docs/guides/sizing.md)"
+            ).then("run ", inv("apply")),
         )
 
 
 def _check_cluster_verdict(facts: Facts) -> Iterator[Problem]:
     if not facts.exists:
-        again = "inv start to start from existing data directories"
+        again = Remedy(inv("start"), " to start from existing data directories")
         yield fine("cluster", None, f"No cluster found. Run inv init to create one, or {again}.")
     elif facts.verdict == "healthy":
         yield fine("cluster", None, "The cluster is healthy.")

@@ -18,6 +18,7 @@ from pgha.hosts.host import Host
 from pgha.hosts.reach import Reach
 from pgha.hosts.root import RootAccess, find_root_access
 from pgha.limits import DOCKER_S
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.problem import Problem
 from pgha.provision.container import Provision
 from pgha.provision.templating import render
@@ -137,7 +138,7 @@ def check_firewalls(
             "Swarm listens on every interface. Unless your own firewall closes ports 2377, 7946 and"
             " 4789, outsiders can inject packets into the cluster's networks."
         )
-        yield warning("firewall", None, message, "SWARM_FIREWALL=on, then inv apply")
+        yield warning("firewall", None, message, Remedy("SWARM_FIREWALL=on").then(inv("apply")))
         return
     names = FirewallNames(provision.topology.cluster)
     for host in site.hosts if all_members_known(site, provision) else ():
@@ -147,7 +148,7 @@ def check_firewalls(
             yield fine("firewall", host.name, f"Firewall rules for Swarm's ports are {state}.")
         elif host.engine and host.engine.swarm.state != "inactive":
             message = "The nftables table that closes Swarm's ports is missing or out of date."
-            yield wrong("firewall", host.name, message, "inv apply")
+            yield wrong("firewall", host.name, message, inv("apply"))
 
 
 def fetch_firewall_states(

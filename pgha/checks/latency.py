@@ -6,6 +6,7 @@ import math
 from collections.abc import Iterator, Mapping
 
 from pgha.checks.findings import fine, warning
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.problem import Problem
 
 # The longest round trip at which tests/lab/test_host_faults.py runs a failover.
@@ -35,7 +36,9 @@ def check_latency(
         yield fine("latency", None, message)
     else:
         message += f" Failover is tested only up to {_ms(MAX_ROUND_TRIP_S)}."
-        yield warning("latency", None, message, "move a node to a closer host with inv replace")
+        yield warning(
+            "latency", None, message, Remedy("move a node to a closer host with ", inv("replace"))
+        )
 
 
 def _ms(seconds: float) -> str:

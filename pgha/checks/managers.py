@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from functools import partial
+from functools import partial, reduce
 
 from pgha.commands import swarm
 from pgha.commands.swarm_output import SwarmInfo, SwarmNode, parse_swarm_nodes
 from pgha.hosts.engine import fetch_engine_info
 from pgha.hosts.reach import Reach
 from pgha.limits import MANAGERS_S, PATIENT_S
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import PghaError, Unreachable
 from pgha.messages.problem import Problem
 from pgha.status.state import ClusterState, ContainerStatus
@@ -33,7 +34,7 @@ def check_manager_redundancy(members: Sequence[SwarmNode], hosts: int) -> Iterat
         f"{down and f' ({down}: unreachable)'}. If one more is lost, Swarm loses its quorum, "
         "and no container can start."
     )
-    yield Problem(CODE, None, message, "inv apply")
+    yield Problem(CODE, None, message, inv("apply"))
 
 
 def leave_advice(state: ClusterState, swarms: Mapping[str, SwarmInfo]) -> tuple[str, str] | None:
@@ -54,7 +55,7 @@ def leave_advice(state: ClusterState, swarms: Mapping[str, SwarmInfo]) -> tuple[
         f"inv replace {apart[0]} NEW_HOST."
     )
     leave = (state.node(name).typed("docker swarm leave --force") for name in apart)
-    return message, ", then ".join((*leave, "inv start"))
+    return message, reduce(Remedy.then, map(Remedy, (*leave, inv("start"))))
 
 
 def check_detached_nodes(reach: Reach, state: ClusterState) -> tuple[Problem, ...]:
@@ -69,7 +70,7 @@ def check_detached_nodes(reach: Reach, state: ClusterState) -> tuple[Problem, ..
     swarms = {name: each.swarm for name, each in answers if not isinstance(each, PghaError)}
     # A host that did not respond may be the manager. `start` asks again.
     advice = leave_advice(state, swarms) if len(swarms) == len(jobs) else None
-    more, remedy = advice or ("", "inv start")
+    more, remedy = advice or ("", inv("start"))
     message = "{} has no networks, because its host has left the Swarm. {}"
     return tuple(Problem("unheard", n, message.format(n, more).strip(), remedy) for n in detached)
 
@@ -88,11 +89,11 @@ def check_managers(reach: Reach, state: ClusterState) -> tuple[Problem, ...]:
             answer = reach.host(node.name).run(swarm.nodes(), timeout_s=limit.left_s, check=False)
         except Unreachable:
             message = "`docker node ls` timed out. The Swarm managers may have lost their quorum."
-            return (Problem("swarm-unknown", None, message, "inv doctor", is_news=True),)
+            return (Problem("swarm-unknown", None, message, inv("doctor"), is_news=True),)
         if answer.status == 0:
             return tuple(
                 check_manager_redundancy(parse_swarm_nodes(answer.stdout), len(state.nodes))
             )
         no_leader = no_leader or "does not have a leader" in answer.stderr
     message = "Docker Swarm has lost its manager quorum, so stopped nodes cannot be started."
-    return (Problem(CODE, None, message, "inv doctor"),) * no_leader
+    return (Problem(CODE, None, message, inv("doctor")),) * no_leader

@@ -13,6 +13,7 @@ from pgha.checks.ports import port_obstacles
 from pgha.checks.site import HostFacts, Site
 from pgha.checks.swarm import swarm_obstacles
 from pgha.commands.docker_output import NetworkInfo
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.problem import Problem
 from pgha.provision.container import Provision
 from pgha.settings.new_file import POOL
@@ -61,7 +62,9 @@ def check_mtu(site: Site, provision: Provision) -> Iterator[Problem]:
             f"The cluster's networks assume an MTU of {assumed}, but the MTU between the hosts is "
             f"{link}. Queries that return large results can hang."
         )
-        remedy = "Recreate them, with downtime: inv destroy (it keeps the data), then inv setup"
+        remedy = Remedy(
+            "Recreate them, with downtime: ", inv("destroy"), " (it keeps the data)"
+        ).then(inv("setup"))
         yield warning("networks", None, message, remedy)
 
 

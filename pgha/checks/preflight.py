@@ -6,11 +6,12 @@ Does no I/O.
 from __future__ import annotations
 
 import os.path
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from pgha.checks.networks import network_obstacles
 from pgha.checks.publishing import publish_obstacles, unresolved_interface_obstacles
 from pgha.checks.site import HostFacts, Site
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.problem import on_host
 from pgha.protocol import paths
 from pgha.provision.container import Provision
@@ -21,6 +22,13 @@ from pgha.status.state import NOT_RUNNING, ClusterState
 # disk would fill up on the first day.
 DATA_FREE_BYTES = 512 * 1024 * 1024
 OTHER_FREE_BYTES = 64 * 1024 * 1024
+
+_STOP_FIRST = Remedy(". Stop it first: ", inv("stop"))
+
+
+def removes_an_obstacle(command: Remedy, obstacles: Iterable[str]) -> bool:
+    """Tell whether one of the obstacles advises this command."""
+    return any(command.command in Remedy(each).commands for each in obstacles)
 
 
 def init_obstacles(
@@ -156,10 +164,12 @@ def _host_obstacles(facts: HostFacts, provision: Provision) -> Iterator[str]:
         needed = facts.engine.required_version
         yield f"{facts.name} has Docker {facts.engine.version}; {needed} or later is required."
     if not facts.image:
-        yield f"{facts.name} has no image {provision.image}. Run inv build"
+        yield Remedy(f"{facts.name} has no image {provision.image}. Run ", inv("build"))
     elif not facts.locale:
         name = provision.libc_locale
-        yield f"The image on {facts.name} has no locale {name}: set LOCALES={name}, then inv build"
+        yield Remedy(f"The image on {facts.name} has no locale {name}: set LOCALES={name}").then(
+            inv("build")
+        )
 
 
 def _node_obstacles(
@@ -186,12 +196,15 @@ def _container_obstacles(
     elif is_init_interrupted(Site((facts,)), node):
         runs = state.node(node.name).container not in NOT_RUNNING
         if force and runs and may_have_served(state, Site((facts,)), node):
-            yield (
+            yield Remedy(
                 f"{node.name} is running and may have served clients, although its init was "
-                "interrupted (inv init completes it). Stop it first: inv stop"
+                "interrupted (",
+                inv("init"),
+                " completes it)",
+                _STOP_FIRST,
             )
     elif state.node(node.name).container not in NOT_RUNNING:
-        yield f"{node.name}'s container is running{'. Stop it first: inv stop' if force else '.'}"
+        yield Remedy(f"{node.name}'s container is running", _STOP_FIRST if force else ".")
     elif not force:
         yield f"{node.name}'s container already exists on {facts.name} (stopped)."
 

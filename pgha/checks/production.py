@@ -7,6 +7,7 @@ from functools import partial
 
 from pgha.checks.findings import warning
 from pgha.checks.site import Site
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.problem import Problem
 from pgha.messages.shown import format_size
 from pgha.protocol import paths
@@ -24,11 +25,11 @@ def check_settings(settings: Settings, state: ClusterState) -> Iterator[Problem]
     """Yield what the env file lacks."""
 
     def unset(message: str, what: str) -> Problem:
-        return _missing(message, f"set {what} in the env file, then inv apply")
+        return _missing(message, Remedy(f"set {what} in the env file").then(inv("apply")))
 
     count = len(state.topology.nodes)
     if count < 3:
-        grow = "inv grow HOST HOST" if count == 1 else "inv grow HOST"
+        grow = inv("grow", "HOST", "HOST") if count == 1 else inv("grow", "HOST")
         yield _missing("Automatic failover after the loss of a host needs three nodes.", grow)
     elif count % 2 == 0:
         message = f"{count} nodes survive no more failures than {count - 1}."
@@ -62,7 +63,9 @@ def check_settings(settings: Settings, state: ClusterState) -> Iterator[Problem]
             "Clients may send data between hosts without TLS. Requiring it locks out those that "
             "do not ask for it, such as Node.js without a URL that was printed with --for node."
         )
-        yield _missing(message, "set TLS=required in the env file, then inv apply --dry-run")
+        yield _missing(
+            message, Remedy("set TLS=required in the env file").then(inv("apply", dry_run=True))
+        )
 
 
 def check_restore_tested(state: ClusterState) -> Iterator[Problem]:
@@ -80,9 +83,11 @@ def check_space_for_copy(state: ClusterState, data_bytes: int) -> Iterator[Probl
                     f"Copying the node or restoring in place needs {format_size(data_bytes)}, and "
                     f"{format_size(disk.free_bytes)} are free."
                 )
-                yield warning(CHECK, node.name, message, "inv prune, or enlarge the disk")
+                yield warning(
+                    CHECK, node.name, message, Remedy(inv("prune"), ", or enlarge the disk")
+                )
             elif disk.path == str(paths.VOLUME) and (lack := copy_inode_shortage(state, disk)):
-                yield warning(CHECK, node.name, f"For a copy of the node, {lack}", "inv prune")
+                yield warning(CHECK, node.name, f"For a copy of the node, {lack}", inv("prune"))
 
 
 def check_shared_memory(settings: Settings, site: Site) -> Iterator[Problem]:
@@ -90,4 +95,6 @@ def check_shared_memory(settings: Settings, site: Site) -> Iterator[Problem]:
         clusters = {label for _, label in host.containers} - {"", settings.compose_project_name}
         if clusters:
             message = f"The host's memory is shared with {', '.join(sorted(clusters))}."
-            yield warning(CHECK, host.name, message, "set MEMORY_MB in each env file; inv apply")
+            yield warning(
+                CHECK, host.name, message, Remedy("set MEMORY_MB in each env file; ", inv("apply"))
+            )

@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping
 
 from pgha.checks.findings import fine, warning, wrong
 from pgha.checks.site import Site
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.problem import Problem
 from pgha.protocol.topology import Kind
 from pgha.status.state import ClusterState, NodeState
@@ -29,8 +30,12 @@ def check_proxies(state: ClusterState, site: Site) -> Iterator[Problem]:
             "proxy",
             None,
             "A client of Pgpool-II can hang when any host is lost.",
-            "Set LOCAL_PROXY=on and run inv apply. Then move your applications to the network "
-            f"{state.topology.apps_network}; their URLs stay the same.",
+            Remedy(
+                "Set LOCAL_PROXY=on and run ",
+                inv("apply"),
+                ". Then move your applications to the network "
+                f"{state.topology.apps_network}; their URLs stay the same.",
+            ),
         )
     hosts = {
         line.split()[1].partition("/")[0]: host.name

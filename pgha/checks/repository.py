@@ -9,8 +9,14 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from pgha.checks.findings import fine, warning, wrong
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import Refused
 from pgha.messages.problem import Level, Problem
+from pgha.messages.repositories import (
+    BACKUP_KEY,
+    BACKUP_REPO,
+    BackupVariable,
+)
 from pgha.protocol import paths
 from pgha.provision.backups import backup_config, backup_directory
 from pgha.provision.container import Provision
@@ -24,7 +30,7 @@ _LOCATION_OPTIONS = (
     *("repo1-type", "repo1-path", "repo1-s3-bucket", "repo1-s3-endpoint", "repo1-storage-port"),
     *("repo1-sftp-host", "repo1-sftp-host-port", "repo1-sftp-host-user"),
 )
-_NEW_LOCATION_HINT = "or set BACKUP_REPO to a new, empty location"
+_NEW_LOCATION_HINT = Remedy(" in the env file, or set ", BACKUP_REPO, " to a new, empty location.")
 
 
 @dataclass(frozen=True)
@@ -112,7 +118,7 @@ def check_sharing(directory: str, sharing: SharingTest) -> Problem:
     if blind := [name for name, view in views.items() if view.error]:
         why = views[blind[0]].error.rstrip(".")
         return warning(
-            CHECK, None, f"{unknown}: {blind[0]} cannot read {directory} ({why}).", "inv doctor"
+            CHECK, None, f"{unknown}: {blind[0]} cannot read {directory} ({why}).", inv("doctor")
         )
     if sharing.unwritable:
         message = f"{unknown}: {writer} cannot write to {directory} ({sharing.unwritable})."
@@ -130,19 +136,17 @@ def check_key(provision: Provision, trial: KeyTrial) -> Problem:
         )
         return warning(CHECK, None, message, _unreadable_remedy(provision))
     backups = f"{cluster}'s backups in {place}"
-    earlier = f"Restore the previous BACKUP_KEY in the env file, {_NEW_LOCATION_HINT}."
+    earlier = Remedy("Restore the previous ", BACKUP_KEY, _NEW_LOCATION_HINT)
     if "plain" in trial.unreadable_states:
         message = f"BACKUP_KEY is set, but {backups} are not encrypted."
-        return wrong(
-            CHECK, None, message, f"Clear BACKUP_KEY in the env file, {_NEW_LOCATION_HINT}."
-        )
+        return wrong(CHECK, None, message, Remedy("Clear ", BACKUP_KEY, _NEW_LOCATION_HINT))
     if trial.unreadable_states and not settings.backup_key:
         return wrong(CHECK, None, f"BACKUP_KEY is empty, but {backups} are encrypted.", earlier)
     if trial.unreadable_states:
         return wrong(CHECK, None, f"BACKUP_KEY cannot decrypt {backups}.", earlier)
     if damaged := [name for name, found in trial.stanzas.items() if found == "incomplete"]:
         message = f"{place} has lost archive.info or backup.info of {', '.join(damaged)}."
-        return warning(CHECK, None, message, f"To repair it, {LOST_METADATA_REMEDY}.")
+        return warning(CHECK, None, message, Remedy("To repair it, ", LOST_METADATA_REMEDY, "."))
     if "opens" not in trial.stanzas.values():
         return fine(CHECK, None, f"{place} has no backups of {cluster} yet.")
     return fine(CHECK, None, f"{backups} are readable.")
@@ -151,8 +155,12 @@ def check_key(provision: Provision, trial: KeyTrial) -> Problem:
 def _unreadable_remedy(provision: Provision) -> str:
     """Return the remedy for an unreadable repository."""
     if provision.repository_settings.backup_repo.startswith("sftp://"):
-        return "Check that the server is running and accepts the SSH key from inv backups --key."
-    return "Check the storage and the BACKUP_* variables in the env file."
+        return Remedy(
+            "Check that the server is running and accepts the SSH key from ",
+            inv("backups", key=True),
+            ".",
+        )
+    return Remedy("Check the storage and the ", BackupVariable("*"), " variables in the env file.")
 
 
 def require_shared(found: Problem) -> tuple[str, ...]:
@@ -194,8 +202,12 @@ def require_key(
         raise Refused(
             f"BACKUP_KEY differs from the key on {others[0]}, and existing backups may need the "
             "old key.",
-            next="Restore the previous BACKUP_KEY. To keep the new key instead, make the "
-            f"repository readable and retry. {found.remedy}",
+            next=Remedy(
+                "Restore the previous ",
+                BACKUP_KEY,
+                ". To keep the new key instead, make the repository readable and retry. ",
+                found.remedy,
+            ),
             details=(found.message, *kept),
             unchanged=True,
         )
@@ -213,7 +225,7 @@ def require_key(
 
 def finding_notes(found: Problem) -> tuple[str, ...]:
     """Format a finding as a command's notes; there are none if the check passed."""
-    return () if found.level is Level.FINE else (f"{found.message} → {found.remedy}",)
+    return () if found.level is Level.FINE else (Remedy(found.message, " → ", found.remedy),)
 
 
 def _old_key_hint(provision: Provision, name: str) -> str:

@@ -8,6 +8,7 @@ from dataclasses import replace
 from pgha.checks.image_age import with_common_image_ids
 from pgha.checks.managers import check_detached_nodes, check_managers
 from pgha.hosts.reach import Reach
+from pgha.messages.advice import inv
 from pgha.messages.problem import Problem
 from pgha.status.connectivity import is_isolated_in_swarm, sends_heartbeats
 from pgha.status.document import Status
@@ -53,5 +54,5 @@ def check_lost_hosts(state: ClusterState) -> Iterator[Problem]:
     for name in (node.name for node in unknown if not node.logging_in):
         if not sends_heartbeats(state, name) and name not in drained_nodes(state):
             message = f"Neither this machine nor any node can reach {name}. Its host may be lost."
-            remedy = f"inv replace {name} NEW_HOST"
+            remedy = inv("replace", name, "NEW_HOST")
             yield Problem("host-lost", name, message, remedy, is_news=True)

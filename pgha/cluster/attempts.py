@@ -12,23 +12,50 @@ from pathlib import Path
 
 from pgha.cluster.connections import ClusterAccess
 from pgha.hosts.container_keys import cache_directory
+from pgha.messages.advice import Advice, Marker, Part, Remedy
 from pgha.messages.errors import PghaError
+from pgha.messages.repositories import (
+    BackupVariable,
+)
 from pgha.protocol.report import read_json, to_json
 from pgha.status import escalation
 from pgha.status.document import Status
 from pgha.status.escalation import Attempt
 from pgha.status.state import ClusterState
 
-_REBUILD = "inv recovery --node {} --force"
+
+@dataclass(frozen=True)
+class _StoredPart:
+    """A part of a remedy, of which exactly one field is set."""
+
+    words: str = ""
+    command: Advice | None = None
+    variable: BackupVariable | None = None
+    marker: Marker | None = None
+
+
+@dataclass(frozen=True)
+class _StoredAttempt:
+    """An `Attempt` in the file. Earlier releases store no parts, and their records are ignored."""
+
+    command: str
+    node: str
+    error: str
+    advice: str
+    situation: str
+    at: float
+    repeated: bool = False
+    command_parts: tuple[_StoredPart, ...] = ()
+    advice_parts: tuple[_StoredPart, ...] = ()
 
 
 @dataclass(frozen=True)
 class _AttemptsFile:
-    attempts: tuple[Attempt, ...] = ()
+    attempts: tuple[_StoredAttempt, ...] = ()
 
 
 @contextlib.contextmanager
-def escalate_on_failure(access: ClusterAccess, command: str, *, dry_run: bool) -> Iterator[None]:
+def escalate_on_failure(access: ClusterAccess, command: Remedy, *, dry_run: bool) -> Iterator[None]:
     """Wrap a repair command, and record whether it fails.
 
     If it fails, its error advises a stronger remedy, and so does `status`.
@@ -42,21 +69,21 @@ def escalate_on_failure(access: ClusterAccess, command: str, *, dry_run: bool) -
     if not dry_run:
         # A failure on a node says nothing about the new copy that a rebuild gave it.
         earlier = _load_attempts(access)
-        kept = (a for a in earlier if command not in (a.command, _REBUILD.format(a.node)))
+        kept = (a for a in earlier if not command.is_one_of(a.command, escalation.rebuild(a.node)))
         _store_attempts(access, tuple(kept))
 
 
-def _escalate(access: ClusterAccess, command: str, error: PghaError) -> None:
+def _escalate(access: ClusterAccess, command: Remedy, error: PghaError) -> None:
     state, now = access.whole(), time.time()
-    if command.startswith(escalation.FAILOVER) and state.primary and not state.overtaken:
+    if command.commands[0].command == "failover" and state.primary and not state.overtaken:
         # A switchover is not a repair, and `status` reports any problem that it left behind.
         return
     situation = _describe_situation(access, state)
     failed = escalation.attempt_from_error(command, error, situation, now)
     assert failed is not None
     earlier = escalation.relevant_attempts(_load_attempts(access), situation, now)
-    failed = replace(failed, repeated=any(each.command == command for each in earlier))
-    attempts = (*(each for each in earlier if each.command != command), failed)
+    failed = replace(failed, repeated=any(each.command.is_one_of(command) for each in earlier))
+    attempts = (*(each for each in earlier if not each.command.is_one_of(command)), failed)
     _store_attempts(access, attempts)
     error.next = escalation.next_remedy(failed, attempts, state)
 
@@ -88,7 +115,43 @@ def _attempts_path(access: ClusterAccess) -> Path:
 
 
 def _load_attempts(access: ClusterAccess) -> tuple[Attempt, ...]:
-    return (read_json(_attempts_path(access), _AttemptsFile) or _AttemptsFile()).attempts
+    stored = (read_json(_attempts_path(access), _AttemptsFile) or _AttemptsFile()).attempts
+    return tuple(
+        Attempt(
+            _restore_remedy(each.command_parts),
+            each.node,
+            each.error,
+            _restore_remedy(each.advice_parts),
+            each.situation,
+            each.at,
+            each.repeated,
+        )
+        for each in stored
+        if each.command_parts
+    )
+
+
+def _restore_remedy(parts: tuple[_StoredPart, ...]) -> Remedy:
+    return Remedy(*(each.command or each.variable or each.marker or each.words for each in parts))
+
+
+def _stored_part(part: Part) -> _StoredPart:
+    match part:
+        case Advice():
+            return _StoredPart(command=part)
+        case BackupVariable():
+            return _StoredPart(variable=part)
+        case Marker():
+            return _StoredPart(marker=part)
+    return _StoredPart(part)
+
+
+def _stored(attempt: Attempt) -> _StoredAttempt:
+    return _StoredAttempt(
+        **vars(attempt),
+        command_parts=tuple(map(_stored_part, attempt.command.parts)),
+        advice_parts=tuple(map(_stored_part, attempt.advice.parts)),
+    )
 
 
 def _store_attempts(access: ClusterAccess, attempts: tuple[Attempt, ...]) -> None:
@@ -99,6 +162,6 @@ def _store_attempts(access: ClusterAccess, attempts: tuple[Attempt, ...]) -> Non
         if attempts:
             file.parent.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             file.parent.mkdir(mode=0o700, exist_ok=True)
-            file.write_text(json.dumps(to_json(_AttemptsFile(attempts))))
+            file.write_text(json.dumps(to_json(_AttemptsFile(tuple(map(_stored, attempts))))))
         else:
             file.unlink(missing_ok=True)

@@ -13,7 +13,7 @@ from pgha.cluster.connections import ClusterAccess
 from pgha.cluster.held_locks import HeldLock, find_held_lock, in_a_task, register_held_lock
 from pgha.commands import docker
 from pgha.limits import DOCKER_S, SETTLES_PAUSE_S
-from pgha.messages.advice import AGAIN
+from pgha.messages.advice import AGAIN, inv
 from pgha.messages.errors import Failed, PghaError, Refused, declined
 from pgha.waiting import waiting_for
 
@@ -130,7 +130,7 @@ class ChangeRunner:
                 if not now.loses:
                     raise Refused(
                         "The cluster changed while waiting for confirmation. Nothing was done.",
-                        next="inv status",
+                        next=inv("status"),
                     )
                 plan = now  # The new plan may lose something else, so ask for confirmation again.
             raise declined(plan.loses)
@@ -372,7 +372,7 @@ class ChangeRunner:
             if host.lock_lost:
                 raise Failed(
                     f"Aborted: lost the lock on {host.name} that blocks concurrent pgha commands.",
-                    next="inv status",
+                    next=inv("status"),
                 )
 
     def _hold_agents(self, policy: Policy, hold: bool) -> AbstractContextManager[None]:

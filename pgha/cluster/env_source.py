@@ -16,6 +16,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from pgha.hosts.account import expand_home
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import Refused, Usage
 from pgha.messages.plain_text import decode_text
 from pgha.messages.problem import Problem
@@ -205,7 +206,7 @@ class Source:
                 raise Refused(
                     f"SECRETS_COMMAND returns the default password for {name}, and pgha cannot "
                     "write to your secret store.",
-                    next="put a new password in the secret store, then inv passwords",
+                    next=Remedy("put a new password in the secret store").then(inv("passwords")),
                     unchanged=True,
                 )
             if name in self.environ:
@@ -252,7 +253,7 @@ def password_exposure_problems(settings: Settings, source: Source | None) -> Ite
     source: None if the settings did not come from a file.
     """
     if public := default_password_warning(settings):
-        yield Problem("default-passwords", None, public, "inv passwords")
+        yield Problem("default-passwords", None, public, inv("passwords"))
     if source is not None and source.open_to_others:
         message = f"{source.shown} contains passwords and is readable by other local users."
         remedy = f"chmod 600 {shlex.quote(_display_path(source.path))}"

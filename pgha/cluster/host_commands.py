@@ -21,6 +21,7 @@ from pgha.commands.swarm import own_state
 from pgha.commands.swarm_output import SwarmInfo, parse_own_state
 from pgha.hosts.host import Host, raise_for_status
 from pgha.limits import RETRY_PAUSE_S, SWARM_READY_RETRY_S, SWARM_S
+from pgha.messages.advice import inv
 from pgha.messages.errors import CommandFailed, Failed, Unreachable
 from pgha.operations.plan import Relay, Run
 from pgha.waiting import Deadline
@@ -81,7 +82,7 @@ def _run_with_retries(host: Host, command: Command, action: Run | Relay) -> None
             return
         except CommandFailed as error:
             if _NO_NETWORK.search(error.stderr):
-                error.next = "inv start"
+                error.next = inv("start")
             if not action.again_s:
                 raise
             limit = limit or Deadline(action.again_s)
@@ -103,7 +104,7 @@ def _explain_failure(error: CommandFailed, why: str, hint: str) -> Failed:
     if not why:
         error.details = (*error.details, *((hint,) if hint else ()))
         return error
-    return Failed(why, next="inv status", details=(error.message, *error.details))
+    return Failed(why, next=inv("status"), details=(error.message, *error.details))
 
 
 def _explain_host_listed_as_down(host: Host, swarm: SwarmInfo | str) -> str:

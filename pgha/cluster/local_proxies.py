@@ -18,6 +18,7 @@ from pgha.hosts.engine import find_image
 from pgha.hosts.relay import relay
 from pgha.images.on_host import require_image, transfer_timeouts
 from pgha.limits import DOCKER_S, IMAGE_S, PROXIES_CONNECT_S, SETTLES_PAUSE_S
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import Failed, PghaError, Refused, declined
 from pgha.operations.execute import Outcome, StepDone, after_steps
 from pgha.operations.local_proxies import Proxies, ProxyHost, ProxyStep, Use
@@ -155,7 +156,7 @@ class ProxyUpdate:
         errors = list(self._failures.values())
         if errors and self._required:
             details = (*errors[0].details, *(each.in_full for each in errors[1:]))
-            raise Failed(errors[0].message, next=errors[0].next or "inv apply", details=details)
+            raise Failed(errors[0].message, next=errors[0].next or inv("apply"), details=details)
         for host, error in self._failures.items():
             self._context.listener.said(
                 f"Warning: the proxy on {host} is not ready. {error.in_full}"
@@ -192,12 +193,15 @@ class ProxyUpdate:
     def _deliver_image(self, name: str) -> None:
         access, image = self._access, self._access.provision.image
         if self._source is None:
-            raise Failed("No database host can provide the image.", next="inv status")
+            raise Failed("No database host can provide the image.", next=inv("status"))
         engines = (h.engine for h in self._found.hosts if h.name in (name, self._source.name))
         if len({each.architecture for each in engines if each}) > 1:
             raise Refused(
                 f"{name} cannot run the image: its CPU architecture is not the database hosts'.",
-                next="remove it from APP_HOSTS, and run your own HAProxy: inv proxy --write proxy",
+                next=Remedy(
+                    "remove it from APP_HOSTS, and run your own HAProxy: ",
+                    inv("proxy", write="proxy"),
+                ),
             )
         source, target = access.host(self._source.name), access.host(name)
         has = find_image(target, image)

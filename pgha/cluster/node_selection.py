@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pgha.cluster.connections import ClusterAccess
+from pgha.messages.advice import inv
 from pgha.messages.errors import Refused
 from pgha.operations.primary import require_primary
 from pgha.settings.topology import Node
@@ -26,7 +27,7 @@ def select_running_node(access: ClusterAccess, name: str | None) -> Node:
     """
     node = named_or_primary(access, name)
     if name is not None and access.whole().node(name).container in NOT_RUNNING:
-        raise Refused(f"{name}'s container is not running.", next="inv status")
+        raise Refused(f"{name}'s container is not running.", next=inv("status"))
     return node
 
 

@@ -16,6 +16,7 @@ from pgha.hosts.container import CONNECT_S, PendingInspect
 from pgha.hosts.host import NOT_FOUND
 from pgha.hosts.reach import Reach
 from pgha.limits import ENGINE_S, OBSERVE_S, ROUND_TRIP_S, SPARE_S, STOPPED_NODE_S
+from pgha.messages.advice import inv
 from pgha.messages.errors import CommandFailed, PghaError, TimedOut, Unreachable
 from pgha.protocol import verbs
 from pgha.protocol.report import Report, WalFault, from_json
@@ -138,7 +139,7 @@ def _list_containers(
         docker.ps({CLUSTER_LABEL: topology.cluster}), timeout_s=timeout_s, check=False
     )
     if result.status == NOT_FOUND:
-        raise Unreachable(f"Docker is not installed on {host.name}.", next="inv setup")
+        raise Unreachable(f"Docker is not installed on {host.name}.", next=inv("setup"))
     if result.status != 0:
         why = " ".join(result.stderr.split())
         raise Unreachable(f"Docker is not responding on {host.name}{f': {why}' if why else '.'}")

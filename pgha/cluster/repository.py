@@ -14,8 +14,12 @@ from pgha.commands.base import Secret
 from pgha.commands.lsn import SEGMENT_BYTES
 from pgha.images.earlier import ensure_earlier_image
 from pgha.limits import BACKUP_S, BACKUPS_S, SQL_S, UNKNOWN_ROLE_S
-from pgha.messages.advice import for_repository
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import CommandFailed, Failed, Refused, Unreachable
+from pgha.messages.repositories import (
+    location_variable,
+    rename_variables,
+)
 from pgha.protocol import lineage, old_images, paths, verbs
 from pgha.protocol.old_images import OldImage
 from pgha.protocol.recovery import RecoveryTarget
@@ -106,7 +110,7 @@ def archive_newest_wal(access: ClusterAccess, state: ClusterState, primary: str)
     node = replace(state.node(primary), report=answer.report)
     postgres, limit, failures = answer.report.postgres, Deadline(BACKUPS_S), 0
     if postgres is None or postgres.lsn is None or not node.timeline:
-        raise Failed(f"Cannot upload WAL: {primary} reported no WAL position.", next="inv status")
+        raise Failed(f"Cannot upload WAL: {primary} reported no WAL position.", next=inv("status"))
     end = postgres.lsn // SEGMENT_BYTES * SEGMENT_BYTES
     name, *others = archiving_nodes(state) or [primary]
     reached = 0
@@ -128,7 +132,7 @@ def archive_newest_wal(access: ClusterAccess, state: ClusterState, primary: str)
             if failures == MAX_UPLOAD_ATTEMPTS:
                 raise
         time.sleep(POLL_INTERVAL_S)
-    raise Failed("Timed out uploading the latest WAL to the backup repository.", next="inv status")
+    raise Failed("Timed out uploading the latest WAL to the backup repository.", next=inv("status"))
 
 
 def archive_partial_segment(access: ClusterAccess, state: ClusterState) -> tuple[int, int] | None:
@@ -159,8 +163,8 @@ def read_archive_state(
     if not access.settings.backup_repo:
         raise Refused("BACKUP_REPO is empty: this cluster has no backups.")
     if state.answering and not names:
-        message = "BACKUP_REPO is set, but not applied to the nodes yet."
-        raise Refused(for_repository(message, access.provision.repository), next="inv apply")
+        name = location_variable(access.provision.repository)
+        raise Refused(f"{name} is set, but not applied to the nodes yet.", next=inv("apply"))
     seen = backup_status.repository_status(state)
     if seen is None:
         return None, {}
@@ -202,7 +206,9 @@ def query_repository(
     if not ensure_earlier_image(access.reach.host(node.name), access.provision, place, major):
         raise Refused(
             f"The recovery target needs PostgreSQL {major}, but {node.host} has no image {image}.",
-            next=f"set POSTGRES_VERSION={major} in the env file, then inv build, and restore again",
+            next=Remedy(f"set POSTGRES_VERSION={major} in the env file").then(
+                inv("build"), ", and restore again"
+            ),
         )
     document = _run_repository_verb(access, node, image, request)
     return {"found": {**document["found"], "major": major}} if "found" in document else document
@@ -254,7 +260,7 @@ def list_repository(access: ClusterAccess, *, life: str = "", verify: bool = Fal
     if life and life not in (each.life for each in found.lives):
         raise Refused(
             f"{cluster} has no backup history with the ID {life} (given in --life).",
-            next="inv backups",
+            next=inv("backups"),
         )
     if row is None or life:
         return found
@@ -265,10 +271,10 @@ def list_repository(access: ClusterAccess, *, life: str = "", verify: bool = Fal
 def _verify_and_repair_wal(access: ClusterAccess, state: ClusterState, row: Backups | None) -> None:
     """Have one node verify the archived WAL, then have each node repair the faults that it can."""
     if row is None:
-        raise Refused("--verify needs a running node, but none is responding.", next="inv status")
+        raise Refused("--verify needs a running node, but none is responding.", next=inv("status"))
     if old_images.predates_backup_histories(row):
         why = old_images.describe("The nodes' image", "to verify archived WAL")
-        raise OldImage(why, next="inv apply")
+        raise OldImage(why, next=inv("apply"))
     first, *others = archiving_nodes(state)
     archive_wal(access, first, verify=True)
     for name in (*others, first):
@@ -281,7 +287,7 @@ def _translate_verb_errors(node: str, repository: int) -> Iterator[None]:
 
     node: the node that runs the verb; "" for a helper container.
     """
-    remedy = "inv status" if node else "inv doctor"
+    remedy = inv("status") if node else inv("doctor")
     try:
         yield
     except CommandFailed as error:
@@ -290,6 +296,6 @@ def _translate_verb_errors(node: str, repository: int) -> Iterator[None]:
     except VerbError as error:
         if error.unsupported:
             why = old_images.describe("The Docker image on the hosts", "for this backup operation")
-            raise OldImage(why, next="inv build") from error
+            raise OldImage(why, next=inv("build")) from error
         why = error.message if node else f"{error.sentence.rstrip('.')}."
-        raise Failed(for_repository(why, repository), next=remedy) from error
+        raise Failed(rename_variables(why, repository), next=remedy) from error

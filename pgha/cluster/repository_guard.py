@@ -19,8 +19,12 @@ from pgha.checks.repository_survey import probe_sharing, try_backup_key
 from pgha.cluster.procedures.configuration.image_check import image_release
 from pgha.cluster.repository import list_repository
 from pgha.limits import DOCKER_S
-from pgha.messages.advice import for_repository
+from pgha.messages.advice import Remedy
 from pgha.messages.errors import PghaError, Refused
+from pgha.messages.repositories import (
+    location_variable,
+    rename_variables,
+)
 from pgha.operations.apply.backups import describe_lower_retention, lowered_retention
 from pgha.operations.apply.differences import repository_config
 from pgha.operations.apply.image_release import GUARDED_RETENTION
@@ -74,14 +78,17 @@ def _for_each_repository(
     for number in repositories(access.settings):
         try:
             with access.using_repository(number):
-                notes += (for_repository(note, number) for note in check())
+                notes += (_note_for_repository(note, number) for note in check())
         except Refused as error:
-            error.message, error.next = (
-                for_repository(text, number) for text in (error.message, error.next)
-            )
-            error.details = tuple(for_repository(each, number) for each in error.details)
+            error.message = rename_variables(error.message, number)
+            error.next = error.next.for_repository(number)
+            error.details = tuple(rename_variables(each, number) for each in error.details)
             raise
     return tuple(notes)
+
+
+def _note_for_repository(note: str, number: int) -> str:
+    return rename_variables(Remedy(note).for_repository(number), number)
 
 
 def retention_warnings(
@@ -102,9 +109,10 @@ def retention_warnings(
                 deleted, times = f" It may delete backups. {error.message}", ""
             images = {p.now.image: p.now.name for p in pairs if p.now.image}.items()
             guarded = all(image_release(access, n, i) >= GUARDED_RETENTION for i, n in images)
-            when = f"in a week, or with {EXPIRE}" if guarded else "with the next backup"
-            text = f"The lower retention of BACKUP_REPO takes effect {when}.{deleted}{times}"
-            text, name = (for_repository(each, number) for each in (text, "BACKUP_REPO"))
+            name, expire = location_variable(number), EXPIRE.for_repository(number)
+            when = f"in a week, or with {expire}" if guarded else "with the next backup"
+            costs = rename_variables(f"{deleted}{times}", number)
+            text = f"The lower retention of {name} takes effect {when}.{costs}"
             asks = bool(deleted) and (not guarded or any(each.has_rules for each in change))
             yield Effect("given-up", text, (name,), loses_data=bool(deleted or times)), asks
 
@@ -178,7 +186,7 @@ def _read_backup_configs(access: ClusterAccess, state: ClusterState) -> dict[str
     all nodes again and fails then.
     """
     provision, number = access.provision, access.provision.repository
-    file, variable = str(paths.REPOSITORIES[number].conf), for_repository("BACKUP_REPO", number)
+    file, variable = str(paths.REPOSITORIES[number].conf), location_variable(number)
     jobs = {
         n.name: partial(read_node, access.reach, provision, access.topology.node(n.name), (file,))
         for n in state.nodes

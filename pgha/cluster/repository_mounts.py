@@ -8,7 +8,7 @@ from pgha.cluster.connections import ClusterAccess
 from pgha.commands import docker
 from pgha.commands.base import Command
 from pgha.limits import DOCKER_S
-from pgha.messages.advice import AGAIN
+from pgha.messages.advice import AGAIN, Remedy
 from pgha.messages.errors import Refused
 from pgha.operations.plan import Plan
 from pgha.programs.sending import program
@@ -29,6 +29,8 @@ def require_responsive_directories(access: ClusterAccess, plan: Plan) -> None:
                 raise Refused(
                     f"The backup directory {directory} hangs or fails on {name}, so Docker cannot "
                     "start a node there. A node can run without that mount.",
-                    next=f"repair the storage, or detach its mount point on {name} as in "
-                    f"`sudo umount -l {shlex.quote(directory)}`, then {AGAIN}",
+                    next=Remedy(
+                        f"repair the storage, or detach its mount point on {name} as in `sudo "
+                        f"umount -l {shlex.quote(directory)}`"
+                    ).then(AGAIN),
                 )

@@ -8,6 +8,7 @@ from functools import partial
 from pgha.cluster.connections import ClusterAccess
 from pgha.cluster.held_locks import find_held_lock
 from pgha.hosts.locking import describe_lock_holder
+from pgha.messages.advice import inv
 from pgha.messages.problem import Problem
 from pgha.status.state import ContainerStatus
 from pgha.time_scale import scaled
@@ -32,4 +33,4 @@ def running_command(access: ClusterAccess) -> Iterator[Problem]:
     notes = at_once(jobs, timeout_s=READ_NOTE_TIMEOUT_S).values()
     if note := next((each for each in notes if isinstance(each, str) and each), ""):
         message = f"{describe_lock_holder(note)}."
-        yield Problem("command-running", None, message, "inv status --watch", is_news=True)
+        yield Problem("command-running", None, message, inv("status", watch=True), is_news=True)

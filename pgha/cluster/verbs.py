@@ -14,7 +14,7 @@ from pgha.commands.base import Command, Secret
 from pgha.hosts.host import Observer, Result, Session, null_observer
 from pgha.hosts.reach import Reach
 from pgha.limits import HOLD_S, KEEP_SLOW_SESSION_S, RENEW_LEASE_S
-from pgha.messages.advice import AGAIN
+from pgha.messages.advice import AGAIN, NO_REMEDY, Remedy, inv
 from pgha.messages.causes import CORRECT_AND_REPEAT, find_cause
 from pgha.messages.errors import CommandFailed, Failed, Refused, Unreachable
 from pgha.messages.program_output import error_lines
@@ -529,28 +529,33 @@ UPSTREAM_UNREACHABLE = "upstream"
 LEASE_EXPIRED = "lease-expired"
 
 
-# The remedy to advise when a verb refuses, by error code.
-REMEDY_BY_CODE = {
-    "diverged": "inv recovery --node {node}",
-    "cannot-rewind": "inv recovery --node {node} --force",
-    "wal-gone": "inv recovery --node {node} --force",
-    "files-missing": "inv recovery --node {node} --force",
-    "no-room": "inv recovery --node {node} --force",
-    "rewind": "inv recovery --node {node} --force",
-    "behind": "inv status",
-    "wal-hole": "inv status",
-    "not-streaming": "inv status --watch",
-    "passed-over": "inv recovery --node {node}",
-    "old-term": "inv status",
-    "voted": "inv status",
-    "waiting": "inv status",
-    "busy": "inv status",
-    "missing": "inv user.list",
-    "owns": "in each of those databases, run REASSIGN OWNED for the role, and only then DROP OWNED,"
-    " which deletes what it still owns; for a database of its own that nobody needs, inv db.delete;"
-    f" then {AGAIN}",
-    "move": f"{CORRECT_AND_REPEAT}; or give up with inv move.cancel",
-}
+def _remedy_for_code(code: str, node: str) -> Remedy:
+    """Return the remedy to advise when a verb refuses with this error code."""
+    match code:
+        case "diverged" | "passed-over":
+            return inv("recovery", node=node)
+        case "cannot-rewind" | "wal-gone" | "files-missing" | "no-room" | "rewind":
+            return inv("recovery", node=node, force=True)
+        case "behind" | "wal-hole" | "old-term" | "voted" | "waiting" | "busy":
+            return inv("status")
+        case "not-streaming":
+            return inv("status", watch=True)
+        case "missing":
+            return inv("user.list")
+        case "owns":
+            return Remedy(
+                "in each of those databases, run REASSIGN OWNED for the role, and only then DROP "
+                "OWNED, which deletes what it still owns; for a database of its own that nobody "
+                "needs, ",
+                inv("db.delete"),
+                "; then ",
+                AGAIN,
+            )
+        case "move":
+            return Remedy(CORRECT_AND_REPEAT, "; or give up with ", inv("move.cancel"))
+    return NO_REMEDY
+
+
 # After these errors the same verb may succeed once an election, another verb or a network fault is
 # over.
 TRANSIENT_CODES = (
@@ -591,10 +596,10 @@ class VerbError(Failed):
         self.code = str(document.get("code") or "failed")
         self.sentence = sentence = str(document.get("error") or "failed without an error message")
         self.unsupported = old_images.is_unsupported(document)
-        remedy = "inv build" if self.unsupported else REMEDY_BY_CODE.get(self.code, "")
+        remedy = inv("build") if self.unsupported else _remedy_for_code(self.code, node)
         super().__init__(
             f"{node}: {sentence}",
-            next=remedy.format(node=node),
+            next=remedy,
             details=(OLD_IMAGE_HINT.format(node=node),)
             if self.unsupported
             else (BAD_SETTING_HINT,) * (self.code == "start" and not find_cause(sentence)),

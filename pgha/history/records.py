@@ -17,6 +17,7 @@ from pgha.history.history import Record
 from pgha.hosts.host import Result
 from pgha.hosts.reach import Reach
 from pgha.limits import RECORD_S, STOPPED_NODE_S
+from pgha.messages.advice import inv
 from pgha.messages.errors import PghaError, Refused, Unreachable
 from pgha.protocol import verbs
 from pgha.provision.container import Provision
@@ -40,7 +41,7 @@ def read_records(reach: Reach, provision: Provision) -> tuple[Record, ...]:
     if all(record.error for record in records):
         raise Refused(
             f"No node of {provision.topology.cluster} has a readable event journal.",
-            next="inv status",
+            next=inv("status"),
             details=tuple(f"{r.node}: {r.error}" for r in records),
         )
     return records

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pgha.commands import docker
 from pgha.commands.docker_output import EngineInfo, ImageInfo, parse_images, parse_info
 from pgha.hosts.host import NOT_FOUND, Host
+from pgha.messages.advice import inv
 from pgha.messages.errors import Refused, Unreachable
 from pgha.time_scale import scaled
 
@@ -24,7 +25,7 @@ def fetch_engine_info(host: Host, *, timeout_s: float) -> EngineInfo:
     """
     result = host.run(docker.info(), timeout_s=timeout_s, check=False)
     if result.status == NOT_FOUND:
-        raise NoEngine("Docker is not installed.", next="inv setup")
+        raise NoEngine("Docker is not installed.", next=inv("setup"))
     engine = parse_info(result.stdout) if result.status == 0 else None
     if engine is None:
         why = " ".join(result.stderr.split())

@@ -31,6 +31,7 @@ from collections.abc import Iterator
 from dataclasses import asdict, dataclass
 from datetime import datetime
 
+from pgha.messages.advice import inv
 from pgha.messages.errors import Failed, Locked, Refused
 from pgha.programs.lock_clearing import SOCKET
 from pgha.programs.sending import program
@@ -149,7 +150,7 @@ def locked_error(
         who, since = str(document["owner"]), f", running since {document['since']}"
     except (ValueError, KeyError, TypeError, AttributeError):
         who, since = "another operator", ""
-    return Locked(f"{cluster} is locked by {who}{since} (lock on {host}).", next="inv status")
+    return Locked(f"{cluster} is locked by {who}{since} (lock on {host}).", next=inv("status"))
 
 
 def unusable_lock_file_error(cluster: str, why: str, host: str = "") -> UnusableLockFile:

@@ -18,6 +18,7 @@ from pgha.hosts.host import Host
 from pgha.hosts.relay import OnProgress, StallTimeouts, relay
 from pgha.hosts.root import RootAccess, find_root_access
 from pgha.limits import DOCKER_S
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import CommandFailed, Failed, PghaError, Refused
 from pgha.messages.program_output import error_lines
 from pgha.programs.sending import program
@@ -54,7 +55,7 @@ def require_same_architecture(host: str, architecture: str, suite: str) -> None:
     raise Refused(
         f"{host} is {theirs} and this machine is {ours}, so a base image built here cannot run "
         f"there. Set BASE_IMAGE to a Debian 13 or later image that {host} can pull.",
-        next=f"add BASE_IMAGE=debian:{suite} to the env file, then inv build",
+        next=Remedy(f"add BASE_IMAGE=debian:{suite} to the env file").then(inv("build")),
     )
 
 

@@ -43,6 +43,7 @@ from pgha.images.plan import (
 )
 from pgha.images.review import image_warnings, versions_command
 from pgha.limits import DOCKER_S, IMAGE_S, INSPECT_IMAGES_S
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import Failed, PghaError, Refused
 from pgha.operations.execute import Listener, Outcome, StepDone, unobserved_state
 from pgha.operations.plan import Plan, Stage, Step
@@ -252,7 +253,7 @@ class _BuildRunner:
             details = tuple(dict.fromkeys(lines))
         there = [each.host for each in self._remaining_hosts]
         has = f"{name} is present on {join_names(there)}." if there else "No host has the image."
-        raise kind(message, next=first.next or "inv build", details=(*details, has))
+        raise kind(message, next=first.next or inv("build"), details=(*details, has))
 
     def _build_image(self, step: Step) -> None:
         host, moved = self.reach.host(step.node), self.listener.moved
@@ -296,7 +297,7 @@ class _BuildRunner:
         where = registry(self.settings)
         return Failed(
             f"{host.host} could not {f'push to {where}' if push else f'pull from {where}'}.",
-            next="IMAGE_DISTRIBUTION=ssh inv build",
+            next=Remedy("IMAGE_DISTRIBUTION=ssh ", inv("build")),
             details=(*image.failure_details(failure), *registry_hints(host, self.settings)),
         )
 
@@ -342,7 +343,7 @@ class _BuildRunner:
         if is_pulled(self.settings):
             why = "The hosts pulled different versions. Pin DOCKER_HUB_IMAGE_VERSION to one."
         raise Failed(
-            f"The image {name} differs between hosts.", next="inv build", details=(*lines, why)
+            f"The image {name} differs between hosts.", next=inv("build"), details=(*lines, why)
         )
 
     def _host(self, step: Step) -> HostImages:

@@ -37,6 +37,7 @@ from pgha.images.inputs import (
     node_files,
 )
 from pgha.limits import IMAGE_S, STALLED_S
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import Failed, Unreachable
 from pgha.settings.load import Settings
 from pgha.waiting import IdleDeadline
@@ -186,7 +187,7 @@ def pull_error(host: str, name: str, failure: Failed) -> Failed:
     return Failed(
         f"The published image {name} could not be pulled on {host}. "
         "Set DOCKER_HUB_IMAGE=false to build it instead.",
-        next="DOCKER_HUB_IMAGE=false inv build",
+        next=Remedy("DOCKER_HUB_IMAGE=false ", inv("build")),
         details=failure_details(failure),
     )
 

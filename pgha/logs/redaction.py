@@ -17,6 +17,7 @@ from pgha.logs import server_messages
 from pgha.logs.messages import LogMessage
 from pgha.logs.own_messages import MessageAllowlist
 from pgha.logs.server_messages import HIDDEN
+from pgha.messages.advice import Advice, Remedy
 
 # The minimum length of a token. A shorter part of a URL's path, such as `api` or `v1`, also occurs
 # in ordinary text.
@@ -56,6 +57,7 @@ _CHOICES = re.compile(
     r"|log_(statement|min_messages|min_error_statement|error_verbosity)|synchronous_commit"
     r"|default_transaction_isolation|password_encryption|plan_cache_mode|io_method"
 )
+_FLAG = re.compile(r"--?[a-z]+(-[a-z]+)*")
 
 
 class Redactor:
@@ -85,10 +87,21 @@ class Redactor:
 
     def text(self, text: str) -> str:
         """Redact one of pgha's messages, which may quote another program."""
+        if isinstance(text, Remedy):
+            return self.mask_secrets(text.render(self._command, self.text))
         if self._allowlist:
             # Mask the secrets first, because the allowlist might keep part of one.
             text = self._allowlist.redact(self._known.sub(HIDDEN, text))
         return self.mask_secrets(text)
+
+    def _command(self, advice: Advice) -> str:
+        """Return a suggested command with its values redacted."""
+
+        def redacted(words: tuple[str, ...]) -> tuple[str, ...]:
+            return tuple(each if _FLAG.fullmatch(each) else self.text(each) for each in words)
+
+        hidden = replace(advice, flags=redacted(advice.flags), arguments=redacted(advice.arguments))
+        return hidden.shown()
 
     def document(self, value: object, key: str = "") -> object:
         """Redact a JSON document."""

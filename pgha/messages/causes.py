@@ -9,11 +9,11 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
-from pgha.messages.advice import AGAIN
+from pgha.messages.advice import AGAIN, NO_REMEDY, Remedy, inv
 
-STATUS = "inv status"
-CORRECT_AND_REPEAT = f"correct that, then {AGAIN}"
-_APPLY = "in the cluster's .postgresql.conf, then inv apply"
+STATUS = inv("status")
+CORRECT_AND_REPEAT = Remedy("correct that").then(AGAIN)
+_APPLY = Remedy("in the cluster's .postgresql.conf").then(inv("apply"))
 _FROM_A_PROGRAM = re.compile(r"\b(?:[Ee]rror|ERROR|FATAL|PANIC): |SQLSTATE |response from daemon: ")
 # A statement failed, on a server that works.
 _FROM_A_STATEMENT = re.compile(r"\bERROR: +(?![ \[]|canceling)|SQLSTATE (?!08|57)")
@@ -40,19 +40,19 @@ CAUSES = (
     Cause(
         ('increase "max_pred_locks_per_transaction"',),
         "",
-        f"double max_pred_locks_per_transaction {_APPLY}",
+        Remedy("double max_pred_locks_per_transaction ", _APPLY),
         "changes.md#change-a-postgresql-setting",
     ),
     Cause(
         ("out of shared memory",),
         "",
-        f"double max_locks_per_transaction {_APPLY}",
+        Remedy("double max_locks_per_transaction ", _APPLY),
         "sizing.md#the-lock-table",
     ),
     Cause(
         ("could not resize shared memory segment",),
         "",
-        "raise SHM_SIZE_MB, then inv apply",
+        Remedy("raise SHM_SIZE_MB").then(inv("apply")),
         "sizing.md#shared-memory",
     ),
     Cause(
@@ -64,61 +64,68 @@ CAUSES = (
     Cause(
         ("could not map anonymous shared memory", "could not create shared memory segment"),
         "",
-        f"lower MEMORY_MB to what the host has, or shared_buffers and huge_pages {_APPLY}",
+        Remedy("lower MEMORY_MB to what the host has, or shared_buffers and huge_pages ", _APPLY),
         "sizing.md#memory-and-connections",
     ),
     Cause(
         ("ERROR: out of memory", "FATAL: out of memory"),
         "53200",
-        f"lower work_mem and maintenance_work_mem {_APPLY}",
+        Remedy("lower work_mem and maintenance_work_mem ", _APPLY),
         "failures.md#postgresql-runs-out-of-memory",
     ),
     Cause(
         ("temporary file size exceeds",),
         "",
-        "raise TEMP_FILE_LIMIT_PERCENT, then inv apply",
+        Remedy("raise TEMP_FILE_LIMIT_PERCENT").then(inv("apply")),
         "contents.md#temporary-files",
     ),
     Cause(
         ("all replication slots are in use", "out of background worker slots"),
         "53400",
-        f"raise max_replication_slots or max_worker_processes {_APPLY}",
+        Remedy("raise max_replication_slots or max_worker_processes ", _APPLY),
         "changes.md#change-a-postgresql-setting",
     ),
     Cause(
         ("too many clients", "too many connections", "remaining connection slots are reserved"),
         "53300",
-        "inv top",
+        inv("top"),
         "failures.md#connections-run-out",
     ),
     Cause(
         ('postgresql.auto.conf" contains errors',),
         "",
-        "delete that line from postgresql.auto.conf in the node's data directory, then inv start",
+        Remedy("delete that line from postgresql.auto.conf in the node's data directory").then(
+            inv("start")
+        ),
         "failures.md#a-file-is-missing-or-damaged",
     ),
     Cause(
         ("FATAL: could not access file", "FATAL: could not load library"),
         "",
-        f"remove that library from shared_preload_libraries or session_preload_libraries {_APPLY}",
+        Remedy(
+            "remove that library from shared_preload_libraries or session_preload_libraries ",
+            _APPLY,
+        ),
         "changes.md#change-a-postgresql-setting",
     ),
     Cause(
         ("contains errors", "FATAL: invalid value for parameter", "FATAL: unrecognized config"),
         "",
-        f"correct that setting {_APPLY}",
+        Remedy("correct that setting ", _APPLY),
         "failures.md#a-file-is-missing-or-damaged",
     ),
     Cause(
         ("could not access file", "could not load library", "could not open extension control"),
         "",
-        "add its package to EXTRA_PACKAGES, then inv build, then inv apply",
+        Remedy("add its package to EXTRA_PACKAGES").then(inv("build")).then(inv("apply")),
         "../reference/images.md",
     ),
     Cause(
         ("database files are incompatible with server",),
         "",
-        "set POSTGRES_VERSION to the version of the data, then inv build, then inv apply",
+        Remedy("set POSTGRES_VERSION to the version of the data")
+        .then(inv("build"))
+        .then(inv("apply")),
         "../reference/images.md",
     ),
     Cause(
@@ -130,7 +137,7 @@ CAUSES = (
     Cause(
         ("invalid page in block", "could not read block", 'could not open file "base/'),
         "XX001 XX002 58P01",
-        "inv verify",
+        inv("verify"),
         "failures.md#corrupt-data",
     ),
     Cause(
@@ -149,7 +156,7 @@ CAUSES = (
     Cause(
         ("due to lock timeout", "could not obtain lock"),
         "55P03",
-        "inv top",
+        inv("top"),
         "monitoring.md#slow-and-blocked-queries",
     ),
     Cause(
@@ -178,26 +185,28 @@ def lost_shared_memory(text: str) -> bool:
     return "could not open shared memory segment" in text
 
 
-def lasting_remedy(text: str) -> str:
+def lasting_remedy(text: str) -> Remedy:
     """Return what a person must change for an error that `status` shows; "" if nothing is known.
 
     Where a single command helps, `status` knows better which one.
     """
     cause = find_cause(text)
-    return "" if not cause or cause.remedy.startswith(("inv ", AGAIN)) else cause.remedy
+    remedy = Remedy(cause.remedy) if cause else NO_REMEDY
+    return NO_REMEDY if remedy.command or remedy.is_one_of(AGAIN) else remedy
 
 
-def remedy_for(text: str, advised: str) -> str:
+def remedy_for(text: str, advised: Remedy) -> Remedy:
     """Return what to do about a failed command, whose message and details are `text`.
 
     advised: the advice of the code that raised the error. It is replaced only if it is none,
         `status` or a repetition, and the text quotes a program's error that says more.
     """
     quoted = _FROM_A_PROGRAM.search(text)
-    if quoted is None or advised not in ("", STATUS, AGAIN):
+    if quoted is None or not advised.is_one_of(NO_REMEDY, STATUS, AGAIN):
         return advised
     if cause := find_cause(text[quoted.start() :]):
         # `status` says whether a lost server is back.
-        return advised or AGAIN if cause.remedy == AGAIN else cause.remedy
-    is_useless = advised == AGAIN or (advised and _FROM_A_STATEMENT.search(text))
+        remedy = Remedy(cause.remedy)
+        return advised or AGAIN if remedy.is_one_of(AGAIN) else remedy
+    is_useless = advised.is_one_of(AGAIN) or (advised and _FROM_A_STATEMENT.search(text))
     return CORRECT_AND_REPEAT if is_useless else advised

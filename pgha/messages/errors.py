@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from pgha.messages.advice import Remedy
+
 NOTHING_CHANGED, ALREADY_DONE = "Nothing was changed.", "Already done"
 
 
@@ -43,14 +45,14 @@ class PghaError(Exception):
         self.unchanged = unchanged
 
     @property
-    def next(self) -> str:
-        """The command to run next; "" if there is none.
+    def next(self) -> Remedy:
+        """The command to run next, as a string that also carries its commands; "" if none.
 
         If the error quotes a program's error with a known remedy, that replaces general advice.
         """
         from pgha.messages.causes import remedy_for
 
-        return remedy_for("\n".join((self.message, *self.details)), self._next)
+        return remedy_for("\n".join((self.message, *self.details)), Remedy(self._next))
 
     @next.setter
     def next(self, advice: str) -> None:

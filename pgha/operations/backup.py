@@ -9,8 +9,11 @@ from __future__ import annotations
 
 from pgha.commands import docker
 from pgha.limits import BACKUP_S
-from pgha.messages.advice import AGAIN
+from pgha.messages.advice import AGAIN, Remedy, inv
 from pgha.messages.errors import Refused
+from pgha.messages.repositories import (
+    BACKUP_REPO,
+)
 from pgha.operations.conditions import Condition
 from pgha.operations.plan import Plan, Run, Step, stages, step_on_running_node, unchecked_step, verb
 from pgha.operations.restore.staging import repository_helper_command
@@ -41,7 +44,7 @@ def backup(
     Raises Refused if there is no primary or repository, or if a backup is already running.
     """
     if state.primary is None:
-        raise Refused("A backup needs a primary, and there is none.", next="inv status")
+        raise Refused("A backup needs a primary, and there is none.", next=inv("status"))
     if not configured:
         raise Refused("BACKUP_REPO is empty. Set it to a backup location, then run inv apply.")
     under_way = next(
@@ -51,10 +54,10 @@ def backup(
         can_cancel = under_way.kind is Kind.DATA
         details = ("To end that one: inv backup --cancel",) if can_cancel else ()
         message = f"{under_way.name} is already taking a backup."
-        raise Refused(message, next="inv status --watch", details=details)
+        raise Refused(message, next=inv("status", watch=True), details=details)
     node = choose_backup_node(state, state.primary)
     if node.report is None or node.report.backups is None:
-        raise Refused("BACKUP_REPO has not been applied to the nodes yet.", next="inv apply")
+        raise Refused("BACKUP_REPO has not been applied to the nodes yet.", next=inv("apply"))
     if label:
         begin = _start_job_step(node, f"Ask {node.name} to release it", request, kind, label)
         return Plan(f"Release the backup {label}", stages(begin))
@@ -76,7 +79,7 @@ def _cancel_step(node: NodeState) -> Step:
     if not old_images.knows(node.report, verbs.CancelBackup):
         why = old_images.describe(f"The image of {name}", "to cancel a backup")
         raise OldImage(
-            f"{why} A restart ends it too.", next=f"inv restart --node {name}", unchanged=True
+            f"{why} A restart ends it too.", next=inv("restart", node=name), unchanged=True
         )
 
     def has_ended(state: ClusterState) -> bool:
@@ -97,9 +100,11 @@ def temporary_server_nodes(state: ClusterState) -> list[NodeState]:
     """Return the nodes that can host a temporary server, the primary last. Raises Refused."""
     nodes = [n for n in state.answering if n.report and n.report.backups]
     if not state.answering:
-        raise Refused("No node is responding.", next="inv status")
+        raise Refused("No node is responding.", next=inv("status"))
     if not nodes:
-        raise Refused("Backups are not configured.", next="set BACKUP_REPO, then inv apply")
+        raise Refused(
+            "Backups are not configured.", next=Remedy("set ", BACKUP_REPO).then(inv("apply"))
+        )
     return sorted(nodes, key=lambda n: (n is state.primary, n.kind is Kind.DATA))
 
 
@@ -132,7 +137,7 @@ def rehearsal(state: ClusterState, request: str) -> Plan:
     if witness is None or witness.report is None:
         raise Refused("The witness has stopped responding.", next=AGAIN)
     if witness.report.backups is None:
-        raise Refused("The nodes have no backup repository configured.", next="inv apply")
+        raise Refused("The nodes have no backup repository configured.", next=inv("apply"))
     begin = _start_job_step(
         witness, f"Start a test restore on {witness.name}", request, "rehearsal"
     )

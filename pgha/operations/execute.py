@@ -13,6 +13,7 @@ from functools import partial
 from typing import Protocol
 
 from pgha.limits import DATA_S, FRESH_S, PRECONDITION_S, UNKNOWN_ROLE_S
+from pgha.messages.advice import inv
 from pgha.messages.errors import Failed, PghaError, Refused
 from pgha.messages.shown import format_seconds
 from pgha.operations.conditions import Condition
@@ -194,7 +195,7 @@ def execute(plan: Plan, state: ClusterState, world: World, listener: Listener) -
         progress.raise_first()
     except PghaError as error:
         progress.add_context(plan, error)
-        error.next = error.next or "inv status"
+        error.next = error.next or inv("status")
         raise
     return Outcome(plan, tuple(progress.done), state, world.now() - begun)
 
@@ -403,7 +404,7 @@ def _wait_for_postcondition(step: Step, state: ClusterState, world: World) -> Cl
             raise Failed(
                 f'"{step.title}" ran, but after {after_s:.0f} s{since} pgha could not confirm that '
                 f"{step.ensures.words}.",
-                next="inv status",
+                next=inv("status"),
                 details=_describe_last_states(step.ensures, state),
             )
         world.pause()

@@ -19,7 +19,7 @@ from pgha.checks.firewall import (
 from pgha.checks.site import Site
 from pgha.commands.base import SYNC_ETC, Command, write_file
 from pgha.limits import DOCKER_S
-from pgha.messages.advice import AGAIN
+from pgha.messages.advice import AGAIN, Remedy, inv
 from pgha.messages.errors import Refused
 from pgha.operations.plan import Plan, Run, Step, stages, unchecked_step
 from pgha.provision.container import Provision
@@ -79,7 +79,7 @@ def _install_step(host: str, has: FirewallState, rules: str, names: FirewallName
     if not has.has_nft:
         raise Refused(
             f"SWARM_FIREWALL=on needs nftables, which is missing on {host}.",
-            next="install it there; inv setup does that too",
+            next=Remedy("install it there; ", inv("setup"), " does that too"),
             unchanged=True,
         )
     # Write and load the rules in one command: a file that was never loaded would look finished.

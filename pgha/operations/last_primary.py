@@ -5,7 +5,7 @@ Does no I/O.
 
 from __future__ import annotations
 
-from pgha.messages.advice import AGAIN
+from pgha.messages.advice import AGAIN, inv
 from pgha.messages.errors import Refused
 from pgha.operations.primary import timeout_message
 from pgha.protocol.report import Role
@@ -44,7 +44,7 @@ def last_primary(state: ClusterState) -> NodeState:
         raise FailoverRequired(
             f"{who} is marked as the primary, so there is no primary to start.{why} A standby "
             "must be promoted.",
-            next="inv failover",
+            next=inv("failover"),
             details=tuple(f"{n.name}: {n.silence}." for n in unread),
         )
     newest = max(n.timeline or 0 for n in claims)
@@ -54,17 +54,17 @@ def last_primary(state: ClusterState) -> NodeState:
         raise FailoverRequired(
             f"{last[0].name} cannot start as the primary: {later[0].name} reports that a failover "
             f"away from {last[0].name} was started.",
-            next="inv failover",
+            next=inv("failover"),
         )
     if len(last) > 1:
         names = " and ".join(n.name for n in last)
         raise Refused(
             f"Split brain: the data directories of {names} are both marked as primary.",
-            next="inv status",
+            next=inv("status"),
         )
     older = describe_reverted_data(state, last[0])
     if older:
-        raise FailoverRequired(f"{older} Fail over to promote the best node.", next="inv failover")
+        raise FailoverRequired(f"{older} Fail over to promote the best node.", next=inv("failover"))
     return last[0]
 
 
@@ -92,19 +92,19 @@ def _require_majority(state: ClusterState) -> None:
         # A stopped node is read by a helper container, which needs the image. (`failover` reports
         # what may be lost by continuing without the unreadable nodes.)
         lacks_image = any("No such image" in n.error for n in silent)
-        otherwise = "inv failover" if known else "inv status"
+        otherwise = inv("failover") if known else inv("status")
         raise Refused(
             f"Cannot determine the last primary: {len(known)} of {len(state.nodes)} nodes "
             f"reported their state, but {majority} are needed.",
-            next="inv build" if lacks_image else otherwise,
+            next=inv("build") if lacks_image else otherwise,
             details=tuple(f"{n.name}: {n.silence}." for n in silent),
         )
     if not any(n.has_data for n in known):
         for node in (n for n in known if n.postgres and n.postgres.error):
             assert node.postgres is not None
             refusal = Refused(
-                f"Cannot start {node.name}: {node.postgres.error}.", next="inv status"
+                f"Cannot start {node.name}: {node.postgres.error}.", next=inv("status")
             )
             refusal.failed_on = node.name
             raise refusal
-        raise Refused("No node has data, so there is no cluster to start.", next="inv init")
+        raise Refused("No node has data, so there is no cluster to start.", next=inv("init"))

@@ -10,6 +10,7 @@ from functools import cached_property
 from pgha.commands import docker
 from pgha.commands.base import Command
 from pgha.commands.docker_output import ContainerInfo, EngineInfo
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import PghaError
 from pgha.messages.problem import Problem
 from pgha.operations.plan import Run, Step, unchecked_step
@@ -240,7 +241,7 @@ class Proxies:
                     why = "The database hosts that know it did not respond in time."
             if why:
                 message = f"Skipped the proxy on {host.name}. {why}"
-                remedy = f"check {host.name} and APP_HOSTS, then inv apply"
+                remedy = Remedy(f"check {host.name} and APP_HOSTS").then(inv("apply"))
                 yield Problem("proxy-unchecked", host.name, message, remedy, is_news=True)
 
     def unserved(self) -> Iterator[Problem]:
@@ -256,10 +257,10 @@ class Proxies:
                 message = (
                     f"The proxy on {host.name} is not running: its Docker is missing or stopped."
                 )
-                yield Problem("proxy-down", host.name, message, "inv apply")
+                yield Problem("proxy-down", host.name, message, inv("apply"))
             elif is_known and host.name not in admitted:
                 message = f"{host.name} has never had a proxy. {host.error.message}"
-                remedy = f"check {host.name} and APP_HOSTS, then inv apply"
+                remedy = Remedy(f"check {host.name} and APP_HOSTS").then(inv("apply"))
                 yield Problem("proxy-down", host.name, message, remedy)
 
     def statuses(self) -> Iterator[ProxyStatus]:
@@ -284,11 +285,11 @@ class Proxies:
                 message = f"The {down[0]} on {host.name} is not running."
                 # Unlike `apply`, `recovery` works while a node is down.
                 is_stopped = down[0] in host.containers and not host.containers[down[0]].running
-                remedy = "inv recovery" if is_stopped else "inv apply"
+                remedy = inv("recovery") if is_stopped else inv("apply")
                 yield Problem("proxy-down", host.name, message, remedy)
             elif host.name in due:
                 message = f"The proxy on {host.name} does not match the env file."
-                yield Problem("proxy-outdated", host.name, message, "inv apply", is_news=True)
+                yield Problem("proxy-outdated", host.name, message, inv("apply"), is_news=True)
             elif PROXY in host.states:
                 yield from _unreached_nodes(host.name, host.states[PROXY], state)
         yield from self._vulnerability_problems()
@@ -296,7 +297,11 @@ class Proxies:
         if network and not any(host.error or network in host.networks for host in self.found):
             message = f"No host has the network {network}, which LOCAL_PROXY_NETWORK names."
             yield Problem(
-                "proxy-outdated", None, message, "create it, then inv apply", is_news=True
+                "proxy-outdated",
+                None,
+                message,
+                Remedy("create it").then(inv("apply")),
+                is_news=True,
             )
 
     def _vulnerability_problems(self) -> Iterator[Problem]:

@@ -6,8 +6,10 @@ import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
+from functools import partial
 from ipaddress import IPv4Address, IPv4Network
 
+from pgha.messages.advice import Advice, Remedy, inv
 from pgha.messages.plain_text import visible
 from pgha.messages.shown import format_list
 from pgha.operations.apply.differences import POOL_RULES, certificate_names, node_values
@@ -32,10 +34,14 @@ _SERVERS = {
     "pooler": (pooler.RULES, "pooler_port"),
 }
 _RULE = re.compile(r'^host(ssl|nossl|) +(\S+) +(all|".*") +(all|[0-9.]+[/ ][0-9.]+) +(\S+)', re.M)
-# `lockouts` completes this command with the role and the database of a stopped session.
-_DSN = "inv dsn"
-_TLS_URL = f"First give them a URL with TLS; for Node.js, `{_DSN} --for node` with their password."
-_NEW_URL = f"Afterwards, give them the URL of `{_DSN}` with their password."
+# `lockouts` completes each `dsn` with the role and the database of a stopped session.
+_DSN = inv("dsn")
+_TLS_URL = Remedy(
+    "First give them a URL with TLS; for Node.js, `",
+    inv("dsn", for_="node"),
+    "` with their password.",
+)
+_NEW_URL = Remedy("Afterwards, give them the URL of `", _DSN, "` with their password.")
 
 
 @dataclass(frozen=True)
@@ -86,19 +92,21 @@ def lockouts(barriers: Iterable[Barrier], clients: Iterable[Client]) -> tuple[Ef
         counts = sorted(Counter(visible(each.label) for each in stopped.values()).items())
         if names := tuple(name + f" ({n} sessions)" * (n > 1) for name, n in counts):
             who = f"These clients cannot reconnect {condition}".strip()
-            advice = remedy.replace(_DSN, _dsn_command(stopped.values()))
+            advice = Remedy(remedy).with_commands(partial(_for_clients, stopped.values()))
             message = f"{cause} {who}: {format_list(names, MAX_NAMES)}. {advice}"
             effects.append(Effect("locked-out", message, names, loses_data=True))
     return tuple(effects)
 
 
-def _dsn_command(clients: Iterable[Client]) -> str:
-    """Return the command that prints these clients' URL. Without flags it is the superuser's."""
+def _for_clients(clients: Iterable[Client], advice: Advice) -> Advice:
+    """Make `dsn` print these clients' URL. Without flags it prints the superuser's."""
+    if advice.command != "dsn":
+        return advice
     logins = {(each.role, each.database) for each in clients if each.role and each.database}
     role, database = logins.pop() if len(logins) == 1 else ("", "")
     if not re.fullmatch(r"\w[\w.-]* \w[\w.-]*", f"{role} {database}"):
         role, database = "ROLE", "DATABASE"
-    return f"{_DSN} --user {role} --database {database}"
+    return replace(advice, flags=("--user", role, "--database", database, *advice.flags))
 
 
 def is_admitted(rules: str, client: Client) -> bool:
@@ -124,7 +132,8 @@ def node_barriers(provision: Provision, pair: NodeDiff) -> Iterator[Barrier]:
 def _tls_barriers(settings: Settings, pair: NodeDiff) -> Iterator[Barrier]:
     now, after = node_values(pair.now.files), node_values(pair.wanted.files)
     if settings.tls is Tls.REQUIRED and now.get("tls") != "required":
-        cause, remedy = "TLS=required rejects connections without TLS.", _TLS_URL
+        cause = "TLS=required rejects connections without TLS."
+        remedy: str = _TLS_URL
         yield Barrier(cause, remedy, lambda c: c.tls is False)
         unless = "unless they use TLS, which Pgpool-II does not show"
         yield Barrier(cause, remedy, lambda c: c.server == "pgpool" and not c.is_outside, unless)
@@ -247,7 +256,7 @@ def _detachment_barriers(
         yield Barrier(cause, remedy, lambda c: (c.host, c.network) == (host, network), condition)
     if closed:
         cause, condition = "The ports of LOCAL_PROXY_PORT change.", "if they use 127.0.0.1"
-        remedy = "Give them the URL of `inv dsn --proxy 127.0.0.1:PORT`."
+        remedy = Remedy("Give them the URL of `", inv("dsn", proxy="127.0.0.1:PORT"), "`.")
         yield Barrier(cause, remedy, lambda c: c.host == host and bool(c.server), condition)
 
 
@@ -257,14 +266,14 @@ def absence_barriers(provision: Provision, node: Node, *, leaves: bool) -> Itera
     provision: the settings after the change.
     """
     settings, name = provision.settings, node.name
-    cause, remedy = f"{name} stops serving clients.", "Give them the URL of `inv dsn`."
+    cause, remedy = f"{name} stops serving clients.", Remedy("Give them the URL of `", _DSN, "`.")
     if settings.publish:
         condition = "unless their URL or proxy lists another node"
         yield Barrier(cause, remedy, lambda c: c.is_outside and c.node == name, condition)
     way = dict(settings.leaving_ssh).get(name, Destination(name))
     stays = {way.server, Destination(name).server} & {each.server for each in settings.app_hosts}
     if leaves and settings.local_proxy and node.host not in provision.topology.hosts and not stays:
-        cause, remedy = f"{name} leaves with its proxy.", f"First add {way} to APP_HOSTS."
+        cause, remedy = f"{name} leaves with its proxy.", Remedy(f"First add {way} to APP_HOSTS.")
         yield _proxy_barrier(node.host, _proxy_networks(provision), cause, remedy)
 
 

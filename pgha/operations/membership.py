@@ -5,6 +5,7 @@ Does no I/O.
 
 from __future__ import annotations
 
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import Refused
 from pgha.operations.plan import Plan, Verb
 from pgha.protocol import old_images, verbs
@@ -13,6 +14,8 @@ from pgha.status.drains import describe_drain, drained_nodes, end_drain_command
 from pgha.status.source_server import FOLLOW, followed_source_server
 from pgha.status.state import ClusterState, ContainerStatus
 from pgha.status.upgrade import major_versions, upgrade_progress
+
+REVERT_NODE_LIST = Remedy("revert the node list in the env file")
 
 
 def require_matching_members(state: ClusterState) -> None:
@@ -30,10 +33,10 @@ def require_matching_members(state: ClusterState) -> None:
     if not state.answering:
         raise Refused(
             f"{message}. A stopped cluster cannot add or remove nodes.",
-            next="revert the node list in the env file, then inv start",
+            next=REVERT_NODE_LIST.then(inv("start")),
             unchanged=True,
         )
-    raise Refused(f"{message}.", next="inv apply", unchanged=True)
+    raise Refused(f"{message}.", next=inv("apply"), unchanged=True)
 
 
 def _is_member_change_in_progress(state: ClusterState) -> bool:
@@ -97,7 +100,7 @@ def require_version(state: ClusterState, version: int) -> None:
         raise Refused(
             f"The cluster has PostgreSQL {max(others)}, but POSTGRES_VERSION is {version}. This "
             "command needs them to match.",
-            next=f"set POSTGRES_VERSION={max(others)} in the env file, then inv build",
+            next=Remedy(f"set POSTGRES_VERSION={max(others)} in the env file").then(inv("build")),
             unchanged=True,
         )
 
@@ -118,10 +121,10 @@ def require_reachable_host(state: ClusterState) -> None:
         return
     reasons = tuple(dict.fromkeys(node.error for node in state.nodes if node.error))
     if len(reasons) == 1:
-        raise Refused(f"{reasons[0].rstrip('.')}.", next="inv status", unchanged=True)
+        raise Refused(f"{reasons[0].rstrip('.')}.", next=inv("status"), unchanged=True)
     raise Refused(
         "All Docker hosts of the cluster are unreachable.",
-        next="inv status",
+        next=inv("status"),
         details=reasons,
         unchanged=True,
     )
@@ -145,6 +148,8 @@ def require_standby(topology: Topology, action: str, *otherwise: str) -> None:
         raise Refused(
             f"Cannot {action}: {topology.home} is the only node.",
             details=otherwise,
-            next=f"to add a standby and a witness: inv grow{' HOST HOST' * topology.swarm}",
+            next=Remedy(
+                "to add a standby and a witness: ", inv("grow", *["HOST", "HOST"] * topology.swarm)
+            ),
             unchanged=True,
         )

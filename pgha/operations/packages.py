@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pgha.checks.system import System
 from pgha.commands.base import Command
 from pgha.limits import APT_LOCK_S, INSTALL_S
-from pgha.messages.advice import AGAIN
+from pgha.messages.advice import AGAIN, Remedy, inv
 from pgha.messages.errors import Refused
 from pgha.operations.plan import Plan, Run, Step, stages, unchecked_step
 from pgha.settings.topology import LOCAL_HOST, Node, Topology
@@ -196,7 +196,7 @@ def _unsupported_distribution_error(system: System, wanted: tuple[str, ...]) -> 
             "Building the base image needs mmdebstrap, which pgha cannot install on "
             f"{system.host} because it runs {system.title}. Set BASE_IMAGE to an existing Debian "
             "image instead.",
-            next="add BASE_IMAGE=debian:trixie to the env file, then inv setup",
+            next=Remedy("add BASE_IMAGE=debian:trixie to the env file").then(inv("setup")),
         )
     what = "Docker Engine" if "docker.io" in wanted else wanted[0]
     return Refused(

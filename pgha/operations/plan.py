@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from pgha.commands.base import Command, Secret
 from pgha.commands.lsn import format_lsn
 from pgha.limits import COMPOSE_HTTP_TIMEOUT_S
+from pgha.messages.advice import inv
 from pgha.messages.errors import Failed
 from pgha.operations.change import Change
 from pgha.operations.conditions import Condition, always_true, container_runs
@@ -117,7 +118,7 @@ def _resolve_argument(value: Argument, state: ClusterState | None) -> str:
         return value.words
     resolved = value.resolve(state)
     if resolved is None:
-        raise Failed(f"Cannot read {value.words[1:-1]}, which this step needs.", next="inv status")
+        raise Failed(f"Cannot read {value.words[1:-1]}, which this step needs.", next=inv("status"))
     return resolved
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pgha.messages.advice import AGAIN
+from pgha.messages.advice import AGAIN, inv
 from pgha.messages.errors import Refused
 from pgha.settings.topology import Kind
 from pgha.status import connectivity
@@ -25,7 +25,7 @@ def require_primary(state: ClusterState, refused: str = "") -> NodeState:
     """
     if state.primary is not None:
         return state.primary
-    why, remedy = "There is no primary.", "inv status"
+    why, remedy = "There is no primary.", inv("status")
     if (name := connectivity.primary_reported_by_agents(state)) is not None:
         why = f"{connectivity.describe_missing_primary(state)}."
         # A timeout passes, but logins fail until somebody removes the cause.
@@ -43,7 +43,7 @@ def require_not_superseded(state: ClusterState) -> None:
         raise Refused(
             f"A failover away from {state.primary.name} was started but not finished (election "
             f"number {state.term}).",
-            next="inv failover",
+            next=inv("failover"),
         )
 
 

@@ -10,6 +10,7 @@ from dataclasses import replace
 
 from pgha.commands import docker
 from pgha.limits import HALT_S
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import Refused
 from pgha.messages.problem import on_host
 from pgha.operations.conditions import (
@@ -87,7 +88,7 @@ def start(
         raise Refused(
             f"The directories of the only node, {topology.home}, are missing or incomplete.",
             details=("If its disk is not mounted, mount it. For a new, empty cluster: inv init",),
-            next="inv restore --to latest --in-place",
+            next=inv("restore", to="latest", in_place=True),
         )
     out = drained_nodes(state)
     nodes = [n for n in state.nodes if n.name not in lost and n.name not in out]
@@ -181,7 +182,7 @@ def _primary_to_start(state: ClusterState) -> NodeState:
     Raises Refused.
     """
     if state.primary is None and state.having(Role.PRIMARY):
-        raise Refused("Split brain: two nodes are running as primaries.", next="inv status")
+        raise Refused("Split brain: two nodes are running as primaries.", next=inv("status"))
     _require_unpaused(state)
     require_not_superseded(state)
     primary = state.primary or last_primary(state)
@@ -190,14 +191,14 @@ def _primary_to_start(state: ClusterState) -> NodeState:
         raise Refused(
             f"Cannot start the last primary, {primary.name}: its tablespace in {lacks[0]} was lost "
             "with its container. Fail over to a standby that still has the data.",
-            next="inv failover",
+            next=inv("failover"),
         )
     return primary
 
 
 def _require_unpaused(state: ClusterState) -> None:
     if paused := [n.name for n in state.nodes if n.container is ContainerStatus.PAUSED]:
-        raise Refused(f"{paused[0]}'s container is paused. Unpause it first.", next="inv status")
+        raise Refused(f"{paused[0]}'s container is paused. Unpause it first.", next=inv("status"))
 
 
 def _lost_tablespaces(node: NodeState) -> tuple[str, ...]:
@@ -279,9 +280,9 @@ def _not_stopped(state: ClusterState, node: NodeState) -> Shortfall:
     cannot = f"Cannot stop {on_host(node.name, node.host)}"
     if node.container is ContainerStatus.PAUSED:
         unpause = node.typed(f"docker unpause {state.topology.node(node.name).container}")
-        return Shortfall(f"{cannot}: its container is paused.", f"{unpause}, then inv stop")
+        return Shortfall(f"{cannot}: its container is paused.", Remedy(unpause).then(inv("stop")))
     message = f"{cannot}: its host is unreachable, so the node may still be running."
-    return Shortfall(message, f"make {node.host} reachable, then inv stop")
+    return Shortfall(message, Remedy(f"make {node.host} reachable").then(inv("stop")))
 
 
 def halt(name: str, services: str) -> Step:

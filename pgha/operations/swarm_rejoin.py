@@ -11,6 +11,7 @@ from pgha.checks.site import Site
 from pgha.checks.swarm import dead_members, swarm_plan
 from pgha.commands import docker
 from pgha.limits import HALT_S
+from pgha.messages.advice import inv
 from pgha.messages.errors import Refused
 from pgha.operations.networks import network_stages
 from pgha.operations.plan import Plan, Run, Step, stages, unchecked_step
@@ -37,7 +38,7 @@ def plan_rejoin(state: ClusterState, site: Site, provision: Provision) -> Plan:
         raise Refused(advice[0], next=advice[1], unchanged=True)
     if obstacles := network_obstacles(site, provision):
         message = "Cannot bring the hosts back into the Swarm."
-        raise Refused(message, details=obstacles, next="inv start", unchanged=True)
+        raise Refused(message, details=obstacles, next=inv("start"), unchanged=True)
     plan = swarm_plan(site, provision)
     # A host's former membership still holds its node's address.
     former = (each for each in dead_members(site, provision) if each not in plan.dead)

@@ -19,6 +19,7 @@ from pgha.hosts.host import Host
 from pgha.hosts.reach import Reach
 from pgha.hosts.root import NO_PASSWORD, RootAccess, find_root_access
 from pgha.limits import DOCKER_S, SURVEY_S
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import Failed, Refused
 from pgha.operations.execute import Listener, Outcome, World, execute, unobserved_state
 from pgha.operations.plan import Plan, Run, Step, stages, unchecked_step
@@ -144,21 +145,21 @@ def _require_systemd_and_root(facts: HostUnits, remove: bool) -> None:
         raise Refused(
             f"Cannot set up start at boot: {facts.host} does not use systemd.",
             details=("Configure the host's init system to `docker start` the containers at boot.",),
-            next="inv status",
+            next=inv("status"),
             unchanged=True,
         )
     if facts.as_root is not None:
         return
-    flag = " --remove" if remove else ""
+    command = inv("units", remove=remove)
     if facts.host == LOCAL_HOST:
         raise Refused(
             f"Only root can change systemd units. {DIRECTORY} was not changed.",
-            next=f'sudo env "PATH=$PATH" "PGHA_ENV=$PGHA_ENV" inv units{flag}',
+            next=Remedy('sudo env "PATH=$PATH" "PGHA_ENV=$PGHA_ENV" ', command),
         )
     raise Refused(
         f"Only root can change systemd units, and pgha is not root on {facts.host}.",
         details=("Set SUDO_PASSWORD, or use root as the host's SSH user.",),
-        next=f"inv units{flag}",
+        next=command,
         unchanged=True,
     )
 
@@ -167,7 +168,7 @@ def _install_step(provision: Provision, node: Node, facts: HostUnits) -> Step | 
     if facts.runs(node.container) is None:
         raise Refused(
             f"Cannot install a systemd unit: {node.name} has no container on host {facts.host}.",
-            next="inv init",
+            next=inv("init"),
         )
     name = unit_name(node)
     cluster, stop_s = provision.topology.cluster, provision.settings.stop_timeout
@@ -273,7 +274,7 @@ def units(
     if left.stages:
         raise Failed(
             f"These steps reported success but had no effect: {', '.join(left.titles)}.",
-            next=f"inv units{' --remove' if remove else ''} --dry-run",
+            next=inv("units", remove=remove, dry_run=True),
             details=tuple(f"Still needed: {c.shown}" for s in left.steps for c in s.commands()),
         )
     return outcome

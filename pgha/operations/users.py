@@ -13,6 +13,7 @@ from collections.abc import Callable, Mapping
 from pgha.commands import docker, pgpool
 from pgha.commands.base import Command, Secret
 from pgha.limits import SQL_S
+from pgha.messages.advice import inv
 from pgha.messages.errors import Refused, Usage
 from pgha.operations.conditions import is_serving
 from pgha.operations.plan import Plan, Run, Stage, Step, Verb, stages, step_on_running_node, verb
@@ -160,7 +161,7 @@ def cluster_passwords(settings: Settings) -> Operation:
             raise Refused(
                 f"{' and '.join(away)} {'are' if len(away) > 1 else 'is'} unreachable and would "
                 "miss the new passwords. (With a newer image, nodes fetch them when they return.)",
-                next="inv status",
+                next=inv("status"),
                 unchanged=True,
             )
         primary, topology = _require_primary(state), state.topology

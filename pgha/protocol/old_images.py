@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any
 
+from pgha.messages.advice import inv
 from pgha.messages.errors import Refused
 from pgha.protocol import verbs
 from pgha.protocol.calls import Call
@@ -48,7 +49,7 @@ def require_verbs(calls: Iterable[tuple[Report, type[Call[Any]]]]) -> None:
         if verb.first_release > (parse_release(report.release) or V0_6):
             raise OldImage(
                 describe(f"The image of {report.node}", "for this command"),
-                next="inv build, then inv apply",
+                next=inv("build").then(inv("apply")),
                 details=(f"It needs the image of pgha {verb.first_release} or later.",),
                 unchanged=True,
             )

@@ -24,6 +24,7 @@ from pgha.hosts.engine import fetch_engine_info, find_image
 from pgha.hosts.host import Host
 from pgha.hosts.reach import Reach
 from pgha.limits import DOCKER_S
+from pgha.messages.advice import inv
 from pgha.messages.errors import Failed
 from pgha.messages.program_output import error_text
 from pgha.programs.sending import program
@@ -188,7 +189,9 @@ def _read_files_and_settings(
         return as_object(json.loads(answer.stdout))
     except ValueError as error:
         why = error_text(answer.stderr)
-        raise Failed(f"Cannot read {node.name}'s config files: {why}", next="inv doctor") from error
+        raise Failed(
+            f"Cannot read {node.name}'s config files: {why}", next=inv("doctor")
+        ) from error
 
 
 def _document_rows(document: JsonMapping, key: str) -> Iterator[tuple[str, ...]]:

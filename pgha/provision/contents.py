@@ -11,6 +11,7 @@ from pgha.commands import docker, session
 from pgha.commands.base import Command
 from pgha.hosts.reach import Reach
 from pgha.limits import DOCKER_S, INVENTORY_S
+from pgha.messages.advice import inv
 from pgha.messages.errors import Failed
 from pgha.messages.program_output import error_text
 from pgha.programs.sending import program
@@ -43,6 +44,6 @@ def read_inventory(
     result = host.answer(command, Deadline(INVENTORY_S + DOCKER_S))
     if result.status:
         reason = error_text(result.stderr) or f"exit code {result.status}"
-        raise Failed(f"Could not inspect the databases on {name}: {reason}", next="inv status")
+        raise Failed(f"Could not inspect the databases on {name}: {reason}", next=inv("status"))
     found, own = parse_json(result.stdout, Inventory), {node.slot for node in topology.nodes}
     return replace(found, slots=tuple(each for each in found.slots if each.name not in own))

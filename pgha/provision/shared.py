@@ -11,6 +11,7 @@ from pgha.commands import docker
 from pgha.commands.base import Command, Secret
 from pgha.hosts.reach import Reach
 from pgha.limits import DOCKER_S
+from pgha.messages.advice import inv
 from pgha.messages.errors import Failed
 from pgha.messages.program_output import error_text
 from pgha.programs.sending import program
@@ -77,7 +78,7 @@ def read_shared_config(reach: Reach, topology: Topology, name: str) -> SharedCon
         why = str(error) if answer.status == 0 else error_text(answer.stderr)
         raise Failed(
             f"Could not copy the cluster's configuration from {name} for the new node: {why}.",
-            next="inv doctor",
+            next=inv("doctor"),
         ) from error
 
 

@@ -11,7 +11,7 @@ from ipaddress import IPv4Address
 from itertools import combinations
 
 from pgha.commands.pgpool import MAX_PASSWORD_BYTES, password_problem
-from pgha.messages.advice import for_repository
+from pgha.messages.repositories import rename_variables
 from pgha.protocol.topology import PEER_PORT
 from pgha.settings import backups
 from pgha.settings.kinds import paths_overlap
@@ -269,8 +269,8 @@ def _backup_conflicts(settings: Settings) -> Iterator[Conflict]:
     found = repositories(settings)
     for number, own in found.items():
         for each in _repository_conflicts(own):
-            names = tuple(for_repository(name, number) for name in each.names)
-            yield Conflict(names, for_repository(each.expected, number))
+            names = tuple(rename_variables(name, number) for name in each.names)
+            yield Conflict(names, rename_variables(each.expected, number))
     if len(found) == 2 and _share_a_location(*found.values()):
         yield Conflict(("BACKUP_2_REPO", "BACKUP_REPO"), _MUST_BE_DISJOINT)
 

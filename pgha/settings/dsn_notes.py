@@ -8,6 +8,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator
 
+from pgha.messages.advice import Remedy, inv
 from pgha.settings.dsn import ClientEndpoint
 from pgha.settings.dsn_compose import container_ca_path
 from pgha.settings.proxy import application_hosts
@@ -110,11 +111,15 @@ def usage_notes(endpoint: ClientEndpoint, form: str, ca_file: str) -> Iterator[s
 def _describe_hang(endpoint: ClientEndpoint) -> str:
     """Return the warning for an address that leads to the nodes themselves, with its remedy."""
     if endpoint.is_outside:
-        remedy = "run inv proxy --write proxy, and add --proxy here"
+        remedy: str = Remedy("run ", inv("proxy", write="proxy"), ", and add --proxy here")
     elif endpoint.settings.local_proxy:
         remedy = "leave out --direct"
     else:
-        remedy = "set LOCAL_PROXY=on in the env file, run inv apply, and get the new address here"
+        remedy = Remedy(
+            "set LOCAL_PROXY=on in the env file, run ",
+            inv("apply"),
+            ", and get the new address here",
+        )
     return (
         "A client of this URL can hang for a minute or longer if the node that it is connected to "
         f"is lost. To prevent that, {remedy}."

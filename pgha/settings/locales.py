@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import Refused, Usage
 from pgha.settings.kinds import InvalidValue, Kind
 
@@ -104,6 +105,8 @@ def database_locale(word: str, more: tuple[Locale, ...]) -> str:
             "--locale takes a UTF-8 locale, such as en_US, de_DE.UTF-8 or C.UTF-8."
         ) from None
     if not image_has_locale(name, more):
-        remedy = f"add {name} to LOCALES in the env file, then inv build, then inv apply"
+        remedy = (
+            Remedy(f"add {name} to LOCALES in the env file").then(inv("build")).then(inv("apply"))
+        )
         raise Refused(f"The image does not have the locale {name}.", next=remedy, unchanged=True)
     return name

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from itertools import count
 
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import Refused, Usage
 from pgha.settings.destination import Destination
 from pgha.settings.topology import topology
@@ -85,7 +86,7 @@ def require_settings(settings: Settings, address: ProxyAddress) -> None:
         raise Refused(
             "The proxy needs these settings in the cluster's env file:",
             details=lines,
-            next="set them, then inv apply",
+            next=Remedy("set them").then(inv("apply")),
         )
 
 

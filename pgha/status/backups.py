@@ -12,8 +12,13 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 
-from pgha.messages.advice import for_repository
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.problem import Problem
+from pgha.messages.repositories import (
+    BACKUP_REPO,
+    location_variable,
+    rename_variables,
+)
 from pgha.messages.shown import format_size
 from pgha.protocol.report import BackupRun, Backups, Rehearsal
 from pgha.protocol.topology import Kind
@@ -31,13 +36,14 @@ _LOST_METADATA = re.compile(
     r"|(archive|backup) directory not empty"
 )
 UNRECOGNIZED = re.compile("no longer contains any data|sees none of this|an outdated copy")
-REHEARSE = "inv restore --rehearse"
-EXPIRE = "inv backup --expire"
-NEW_REHEARSAL = f"inv backup --full, then {REHEARSE}"
-RECHECK = f"correct the data, or the checks file and inv apply; then {REHEARSE}"
+REHEARSE = inv("restore", rehearse=True)
+EXPIRE = inv("backup", expire=True)
+NEW_REHEARSAL = inv("backup", full=True).then(REHEARSE)
+RECHECK = Remedy("correct the data, or the checks file and ", inv("apply"), "; then ", REHEARSE)
 LOST_METADATA_REMEDY = (
-    "put the missing files back, or set BACKUP_REPO to a new, empty "
-    "location, then inv apply, then inv backup --full. The old files stay"
+    Remedy("put the missing files back, or set ", BACKUP_REPO, " to a new, empty location")
+    .then(inv("apply"))
+    .then(inv("backup", full=True), ". The old files stay")
 )
 
 
@@ -62,13 +68,10 @@ def second_repository_status(state: ClusterState) -> Backups | None:
 
 def problem_for_repository(problem: Problem, number: int) -> Problem:
     """Reword a problem of the first repository, so that it is about repository `number`."""
-    message, remedy = (for_repository(each, number) for each in (problem.message, problem.remedy))
-    subject = f"{_name(number) * (number > 1)} {problem.subject}".strip()
+    message = rename_variables(problem.message, number)
+    remedy = Remedy(problem.remedy).for_repository(number)
+    subject = f"{location_variable(number) * (number > 1)} {problem.subject}".strip()
     return replace(problem, message=message, remedy=remedy, subject=subject)
-
-
-def _name(number: int) -> str:
-    return for_repository("BACKUP_REPO", number)
 
 
 def summary_lines(state: ClusterState) -> Iterator[str]:
@@ -78,7 +81,7 @@ def summary_lines(state: ClusterState) -> Iterator[str]:
         for line in filter(
             None, (format_backup_summary(found) if found else "", *progress_lines(view))
         ):
-            yield f"{_name(number)}: " * (len(views) > 1) + line
+            yield f"{location_variable(number)}: " * (len(views) > 1) + line
 
 
 def repository_status(state: ClusterState) -> Backups | None:
@@ -187,10 +190,14 @@ def _repository_problems(state: ClusterState) -> Iterator[Problem]:
     if found is None:
         if state.topology.has_one_node and state.is_made:
             message = "Backups are not configured, and this node has the only copy of the data."
-            yield Problem("no-repository", None, message, "set BACKUP_REPO, then inv apply")
+            yield Problem(
+                "no-repository", None, message, Remedy("set BACKUP_REPO").then(inv("apply"))
+            )
         elif state.topology.swarm and state.is_made:
             message = "Backups are not configured, so data deleted by mistake cannot be restored."
-            yield Problem("no-repository", None, message, "set BACKUP_REPO, then inv apply")
+            yield Problem(
+                "no-repository", None, message, Remedy("set BACKUP_REPO").then(inv("apply"))
+            )
         return
     yield from _access_problems(state, found)
     yield from _retention_problems(found)
@@ -199,30 +206,34 @@ def _repository_problems(state: ClusterState) -> Iterator[Problem]:
             f"Another cluster of this name is running too (backup history {found.duplicates[0]}), "
             "such as the old hosts after a disaster recovery. Applications may write to either."
         )
-        remedy = "shut down the hosts of the one that you do not use; inv backups lists both"
+        remedy = Remedy(
+            "shut down the hosts of the one that you do not use; ", inv("backups"), " lists both"
+        )
         yield Problem("cluster-duplicate", None, message, remedy)
     if found.waiting >= BACKLOG_WARNING_SEGMENTS:
         message = f"{found.waiting * 16} MB of WAL is waiting for upload to the backup repository."
-        yield Problem("backup-behind", None, message, "inv backups")
+        yield Problem("backup-behind", None, message, inv("backups"))
     # Gaps in the WAL need no action once a later backup has started a new recovery range.
     if found.gaps and found.restores_from is None:
         message = (
             f"{found.gaps} WAL segments are missing or damaged in the repository, and no node "
             "has them. Point-in-time recovery past the gap is not possible."
         )
-        yield Problem("backup-gap", None, message, "inv backup --full")
+        yield Problem("backup-gap", None, message, inv("backup", full=True))
     if found.bad_pages:
         message = (
             "The last backup contains corrupt pages (checksum failures). Both the backup and its "
             "source node are affected. The nodes' logs show which node and files."
         )
-        yield Problem("backup-damaged", None, message, "inv backups")
+        yield Problem("backup-damaged", None, message, inv("backups"))
     if found.future_at is not None:
         message = (
             f"A backup is dated {format_utc_time(found.future_at)}, so a host's clock is or was "
             "wrong. No backup can be taken before that time."
         )
-        yield Problem("backup-future", None, message, f"check the hosts' clocks, then {EXPIRE}")
+        yield Problem(
+            "backup-future", None, message, Remedy("check the hosts' clocks").then(EXPIRE)
+        )
         return
     yield from _failed_run_problems(state, found.newest)
     if found.checked_at is None or found.error:
@@ -233,14 +244,14 @@ def _repository_problems(state: ClusterState) -> Iterator[Problem]:
             "restored: files that it "
             "needs are gone from the repository."
         )
-        yield Problem("backup-incomplete", None, message, "inv backup --full")
+        yield Problem("backup-incomplete", None, message, inv("backup", full=True))
     elif found.newest is None:
-        yield Problem("no-backup", None, "There is no backup yet.", "inv backup")
+        yield Problem("no-backup", None, "There is no backup yet.", inv("backup"))
     elif found.checked_at - found.newest > (
         SCHEDULED_OVERDUE_S if _expects_daily_backup(state) else UNSCHEDULED_OVERDUE_S
     ):
         message = f"A backup is overdue: the last one was taken at {format_utc_time(found.newest)}."
-        yield Problem("backup-old", None, message, "inv backup")
+        yield Problem("backup-old", None, message, inv("backup"))
 
 
 def _access_problems(state: ClusterState, found: Backups) -> Iterator[Problem]:
@@ -251,14 +262,14 @@ def _access_problems(state: ClusterState, found: Backups) -> Iterator[Problem]:
     error = found.error or reported[failing[0]].error
     where = f" on {', '.join(failing)}" if len(failing) < len(reported) else ""
     message = f"The backup repository cannot be used{where}: {error}."
-    remedy = LOST_METADATA_REMEDY if has_lost_metadata(error) else "inv backups"
+    remedy = LOST_METADATA_REMEDY if has_lost_metadata(error) else inv("backups")
     is_directory = any(each.is_directory for each in reported.values())
     if UNRECOGNIZED.search(error) and not is_directory:
         remedy = LOST_METADATA_REMEDY
     elif is_directory and not has_lost_metadata(error):
         # A container keeps the mount that it was started with.
-        restart = "inv restart" + f" --node {failing[0]}" * (len(failing) == 1)
-        remedy = f"make sure that BACKUP_REPO is mounted and writable, then {restart}"
+        restart = inv("restart", node=failing[0] if len(failing) == 1 else None)
+        remedy = Remedy("make sure that ", BACKUP_REPO, " is mounted and writable").then(restart)
         if UNRECOGNIZED.search(error):
             message += " Nothing is stored there. If it is lost, set BACKUP_REPO to a new location."
     yield Problem("backup-stuck", None, message, remedy)
@@ -272,7 +283,7 @@ def _retention_problems(found: Backups) -> Iterator[Problem]:
             f"{lowered.confirmed or 'the repository has'}. It takes effect in {days} "
             f"day{'s' * (days > 1)}, and then deletes the others."
         )
-        remedy = f"raise it again and run inv apply, or confirm it with {EXPIRE}"
+        remedy = Remedy("raise it again and run ", inv("apply"), ", or confirm it with ", EXPIRE)
         yield Problem("retention-lowered", None, message, remedy, subject=lowered.configured)
 
 
@@ -294,7 +305,7 @@ def _failed_run_problems(state: ClusterState, newest: float | None) -> Iterator[
         superseded = newest is not None and run.ended_at is not None and newest > run.ended_at
         if run.error and not run.cancelled and not superseded:
             message = f"The last backup attempt on {node.name} failed: {run.error}."
-            yield Problem("backup-failed", node.name, message, "inv backup")
+            yield Problem("backup-failed", node.name, message, inv("backup"))
 
 
 def format_utc_time(seconds: float) -> str:

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import UTC, datetime
 
+from pgha.messages.advice import inv
 from pgha.messages.problem import Problem
 from pgha.protocol import old_images, verbs
 from pgha.protocol.report import Pause
@@ -24,12 +25,12 @@ def failover_candidate_problems(state: ClusterState) -> Iterator[Problem]:
     topology, primary = state.topology, state.primary
     if primary is not None and primary.name in topology.never_primary:
         message = f"{primary.name} is the primary, although it is listed in NEVER_PRIMARY."
-        yield Problem("never-primary", primary.name, message, "inv failover")
+        yield Problem("never-primary", primary.name, message, inv("failover"))
     for node in state.answering if topology.prefer or topology.never_primary else ():
         if node.report and not old_images.knows(node.report, verbs.Pause):
             purpose = "to support PREFER and NEVER_PRIMARY"  # They came with `pause`.
             message = old_images.describe(f"{node.name}'s image", purpose)
-            yield Problem("image", node.name, message, "inv build, then inv apply")
+            yield Problem("image", node.name, message, inv("build").then(inv("apply")))
 
 
 def _pause_problems(state: ClusterState) -> Iterator[Problem]:
@@ -46,4 +47,4 @@ def _pause_problems(state: ClusterState) -> Iterator[Problem]:
     until = f"{datetime.fromtimestamp(last.until, UTC):%Y-%m-%d %H:%M:%S} UTC"
     why = f" (reason: {last.reason.rstrip('.')})" if last.reason else ""
     message = f"Automatic failover is paused{where} until {until}. Paused by {last.by}{why}."
-    yield Problem("paused", None, message, "inv resume")
+    yield Problem("paused", None, message, inv("resume"))

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.problem import Problem
 from pgha.protocol.report import Certificate
 from pgha.status.backups import format_utc_time
@@ -88,9 +89,9 @@ def _expiry_problem(name: str, certificate: Certificate, verb: str) -> Problem:
     message = f"{name}'s certificate {ends}{why}."
     if certificate.issuer:
         message = f"The CA certificate {certificate.issuer} in {name}'s chain {ends}."
-    renew = "renew the certificates in TLS_FILES, then inv apply"
+    renew = Remedy("renew the certificates in TLS_FILES").then(inv("apply"))
     return Problem(
-        "certificate-ends", name, message, renew if certificate.supplied else "inv certificates"
+        "certificate-ends", name, message, renew if certificate.supplied else inv("certificates")
     )
 
 

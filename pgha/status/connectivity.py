@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
+from pgha.messages.advice import inv
 from pgha.protocol.report import Agent, Role
 from pgha.protocol.topology import Kind
 from pgha.status.state import (
@@ -298,7 +299,7 @@ def partition_remedy(state: ClusterState, name: str) -> str:
     its Docker engine loses nothing.
     """
     if state.node(name).detached:
-        return "inv start"
+        return inv("start")
     if is_isolated_in_swarm(state, name):
         return state.node(name).typed("systemctl restart docker")
-    return "inv status --watch"
+    return inv("status", watch=True)

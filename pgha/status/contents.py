@@ -6,12 +6,15 @@ import shlex
 from collections.abc import Iterator
 
 from pgha.commands.selection import MOVE
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.problem import Problem
 from pgha.messages.shown import format_list, format_size
 from pgha.protocol.contents import ExhaustedSequence, FailingSubscription, Findings
 from pgha.status.state import ClusterState
 
-INSTALL_PACKAGE_REMEDY = "add it to EXTENSIONS or EXTRA_PACKAGES, then inv build, then inv apply"
+INSTALL_PACKAGE_REMEDY = (
+    Remedy("add it to EXTENSIONS or EXTRA_PACKAGES").then(inv("build")).then(inv("apply"))
+)
 _BIGINT_LIMITS = (2**63 - 1, -(2**63))
 
 
@@ -33,7 +36,7 @@ def database_content_problems(state: ClusterState) -> Iterator[Problem]:
                 f"terminated. The last one had {format_size(found.temp_files_bytes)} of them."
             )
             yield Problem(
-                "temp-files", node.name, message, f"inv logs --node {node.name} --since 15m"
+                "temp-files", node.name, message, inv("logs", node=node.name, since="15m")
             )
         if node is state.primary:
             yield from (sequence_problem(*each) for each in found.sequences)
@@ -43,7 +46,7 @@ def database_content_problems(state: ClusterState) -> Iterator[Problem]:
 
 def psql_command_line(database: str, statements: str) -> str:
     """Return the `inv psql` command line that runs SQL statements in a database."""
-    return f"inv psql --database {shlex.quote(database)} -c {shlex.quote(statements)}"
+    return inv("psql", database=shlex.quote(database), c=shlex.quote(statements))
 
 
 def sequence_problem(database: str, sequence: ExhaustedSequence) -> Problem:
@@ -69,15 +72,17 @@ def sequence_problem(database: str, sequence: ExhaustedSequence) -> Problem:
 
 
 def _subscription_problem(primary: str, subscription: FailingSubscription) -> Problem:
-    remedy = f"inv logs --node {primary} --since 5m --grep 'ERROR|WARNING'"
+    remedy = inv("logs", node=primary, since="5m", grep="'ERROR|WARNING'")
     if subscription.disabled:
         how = "was disabled after an error. Remove the cause, then ALTER SUBSCRIPTION … ENABLE"
-        remedy = f"inv logs --node {primary} --grep 'logical replication'"
+        remedy = inv("logs", node=primary, grep="'logical replication'")
     elif subscription.errors:
         how = "is failing repeatedly"
     elif subscription.lacks_worker:
         how = "has no worker to copy its tables"
-        remedy = "raise max_logical_replication_workers and max_worker_processes, then inv apply"
+        remedy = Remedy("raise max_logical_replication_workers and max_worker_processes").then(
+            inv("apply")
+        )
     else:
         how = "is not receiving changes from its publisher"
     name, database = subscription.name, subscription.database

@@ -9,6 +9,7 @@ import re
 import shlex
 from collections.abc import Iterator
 
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.problem import Problem
 from pgha.messages.shown import format_size
 from pgha.protocol.report import Activity, Role, XidHolder
@@ -37,7 +38,7 @@ def database_problems(state: ClusterState) -> Iterator[Problem]:
     """
     for node in (each for each in state.nodes if _lacks_wal_senders(state, each)):
         message = f"Replication clients use all of max_wal_senders that {node.name} can spare."
-        remedy = "stop some of them, or raise max_wal_senders, then inv apply"
+        remedy = Remedy("stop some of them, or raise max_wal_senders").then(inv("apply"))
         yield Problem("senders-full", node.name, message, remedy)
     for node in state.having(Role.PRIMARY, Role.STANDBY):
         if (activity := postgres_activity(node)) is not None:
@@ -70,13 +71,15 @@ def free_slots_problem(state: ClusterState, node: NodeState) -> Problem | None:
         f"{node.name} cannot become the primary: it needs {needed} free replication slots, and "
         f"has {free}."
     )
-    remedy = f"drop unused slots on {node.name}, or raise max_replication_slots, then inv apply"
+    remedy = Remedy(f"drop unused slots on {node.name}, or raise max_replication_slots").then(
+        inv("apply")
+    )
     return Problem("slots-full", node.name, message, remedy)
 
 
 def _session_problems(node: NodeState, activity: Activity) -> Iterator[Problem]:
     name = node.name
-    top = "inv top" if node.role is Role.PRIMARY else f"inv top --node {name}"
+    top = inv("top") if node.role is Role.PRIMARY else inv("top", node=name)
     if (blocked := activity.longest_blocked) and blocked.seconds >= BLOCKED_S:
         behind = f" held by session {blocked.behind}" if blocked.behind else ""
         message = (
@@ -100,7 +103,7 @@ def _session_problems(node: NodeState, activity: Activity) -> Iterator[Problem]:
 def _read_only_problems(activity: Activity) -> Iterator[Problem]:
     if activity.read_only_in_file:
         message = "The primary's postgresql.auto.conf turns default_transaction_read_only on."
-        remedy = "remove that line, then inv psql -c 'SELECT pg_reload_conf()'"
+        remedy = Remedy("remove that line").then(inv("psql", c="'SELECT pg_reload_conf()'"))
         yield Problem("database-read-only", None, message, remedy, subject="postgresql.auto.conf")
     for name in activity.read_only:
         # Imported here because `status` rarely needs this module.
@@ -110,7 +113,7 @@ def _read_only_problems(activity: Activity) -> Iterator[Problem]:
         reset = f"BEGIN READ WRITE; ALTER {target} RESET default_transaction_read_only; COMMIT"
         what = f"Database {name}" if name else "Every database"
         message = f"{what} is read-only: default_transaction_read_only is on."
-        remedy = f"inv psql -c {shlex.quote(reset)}"
+        remedy = inv("psql", c=shlex.quote(reset))
         yield Problem("database-read-only", None, message, remedy, subject=name)
 
 
@@ -125,7 +128,7 @@ def _wraparound_problems(state: ClusterState, activity: Activity) -> Iterator[Pr
             "million. At 2,100 million, PostgreSQL stops accepting writes to prevent wraparound."
         )
         code = "wraparound-near" if age >= XID_URGENT else "wraparound"
-        remedy = f"inv psql --database {shlex.quote(database)} -c VACUUM"
+        remedy: str = inv("psql", database=shlex.quote(database), c="VACUUM")
         if (holder := activity.xid_holder) and holder.age >= XID_HELD:
             name, remedy = _describe_xid_holder(state, holder)
             message += (
@@ -145,7 +148,7 @@ def _lock_table_problems(node: NodeState, activity: Activity) -> Iterator[Proble
                 f"sized for {capacity:,} locks. A dump needs a lock on each."
             )
             enough = 1 << (2 * tables * each // capacity).bit_length()
-            remedy = f"set max_locks_per_transaction = {enough}, then inv apply"
+            remedy = Remedy(f"set max_locks_per_transaction = {enough}").then(inv("apply"))
             yield Problem("locks-low", None, message, remedy)
 
 
@@ -154,16 +157,16 @@ def _describe_xid_holder(state: ClusterState, holder: XidHolder) -> tuple[str, s
     from pgha.commands.postgres import quote_literal
 
     if holder.kind == "session":
-        return f"session {holder.name}", f"inv cancel {holder.name} --terminate"
+        return f"session {holder.name}", inv("cancel", holder.name, terminate=True)
     name = quote_literal(holder.name)
     if holder.kind == "prepared":
         remedy = f"in database {holder.database}, COMMIT PREPARED or ROLLBACK PREPARED {name}"
         return f"the prepared transaction {name}", remedy
     node = next((each.name for each in state.topology.nodes if each.slot == holder.name), "")
     if node and state.streams(node):
-        return f"a query on {node}", f"inv top --node {node}"
+        return f"a query on {node}", inv("top", node=node)
     drop = f"start its consumer, or SELECT pg_drop_replication_slot({name})"
-    return f"the replication slot {holder.name}", "inv recovery" if node else drop
+    return f"the replication slot {holder.name}", inv("recovery") if node else drop
 
 
 def _abandoned_slot_problems(

@@ -9,6 +9,7 @@ import shlex
 from collections import Counter
 from collections.abc import Iterator
 
+from pgha.messages.advice import inv
 from pgha.messages.problem import Problem
 from pgha.messages.shown import format_size
 from pgha.protocol import paths
@@ -140,14 +141,14 @@ def free_space_advice(state: ClusterState, node: NodeState, disk: Disk) -> str:
     largest, slot = next(iter(_largest_uses(disk)), ""), _retaining_slot(node)
     if largest == Usage.WAL and slot:
         if slot in (each.slot for each in state.topology.nodes):
-            return "inv recovery"
+            return inv("recovery")
         return f"start its consumer, or SELECT pg_drop_replication_slot('{slot}')"
     if largest == Usage.TEMPORARY:
-        return f"inv top --node {node.name}"
+        return inv("top", node=node.name)
     if largest == Usage.FOREIGN:
         return f"free space on {node.host} (see du -x and docker system df), or enlarge the disk"
     if Usage.ASIDE in _largest_uses(disk):
-        return "inv prune --older-than 0d"
+        return inv("prune", older_than="0d")
     if largest:
         return f"enlarge the disk of {place} on {node.host}"
     aside = f"{place}/aside/ on {node.host}"

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from datetime import UTC, datetime
 
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.problem import Problem
 from pgha.protocol.report import Drain, Drains, Role
 from pgha.status.problems import quorum_shortage
@@ -64,7 +65,7 @@ def _is_in_service(node: NodeState) -> bool:
 
 def end_drain_command(name: str) -> str:
     """Return the command line that puts a drained node back in service."""
-    return f"inv drain {name} --end"
+    return inv("drain", name, end=True)
 
 
 def describe_drain(drain: Drain) -> str:
@@ -122,18 +123,20 @@ def drain_problems(state: ClusterState) -> Iterator[Problem]:
     for drain in (each for each in listed.nodes if each.node in names):
         name = drain.node
         if name in out:
-            remedy = "inv reboot" if name in left else end_drain_command(name)
+            remedy = inv("reboot") if name in left else end_drain_command(name)
             yield Problem("drained", name, describe_drain(drain), remedy)
         else:
             message = (
                 f"{name} is still in service: the drain started by {drain.by} has not finished. "
                 "Cancel it with --end, or run it again to finish it."
             )
-            remedy = f"{end_drain_command(name)}, or inv drain {name}"
+            remedy = Remedy(end_drain_command(name), ", or ", inv("drain", name))
             yield Problem("drain-unfinished", name, message, remedy)
     if left:
         message = f"The rolling reboot has not finished. Remaining nodes: {' and '.join(left)}."
-        yield Problem("rebooting", None, message, "inv reboot, or inv reboot --cancel")
+        yield Problem(
+            "rebooting", None, message, Remedy(inv("reboot"), ", or ", inv("reboot", cancel=True))
+        )
     else:
         yield from _outdated_list_problems(state)
 
@@ -146,7 +149,7 @@ def _outdated_list_problems(state: ClusterState) -> Iterator[Problem]:
         yield Problem("drain-unfinished", name, message, end_drain_command(name))
     if has_stale_reboot_entry(state):
         message = "The rolling reboot has ended, but some nodes still list it as in progress."
-        yield Problem("rebooting", None, message, "inv reboot --cancel")
+        yield Problem("rebooting", None, message, inv("reboot", cancel=True))
 
 
 def with_drain_list(state: ClusterState, drains: Drains) -> ClusterState:

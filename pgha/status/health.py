@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
 
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.problem import Problem
 from pgha.protocol.container_limits import ContainerLimits, insufficient_limits
 from pgha.protocol.contents import MissingFile, describe_missing_files
@@ -81,16 +82,16 @@ def failing_endpoint_problems(state: ClusterState) -> Iterator[Problem]:
             pooler = f"{state.topology.node(node.name).container}-pooler"
             remedy = node.typed(f"docker restart {pooler}")
             if each.error == Endpoint.DATABASE_LOCKED:
-                how, remedy = f"{how}, because {each.error}", "inv top"
+                how, remedy = f"{how}, because {each.error}", inv("top")
             elif each.result == Endpoint.PRIMARY_SLOW:
-                how, remedy = f"{how}, as did direct queries to {state.primary.name}", "inv top"
+                how, remedy = f"{how}, as did direct queries to {state.primary.name}", inv("top")
             elif each.name == Endpoint.PGPOOL:
-                remedy = f"inv restart --node {node.name}"
+                remedy = inv("restart", node=node.name)
             code = "pgpool-failing" if each.name == Endpoint.PGPOOL else "pooler-failing"
             yield Problem(code, node.name, f"{what} {how.rstrip('.')}.", remedy)
     reports = (node.report for node in state.nodes if node.kind is Kind.DATA)
     if all(report is not None and report.pooler is False for report in reports):
-        yield Problem("no-pooler", None, "PgBouncer is not running on any node.", "inv start")
+        yield Problem("no-pooler", None, "PgBouncer is not running on any node.", inv("start"))
 
 
 def unwritable_disk_problems(state: ClusterState) -> Iterator[Problem]:
@@ -106,7 +107,9 @@ def unwritable_disk_problems(state: ClusterState) -> Iterator[Problem]:
         if node.report.agent and node.report.agent.disk_error:
             found.append(f"writes to the data disk are failing ({node.report.agent.disk_error})")
         if found:
-            remedy = f"repair the file system on {node.host} (see dmesg), then inv recovery"
+            remedy = Remedy(f"repair the file system on {node.host} (see dmesg)").then(
+                inv("recovery")
+            )
             yield Problem("disk-read-only", node.name, f"{node.name}: {found[0]}.", remedy)
 
 
@@ -140,18 +143,16 @@ def has_corrupt_data(node: NodeState) -> bool:
 
 def corruption_repair_advice(state: ClusterState, node: NodeState) -> str:
     """Return the commands that replace a node's corrupt data with a verified copy."""
-    primary, rebuild = state.primary, f"inv recovery --node {node.name} --force"
+    primary, rebuild = state.primary, inv("recovery", node=node.name, force=True)
     if primary is None or not has_corrupt_data(primary):
         return rebuild
     for other in state.having(Role.STANDBY):
         if not has_corrupt_data(other) and other.name not in state.topology.never_primary:
-            verify = f"inv verify --node {other.name}"
-            return f"{verify}, then inv failover --to {other.name}, then {rebuild}"
+            verify = inv("verify", node=other.name)
+            return Remedy(verify).then(inv("failover", to=other.name)).then(rebuild)
     # `verify` also clears the problem for a rebuilt index, which would otherwise be reported until
     # the next scan.
-    return ", then ".join(
-        filter(None, (_reindex_command(primary), f"inv verify --node {node.name}"))
-    )
+    return ", then ".join(filter(None, (_reindex_command(primary), inv("verify", node=node.name))))
 
 
 def _reindex_command(primary: NodeState) -> str:
@@ -167,7 +168,7 @@ def _reindex_command(primary: NodeState) -> str:
         return ""
     here = (n for n, each in zip(names, files, strict=True) if each.database == files[0].database)
     sql = shlex.quote("; ".join(f"REINDEX INDEX {name}" for name in dict.fromkeys(here)))
-    return f"inv psql --database {shlex.quote(files[0].database)} -c {sql}"
+    return inv("psql", database=shlex.quote(files[0].database), c=sql)
 
 
 def corrupt_data_problems(state: ClusterState) -> Iterator[Problem]:
@@ -205,21 +206,21 @@ def _health_check_problems(node: NodeState) -> Iterator[Problem]:
     for title, check in checks.items():
         if check is not None and check.age_s > STALE_CHECK_S:
             message = f"pgha's {title} on {name} seems stuck: no result for {check.age_s:.0f} s."
-            yield Problem("check-stale", name, message, f"inv restart --node {name}", subject=title)
+            yield Problem("check-stale", name, message, inv("restart", node=name), subject=title)
     for each in probed_endpoints(node):
         if each.result == Endpoint.UNTESTED:
             why = each.error.rstrip(".")
             message = (
                 f"Cannot check the health of {_PROGRAM_DISPLAY_NAMES[each.name]} on {name}: {why}."
             )
-            yield Problem("check-blocked", name, message, "inv doctor", subject=each.name)
+            yield Problem("check-blocked", name, message, inv("doctor"), subject=each.name)
         elif (each.name, each.result) == (Endpoint.POOLER, Endpoint.FULL):
             message = f"PgBouncer on {name} has reached its limit of client connections."
             yield Problem("pooler-full", name, message, "look for connection leaks in applications")
 
 
 def _incident_problems(node: NodeState) -> Iterator[Problem]:
-    health, logs = node.report.health if node.report else None, f"inv logs --node {node.name}"
+    health, logs = node.report.health if node.report else None, inv("logs", node=node.name)
     for incident, count in Counter(health.incidents if health else ()).items():
         what = f"{_PROGRAM_DISPLAY_NAMES.get(incident.program, incident.program)} on {node.name}"
         often = f"{count} times in the last 10 minutes"
@@ -228,7 +229,7 @@ def _incident_problems(node: NodeState) -> Iterator[Problem]:
                 f"{what} was promoted outside pgha, so pgha fenced it. To move the primary, use "
                 "`inv failover`."
             )
-            yield Problem("promoted-by-hand", node.name, message, "inv history")
+            yield Problem("promoted-by-hand", node.name, message, inv("history"))
         elif incident.kind != Incident.CRASHED:
             message = f"{what} hung and was {incident.kind} automatically"
             message += f", {often}." if count > 1 else "."
@@ -248,13 +249,13 @@ def _replay_lag_problems(state: ClusterState, node: NodeState) -> Iterator[Probl
         return
     message = f"WAL replay on {name} is {follower.replay_lag_s:.0f} s behind the primary"
     if node.postgres.replay_paused:
-        resume = f"inv psql --node {name} -c 'SELECT pg_wal_replay_resume()'"
+        resume = inv("psql", node=name, c="'SELECT pg_wal_replay_resume()'")
         yield Problem("replay-lag", name, f"{message}, and is paused.", resume)
     elif node.postgres.replay_blocked:
         message += ", and so are its reads: it waits for a query there."
-        yield Problem("replay-lag", name, message, f"inv top --node {name}")
+        yield Problem("replay-lag", name, message, inv("top", node=name))
     elif node.postgres.replay_bytes_s:
-        yield Problem("replay-lag", name, f"{message}.", "inv status --watch")
+        yield Problem("replay-lag", name, f"{message}.", inv("status", watch=True))
     else:
         restart = node.typed(f"docker restart {state.topology.node(name).container}")
         yield Problem("replay-lag", name, f"{message}, and seems to be stuck.", restart)

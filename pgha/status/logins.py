@@ -9,6 +9,7 @@ import shlex
 from collections.abc import Iterator, Sequence
 
 from pgha.commands.pgpool import is_pgha_build
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.plain_text import visible
 from pgha.messages.problem import Problem
 from pgha.protocol.report import Postgres, RejectedLogin
@@ -19,11 +20,18 @@ MAX_ROLES_LISTED = 5
 # The explanation and the remedy for each reason of a rejected login. Most drivers retry without
 # TLS after another rejection, so that reason comes last.
 _REJECTIONS = {
-    "allow": ("ALLOW does not admit the client", "add its address to ALLOW, then inv apply"),
+    "allow": (
+        "ALLOW does not admit the client",
+        Remedy("add its address to ALLOW").then(inv("apply")),
+    ),
     "password": ("the password is wrong", "correct it in the application's URL"),
     "tls": (
         "the client does not use TLS",
-        "use the URL of inv dsn --user ROLE --database NAME; for Node.js, add --for node",
+        Remedy(
+            "use the URL of ",
+            inv("dsn", user="ROLE", database="NAME"),
+            "; for Node.js, add --for node",
+        ),
     ),
 }
 
@@ -58,7 +66,7 @@ def _roles(names: Sequence[str]) -> str:
 
 
 def _set_passwords_command(names: Sequence[str]) -> str:
-    return "inv user.passwords" if len(names) > 1 else f"inv user.password {shlex.quote(names[0])}"
+    return inv("user.passwords") if len(names) > 1 else inv("user.password", shlex.quote(names[0]))
 
 
 def _unknown_role_problems(state: ClusterState) -> Iterator[Problem]:

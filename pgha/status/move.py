@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from pgha.commands.selection import MOVE
 from pgha.commands.source import parse_source
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.problem import Problem
 from pgha.messages.shown import format_size
 from pgha.protocol.contents import FailingSubscription, Findings
@@ -16,7 +17,7 @@ from pgha.status.state import ClusterState
 
 # More retained WAL than this threatens the disk of a small source server.
 MUCH_WAL_BYTES = 1024**3
-FINISH, CANCEL = "inv move.finish", "inv move.cancel"
+FINISH, CANCEL = inv("move.finish"), inv("move.cancel")
 
 
 def start_command(uri: str, *flags: str) -> str:
@@ -81,7 +82,7 @@ def _database_problems(
         message = " ".join(
             filter(None, (f"{name} receives no changes from {address}.", why, known))
         )
-        yield problem("move-failing", message, f"remove the cause, or give up: {CANCEL}")
+        yield problem("move-failing", message, Remedy("remove the cause, or give up: ", CANCEL))
     else:
         lag = database.error
         if database.lag_bytes is not None:
@@ -90,9 +91,11 @@ def _database_problems(
         yield problem("move-following", message, FINISH)
     if database.drift:
         message = describe_drift(name, database.drift)
-        remedy = f"make the same changes here, with the same owners: inv psql {shlex.quote(name)}"
+        remedy = Remedy(
+            "make the same changes here, with the same owners: ", inv("psql", shlex.quote(name))
+        )
         yield problem("move-drift", message, remedy)
     if database.retained_bytes > MUCH_WAL_BYTES:
         message = f"The move of {name} may fill the disk of {address}. {retained}"
-        remedy = f"let it catch up, or give up: {CANCEL}"
+        remedy = Remedy("let it catch up, or give up: ", CANCEL)
         yield problem("move-retaining", message, remedy)

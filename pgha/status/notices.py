@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator
 
 from pgha.commands import scram
 from pgha.commands.base import Secret
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.problem import Problem
 from pgha.protocol import paths
 from pgha.protocol.topology import Kind
@@ -67,7 +68,7 @@ def unapplied_settings_problems(state: ClusterState, fingerprint: str) -> Iterat
             "The nodes do" if len(outdated) == len(state.nodes) else f"{' and '.join(outdated)} may"
         )
         message = f"{who} not have the env file's current settings yet."
-        yield Problem("unapplied", None, message, "inv apply --dry-run")
+        yield Problem("unapplied", None, message, inv("apply", dry_run=True))
 
 
 def password_mismatch_problems(
@@ -82,9 +83,10 @@ def password_mismatch_problems(
     for variable, role, password in credentials:
         if hints.get(role) and not scram.matches_hint(hints[role], password.reveal()):
             message = f"{variable} does not match the password of role {role} in the cluster."
-            remedy = (
-                "correct the password in the env file, or give the role the env file's password "
-                "with inv apply"
+            remedy = Remedy(
+                "correct the password in the env file, or give the role the env file's "
+                "password with ",
+                inv("apply"),
             )
             yield Problem("other-password", None, message, remedy)
 
@@ -102,10 +104,10 @@ def _alert_delivery_problems(state: ClusterState) -> Iterator[Problem]:
     monitors = [n.report.monitor for n in state.answering if n.report and n.report.monitor]
     if error := next((each.error for each in monitors if each.error), ""):
         message = f"Cannot send notifications to NOTIFY_URL. Delivery failed for {error}."
-        yield Problem("notify-failing", None, message, "inv notify --test")
+        yield Problem("notify-failing", None, message, inv("notify", test=True))
     if error := next((each.heartbeat_error for each in monitors if each.heartbeat_error), ""):
         message = f"Cannot send the heartbeat to HEARTBEAT_URL: {error}."
-        yield Problem("heartbeat-failing", None, message, "inv notify --test")
+        yield Problem("heartbeat-failing", None, message, inv("notify", test=True))
 
 
 def _unsynced_slot_problems(state: ClusterState) -> Iterator[Problem]:
@@ -119,7 +121,7 @@ def _unsynced_slot_problems(state: ClusterState) -> Iterator[Problem]:
             )
             remedy = "wait until the subscribers catch up (docs/reference/postgresql.md)"
             if node.report and node.report.major >= 19:  # It creates slots at any wal_level.
-                remedy = f"set wal_level = logical unless it is set, then {remedy}"
+                remedy = Remedy("set wal_level = logical unless it is set").then(remedy)
             yield Problem("slots-lacking", node.name, message, remedy)
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.causes import lasting_remedy, lost_shared_memory
 from pgha.messages.problem import Problem
 from pgha.protocol.report import Agent, Role, Symptom, Timings
@@ -82,7 +83,7 @@ def failing_primary_problems(state: ClusterState) -> Iterator[Problem]:
     remedy = f"check the firewall and the network of {primary.host}"
     can_move = bool(able_standbys(state, primary))
     if symptom is Symptom.LOGIN:
-        remedy = f"inv logs --node {primary.name}"
+        remedy = inv("logs", node=primary.name)
         if lost_shared_memory(_agent(primary).login_error):
             remedy = primary.typed(f"docker restart {state.topology.node(primary.name).container}")
     elif symptom is Symptom.COMMITS:
@@ -90,8 +91,8 @@ def failing_primary_problems(state: ClusterState) -> Iterator[Problem]:
         sound = [n for n in followers if not (_agent(n).disk_hangs or _agent(n).why)]
         if len(sound) < state.topology.majority:
             # The followers' own problems have the remedy.
-            can_move, remedy = False, "inv status --watch"
-    yield Problem("primary-failing", primary.name, message, "inv failover" if can_move else remedy)
+            can_move, remedy = False, inv("status", watch=True)
+    yield Problem("primary-failing", primary.name, message, inv("failover") if can_move else remedy)
 
 
 def slow_primary_problems(state: ClusterState) -> Iterator[Problem]:
@@ -104,7 +105,7 @@ def slow_primary_problems(state: ClusterState) -> Iterator[Problem]:
                 f"Commits are slow: a write to {primary.name}'s disk takes {_ms(disk_s)}, against "
                 f"{_ms(_timings(node).disk_s)} on {node.name}."
             )
-            yield Problem("commits-slow", primary.name, message, f"inv failover --to {node.name}")
+            yield Problem("commits-slow", primary.name, message, inv("failover", to=node.name))
             return
 
 
@@ -117,7 +118,7 @@ def outcome_warnings(state: ClusterState) -> Iterator[Problem]:
                 f"No other node can connect to PostgreSQL on {node.name} over the {network} "
                 "network, so it could not serve as the primary."
             )
-            remedy = f"check the firewall of {node.host}, and inv logs --node {node.name}"
+            remedy = Remedy(f"check the firewall of {node.host}, and ", inv("logs", node=node.name))
             yield Problem("standby-unreachable", node.name, message, remedy)
     for node in state.answering:
         for sender, percent in (
@@ -127,11 +128,11 @@ def outcome_warnings(state: ClusterState) -> Iterator[Problem]:
                 f"About {percent} % of the packets from {sender} to {node.name} are lost, which "
                 "delays commits and can cause a failover."
             )
-            remedy = f"check the network between {sender} and {node.name}"
+            remedy = Remedy(f"check the network between {sender} and {node.name}")
             yield Problem("packet-loss", node.name, message, remedy, subject=sender)
         for error in node.report.server_errors if node.report else ():
             message = f"PostgreSQL on {node.name} keeps reporting: {error.rstrip('.')}."
-            remedy = lasting_remedy(f"ERROR: {error}") or f"inv logs --node {node.name}"
+            remedy = lasting_remedy(f"ERROR: {error}") or inv("logs", node=node.name)
             subject = re.sub(r"\d+", "", error)
             yield Problem("server-errors", node.name, message, remedy, subject=subject)
 
@@ -141,7 +142,7 @@ def _crawling_commit_problems(state: ClusterState, primary: NodeState) -> Iterat
     followers = [node for node in state.answering if state.streams(node.name)]
     if own.waits_for_disk and own.disk_s >= CRAWLS_S:
         message = f"Commits are slow: a write to {primary.name}'s disk takes {_ms(own.disk_s)}."
-        yield Problem("commits-slow", primary.name, message, "inv top")
+        yield Problem("commits-slow", primary.name, message, inv("top"))
     elif own.quorum_s >= CRAWLS_S and followers:
         disks = [n for n in followers if _timings(n).disk_s >= own.quorum_s / 4]
         causes = [f"a write to {n.name}'s disk takes {_ms(_timings(n).disk_s)}" for n in disks]
@@ -149,7 +150,9 @@ def _crawling_commit_problems(state: ClusterState, primary: NodeState) -> Iterat
             causes.append(f"the link from {primary.name} to {links} is slow or saturated")
         message = f"Commits wait {_ms(own.quorum_s)} for other nodes: {', and '.join(causes)}."
         is_own_link = not disks and len(followers) >= state.topology.majority
-        remedy = "inv top" + ", and inv failover if the load is usual" * is_own_link
+        remedy = inv("top")
+        if is_own_link:
+            remedy = Remedy(remedy, ", and ", inv("failover"), " if the load is usual")
         yield Problem("commits-slow", primary.name, message, remedy)
 
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from pgha.messages.advice import inv
 from pgha.messages.problem import Problem
 from pgha.status.state import ClusterState
 
@@ -16,4 +17,4 @@ def pooler_down_problems(state: ClusterState) -> Iterator[Problem]:
     for node in state.answering:
         if node.report and node.report.pooler is False:
             message = f"{node.name}'s pooler is not responding."
-            yield Problem("pooler-down", node.name, message, "inv start")
+            yield Problem("pooler-down", node.name, message, inv("start"))

@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.causes import lasting_remedy, lost_shared_memory
 from pgha.messages.problem import Problem, on_host
 from pgha.messages.shown import format_size
@@ -66,9 +67,9 @@ def _container_problems(state: ClusterState, node: NodeState) -> Iterator[Proble
         yield Problem("host-unreachable", name, message, node.next or node.typed("docker info"))
     elif status is ContainerStatus.MISSING:
         message = f"{on_host(name, node.host)} has no container."
-        yield Problem("container-missing", name, message, "inv start")
+        yield Problem("container-missing", name, message, inv("start"))
     elif status is ContainerStatus.STOPPED:
-        remedy = f"inv recovery --node {name}" if state.primary else no_primary_remedy(state)
+        remedy = inv("recovery", node=name) if state.primary else no_primary_remedy(state)
         yield Problem("container-stopped", name, f"{name}'s container is stopped.", remedy)
     elif status is ContainerStatus.PAUSED:
         message = f"{name}'s container is paused on host {node.host}."
@@ -79,7 +80,7 @@ def _container_problems(state: ClusterState, node: NodeState) -> Iterator[Proble
         # no node responds. Otherwise suggest `recovery`, which waits longer before it declares the
         # node lost.
         alive = connectivity.sends_heartbeats(state, name) or not state.answering
-        remedy = "inv status --watch" if alive else f"inv recovery --node {name}"
+        remedy = inv("status", watch=True) if alive else inv("recovery", node=name)
         yield Problem("node-silent", name, message, remedy)
 
 
@@ -125,7 +126,7 @@ def _not_accepting_remedy(state: ClusterState, node: NodeState, error: str) -> s
         return LOCKED_OUT_REMEDY.format(role=node.locked_out)
     if lost_shared_memory(error):
         return node.typed(f"docker restart {state.topology.node(node.name).container}")
-    return "inv status --watch"
+    return inv("status", watch=True)
 
 
 def _start_error(node: NodeState) -> str:
@@ -164,12 +165,12 @@ def _unreadable_wal_problems(state: ClusterState, node: NodeState) -> Iterator[P
     why = wal.unreadable or wal.error
     # The default remedy also suits an older image, which neither reports the kind of fault nor can
     # move its WAL aside.
-    remedy = "inv build, then inv apply"
+    remedy: str = inv("build").then(inv("apply"))
     if wal.fault == WalFault.VERSION:
         why = "its pg_waldump does not match the cluster's PostgreSQL major version"
     elif wal.fault == WalFault.PROGRAM:
         remove = node.typed(f"docker rm --force {state.topology.node(name).container}")
-        remedy = f"{remove}, then inv start"
+        remedy = Remedy(remove).then(inv("start"))
     elif wal.fault == WalFault.FILES:
         remedy = _rejoin_remedy(state, name) if state.primary else no_primary_remedy(state)
     message = f"{name} cannot read its own WAL, so the next failover may fail{error_suffix(why)}."
@@ -190,7 +191,7 @@ def _rejoin_remedy(state: ClusterState, name: str, *, whole: bool = False) -> st
     """
     if connectivity.is_partitioned_from_primary(state, name):
         return connectivity.partition_remedy(state, name)
-    recover = f"inv recovery --node {name}{' --force' if whole else ''}"
+    recover = inv("recovery", node=name, force=whole)
     return full_disk_advice(state, state.node(name)) or recover
 
 
@@ -201,17 +202,17 @@ def no_primary_remedy(state: ClusterState) -> str:
     other nodes still receive.
     """
     if connectivity.primary_reported_by_agents(state) is not None:
-        return "inv status --watch"
+        return inv("status", watch=True)
     if remedy := common_start_remedy(state):
         return remedy
     if len(state.answering) < state.topology.majority:
-        return "inv start"
+        return inv("start")
     if not connectivity.has_connected_majority(state):
         # The nodes are partitioned. Starting another node may connect two that cannot reach each
         # other.
         idle = any(n.container in NOT_RUNNING for n in state.nodes)
-        return "inv start" if idle else "inv status --watch"
-    command = "inv failover" if state.having(Role.STANDBY) else "inv start"
+        return inv("start") if idle else inv("status", watch=True)
+    command = inv("failover") if state.having(Role.STANDBY) else inv("start")
     return full_candidate_disks_advice(state) or command
 
 
@@ -230,7 +231,7 @@ def _replication_problems(state: ClusterState, node: NodeState) -> Iterator[Prob
             f"restart, it waits for any transaction on {primary.name} that has more than 64 "
             "subtransactions."
         )
-        yield Problem("not-accepting", name, message, "inv top")
+        yield Problem("not-accepting", name, message, inv("top"))
     elif name in state.late_standbys or (state.streams(name) and lost_shared_memory(error)):
         message = f"The status check of {name} timed out, but it is streaming from {primary.name}."
         if "FATAL: " in error:
@@ -240,7 +241,7 @@ def _replication_problems(state: ClusterState, node: NodeState) -> Iterator[Prob
         if follower is not None and follower.state == "catchup":
             behind = format_size(follower.lag_bytes)
             message = f"{name} is catching up: {behind} behind {primary.name}."
-            yield Problem("catching-up", name, message, "inv status --watch")
+            yield Problem("catching-up", name, message, inv("status", watch=True))
         else:
             message = f"{name} is not streaming from {primary.name}."
             yield Problem("not-streaming", name, message, _rejoin_remedy(state, name))
@@ -248,13 +249,13 @@ def _replication_problems(state: ClusterState, node: NodeState) -> Iterator[Prob
         message = (
             f"{name} is {format_size(follower.lag_bytes)} behind {primary.name}{lag.catch_up_text}."
         )
-        yield Problem("lagging", name, message, "inv status --watch")
+        yield Problem("lagging", name, message, inv("status", watch=True))
     elif (unread := replay_lag(node.postgres)).exceeds(LAG_WARNING_S):
         message = (
             f"{name} has {format_size(unread.left_bytes)} of WAL still to "
             f"replay{unread.catch_up_text}."
         )
-        yield Problem("lagging", name, message, "inv status --watch")
+        yield Problem("lagging", name, message, inv("status", watch=True))
 
 
 def _primary_problems(state: ClusterState, node: NodeState) -> Iterator[Problem]:
@@ -271,7 +272,7 @@ def _primary_problems(state: ClusterState, node: NodeState) -> Iterator[Problem]
             yield Problem("slot-lost", behind, message, _rejoin_remedy(state, behind, whole=whole))
     for fault in report.postgres.faults:
         message = f"{fault} Unless this is repaired, replication will break after a failover."
-        yield Problem("cluster-role", node.name, message, "inv recovery")
+        yield Problem("cluster-role", node.name, message, inv("recovery"))
     if report.postgres.impostors and report.postgres.quorum:
         message = (
             f"A replication client on {node.name} calls itself {report.postgres.impostors[0]}. "
@@ -281,7 +282,7 @@ def _primary_problems(state: ClusterState, node: NodeState) -> Iterator[Problem]
         yield Problem("false-follower", node.name, message, remedy)
     if report.postgres.accepting and not report.postgres.opened:
         message = f"New primary {node.name} rejects clients until enough nodes replicate from it."
-        yield Problem("not-open", node.name, message, "inv status --watch")
+        yield Problem("not-open", node.name, message, inv("status", watch=True))
     voters = report.assignment.voters
     left_out = [n for n in state.topology.names if voters and n not in voters]
     for name in left_out:
@@ -294,7 +295,7 @@ def _pgpool_problems(state: ClusterState, node: NodeState) -> Iterator[Problem]:
     if pgpool is None or primary is None:
         return
     # A starting Pgpool-II logs in to the same database as the probes.
-    repair = "inv top" if is_probe_database_locked(state) else "inv recovery"
+    repair = inv("top") if is_probe_database_locked(state) else inv("recovery")
     # A node that cannot reach the primary stops its Pgpool-II.
     cut = connectivity.is_partitioned_from_primary(state, node.name)
     remedy = connectivity.partition_remedy(state, node.name) if cut else repair
@@ -384,7 +385,7 @@ def _agent_problems(state: ClusterState, node: NodeState) -> Iterator[Problem]:
         yield Problem("agent-down", name, message, remedy)
     elif agent.why and node.role is not Role.FENCED:
         back = _rejoin_remedy(state, name, whole=agent.needs_copy)
-        remedy = _start_remedy(node) or (back if state.primary else "inv status --watch")
+        remedy = _start_remedy(node) or (back if state.primary else inv("status", watch=True))
         yield Problem("agent-says", name, f"{name}: {agent.why.rstrip('.')}.", remedy)
 
 
@@ -401,11 +402,11 @@ def image_problems(state: ClusterState) -> Iterator[Problem]:
         name = node.name
         if node.outdated:
             message = f"{name}'s container uses an outdated image; its host has the current one."
-            yield Problem("image", name, message, "inv apply")
+            yield Problem("image", name, message, inv("apply"))
         elif node in current and node.image_id != usual:
             has, others = short_image_id(node.image_id), short_image_id(usual)
             message = f"{name}'s container uses image {has}, but the other nodes use {others}."
-            yield Problem("image", name, message, "inv build")
+            yield Problem("image", name, message, inv("build"))
 
 
 def short_image_id(image_id: str) -> str:

@@ -7,12 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from pgha.messages.advice import inv
 from pgha.messages.problem import Problem
 from pgha.messages.shown import format_size
 from pgha.protocol.report import Mirror
 from pgha.status.state import ClusterState, NodeState
 
-FOLLOW, TAKE_OVER = "inv init --from URI --follow", "inv init --from URI --take-over"
+FOLLOW, TAKE_OVER = inv("init", from_="URI", follow=True), inv("init", from_="URI", take_over=True)
 
 
 def followed_source_server(state: ClusterState) -> str:
@@ -35,7 +36,7 @@ def source_server_problems(state: ClusterState) -> Iterator[Problem]:
         if mirror is not None and mirror.copy is not None:
             done = format_size(mirror.copy.done_bytes)
             message = f"{node.name} is cloning the source server {server}: {done} copied so far."
-            yield Problem("copying", node.name, message, "inv status --watch")
+            yield Problem("copying", node.name, message, inv("status", watch=True))
         elif not _is_ready_for_takeover(node, mirror):
             message = (
                 f"{node.name} is not streaming from the source server {server}. If {node.name} has"

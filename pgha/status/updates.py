@@ -7,13 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
+from pgha.messages.advice import inv
 from pgha.messages.problem import Problem
 from pgha.protocol.report import PoolerProgram, Report
 from pgha.protocol.versions import Program
 from pgha.status.advisories import Advisory, describe_vulnerable, unfixed
 from pgha.status.state import ClusterState
 
-UPDATE_REMEDY = "inv build --fresh, then inv apply"
+UPDATE_REMEDY = inv("build", fresh=True).then(inv("apply"))
 MAX_IMAGE_AGE_DAYS = 60
 
 

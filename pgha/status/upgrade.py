@@ -8,11 +8,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+from pgha.messages.advice import inv
 from pgha.messages.problem import Problem
 from pgha.protocol.report import Phase, Upgrade
 from pgha.status.state import ClusterState
 
-FORWARD, BACK = "inv upgrade", "inv upgrade --back"
+FORWARD, BACK = inv("upgrade"), inv("upgrade", back=True)
 
 
 @dataclass(frozen=True)
@@ -104,6 +105,6 @@ def upgrade_problems(state: ClusterState) -> Iterator[Problem]:
     agents = (node.report.agent for node in state.answering if node.report)
     if any(agent is not None and agent.held for agent in agents):
         message = f"The upgrade to PostgreSQL {progress.mark.new} is in progress."
-        yield Problem("upgrading", None, message, "inv status --watch")
+        yield Problem("upgrading", None, message, inv("status", watch=True))
     else:
         yield Problem("upgrade-unfinished", None, progress.unfinished_message, progress.remedy)

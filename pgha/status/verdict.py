@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from enum import StrEnum
 
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.problem import Problem
 from pgha.messages.problem_codes import DEGRADED, DOWN, severity_of
 from pgha.protocol.report import Role
@@ -88,7 +89,7 @@ def assess_cluster(state: ClusterState) -> tuple[Verdict, tuple[Problem, ...]]:
     """Return the cluster's verdict and all of its problems, the most severe first."""
     if is_state_unknown(state):
         message = "No node has responded yet, so it is unknown whether clients are being served."
-        first = (Problem("unknown", None, message, "inv status --watch"),)
+        first = (Problem("unknown", None, message, inv("status", watch=True)),)
         return Verdict.DEGRADED, (*first, *all_node_problems(state))
     if followed_source_server(state):
         return Verdict.DOWN, tuple(source_server_problems(state))
@@ -109,7 +110,7 @@ def _assess_nodes(state: ClusterState) -> tuple[Verdict, tuple[Problem, ...]]:
     if all(n.container is ContainerStatus.MISSING and not n.has_data for n in state.nodes):
         # The volumes are not read here. `start` reads them, and advises what to do if they are
         # lost.
-        remedy = "inv start, or inv init for a new cluster"
+        remedy = Remedy(inv("start"), ", or ", inv("init"), " for a new cluster")
         return Verdict.DOWN, (Problem("not-initialised", None, "No node has a container.", remedy),)
     down = (*_no_primary_problems(state), *_no_quorum_problems(state))
     coming = state.uncounted
@@ -156,9 +157,9 @@ def _split_brain_problem(state: ClusterState, primaries: tuple[NodeState, ...]) 
     listed = ", ".join(f"{n.name} on timeline {n.timeline}" for n in primaries)
     message = f"{len(primaries)} nodes are running as primary: {listed}."
     if state.primary is None:
-        return Problem("split-brain", None, message, "inv stop")
+        return Problem("split-brain", None, message, inv("stop"))
     older = next(n for n in primaries if n is not state.primary)
-    return Problem("split-brain", None, message, f"inv recovery --node {older.name}")
+    return Problem("split-brain", None, message, inv("recovery", node=older.name))
 
 
 def _unobserved_primary_problems(state: ClusterState) -> Iterator[Problem]:
@@ -169,7 +170,7 @@ def _unobserved_primary_problems(state: ClusterState) -> Iterator[Problem]:
     name = connectivity.primary_reported_by_agents(state)
     if name is not None and not failing_primary(state):
         message = connectivity.describe_missing_primary(state)
-        yield Problem("primary-unseen", name, f"{message}.", "inv status --watch")
+        yield Problem("primary-unseen", name, f"{message}.", inv("status", watch=True))
 
 
 def _no_primary_problems(state: ClusterState) -> Iterator[Problem]:
@@ -177,7 +178,7 @@ def _no_primary_problems(state: ClusterState) -> Iterator[Problem]:
         return
     answering = len(state.answering)
     if answering == 0 and all(n.role is Role.DOWN for n in state.nodes):
-        yield Problem("stopped", None, "The cluster is stopped.", "inv start")
+        yield Problem("stopped", None, "The cluster is stopped.", inv("start"))
     elif is_cluster_unreachable(state):
         message = "This machine cannot reach the cluster, which may still be serving clients."
         unknown = next(n for n in state.nodes if n.container is ContainerStatus.UNKNOWN)
@@ -193,7 +194,7 @@ def _no_primary_problems(state: ClusterState) -> Iterator[Problem]:
             unpause_remedy(state, n) for n in state.nodes if n.container is ContainerStatus.PAUSED
         )
         remedy = full_candidate_disks_advice(state) or common_start_remedy(state)
-        remedy = remedy or next(paused, "inv start")
+        remedy = remedy or next(paused, inv("start"))
         yield Problem("no-primary", None, message, remedy)
 
 
@@ -205,7 +206,10 @@ def _member_list_problems(state: ClusterState) -> Iterator[Problem]:
             node.name,
             f"{node.name} is configured with the nodes {', '.join(node.report.members)}, but the "
             f"env file lists {', '.join(state.topology.names)}.",
-            "inv apply, or revert the node list (MASTER_NODE, STANDBY_…_NODE, WITNESS_NODE)",
+            Remedy(
+                inv("apply"),
+                ", or revert the node list (MASTER_NODE, STANDBY_…_NODE, WITNESS_NODE)",
+            ),
         )
 
 
@@ -224,12 +228,12 @@ def _unfinished_init_problems(state: ClusterState) -> Iterator[Problem]:
         return
     who = " and ".join(names)
     is_rebuild = state.half_replaced(names[0])
-    command = f"inv recovery --node {names[0]}" if is_rebuild else "inv init"
+    command = inv("recovery", node=names[0]) if is_rebuild else inv("init")
     yield Problem(
         "init-unfinished",
         names[0],
-        f"`{command.partition(' --')[0]}` has not finished setting up {who}, which cannot take "
-        "part in a failover yet.",
+        f"`{inv(command.commands[0].command)}` has not finished setting up {who}, which cannot "
+        "take part in a failover yet.",
         command if state.primary or not is_rebuild else no_primary_remedy(state),
     )
 
@@ -241,13 +245,13 @@ def _unfinished_failover_problems(state: ClusterState) -> Iterator[Problem]:
             f"A failover was started and did not finish. {primary.name} is still the primary, but "
             "some nodes stopped replicating from it in order to elect a new one."
         )
-        yield Problem("overtaken", primary.name, message, "inv failover")
+        yield Problem("overtaken", primary.name, message, inv("failover"))
 
 
 def _reverted_data_problems(state: ClusterState) -> Iterator[Problem]:
     older = describe_reverted_data(state, state.primary) if state.primary is not None else ""
     if state.primary is not None and older:
-        yield Problem("set-back", state.primary.name, older, "inv failover")
+        yield Problem("set-back", state.primary.name, older, inv("failover"))
 
 
 def _no_quorum_problems(state: ClusterState) -> Iterator[Problem]:
@@ -259,7 +263,8 @@ def _no_quorum_problems(state: ClusterState) -> Iterator[Problem]:
             f"{name} needs {nodes} to confirm each commit. Writes are blocked until "
             f"{_format_nodes_needed(short.lacking, short.away)}."
         )
-        advised = (p.remedy for p in failing_primary_problems(state) if p.remedy == "inv failover")
+        remedies = (Remedy(problem.remedy) for problem in failing_primary_problems(state))
+        advised = (each for each in remedies if each.is_one_of(inv("failover")))
         remedy = next(advised, "") or _rejoin_remedy(state, short.away[0])
         yield Problem("no-quorum", name, message, remedy)
 

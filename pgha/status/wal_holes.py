@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from pgha.commands.lsn import format_lsn
+from pgha.messages.advice import inv
 from pgha.messages.problem import Problem
 from pgha.protocol.report import WalHole
 from pgha.protocol.topology import Kind
@@ -97,4 +98,4 @@ def wal_hole_problems(state: ClusterState) -> Iterator[Problem]:
         absent = " or ".join(node.name for node in state.nodes if not node.answers)
         hope = f" If {absent} comes back, that may save them." if absent else ""
         message = f"No node can be promoted safely. {losses[0]}{hope}"
-        yield Problem("wal-hole", None, message, "inv failover --force")
+        yield Problem("wal-hole", None, message, inv("failover", force=True))

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from pgha.messages.advice import inv
 from pgha.messages.problem import Problem
 from pgha.messages.shown import format_size
 from pgha.protocol.disk_space import MIN_RETENTION_BYTES
@@ -32,13 +33,13 @@ def wal_and_copy_problems(state: ClusterState) -> Iterator[Problem]:
             whole = f" of {format_size(copy.total_bytes)}" if copy.total_bytes else ""
             who = copy.node or "A client"
             message = f"{who} is cloning {node.name}: {format_size(copy.done_bytes)}{whole} done."
-            yield Problem("copying", copy.node, message, "inv status --watch")
+            yield Problem("copying", copy.node, message, inv("status", watch=True))
         if (rewound := report.rewound) is not None:
             message = (
                 f"{node.name} is running pg_rewind: {format_size(rewound.done_bytes)} of "
                 f"{format_size(rewound.total_bytes or 0)} done."
             )
-            yield Problem("copying", node.name, message, "inv status --watch")
+            yield Problem("copying", node.name, message, inv("status", watch=True))
 
 
 def _archive_problems(name: str, keeper: Keeper) -> Iterator[Problem]:

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Protocol, TextIO
 
-from pgha.messages.advice import AGAIN
+from pgha.messages.advice import AGAIN, Advice
 from pgha.messages.causes import CORRECT_AND_REPEAT
 from pgha.messages.errors import NOTHING_CHANGED, PghaError, Refused
 from pgha.messages.plain_text import visible, visible_json
@@ -218,10 +218,10 @@ class Printer:
         """Print an error: its message, its details, and the command to run next."""
         self.stop_progress(failed=True)
         next, details = self.caller.typed(error.next), tuple(map(self.caller.typed, error.details))
-        if error.again is not None or error.next == AGAIN:
+        if error.again is not None or error.next.is_one_of(AGAIN):
             next = self.caller.again(*error.again or ())
-        elif error.next == CORRECT_AND_REPEAT:
-            next = next.replace(AGAIN, self.caller.again())
+        elif error.next.is_one_of(CORRECT_AND_REPEAT):
+            next = error.next.render(Advice.shown, again=self.caller.again())
         if self.caller.as_json:
             failure = {"ok": False, "error": self.caller.typed(error.summary), "next": next}
             self.document({**failure, "exit_code": error.exit_code, "details": list(details)})

@@ -9,7 +9,7 @@ import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
-from pgha.messages.advice import Advice, rewrite_advice
+from pgha.messages.advice import Advice, Remedy, rewrite_advice
 from pgha.tasks.grammar import grammar
 
 PROGRAMS = ("inv", "invoke", "fab", "pgha")
@@ -99,11 +99,11 @@ class Invocation:
         A command such as `inv recovery --node node-0` gets the operator's program, the name under
         which it is mounted, and the same `-e`.
         """
-        return (
-            text
-            if isinstance(text, FinalCommandLine)
-            else rewrite_advice(text, grammar(), self._format_advice)
-        )
+        if isinstance(text, FinalCommandLine):
+            return text
+        if isinstance(text, Remedy):
+            return text.render(self._format_advice, self.typed)
+        return rewrite_advice(text, grammar(), self._format_advice)
 
     def command(self, name: str, *words: str) -> FinalCommandLine:
         """Return a pgha command the way this operator would type it.

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from itertools import takewhile
 
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.problem import Problem
 from pgha.messages.problem_codes import DECLARED
 from pgha.node.monitor.failovers import Failover
@@ -190,7 +191,7 @@ class Notifier:
         earlier = [each for each in view.failovers if f"failover {each.term}" in told]
         texts, topics = _unreported_stalls(view, earlier, ledger)
         if texts:
-            yield _Draft("problem", " ".join(texts), as_user_command("inv history", env), topics)
+            yield _Draft("problem", " ".join(texts), as_user_command(inv("history"), env), topics)
         yield from self._health_drafts(view, ledger, env)
         verdict = view.status.verdict
         # A different verdict gets its own alert if it lasts.
@@ -318,7 +319,7 @@ def _draft_drill_alert(failover: Failover, env: str) -> _Draft:
     """Draft an alert that reports no condition, so a node that stays down gets one of its own."""
     topics = ((f"failover {failover.term}", ""), (DRILL, ""))
     text = f"Drill: {_describe_failover(failover)}"
-    return _Draft("failover", text, as_user_command("inv history", env), topics)
+    return _Draft("failover", text, as_user_command(inv("history"), env), topics)
 
 
 def _describe_failover(last: Failover) -> str:
@@ -362,7 +363,7 @@ def _draft_failover_alert(
     if view.status.verdict is Verdict.HEALTHY:
         text += " The cluster is healthy."
         return _Draft(
-            "failover", text, as_user_command("inv history", env), (*topics, (HEALTH, ""))
+            "failover", text, as_user_command(inv("history"), env), (*topics, (HEALTH, ""))
         )
     if view.status.verdict in _NO_WRITES:
         down = _draft_problem_alert(view, "down", env, [])
@@ -395,7 +396,7 @@ def _draft_problem_alert(view: View, state: str, env: str, new: list[str]) -> _D
     own = [p for p in _problems_to_alert(view) if p.node and seen.state.node(p.node).answers]
     text = f"{text} {_format_problems(own)}"
     return _Draft(
-        state, text, as_user_command("inv status", env), topics, _name_fault_conditions(view)
+        state, text, as_user_command(inv("status"), env), topics, _name_fault_conditions(view)
     )
 
 
@@ -410,10 +411,12 @@ def _problems_to_alert(view: View) -> list[Problem]:
 
 def _choose_remedy(view: View, env: str) -> str:
     """Return the first remedy that is more than watching, or else the status command."""
-    remedies = (
-        p.remedy for p in _problems_to_alert(view) if p.remedy and "--watch" not in p.remedy
-    )
-    return next(remedies, as_user_command("inv status", env))
+    remedies = (p.remedy for p in _problems_to_alert(view) if p.remedy and not _watches(p.remedy))
+    return next(remedies, as_user_command(inv("status"), env))
+
+
+def _watches(remedy: str) -> bool:
+    return any("--watch" in command.flags for command in Remedy(remedy).commands)
 
 
 def _format_problems(problems: list[Problem]) -> str:

@@ -13,6 +13,7 @@ from functools import partial
 from pgha.commands import scram
 from pgha.commands.base import Secret
 from pgha.commands.standby_limits import STANDBY_MINIMUM_SETTINGS
+from pgha.messages.advice import inv
 from pgha.messages.errors import Refused
 from pgha.operations.apply import pooler_changes
 from pgha.operations.apply.differences import (
@@ -182,7 +183,7 @@ def _treat_starting_as_stopped(state: ClusterState, pair: NodeDiff) -> NodeDiff:
     if unreported and node is state.primary:
         raise Refused(
             f"PostgreSQL on {node.name} did not report which new settings need a restart.",
-            next="inv status",
+            next=inv("status"),
             unchanged=True,
         )
     starting = unreported or node.container in NOT_RUNNING

@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import cast
 
 from pgha.commands.config_file import values_of as values_of
-from pgha.messages.advice import for_repository
+from pgha.messages.repositories import rename_variables
 from pgha.operations.apply import monitoring
 from pgha.operations.apply.allow import allow_change
 from pgha.operations.apply.backups import changed_variables
@@ -160,7 +160,7 @@ def _backup_changes(actual: ActualNode, wanted: DesiredNode, number: int) -> Ite
     files = paths.REPOSITORIES[number]
     named = list(changed_variables(*(repository_config(x.files, number) for x in (actual, wanted))))
     for name, was, will_be in named:
-        yield _build_change(actual, for_repository(name, number), was, will_be, Cost.RELOAD)
+        yield _build_change(actual, rename_variables(name, number), was, will_be, Cost.RELOAD)
     for path in () if named else map(str, (files.conf, files.login)):
         if _file_differs(actual, wanted, path):
             yield _build_change(

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import Refused
 from pgha.messages.shown import format_list
 from pgha.protocol.contents import Extension, Inventory
@@ -57,7 +58,9 @@ def require_compatible_image(
         raise Refused(
             "The new image lacks something that a database uses.",
             details=tuple(dict.fromkeys(_describe_unmet_requirement(*row) for row in broken)),
-            next=f"add it to {' and '.join(variables)}, then inv build, then inv apply",
+            next=Remedy(f"add it to {' and '.join(variables)}")
+            .then(inv("build"))
+            .then(inv("apply")),
             unchanged=True,
         )
 
@@ -87,7 +90,7 @@ def require_nothing_removed(why: str, advice: str, now: ImageContents, new: Imag
         raise Refused(
             f"The new image lacks extensions that may be in use: {format_list(names)}. pgha cannot "
             f"check that, because {why}.",
-            next=f"keep their packages in EXTRA_PACKAGES, or {advice}",
+            next=Remedy("keep their packages in EXTRA_PACKAGES, or ", advice),
             unchanged=True,
         )
 

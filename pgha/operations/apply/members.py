@@ -14,9 +14,11 @@ from pgha.checks.preflight import (
     format_aside_directories,
     node_rebuild_obstacles,
     non_empty_volumes,
+    removes_an_obstacle,
 )
 from pgha.checks.site import Site
 from pgha.limits import CHANGE_VOTERS_S
+from pgha.messages.advice import inv
 from pgha.messages.errors import Refused
 from pgha.messages.problem import on_host
 from pgha.operations.apply.electorate import (
@@ -34,6 +36,7 @@ from pgha.operations.apply.remove_node import (
 from pgha.operations.apply.rolling import Phase
 from pgha.operations.change import Change, Cost
 from pgha.operations.conditions import Condition, container_runs, has_role
+from pgha.operations.membership import REVERT_NODE_LIST
 from pgha.operations.networks import network_stages
 from pgha.operations.peers import admit_peers
 from pgha.operations.plan import Plan, Stage, Step, stages, verb
@@ -155,7 +158,7 @@ def require_ready(state: ClusterState, now: MemberList, wanted: MemberList) -> N
         if not node.answers:
             raise Refused(
                 f"Cannot add or remove nodes. {node.name}: {node.silence}.",
-                next="inv status",
+                next=inv("status"),
                 unchanged=True,
             )
         # After a failover during the change, this node and the new primary may not list each other
@@ -167,21 +170,21 @@ def require_ready(state: ClusterState, now: MemberList, wanted: MemberList) -> N
             raise Refused(
                 f"Cannot add or remove nodes while {node.name} is not replicating from "
                 f"{primary.name}.",
-                next="revert the node list in the env file, then inv recovery",
+                next=REVERT_NODE_LIST.then(inv("recovery")),
                 unchanged=True,
             )
     if primary.report is not None and primary.report.assignment.voters:
         raise Refused(
             f"{primary.name} was promoted with --force, and some nodes have not rejoined since. "
             "They must rejoin before you add or remove nodes.",
-            next="revert the node list in the env file, then inv recovery",
+            next=REVERT_NODE_LIST.then(inv("recovery")),
             unchanged=True,
         )
     old = [n.name for n in stay if n.report and not old_images.knows(n.report, verbs.Members)]
     if old:
         raise OldImage(
             old_images.describe(f"The image of {old[0]}", "to support adding or removing nodes"),
-            next="revert the node list in the env file, then inv build, then inv apply",
+            next=REVERT_NODE_LIST.then(inv("build")).then(inv("apply")),
             unchanged=True,
         )
 
@@ -232,8 +235,8 @@ def _creation_stages(
 ) -> tuple[Stage, ...]:
     found = node_rebuild_obstacles(state, context.site, context.provision, node)
     if found:
-        remedy = "inv build" if any(line.endswith("inv build") for line in found) else ""
-        remedy = "inv setup" if context.site.of(node).engine is None else remedy
+        remedy = inv("build") if removes_an_obstacle(inv("build"), found) else ""
+        remedy = inv("setup") if context.site.of(node).engine is None else remedy
         raise Refused(f"Cannot create {node.name}.", next=remedy, details=found)
     shared, nodes = context.shared_config, _as_json((*now.nodes, node))
     knows = {**shared.node, "nodes": nodes, "quorum_commit": now.quorum_commit}

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping
 
 from pgha.checks.publishing import publish_obstacles, unresolved_interface_obstacles
 from pgha.commands import logical
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import Refused
 from pgha.operations.apply.differences import (
     DIRECTORY_LABEL,
@@ -26,7 +27,9 @@ from pgha.provision.container import Provision
 from pgha.status.state import NOT_RUNNING, ClusterState, ContainerStatus
 
 RESTORE_DIRECTORIES_HINT = "set VOLUME_ROOT (or …_VOLUME_…) back to the directories in use"
-MOVE_DIRECTORIES_HINT = "inv stop, move the directories, inv apply, inv start"
+MOVE_DIRECTORIES_HINT = Remedy(
+    inv("stop"), ", move the directories, ", inv("apply"), ", ", inv("start")
+)
 
 
 def require_no_cluster_wide_change(cluster_wide: tuple[Change, ...]) -> None:
@@ -34,9 +37,11 @@ def require_no_cluster_wide_change(cluster_wide: tuple[Change, ...]) -> None:
         return
     changes = merge_changes(cluster_wide)
     names = ", ".join(dict.fromkeys(change.name for change in changes))
-    remedy = "inv stop, then inv apply, then inv start"
+    remedy = inv("stop").then(inv("apply")).then(inv("start"))
     if any(change.name.startswith(DIRECTORY_LABEL) for change in changes):
-        remedy = f"{RESTORE_DIRECTORIES_HINT}. To move the data instead: {MOVE_DIRECTORIES_HINT}"
+        remedy = Remedy(
+            RESTORE_DIRECTORIES_HINT, ". To move the data instead: ", MOVE_DIRECTORIES_HINT
+        )
     raise Refused(
         f"These changes require stopping the whole cluster: {names}.",
         next=remedy,
@@ -75,7 +80,9 @@ def require_directories_moved(pairs: Mapping[str, NodeDiff]) -> None:
     ):
         raise Refused(
             "The env file names directories that do not have the cluster's files.",
-            next=f"{RESTORE_DIRECTORIES_HINT}, or move the directories and run inv apply",
+            next=Remedy(
+                f"{RESTORE_DIRECTORIES_HINT}, or move the directories and run ", inv("apply")
+            ),
             details=tuple(map(_describe_old_and_new, changes)),
             unchanged=True,
         )
@@ -100,7 +107,7 @@ def require_changeable(pairs: Mapping[str, NodeDiff], version: int) -> None:
     has = {int(text) for p in pairs.values() if (text := p.now.files.get(VERSION_FILE, "").strip())}
     if len(lines) == 1 and has and max(has) < version:
         message = f"The cluster has PostgreSQL {max(has)}, but the env file specifies {version}."
-        raise Refused(f"{message} Upgrade PostgreSQL first.", next="inv upgrade", unchanged=True)
+        raise Refused(f"{message} Upgrade PostgreSQL first.", next=inv("upgrade"), unchanged=True)
     if lines:
         raise Refused(
             "These settings cannot be changed after a cluster is created.",
@@ -118,7 +125,7 @@ def require_no_data_in_containers(state: ClusterState, names: Iterable[str]) -> 
             raise Refused(
                 f"Cannot safely replace {name}'s stopped container: any tablespace inside it "
                 f"would be lost, and pgha could not check. Reason: {node.silence}.",
-                next="inv status",
+                next=inv("status"),
                 unchanged=True,
             )
         if report is not None and report.tablespaces_outside:
@@ -137,7 +144,7 @@ def require_image(provision: Provision, pairs: Mapping[str, NodeDiff]) -> None:
     if without:
         raise Refused(
             f"{', '.join(without)}: the image {provision.image} is missing.",
-            next="inv build",
+            next=inv("build"),
             unchanged=True,
         )
 
@@ -151,14 +158,14 @@ def require_replicating_cluster(state: ClusterState) -> None:
     if silent:
         raise Refused(
             f"{silent[0].name} is not responding: {silent[0].silence}.",
-            next="inv status",
+            next=inv("status"),
             unchanged=True,
         )
     primary = require_primary(state)
     if state.overtaken:
         raise Refused(
             f"A failover away from {primary.name} was started but not finished.",
-            next="inv failover",
+            next=inv("failover"),
             unchanged=True,
         )
     others = [n.name for n in state.answering if n is not primary]
@@ -168,7 +175,7 @@ def require_replicating_cluster(state: ClusterState) -> None:
             f"{not_streaming[0]} is not replicating from {primary.name}, so apply cannot "
             "safely restart "
             "other nodes.",
-            next="inv recovery",
+            next=inv("recovery"),
             unchanged=True,
         )
 

@@ -10,6 +10,7 @@ from dataclasses import replace
 from pgha.commands import docker
 from pgha.commands.base import Command
 from pgha.limits import HALT_S
+from pgha.messages.advice import inv
 from pgha.messages.errors import Refused
 from pgha.messages.problem import on_host
 from pgha.operations.apply.electorate import MemberList
@@ -42,7 +43,7 @@ def plan_switchover_before_removal(
     if not candidates:
         raise Refused(
             f"{primary.name} cannot be removed: it is the primary, and no standby can take over.",
-            next="inv status",
+            next=inv("status"),
         )
     candidate = max(
         candidates, key=lambda n: (state.topology.priority(n.name), n.position or 0)

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 
+from pgha.messages.advice import inv
 from pgha.messages.errors import Refused
 from pgha.operations.apply.changes import ChangeSet, password_changes
 from pgha.operations.apply.differences import PCP_LOGIN
@@ -56,7 +57,7 @@ def risk_warnings(
             f"{origins.file} does not set {missing}, so the cluster would revert to the publicly "
             "known default password.",
             details=("Add the cluster's password to the file, or generate new passwords:",),
-            next="inv passwords",
+            next=inv("passwords"),
             unchanged=True,
         )
     found = (origins.shell_override_warning(passwords), switchover_slot_warning(state, work))

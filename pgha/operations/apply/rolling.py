@@ -13,7 +13,7 @@ from functools import partial
 from pgha.commands import docker
 from pgha.commands.base import Command, Secret
 from pgha.limits import HALT_S, REJOIN_S, SINGLE_NODE_RESTART_S, START_RETRY_S
-from pgha.messages.advice import AGAIN
+from pgha.messages.advice import AGAIN, inv
 from pgha.messages.errors import Failed, Refused
 from pgha.operations.conditions import (
     Condition,
@@ -127,7 +127,7 @@ def rolling_restart_phases(
     if not candidates:
         raise Refused(
             f"Cannot restart the primary, {primary.name}: no streaming standby can take over.",
-            next="inv recovery",
+            next=inv("recovery"),
         )
     chosen = max(candidates, key=lambda n: switchover_rank(state, n))
     candidate, later = chosen.name, not state.streams(chosen.name)
@@ -173,7 +173,7 @@ def plan_node_restart(
         raise Refused(
             f"With two nodes and SYNCHRONOUS_MODE=on, writes would wait while {node.name} "
             "restarts. Stop the cluster for this change, or add a witness first.",
-            next="inv stop, then inv apply, then inv start",
+            next=inv("stop").then(inv("apply")).then(inv("start")),
         )
     old, container = previous_container_name(node.container), node.container
     recreate = renewal.anew or not now.made

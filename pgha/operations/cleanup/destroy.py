@@ -14,6 +14,7 @@ from pgha.checks.swarm import CLUSTER_ROLE_LABEL, ROLE_LABEL, swarm_problem
 from pgha.commands import docker, swarm
 from pgha.commands.base import Command
 from pgha.limits import BACKUPS_S, DIRECTORIES_S, REMOVAL_DELAY_S
+from pgha.messages.advice import inv
 from pgha.messages.errors import Refused
 from pgha.operations import startstop
 from pgha.operations.cleanup import ownership
@@ -91,7 +92,7 @@ class Removal:
                     f"Cannot check which cluster owns {format_directories(host.unread)}. The "
                     "check needs a "
                     f"pgha image, and {host.host} has none.",
-                    next="inv build" if host.engine else "inv setup --dry-run",
+                    next=inv("build") if host.engine else inv("setup", dry_run=True),
                     unchanged=True,
                 )
         found = [
@@ -103,7 +104,7 @@ class Removal:
             raise Refused(
                 f"Cannot delete the data of {self._cluster}: some directories may belong to "
                 "another cluster or container.",
-                next="inv config",
+                next=inv("config"),
                 details=(
                     *dict.fromkeys(found),
                     "To remove the cluster but keep its directories, run destroy without --data.",

@@ -13,6 +13,7 @@ from pgha.commands.base import Secret
 from pgha.commands.selection import EVERYTHING, Selection
 from pgha.commands.source_facts import SourceServer
 from pgha.limits import COPY_S, SQL_S
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import Failed, Refused
 from pgha.messages.shown import format_list, format_seconds, format_size
 from pgha.operations.conditions import is_serving
@@ -24,8 +25,8 @@ from pgha.protocol.calls import Operation
 from pgha.protocol.old_images import OldImage
 from pgha.status.state import ClusterState
 
-START_OVER_HINT = (
-    "to start over: inv stop, then this command with -f, which moves the current data aside"
+START_OVER_HINT = Remedy("to start over: ", inv("stop")).then(
+    "this command with -f, which moves the current data aside"
 )
 
 
@@ -67,7 +68,7 @@ def parse_source_contents(
     """
     if not follows and old_images.predates_complete_copies(document):
         why = old_images.describe("The node image", "to copy the source server completely")
-        raise OldImage(f"{why} Nothing was copied.", next="inv build")
+        raise OldImage(f"{why} Nothing was copied.", next=inv("build"))
     found = [each for each in document["databases"] if omissions.can_be_dumped(each)]
     if document.get("provider"):  # It may have the roles of other customers.
         selection = replace(selection, databases=tuple(each["name"] for each in found))
@@ -231,8 +232,9 @@ def require_same_rows(facts: Mapping[str, Any]) -> None:
         raise Refused(
             "Cannot finish the migration: an earlier --take-over stopped replication, and this "
             "cluster's rows now differ from the source server's.",
-            next="to discard this copy and start over: inv stop, then this command with --follow "
-            "-f instead of --take-over",
+            next=Remedy("to discard this copy and start over: ", inv("stop")).then(
+                "this command with --follow -f instead of --take-over"
+            ),
             details=differing,
             unchanged=True,
         )

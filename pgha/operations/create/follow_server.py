@@ -18,6 +18,7 @@ from pgha.commands.lsn import SEGMENT_BYTES
 from pgha.commands.postgres import PAGE_BYTES
 from pgha.commands.source_facts import SourceServer
 from pgha.limits import COPY_S
+from pgha.messages.advice import inv
 from pgha.messages.errors import Refused
 from pgha.operations.conditions import Condition, has_role
 from pgha.operations.create import init, omissions
@@ -164,7 +165,7 @@ def plan_following(
     if not force and any(may_have_served(state, site, n) for n in provision.topology.nodes):
         raise Refused(
             "The nodes already contain cluster data.",
-            next="inv status",
+            next=inv("status"),
             details=(
                 "To start over, run inv stop, then repeat `init` with -f. The data will be "
                 "moved to aside/ subdirectories, not deleted.",
@@ -291,7 +292,7 @@ def _require_same_source(state: ClusterState, source: FollowedServer) -> None:
         if data is not None and data.system_identifier != source.identifier:
             raise Refused(
                 f"{node.name} is not a copy of the server given in --from.",
-                next="inv status",
+                next=inv("status"),
                 unchanged=True,
             )
 

@@ -19,12 +19,14 @@ from pgha.checks.preflight import (
     is_init_interrupted,
     may_have_served,
     non_empty_volumes,
+    removes_an_obstacle,
     was_init_forced,
 )
 from pgha.checks.site import Site
 from pgha.commands import docker
 from pgha.commands.base import Command, Secret
 from pgha.limits import INITDB_S
+from pgha.messages.advice import inv
 from pgha.messages.errors import Refused
 from pgha.operations.conditions import container_runs, has_data
 from pgha.operations.last_primary import last_primary
@@ -237,7 +239,7 @@ def _interrupted_init_primary(
         if state.overtaken:
             raise Refused(
                 "Cannot resume init until an interrupted failover is finished.",
-                next="inv failover",
+                next=inv("failover"),
                 unchanged=True,
             )
         return state.primary
@@ -249,7 +251,7 @@ def _interrupted_init_primary(
         raise Refused(
             f"Cannot resume the interrupted init: {silent[0]} is not responding, and may hold "
             "data that clients have written since.",
-            next="inv status",
+            next=inv("status"),
             unchanged=True,
         )
     try:
@@ -261,7 +263,7 @@ def _interrupted_init_primary(
         raise Refused(
             f"Cannot resume the interrupted init: {last.name} has since run as the primary and "
             "may hold client data.",
-            next="inv start",
+            next=inv("start"),
             unchanged=True,
         )
     return last
@@ -336,7 +338,7 @@ def _require_no_cluster(state: ClusterState, site: Site, found: tuple[str, ...])
     if runs or (any(has_database(site, n) for n in made) and not replaced):
         raise Refused(
             f"The cluster {topology.cluster} already exists.",
-            next="inv status" if runs else "inv start",
+            next=inv("status") if runs else inv("start"),
             details=(
                 *found,
                 "To start over, stop the cluster and rerun with -f. The existing data will be "
@@ -351,8 +353,8 @@ def _obstacles_error(found: tuple[str, ...], still_with_force: bool) -> Refused:
 
     still_with_force: an obstacle would remain even with -f.
     """
-    named = (c for c in ("inv build", "inv stop") if any(line.endswith(c) for line in found))
-    remedy = next(named, "" if still_with_force else "inv init -f")
+    named = (each for each in (inv("build"), inv("stop")) if removes_an_obstacle(each, found))
+    remedy = next(named, "" if still_with_force else inv("init", f=True))
     count = "this problem" if len(found) == 1 else f"these {len(found)} problems"
     return Refused(
         f"Cannot create the cluster because of {count}.", next=remedy, details=found, unchanged=True

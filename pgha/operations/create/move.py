@@ -15,6 +15,7 @@ from pgha.commands.postgres import quote_identifier
 from pgha.commands.source import Source, parse_source
 from pgha.commands.source_facts import DatabaseFacts, SourceServer
 from pgha.limits import COPY_S, DATABASE_S
+from pgha.messages.advice import Remedy
 from pgha.messages.errors import Refused
 from pgha.messages.shown import format_seconds, format_size
 from pgha.operations.create.dump import (
@@ -47,7 +48,7 @@ def require_same_source(move: Move | None, source: Source) -> None:
     if move and not move.is_taken_over and parse_source(move.uri).address != source.address:
         raise Refused(
             f"The cluster is following another server, {parse_source(move.uri).address}.",
-            next=f"{FINISH}, or {CANCEL}",
+            next=Remedy(FINISH, ", or ", CANCEL),
             unchanged=True,
         )
 
@@ -73,7 +74,7 @@ def require_same_schemas(move: Move | None, schemas: Collection[str]) -> None:
     chosen = f"only the schemas {format_names(move.schemas)}" if move.schemas else "all schemas"
     raise Refused(
         f"The unfinished move copies {chosen}. Use the same --schema flags, or end it first.",
-        next=f"{FINISH}, or {CANCEL}",
+        next=Remedy(FINISH, ", or ", CANCEL),
         unchanged=True,
     )
 
@@ -250,7 +251,7 @@ def plan_abandoning(state: ClusterState, move: Move | None, server: Secret) -> P
     if move is not None and move.is_taken_over:
         raise Refused(
             "The cluster has already taken over, so there is no move to abandon.",
-            next=FINISH * (move.phase is not Phase.DONE),
+            next="" if move.phase is Phase.DONE else FINISH,
             unchanged=True,
         )
     title = "Stop replicating, and remove the publications and slots from the source"

@@ -12,6 +12,7 @@ from pgha.commands.postgres import quote_identifier
 from pgha.commands.selection import Selection
 from pgha.commands.source_facts import DatabaseFacts, SourceServer
 from pgha.commands.source_inspection import OLDEST_PUBLISHER
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import Refused
 from pgha.operations.create.omissions import format_names, why_not_dumped
 from pgha.operations.owner_code import require_no_owner_code
@@ -71,10 +72,10 @@ def require_no_obstacles(
             raise
         found, again = (*found, error.message, *error.details), error.again
     if found:
+        rebuild = Remedy(inv("build"), ", and ", inv("apply"), " if the cluster exists")
         refusal = Refused(
             "The source server cannot be copied yet.",
-            next="edit the env file, then inv build, and inv apply if the cluster exists"
-            * bool(lacking),
+            next=Remedy("edit the env file").then(rebuild) if lacking else "",
             details=found,
             unchanged=True,
         )

@@ -14,6 +14,7 @@ from typing import Any
 
 from pgha.commands.postgres import valid_name
 from pgha.commands.probing import HEALTH_CHECK
+from pgha.messages.advice import inv
 from pgha.messages.errors import Refused, Usage
 
 TEMPLATES = ("template0", "template1")
@@ -139,11 +140,11 @@ class Catalog:
         """
         found = self.databases.get(name)
         if found is None:
-            raise Refused(f"There is no database {name}.", next="inv db.list", unchanged=True)
+            raise Refused(f"There is no database {name}.", next=inv("db.list"), unchanged=True)
         if found.unfinished:
             raise Refused(
                 f"An earlier db.create of {name} did not finish. Run it again.",
-                next=f"inv db.create {shlex.quote(name)} --owner {shlex.quote(found.owner)}",
+                next=inv("db.create", shlex.quote(name), owner=shlex.quote(found.owner)),
                 unchanged=True,
             )
         return found
@@ -232,7 +233,7 @@ def check_name(name: str, *, but: tuple[str, ...] = SYSTEM) -> None:
     except ValueError as error:
         raise Usage(str(error)) from None
     if name in but:
-        raise Refused(f"{name} is a system database.", next="inv db.list", unchanged=True)
+        raise Refused(f"{name} is a system database.", next=inv("db.list"), unchanged=True)
 
 
 def unused_name(stem: str, suffix: str, taken: Mapping[str, object]) -> str:

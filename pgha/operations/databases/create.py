@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pgha.commands.base import Command, Secret
 from pgha.commands.postgres import quote_identifier, quote_literal
 from pgha.commands.session import NO_LOGGING_SQL
-from pgha.messages.advice import AGAIN
+from pgha.messages.advice import AGAIN, Remedy, inv
 from pgha.messages.errors import Refused, Usage
 from pgha.operations import users
 from pgha.operations.databases.catalog import (
@@ -94,7 +94,7 @@ def db_create(
     if sets and owner in catalog.roles and catalog.roles[owner].expired:
         raise Refused(
             f"The VALID UNTIL of the role {owner} has passed, so no password would let it log in.",
-            next=f"{remove_expiry_command(owner)}, then {AGAIN}",
+            next=Remedy(remove_expiry_command(owner)).then(AGAIN),
             unchanged=True,
         )
     planned = stages(
@@ -129,13 +129,13 @@ def _database_steps(
         raise Refused(
             f"The database {name} already exists with another locale. Only a dump and a load, "
             "with its clients stopped, can change that.",
-            next=f"inv db.dump {quoted} FILE, then inv db.load {quoted} FILE --locale {locale}",
+            next=inv("db.dump", quoted, "FILE").then(inv("db.load", quoted, "FILE", locale=locale)),
             unchanged=True,
         )
     if found is not None and found.owner != owner:
         raise Refused(
             f"The database {name} already exists and is owned by {found.owner}, not {owner}.",
-            next="inv db.list",
+            next=inv("db.list"),
             unchanged=True,
         )
     if found is not None and not found.unfinished:

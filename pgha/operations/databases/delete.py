@@ -8,6 +8,7 @@ from __future__ import annotations
 import shlex
 
 from pgha.commands.postgres import quote_identifier
+from pgha.messages.advice import inv
 from pgha.messages.errors import Refused
 from pgha.operations.databases.catalog import IS_GROUP, Catalog, DatabaseEntry
 from pgha.operations.databases.load import drop_staging, staging_name
@@ -36,7 +37,7 @@ def db_delete(name: str, psql: Psql, catalog: Catalog) -> Plan:
                 f"Database {name} does not exist; drop the roles left by deleted databases",
                 stages(groups),
             )
-        raise Refused(f"There is no database {name}.", next="inv db.list", unchanged=True)
+        raise Refused(f"There is no database {name}.", next=inv("db.list"), unchanged=True)
     # FORCE terminates the sessions, including those of Pgpool-II and PgBouncer; new sessions wait.
     drop = psql.run(f"DROP DATABASE {quote_identifier(name)} WITH (FORCE)")
     left_over = staging_name(name) in catalog.databases

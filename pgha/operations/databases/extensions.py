@@ -13,6 +13,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from pgha.commands.postgres import quote_identifier
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import Refused, Usage
 from pgha.messages.shown import format_list
 from pgha.operations.databases.psql import Psql
@@ -118,7 +119,7 @@ def _require_available(name: str, database: str, offered: Offered, settings: Set
     if known is None and name not in offered.trusted:
         similar = similar_names(name, offered.trusted)
         hint = f" Did you mean {similar}?" if similar else ""
-        raise Usage(f"There is no extension {name}.{hint}", next="inv extensions")
+        raise Usage(f"There is no extension {name}.{hint}", next=inv("extensions"))
     if known and known.is_library:
         raise Usage(f"{name} is a library. It needs only EXTENSIONS, not --extension.")
     if name not in offered.trusted or (name == "pg_cron" and offered.cron_database is None):
@@ -126,8 +127,9 @@ def _require_available(name: str, database: str, offered: Offered, settings: Set
     if name == "pg_cron" and offered.cron_database != database:
         raise Refused(
             f"pg_cron works in one database, which is {offered.cron_database}.",
-            next=f"add cron.database_name = '{database}' to the PostgreSQL settings file, then "
-            "inv apply",
+            next=Remedy(
+                f"add cron.database_name = '{database}' to the PostgreSQL settings file"
+            ).then(inv("apply")),
             unchanged=True,
         )
 
@@ -136,7 +138,9 @@ def _not_in_image(name: str, settings: Settings) -> Refused:
     edit = f"set {extensions_line(settings.extensions, (name,))} in the env file, then "
     return Refused(
         f"The nodes do not have the extension {name} yet.",
-        next=f"{'' if name in settings.extensions else edit}inv build, then inv apply",
+        next=Remedy(f"{('' if name in settings.extensions else edit)}", inv("build")).then(
+            inv("apply")
+        ),
         unchanged=True,
     )
 

@@ -17,6 +17,7 @@ from pgha.commands import session
 from pgha.commands.base import Command
 from pgha.commands.postgres import quote_identifier, quote_literal
 from pgha.commands.synchronous_commit import NOT_WAITING_FOR_QUORUM
+from pgha.messages.advice import inv
 from pgha.messages.errors import Refused
 from pgha.operations.databases.catalog import DatabaseEntry
 from pgha.operations.databases.psql import PSQL, Psql, do_block
@@ -82,7 +83,7 @@ def prepare(found: DatabaseEntry, psql: Psql, *, has_objects: bool) -> Plan:
         raise Refused(
             f"{name} has a logical replication slot or subscription, which db.load would lose. "
             "Drop it first.",
-            next=f"inv psql {shlex.quote(name)}",
+            next=inv("psql", shlex.quote(name)),
             unchanged=True,
         )
     make = psql.run(

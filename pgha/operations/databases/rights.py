@@ -14,6 +14,7 @@ from dataclasses import replace
 
 from pgha.commands.base import Secret
 from pgha.commands.postgres import quote_identifier, quote_literal
+from pgha.messages.advice import inv
 from pgha.messages.errors import Refused
 from pgha.operations import users
 from pgha.operations.databases.catalog import Catalog, Right, unused_name
@@ -76,7 +77,7 @@ def user_with_rights(
         raise Refused(
             f"The role {name} already exists with a different password.",
             details=("Retry with the role's current password, or reset the password first.",),
-            next=f"inv user.password {shlex.quote(name)}",
+            next=inv("user.password", shlex.quote(name)),
             unchanged=True,
         )
     taken: dict[str, object] = dict(catalog.roles)

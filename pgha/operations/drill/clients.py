@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.plain_text import visible
 from pgha.operations.drill.plan import CLIENTS_S, DATABASE
 
@@ -200,9 +201,9 @@ def _find_fault(
     has: Sequence[Session],
     resumed_ago_s: float,
 ) -> tuple[str, str] | None:
-    new_url = "give it the URL of inv dsn --user ROLE --database DATABASE"
-    if re.fullmatch(r"\w+ \w+", f"{client.role} {client.database}"):
-        new_url = new_url.replace("ROLE", client.role).replace("DATABASE", client.database)
+    is_plain = re.fullmatch(r"\w+ \w+", f"{client.role} {client.database}")
+    role, database = (client.role, client.database) if is_plain else ("ROLE", "DATABASE")
+    new_url = Remedy("give it the URL of ", inv("dsn", user=role, database=database))
     was_on = {each.entry for each in had if each.server == "primary"}
     if client.family in habits.writers and was_on and {each.server for each in has} == {"standby"}:
         if pinned := was_on & {each.entry for each in has}:

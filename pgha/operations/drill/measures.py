@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
+from pgha.messages.advice import Remedy, inv
 from pgha.operations.drill.clients import Return
 from pgha.operations.drill.result import DrillEvent, DrillFailure
 
@@ -77,10 +78,12 @@ def event_failures(
     name = event.event
     if event.lost_rows:
         message = f"Lost {event.lost_rows} of the rows that were acknowledged."
-        yield DrillFailure("rows-lost", name, message, "inv report, and tell pgha's maintainers")
+        yield DrillFailure(
+            "rows-lost", name, message, Remedy(inv("report"), ", and tell pgha's maintainers")
+        )
     if stalled:
         causes = "; ".join(f"{host}: {error}" for host, error in stalled.items())
-        remedy = "inv history"
+        remedy: str = inv("history")
         if len(stalled) < len(event.gaps_s):
             remedy = "check the network and the firewalls between that host and the new primary"
         if (
@@ -88,7 +91,9 @@ def event_failures(
             and "no reply" in stalled.values()
             and event.new_primary != event.old_primary
         ):
-            remedy = "set LOCAL_PROXY=on, then inv apply; or give each client timeouts"
+            remedy = Remedy("set LOCAL_PROXY=on").then(
+                inv("apply"), "; or give each client timeouts"
+            )
         message = f"Writes did not resume in time ({causes})."
         yield DrillFailure("writes-stopped", name, message, remedy)
     for client, (fault, remedy) in clients.missing.items():

@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from pgha.commands import docker
 from pgha.commands.base import Command
+from pgha.messages.advice import inv
 from pgha.messages.errors import Refused, Usage
 from pgha.operations.backup import latest_backup_run
 from pgha.operations.drill.result import KILL, RESTORE, SWITCHBACK, SWITCHOVER, UNREACHABLE
@@ -72,7 +73,7 @@ def select_events(
         raise Refused(f"Cannot run the event {name}. {unsafe[name]}", unchanged=True)
     events = tuple(each for each in only or EVENTS if each not in unsafe)
     if RESTORE in events and not ((found := repository_status(state)) and found.newest):
-        raise Refused("There is no backup to restore yet.", next="inv backup", unchanged=True)
+        raise Refused("There is no backup to restore yet.", next=inv("backup"), unchanged=True)
     limits = [*dict.fromkeys(unsafe.values())]
     if len(state.topology.hosts) == 1 and not state.topology.has_one_node:
         limits.append("All nodes are on one machine, so the cluster does not survive its loss.")
@@ -116,14 +117,14 @@ def require_ready(status: Status, *, for_faults: bool) -> None:
     if status.verdict is not Verdict.HEALTHY:
         first = next(each for each in status.problems if not each.is_news)
         message = f"The cluster is {status.verdict.value}: {first.message}"
-        raise Refused(message, next=first.remedy or "inv status")
+        raise Refused(message, next=first.remedy or inv("status"))
     for node in (each for each in state.nodes if not old_images.knows(each.report, verbs.Drill)):
         message = old_images.describe(f"The image of {node.name}", "for a drill")
-        raise OldImage(message, next="inv build, then inv apply")
+        raise OldImage(message, next=inv("build").then(inv("apply")))
     for problem in (each for each in status.problems if each.code in _UNREADY_CODES):
         raise Refused(problem.message, next=problem.remedy)
     if _has_running_backup(state):
-        raise Refused("A backup or a test restore is running.", next="inv status --watch")
+        raise Refused("A backup or a test restore is running.", next=inv("status", watch=True))
     if for_faults and has_standby(state):
         switchover.failover(state)
 

@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from pgha.commands.lsn import is_prefix_of_history
+from pgha.messages.advice import inv
 from pgha.messages.errors import Refused
 from pgha.protocol.report import Role
 from pgha.settings.topology import Kind
@@ -216,7 +217,7 @@ def data_loss_warning(state: ClusterState, election: Election, force: bool) -> s
         )
     if hole := describe_loss(state, candidate, election.voters):
         if not force:
-            raise Refused(hole, next=f"inv failover --to {candidate.name} --force")
+            raise Refused(hole, next=inv("failover", to=candidate.name, force=True))
         return f"Acknowledged writes may be lost. {hole}"
     forced_primary = _absent_forced_primary(election)
     if forced_primary:
@@ -225,7 +226,7 @@ def data_loss_warning(state: ClusterState, election: Election, force: bool) -> s
             f"acknowledged writes that are missing on {candidate.name}"
         )
         if not force:
-            raise Refused(f"{why}.", next=f"inv failover --to {candidate.name} --force")
+            raise Refused(f"{why}.", next=inv("failover", to=candidate.name, force=True))
         return f"Acknowledged writes may be lost: {why}."
     non_voters = [n for n in state.nodes if n not in election.voters]
     if not non_voters or (topology.quorum_commit and election.majority):
@@ -243,7 +244,7 @@ def data_loss_warning(state: ClusterState, election: Election, force: bool) -> s
     if not force:
         raise Refused(
             f"{why[0].upper()}{why[1:]} ({size}).",
-            next=f"inv failover --to {candidate.name} --force",
+            next=inv("failover", to=candidate.name, force=True),
             details=tuple(f"{n.name}: {reason_not_to_vote(n) or n.silence}." for n in non_voters),
         )
     return f"Acknowledged writes may be lost: {why} ({size})."

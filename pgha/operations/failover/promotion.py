@@ -11,6 +11,7 @@ from dataclasses import replace
 
 from pgha.commands.lsn import is_prefix_of_history
 from pgha.limits import FETCH_S, START_S
+from pgha.messages.advice import inv
 from pgha.messages.errors import Refused
 from pgha.operations.conditions import (
     Condition,
@@ -128,11 +129,11 @@ def _choose_candidate(state: ClusterState, to: str | None, force: bool) -> NodeS
     eligible = [n for n in eligible if not reason_not_to_vote(n)]
     standbys = [n for n in eligible if n.role is Role.STANDBY]
     if not eligible:
-        raise Refused("No data node is available for promotion.", next="inv status")
+        raise Refused("No data node is available for promotion.", next=inv("status"))
     if not standbys and not state.overtaken and to is None and has_last_primary(state):
         raise Refused(
             "No running standby can be promoted, but you can start the stopped primary again.",
-            next="inv start",
+            next=inv("start"),
             details=("If it does not start, promote another node: inv failover --to NODE",),
         )
     best = _best_candidate(state, eligible)
@@ -146,13 +147,13 @@ def _choose_candidate(state: ClusterState, to: str | None, force: bool) -> NodeS
     if candidate not in eligible:
         raise Refused(
             f"{to} is {candidate.role.value} and cannot be promoted.",
-            next=f"inv failover --to {best.name}",
+            next=inv("failover", to=best.name),
         )
     if best.answers and not force and _has_diverged(candidate, best):
         raise Refused(
             f"Cannot promote {to}: its WAL on timeline {candidate.timeline} has diverged from "
             f"{best.name} (timeline {best.timeline}).",
-            next=f"inv failover --to {best.name}",
+            next=inv("failover", to=best.name),
         )
     return candidate
 
@@ -161,7 +162,7 @@ def never_primary_refusal(name: str) -> Refused:
     """Return the error for an attempt to promote a node that NEVER_PRIMARY excludes."""
     return Refused(
         f"{name} is listed in NEVER_PRIMARY and can only be promoted with --force.",
-        next=f"inv failover --to {name} --force",
+        next=inv("failover", to=name, force=True),
     )
 
 

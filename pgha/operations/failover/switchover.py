@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from pgha.limits import FENCE_S, PROMOTE_S
-from pgha.messages.advice import AGAIN
+from pgha.messages.advice import AGAIN, inv
 from pgha.messages.errors import Refused
 from pgha.operations.conditions import (
     Condition,
@@ -126,7 +126,7 @@ def _node_just_promoted(state: ClusterState) -> str | None:
 def _require_promotable(state: ClusterState, to: str | None, force: bool) -> None:
     """Raise Refused if `to` may not become the primary, or if no node can be promoted at all."""
     if to is not None and state.node(to).kind is Kind.WITNESS:
-        raise Refused(f"{to} cannot be promoted: a witness has no database.", next="inv status")
+        raise Refused(f"{to} cannot be promoted: a witness has no database.", next=inv("status"))
     if to in state.topology.never_primary and not force and state.node(to) is not state.primary:
         raise never_primary_refusal(to)
     _require_database_access(state)
@@ -148,13 +148,13 @@ def _require_at_most_one_primary(state: ClusterState) -> None:
     if primary is None and primaries:
         names = " and ".join(n.name for n in primaries)
         raise Refused(
-            f"Cannot switch over: {names} are both primaries (split brain).", next="inv status"
+            f"Cannot switch over: {names} are both primaries (split brain).", next=inv("status")
         )
     if len(primaries) > 1 and primary is not None:
         older = next(n for n in primaries if n is not primary)
         raise Refused(
             f"{older.name} is still running as a primary, although {primary.name} replaced it.",
-            next=f"inv recovery --node {older.name}",
+            next=inv("recovery", node=older.name),
         )
 
 
@@ -192,7 +192,7 @@ def _plan_move_to_standby(
         raise Refused(
             f"Cannot switch over: all available standbys of {primary.name} are excluded by "
             "NEVER_PRIMARY. If another standby has failed, recover it first.",
-            next="inv recovery",
+            next=inv("recovery"),
         )
     if full := free_slots_problem(state, candidate):
         raise Refused(full.message, next=full.remedy)
@@ -247,7 +247,7 @@ def _require_reachable(state: ClusterState, candidate: str, primary: str) -> Non
         raise Refused(
             f"Cannot switch over to {candidate}: no other node can connect to its PostgreSQL on "
             f"the {network} network.",
-            next="inv status",
+            next=inv("status"),
         )
 
 
@@ -353,15 +353,16 @@ def _choose_candidate(state: ClusterState, primary: NodeState, to: str | None) -
         if state.streams_unseen(node.name):
             raise Refused(
                 f"{node.name} is streaming from {primary.name} but not responding: {node.silence}.",
-                next="inv status",
+                next=inv("status"),
             )
     if to is None:
         raise Refused(
-            f"Cannot switch over: no standby is streaming from {primary.name}.", next="inv recovery"
+            f"Cannot switch over: no standby is streaming from {primary.name}.",
+            next=inv("recovery"),
         )
     raise Refused(
         f"{to} is {state.node(to).role.value} and is not streaming from {primary.name}.",
-        next=f"inv recovery --node {to}",
+        next=inv("recovery", node=to),
     )
 
 
@@ -372,7 +373,7 @@ def _require_low_lag(state: ClusterState, candidate: NodeState) -> None:
             f"{candidate.name} lags by {lag.size_text}{lag.catch_up_text}. A switchover "
             "would block writes until "
             "it has caught up.",
-            next="inv status --watch",
+            next=inv("status", watch=True),
         )
     unreplayed = replay_lag(candidate.postgres)
     if unreplayed.exceeds(MAX_SWITCHOVER_LAG_S):
@@ -380,7 +381,7 @@ def _require_low_lag(state: ClusterState, candidate: NodeState) -> None:
             f"{candidate.name} has {unreplayed.size_text} left to "
             f"replay{unreplayed.catch_up_text}. A switchover would block "
             "writes until it has caught up. A long-running query there may be delaying replay.",
-            next="inv status --watch",
+            next=inv("status", watch=True),
         )
 
 
@@ -389,7 +390,7 @@ def _require_no_missing_files(candidate: NodeState) -> None:
         raise Refused(
             f"Cannot switch over to {candidate.name}: it is missing files of "
             f"{describe_missing_files(files)}.",
-            next="inv status",
+            next=inv("status"),
         )
 
 
@@ -400,7 +401,7 @@ def _require_synced_slots(state: ClusterState, candidate: str) -> None:
             f"{candidate} has not synchronized these logical slots yet: {', '.join(slots)}. "
             "After a "
             "switchover, their subscribers would have to be resynchronized.",
-            next="inv status --watch",
+            next=inv("status", watch=True),
             details=("To continue without them: inv failover --force",),
         )
 
@@ -536,7 +537,7 @@ def _plan_switchover(
         raise Refused(
             f"Cannot switch over to {new}: only {votes} of {len(state.nodes)} nodes are "
             f"available, and a new primary needs {state.topology.majority} to commit writes.",
-            next="inv recovery",
+            next=inv("recovery"),
         )
     pgpools = [n.name for n in state.answering]
     up = state.to_attach(new, (*state.attached, old))

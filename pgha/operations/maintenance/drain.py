@@ -12,6 +12,7 @@ import json
 from dataclasses import replace
 from functools import partial
 
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import Refused
 from pgha.operations.apply.changes import ChangeSet
 from pgha.operations.apply.rolling import Phase
@@ -60,7 +61,7 @@ def drain(state: ClusterState, provision: Provision, wanted: Drain) -> tuple[str
         return f"Drain {name}", ChangeSet((), (rest, replace(move, later=True), stop), notes, loses)
     primary = require_primary(state)
     if not node.answers:
-        raise Refused(f"Cannot drain {name} ({node.silence}).", next="inv status", unchanged=True)
+        raise Refused(f"Cannot drain {name} ({node.silence}).", next=inv("status"), unchanged=True)
     require_writes_continue(state, name)
     return f"Drain {name}", ChangeSet(
         (), (move, stop) if node is primary else (stop,), notes, loses
@@ -105,10 +106,10 @@ def require_writes_continue(state: ClusterState, name: str) -> None:
         raise Refused(f"{refused}: {describe_drain(other)}", next=end_drain_command(other.node))
     others = (n.name for n in state.nodes if n is not state.primary and n.name != name)
     for away in (each for each in others if not state.streams(each)):
-        raise Refused(f"{refused}, since {away} is not streaming.", next="inv status")
+        raise Refused(f"{refused}, since {away} is not streaming.", next=inv("status"))
     raise Refused(
         f"{refused}: with SYNCHRONOUS_MODE=on, a commit needs both nodes.",
-        next="add a witness (WITNESS_NODE), then inv apply",
+        next=Remedy("add a witness (WITNESS_NODE)").then(inv("apply")),
     )
 
 

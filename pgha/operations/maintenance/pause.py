@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from datetime import timedelta
 
+from pgha.messages.advice import inv
 from pgha.messages.errors import Refused, Usage
 from pgha.operations.conditions import Condition, always_true
 from pgha.operations.plan import Plan, Step, stages, step_on_running_node, verb
@@ -60,7 +61,7 @@ def require_maintenance_support(state: ClusterState, purpose: str) -> None:
     if old := [n.name for n in reporting if not old_images.knows(n.report, verbs.Pause)]:
         raise OldImage(
             old_images.describe(f"The image on {' and '.join(old)}", f"to support {purpose}"),
-            next="inv build, then inv apply",
+            next=inv("build").then(inv("apply")),
             unchanged=True,
         )
 
@@ -77,7 +78,7 @@ def pause(state: ClusterState, for_s: int, by: str, reason: str) -> Plan:
         raise Refused(
             f"Cannot pause automatic failover: {' and '.join(away)} are unreachable and could "
             "elect a primary on their own.",
-            next="inv status",
+            next=inv("status"),
             unchanged=True,
         )
     action = verb(verbs.Pause(for_s, by, reason=reason))

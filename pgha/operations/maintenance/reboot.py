@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
+from pgha.messages.advice import inv
 from pgha.messages.errors import Refused
 from pgha.operations.effects import Impact
 from pgha.operations.failover.switchover import failover, lost_slots_warning
@@ -73,7 +74,7 @@ def plan_reboot_start(state: ClusterState, boots: Mapping[str, str], neighbours:
     for node in state.nodes:
         if node is not primary and not state.streams(node.name):
             why = f"{node.name} is not streaming from the primary, so a rolling reboot is unsafe."
-            raise Refused(f"{why} No host was rebooted.", next="inv status")
+            raise Refused(f"{why} No host was rebooted.", next=inv("status"))
     listed = replace(latest_drain_list(state), reboots=tuple(boots.items()))
     others = (
         f" The reboots also interrupt the cluster {neighbours}, whose nodes are not drained first."
@@ -102,7 +103,7 @@ def plan_return_after_reboot(state: ClusterState, provision: Provision, name: st
     back, listed = plan_drain_end(state, provision, name), latest_drain_list(state)
     if back.notes:
         why = back.notes[0].partition(" Next: ")[0]
-        raise Refused(f"{name} cannot rejoin the cluster yet. {why}", next="inv status")
+        raise Refused(f"{name} cannot rejoin the cluster yet. {why}", next=inv("status"))
     after = replace(
         listed,
         serial=listed.serial + 1,  # `plan_drain_end` may have used one serial.

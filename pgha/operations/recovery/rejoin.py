@@ -8,6 +8,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from pgha.limits import COPY_S, FOLLOW_S, HALT_S
+from pgha.messages.advice import inv
 from pgha.messages.errors import Refused
 from pgha.messages.problem import on_host
 from pgha.operations.conditions import Condition, container_runs, has_role, is_primary
@@ -66,10 +67,12 @@ def recovery(
     if older and not (force and node):
         raise Refused(
             f"{older} Resyncing other nodes from {primary.name} would discard their newer data.",
-            next="inv failover",
+            next=inv("failover"),
         )
     if node == primary.name:
-        raise Refused(f"{node} is the primary. Specify another node to recover.", next="inv status")
+        raise Refused(
+            f"{node} is the primary. Specify another node to recover.", next=inv("status")
+        )
     wanted = [state.node(node)] if node else [n for n in state.nodes if n.name != primary.name]
     wanted = [n for n in wanted if n.name not in out]
     needy = [n for n in wanted if _needs_recovery(state, n) or (force and node == n.name)]
@@ -162,9 +165,9 @@ def primary_to_follow(state: ClusterState) -> NodeState:
     primaries = state.having(Role.PRIMARY)
     if primaries:
         names = " and ".join(n.name for n in primaries)
-        raise Refused(f"Split brain: {names} are both running as primaries.", next="inv status")
+        raise Refused(f"Split brain: {names} are both running as primaries.", next=inv("status"))
     if connectivity.primary_reported_by_agents(state) is None and not possible_primaries(state):
-        next_command = "inv start" if has_last_primary(state) else "inv failover"
+        next_command = inv("start") if has_last_primary(state) else inv("failover")
         raise Refused("There is no primary for the other nodes to rejoin.", next=next_command)
     return require_primary(state, "No node was recovered.")
 
@@ -237,7 +240,7 @@ def _missing_directories_message(node: NodeState) -> str:
 
 
 def _rebuild_command(node: NodeState) -> str:
-    return f"inv recovery --node {node.name} --force"
+    return inv("recovery", node=node.name, force=True)
 
 
 def _unreachable_message(node: NodeState) -> str:
@@ -255,8 +258,8 @@ def _remedy_for_unreachable(state: ClusterState, node: NodeState) -> str:
     """
     container = state.topology.node(node.name).container
     if node.container is ContainerStatus.MISSING:
-        return "inv start"
-    return node.typed(f"docker restart {container}") if node.running else "inv status"
+        return inv("start")
+    return node.typed(f"docker restart {container}") if node.running else inv("status")
 
 
 def _check_rewind_step(name: str, primary: str, term: int) -> Step:

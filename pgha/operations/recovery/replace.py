@@ -15,10 +15,12 @@ from pgha.checks.preflight import (
     format_aside_directories,
     node_rebuild_obstacles,
     non_empty_volumes,
+    removes_an_obstacle,
 )
 from pgha.checks.site import Site
 from pgha.commands import docker
 from pgha.commands.base import Command, Secret
+from pgha.messages.advice import inv
 from pgha.messages.errors import Refused
 from pgha.messages.problem import on_host
 from pgha.operations.apply.backups import lowered_retention
@@ -149,7 +151,7 @@ def plan_replacement(
     there = Site(tuple(h for h in site.hosts if not h.error or h.name == node.host))
     found = node_rebuild_obstacles(state, there, provision, node)
     if found:
-        remedy = "inv build" if any(line.endswith("inv build") for line in found) else ""
+        remedy = inv("build") if removes_an_obstacle(inv("build"), found) else ""
         raise Refused(f"{name} cannot be rebuilt.", next=remedy, details=found)
     term, cluster_secrets = primary.timeline or 0, shared_config.cluster_secrets
     others = [n for n in state.nodes if n.name != name and n.answers]

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
+from pgha.messages.advice import inv
 from pgha.messages.errors import Refused
 from pgha.messages.shown import format_size
 from pgha.operations.conditions import container_runs, is_primary, services_stopped
@@ -98,15 +99,15 @@ def _require_restorable(state: ClusterState, source: Origin) -> None:
     An unreachable node would come back with its old data.
     """
     if silent := [node.name for node in state.nodes if not node.answers]:
-        raise Refused(f"All nodes must be reachable, but {silent[0]} is not.", next="inv status")
+        raise Refused(f"All nodes must be reachable, but {silent[0]} is not.", next=inv("status"))
     if _predates_backup_histories(state) and source.stanza != state.topology.cluster:
         why = old_images.describe("The nodes' image", "to restore this backup")
-        raise OldImage(why, next="inv apply")
+        raise OldImage(why, next=inv("apply"))
     if state.term >= source.term:
         raise Refused(
             f"The restore was aborted after {SPARE_TERMS} or more failover attempts. The nodes' "
             "data is unchanged.",
-            next="inv status",
+            next=inv("status"),
         )
 
 
@@ -137,7 +138,7 @@ def plan_staging(state: ClusterState, provision: Provision, source: Origin, wher
         if state.primary is not None and state.primary.name == name and not alone:
             raise Refused(
                 f"Cannot delete {name}'s data to free disk space: it just became the primary.",
-                next="inv status",
+                next=inv("status"),
             )
     return Plan(
         f"Restore {source.words}, in place",

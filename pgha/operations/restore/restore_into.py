@@ -21,6 +21,7 @@ from pgha.checks.preflight import (
     non_empty_volumes,
 )
 from pgha.checks.site import Site
+from pgha.messages.advice import inv
 from pgha.messages.errors import Refused
 from pgha.messages.problem import on_host
 from pgha.operations.create.init import init
@@ -104,7 +105,7 @@ def _plan_copy_replacement(
             raise Refused(
                 f"Cannot replace the cluster '{name}', because its node {node.name} cannot be "
                 f"stopped: {node.silence}.",
-                next="inv status",
+                next=inv("status"),
                 unchanged=True,
             )
     stopped = state.with_nodes(*(_as_stopped(n) for n in state.nodes))
@@ -164,13 +165,13 @@ def require_copy_or_nothing(site: Site, provision: Provision, original: str) -> 
         if host.error:
             raise Refused(
                 f"Cannot inspect {host.name}.",
-                next="inv doctor",
+                next=inv("doctor"),
                 details=(host.error,),
                 unchanged=True,
             )
         if not host.image:
             message = f"{host.name} has no image {provision.image}."
-            raise Refused(message, next="inv build", unchanged=True)
+            raise Refused(message, next=inv("build"), unchanged=True)
     # One marker is enough, because a node that `recovery` has rebuilt has none.
     begin = copy_marker_prefix(original, topology)
     marked = any(

@@ -14,6 +14,7 @@ from pgha.commands import docker
 from pgha.commands.base import Command, Secret
 from pgha.commands.lsn import format_lsn
 from pgha.limits import RESTORE_S
+from pgha.messages.advice import inv
 from pgha.messages.errors import PghaError, Refused
 from pgha.operations.conditions import Condition, has_data
 from pgha.operations.plan import Run, Step, step_on_running_node
@@ -133,7 +134,7 @@ def advise_on_loss(error: PghaError, *, nodes_run: bool) -> None:
         f"{ACCEPT_LOSS_FLAG} restores up to the gap in the WAL and discards all later changes.",
     )
     if nodes_run:
-        error.next = "inv backups --verify"
+        error.next = inv("backups", verify=True)
     else:
         error.again = (ACCEPT_LOSS_FLAG,)
 
@@ -157,11 +158,11 @@ def repository_refusal(
     details = details if len(lives) > 1 else ()
     if code == "no-backup":
         others = any(life.first is not None for life in listing.lives)
-        return Refused(refused["error"], next="" if others else "inv backup", details=details)
+        return Refused(refused["error"], next="" if others else inv("backup"), details=details)
     message = refused["error"]
     if old_images.predates_before_targets(until, message):
         why = old_images.describe("The Docker image", "for `before:XID` targets")
-        return OldImage(why, next="inv build")
+        return OldImage(why, next=inv("build"))
     if code == "outside" and row.restores_from is not None and row.shipped_to is not None:
         span = f"{format_utc_time(row.restores_from)} to {format_utc_time(row.shipped_to)}"
         message = f"Cannot restore to {until}. The recovery window is {span}."
@@ -171,7 +172,7 @@ def repository_refusal(
             f"A single backup is kept from {format_utc_time(each.ended)}: backup:{each.label}"
             for each in nearest
         )
-    return Refused(message, next="inv backups", details=details)
+    return Refused(message, next=inv("backups"), details=details)
 
 
 def stage_restore_step(provision: Provision, name: str, source: Origin, *, quiet: bool) -> Step:

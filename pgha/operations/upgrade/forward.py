@@ -9,6 +9,7 @@ from dataclasses import replace
 
 from pgha.commands import docker
 from pgha.limits import BACKUPS_S, COPY_S, FENCE_S, START_RETRY_S, START_S
+from pgha.messages.advice import inv
 from pgha.messages.errors import Refused
 from pgha.operations.conditions import (
     Condition,
@@ -253,7 +254,7 @@ def plan_continuation(state: ClusterState, provision: Provision) -> Plan:
     if progress is None or progress.must_roll_back:
         raise Refused(
             "There is no upgrade to continue: none is in progress, or it is being rolled back.",
-            next="inv status",
+            next=inv("status"),
         )
     idle = [
         n for n in state.nodes if n.container in NOT_RUNNING and n.name not in drained_nodes(state)
@@ -284,7 +285,7 @@ def _return_to_service_stages(
     """
     name = progress.mark.primary
     if name in waiting and len(state.answering) < state.topology.majority:
-        raise Refused("Too few nodes are reachable to finish the upgrade.", next="inv status")
+        raise Refused("Too few nodes are reachable to finish the upgrade.", next=inv("status"))
     followers = tuple(_return_to_service_step(each) for each in waiting if each != name)
     return stages(followers, _return_to_service_step(name) if name in waiting else None)
 

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from pgha.commands import docker
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import Refused
 from pgha.messages.shown import format_list, format_size
 from pgha.operations.apply.refusals import (
@@ -86,15 +87,17 @@ def current_major(state: ClusterState, version: int) -> int:
         raise OldImage(
             old_images.describe(f"The image of {' and '.join(old)}", "for an upgrade"),
             details=("First rebuild the image with the PostgreSQL version that is running now.",),
-            next="set POSTGRES_VERSION back in the env file, then inv build, then inv apply",
+            next=Remedy("set POSTGRES_VERSION back in the env file")
+            .then(inv("build"))
+            .then(inv("apply")),
             unchanged=True,
         )
     if not majors:
-        raise Refused("No node is reachable.", next="inv status", unchanged=True)
+        raise Refused("No node is reachable.", next=inv("status"), unchanged=True)
     major = max(majors.values())
     if major > version:
         message = f"The cluster has PostgreSQL {major}, but POSTGRES_VERSION is {version}."
-        raise Refused(message, next=f"set it to {major}, or {BACK}", unchanged=True)
+        raise Refused(message, next=Remedy(f"set it to {major}, or ", BACK), unchanged=True)
     return major
 
 
@@ -214,7 +217,7 @@ def require_extensions(result: UpgradeRehearsalResult, new: int) -> None:
         raise Refused(
             f"The new image lacks extensions: {format_list(result.lacking)}.",
             details=(f"Add them to EXTENSIONS, or their packages for {new} to EXTRA_PACKAGES.",),
-            next="inv build",
+            next=inv("build"),
             unchanged=True,
         )
 

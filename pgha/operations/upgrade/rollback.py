@@ -10,6 +10,7 @@ from dataclasses import replace
 
 from pgha.commands import docker
 from pgha.limits import COPY_S, START_RETRY_S, START_S
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import Refused
 from pgha.operations.conditions import Condition, always_true, container_runs, report_satisfies
 from pgha.operations.effects import Impact
@@ -88,14 +89,16 @@ def _require_rollback_possible(state: ClusterState, progress: UpgradeProgress) -
     details = tuple(f"Cannot read the state of {n.name} ({n.silence})." for n in unread)
     if len(state.readable) < state.topology.majority:
         message = f"Cannot roll back to PostgreSQL {old} until a majority of nodes is reachable."
-        raise Refused(message, details=details, next=f"bring their hosts back, then {BACK}")
+        raise Refused(message, details=details, next=Remedy("bring their hosts back").then(BACK))
     if not progress.has_old_data:
         message = (
             f"Cannot roll back: no reachable node has the PostgreSQL {old} data. It was deleted, "
             "or the node that holds it is down."
         )
-        otherwise = "inv restore --to TIME --into NAME, with a time before the upgrade"
-        bring = f"bring that host back, then {BACK}"
+        otherwise = Remedy(
+            inv("restore", to="TIME", into="NAME"), ", with a time before the upgrade"
+        )
+        bring = Remedy("bring that host back").then(BACK)
         raise Refused(message, details=details, next=bring if unread else otherwise)
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from pgha.messages.advice import with_env_flag
+from pgha.messages.advice import inv, with_env_flag
 from pgha.provision.templating import render
 from pgha.settings.topology import Topology
 
@@ -45,28 +45,28 @@ _ALERTS = (
         # Prometheus may be cut off from only the primary, while the other nodes see it as healthy.
         "max by (cluster) (pgha_accepts_writes{$}) == 0"
         ' unless on (cluster) pgha_verdict{$, verdict="healthy"} == 1',
-        *("30s", "critical", "no node is accepting writes", "inv status"),
+        *("30s", "critical", "no node is accepting writes", inv("status")),
     ),
     Alert(
         "PghaSplitBrain",
         'max by (cluster) (pgha_verdict{$, verdict="split-brain"}) == 1',
-        *("30s", "critical", "two nodes are running as primary", "inv status"),
+        *("30s", "critical", "two nodes are running as primary", inv("status")),
     ),
     Alert(
         "PghaSilent",
         "absent(pgha_look_timestamp_seconds{$} > time() - 120)",
-        *("1m", "critical", "no node is reporting its status", "inv doctor"),
+        *("1m", "critical", "no node is reporting its status", inv("doctor")),
     ),
     Alert(
         "PghaNoSpare",
         "max by (cluster) (pgha_failures_tolerated{$}) == 0"
         ' unless on (cluster) pgha_problem{$, code=~"paused|drained"}',
-        *("5m", "critical", "writes will stop if one more node is lost", "inv recovery"),
+        *("5m", "critical", "writes will stop if one more node is lost", inv("recovery")),
     ),
     Alert(
         "PghaFailover",
         "time() - max by (cluster) (pgha_failover_last_timestamp_seconds{$}) < 600",
-        *("0s", "warning", "a failover has elected a new primary", "inv history"),
+        *("0s", "warning", "a failover has elected a new primary", inv("history")),
     ),
     Alert(
         "PghaUrgentProblem",

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from invoke.context import Context
 
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.plain_text import visible
 from pgha.tasks.session import Session, TaskResult, Work
 from pgha.tasks.task import Group, cluster_task
@@ -81,8 +82,8 @@ def _print_result(found: Drill, printer: Printer) -> None:
         print(fitted(visible(typed(line)), printer.out), file=printer.out, flush=True)
     for failure, after in zip_longest(found.failures, found.failures[1:]):
         printer.say(f"Failed ({label(failure.event)}): {failure.message}", RED)
-        if after is None or after.remedy != failure.remedy:
-            printer.suggest(typed(failure.remedy or "inv status"))
+        if after is None or not Remedy(after.remedy).is_one_of(Remedy(failure.remedy)):
+            printer.suggest(typed(failure.remedy or inv("status")))
     wrote = f" Wrote {os.path.relpath(found.report)}." if found.report else ""
     verdict, style = ("passed", GREEN) if found.passed else ("failed", RED)
     printer.say(f"The drill {verdict}.{wrote}", style)

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from invoke.context import Context
 
+from pgha.messages.advice import inv
 from pgha.messages.errors import Usage
 from pgha.tasks.session import Session, Work
 from pgha.tasks.task import Group, cluster_task
@@ -78,7 +79,7 @@ def cancel(
 ) -> Work:
     """Cancel a session's query, or terminate the session."""
     if not (str(pid).isascii() and str(pid).isdecimal()):
-        raise Usage("PID must be a number.", next="inv top")
+        raise Usage("PID must be a number.", next=inv("top"))
 
     def work(session: Session) -> object:
         with session.cluster() as cluster:

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import ast
+import copy
+import json
+import pickle
 import re
 import shlex
 import subprocess
@@ -13,7 +16,7 @@ from pathlib import Path
 import pytest
 from invoke.parser import Parser
 
-from pgha.messages.advice import Advice, rewrite_advice
+from pgha.messages.advice import AGAIN, Advice, Remedy, inv, rewrite_advice, with_env_flag
 from pgha.tasks import namespace
 from pgha.tasks.grammar import grammar
 from pgha.tasks.invocation import Invocation
@@ -38,6 +41,19 @@ def source_strings() -> Iterator[str]:
                 yield "".join(v.value if isinstance(v, ast.Constant) else "x" for v in node.values)
             elif isinstance(node, ast.Constant) and isinstance(node.value, str):
                 yield re.sub(r"\{\w*\}", "x", node.value)
+            elif isinstance(node, ast.Call) and ast.unparse(node.func) == "inv":
+                yield from command_of_call(node)
+
+
+def command_of_call(call: ast.Call) -> Iterator[str]:
+    """Yield the command that a call of `inv` spells, with all its flags and without arguments."""
+    if isinstance(call.args[0], ast.Constant):
+        name, flags = call.args[0].value, {}
+        for each in call.keywords:
+            spelled = inv(name, **{each.arg: True}).split()[-1] if each.arg != "env" else "-e"
+            takes_value = grammar()[name][spelled]
+            flags[each.arg] = "x" if takes_value else True
+        yield inv(name, **flags)
 
 
 def commands_in(text: str) -> list[Advice]:
@@ -73,6 +89,24 @@ def test_every_command_named_in_a_message_exists() -> None:
 def test_no_suggested_command_has_an_unknown_flag() -> None:
     for text in source_strings():
         assert not re.search(r"\0 --?[a-z]", rewrite_advice(text, grammar(), lambda _: "\0")), text
+
+
+def test_a_remedy_is_a_string_that_is_rendered_for_each_program() -> None:
+    remedy = Remedy("mount the disk").then(inv("drain", "db1", end=True)).then(inv("start"))
+    assert json.dumps(remedy) == '"mount the disk, then inv drain db1 --end, then inv start"'
+    assert Invocation("status", {"env": "prod"}, "fab", "db.status").typed(remedy) == (
+        "mount the disk, then fab db.drain -e prod db1 --end, then fab db.start -e prod"
+    )
+    alert = with_env_flag(remedy, "prod", program="pgha")
+    assert alert.endswith("then pgha start -e prod")
+    assert Remedy(alert).commands == remedy.commands
+    assert [step.command for step in remedy.steps] == [None, *remedy.commands]
+
+
+@pytest.mark.parametrize("clone", [copy.deepcopy, lambda each: pickle.loads(pickle.dumps(each))])
+def test_a_copy_of_a_remedy_keeps_its_parts(clone) -> None:
+    remedy = inv("build").then(AGAIN)
+    assert (clone(remedy), clone(remedy).parts) == (remedy, remedy.parts)
 
 
 def test_suggested_command_keeps_its_own_env_flag() -> None:

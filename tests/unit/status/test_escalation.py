@@ -4,10 +4,12 @@ from dataclasses import replace
 
 import pytest
 
-from pgha.messages.advice import AGAIN
+from pgha.messages.advice import AGAIN, Advice, Remedy, inv
 from pgha.messages.errors import Failed, Refused, Unreachable
 from pgha.messages.problem import Problem
+from pgha.status.backups import problem_for_repository
 from pgha.status.escalation import (
+    RESTORE,
     Attempt,
     attempt_from_error,
     escalate_problem,
@@ -23,8 +25,14 @@ NO_PRIMARY = cluster(crashed("node-0"), standby("node-1"), witness("node-2"))
 ERROR = 'PostgreSQL exited: FATAL: could not open file "global/1262".'
 
 
+def remedy_of(line):
+    """Return the remedy that a command line spells."""
+    words = line.split()
+    return Remedy(Advice(words[1], tuple(words[2:]))) if words else Remedy()
+
+
 def failed_attempt(command, node="node-1", advice=""):
-    return Attempt(command, node, ERROR, advice, "", 0.0)
+    return Attempt(remedy_of(command), node, ERROR, remedy_of(advice), "", 0.0)
 
 
 def remedy_sequence(problem, state, node):
@@ -57,7 +65,7 @@ def test_manual_repair_of_a_failed_start_mentions_apply():
 @pytest.mark.parametrize("first", ["inv start", "inv failover"])
 def test_start_and_failover_do_not_suggest_each_other_endlessly(first):
     *commands, last = remedy_sequence(
-        Problem("no-primary", None, "None.", first), NO_PRIMARY, "node-0"
+        Problem("no-primary", None, "None.", remedy_of(first)), NO_PRIMARY, "node-0"
     )
     assert sorted(commands) == ["inv failover", "inv failover --to node-1", "inv start"]
     assert "restore" not in last, "this cluster has no backups"
@@ -70,11 +78,27 @@ def test_promoting_a_stopped_standby_is_suggested_before_a_restore():
 
 
 def test_failed_backup_escalates_to_a_full_backup():
-    problem = Problem("backup-failed", "node-1", "It failed.", "inv backup")
+    problem = Problem("backup-failed", "node-1", "It failed.", inv("backup"))
     assert remedy_sequence(problem, STANDBY_DOWN, "node-1")[:-1] == [
         "inv backup",
         "inv backup --full",
     ]
+
+
+def test_the_second_repository_escalates_with_its_own_flag_and_variable():
+    first = Problem("backup-failed", "node-1", "It failed.", inv("backup"))
+    second = problem_for_repository(first, 2)
+    *commands, last = remedy_sequence(second, STANDBY_DOWN, "node-1")
+    assert commands == ["inv backup --repo 2", "inv backup --repo 2 --full"]
+    assert last.endswith("set BACKUP_2_REPO to a new location")
+    assert escalate_problem(first, [failed_attempt(commands[0])], STANDBY_DOWN) == first
+
+
+def test_a_failed_test_restore_of_the_second_repository_escalates_to_a_new_backup_there():
+    attempt = failed_attempt("inv restore --repo 2 --rehearse")
+    assert next_remedy(attempt, [attempt], STANDBY_DOWN) == (
+        "inv backup --repo 2 --full, then inv restore --repo 2 --rehearse"
+    )
 
 
 def test_status_says_why_the_remedy_failed():
@@ -85,7 +109,7 @@ def test_status_says_why_the_remedy_failed():
 
 
 def test_failure_on_one_node_does_not_change_another_nodes_remedy():
-    problem = Problem("down", "node-2", "It is down.", "inv recovery --node node-2")
+    problem = Problem("down", "node-2", "It is down.", inv("recovery", node="node-2"))
     assert escalate_problem(problem, [failed_attempt("inv recovery")], STANDBY_DOWN) == problem
 
 
@@ -112,9 +136,9 @@ def test_a_failure_is_forgotten_when_the_situation_changes_or_after_an_hour():
         (Unreachable("No answer."), "node-1"),
         (Failed("Try again.", next=AGAIN), "node-1"),
         (Failed("The lock was lost."), ""),
-        (Refused("Its disk is not mounted.", next="inv restore --to latest --in-place"), ""),
+        (Refused("Its disk is not mounted.", next=RESTORE), ""),
     ],
 )
 def test_transient_or_unrelated_error_does_not_escalate_the_remedy(error, node):
     error.failed_on = node
-    assert attempt_from_error("inv start", error, "", 0.0) is None
+    assert attempt_from_error(inv("start"), error, "", 0.0) is None

@@ -11,6 +11,7 @@ from pgha.checks.publishing import unresolved_interface_obstacles
 from pgha.cluster.context import Context
 from pgha.cluster.procedures.configuration.certificates import authority_file, ensure_local_ca_file
 from pgha.commands.base import Secret
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import Refused, Usage
 from pgha.settings.dsn import FORMS, VERIFYING, ClientEndpoint, connection_strings
 from pgha.settings.dsn_compose import (
@@ -68,7 +69,7 @@ class UrlOptions:
             if settings.local_proxy and not settings.publish:
                 raise Refused(
                     f"The hosts' proxies are not published at {at.host}:{at.port}.",
-                    next=f"set LOCAL_PROXY_PORT={at.port}, then inv apply",
+                    next=Remedy(f"set LOCAL_PROXY_PORT={at.port}").then(inv("apply")),
                     details=("A container on the proxy's network needs no --proxy.",),
                 )
             require_settings(settings, at)
@@ -118,7 +119,7 @@ def published_topology(context: Context) -> Topology:
     """
     topology = context.provision_with_addresses().topology
     if lacking := unresolved_interface_obstacles(topology.nodes):
-        raise Refused(" ".join(lacking), next="inv doctor")
+        raise Refused(" ".join(lacking), next=inv("doctor"))
     return topology
 
 
@@ -145,7 +146,7 @@ def build_connection_strings(
     if door.is_outside and door.lists_nodes(form):
         door = replace(door, topology=context.provision_with_addresses().topology)
         if not door.addresses(form):
-            raise Refused(" ".join(unresolved_interface_obstacles(door.nodes)), next="inv doctor")
+            raise Refused(" ".join(unresolved_interface_obstacles(door.nodes)), next=inv("doctor"))
     found = ConnectionStrings(door, "" if context.settings.tls is Tls.OFF else ca_file)
     if found.verifies(form) and (context.source or not options.ca_path):
         return replace(found, certificate=ensure_local_ca_file(context).read_text())

@@ -12,6 +12,7 @@ from pgha.commands import docker
 from pgha.commands.base import Command
 from pgha.hosts.ssh.attached import run_at_terminal, run_attached
 from pgha.hosts.ssh.machines import machine_for_host
+from pgha.messages.advice import inv
 from pgha.messages.errors import Refused
 from pgha.programs.sending import program
 from pgha.protocol import paths
@@ -42,7 +43,7 @@ def psql(
         # A replication connection runs SQL too, and does not count against max_connections.
         words.append("--dbname=replication=database application_name=pgha")
     elif full:
-        raise Refused(f"PostgreSQL on {chosen.name} has no free connection slots.", next="inv top")
+        raise Refused(f"PostgreSQL on {chosen.name} has no free connection slots.", next=inv("top"))
     return _run_in_container(context, chosen, words, database, terminal)
 
 

@@ -18,6 +18,7 @@ from pgha.commands.postgres import find_blocked_login, valid_name
 from pgha.commands.session import options
 from pgha.hosts.splice import shutdown_socket, splice
 from pgha.limits import DOCKER_S
+from pgha.messages.advice import inv
 from pgha.messages.errors import Refused, SqlError, Unreachable, Usage
 from pgha.operations.restore.recovery_target import parse_target
 from pgha.protocol import paths
@@ -94,7 +95,7 @@ def login_name(context: Context, role: str | None, node: str | None) -> str:
     if not run_privileged(context, _ANY_ROLE_MAPPING_QUERY, (), node):
         raise Refused(
             f"Cannot log in as {role}: the node's pg_ident.conf is from an older pgha version.",
-            next="inv apply",
+            next=inv("apply"),
         )
     return role
 
@@ -173,7 +174,7 @@ def _open_session(
             shutdown_socket(near)
             raise Unreachable(
                 f"Lost the SQL connection to {node.name}. The transaction's outcome is unknown.",
-                next="inv status",
+                next=inv("status"),
                 details=(str(error), *ended.result().splitlines()),
             ) from None
         finally:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import secrets
 import time
 from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
@@ -21,8 +21,12 @@ from pgha.cluster.repository import (
     read_archive_state,
 )
 from pgha.limits import BACKUP_S, BACKUPS_S, JOB_RESUMES_S
-from pgha.messages.advice import AGAIN, for_repository
+from pgha.messages.advice import AGAIN, Remedy, inv
 from pgha.messages.errors import Failed, PghaError, Refused, Usage
+from pgha.messages.repositories import (
+    location_variable,
+    rename_variables,
+)
 from pgha.messages.shown import format_size
 from pgha.operations import policies
 from pgha.operations.backup import (
@@ -81,14 +85,14 @@ def in_each_repository(context: Context, run: Callable[[], Outcome]) -> Outcome:
         return run()
     done, errors = list[Outcome](), list[PghaError]()
     for number in numbers:
-        name = for_repository("BACKUP_REPO", number)
+        name = location_variable(number)
         try:
             with context.access.using_repository(number):
                 outcome = run()
             done.append(with_notes(outcome, *(f"{name}: {note}" for note in outcome.plan.notes)))
         except (Failed, Refused) as error:
-            error.message = f"{name}: {for_repository(error.message, number)}"
-            error.next = for_repository(error.next, number)
+            error.message = f"{name}: {rename_variables(error.message, number)}"
+            error.next = error.next.for_repository(number)
             errors.append(error)
     notes = tuple(note for each in done for note in each.plan.notes)
     with after_steps([step for each in done for step in each.done]):
@@ -140,17 +144,16 @@ def take_backup(context: Context, kind: str, *, dry_run: bool, confirm: str = ""
     _archive_wal_after_first_backup(access)
     notes = [f"The backup {run.label} is complete: {sizes}."]
     if kind == "keep":
-        release = for_repository(f"inv backup --release {run.label}", access.provision.repository)
+        release = inv("backup", release=run.label).for_repository(access.provision.repository)
         notes.append(f"It is kept until you run: {release}")
     return with_notes(outcome, *notes)
 
 
 def _escalating(
-    access: ClusterAccess, command: str, *, dry_run: bool
+    access: ClusterAccess, command: Remedy, *, dry_run: bool
 ) -> AbstractContextManager[None]:
-    """Record failures only for the first repository, whose remedies `escalation` knows."""
-    if access.provision.repository > 1:
-        return nullcontext()
+    """Record a failure of the command for the selected repository."""
+    command = command.for_repository(access.provision.repository)
     return escalate_on_failure(access, command, dry_run=dry_run)
 
 
@@ -160,9 +163,9 @@ def release_backup(context: Context, label: str, *, dry_run: bool) -> Outcome:
     stored = list_backups(context, None, verify=False).stored
     found = [b for life in stored for b in life.backups if b.label == label.removeprefix("backup:")]
     if not found:
-        message = for_repository(f"BACKUP_REPO has no backup {label}.", access.provision.repository)
+        message = f"{location_variable(access.provision.repository)} has no backup {label}."
         details = (OTHER_REPOSITORY_HINT,) * bool(context.settings.backup_2_repo)
-        raise Refused(message, next="inv backups", details=details, unchanged=True)
+        raise Refused(message, next=inv("backups"), details=details, unchanged=True)
 
     def plan(state: ClusterState) -> Plan:
         if not found[0].pinned:
@@ -242,7 +245,7 @@ def _rehearse_in_helper_container(
     access, name = context.access, temporary_server_nodes(state)[0].name
     row, _ = read_archive_state(access, state)
     if row is None or (row.newest is None and not row.error):
-        raise Refused("There is no backup to test yet.", next="inv backup")
+        raise Refused("There is no backup to test yet.", next=inv("backup"))
     plan = rehearsal_in_a_helper(
         access.provision, name, current_stanza(access.topology.cluster, row)
     )
@@ -268,8 +271,8 @@ def sftp_public_key(context: Context) -> str:
     """
     key = sftp_login_key(context.access.provision.repository_settings)
     if key is None:
-        message = "There is no SSH key for backups, because BACKUP_REPO is not an sftp:// URL."
-        raise Usage(for_repository(message, context.access.provision.repository))
+        name = location_variable(context.access.provision.repository)
+        raise Usage(f"There is no SSH key for backups, because {name} is not an sftp:// URL.")
     return authorized_keys_text(key.public, context.access.provision.repository_settings)
 
 
@@ -291,7 +294,7 @@ def _await_backup_run(
     if run.error and not run.cancelled:
         _require_same_primary(started.state, access.whole(), run.error)
     if run.error:
-        advice = LOST_METADATA_REMEDY if has_lost_metadata(run.error) else "inv status"
+        advice = LOST_METADATA_REMEDY if has_lost_metadata(run.error) else inv("status")
         error = Failed(f'Step "{step.title}" failed: {run.error}.', next=advice)
         error.failed_on = "" if run.cancelled or UNRECOGNIZED.search(run.error) else name
         raise error
@@ -306,7 +309,7 @@ def _require_same_primary(before: ClusterState, now: ClusterState, error: str) -
     if before.primary is not None and (now.primary is None or now.term != before.term):
         raise Failed(
             f"The run was interrupted, because {before.primary.name} stopped being the primary.",
-            next=AGAIN if now.primary else "inv status",
+            next=AGAIN if now.primary else inv("status"),
             details=(error,),
         )
 
@@ -325,8 +328,8 @@ def _poll_until_finished(
             listener.moved(name, run.done_bytes, run.total_bytes)
         elif missing.passed and (node.answers or node.container is ContainerStatus.STOPPED):
             message = f"{name} was stopped or restarted before it finished. Run the command again."
-            raise Failed(message, next="inv status")
+            raise Failed(message, next=inv("status"))
         elif silent.passed:
             break
         time.sleep(POLL_INTERVAL_S)
-    raise Failed(f"{name} did not report the result of its backup.", next="inv backups")
+    raise Failed(f"{name} did not report the result of its backup.", next=inv("backups"))

@@ -17,8 +17,8 @@ from pgha.cluster.procedures.provision.setup import setup
 from pgha.cluster.repository import list_repository
 from pgha.commands.base import Command
 from pgha.limits import DOCKER_S
-from pgha.messages.advice import for_repository
 from pgha.messages.errors import Failed, Refused, Usage
+from pgha.messages.repositories import rename_variables
 from pgha.operations.execute import Outcome, combine_outcomes, with_notes
 from pgha.operations.restore.recovery_target import target_as_text
 from pgha.operations.restore.staging import require_same_major
@@ -150,7 +150,9 @@ def _with_first_backups(context: Context, whole: Outcome) -> Outcome:
                 if number == source:
                     error.details += ("The cluster is restored and running.", *notes)
                     raise
-                notes.append(for_repository(f"BACKUP_REPO got no backup. {error.message}", number))
+                notes.append(
+                    rename_variables(f"BACKUP_REPO got no backup. {error.message}", number)
+                )
                 continue
         whole, notes = combine_outcomes(whole, taken), [*notes, *taken.plan.notes]
     return replace(whole, plan=replace(whole.plan, title=plan.title, notes=tuple(notes)))

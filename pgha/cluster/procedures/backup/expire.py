@@ -12,8 +12,9 @@ from pgha.cluster.procedures.backup.backups import in_each_repository, list_back
 from pgha.cluster.procedures.configuration.image_check import image_release
 from pgha.commands.base import Command
 from pgha.limits import DOCKER_S
-from pgha.messages.advice import AGAIN, for_repository
+from pgha.messages.advice import AGAIN, Remedy, inv
 from pgha.messages.errors import Refused, declined
+from pgha.messages.repositories import rename_variables
 from pgha.operations.apply.image_release import GUARDED_RETENTION
 from pgha.operations.execute import Outcome
 from pgha.protocol import old_images
@@ -34,7 +35,7 @@ def expire_backups(context: Context, *, dry_run: bool, confirm: Confirm | None) 
         wanted = repository(access.provision.repository_settings).retention
         found = list_backups(context, None, verify=False)
         loses = _describe_deletions(found, access.topology.cluster, wanted, time.time())
-        plan = replace(planned.plan, loses=for_repository(loses, access.provision.repository))
+        plan = replace(planned.plan, loses=rename_variables(loses, access.provision.repository))
         if dry_run:
             return replace(planned, plan=plan)
         if not (confirm and confirm(plan)):
@@ -62,8 +63,8 @@ def _require_able_node(access: ClusterAccess, name: str) -> None:
     """Raise Refused unless the node would delete the backups that this machine lists."""
     if image_release(access, name) < GUARDED_RETENTION:
         message = old_images.describe(f"The image of {name}", "for --expire")
-        raise OldImage(message, next="inv build, then inv apply", unchanged=True)
+        raise OldImage(message, next=inv("build").then(inv("apply")), unchanged=True)
     clock = access.reach.container(name).run(Command(("date", "+%s")), timeout_s=DOCKER_S)
     if (difference_s := abs(int(clock.stdout) - time.time())) > CLOCK_SKEW_S:
         message = f"The clocks of {name} and this machine differ by {difference_s:.0f} s."
-        raise Refused(message, next=f"correct the wrong one, then {AGAIN}", unchanged=True)
+        raise Refused(message, next=Remedy("correct the wrong one").then(AGAIN), unchanged=True)

@@ -24,7 +24,7 @@ from pgha.hosts.credentials import Ask
 from pgha.images.inputs import POSTGRES_UID
 from pgha.images.plan import join_names
 from pgha.limits import DOCKER_S
-from pgha.messages.advice import AGAIN, with_env_flag
+from pgha.messages.advice import AGAIN, Remedy, inv, with_env_flag
 from pgha.messages.errors import Failed, Refused, declined
 from pgha.operations.execute import Listener, Outcome, unobserved_state
 from pgha.operations.plan import Plan
@@ -177,18 +177,20 @@ def _read_from_repository(context: Context, cluster: str | None) -> tuple[str, M
         lives = read_descriptions(access, name)["descriptions"].values()
     except Failed as error:
         if where.startswith("/") and "Permission denied" in error.in_full:
-            error.next = (
-                f"run `sudo chown -R {POSTGRES_UID} {shlex.quote(where)}` on the host, then {AGAIN}"
-            )
+            error.next = Remedy(
+                f"run `sudo chown -R {POSTGRES_UID} {shlex.quote(where)}` on the host"
+            ).then(AGAIN)
             raise
         error.details += () if context.settings.backup_key else ("BACKUP_KEY is not set.",)
-        error.next = f"check --from, export BACKUP_KEY and the storage's variables, then {AGAIN}"
+        error.next = Remedy("check --from, export BACKUP_KEY and the storage's variables").then(
+            AGAIN
+        )
         raise
     described = [each for each in lives if "variables" in each]
     if not described:
         raise Refused(
             f"{where} has backups of {name}, but no copy of its env file. {_WRITTEN_SINCE}",
-            next=f"inv new, then add COMPOSE_PROJECT_NAME={name} and the BACKUP_ variables",
+            next=inv("new").then(f"add COMPOSE_PROJECT_NAME={name} and the BACKUP_ variables"),
             unchanged=True,
         )
     newest: Mapping[str, Any] = max(described, key=lambda each: each["at"])

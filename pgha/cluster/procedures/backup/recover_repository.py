@@ -15,8 +15,9 @@ from functools import partial
 from pgha.checks.bucket import deletions_by_minute, files_at
 from pgha.cluster.context import Context
 from pgha.hosts.bucket import CONNECTIONS, Storage, StorageError, Version
-from pgha.messages.advice import AGAIN, for_repository
+from pgha.messages.advice import AGAIN
 from pgha.messages.errors import Refused, Usage
+from pgha.messages.repositories import location_variable
 from pgha.messages.shown import format_size
 from pgha.operations.execute import Outcome, StepDone, unobserved_state
 from pgha.operations.plan import Plan, Run, stages, unchecked_step
@@ -35,7 +36,7 @@ def recover_repository(
     provision, listener, begun = context.access.provision, context.listener, time.monotonic()
     settings, name = (
         provision.repository_settings,
-        for_repository("BACKUP_REPO", provision.repository),
+        location_variable(provision.repository),
     )
     if not settings.backup_repo.startswith("s3://"):
         raise Usage(f"{name} is not an s3:// URL. For other storage, use its own snapshots.")

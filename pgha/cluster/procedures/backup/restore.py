@@ -18,8 +18,9 @@ from pgha.cluster.repository import is_cluster_lost
 from pgha.cluster.verbs import VerbError
 from pgha.commands.base import Command
 from pgha.limits import DOCKER_S
-from pgha.messages.advice import for_repository
+from pgha.messages.advice import inv
 from pgha.messages.errors import Failed, PghaError, Refused, Unreachable
+from pgha.messages.repositories import location_variable
 from pgha.operations import policies
 from pgha.operations.create.init import init
 from pgha.operations.execute import Outcome, after_steps, combine_outcomes, with_notes
@@ -269,7 +270,7 @@ def _require_latest(access: ClusterAccess, found: Origin, other: Mapping[str, An
     Return a warning if it has or may have them.
     """
     number = 3 - access.provision.repository
-    name = for_repository("BACKUP_REPO", number)
+    name = location_variable(number)
     if "found" not in other:
         refused = other.get("refused") or {}
         why = other.get("error") or (refused.get("code") == "which-life" and refused["error"])
@@ -323,7 +324,7 @@ def _archive_wal_for_target(
             other = f"Try the other repository first: --repo {3 - access.provision.repository}."
             raise Refused(
                 "Could not upload the latest WAL to the repository.",
-                next="inv backups",
+                next=inv("backups"),
                 details=(
                     error.message,
                     *[other] * bool(access.settings.backup_2_repo),

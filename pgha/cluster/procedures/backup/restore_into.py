@@ -17,7 +17,7 @@ from pgha.cluster.procedures.backup.restore import (
     find_own_backup,
     parse_recovery_target,
 )
-from pgha.messages.advice import with_env_flag
+from pgha.messages.advice import NO_REMEDY, Advice, Part, Remedy, inv, with_env_flag
 from pgha.messages.errors import Failed, PghaError, Refused, Usage
 from pgha.messages.plain_text import decode_text
 from pgha.operations.effects import Impact
@@ -188,16 +188,27 @@ def _subnets_in_use(access: ClusterAccess, name: str) -> list[IPv4Network]:
     return [IPv4Network(text, strict=False) for text in texts if ":" not in text]
 
 
+_FOR_THE_ORIGINAL = ("restore", "backups")
+
+
 def retarget_commands(text: str, env: str) -> str:
     """Add the copy's `-e` to pgha commands in a text: `inv stop` becomes `inv stop -e before`.
 
     Without it they would use the caller's env file, and act on the original. Only `restore` and
     `backups` are meant for the original.
     """
-    changed = with_env_flag(text, env, but=("restore", "backups"))
+    if isinstance(text, Remedy):
+        return Remedy(*(_retarget_part(part, env) for part in text.parts))
+    changed = with_env_flag(text, env, but=_FOR_THE_ORIGINAL)
     # Return the same object if nothing changed: the console recognizes an already formatted command
     # by its class, which `re.sub` loses.
     return text if changed == text else changed
+
+
+def _retarget_part(part: Part, env: str) -> Part:
+    if isinstance(part, Advice) and part.command not in _FOR_THE_ORIGINAL:
+        return replace(part, env=env)
+    return retarget_commands(part, env) if isinstance(part, str) else part
 
 
 @contextlib.contextmanager
@@ -211,7 +222,9 @@ def _retarget_error_advice(env: str, command: str) -> Iterator[None]:
     except PghaError as error:
         if isinstance(error, CopyExists):
             error.next, error.again = f"{command} --replace", ("--replace",)
-        elif isinstance(error, Failed) and error.next in ("", "inv status", "inv init"):
+        elif isinstance(error, Failed) and error.next.is_one_of(
+            NO_REMEDY, inv("status"), inv("init")
+        ):
             # `status` would advise `init`, which makes an empty cluster.
             error.next, error.again = command, ()
             error.details += ("The new cluster is incomplete. Fix the cause and restore again.",)

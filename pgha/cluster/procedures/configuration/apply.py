@@ -23,6 +23,7 @@ from pgha.cluster.procedures.provision.hosts import update_installed_units
 from pgha.cluster.procedures.provision.swarm import update_swarm
 from pgha.cluster.proxy_survey import survey_proxies
 from pgha.cluster.repository_guard import retention_warnings, with_repository_checks
+from pgha.messages.advice import inv
 from pgha.messages.errors import Failed, Refused
 from pgha.operations import lockouts, policies
 from pgha.operations.apply import risks
@@ -216,7 +217,7 @@ class ApplyRun:
                 with after_steps(whole.done):
                     whole = combine_outcomes(whole, self._next_round())
         if self._needs_another_round:
-            raise Failed("Some new settings still need a PostgreSQL restart.", next="inv doctor")
+            raise Failed("Some new settings still need a PostgreSQL restart.", next=inv("doctor"))
         return replace(whole, plan=replace(whole.plan, loses=first.plan.loses))
 
     def _next_round(self) -> Outcome:

@@ -11,6 +11,7 @@ from pgha.cluster.env_source import Source
 from pgha.commands import docker
 from pgha.commands.base import Command
 from pgha.limits import DOCKER_S
+from pgha.messages.advice import inv
 from pgha.messages.errors import Refused
 from pgha.protocol import paths
 from pgha.protocol.certificates.issuing import parse_certificate
@@ -57,7 +58,7 @@ def read_certificates(access: ClusterAccess) -> Certificates:
     )
     authority = _read_ca_from_any_node(access, [name for name, _ in nodes])
     if not authority:
-        raise Refused("Could not read the TLS CA certificate from any node.", next="inv apply")
+        raise Refused("Could not read the TLS CA certificate from any node.", next=inv("apply"))
     return Certificates(nodes, authority)
 
 

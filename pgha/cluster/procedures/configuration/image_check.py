@@ -13,6 +13,7 @@ from pgha.commands import docker
 from pgha.commands.base import Command
 from pgha.images.inputs import added_packages, is_pulled
 from pgha.limits import DOCKER_S
+from pgha.messages.advice import inv
 from pgha.messages.errors import Refused
 from pgha.operations.apply import image_contents
 from pgha.operations.apply.image_contents import ImageContents
@@ -49,7 +50,7 @@ def check_image(
         has = _read_image_contents(access, name, image, required)
         image_contents.require_compatible_image(required, had, has)
         if state.primary is None:
-            why, advice = "the cluster is stopped", "inv start, then inv apply"
+            why, advice = "the cluster is stopped", inv("start").then(inv("apply"))
             image_contents.require_nothing_removed(why, advice, had, has)
         for database in (d for d in inventory.databases if d.valid and not d.is_inspected):
             reason = database.error or "it allows no connections"
@@ -105,6 +106,6 @@ def require_supported_settings(access: ClusterAccess, now: Mapping[str, ActualNo
         if ignored:
             raise Refused(
                 f"The image on {node.name}'s host has no support for {', '.join(ignored)}.",
-                next="inv build, then inv apply",
+                next=inv("build").then(inv("apply")),
                 unchanged=True,
             )

@@ -15,6 +15,7 @@ from pgha.commands import docker
 from pgha.commands.base import Command
 from pgha.commands.docker_json import get_objects, get_text, parse_json_lines
 from pgha.limits import DOCKER_S
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import Failed, Refused
 from pgha.operations.apply.changes import ChangeSet, changes_on_remaining_nodes
 from pgha.operations.apply.electorate import JoinMove, MemberList, Move, plan_member_moves
@@ -161,7 +162,7 @@ def find_membership_change(access: ClusterAccess) -> MembershipChange | None:
         lines = (f"{name} lists {', '.join(each.names)}." for name, each in lists.items())
         raise Refused(
             "The nodes disagree about cluster membership.",
-            next="inv status",
+            next=inv("status"),
             details=tuple(lines),
             unchanged=True,
         )
@@ -200,7 +201,7 @@ def _read_member_list(access: ClusterAccess, name: str) -> tuple[MemberList, tup
         )
         return MemberList(counted, bool(document["quorum_commit"])), joining
     except (ValueError, KeyError) as error:
-        raise Failed(f"Invalid node list on {name}: {error!r}", next="inv doctor") from error
+        raise Failed(f"Invalid node list on {name}: {error!r}", next=inv("doctor")) from error
 
 
 def _departing_node(access: ClusterAccess, member: Mapping[str, str]) -> Node:
@@ -238,7 +239,7 @@ def require_ssh_to_departing_nodes(
                 f"Cannot remove {name}: it is still running but unreachable over SSH, so pgha "
                 "cannot stop it.",
                 details=(f"Specify its SSH address: LEAVING_SSH={name}=[USER@]HOST[:PORT].",),
-                next="add that line to the env file, then inv apply",
+                next=Remedy("add that line to the env file").then(inv("apply")),
                 unchanged=True,
             )
 

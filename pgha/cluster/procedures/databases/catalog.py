@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pgha.cluster.context import Context
 from pgha.limits import SQL_S
+from pgha.messages.advice import inv
 from pgha.messages.errors import Failed
 from pgha.messages.program_output import error_lines
 from pgha.operations.databases.catalog import Catalog, Database, User, parse, query
@@ -53,7 +54,7 @@ def query_value(context: Context, psql: Psql, text: str, database: str = "postgr
     if result.status:
         raise Failed(
             f"A query failed in database {database} on {psql.node.name}.",
-            next="inv status",
+            next=inv("status"),
             details=error_lines(result.stderr),
         )
     return result.stdout.strip()

@@ -17,6 +17,7 @@ from pgha.cluster.proxy_survey import with_proxy_problems
 from pgha.history.drills import PASSED, decisive_result
 from pgha.images.inputs import debian_testing_warning
 from pgha.limits import DOCTOR_S
+from pgha.messages.advice import inv
 from pgha.messages.errors import PghaError
 from pgha.messages.problem import Problem
 from pgha.operations.databases.psql import Psql
@@ -46,11 +47,11 @@ def _check_drill(context: Context, state: ClusterState) -> Iterator[Problem]:
     if state.primary is None:
         return
     if (last := decisive_result(read_history(context).events)) is None:
-        yield warning("drill", None, "No drill has tested failover and restore yet.", "inv drill")
+        yield warning("drill", None, "No drill has tested failover and restore yet.", inv("drill"))
         return
     message = f"On {last.at:%Y-%m-%d}, {last.text}."
     passed = last.cause == PASSED
-    yield fine("drill", None, message) if passed else warning("drill", None, message, "inv drill")
+    yield fine("drill", None, message) if passed else warning("drill", None, message, inv("drill"))
 
 
 def _check_space(context: Context, state: ClusterState) -> Iterator[Problem]:
@@ -62,6 +63,6 @@ def _check_space(context: Context, state: ClusterState) -> Iterator[Problem]:
         size = context.access.reach.host(psql.node.name).run(psql.run(query), timeout_s=DOCTOR_S)
     except PghaError as error:
         message = f"The size of the databases is unknown: {error.message}"
-        yield warning(CHECK, None, message, "inv status")
+        yield warning(CHECK, None, message, inv("status"))
     else:
         yield from check_space_for_copy(state, int(size.stdout))

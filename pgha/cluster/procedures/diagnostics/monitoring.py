@@ -12,6 +12,7 @@ from pgha.cluster.procedures.access.dsn import published_topology
 from pgha.cluster.procedures.access.tunnel import Tunnel, forward_port
 from pgha.commands.receivers import PLAIN, Receiver, parse_receivers
 from pgha.limits import DOCKER_S
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import Failed, Refused
 from pgha.protocol import old_images, verbs
 from pgha.protocol.results import AlertTest
@@ -101,15 +102,15 @@ def notify(context: Context, *, dry_run: bool) -> tuple[Delivery, ...]:
         if answer["ok"]:
             limit = old_images.describe("the image", "to test others").removesuffix(".")
             return (Delivery(name, "URL 1", True, f"accepted; {limit}"),)
-        then = {"unset": "inv apply", "monitor": "inv status"}.get(answer["code"], "")
+        then = {"unset": inv("apply"), "monitor": inv("status")}.get(answer["code"], "")
         raise Failed(f"{name} could not send to NOTIFY_URL: {answer['error']}.", next=then)
     results = answer["deliveries"]
     if [each["key"] for each in results] != [each.key for each in wanted]:
-        raise Failed(f"The alert URLs on {name} differ from the env file's.", next="inv apply")
+        raise Failed(f"The alert URLs on {name} differ from the env file's.", next=inv("apply"))
     found = tuple(Delivery(name, each["receiver"], each["ok"], each["answer"]) for each in results)
     if failed := " and ".join(each.receiver for each in found if not each.ok):
         details = tuple(f"{each.receiver}: {each.answer}" for each in found)
-        then = "correct the URL in the env file, then inv apply"
+        then = Remedy("correct the URL in the env file").then(inv("apply"))
         raise Failed(f"Test alert from {name} to {failed} failed.", details=details, next=then)
     return found
 
@@ -118,7 +119,7 @@ def _require_monitor_port(context: Context) -> int:
     if not context.settings.monitor_port:
         raise Refused(
             "MONITOR_PORT is 0, so metrics and the dashboard are disabled.",
-            next="set MONITOR_PORT=9630, then inv apply",
+            next=Remedy("set MONITOR_PORT=9630").then(inv("apply")),
         )
     return context.settings.monitor_port
 
@@ -130,7 +131,7 @@ def _select_monitor_node(state: ClusterState) -> NodeState:
     """
     found = [node for node in state.answering if node.report and node.report.monitor]
     if not found and state.answering:
-        raise Refused("This image has no monitoring support.", next="inv build, then inv apply")
+        raise Refused("This image has no monitoring support.", next=inv("build").then(inv("apply")))
     if not found:
-        raise Refused("No node is responding.", next="inv status")
+        raise Refused("No node is responding.", next=inv("status"))
     return next((node for node in found if node is state.primary), found[0])

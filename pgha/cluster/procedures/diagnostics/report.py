@@ -26,6 +26,7 @@ from pgha.limits import REPORT_PART_S
 from pgha.logs.own_messages import MessageAllowlist
 from pgha.logs.redaction import Redactor, possible_tokens_in
 from pgha.logs.server_messages import HIDDEN
+from pgha.messages.advice import inv
 from pgha.messages.errors import PghaError, Refused
 from pgha.messages.plain_text import visible
 from pgha.settings.placing import create_file
@@ -64,7 +65,7 @@ def write_report(
     if os.path.lexists(path):
         raise Refused(
             f"{path} already exists. Choose another file name, or omit --to to have one generated.",
-            next="inv report",
+            next=inv("report"),
             unchanged=True,
         )
     allowlist = None if include_data else MessageAllowlist(_public_names(context))

@@ -13,6 +13,7 @@ from pgha.cluster.context import Context
 from pgha.cluster.env_source import password_exposure_problems
 from pgha.cluster.running_command import running_command
 from pgha.hosts.engine import find_image
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import PghaError
 from pgha.status.certificates import expiring_certificate_problems
 from pgha.status.document import Status
@@ -62,17 +63,19 @@ def _remedy_for_missing_containers(access: ClusterAccess, remedy: str) -> str:
     if not access.settings.backup_repo:
         return remedy
     if any(node.has_data for node in access.whole(rest=True).nodes):
-        return "inv start"
+        return inv("start")
     # Without the image the volumes cannot be read, so they may well hold the data. That is so
     # after Docker was reinstalled, and a restore would then lose the latest writes.
     hosts = (access.reach.host(name) for name in access.topology.names)
     if not all(find_image(host, access.provision.image) for host in hosts):
-        return "inv build, then inv status"
+        return inv("build").then(inv("status"))
     # Imported late: other runs of `status` do not need it.
     from pgha.cluster.repository import list_repository
 
     try:
         found = list_repository(access)
     except PghaError:
-        return f"{RESTORE} if the cluster is lost and has backups. For a new cluster: inv init"
+        return Remedy(
+            RESTORE, " if the cluster is lost and has backups. For a new cluster: ", inv("init")
+        )
     return RESTORE if found.backups else remedy

@@ -8,6 +8,7 @@ from functools import partial
 from pgha.cluster.context import Context
 from pgha.cluster.procedures.access.sql import run_privileged
 from pgha.commands.synchronous_commit import NOT_WAITING_FOR_QUORUM
+from pgha.messages.advice import inv
 from pgha.messages.errors import Refused, SqlError
 from pgha.status.sessions import SESSIONS_QUERY, STATEMENTS_QUERY, Session, Statement, mask_password
 
@@ -40,7 +41,7 @@ def list_slowest_statements(context: Context, limit: int) -> tuple[Statement, ..
         raise Refused(
             "PostgreSQL has not loaded pg_stat_statements. If you set shared_preload_libraries, "
             "include pg_stat_statements.",
-            next="inv apply",
+            next=inv("apply"),
         ) from None
     return tuple(
         replace(s, query=mask_password(s.query)) for s in (Statement(*row) for row in rows)
@@ -54,21 +55,21 @@ def cancel(
 
     Raises Refused.
     """
-    at = f" --node {node}" if node else ""
+    top = inv("top", node=node or None)
     found = next((each for each in list_sessions(context, node) if each.pid == pid), None)
     if found is None:
-        raise Refused(f"No client has PID {pid} on {node or 'the primary'}.", next="inv top" + at)
-    harder = f"inv cancel {pid} --terminate" + at
+        raise Refused(f"No client has PID {pid} on {node or 'the primary'}.", next=top)
+    harder = inv("cancel", pid, terminate=True, node=node or None)
     if not terminate and found.state != "active":
         raise Refused(f"Session {pid} is {found.state} and has no query to cancel.", next=harder)
     session = f"pg_stat_activity WHERE pid = {found.pid} AND {NOT_WAITING_FOR_QUORUM}"
     text = f"SELECT {_TERMINATE if terminate else _CANCEL} FROM {session}"
     if not dry_run and (rows := _query(context, text, (), node)) != [(True,)]:
         if terminate and rows:
-            raise Refused(f"Session {pid} did not terminate within 10 s.", next="inv top" + at)
+            raise Refused(f"Session {pid} did not terminate within 10 s.", next=top)
         raise Refused(
             f"Nothing was cancelled: session {pid} has ended, or its commit is waiting for "
             "replication. (Ending that wait would show a commit that a failover can lose.)",
-            next="inv status",
+            next=inv("status"),
         )
     return found

@@ -24,6 +24,7 @@ from pgha.cluster.procedures.drill.restore import restore_and_check
 from pgha.cluster.procedures.drill.writers import writing
 from pgha.cluster.proxy_survey import survey_proxies
 from pgha.commands.base import Secret
+from pgha.messages.advice import inv
 from pgha.messages.errors import PghaError, Refused, Usage, declined
 from pgha.operations.drill import plan as planning
 from pgha.operations.drill.plan import DATABASE
@@ -86,7 +87,7 @@ def drill(
                 _run_restore(context, listener, results)
         except BaseException:
             if (found := results[-1]).events:
-                failure = DrillFailure("aborted", "drill", "It was interrupted.", "inv drill")
+                failure = DrillFailure("aborted", "drill", "It was interrupted.", inv("drill"))
                 found = replace(found, failures=(*found.failures, failure))
                 found = file_report(context, found, events, directory, time.monotonic() - begun)
                 listener.said(f"Warning: the drill is incomplete. Wrote {found.report}.")

@@ -14,6 +14,7 @@ from pgha.cluster.procedures.drill.check import Check
 from pgha.cluster.procedures.drill.sessions import read_exit_codes, read_sessions
 from pgha.cluster.procedures.drill.writers import Writers
 from pgha.limits import REJOIN_S, SETTLES_PAUSE_S
+from pgha.messages.advice import inv
 from pgha.messages.errors import Failed, PghaError, Refused
 from pgha.operations import policies
 from pgha.operations.drill import clients, measures
@@ -70,7 +71,7 @@ class Faults:
         limit_s = planning.writes_limit_s(self._context.settings)
         for host, error in self._await_writes(limit_s).items():
             message = f"The drill's client on {host} cannot write even before a fault: {error}."
-            raise Refused(message, next="inv doctor")
+            raise Refused(message, next=inv("doctor"))
         if first := self._sessions():
             time.sleep(clients.ACTIVE_S)
             self._habits = clients.learn_habits(first, self._sessions())

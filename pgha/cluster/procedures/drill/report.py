@@ -16,7 +16,7 @@ from pgha.cluster.procedures.drill.faults import run_plan
 from pgha.history.drills import result_text
 from pgha.hosts.engine import fetch_engine_info
 from pgha.limits import DOCKER_S
-from pgha.messages.advice import with_env_flag
+from pgha.messages.advice import inv, with_env_flag
 from pgha.messages.errors import PghaError, Refused
 from pgha.operations.drill import plan as planning
 from pgha.operations.drill.report import label, markdown
@@ -89,6 +89,6 @@ def file_report(
         env = source.flag if source else None
         path.write_text(with_env_flag(text, env, program="pgha"), encoding="utf-8")
     except OSError as error:
-        failure = DrillFailure("no-report", "report", f"{path}: {error.strerror}.", "inv drill")
+        failure = DrillFailure("no-report", "report", f"{path}: {error.strerror}.", inv("drill"))
         return replace(found, failures=(*found.failures, failure))
     return replace(found, report=path)

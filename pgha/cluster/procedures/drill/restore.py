@@ -5,6 +5,7 @@ from __future__ import annotations
 from pgha.cluster.context import Context
 from pgha.cluster.procedures.backup.backups import rehearse_backup
 from pgha.limits import HEALTHY_S
+from pgha.messages.advice import inv
 from pgha.messages.errors import PghaError
 from pgha.operations.drill.result import (
     RESTORE,
@@ -33,7 +34,7 @@ def restore_and_check(context: Context, failures: list[DrillFailure]) -> DrillRe
         tried = wait_until(result, timeout_s=HEALTHY_S, what="a node reports the test restore")
     except PghaError as error:
         if not failures:
-            failures.append(DrillFailure("restore-failed", RESTORE, error.message, "inv status"))
+            failures.append(DrillFailure("restore-failed", RESTORE, error.message, inv("status")))
         return None
     if tried is None or tried.restored_s is None or tried.newest_commit is None:
         return None

@@ -7,6 +7,7 @@ from functools import partial
 from pgha.cluster.attempts import escalate_on_failure
 from pgha.cluster.changing import Confirm, Operation
 from pgha.cluster.context import Context
+from pgha.messages.advice import inv
 from pgha.operations import policies
 from pgha.operations.execute import Outcome
 from pgha.operations.failover import switchover
@@ -33,7 +34,7 @@ def failover(
             elects=True,  # If no standby streams, elect one that is close behind; do not refuse.
         )
 
-    command = f"inv failover{f' --to {to}' if to else ''}{' --force' if force else ''}"
+    command = inv("failover", to=to or None, force=force)
     with escalate_on_failure(context.access, command, dry_run=dry_run):
         return _move_primary(context, policies.FAILOVER, plan, dry_run=dry_run, confirm=confirm)
 

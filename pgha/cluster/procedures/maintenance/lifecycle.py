@@ -13,6 +13,7 @@ from pgha.cluster.local_proxies import with_proxies
 from pgha.cluster.procedures.maintenance.recovery import survey_if_volumes_unreadable
 from pgha.cluster.procedures.provision.swarm import firewall_plan, survey_after_swarm_election
 from pgha.hosts.engine import find_image
+from pgha.messages.advice import inv
 from pgha.operations import policies, startstop
 from pgha.operations.execute import (
     Outcome,
@@ -33,7 +34,7 @@ _UNAPPLIED = "The cluster is running with its previous settings. To apply your e
 
 def start(context: Context, *, dry_run: bool) -> Outcome:
     """Start the nodes that are not running, with the settings that were last applied."""
-    with escalate_on_failure(context.access, "inv start", dry_run=dry_run):
+    with escalate_on_failure(context.access, inv("start"), dry_run=dry_run):
         outcome = _start_as_applied(context, dry_run)
     return require_complete(outcome, dry_run=dry_run)
 

@@ -23,7 +23,7 @@ from pgha.cluster.procedures.provision.swarm import survey_after_swarm_election
 from pgha.commands.base import Command
 from pgha.hosts.root import RootAccess, find_root_access
 from pgha.limits import DOCKER_S, REBOOT_PAUSE_S, REBOOT_S
-from pgha.messages.advice import AGAIN
+from pgha.messages.advice import AGAIN, Remedy, inv
 from pgha.messages.errors import Failed, Refused, Unreachable
 from pgha.operations import policies
 from pgha.operations.execute import Outcome, after_steps, combine_outcomes
@@ -79,7 +79,7 @@ def _require_rolling_reboot_possible(access: ClusterAccess) -> None:
     if not access.topology.swarm:
         raise Refused(
             "A rolling reboot is impossible with all nodes on this machine.",
-            next="inv stop, reboot this machine, then inv start",
+            next=Remedy(inv("stop"), ", reboot this machine").then(inv("start")),
             unchanged=True,
         )
     if find_held_lock(access.topology) is not None:
@@ -96,7 +96,7 @@ def _check_hosts_and_read_boot_ids(access: ClusterAccess) -> dict[str, str]:
             raise Refused(
                 f"{seen.host} is not running systemd, which pgha needs. No host was rebooted.",
                 details=("Drain each node, and reboot its host yourself.",),
-                next=f"inv drain {seen.host}",
+                next=inv("drain", seen.host),
             )
     for name in access.topology.names:
         _require_root(access, name)
@@ -198,7 +198,7 @@ def _await_new_boot_id(access: ClusterAccess, name: str, *, but: str) -> str:
         what = f"{name} has rebooted"
         return wait_until(new_boot_id, timeout_s=REBOOT_S, what=what, pause_s=REBOOT_PAUSE_S)
     except Failed as error:
-        error.next = f"check the console of {name}, then inv reboot"
+        error.next = Remedy(f"check the console of {name}").then(inv("reboot"))
         raise
 
 

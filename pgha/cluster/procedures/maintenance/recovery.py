@@ -15,6 +15,7 @@ from pgha.cluster.local_proxies import with_proxies
 from pgha.cluster.procedures.provision.swarm import firewall_plan
 from pgha.cluster.repository_guard import check_repository_before_rebuild
 from pgha.cluster.verbs import VerbError
+from pgha.messages.advice import inv
 from pgha.operations import policies
 from pgha.operations.execute import Outcome, execute
 from pgha.operations.membership import require_undrained
@@ -53,7 +54,7 @@ def recover(
         kept = RetentionLimits(settings.wal_keep_max_mb, settings.archive_max_mb)
         return recovery(state, node, force=force, lost=lost_nodes(state, site), limits=kept)
 
-    command = f"inv recovery{f' --node {node}' if node else ''}{' --force' if force else ''}"
+    command = inv("recovery", node=node or None, force=force)
     with escalate_on_failure(access, command, dry_run=dry_run):
         done = context.changing.change(
             policies.RECOVERY, operation, rest=True, dry_run=dry_run, confirm=confirm
@@ -66,7 +67,7 @@ def verify(context: Context, node: str | None, *, dry_run: bool) -> Outcome:
 
     No lock is taken: it may run for hours and is read-only.
     """
-    command = f"inv verify --node {node}" if node else "inv verify"
+    command = inv("verify", node=node or None)
     with escalate_on_failure(context.access, command, dry_run=dry_run):
         return _verify_node_data(context, node, dry_run=dry_run)
 
@@ -83,8 +84,8 @@ def _verify_node_data(context: Context, node: str | None, *, dry_run: bool) -> O
         if error.code == "damaged":
             state = access.whole(patient=True)
             error.next = corruption_repair_advice(state, state.node(error.node))
-            if error.next == f"inv verify --node {error.node}":
-                error.next = "inv restore --in-place --to latest"
+            if error.next.is_one_of(inv("verify", node=error.node)):
+                error.next = inv("restore", in_place=True, to="latest")
                 error.details += (
                     "No running standby has an intact copy. Restore from a backup. Alternatively, "
                     "reindex or drop the damaged relations (see pg_filenode_relation) and verify "

@@ -7,6 +7,7 @@ from dataclasses import replace
 from pgha.cluster.attempts import escalate_on_failure
 from pgha.cluster.changing import Confirm
 from pgha.cluster.context import Context
+from pgha.messages.advice import inv
 from pgha.operations import policies
 from pgha.operations.apply import changes
 from pgha.operations.apply.risks import switchover_slot_warning
@@ -33,6 +34,6 @@ def restart(
                 context.listener.said(f"Expect {RESTART_DOWNTIME}.")
         return title, replace(work, loses=switchover_slot_warning(state, work))
 
-    command = f"inv restart --node {node}" if node else "inv restart"
+    command = inv("restart", node=node or None)
     with escalate_on_failure(context.access, command, dry_run=dry_run):
         return context.changing.in_turn(policies.RESTART, prepare, dry_run=dry_run, confirm=confirm)

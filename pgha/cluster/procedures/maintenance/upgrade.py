@@ -26,6 +26,7 @@ from pgha.commands.session import NO_LOGGING_SQL
 from pgha.images.earlier import ensure_earlier_image
 from pgha.images.inputs import source_warnings
 from pgha.limits import BACKUP_S, DATABASE_S, SETTLES_PAUSE_S, SQL_S
+from pgha.messages.advice import NO_REMEDY, Remedy, inv
 from pgha.messages.errors import ALREADY_DONE, Failed, PghaError, Refused
 from pgha.operations import policies
 from pgha.operations.backup import latest_backup_run
@@ -115,8 +116,11 @@ def _require_old_image(context: Context, state: ClusterState, old: int, *, dry_r
     if lacking := {n.host for n in nodes if not ensure(access.reach.host(n.name), node=n)}:
         raise Refused(
             f"The image of PostgreSQL {old} is missing on {', '.join(sorted(lacking))}.",
-            next=f"set POSTGRES_VERSION={old} and the matching EXTRA_PACKAGES in the env file, "
-            f"then inv build, then {BACK}",
+            next=Remedy(
+                f"set POSTGRES_VERSION={old} and the matching EXTRA_PACKAGES in the env file"
+            )
+            .then(inv("build"))
+            .then(BACK),
             unchanged=True,
         )
 
@@ -248,7 +252,7 @@ def _roll_back_or_finish(context: Context, error: Failed | KeyboardInterrupt) ->
         state.term > progress.mark.term
     )
     raise Failed(
-        message, details=(why, *own, *unresponsive_notes(state, BACK)), next="inv status"
+        message, details=(why, *own, *unresponsive_notes(state, BACK)), next=inv("status")
     ) from error
 
 
@@ -305,7 +309,7 @@ def _execute_until_done(
             with after_steps(whole.done):
                 last = turn(dry_run=False)
             whole = _join_keeping_last_notes(whole, last)
-    raise Failed("Replication did not resume.", next="inv status")
+    raise Failed("Replication did not resume.", next=inv("status"))
 
 
 def _finish_upgrade(context: Context, progress: UpgradeProgress, *, dry_run: bool) -> Outcome:
@@ -316,7 +320,9 @@ def _finish_upgrade(context: Context, progress: UpgradeProgress, *, dry_run: boo
             f"{progress.unfinished_message} Set POSTGRES_VERSION={mark.new} to finish it, or "
             "roll it back "
             "with --back.",
-            next=f"set POSTGRES_VERSION={mark.new} in the env file, then {FORWARD}, or {BACK}",
+            next=Remedy(f"set POSTGRES_VERSION={mark.new} in the env file").then(
+                FORWARD, ", or ", BACK
+            ),
             unchanged=True,
         )
     plan = partial(forward.plan_continuation, provision=context.access.provision)
@@ -351,11 +357,11 @@ def _explain_unfinished_upgrade(mark: Upgrade) -> Iterator[None]:
     try:
         yield
     except (Failed, Refused) as error:
-        first = error.next not in ("", "inv status", FORWARD)
+        first = not error.next.is_one_of(NO_REMEDY, inv("status"), FORWARD)
         raise Failed(
             f"The cluster is on PostgreSQL {mark.new}, but its upgrade is not finished.",
             details=(error.message, *_error_causes(error)),
-            next=f"{error.next}, then {FORWARD}" if first else FORWARD,
+            next=error.next.then(FORWARD) if first else FORWARD,
         ) from error
 
 

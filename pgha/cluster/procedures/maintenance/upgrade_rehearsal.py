@@ -13,6 +13,7 @@ from pgha.commands.base import Command
 from pgha.commands.owner_code import OWNER_CODE
 from pgha.hosts.engine import find_image
 from pgha.limits import DATABASE_S, DOCKER_S
+from pgha.messages.advice import inv
 from pgha.messages.errors import PghaError, Refused
 from pgha.operations import policies
 from pgha.operations.execute import Outcome, with_notes
@@ -40,7 +41,7 @@ def rehearse(context: Context, state: ClusterState, old: int, *, by_dump: bool) 
         n.name for n in state.nodes if not find_image(reach.host(n.name), provision.image)
     ]:
         message = f"{', '.join(without)}: the image {provision.image} is missing."
-        raise Refused(message, next="inv build", unchanged=True)
+        raise Refused(message, next=inv("build"), unchanged=True)
     facts = context.access.world.nodes.query(primary, verbs.UpgradeFacts(), DATABASE_S)
     against_dump = tuple(planning.dump_mode_obstacles(state, facts))
     _require_no_obstacles(

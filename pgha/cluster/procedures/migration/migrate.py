@@ -25,6 +25,7 @@ from pgha.commands.dump import MAX_CATCH_UP_XIDS
 from pgha.commands.scram import matches_verifier
 from pgha.commands.source import parse_source
 from pgha.limits import COPY_S
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import Failed, Refused, Usage
 from pgha.operations import policies
 from pgha.operations.create import dump, follow_server
@@ -60,7 +61,7 @@ def init_from(
     if not begun and (move := read_move(context)) and not move.is_taken_over:
         raise Refused(
             "The cluster is following a source server.",
-            next=f"{FINISH}, or give up: {CANCEL}",
+            next=Remedy(FINISH, ", or give up: ", CANCEL),
             unchanged=True,
         )
     trials = () if begun else trial_copies(context)
@@ -233,11 +234,11 @@ def _compare_on_primary(access: ClusterAccess, outcome: Outcome, call: Call[R]) 
     # On a busy machine, the primary may have timed out in the command's last observation.
     primary = outcome.state.primary or access.whole(patient=True).primary
     if primary is None:
-        raise Failed(f"{what}: the cluster has no primary.", next="inv status")
+        raise Failed(f"{what}: the cluster has no primary.", next=inv("status"))
     try:
         return access.world.nodes.query(primary.name, call, COPY_S)
     except VerbError as error:
-        remedy = "inv apply" if error.unsupported else ""
+        remedy = inv("apply") if error.unsupported else ""
         raise Failed(f"{what}: {error.sentence}", next=remedy) from error
 
 

@@ -20,6 +20,7 @@ from pgha.commands.base import Secret
 from pgha.commands.selection import MOVE, Selection
 from pgha.commands.source import parse_source
 from pgha.limits import DATABASE_S
+from pgha.messages.advice import inv
 from pgha.messages.errors import Failed, Refused
 from pgha.operations import policies
 from pgha.operations.create import dump
@@ -136,7 +137,7 @@ def follow(
 
 def _required(move: Move | None) -> Move:
     if move is None:
-        raise Failed("Another command has abandoned the move.", next="inv status")
+        raise Failed("Another command has abandoned the move.", next=inv("status"))
     return move
 
 
@@ -204,7 +205,7 @@ def abandon(context: Context, request: CopyRequest, *, dry_run: bool) -> Outcome
         if followed_source_server(state):
             raise Refused(
                 "Only logical replication can be cancelled, and the nodes are physical standbys.",
-                next="inv stop, then drop the replication slots pgha_… on the source",
+                next=inv("stop").then("drop the replication slots pgha_… on the source"),
                 unchanged=True,
             )
         return _plan_cleaning_source(context, request.server)

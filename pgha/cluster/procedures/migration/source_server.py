@@ -12,6 +12,7 @@ from pgha.commands.base import Secret, secret
 from pgha.commands.selection import EVERYTHING, Selection
 from pgha.commands.source import for_libpq, parse_source
 from pgha.limits import BACKUPS_S
+from pgha.messages.advice import inv
 from pgha.messages.errors import CommandFailed, Failed, Refused, Usage
 from pgha.operations.create.logins import superuser_obstacles
 from pgha.operations.create.obstacles import needs_logical_replication, require_no_obstacles
@@ -120,8 +121,8 @@ def look_from_container(access: ClusterAccess, call: verbs.LookAt) -> SourceServ
     except VerbError as error:
         if error.unsupported:
             message = old_images.describe("The image", "to inspect the source server safely")
-            raise OldImage(message, next="inv build", unchanged=True) from error
+            raise OldImage(message, next=inv("build"), unchanged=True) from error
         raise Refused(error.sentence, unchanged=True) from error
     except CommandFailed as error:
         message = f"{home} cannot inspect the source server: {answer.stderr.strip()}"
-        raise Failed(message, next="inv build") from error
+        raise Failed(message, next=inv("build")) from error

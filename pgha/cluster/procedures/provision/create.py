@@ -23,8 +23,8 @@ from pgha.cluster.procedures.provision.swarm import firewall_plan
 from pgha.cluster.repository import is_cluster_lost, list_repository
 from pgha.cluster.repository_guard import check_repository_before_init
 from pgha.hosts.engine import find_image
-from pgha.messages.advice import for_repository
 from pgha.messages.errors import Failed, Refused
+from pgha.messages.repositories import rename_variables
 from pgha.operations import policies
 from pgha.operations.create.init import init
 from pgha.operations.effects import Effect
@@ -80,7 +80,9 @@ def _existing_backups(access: ClusterAccess) -> Iterator[Effect]:
                     "but this creates an empty cluster. To recover the data instead, use setup "
                     f"--to latest{' --repo 2' * (number > 1)}."
                 )
-                yield Effect("backups-exist", for_repository(message, number), (), loses_data=True)
+                yield Effect(
+                    "backups-exist", rename_variables(message, number), (), loses_data=True
+                )
                 return
 
 

@@ -19,7 +19,7 @@ from pgha.cluster.procedures.provision.swarm import firewall_removal, run_on_hos
 from pgha.cluster.repository import archive_newest_wal
 from pgha.hosts.container_keys import cache_directory
 from pgha.limits import REMOVAL_DELAY_S, SETTLES_PAUSE_S
-from pgha.messages.advice import AGAIN
+from pgha.messages.advice import AGAIN, inv
 from pgha.messages.errors import Failed, PghaError, Refused, declined
 from pgha.operations import policies
 from pgha.operations.cleanup.destroy import Removal, archiving_primary, plan_stop_and_archive
@@ -153,7 +153,7 @@ def _archive_final_wal(context: Context, state: ClusterState, primary: str) -> N
     except Failed as error:
         raise Refused(
             "Could not upload the latest WAL to the repository.",
-            next="inv status",
+            next=inv("status"),
             details=(error.message, "To skip the WAL upload, run inv stop, then destroy again."),
             unchanged=True,
         ) from error

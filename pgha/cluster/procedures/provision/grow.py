@@ -12,6 +12,7 @@ from pgha.cluster.procedures.configuration.apply import apply_to_nodes
 from pgha.cluster.procedures.maintenance.failover import failover
 from pgha.cluster.procedures.provision.new_hosts import NewHosts, require_membership_changeable
 from pgha.cluster.procedures.provision.setup import CommandPhase
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import Usage
 from pgha.operations.apply.repair import stopped_primary
 from pgha.operations.effects import Impact
@@ -67,11 +68,11 @@ def _join_phases(context: Context, confirm: Confirm | None) -> Iterator[CommandP
 def _hosts_or_local_names(topology: Topology, host_args: Sequence[str]) -> Sequence[str]:
     """Return the given hosts, or for a local cluster the names of its second and third node."""
     if topology.swarm and not host_args:
-        raise Usage("Specify the new hosts.", next="inv grow HOST HOST")
+        raise Usage("Specify the new hosts.", next=inv("grow", "HOST", "HOST"))
     if host_args and not topology.swarm:
         raise Usage(
             "Cannot add hosts: with MODE=single, all nodes run on this machine.",
-            next="to grow to three nodes on this machine: inv grow",
+            next=Remedy("to grow to three nodes on this machine: ", inv("grow")),
         )
     unused = (name for name in ("node-1", "node-2", "node-3") if name not in topology.names)
     return host_args or (*topology.names[1:], *unused)[:2]

@@ -10,6 +10,7 @@ from pgha.images.build import build
 from pgha.images.durability import sync_or_discard
 from pgha.images.inputs import image_name
 from pgha.images.plan import join_names
+from pgha.messages.advice import inv
 from pgha.messages.errors import Failed
 from pgha.operations.execute import Outcome, StepDone
 from pgha.operations.units import inspect_units, units
@@ -33,7 +34,7 @@ def build_image(context: Context, *, fresh: bool, dry_run: bool, keep: bool = Fa
             outcome = deliver(fresh=False)
             if hosts := discard_damaged_images(context):
                 why = f"The image was damaged again on {join_names(hosts)}."
-                raise Failed(why, next="inv build --fresh")
+                raise Failed(why, next=inv("build", fresh=True))
         return outcome
 
 

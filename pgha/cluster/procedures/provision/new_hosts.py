@@ -33,6 +33,7 @@ from pgha.operations.apply.electorate import MemberList
 from pgha.operations.apply.members import require_ready
 from pgha.operations.execute import Outcome, unobserved_state
 from pgha.operations.membership import (
+    REVERT_NODE_LIST,
     require_matching_members,
     require_no_upgrade,
     require_reachable_host,
@@ -169,7 +170,8 @@ def require_membership_changeable(context: Context, old: str = "") -> None:
     try:
         require_ready(state, now, replace(now, nodes=tuple(n for n in now.nodes if n.name != old)))
     except Refused as refusal:
-        refusal.next = refusal.next.removeprefix("revert the node list in the env file, then ")
+        # This command has not edited the env file yet.
+        refusal.next = refusal.next.without_step(REVERT_NODE_LIST)
         raise
 
 

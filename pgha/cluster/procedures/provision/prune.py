@@ -17,7 +17,7 @@ from pgha.commands import docker
 from pgha.commands.docker_output import parse_images
 from pgha.images.inputs import BUILD_LABEL
 from pgha.limits import DIRECTORIES_S, DOCKER_S
-from pgha.messages.advice import AGAIN
+from pgha.messages.advice import AGAIN, inv
 from pgha.messages.errors import Failed, PghaError, Refused, Usage, declined
 from pgha.operations.cleanup import prune as planning
 from pgha.operations.cleanup.ownership import deletion_obstacles, nodes_on
@@ -103,7 +103,7 @@ def cutoff_time(age: str | timedelta) -> datetime:
                 return found
     raise Usage(
         f"Invalid age {str(age)!r}. Examples: 90min, 12h, 30d, 2w.",
-        next="inv prune --older-than 30d",
+        next=inv("prune", older_than="30d"),
     )
 
 

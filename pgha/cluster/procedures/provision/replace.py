@@ -19,6 +19,7 @@ from pgha.cluster.procedures.provision.decommission import decommission_host
 from pgha.cluster.procedures.provision.new_hosts import NewHosts, require_membership_changeable
 from pgha.cluster.procedures.provision.setup import CommandPhase
 from pgha.cluster.procedures.provision.swarm import update_swarm
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import Usage
 from pgha.operations.effects import Impact
 from pgha.operations.execute import Outcome, unobserved_state
@@ -42,7 +43,7 @@ def replace_host(
     if not context.access.topology.swarm:
         raise Usage(
             "All nodes of this cluster are on this machine, so there is no host to replace.",
-            next="to rebuild a node: inv recovery --force --node NODE",
+            next=Remedy("to rebuild a node: ", inv("recovery", force=True, node="NODE")),
         )
     lost = "If the node's host is lost, see docs/guides/disaster-recovery.md."
     require_standby(context.access.topology, "replace a host without a standby", lost)

@@ -42,7 +42,7 @@ from pgha.images.base import local_bootstrap_tool
 from pgha.images.build import inspect_host_images, needs_base_image
 from pgha.images.plan import join_names
 from pgha.limits import DOCKER_S, HEALTHY_S, SETTLES_PAUSE_S
-from pgha.messages.advice import AGAIN
+from pgha.messages.advice import AGAIN, NO_REMEDY, inv
 from pgha.messages.errors import Failed, PghaError, Refused, declined
 from pgha.operations.execute import (
     Outcome,
@@ -218,7 +218,7 @@ def _advise_rerun_on_error(done: Sequence[StepDone]) -> Iterator[None]:
         with after_steps(done):
             yield
     except PghaError as error:
-        if error.next in ("", "inv build", "inv init", "inv units"):
+        if error.next.is_one_of(NO_REMEDY, inv("build"), inv("init"), inv("units")):
             error.next = AGAIN
         raise
 
@@ -492,7 +492,7 @@ def _await_healthy(access: ClusterAccess, *, standbys: bool = False) -> ClusterS
         if limit.passed:
             raise Failed(
                 f"The cluster {access.topology.cluster} is set up, but {status.verdict.value}.",
-                next="inv status",
+                next=inv("status"),
                 details=tuple(problem.message for problem in status.problems),
             )
         time.sleep(SETTLES_PAUSE_S)

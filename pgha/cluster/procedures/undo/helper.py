@@ -19,7 +19,7 @@ from pgha.commands import docker
 from pgha.commands.base import Secret
 from pgha.hosts.host import Stream
 from pgha.images.earlier import ensure_earlier_image
-from pgha.messages.advice import AGAIN
+from pgha.messages.advice import AGAIN, Remedy, inv
 from pgha.messages.errors import Failed, Refused
 from pgha.messages.program_output import error_lines
 from pgha.operations.backup import temporary_server_nodes
@@ -43,9 +43,9 @@ Write = Callable[[bytes], object]
 _CLEANUP_S = 20
 _REMEDY_BY_CODE = {
     "nothing": "",
-    "no-backup": "inv backup",
+    "no-backup": inv("backup"),
     "no-room": "free up disk space on at least one node, then run the command again",
-    **dict.fromkeys(("gap", "loss", "lost"), "inv backups --verify"),
+    **dict.fromkeys(("gap", "loss", "lost"), inv("backups", verify=True)),
 }
 
 
@@ -67,7 +67,9 @@ def require_repository(context: Context) -> None:
         raise Refused(
             "This command reads the backups, but BACKUP_REPO is empty.",
             details=("Enable backups now to be able to find and undo future changes.",),
-            next="set BACKUP_REPO (docs/guides/backups.md), then inv apply, then inv backup",
+            next=Remedy("set BACKUP_REPO (docs/guides/backups.md)")
+            .then(inv("apply"))
+            .then(inv("backup")),
         )
 
 
@@ -110,7 +112,7 @@ def run(context: Context, title: str, origin: Origin, call: Call[R], write: Writ
             break
         context.listener.said(f"{node.name} has too little disk space.")
     if old_images.is_unsupported(answer):
-        remedy = "inv restore --to TIME --into NAME" if origin.major else "inv build"
+        remedy = inv("restore", to="TIME", into="NAME") if origin.major else inv("build")
         message = old_images.describe(f"The image {image}", "for this command")
         raise OldImage(message, next=remedy, details=(answer["error"],))
     if answer["code"] in _REMEDY_BY_CODE:

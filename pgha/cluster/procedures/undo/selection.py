@@ -15,6 +15,7 @@ from pgha.cluster.context import Context
 from pgha.cluster.procedures.databases.catalog import psql_on_primary, query_value
 from pgha.cluster.procedures.diagnostics.logs import parse_since
 from pgha.commands.postgres import quote_identifier, quote_literal
+from pgha.messages.advice import inv
 from pgha.messages.errors import Failed, Refused, Usage
 from pgha.operations.databases.psql import do_block
 from pgha.protocol.table_catalog import describe_tables_sql
@@ -36,7 +37,7 @@ def parse_xid_ranges(text: str, database: str) -> tuple[tuple[int, int], ...]:
         if not (match := _RANGE.fullmatch(word)) or int(match[1]) > int(match[2] or match[1]):
             raise Usage(
                 f"Invalid transaction ID {word!r}. Examples: 812, 812,815 and 812-840.",
-                next=f"inv changes {shlex.quote(database)}",
+                next=inv("changes", shlex.quote(database)),
             )
         found.append((int(match[1]), int(match[2] or match[1])))
     merged = list[tuple[int, int]]()
@@ -132,7 +133,7 @@ def explain_unknown_table(catalog: Catalog, database: str, name: str) -> tuple[s
 def _find_table(catalog: Catalog, database: str, name: str) -> tuple[int, TableChange]:
     """Find a table by its name, preferring the schema `public` if the name has no schema."""
     if sentences := explain_unknown_table(catalog, database, name):
-        dropped = f"inv changes {shlex.quote(database)} --since 1d --table {shlex.quote(name)}"
+        dropped = inv("changes", shlex.quote(database), since="1d", table=shlex.quote(name))
         raise Refused(sentences[0], details=sentences[1:], next=dropped)
     tables = _user_tables_by_oid(catalog)
     found = [each for each in tables.items() if each[1].matches(name)]

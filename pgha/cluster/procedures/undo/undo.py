@@ -23,6 +23,7 @@ from pgha.cluster.procedures.undo import helper, selection
 from pgha.cluster.verbs import VerbError
 from pgha.commands import session
 from pgha.hosts.host import Stream
+from pgha.messages.advice import inv
 from pgha.messages.errors import CommandFailed, Failed, Refused, Unreachable, Usage
 from pgha.messages.program_output import error_lines
 from pgha.operations.databases.catalog import check_name
@@ -113,7 +114,7 @@ class Request:
         if not self.xids and not (self.since and self.tables):
             raise Usage(
                 "Give transaction IDs, or a time span with --since and --table.",
-                next=f"inv changes {shlex.quote(self.database)}",
+                next=inv("changes", shlex.quote(self.database)),
             )
         if (self.where or self.column) and len(self.tables) != 1:
             raise Usage("--where and --column need exactly one --table.")
@@ -273,10 +274,10 @@ def _inexact_refusal(request: Request, why: str) -> Refused:
         return Refused(
             f"These transactions cannot be undone exactly: {why}. No file was written.",
             details=("List them one by one, and choose fewer.",),
-            next=f"inv changes {database} --each --since 1d --limit 100",
+            next=inv("changes", database, each=True, since="1d", limit="100"),
         )
     return Refused(
         f"Transaction {xid} cannot be undone exactly: {why}. No file was written.",
         details=("To recover the rows by hand, dump the earlier state from the backups.",),
-        next=f"inv db.dump {database} before-{xid}.dump --at before:{xid}",
+        next=inv("db.dump", database, f"before-{xid}.dump", at=f"before:{xid}"),
     )
