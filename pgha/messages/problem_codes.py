@@ -150,6 +150,14 @@ _BY_SECTION = {
             "Wait",
         ),
     ),
+    "guides/failures.md#a-standby-rejects-logins": (
+        ProblemCode(
+            "standby-rejects-logins",
+            DEGRADED,
+            "A standby's access rules were edited, so it gets no readers.",
+            "`pgha apply`",
+        ),
+    ),
     "guides/failures.md#a-node-does-not-replicate": (
         ProblemCode(
             "fenced", DEGRADED, "A former primary is not a standby yet.", "`pgha recovery`"

@@ -15,7 +15,7 @@ from collections import deque
 from collections.abc import Iterable
 
 from pgha.node import process
-from pgha.node.rejected_logins import RejectedLogins
+from pgha.node.rejected_logins import RejectedLogins, note_refusal
 from pgha.node.server_errors import ServerErrors
 from pgha.node.supervision.records import Incidents
 from pgha.protocol import paths
@@ -57,6 +57,7 @@ def forward_log() -> int:
         unfinished = rest[:LINE_BYTES]
         server_errors.add(whole, time.monotonic())
         logins.add(whole, time.monotonic())
+        note_refusal(whole)
         for _ in _CRASH.finditer(whole):
             incidents.add("postgres", Incident.CRASHED)
         if found := _WORKER_ERROR.findall(whole)[-4:] + _FATAL.findall(whole):

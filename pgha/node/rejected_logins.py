@@ -19,7 +19,7 @@ from pgha.protocol.report import RejectedLogin, read_json
 MIN_GAP_S, MAX_GAP_S, TIMES = 15.0, 660.0, 5
 MIN_QUIET_S, MAX_KEYS = 120.0, 500
 _ROLE, _HOST = r"(?P<role>[^\n]{1,63}?)", r"(?P<host>[0-9.]{7,15})"
-_WHO = rf'for host "{_HOST}", user "{_ROLE}", database "[^\n]{{0,63}}"'
+_WHO = rf'for host "{_HOST}", user "{_ROLE}", database "(?P<database>[^\n]{{0,63}})"'
 _POOLER = rf"/{_ROLE}@{_HOST}:\d+ pooler error:"
 # Pgpool-II and PgBouncer name no role when they reject a client without TLS.
 _MESSAGES = tuple(
@@ -36,6 +36,7 @@ _MESSAGES = tuple(
         ("allow", rf"{_POOLER} login rejected"),
     )
 )
+_REFUSAL = re.compile(rf"FATAL:  (?:no )?pg_hba\.conf (?:entry|rejects connection) {_WHO}")
 _ANY = re.compile(rb"FATAL:  |authentication failed|pooler error")
 
 
@@ -50,11 +51,22 @@ def _rejections(log: str) -> Iterator[RejectedLogin]:
     for reason, pattern in _MESSAGES:
         for found in pattern.finditer(log):
             role, host = (found.groupdict().get(key, "") for key in ("role", "host"))
-            # In a failover the gate rejects everybody, and a standby's gate rejects Pgpool-II.
-            if "pg_hba" not in found[0] or (
-                (gate := _text(paths.GATE)) and f" {host}/" not in gate
-            ):
+            if "pg_hba" not in found[0] or _gate_admits(host):
                 yield RejectedLogin(role, reason, host)
+
+
+def _gate_admits(host: str) -> bool:
+    """In a failover the gate rejects everybody, and a standby's gate rejects Pgpool-II."""
+    gate = _text(paths.GATE)
+    return bool(gate) and f" {host}/" not in gate
+
+
+def note_refusal(log: bytes) -> None:
+    """Record the last login in these lines that PostgreSQL's access rules have rejected."""
+    if b"pg_hba.conf" in log:
+        found = list(_REFUSAL.finditer(log.decode(errors="replace")))
+        if refused := next((each for each in found[::-1] if _gate_admits(each["host"])), None):
+            records.write(paths.REFUSED_LOGIN, (refused["role"], refused["database"]))
 
 
 class RejectedLogins:

@@ -129,6 +129,8 @@ INCIDENTS = {
 }
 # The logins that keep being rejected, by the container that records them.
 REJECTED_LOGINS = {"node": Path("/dev/shm/pgha-rejected"), "pooler": POOLER / "rejected.json"}
+# The role and the database of the last login that pg_hba.conf has rejected.
+REFUSED_LOGIN = Path("/dev/shm/pgha-refused")
 # The resource limits that the Docker engine has given this container.
 LIMITS = RUN / "limits.json"
 MAIN_PID = RUN / "main.pid"

@@ -532,6 +532,7 @@ class Agent:
     loses: the nodes whose heartbeats keep getting lost, each with the percentage.
     replaced: the last term in which this node was replaced as the primary although it was running,
         and for how many seconds its host had stalled; 0 if it had not.
+    refusal: the error with which this standby rejects a login that pgha's access rules admit.
     """
 
     running: bool
@@ -552,6 +553,7 @@ class Agent:
     misses: tuple[tuple[str, str], ...] = ()
     loses: tuple[tuple[str, int], ...] = ()
     replaced: tuple[int, float] | None = None
+    refusal: str = ""
 
 
 @dataclass(frozen=True)

@@ -94,7 +94,10 @@ def _unknown_role_problems(state: ClusterState) -> Iterator[Problem]:
 
 def _rejected_login_problems(state: ClusterState, primary: Postgres) -> Iterator[Problem]:
     """Yield one problem for each role whose logins keep being rejected, on whichever nodes."""
-    found = [each for n in state.answering if n.report for each in n.report.rejected_logins]
+    # A standby whose access rules were edited has a problem of its own, which names that cause.
+    reports = (n.report for n in state.answering if n.report)
+    unedited = (report for report in reports if not (report.agent and report.agent.refusal))
+    found = [each for report in unedited for each in report.rejected_logins]
     first = {e.role: e for why in reversed(_REJECTIONS) for e in found if e.reason == why}
     for role, login in sorted(first.items()):
         who = f"of the role {visible(role)}" if role else "at Pgpool-II or the pooler"

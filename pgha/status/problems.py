@@ -12,6 +12,7 @@ from dataclasses import dataclass
 
 from pgha.messages.advice import Remedy, inv
 from pgha.messages.causes import lasting_remedy, lost_shared_memory
+from pgha.messages.plain_text import visible
 from pgha.messages.problem import Problem, on_host
 from pgha.messages.shown import format_size
 from pgha.protocol.report import NOT_ACCEPTING_ERROR, TIMED_OUT_ERROR, Disk, Role, WalFault
@@ -35,6 +36,7 @@ from pgha.status.state import (
     ContainerStatus,
     NodeState,
 )
+from pgha.status.wal_holes import wal_hole_problems
 
 # Report a follower as lagging if it needs longer than this to receive or replay its WAL.
 LAG_WARNING_S = 10.0
@@ -50,6 +52,7 @@ def all_node_problems(state: ClusterState) -> Iterator[Problem]:
             yield from _unreadable_wal_problems(state, node)
             yield from _role_problems(state, node)
             yield from _replication_problems(state, node)
+            yield from _access_rule_problems(node)
             yield from _pgpool_problems(state, node)
             yield from low_disk_problems(node, state)
             yield from _agent_problems(state, node)
@@ -205,6 +208,8 @@ def no_primary_remedy(state: ClusterState) -> str:
         return inv("status", watch=True)
     if remedy := common_start_remedy(state):
         return remedy
+    if hole := next(wal_hole_problems(state), None):
+        return hole.remedy  # Any other failover would stop at the hole.
     if len(state.answering) < state.topology.majority:
         return inv("start")
     if not connectivity.has_connected_majority(state):
@@ -371,6 +376,16 @@ def _heartbeat_problems(state: ClusterState, node: NodeState) -> Iterator[Proble
     for other in connectivity.missing_heartbeats(state, name):
         message = f"{name} gets no heartbeats from {other}. Check the network between them."
         yield Problem("unheard", name, message + connectivity.overlay_reconnect_hint(state), remedy)
+
+
+def _access_rule_problems(node: NodeState) -> Iterator[Problem]:
+    agent = node.report.agent if node.report else None
+    if agent and agent.running and agent.refusal:
+        message = (
+            f"{node.name} gets no readers, because its access rules were edited and reject a "
+            f"login: {visible(agent.refusal)}."
+        )
+        yield Problem("standby-rejects-logins", node.name, message, inv("apply"))
 
 
 def _agent_problems(state: ClusterState, node: NodeState) -> Iterator[Problem]:

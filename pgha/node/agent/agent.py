@@ -190,6 +190,8 @@ class Agent:
         scheduler.add(schedule.TIMINGS, self._publish_timings)
         scheduler.add(schedule.PGPOOL_ROLES, self._role_sync.run_once)
         self._observer.peers.start(scheduler)
+        if self._node.kind != "witness":
+            scheduler.add(schedule.STANDBY_LOGIN, self._observer.readers.run_once)
         if self._node.tls != "off":
             scheduler.add(schedule.CERTIFICATE, self._certificates.check)
         if self._node.pooler_port:
@@ -480,6 +482,7 @@ class Agent:
             disk_error=self._disk.error,
             symptom=election.symptom(now) or "",
             login_error=self._login_check.error,
+            refusal=self._observer.readers.error,
             misses=self._observer.peers.lasting,
             loses=self._link.losses(),
             replaced=election.replaced,

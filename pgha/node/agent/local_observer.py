@@ -6,11 +6,13 @@ import os
 import re
 import time
 from collections.abc import Callable
+from functools import partial
 
 from pgha.node import drill, free_space, hold, lease, pause, process, upgrade_mark
 from pgha.node.agent.disk import DiskCheck
 from pgha.node.agent.login_check import LoginCheck
 from pgha.node.agent.peer_check import PeerCheck
+from pgha.node.agent.reader_check import ReaderCheck
 from pgha.node.election.types import DataState, LocalState, Outcomes, ServerState
 from pgha.node.errors import Failed, VerbError
 from pgha.node.pgpool import process as pgpool_process
@@ -19,6 +21,7 @@ from pgha.node.postgres.disk import data
 from pgha.node.postgres.roles import witness
 from pgha.node.postgres.server import gate
 from pgha.node.postgres.server import server as postgres
+from pgha.node.role_feed import own_address
 from pgha.node.state import Node, file_stamp, read_assignment
 from pgha.node.supervision.events import Events
 from pgha.protocol import paths
@@ -48,6 +51,7 @@ class LocalObserver:
     is_steady: the state can change only by one of the events, by a check's result, or by the end
         of a hold, which is not urgent then.
     peers: the check of the other nodes, which the agent starts.
+    readers: the check of a standby's access rules, which the agent starts too.
     """
 
     def __init__(
@@ -55,6 +59,7 @@ class LocalObserver:
     ) -> None:
         self._node, self._login_check, self._disk, self._events = node, login_check, disk, events
         self.peers = PeerCheck(node)
+        self.readers = ReaderCheck(node, partial(own_address, node.frontend_subnet))
         self._assignment: tuple[int, Assignment] | None = None
         self._data_cache: tuple[object, DataState, int] | None = None
         self._disk_space: tuple[float, bool] = (float("-inf"), True)
@@ -86,6 +91,7 @@ class LocalObserver:
         inputs = (
             outcomes,
             ending,
+            self.readers.error,
             login_check.alive(),
             login_check.commits.streaming,
             self._disk.is_hung(),
@@ -146,7 +152,8 @@ class LocalObserver:
             streaming_standbys=self._login_check.commits.streaming,
             wal_stream_closed=closed,
             receiving_wal=streams,
-            rejects_logins=server is ServerState.STANDBY and not data.accepts_connections(),
+            rejects_logins=server is ServerState.STANDBY
+            and (bool(self.readers.error) or not data.accepts_connections()),
             pgpool_running=pgpool_running,
             held_by_command=held,
             hold_yields=leased is not None and not leased.firm,

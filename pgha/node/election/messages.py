@@ -42,7 +42,7 @@ class Beat:
     starved: the sender's agent has recently lacked CPU time.
     replaced: the sender was recently replaced as the primary although it was running.
     roles_serial: changes with the sender's Pgpool-II roles; 0 from an older image.
-    rejects_logins: the sender is a standby that accepts no connections yet.
+    rejects_logins: the sender is a standby that does not accept its clients' logins.
     """
 
     term: int

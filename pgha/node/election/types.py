@@ -199,7 +199,7 @@ class LocalState:
     pgpool_running: Pgpool-II is running.
     wal_stream_closed: its WAL stream from the primary existed, and has closed.
     receiving_wal: it streams WAL from its upstream, or is not supposed to stream.
-    rejects_logins: it runs as a standby, but accepts no connections yet.
+    rejects_logins: it runs as a standby, but does not accept its clients' logins.
     held_by_command: an operator's command holds the agent, or the container is stopping.
     inactive: it takes no part in elections, because it is not initialised or is being upgraded.
     disk_usable: its disk accepts writes, and has enough space for a primary.

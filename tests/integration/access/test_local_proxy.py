@@ -7,6 +7,7 @@ import socket
 
 import pytest
 
+from pgha.protocol import paths
 from pgha.waiting import wait_until
 from tests.client.client import client_image, docker
 from tests.client.engine import pause_container
@@ -79,6 +80,28 @@ def test_reads_go_to_the_primary_while_the_standby_accepts_no_logins(cluster):
     wait_until(
         lambda: cluster.python(code, "--read") == "True", timeout_s=90, what="it serves reads"
     )
+
+
+def test_reads_go_to_the_primary_while_an_edited_rule_of_the_standby_rejects_the_role(cluster):
+    code = 'print(one(connect(), "SELECT pg_is_in_recovery()"))'
+    (role, database) = cluster.python(
+        'print(one(connect(), "SELECT current_user || chr(32) || current_database()"))', "--read"
+    ).split()
+    rule = f"1i host {database} {role} all reject"
+    docker("exec", cluster.container("node-1"), "sed", "-i", rule, f"{paths.CONFIG}/pg_hba.conf")
+    sql(cluster, "node-1", "SELECT pg_reload_conf()")
+    attempt = f"try:\n    {code}\nexcept Exception as error:\n    print(error)"
+    wait_until(
+        lambda: cluster.python(attempt, "--read") == "False", timeout_s=30, what="reads fall back"
+    )
+    (problem,) = cluster.wait_for_verdict("degraded")["problems"]
+    assert (problem["code"], problem["node"]) == ("standby-rejects-logins", "node-1")
+    assert f'user "{role}"' in problem["message"]
+    assert cluster.typed(problem["remedy"]).code == 0
+    wait_until(
+        lambda: cluster.python(code, "--read") == "True", timeout_s=30, what="it serves reads"
+    )
+    cluster.wait_for_verdict("healthy")
 
 
 def test_the_server_limits_the_sessions_and_gives_its_own_error(cluster):

@@ -34,6 +34,7 @@ def test_only_force_leads_past_commits_that_no_node_can_supply(owners):
     state = with_holes(missing("node-0"), *owners)
     first = assess_cluster(state)[1][0]
     assert (first.code, first.remedy) == ("wal-hole", "inv failover --force")
+    assert "inv failover" not in {problem.remedy for problem in assess_cluster(state)[1]}
     with pytest.raises(Refused, match="acknowledged commits may lie"):
         failover(state)
     plan = failover(state, force=True)
