@@ -109,9 +109,14 @@ def _describe_situation(access: ClusterAccess, state: ClusterState) -> str:
 
 
 def _attempts_path(access: ClusterAccess) -> Path:
+    return record_path(access, "failed-remedies")
+
+
+def record_path(access: ClusterAccess, folder: str) -> Path:
+    """Return the cluster's file in a folder of the operator's cache directory."""
     places = " ".join(f"{n.host}:{n.volumes.etc_pgpool}" for n in access.topology.nodes)
     digest = hashlib.sha256(places.encode()).hexdigest()[:16]
-    return cache_directory() / "failed-remedies" / f"{access.topology.cluster}-{digest}.json"
+    return cache_directory() / folder / f"{access.topology.cluster}-{digest}.json"
 
 
 def _load_attempts(access: ClusterAccess) -> tuple[Attempt, ...]:

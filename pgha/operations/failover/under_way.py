@@ -5,17 +5,52 @@ Does no I/O.
 
 from __future__ import annotations
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from pgha.commands import docker
 from pgha.commands.base import Command
 from pgha.operations.conditions import always_true, report_satisfies
-from pgha.operations.plan import Plan, Run, Step
+from pgha.operations.plan import Plan, Run, Step, Verb
 from pgha.programs.sending import program
 from pgha.protocol import paths, verbs
 from pgha.status.state import ClusterState, NodeState
 
 _PROMOTION_VERBS = (verbs.StandBy.verb, verbs.Fetch.verb, verbs.Promote.verb)
+# After this long, `failover` is taken as a new request, even if an earlier one never ended.
+REMEMBERED_S = 3600.0
+
+
+@dataclass(frozen=True)
+class BegunFailover:
+    """A `failover` that has begun to execute its plan.
+
+    target: the node that it promotes.
+    term: the term in which that node is to lead.
+    at: when it began, in seconds since 1970.
+    """
+
+    target: str
+    term: int
+    at: float
+
+
+def begun_failover(plan: Plan, now: float) -> BegunFailover | None:
+    """Return the record of a plan; None if it promotes no node."""
+    for step in plan.steps:
+        if isinstance(step.action, Verb) and step.action.name == verbs.Promote.verb:
+            return BegunFailover(step.node, int(str(dict(step.action.args)["term"])), now)
+    return None
+
+
+def promoted_by(begun: BegunFailover | None, state: ClusterState, now: float) -> str | None:
+    """Return the primary if an unfinished `failover` has made it that; otherwise None.
+
+    The nodes that finish a switchover may need one more term for it.
+    """
+    if begun is None or state.primary is None or not 0 <= now - begun.at < REMEMBERED_S:
+        return None
+    is_its_result = state.primary.name == begun.target and state.term - begun.term in (0, 1)
+    return begun.target if is_its_result else None
 
 
 def nodes_being_promoted(state: ClusterState) -> tuple[NodeState, ...]:
