@@ -338,7 +338,7 @@ def _check_server_settings(facts: Facts) -> Iterator[Problem]:
 
 def _check_cluster_verdict(facts: Facts) -> Iterator[Problem]:
     if not facts.exists:
-        again = Remedy(inv("start"), " to start from existing data directories")
+        again = "inv start to start from existing data directories"
         yield fine("cluster", None, f"No cluster found. Run inv init to create one, or {again}.")
     elif facts.verdict == "healthy":
         yield fine("cluster", None, "The cluster is healthy.")

@@ -14,9 +14,11 @@ from pgha.messages.problem import Problem
 from pgha.protocol.topology import Kind
 from pgha.status.state import ClusterState, NodeState
 
-_REMEDY = (
-    "Run inv proxy --write proxy again, and restart that proxy with the new files. If they are "
-    "current, let ALLOW and your firewalls admit it (docs/reference/addresses.md)."
+_REMEDY = Remedy(
+    "Run ",
+    inv("proxy", write="proxy"),
+    " again, and restart that proxy with the new files. If they are "
+    "current, let ALLOW and your firewalls admit it (docs/reference/addresses.md).",
 )
 
 

@@ -149,10 +149,11 @@ def corruption_repair_advice(state: ClusterState, node: NodeState) -> str:
     for other in state.having(Role.STANDBY):
         if not has_corrupt_data(other) and other.name not in state.topology.never_primary:
             verify = inv("verify", node=other.name)
-            return Remedy(verify).then(inv("failover", to=other.name)).then(rebuild)
+            return verify.then(inv("failover", to=other.name)).then(rebuild)
     # `verify` also clears the problem for a rebuilt index, which would otherwise be reported until
     # the next scan.
-    return ", then ".join(filter(None, (_reindex_command(primary), inv("verify", node=node.name))))
+    verify, reindex = inv("verify", node=node.name), _reindex_command(primary)
+    return Remedy(reindex).then(verify) if reindex else verify
 
 
 def _reindex_command(primary: NodeState) -> str:

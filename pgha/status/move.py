@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from pgha.commands.selection import MOVE
 from pgha.commands.source import parse_source
-from pgha.messages.advice import Remedy, inv
+from pgha.messages.advice import Advice, Remedy, inv
 from pgha.messages.problem import Problem
 from pgha.messages.shown import format_size
 from pgha.protocol.contents import FailingSubscription, Findings
@@ -20,8 +20,10 @@ MUCH_WAL_BYTES = 1024**3
 FINISH, CANCEL = inv("move.finish"), inv("move.cancel")
 
 
-def start_command(uri: str, *flags: str) -> str:
-    return shlex.join(("inv", "move.start", uri, *flags))
+def start_command(uri: str, *flags: str) -> Remedy:
+    return Remedy(
+        Advice("move.start", tuple(map(shlex.quote, flags)), arguments=(shlex.quote(uri),))
+    )
 
 
 def follow_command(move: Move | MoveStatus, databases: Iterable[str]) -> str:

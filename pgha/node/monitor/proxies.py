@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 
+from pgha.messages.advice import inv
 from pgha.messages.problem import Problem
 from pgha.protocol.topology import Kind
 from pgha.status.drains import drained_nodes
@@ -31,7 +32,7 @@ def proxy_problems(
                 f"The proxy on {host} is down or cut off from the nodes, so the applications "
                 "there cannot connect."
             )
-            yield Problem("proxy-down", host, message, "inv status")
+            yield Problem("proxy-down", host, message, inv("status"))
         elif unreached:
             message = f"The proxy on {host} does not reach {', '.join(unreached)}."
-            yield Problem("proxy-cut-off", host, message, "inv status")
+            yield Problem("proxy-cut-off", host, message, inv("status"))

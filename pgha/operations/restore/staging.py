@@ -119,7 +119,7 @@ def require_same_major(source: Origin, to: str) -> None:
         raise Refused(
             f"The data as of {source.until} predates an upgrade, and can only be restored into a "
             f"PostgreSQL {source.major} cluster.",
-            next=shlex.join(("inv", "restore", "--to", to, "--into", "before-upgrade")),
+            next=inv("restore", to=shlex.quote(to), into="before-upgrade"),
             unchanged=True,
         )
 

@@ -3,7 +3,7 @@
 import pytest
 
 from pgha.cluster.verbs import VerbError
-from pgha.messages.advice import AGAIN
+from pgha.messages.advice import AGAIN, inv
 from pgha.messages.causes import CAUSES, CORRECT_AND_REPEAT, find_cause
 from pgha.messages.errors import Failed
 from pgha.protocol.report import Postgres
@@ -29,13 +29,13 @@ def test_no_cause_is_hidden_by_an_earlier_one(cause):
             "",
             "raise SHM",
         ),
-        ("The query failed: SQLSTATE 53300.", "inv status", "inv top"),  # From an older image.
+        ("The query failed: SQLSTATE 53300.", inv("status"), "inv top"),  # From an older image.
         ("ERROR:  deadlock detected", "", AGAIN),
         ("pg_dump: error: server closed the connection unexpectedly", AGAIN, AGAIN),
-        ("psql: error: server closed the connection unexpectedly", "inv status", "inv status"),
+        ("psql: error: server closed the connection unexpectedly", inv("status"), inv("status")),
         ("pg_dump: error: no matching tables were found", AGAIN, CORRECT_AND_REPEAT),
-        ('ERROR:  check constraint "c" is violated', "inv status", CORRECT_AND_REPEAT),
-        ("ERROR:  canceling statement (SQLSTATE 57014)", "inv status", "inv status"),
+        ('ERROR:  check constraint "c" is violated', inv("status"), CORRECT_AND_REPEAT),
+        ("ERROR:  canceling statement (SQLSTATE 57014)", inv("status"), inv("status")),
         (
             'FATAL: configuration file "postgresql.auto.conf" contains errors',
             "",
@@ -43,7 +43,7 @@ def test_no_cause_is_hidden_by_an_earlier_one(cause):
         ),
         ('FATAL:  could not access file "auto_explain"', "", "remove that library"),
         ('ERROR:  could not access file "$libdir/postgis-3"', "", "add its package"),
-        ("Error response from daemon: no such container", "inv status", "inv status"),
+        ("Error response from daemon: no such container", inv("status"), inv("status")),
         ("ERROR:  out of shared memory", "inv recovery", "inv recovery"),
         ("The dump cannot be written: No space left on device.", AGAIN, AGAIN),
     ],

@@ -7,6 +7,7 @@ import pytest
 
 from pgha.cluster.lockouts import find_clients, read_lockouts
 from pgha.commands.base import Secret
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import Unreachable
 from pgha.operations import lockouts
 from pgha.operations.apply.rounds import node_diffs
@@ -160,5 +161,7 @@ def test_a_failed_look_only_warns():
 )
 def test_the_advised_url_is_that_of_the_stopped_role_and_never_the_superusers(databases, flags):
     clients = [session("app", database=each) for each in databases]
-    (effect,) = lockouts.lockouts([Barrier("Why.", "Run inv dsn.", lambda _: True)], clients)
+    (effect,) = lockouts.lockouts(
+        [Barrier("Why.", Remedy("Run ", inv("dsn"), "."), lambda _: True)], clients
+    )
     assert f"Run inv dsn --user {flags}" in effect.message

@@ -17,6 +17,7 @@ from pgha.cluster.procedures.provision.setup import setup
 from pgha.cluster.repository import list_repository
 from pgha.commands.base import Command
 from pgha.limits import DOCKER_S
+from pgha.messages.advice import Advice, Remedy
 from pgha.messages.errors import Failed, Refused, Usage
 from pgha.messages.repositories import rename_variables
 from pgha.operations.execute import Outcome, combine_outcomes, with_notes
@@ -86,11 +87,12 @@ def _require_restored(access: ClusterAccess, request: str, flags: tuple[str, ...
     # Advise a restore only for a cluster that stands in for a lost one.
     is_new = recorded or not any(life.present and life.parent for life in lives)
     chosen = () if any(f.startswith("--life") for f in flags) else earlier[-1:]
-    words = ("inv", "restore", *flags, "--in-place", *(f"--life={each}" for each in chosen))
+    words = (*flags, "--in-place", *(f"--life={each}" for each in chosen))
+    restore = Remedy(Advice("restore", tuple(map(shlex.quote, words))))
     how = f"restored as {recorded}" if recorded else "and was not created by this command"
     raise Refused(
         f"The cluster already exists on these hosts, {how}. Nothing was restored.",
-        next=shlex.join(words) if flags and earlier and is_new else "",
+        next=restore if flags and earlier and is_new else "",
     )
 
 

@@ -111,9 +111,13 @@ def restore_into(
         plan = restore_copy(state, site, provision, cluster_secrets, request=request, origin=origin)
         return replace(plan, effects=effects)
 
-    flags = (*(("--life", life) if life else ()), *["--replace"] * replaces)
-    command = shlex.join(
-        ("inv", "restore", "--to", to, "--into", into, *flags, *["--one-node"] * one_node)
+    command = inv(
+        "restore",
+        to=shlex.quote(to),
+        into=shlex.quote(into),
+        life=shlex.quote(life) if life else None,
+        replace=replaces,
+        one_node=one_node,
     )
     copy = context.beside(settings, file)
     with _retarget_error_advice(file.flag, command), contextlib.closing(copy.access):
@@ -212,7 +216,7 @@ def _retarget_part(part: Part, env: str) -> Part:
 
 
 @contextlib.contextmanager
-def _retarget_error_advice(env: str, command: str) -> Iterator[None]:
+def _retarget_error_advice(env: str, command: Remedy) -> Iterator[None]:
     """Rewrite the advice in errors, so that it applies to the copy and not to the original.
 
     command: the command line of this restore.
@@ -221,7 +225,8 @@ def _retarget_error_advice(env: str, command: str) -> Iterator[None]:
         yield
     except PghaError as error:
         if isinstance(error, CopyExists):
-            error.next, error.again = f"{command} --replace", ("--replace",)
+            error.next = command.with_commands(lambda each: each.with_flags(replace=True))
+            error.again = ("--replace",)
         elif isinstance(error, Failed) and error.next.is_one_of(
             NO_REMEDY, inv("status"), inv("init")
         ):
